@@ -1,4 +1,4 @@
-"""What a command gives to `Call.ask_shards`."""
+"""What a command gives to `Call.ask_shards`. `docs/internals/shard-queries.md` has the design."""
 
 from __future__ import annotations
 
@@ -28,10 +28,10 @@ class ShardQuery:
     The answer consists of None, numbers, bytes, lists, and dicts with bytes as keys.
     """
     merge: Callable[[Answers], Reply]
-    """Returns the reply. It may run in a later turn, and must not use keys."""
+    """Returns the reply. It may run in a later turn, and must not use keys. It may ask the shards again."""
     timeout_ms: int = 0
     """How long the client waits for other shards. 0 means `cluster-node-timeout`."""
     allows_partial: bool = False
     """Whether to merge what has arrived if a shard fails or is late. Otherwise the reply is an error."""
     by_slot: bool = True
-    """If False, the command is not about keys. Each primary then runs it once, even one without slots."""
+    """If False, each primary runs `command` once, even one without slots, and its reply is the answer."""

@@ -1,4 +1,4 @@
-"""Gives atomic slot migrations their turns, and moves the bytes of their connections."""
+"""Gives atomic slot migrations and shard queries their turns, and moves the bytes of their connections."""
 
 from __future__ import annotations
 
@@ -93,7 +93,7 @@ class _Connection:
 
 
 class MigrationDriver:
-    """Performs the effects of `SlotMigrations`."""
+    """Performs the effects of `SlotMigrations` and `ShardQueries`, which share their `PeerLinks`."""
 
     def __init__(
         self,
@@ -105,8 +105,8 @@ class MigrationDriver:
         system: System = SYSTEM,
     ) -> None:
         self._system = system
-        assert server.slot_migrations is not None
-        self._server, self._migrations = server, server.slot_migrations
+        assert server.slot_migrations is not None and server.shard_queries is not None
+        self._server, self._migrations, self._queries = server, server.slot_migrations, server.shard_queries
         self._finish_turn, self._nursery = finish_turn, nursery
         self._certificates, self._appender = certificates, appender
         self._connections: dict[int, _Connection] = {}
@@ -137,9 +137,10 @@ class MigrationDriver:
             self._finish_turn()  # a step relies on all earlier effects
             self._is_due = self._system.Event()
             self._system.update_clocks(self._server.keyspace)
-            delay_ms = self._migrations.advance()
+            delays_ms = self._migrations.advance(), self._queries.advance()
             self._finish_turn()
-            with self._system.move_on_after(inf if delay_ms is None else delay_ms / 1000):
+            delay_ms = min(inf if each is None else each for each in delays_ms)
+            with self._system.move_on_after(delay_ms / 1000):
                 await self._is_due.wait()
 
     async def _fsync_aof(self) -> None:

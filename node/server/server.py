@@ -37,6 +37,7 @@ from shoal.node.server.cluster.imported_keys import ImportedKeys
 from shoal.node.server.cluster.migrate import KeysInFlight
 from shoal.node.server.cluster.migration.journal import Journal
 from shoal.node.server.cluster.migration.slot_migrations import SlotMigrations
+from shoal.node.server.cluster.shard_queries.coordinator import ShardQueries
 from shoal.node.server.config.config import Config
 from shoal.node.server.dispatch import Compiled, Dispatcher
 from shoal.node.server.eviction import Eviction
@@ -93,6 +94,7 @@ class Server:
         self.effects, self.outgoing, self.closing = context.effects, context.outgoing, context.closing
         self.cluster: ClusterMode | None = None
         self.slot_migrations: SlotMigrations | None = None
+        self.shard_queries: ShardQueries | None = None
         self.durable: DurableMode | None = None
         self.link_buffer: Callable[[int], LinkBuffer] = lambda link: LinkBuffer()
         """Describes the send buffer of a bus link. The runtime sets it."""
@@ -405,3 +407,5 @@ class Server:
             self.eviction,
         )
         self.replication.on_acknowledged = self.slot_migrations.wake
+        links = self.slot_migrations.links
+        self.shard_queries = ShardQueries(context, cluster.view, links, self.table, self.blocked)

@@ -11,11 +11,12 @@ from typing import TYPE_CHECKING, Any
 
 from shoal.node.commands.call import KeyWait
 from shoal.node.commands.registry import find
-from shoal.node.dataset.algorithms.glob import compile_glob
-from shoal.node.resp.replies import NO_REPLY, Reply
-from shoal.node.server.acl.permissions import AccessRequest, key_patterns
+from shoal.node.commands.shard_query import ShardQuery
+from shoal.node.resp.replies import NO_REPLY, CommandError, Reply
+from shoal.node.server.acl.permissions import EVERY_KEY, AccessRequest, KeyTest, key_patterns, key_test
 from shoal.node.server.acl.selectors import Access
 from shoal.node.server.acl.users import default_user
+from shoal.node.server.cluster.shard_queries.scope import Scope
 from shoal.node.server.config.directive_types import ULONG_MAX
 from shoal.node.server.state.client_state import Blocked, BlockReason
 from shoal.node.server.state.session import Session
@@ -29,11 +30,13 @@ MIN_ELEMENT_BYTES = len(b"$0\r\n\r\n")
 class ServerSession(Session):
     """A client of a server."""
 
-    __slots__ = ("server",)
+    __slots__ = ("scope", "server")
 
     def __init__(self, server: Server, session_id: int, address: str, local_address: str) -> None:
         super().__init__(server.keyspace, server.rng, server.encoding_limits, server.acl.default)
         self.server = server
+        self.scope: Scope | None = None
+        """Set if this client is a node that asks for one shard's part of its queries."""
         self.id, self.address, self.local_address = session_id, address, local_address
         self.limit_input()
 
@@ -41,6 +44,7 @@ class ServerSession(Session):
         self.server.monitors.remove(self)
         self.server.pubsub.forget(self)
         self.server.tracking.end(self)
+        self.scope = None
         super().reset()
 
     def limit_input(self) -> None:
@@ -98,21 +102,29 @@ class ServerSession(Session):
         spec = find(list(args))
         return spec is not None and self.server.acl.may_read_every_key(self.user, spec, args)
 
-    def key_patterns(self, access: Access) -> list[bytes]:
+    def _key_patterns(self, access: Access) -> list[bytes]:
         """The patterns of the keys that the running command may use in this way."""
         if not self.restricted or self.last_entry is None:
-            return [b"*"]
+            return [EVERY_KEY]
         request = AccessRequest(self.last_entry.spec, (), self.server.acl.catalog)
         return key_patterns(self.user, request, access)
 
-    def key_filter(self, *, writes: bool = False) -> Callable[[bytes], bool] | None:
-        tests: list[Callable[[bytes], bool]] = []
-        if b"*" not in (patterns := self.key_patterns(Access.WRITE if writes else Access.READ)):
-            matchers = list(map(compile_glob, patterns))
-            tests.append(lambda key: any(matches(key) for matches in matchers))
-        if self.db.has_hidden_slots:
-            tests.append(lambda key: not self.db.is_hidden(key))
-        return (lambda key: all(test(key) for test in tests)) if tests else None
+    def key_filter(self, *, writes: bool = False) -> KeyTest | None:
+        patterns, db = self._key_patterns(Access.WRITE if writes else Access.READ), self.db
+        if self.scope is None:
+            return key_test(patterns, (lambda key: not db.is_hidden(key)) if db.has_hidden_slots else None)
+        if EVERY_KEY not in patterns:  # the answer would lack keys, and nobody would know
+            raise CommandError("NOPERM A query for all shards needs access to all keys")
+        patterns = list(self.scope.writable if writes else self.scope.readable)
+        return key_test(patterns, self.scope.key_test(self.server.context))
+
+    def ask_shards(self, query: ShardQuery) -> Reply:
+        if self.scope is not None:
+            return self.scope.answer(self.server.context, query.part) if query.by_slot else query.part()
+        if self.server.shard_queries is None or self.is_primary_link:
+            return super().ask_shards(query)
+        readable, writable = self._key_patterns(Access.READ), self._key_patterns(Access.WRITE)
+        return self.server.shard_queries.ask(self if self.takes_replies else None, query, readable, writable)
 
     def clock_ns(self) -> int:
         return self.server.context.clock_ns()

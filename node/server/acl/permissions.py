@@ -2,16 +2,20 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from enum import IntEnum
 from functools import cache, cached_property
 from typing import NamedTuple
 
 from shoal.node.commands.spec import CommandSpec, Flag, KeyUse
-from shoal.node.dataset.algorithms.glob import glob_match
+from shoal.node.dataset.algorithms.glob import compile_glob, glob_match
 from shoal.node.server.acl.catalog import Catalog
 from shoal.node.server.acl.selectors import Access, Selector
 from shoal.node.server.acl.users import User
+
+EVERY_KEY = b"*"
+
+KeyTest = Callable[[bytes], bool]
 
 
 class Reason(IntEnum):
@@ -108,9 +112,17 @@ def key_patterns(user: User, request: AccessRequest, access: Access) -> list[byt
     for selector in user.selectors:
         if selector.all_commands or request.is_command_allowed_by(selector):
             if selector.all_keys:
-                return [b"*"]
+                return [EVERY_KEY]
             patterns += [pattern for pattern, given in selector.keys.items() if access in given]
     return patterns
+
+
+def key_test(patterns: Sequence[bytes], also: KeyTest | None) -> KeyTest | None:
+    """Return a test for the keys that match one of the patterns and pass `also`, or None if all do."""
+    if EVERY_KEY in patterns:
+        return also
+    matchers = list(map(compile_glob, patterns))
+    return lambda key: any(matches(key) for matches in matchers) and (also is None or also(key))
 
 
 @cache

@@ -6,6 +6,7 @@
 - `migrate` is the source's side of MIGRATE, and `imported_keys` is the target's.
 - `single_shard/` serves plain clients and answers as a Sentinel.
 - `migration/` moves whole slots atomically.
+- `shard_queries/` runs a command on all shards and merges the answers.
 
 These modules may import `shoal.cluster` and the parts of a server, but not `Server`.
 """

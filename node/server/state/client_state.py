@@ -38,6 +38,7 @@ class BlockReason(Enum):
     RUNTIME = "runtime"
     KEYS = "keys"
     SCRIPT = "script"
+    SHARDS = "shards"
 
 
 @dataclass(slots=True)

@@ -14,16 +14,24 @@ from shoal.cluster.state.view import Node
 from shoal.node.resp.writer import encode_command
 from shoal.node.server.cluster.migration.job import WAIT, MigrationError, Steps
 from shoal.node.server.cluster.settings import migrates_over_tls
+from shoal.node.server.config.config import Config
 from shoal.node.server.state.context import ServerContext
 from shoal.node.server.state.effects import ClosePeerLink, OpenPeerLink, SendToPeer
 
 MAX_UNSENT_BYTES = 1024 * 1024
 MIN_REPLY_TIMEOUT_MS = 2000
+_LOOPBACK = {"*": "127.0.0.1", "0.0.0.0": "127.0.0.1", "::*": "::1", "::": "::1"}
 
 
 def reply_timeout_ms(context: ServerContext) -> int:
     """How long another node may take to reply."""
     return max(context.config.cluster_node_timeout, MIN_REPLY_TIMEOUT_MS)
+
+
+def own_credentials(config: Config) -> tuple[bytes, ...]:
+    """The arguments of AUTH: those that a replica would use, or else this node's own password."""
+    texts = (config.masteruser, config.masterauth) if config.masterauth else (config.requirepass,)
+    return tuple(text.encode("utf-8", "surrogateescape") for text in texts if text)
 
 
 class PeerLink:
@@ -36,6 +44,8 @@ class PeerLink:
         self._reader = hiredis.Reader()
         self.input: deque[object] = deque()
         """The replies or messages that have arrived."""
+        self.partial_bytes = 0
+        """About how much of the next one has arrived."""
         self.unsent_bytes = 0
         self.error: str | None = None
         """Why the connection has ended, if it has."""
@@ -44,9 +54,11 @@ class PeerLink:
 
     def received(self, data: bytes) -> None:
         self._reader.feed(data)
+        self.partial_bytes += len(data)
         try:
             while (reply := self._reader.gets()) is not False:
                 self.input.append(reply)
+                self.partial_bytes = 0
         except (hiredis.ProtocolError, TypeError) as error:  # TypeError: a map with an unhashable key
             self.closed(str(error))
 
@@ -87,12 +99,8 @@ class PeerLink:
         return self.input.popleft()
 
     def log_in(self, credentials: tuple[bytes, ...] = ()) -> Steps:
-        """Authenticate with `credentials`, or as a replica would, or with this node's own password."""
-        config = self._context.config
-        if not credentials:
-            texts = (config.masteruser, config.masterauth) if config.masterauth else (config.requirepass,)
-            credentials = tuple(text.encode("utf-8", "surrogateescape") for text in texts if text)
-        if credentials:
+        """Authenticate with `credentials`, or with this node's own."""
+        if credentials := credentials or own_credentials(self._context.config):
             reply = yield from self.call(encode_command((b"AUTH", *credentials)))
             if isinstance(reply, hiredis.ReplyError) and "without any password" not in str(reply):
                 raise MigrationError(f"Failed to AUTH to {self.peer.id}: {reply}")
@@ -106,16 +114,33 @@ class PeerLinks:
         self._ids = count(1)
         self.by_id: dict[int, PeerLink] = {}
 
+    def connect(self, peer: Node) -> PeerLink:
+        link = PeerLink(self._context, next(self._ids), peer)
+        self.by_id[link.id] = link
+        self._context.effects.append(OpenPeerLink(link.id, *self._address_of(peer)))
+        return link
+
+    def close(self, link: PeerLink) -> None:
+        """Output that is still unsent is dropped."""
+        del self.by_id[link.id]
+        self._context.effects.append(ClosePeerLink(link.id))
+
     @contextmanager
     def open(self, peer: Node) -> Iterator[PeerLink]:
-        """Connect for the duration of the block. Output that is unsent at its end is dropped."""
-        context = self._context
-        link = PeerLink(context, next(self._ids), peer)
-        self.by_id[link.id] = link
-        port = port_of(peer, tls=migrates_over_tls(context.config))
-        context.effects.append(OpenPeerLink(link.id, peer.ip, port))
+        """Connect for the duration of the block."""
+        link = self.connect(peer)
         try:
             yield link
         finally:
-            del self.by_id[link.id]
-            context.effects.append(ClosePeerLink(link.id))
+            self.close(link)
+
+    def _address_of(self, peer: Node) -> tuple[str, int]:
+        """The address that a node announces may work only from outside, so it reaches itself by another."""
+        config = self._context.config
+        uses_tls = migrates_over_tls(config)
+        if not peer.is_myself:
+            return peer.ip, port_of(peer, tls=uses_tls)
+        host = peer.ip
+        if config.cluster_announce_ip or not host:
+            host = next(iter(config.bind), "*").removeprefix("-")
+        return _LOOPBACK.get(host, host), config.tls_port if uses_tls else config.port

@@ -1,0 +1,117 @@
+"""The connections on which queries reach the primaries. They stay open, and requests are pipelined."""
+
+from __future__ import annotations
+
+from collections import deque
+
+import hiredis
+
+from shoal.cluster.state.view import Node
+from shoal.node.resp.writer import encode_commands
+from shoal.node.server.cluster.migration.peer_links import PeerLinks, own_credentials, reply_timeout_ms
+from shoal.node.server.cluster.shard_queries.gathering import Request, address_of, is_working_primary
+from shoal.node.server.cluster.shard_queries.scope import Scope
+from shoal.node.server.state.context import ServerContext
+
+
+class Channel:
+    """One connection. Each request is two commands: its scope, and the query.
+
+    No request leaves before the node has accepted an empty scope. A server without scopes would otherwise run
+    the query for all of its keys, whatever the client's ACL rules.
+    """
+
+    def __init__(self, context: ServerContext, links: PeerLinks, node: Node) -> None:
+        self._context, self._node = context, node
+        self.link = links.connect(node)
+        self._requests: deque[tuple[Request, int]] = deque()
+        """Those without a reply, each with its time."""
+        self._error: str | None = None
+        credentials = own_credentials(context.config)
+        greeting = [[b"AUTH", *credentials]] if credentials else []
+        greeting += [[b"HELLO", b"3"], Scope().command(node.id)]
+        self._greeting_replies = len(greeting)
+        self.link.send(encode_commands(greeting))
+
+    def ask(self, request: Request) -> None:
+        self._requests.append((request, self._context.keyspace.steady_ms))
+        if not self._greeting_replies:
+            self._send(request)
+
+    def _send(self, request: Request) -> None:
+        self.link.send(
+            encode_commands((request.scope.command(self._node.id), request.gathering.query.command))
+        )
+
+    def advance(self) -> bool:
+        """Pass on the replies. Returns False if the connection has failed, and its requests with it."""
+        replies, now_ms = self.link.input, self._context.keyspace.steady_ms
+        if self._greeting_replies:
+            self._read_greeting()
+        while len(replies) >= 2 and self._requests and not self._greeting_replies:
+            (request, _), accepted, reply = self._requests.popleft(), replies.popleft(), replies.popleft()
+            if isinstance(accepted, hiredis.ReplyError):
+                request.gathering.failed(request, self._refusal(accepted), now_ms)
+            elif isinstance(reply, hiredis.ReplyError):
+                is_denied = str(reply).startswith("NOPERM ")
+                request.gathering.failed(request, self._refusal(reply) if is_denied else str(reply), now_ms)
+            else:
+                request.gathering.received(request, reply, now_ms)
+        if (error := self._error or self._find_problem(now_ms)) is None:
+            return True
+        for request, _ in self._requests:
+            request.gathering.failed(request, error, now_ms)
+        return False
+
+    def _read_greeting(self) -> None:
+        while self._greeting_replies and self.link.input:
+            reply = self.link.input.popleft()
+            if isinstance(reply, hiredis.ReplyError) and "without any password" not in str(reply):
+                self._error = self._refusal(reply)
+                return
+            self._greeting_replies -= 1
+        if not self._greeting_replies:
+            for request, _ in self._requests:
+                self._send(request)
+
+    def _refusal(self, reply: hiredis.ReplyError) -> str:
+        """The client must not take the error for one about itself."""
+        address, text = address_of(self._node), str(reply)
+        if text.startswith("ERR unknown command"):
+            return f"ERR {address} runs a server that cannot answer a query for all shards"
+        if text.startswith(("NOAUTH ", "NOPERM ", "WRONGPASS ")):
+            return f"ERR {address} refuses this node's masteruser and masterauth: {text}"
+        return f"TRYAGAIN {address} refuses the query: {text}"
+
+    def _find_problem(self, now_ms: int) -> str | None:
+        context, node, address = self._context, self._node, address_of(self._node)
+        assert context.cluster is not None
+        if self.link.error is not None:
+            return f"TRYAGAIN {address} is unreachable: {self.link.error}"
+        if not is_working_primary(node) or context.cluster.view.nodes.get(node.id) is not node:
+            return f"TRYAGAIN {address} is no longer a working primary"
+        if self.link.partial_bytes > context.config.client_query_buffer_limit:
+            return f"ERR The answer of {address} exceeds client-query-buffer-limit"
+        if self._requests:
+            oldest, asked_ms = self._requests[0]
+            if oldest.gathering.is_abandoned and now_ms - asked_ms > reply_timeout_ms(context):
+                return f"TRYAGAIN {address} does not reply"
+        return None
+
+
+class Channels:
+    """Writes have their own connection to each node, because a pause holds them and all that follows."""
+
+    def __init__(self, context: ServerContext, links: PeerLinks) -> None:
+        self._context, self._links = context, links
+        self._channels: dict[tuple[Node, bool], Channel] = {}
+
+    def ask(self, request: Request, *, is_write: bool) -> None:
+        if (request.node, is_write) not in self._channels:
+            self._channels[request.node, is_write] = Channel(self._context, self._links, request.node)
+        self._channels[request.node, is_write].ask(request)
+
+    def advance(self) -> None:
+        for key, channel in list(self._channels.items()):
+            if not channel.advance():
+                self._links.close(self._channels.pop(key).link)

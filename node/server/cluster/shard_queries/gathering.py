@@ -1,0 +1,163 @@
+"""One query, from its first requests until every slot has been answered.
+
+How it arises: the shards answer at different moments, and slots and keys move in between.
+Why it matters: if each shard answered for whatever it has, a key would count twice or not at all.
+The rule: each slot is in one request at a time. A shard says which of the slots it has covered, and the rest
+is asked again. The source of an open slot also lists its keys. The target is asked only after that, and
+leaves them out.
+Why it is right: the keys of an open slot move only from the source to the target. So a key that the source
+did not list was already on the target, and is still there when the target answers.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Any, NamedTuple
+
+from shoal.cluster.slot_sets import ALL_SLOTS, bitmap_to_bits, bits_of, slots_of, without
+from shoal.cluster.state.view import ClusterView, Node
+from shoal.node.commands.shard_query import Answers, ShardQuery
+from shoal.node.resp.replies import CommandError
+from shoal.node.server.cluster.shard_queries.scope import Scope
+
+FIRST_RETRY_MS, MAX_RETRY_MS = 2, 100
+TRANSIENT_ERRORS = ("BUSY ", "CLUSTERDOWN ", "LOADING ", "MASTERDOWN ", "READONLY ", "TRYAGAIN ")
+NOT_SERVED = "CLUSTERDOWN Hash slot not served"
+
+
+class Request(NamedTuple):
+    gathering: Gathering
+    node: Node
+    scope: Scope
+
+
+class Gathering:
+    """Decides whom to ask, and collects the answers. The caller moves the requests."""
+
+    def __init__(
+        self, query: ShardQuery, readable: Sequence[bytes], writable: Sequence[bytes], deadline_ms: int
+    ) -> None:
+        self.query, self.deadline_ms = query, deadline_ms
+        self._patterns = readable, writable
+        self.answers = Answers()
+        self.error: CommandError | None = None
+        """Why an answer is missing for good."""
+        self.is_abandoned = False
+        """Whether nobody waits for the answers any more."""
+        self.retry_at_ms, self._retry_ms = 0, FIRST_RETRY_MS
+        self._unasked = ALL_SLOTS
+        self._asked: list[Node] = []
+        """The nodes that owe an answer."""
+        self._targets: dict[int, str] = {}
+        """The unasked slots whose source has just answered, each with the id of its target."""
+        self._answered_keys: dict[int, list[bytes]] = {}
+        self._problem = ""
+        """Why the last request has to be repeated."""
+
+    @property
+    def is_done(self) -> bool:
+        has_failed = self.error is not None and not self.query.allows_partial
+        return has_failed or not (self._unasked or self._asked)
+
+    @property
+    def must_retry(self) -> bool:
+        return bool(self._unasked)
+
+    # --- asking ------------------------------------------------------------------------------------
+
+    def next_requests(self, view: ClusterView, now_ms: int) -> list[Request]:
+        """Return the requests that are due. Each must end in `received` or `failed`."""
+        if self.is_done or not self._unasked:
+            return []
+        requests = self._ask_targets(view)
+        if now_ms >= self.retry_at_ms:
+            requests += self._ask_owners(view, now_ms) if self.query.by_slot else self._ask_primaries(view)
+        self._asked += [request.node for request in requests]
+        return requests
+
+    def _ask_targets(self, view: ClusterView) -> list[Request]:
+        slots_by_target: dict[Node, list[int]] = {}
+        for slot, node_id in self._targets.items():
+            if (node := view.nodes.get(node_id)) is not None and is_working_primary(node):
+                slots_by_target.setdefault(node, []).append(slot)
+        self._targets.clear()  # the others return to their owners, which know the target's successor
+        return [self._take(node, bits_of(slots), is_asking=True) for node, slots in slots_by_target.items()]
+
+    def _ask_owners(self, view: ClusterView, now_ms: int) -> list[Request]:
+        requests = []
+        if unassigned := without(self._unasked, view.assigned_bits):
+            self._unasked ^= unassigned
+            self._give_up(CommandError(NOT_SERVED))
+        for node in view.nodes.values():
+            if node.slot_count and (slots := node.slot_bits & self._unasked):
+                if is_working_primary(node):
+                    requests.append(self._take(node, slots))
+                elif self.query.allows_partial or all(replica.fail for replica in node.replicas):
+                    self._unasked ^= slots
+                    self._give_up(CommandError(f"CLUSTERDOWN The shard of {address_of(node)} is down"))
+                else:
+                    self._retry(slots, f"{address_of(node)} has failed", now_ms)
+        return requests
+
+    def _ask_primaries(self, view: ClusterView) -> list[Request]:
+        self._unasked = 0
+        for node in view.nodes.values():
+            if node.slot_count and not is_working_primary(node):
+                self._give_up(CommandError(f"CLUSTERDOWN The shard of {address_of(node)} is down"))
+        return [self._take(node, 0) for node in view.nodes.values() if is_working_primary(node)]
+
+    def _take(self, node: Node, slots: int, *, is_asking: bool = False) -> Request:
+        self._unasked = without(self._unasked, slots)
+        answered = [key for slot, keys in self._answered_keys.items() if slots >> slot & 1 for key in keys]
+        return Request(self, node, Scope(slots, is_asking, *self._patterns, answered))
+
+    # --- outcomes ----------------------------------------------------------------------------------
+
+    def received(self, request: Request, reply: Any, now_ms: int) -> None:
+        """Take what `Scope.answer` has returned on the shard."""
+        self._asked.remove(request.node)
+        if not self.query.by_slot:
+            self.answers.append(reply)
+            return
+        try:
+            bitmap, open_slots, answer = reply
+            covered = bitmap_to_bits(bitmap) & request.scope.slots
+            for slot, target, keys in open_slots:
+                self._unasked |= covered & 1 << slot
+                self._targets[slot] = target.decode("latin-1")
+                self._answered_keys.setdefault(slot, []).extend(keys)
+        except (TypeError, ValueError, AttributeError):
+            self._give_up(CommandError(f"ERR {address_of(request.node)} has sent an invalid answer"))
+            return
+        if covered:
+            self.answers.append(answer)
+        if left := request.scope.slots ^ covered:
+            self._retry(left, f"{address_of(request.node)} cannot serve slot {next(slots_of(left))}", now_ms)
+
+    def failed(self, request: Request, error: str, now_ms: int) -> None:
+        """Take the error reply of a shard, or one that describes a problem of its connection."""
+        self._asked.remove(request.node)
+        if error.startswith(TRANSIENT_ERRORS) and self.query.by_slot and not self.query.allows_partial:
+            self._retry(request.scope.slots, error.removeprefix("TRYAGAIN "), now_ms)
+        else:
+            self._give_up(CommandError(error))
+
+    def time_out(self) -> None:
+        problem = self._problem or f"no reply from {', '.join(map(address_of, self._asked[:3]))}"
+        self._give_up(CommandError(f"TRYAGAIN Not all shards have answered in time: {problem}"))
+
+    def _retry(self, slots: int, problem: str, now_ms: int) -> None:
+        self._unasked |= slots
+        self._problem, self.retry_at_ms = problem, now_ms + self._retry_ms
+        self._retry_ms = min(2 * self._retry_ms, MAX_RETRY_MS)
+
+    def _give_up(self, error: CommandError) -> None:
+        self.error, self.answers.is_complete = self.error or error, False
+
+
+def is_working_primary(node: Node) -> bool:
+    return node.is_primary and not (node.fail or node.noaddr)
+
+
+def address_of(node: Node) -> str:
+    return f"{node.ip}:{node.tcp_port or node.tls_port}"

@@ -1,0 +1,1 @@
+"""Commands that ask all shards, on simulated clusters."""
