@@ -10,6 +10,7 @@ from shoal.lazy_dataclasses import dataclass
 from shoal.node.commands.shard_query import Answers, ShardQuery
 from shoal.node.dataset.database import Database
 from shoal.node.dataset.keyspace import Keyspace
+from shoal.node.dataset.subscriptions import IndexFactory
 from shoal.node.dataset.types.compact_encodings import EncodingLimits
 from shoal.node.dataset.types.module_values import DATA_CLASSES, ModuleData
 from shoal.node.resp.replies import NULL_ARRAY, CommandError, Reply
@@ -121,6 +122,11 @@ class Call:
         """Record a change to such data, so that the command is propagated and its indexes are built."""
         self.keyspace.set_module_data(self.keyspace.module_data)
         self.keyspace.changes += 1
+
+    def refill_index(self, factory: IndexFactory) -> None:
+        """Give the index of each database all keys again, after a change to what it takes from them."""
+        for database in self.keyspace.databases:
+            database.fill_index(factory)
 
     def may_answer_with(self, elements: int) -> bool:
         """Whether a reply of this many elements fits the client's output limit.

@@ -88,14 +88,16 @@ class Indexes:
 
     # --- whole indexes -----------------------------------------------------------------------------
 
-    def add(self, factory: IndexFactory, key_count: int) -> KeyIndex:
-        """Create an index. If the store has keys, call `fill_one` until it is complete."""
+    def add(self, factory: IndexFactory) -> KeyIndex:
         index = factory()
         self._entries[factory] = _Entry(index)
-        if key_count:
-            self.filling[factory] = _Scan(key_count)
         self.refresh()
         return index
+
+    def begin_filling(self, factory: IndexFactory, key_count: int) -> None:
+        """Start a scan, or start it again. Call `fill_one` until it is complete."""
+        if key_count:
+            self.filling[factory] = _Scan(key_count)
 
     def drop(self, factory: IndexFactory) -> None:
         self.filling.pop(factory, None)

@@ -97,6 +97,8 @@ class KeyIndex:
     prefixes: Collection[bytes] = (b"",)
     types: tuple[type, ...] | None = None
     """The classes of the values to index, or None for all."""
+    reads_existing_keys = True
+    """If False, a new index gets only the keys that are written or loaded later."""
     fills_in_background = False
     """Whether a new index gets the existing keys in short steps. See `Database.index_progress`."""
 

@@ -95,12 +95,15 @@ class StoredKeys:
                 self.keyspace.discarded_values.add_index(index, self.keyspace.data_bytes)
         for factory in wanted:
             if factory not in indexes.by_factory:
-                self._add_index(factory)
+                index = indexes.add(factory)
+                index.slots_hidden(self._hidden)
+                if index.reads_existing_keys:
+                    self.fill_index(factory)
 
-    def _add_index(self, factory: IndexFactory) -> None:
-        index = self.indexes.add(factory, len(self))
-        index.slots_hidden(self._hidden)
-        if index.fills_in_background and len(self) > MAX_KEYS_FILLED_AT_ONCE:
+    def fill_index(self, factory: IndexFactory) -> None:
+        """Give an index all present keys, whether or not it has them already."""
+        self.indexes.begin_filling(factory, len(self))
+        if self.index_of(factory).fills_in_background and len(self) > MAX_KEYS_FILLED_AT_ONCE:
             self.keyspace.fills_indexes = True
         else:
             while factory in self.indexes.filling:

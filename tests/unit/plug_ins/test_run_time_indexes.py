@@ -168,3 +168,14 @@ def test_a_full_sync_brings_the_index_and_its_memory():
         pair.replica.begin_turn(pair.replica.keyspace.now_ms)
     assert pair.replica.keyspace.databases[0].indexes.data_bytes == 600 * ENTRY_BYTES
     check(pair.replica.keyspace)
+
+
+def test_an_index_can_skip_the_existing_keys_and_get_them_later(monkeypatch):
+    monkeypatch.setattr(Sized, "reads_existing_keys", False)
+    client = World().client()
+    fill(client, 3)
+    client("TOY.INDEX", "on")
+    client("SET", "doc:new", 1)
+    assert client.session.db.index_of(Sized).digests.keys() == {b"doc:new"}
+    client.session.refill_index(Sized)
+    assert len(client.session.db.index_of(Sized).digests) == 4
