@@ -287,7 +287,7 @@ class RdbReader:
         _, when = source.length(), source.length()
         import_type(name)
         cls = DATA_CLASSES.get((name, when == AFTER_KEYS))
-        if cls is None:
+        if cls is None or (cls.skips_other_versions and version not in cls.versions):
             self._events.append(SkippedData(name))
             self._is_skipping = True
         else:

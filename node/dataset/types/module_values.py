@@ -137,6 +137,8 @@ class ModuleData(Saved):
 
     follows_keys: ClassVar[bool] = False
     """Whether a file has it after the keys instead of before them."""
+    skips_other_versions: ClassVar[bool] = False
+    """Whether a file with an unknown version of it loads without this data. Otherwise it is refused."""
 
     @abstractmethod
     def commands(self) -> Iterator[Command]:
