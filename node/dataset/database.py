@@ -195,8 +195,10 @@ class Database(StoredKeys):
         return any(keys.has_value(b"") for keys in filters)
 
     def _put(self, key: bytes, value: Value, expiry_ms: int | None) -> None:
-        if type(value) not in VALUE_TYPES:
+        if (kind := VALUE_TYPES.get(type(value))) is None:
             raise unregistered(value)
+        if kind.stored is not None:
+            kind.stored(value, self, key)
         keyspace = self.keyspace
         if keyspace.snapshots:
             self.save_for_snapshots(key)
@@ -209,8 +211,10 @@ class Database(StoredKeys):
 
     def replace(self, key: bytes, value: Value) -> None:
         """Change only the value of a key that was just found. Call `changed` afterwards."""
-        if type(value) not in VALUE_TYPES:
+        if (kind := VALUE_TYPES.get(type(value))) is None:
             raise unregistered(value)
+        if kind.stored is not None:
+            kind.stored(value, self, key)
         if self.keyspace.snapshots:
             self.save_for_snapshots(key)
         if self.indexes.filters:

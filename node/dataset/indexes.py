@@ -74,6 +74,8 @@ class Indexes:
         self.data_bytes = 0
         """The memory of all indexes. Each change of it is also added to the account."""
         self._entries = {factory: _Entry(factory()) for factory in factories}
+        self.on_demand: list[IndexFactory] = []
+        """The indexes that came with the first value of their type."""
         self.filling: dict[IndexFactory, _Scan] = {}
         """The indexes that still lack some of the older keys."""
         self.refresh()

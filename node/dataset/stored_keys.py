@@ -73,6 +73,16 @@ class StoredKeys:
         """Return an index of the present keys. Do not keep it: a flush or SWAPDB replaces it."""
         return cast(Index, self.indexes.by_factory[factory])
 
+    def use_index(self, factory: Callable[[], Index]) -> Index:
+        """Like `index_of`, but adds the index if it is missing. It then starts without keys.
+
+        A type calls this from `ModuleValue.stored`, so that databases without its values pay nothing.
+        """
+        if factory not in self.indexes.by_factory:
+            self.indexes.on_demand.append(factory)
+            self.indexes.add(factory).slots_hidden(self._hidden)
+        return self.index_of(factory)
+
     def index_progress(self, factory: IndexFactory) -> float:
         """Return the share of the existing keys that a new index has read. Only a complete one has 1.0."""
         scan = self.indexes.filling.get(factory)
@@ -88,7 +98,7 @@ class StoredKeys:
 
     def build_indexes(self) -> None:
         """Bring the indexes in line with the keyspace's factories."""
-        wanted, indexes = dict.fromkeys(self._index_factories()), self.indexes
+        wanted, indexes = dict.fromkeys(self._index_factories() + self.indexes.on_demand), self.indexes
         for factory, index in indexes.by_factory.items():
             if factory not in wanted:
                 indexes.drop(factory)

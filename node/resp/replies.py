@@ -8,7 +8,7 @@ into bytes, so a command never knows which protocol its client speaks.
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from typing import TypeAlias
 
 from shoal.lazy_dataclasses import dataclass
@@ -45,6 +45,15 @@ class FramedBulkStrings:
     def __iter__(self) -> Iterator[bytes]:
         """Decode the strings, for callers such as scripts that read the reply."""
         return iter(unframe(b"".join(self.parts), self.count))
+
+
+class Encodable:
+    """A long reply that encodes itself faster than its parts would be. `encode` gets the protocol, 2 or 3."""
+
+    __slots__ = ("encode",)
+
+    def __init__(self, encode: Callable[[int], bytes]) -> None:
+        self.encode = encode
 
 
 class Decimal(bytes):
@@ -170,6 +179,7 @@ Reply: TypeAlias = (
     | NullArray
     | NoReply
     | FramedBulkStrings
+    | Encodable
     | SetReply
     | Pairs
     | PairList

@@ -2,12 +2,15 @@
 
 from __future__ import annotations
 
+from typing import cast
+
 from shoal.node.commands.call import Call
 from shoal.node.commands.options import SYNTAX_ERROR, parse_database
 from shoal.node.commands.registry import command
 from shoal.node.commands.spec import Arg, Flag, KeyUse, all_keys, key_arg, key_at, one_key, token
 from shoal.node.dataset.database import Database
 from shoal.node.dataset.types.lazy_freeing import counts_as_lazy
+from shoal.node.dataset.types.module_values import ModuleValue
 from shoal.node.dataset.types.values import Value, copy_value, type_name
 from shoal.node.resp.replies import OK, CommandError, Reply, Status
 
@@ -159,6 +162,9 @@ def renamenx(call: Call, key: bytes, new_key: bytes) -> Reply:
 
 
 def _rename(db: Database, key: bytes, new_key: bytes, value: Value) -> None:
+    if isinstance(value, ModuleValue):
+        value.renaming(db, key, new_key)
+        value = cast(Value, db.stored(key))  # a change during a snapshot makes a copy
     expiry = db.expiry(key)
     db.delete(key)
     place(db, new_key, value, expiry)

@@ -119,6 +119,17 @@ class ModuleValue(Saved):
         """
         return []
 
+    def stored(self, db: Any, key: bytes) -> None:
+        """Called with the `Database` when the value is about to be stored, loaded, restored, copied or moved.
+
+        It may call `Database.use_index`. It may adapt a new value to its key, but must not use other keys.
+        """
+        return
+
+    def renaming(self, db: Any, key: bytes, new_key: bytes) -> None:
+        """Called with the `Database` before RENAME moves the value. It may change keys as a command does."""
+        return
+
     def break_cycles(self) -> None:
         """Unlink parts that refer to each other. It is called when the last reference to the value goes.
 
@@ -215,6 +226,7 @@ def _register_value(name: str, cls: type[ModuleValue]) -> None:
         check=cls.check,
         may_be_empty=True,
         pieces=cls.pieces,
+        stored=None if cls.stored is ModuleValue.stored else cls.stored,
         saves_while_changing=cls.saves_while_changing,
     )
     register(value_type, cls)

@@ -43,6 +43,8 @@ class ValueType(Generic[V]):
     """Into how many nodes Redis would pack the elements, if it does. See `lazy_freeing.py`."""
     pieces: Callable[[V], list[object]] = no_pieces
     """Returns references to the value's memory, each quick to free. See `storage/discarded_values.py`."""
+    stored: Callable[[V, Any, bytes], None] | None = None
+    """Gets a value with its database and key, just before it is stored there."""
 
 
 VALUE_TYPES: dict[type, ValueType[Any]] = {}
