@@ -28,6 +28,9 @@ def parse_arguments() -> argparse.Namespace:
     parser.add_argument("--seconds", type=int, default=DEFAULT_SECONDS, help="simulated seconds of faults")
     parser.add_argument("--durable", action="store_true", help="use durable mode for all seeds, not a share")
     parser.add_argument("--full", action="store_true", help="run all seeds at maxmemory, not a share")
+    parser.add_argument(
+        "--small", action="store_true", help="use one or two shards for all seeds, not a share"
+    )
     parser.add_argument("--jobs", type=int, default=os.cpu_count(), help="how many processes to use")
     parser.add_argument("--seed", type=int, help="run this one only and print its trace")
     parser.add_argument("--trace", type=int, default=60, help="how many last lines of it; 0 prints all")
@@ -84,7 +87,12 @@ def find_bugs(pool: Executor, settings: Settings) -> int:
 def main() -> int:
     arguments = parse_arguments()
     settings = Settings(
-        arguments.seconds, arguments.durable, arguments.plant, arguments.focus, arguments.full
+        arguments.seconds,
+        arguments.durable,
+        arguments.plant,
+        arguments.focus,
+        arguments.full,
+        arguments.small,
     )
     if arguments.seed is not None:
         result = settings.run(arguments.seed, keeps_trace=True)

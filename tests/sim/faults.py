@@ -242,10 +242,10 @@ class Faults:
 
 
 def _serves_with_others(node: Node) -> bool:
-    return node.server.gates.cluster_ok and node.view.size > 1
+    return node.server.gates.cluster_ok and len(node.view.voter_ids) > 1
 
 
 def _risks_early_failover(node: Node) -> bool:
     me, server = node.view.myself, node.server
-    is_replaceable = me.owns_slots and bool(me.replicas) and node.view.size > 2
+    is_replaceable = me.owns_slots and bool(me.replicas) and len(node.view.voter_ids) > 2
     return server.gates.cluster_ok and is_replaceable and server.config.cluster_fast_failover != "no"

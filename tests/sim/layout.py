@@ -13,11 +13,16 @@ from shoal.cluster.state.view import SavedConfig, SavedNode
 from tests.sim.nodes.node import BUS_PORT, PORT, Node
 
 
-def write_nodes_conf(shards: Sequence[Sequence[Node]], small_shard: Sequence[int], rng: Random) -> None:
-    """The slots are divided equally, unless `small_shard` lists those of the last shard."""
-    count, few = len(shards) - bool(small_shard), bits_of(small_shard)
+def write_nodes_conf(
+    shards: Sequence[Sequence[Node]], small_shard: Sequence[int], rng: Random, empty: int = 0
+) -> None:
+    """The slots are divided equally, unless `small_shard` lists those of the last shard that has any.
+
+    The last `empty` shards have none.
+    """
+    count, few = len(shards) - empty - bool(small_shard), bits_of(small_shard)
     ranges = [(SLOT_COUNT * at // count, SLOT_COUNT * (at + 1) // count - 1) for at in range(count)]
-    slot_sets = [*(ranges_to_bits([each]) & ~few for each in ranges), few]
+    slot_sets = [*(ranges_to_bits([each]) & ~few for each in ranges), few, *[0] * empty]
     epochs = [rng.choice([1, 1, 2]), *range(2, len(shards) + 1)]  # sometimes with a collision
     saved: dict[Node, SavedNode] = {}
     for number, shard in enumerate(shards):

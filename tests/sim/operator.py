@@ -41,9 +41,8 @@ class Operator:
         return [node for node in self._world.nodes if self._is_spare_wanted or node is not self._world.spare]
 
     def primaries(self) -> list[Node]:
-        return [
-            node for node in self._responsive() if node.view.myself.is_primary and len(node.view.nodes) > 1
-        ]
+        nodes = [node for node in self._responsive() if node not in self._world.witnesses]
+        return [node for node in nodes if node.view.myself.is_primary and len(node.view.nodes) > 1]
 
     def _responsive(self) -> list[Node]:
         return [node for node in self.members if node.is_responsive]
@@ -168,28 +167,60 @@ class Operator:
     def reshard_atomically(self) -> None:
         self._reshard(reshard.move_atomically)
 
-    def _reshard(self, move: Callable[..., Script]) -> None:
-        """Move a few slots. Sometimes a second tool moves others on from the first one's target meanwhile."""
+    def grow(self) -> None:
+        """Give a primary its first slot."""
+        primaries = self._movable_primaries()
+        if empty := [node for node in primaries if not node.view.myself.slot_count]:
+            slots = [(node, slot) for node in primaries for slot in BUSY_SLOTS if owns(node, slot)]
+            if slots := [each for each in slots if not self._is_moving(each[1])]:
+                source, slot = self._rng.choice(slots)
+                self._resize(source, self._rng.choice(empty), [slot])
 
-        def run(source: Node, target: Node, slots: list[int]) -> Script:
+    def shrink(self) -> None:
+        """Take the last few slots from a primary."""
+        owners = sorted(self._movable_primaries(), key=lambda node: node.view.myself.slot_count)
+        owners = [node for node in owners if node.view.myself.slot_count]
+        if len(owners) > 1 and owners[0].view.myself.slot_count <= len(BUSY_SLOTS):
+            slots = list(owners[0].view.myself.slots())
+            if not any(map(self._is_moving, slots)):
+                self._resize(owners[0], owners[-1], slots)
+
+    def _resize(self, source: Node, target: Node, slots: list[int]) -> None:
+        move = self._rng.choice(
+            [reshard.move_atomically, partial(reshard.move_by_key, pause=lambda *ends: 1)]
+        )
+        self._move(move, source, target, slots)
+
+    def _move(self, move: Callable[..., Script], source: Node, target: Node, slots: list[int]) -> None:
+        def run() -> Script:
             self._moving.update(slots)
             try:
                 yield from move(self._world, source, target, slots)
             finally:
                 self._moving.difference_update(slots)
 
+        self.scripts.start(run())
+        self._world.clients.bursts(3)
+        self._sabotage([source, target], round_trips=10)
+
+    def _movable_primaries(self) -> list[Node]:
+        """The primaries that can give or take slots now."""
         if not self._agree_on_owners():
-            return
+            return []
         needed = self._options.durable_replicas
         primaries = [node for node in self.primaries() if len(self._replicas_of(node)) >= needed]
-        primaries = [node for node in primaries if node not in self._resetting]
+        return [node for node in primaries if node not in self._resetting]
+
+    def _reshard(self, move: Callable[..., Script]) -> None:
+        """Move a few slots. Sometimes a second tool moves others on from the first one's target meanwhile."""
+        if not self._agree_on_owners():
+            return
+        primaries = self._movable_primaries()
         route = self._rng.sample(primaries, min(len(primaries), self._rng.choice([2, 2, 3])))
         for source, target in pairwise(route):
             free = [slot for slot in BUSY_SLOTS if owns(source, slot) and not self._is_moving(slot)]
             if slots := self._rng.sample(free, min(len(free), self._rng.randint(1, MAX_SLOTS))):
-                self.scripts.start(run(source, target, slots))
-                self._world.clients.bursts(3)
-                self._sabotage([source, target], round_trips=10)
+                self._move(move, source, target, slots)
 
     def _agree_on_owners(self) -> bool:
         slot_maps = [

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from random import Random
 from typing import Any
 
@@ -12,6 +12,7 @@ from tests.sim.filler import FULL_DIRECTIVES
 DEFAULT_SECONDS = 10
 DURABLE_SHARE = 0.3
 FULL_SHARE = 0.25
+SMALL_SHARE = 0.25
 MIN_TIMEOUT_MS, MAX_TIMEOUT_MS = 500, 60_000
 TICKS_PER_TIMEOUT = 4
 
@@ -37,6 +38,16 @@ FAULTS = (
 """Methods of `Faults`."""
 OPERATIONS = ("fail_over", "reshard_by_key", "reshard_atomically", "move_replica", "reset_replica", "save")
 """Methods of `Operator`."""
+SMALL_SHAPES = (
+    *[(1, 0, False)] * 4,
+    (2, 0, False),
+    (2, 1, False),
+    (2, 0, True),
+    *[(3, 1, False)] * 2,
+    (3, 1, True),
+    *[(3, 0, True)] * 2,
+)
+"""The number of shards, how many of them start without slots, and whether one has only a few."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -58,6 +69,16 @@ class Options:
     faults: tuple[str, ...]
     operations: tuple[str, ...]
     directives: dict[str, Any]
+    empty_shards: int = 0
+    """How many of the last shards start without slots."""
+    witnesses: int = 0
+    spare_has_directive: bool = True
+    """Whether the spare node has `cluster-replicas-vote` if the others do."""
+
+    @property
+    def is_small(self) -> bool:
+        """Whether the cluster has one or two shards at times, and all nodes then vote."""
+        return self.directives["cluster_replicas_vote"]
 
     @property
     def is_full(self) -> bool:
@@ -71,8 +92,44 @@ class Options:
 
 
 def draw_options(
-    seed: int, seconds: int = DEFAULT_SECONDS, *, durable: bool = False, full: bool = False
+    seed: int,
+    seconds: int = DEFAULT_SECONDS,
+    *,
+    durable: bool = False,
+    full: bool = False,
+    small: bool = False,
 ) -> Options:
+    options, rng = _draw_large(seed, seconds, durable=durable, full=full), Random(f"small {seed}")
+    return _make_small(options, rng) if rng.random() < SMALL_SHARE or small else options
+
+
+def _make_small(options: Options, rng: Random) -> Options:
+    """One or two shards. Some clusters can grow to three, and some start with a third that they lose."""
+    copies = options.durable_replicas
+    shards, empty, has_small_shard = rng.choice(SMALL_SHAPES)
+    if shards == 1:
+        replicas = [max(copies, 1) + rng.choice([0, 1, 1, 1, 2, 3 - copies])]
+    else:
+        replicas = [max(copies, 1) + (rng.random() < 0.3), max(copies, rng.random() < 0.7), copies][:shards]
+    witnesses = int(shards + sum(replicas) < 3 or rng.random() < 0.25)
+    resizes = ("grow", "shrink") * 3 if empty or has_small_shard else ()
+    has_spare = options.has_spare or (shards == 1 and rng.random() < 0.3)
+    return replace(
+        options,
+        replicas=tuple(map(int, replicas)),
+        empty_shards=empty,
+        has_small_shard=has_small_shard,
+        witnesses=witnesses,
+        has_spare=has_spare,
+        spare_has_directive=rng.random() < 0.5,
+        operation_every_ms=options.operation_every_ms // (2 if resizes else 1),
+        operations=(*options.operations, *resizes, *["change_spare"] * has_spare),
+        directives=options.directives
+        | {"cluster_replicas_vote": True, "cluster_allow_replica_migration": rng.random() < 0.4},
+    )
+
+
+def _draw_large(seed: int, seconds: int, *, durable: bool, full: bool) -> Options:
     """Each run has only some kinds of fault, so that rare combinations occur often in some runs."""
     rng = Random(f"options {seed}")
     copies = rng.choice([1, 1, 1, 1, 1, 2]) * (rng.random() < DURABLE_SHARE or durable)
@@ -111,6 +168,7 @@ def _draw_directives(rng: Random, timeout_ms: int, durable_replicas: int) -> dic
     timeout_s = max(timeout_ms // 1000, 1)
     return {
         "cluster_durable_replicas": durable_replicas,
+        "cluster_replicas_vote": False,
         "cluster_fast_failover": rng.choices(["auto", "yes", "no"], [5, 2, 3])[0],
         "cluster_node_timeout": timeout_ms,
         "cluster_ping_interval": rng.choice(

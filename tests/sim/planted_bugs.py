@@ -5,6 +5,8 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass, replace
+from functools import partial
+from types import SimpleNamespace
 from typing import TYPE_CHECKING
 
 from shoal.cluster import admin
@@ -24,12 +26,14 @@ from shoal.cluster.slot_sets import slots_of
 from shoal.cluster.state.markers import Keeping
 from shoal.cluster.state.unsaved import Unsaved
 from shoal.cluster.state.view import ClusterView
+from shoal.cluster.voters import agreement, selection
 from shoal.node.replication.history import History
 from shoal.node.runtime.disk.aof_appender import AofAppender
 from shoal.node.runtime.disk.nodes_file import NodesFile
 from shoal.node.runtime.network.reactor import Reactor
 from shoal.node.runtime.shutdown import ShutdownSequence
 from shoal.node.server.cluster.migration.exporter import Exporter
+from shoal.node.server.durable.confirmations import Confirmations
 from shoal.node.server.durable.held_replies import HeldReplies
 from shoal.node.server.eviction import Eviction
 from shoal.node.server.replication.marker_log import MarkerLog
@@ -82,6 +86,7 @@ def bug(
 ) -> Callable[[Plant], Plant]:
     """Register a bug, with the faults, operations and directives that provoke it."""
     directives.setdefault("cluster_durable_replicas", 0)
+    directives.setdefault("cluster_replicas_vote", False)
 
     def register(plant: Plant) -> Plant:
         BUGS[plant.__name__] = Bug(
@@ -357,6 +362,70 @@ def lead_a_shard_without_a_quorum(patch: MonkeyPatch) -> None:
 def trust_an_aof_without_fsync(patch: MonkeyPatch) -> None:
     patch.setattr(MarkerLog, "keeping", Keeping.AOF)
     patch.setattr(completeness, "REFRESH_MS", 60_000)
+
+
+# Clusters in which all nodes vote
+
+small_cluster_bug = partial(bug, cluster_replicas_vote=True)
+
+
+@small_cluster_bug("still serves", fault="isolation")
+def count_only_primaries_for_the_cluster_state(patch: MonkeyPatch) -> None:
+    patch.setattr(cluster_state, "_reaches_majority", lambda view, lost: not any(n.owns_slots for n in lost))
+
+
+@small_cluster_bug("need not overlap")
+def change_voters_in_one_step(patch: MonkeyPatch) -> None:
+    patch.setattr(agreement, "_next_groups", lambda voters, wanted: (wanted,))
+
+
+@small_cluster_bug("need not overlap", fault="isolation", operation="change_spare")
+def change_voters_without_a_majority(patch: MonkeyPatch) -> None:
+    patch.setattr(agreement, "_is_enough", lambda context, supporters: True)
+
+
+@small_cluster_bug("reported the voters", fault="power_failure")
+def report_voters_before_they_are_saved(patch: MonkeyPatch) -> None:
+    genuine = agreement._adopt
+
+    def adopt(context, voters):
+        barrier = context._barrier_at
+        genuine(context, voters)
+        context._barrier_at, context._save_needed = barrier, True
+
+    patch.setattr(agreement, "_adopt", adopt)
+
+
+@small_cluster_bug("against the sibling", operation="fail_over")
+def run_against_the_own_vote(patch: MonkeyPatch) -> None:
+    patch.setattr(election, "_reason_bound", _do_nothing)
+    patch.setattr(voting, "bound_to_sibling_ms", lambda context, candidate: 0)
+
+
+@small_cluster_bug("the voters remain", operation="shrink")
+def keep_the_primaries_as_voters_after_shrinking(patch: MonkeyPatch) -> None:
+    genuine = selection._should_all_vote
+
+    def should_all_vote(context, current):
+        return genuine(context, current) and (current or not context.view.current_epoch > 3)
+
+    patch.setattr(selection, "_should_all_vote", should_all_vote)
+
+
+@small_cluster_bug("two primaries confirm", fault="isolation", cluster_durable_replicas=1)
+def confirm_without_a_replica(patch: MonkeyPatch) -> None:
+    """The primary takes its own marker for an acknowledgment."""
+    genuine = Confirmations.send_marker
+
+    def send_marker(confirmations, state):
+        genuine(confirmations, state)
+        if marker := confirmations._marker:
+            confirmations.acknowledge(
+                SimpleNamespace(node_id=marker.term.node, term=marker.term), marker.sequence
+            )
+
+    patch.setattr(Confirmations, "send_marker", send_marker)
+    patch.setattr(Confirmations, "_is_confirmed", lambda confirmations, marker, sequence: True)
 
 
 # Full nodes

@@ -13,7 +13,7 @@ from dataclasses import dataclass
 
 from shoal.node.server.state.context import NodeStopped
 from tests.sim.checkers import Violation
-from tests.sim.options import DEFAULT_SECONDS, draw_options
+from tests.sim.options import DEFAULT_SECONDS, Options, draw_options
 from tests.sim.planted_bugs import BUGS, MAX_SEEDS, planted
 from tests.sim.world import World
 
@@ -53,11 +53,16 @@ class Settings:
     bug: str = ""
     is_focused: bool = False
     full: bool = False
+    small: bool = False
+
+    def options(self, seed: int) -> Options:
+        return draw_options(seed, self.seconds, durable=self.durable, full=self.full, small=self.small)
 
     def command(self, seed: int) -> str:
         flags = (
             " --durable" * self.durable
             + " --full" * self.full
+            + " --small" * self.small
             + f" --plant {self.bug}" * bool(self.bug)
             + " --focus" * self.is_focused
         )
@@ -65,7 +70,7 @@ class Settings:
 
     def run(self, seed: int, *, keeps_trace: bool = False) -> Result:
         started, problem = time.process_time(), ""
-        options = draw_options(seed, self.seconds, durable=self.durable, full=self.full)
+        options = self.options(seed)
         if self.is_focused:
             options = BUGS[self.bug].focus(options)
         world = World(seed, options)
@@ -102,7 +107,7 @@ def find_bug(settings: Settings) -> str:
     """
     bug = BUGS[settings.bug]
     for seed in range(MAX_SEEDS):
-        options = draw_options(seed, settings.seconds, durable=settings.durable, full=settings.full)
+        options = settings.options(seed)
         if bug.is_likely_with(bug.focus(options) if settings.is_focused else options):
             problem = settings.run(seed).problem
             if re.search(bug.violation, problem.partition("#")[2]):

@@ -15,10 +15,14 @@ from unittest.mock import patch
 from shoal.cluster.effects import Effect, PersistConfig, Send
 from shoal.cluster.events import Event
 from shoal.cluster.failover import cluster_state
+from shoal.cluster.state.markers import Marker
+from shoal.node.server.durable.confirmations import Confirmations
 from shoal.node.server.replication import primary_link
 from shoal.node.server.replication.full_sync_receiver import FullSyncReceiver
+from shoal.node.server.replication.marker_log import MarkerLog
 from shoal.node.server.state.effects import RoleChanged
 from tests.sim.checkers import Checker, Step, Violation
+from tests.sim.checkers.confirmations import OnePrimaryConfirms
 from tests.sim.checkers.convergence import check_structures, disagreements, unfinished
 from tests.sim.checkers.elections import OneVotePerEpoch, OneWinnerPerEpoch
 from tests.sim.checkers.epochs import EpochsNeverDecrease
@@ -28,6 +32,7 @@ from tests.sim.checkers.manual_failover import ManualFailoverLosesNothing
 from tests.sim.checkers.replicas import OpenSlotsSurviveFailovers, check_replicas
 from tests.sim.checkers.restarts import CompleteNodesForgetNothing, EmptyPrimariesWait, RestartsKeepData
 from tests.sim.checkers.views import ViewsAreConsistent
+from tests.sim.checkers.voters import MajoritiesOverlap, VotersForgetNothing, VotesFollowTheList, wrong_voters
 from tests.sim.checkers.writes import WritesSurvive
 from tests.sim.clients import BUSY_SLOTS, TAG_OF, Clients
 from tests.sim.faults import Faults
@@ -59,9 +64,18 @@ class World(Cluster):
             [self._add_machine(f"10.0.{shard}.{member}") for member in range(1 + size)]
             for shard, size in enumerate(options.replicas)
         ]
-        self.spare = self._add_machine("10.0.9.0") if options.has_spare else None
+        self.witnesses = [
+            self._add_machine(f"10.0.8.{at}", cluster_witness=True) for at in range(options.witnesses)
+        ]
+        spare_directives = {} if options.spare_has_directive else {"cluster_replicas_vote": False}
+        self.spare = self._add_machine("10.0.9.0", **spare_directives) if options.has_spare else None
         self.by_host = {node.host: node for node in self.nodes}
-        write_nodes_conf(self.shards, BUSY_SLOTS[: SLOTS_OF_SMALL_SHARD * options.has_small_shard], self.rng)
+        write_nodes_conf(
+            [*self.shards, *([witness] for witness in self.witnesses)],
+            BUSY_SLOTS[: SLOTS_OF_SMALL_SHARD * options.has_small_shard],
+            self.rng,
+            options.empty_shards + options.witnesses,
+        )
         self.full_nodes = FullNodes(self, Random(f"{seed} filler")) if options.is_full else None
         self.clients = Clients(self, Random(f"{seed} clients"))
         self.operator = Operator(self, Random(f"{seed} operator"))
@@ -84,10 +98,12 @@ class World(Cluster):
             EmptyPrimariesWait(self),
             self.writes,
         ]
+        if options.is_small:
+            self._checkers += [MajoritiesOverlap(self), VotersForgetNothing(self), VotesFollowTheList(self)]
         self._bus_checkers = [each for each in self._checkers if type(each).sending is not Checker.sending]
 
-    def _add_machine(self, host: str) -> Node:
-        node = Node(self.network, self.rng, host, self.log, **self._directives)
+    def _add_machine(self, host: str, **directives: object) -> Node:
+        node = Node(self.network, self.rng, host, self.log, **self._directives | directives)
         node.clock_skew_ms = self.rng.randint(-self.options.clock_skew_ms, self.options.clock_skew_ms)
         node.on_start, node.on_end, node.before_step = self._started, self._ended, self._before_step
         self.nodes.append(node)
@@ -129,6 +145,10 @@ class World(Cluster):
             self._converge(lambda: list(unfinished(self)))
             check_replicas(self, all_types=True)
             check_structures(self.nodes)
+            if self.options.is_small:
+                self.counts.update(
+                    {"seeds with one or two shards": 1, "seeds with a witness": len(self.witnesses)}
+                )
             if self.full_nodes is not None:
                 self.counts.update({"seeds at maxmemory": 1, "evicted keys": self.full_nodes.evicted})
 
@@ -168,7 +188,9 @@ class World(Cluster):
         return self._problems()
 
     def _problems(self) -> list[str]:
-        return disagreements(self.operator.members) or list(unfinished(self))
+        members = self.operator.members
+        problems = disagreements(members) or list(unfinished(self))
+        return problems or (wrong_voters(members) if self.options.is_small else [])
 
     # --- informing the checkers --------------------------------------------------------------------
 
@@ -189,7 +211,24 @@ class World(Cluster):
         return [
             (FullSyncReceiver, "install", observe_install),
             (primary_link.PrimaryLink, "_connected", observe_connected),
+            *self._confirmation_observers(),
         ]
+
+    def _confirmation_observers(self) -> list[tuple[object, str, object]]:
+        checker, send, acknowledge = OnePrimaryConfirms(), MarkerLog.send, Confirmations.acknowledge
+
+        def observe_send(markers: MarkerLog, marker: Marker) -> None:
+            checker.sent(marker)
+            send(markers, marker)
+
+        def observe_acknowledge(confirmations: Confirmations, *acknowledgment: object) -> None:
+            stream = confirmations._stream
+            before = stream.confirmed_sequence
+            acknowledge(confirmations, *acknowledgment)
+            if stream.confirmed_sequence > before:
+                checker.confirmed(Process.running.node, confirmations._marker, stream.confirmed_sequence)
+
+        return [(MarkerLog, "send", observe_send), (Confirmations, "acknowledge", observe_acknowledge)]
 
     def _started(self, node: Node) -> None:
         node.cluster.machine.step = partial(self._observe_step, node, node.cluster.machine.step)
