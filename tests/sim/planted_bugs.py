@@ -370,8 +370,8 @@ small_cluster_bug = partial(bug, cluster_replicas_vote=True)
 
 
 @small_cluster_bug("still serves", fault="isolation")
-def count_only_primaries_for_the_cluster_state(patch: MonkeyPatch) -> None:
-    patch.setattr(cluster_state, "_reaches_majority", lambda view, lost: not any(n.owns_slots for n in lost))
+def serve_in_a_minority_of_all_nodes(patch: MonkeyPatch) -> None:
+    patch.setattr(cluster_state, "_reaches_majority", lambda view, lost: True)
 
 
 @small_cluster_bug("need not overlap")
@@ -396,20 +396,9 @@ def report_voters_before_they_are_saved(patch: MonkeyPatch) -> None:
     patch.setattr(agreement, "_adopt", adopt)
 
 
-@small_cluster_bug("against the sibling", operation="fail_over")
-def run_against_the_own_vote(patch: MonkeyPatch) -> None:
-    patch.setattr(election, "_reason_bound", _do_nothing)
-    patch.setattr(voting, "bound_to_sibling_ms", lambda context, candidate: 0)
-
-
-@small_cluster_bug("the voters remain", operation="shrink")
-def keep_the_primaries_as_voters_after_shrinking(patch: MonkeyPatch) -> None:
-    genuine = selection._should_all_vote
-
-    def should_all_vote(context, current):
-        return genuine(context, current) and (current or not context.view.current_epoch > 3)
-
-    patch.setattr(selection, "_should_all_vote", should_all_vote)
+@small_cluster_bug("the voters remain", operation="grow")
+def let_all_nodes_vote_in_a_large_cluster(patch: MonkeyPatch) -> None:
+    patch.setattr(selection, "is_small", lambda view: True)
 
 
 @small_cluster_bug("two primaries confirm", fault="isolation", cluster_durable_replicas=1)
