@@ -63,6 +63,7 @@ from shoal.cluster.slot_owners import handoffs, open_slots, ownership, releases,
 from shoal.cluster.slots import SLOT_COUNT
 from shoal.cluster.state.context import Context
 from shoal.cluster.state.history import History
+from shoal.cluster.state.names import safe_zone
 from shoal.cluster.state.term_state import TermState
 from shoal.cluster.state.view import ClusterView, Node, SavedConfig, restore_view
 from shoal.cluster.voters import agreement
@@ -350,6 +351,7 @@ def _apply_settings(context: Context) -> None:
     me, settings = context.myself, context.settings
     me.tcp_port, me.tls_port, me.bus_port = settings.tcp_port, settings.tls_port, settings.bus_port
     me.hostname, me.human_name = settings.announce_hostname, settings.announce_human_name
+    me.zone = safe_zone(settings.availability_zone)
     me.nofailover = settings.replica_no_failover
     me.wants_no_data = settings.witness
     me.light_header_publish = True

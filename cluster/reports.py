@@ -93,12 +93,14 @@ def _has_data(replica: Node) -> bool:
 
 
 def _slots_entry(node: Node, preferred_endpoint_type: str, tls: bool) -> list[Value]:
-    """Endpoint (None for an unknown one), port, id, and the addresses that are not the endpoint."""
+    """Endpoint (None for an unknown one), port, id, and then any other addresses and the zone."""
     others: dict[bytes, Value] = {}
     if preferred_endpoint_type != "ip":
         others[b"ip"] = node.ip.encode("ascii")
     if preferred_endpoint_type != "hostname" and node.hostname:
         others[b"hostname"] = node.hostname.encode("ascii")
+    if node.zone:
+        others[b"availability-zone"] = node.zone.encode("ascii")
     unknown = preferred_endpoint_type == "unknown-endpoint"
     endpoint = None if unknown else endpoint_of(node, preferred_endpoint_type).encode("ascii")
     return [endpoint, port_of(node, tls=tls), node.id.encode("ascii"), others]
@@ -136,6 +138,8 @@ def _shards_entry(node: Node, preferred_endpoint_type: str) -> dict[bytes, Value
     entry[b"role"] = b"replica" if node.is_replica else b"master"
     entry[b"replication-offset"] = node.replication_offset
     entry[b"health"] = _health(node)
+    if node.zone:
+        entry[b"availability-zone"] = node.zone.encode("ascii")
     return entry
 
 

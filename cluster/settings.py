@@ -35,6 +35,7 @@ class ClusterSettings:
     announce_ip: str = ""
     announce_hostname: str = ""
     announce_human_name: str = ""
+    availability_zone: str = ""
     resolve_hostnames: bool = False
     tcp_port: int = 0
     tls_port: int = 0

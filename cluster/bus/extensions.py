@@ -15,11 +15,14 @@ from functools import lru_cache
 from struct import Struct
 
 from shoal.cluster.bus.messages import Extensions, ForgottenNode
+from shoal.cluster.state.names import safe_zone
 
 HOSTNAME = 0
 HUMAN_NAME = 1
 FORGOTTEN_NODE = 2
 SHARD_ID = 3
+AVAILABILITY_ZONE = 8
+"""From Valkey 9.1."""
 
 CACHED_TEXTS = 4096
 """How many decoded ids and addresses are cached. The same few appear in every packet."""
@@ -55,6 +58,8 @@ def encode_extensions(extensions: Extensions) -> tuple[int, bytes]:
         parts.append(_extension(HOSTNAME, extensions.hostname.encode("ascii") + b"\0"))
     if extensions.human_name:
         parts.append(_extension(HUMAN_NAME, extensions.human_name.encode() + b"\0"))
+    if extensions.zone:
+        parts.append(_extension(AVAILABILITY_ZONE, extensions.zone.encode("ascii") + b"\0"))
     for forgotten in extensions.forgotten:
         body = _FORGOTTEN.pack(forgotten.node.encode("ascii"), forgotten.ttl_seconds)
         parts.append(_extension(FORGOTTEN_NODE, body))
@@ -77,7 +82,7 @@ def decode_extensions(tail: bytes, count: int) -> Extensions:
 
 
 def _decode(tail: bytes, count: int) -> Extensions:
-    hostname = human_name = shard_id = None
+    hostname = human_name = shard_id = zone = None
     forgotten: list[ForgottenNode] = []
     for kind, body in _split(tail, count):
         if kind == HOSTNAME:
@@ -88,7 +93,9 @@ def _decode(tail: bytes, count: int) -> Extensions:
             shard_id = node_id(body)
         elif kind == FORGOTTEN_NODE:
             forgotten.append(_forgotten_node(body))
-    return Extensions(hostname, human_name, shard_id, tuple(forgotten))
+        elif kind == AVAILABILITY_ZONE:  # Valkey sends any text
+            zone = safe_zone(body.partition(b"\0")[0].decode("utf-8", "replace")) or None
+    return Extensions(hostname, human_name, shard_id, tuple(forgotten), zone)
 
 
 _decode_cached = lru_cache(maxsize=CACHED_TEXTS)(_decode)

@@ -122,6 +122,7 @@ class Extensions:
     human_name: str | None = None
     shard_id: str | None = None
     forgotten: tuple[ForgottenNode, ...] = ()
+    zone: str | None = None
 
 
 @dataclass(frozen=True, slots=True)

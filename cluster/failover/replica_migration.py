@@ -32,7 +32,8 @@ def migrate(context: Context) -> None:
     - the cluster state is ok;
     - our primary has more than `migration_barrier` reachable replicas;
     - the orphan has had no replica for five seconds, which gives a restarting one time to return;
-    - we have the smallest id among the replicas of the primaries with the most replicas.
+    - no other spare replica suits the zones better (see `_zone_cost`);
+    - among those that suit them as well, we have the smallest id in the shards with the most replicas.
     All nodes pick the same replica unless gossip lags. If two move at once, the next imbalance moves one
     back.
 
@@ -44,23 +45,34 @@ def migrate(context: Context) -> None:
     if context.terms is not None:
         return  # in durable mode, we may hold the only other copy of a confirmed write
     # The last replica stays even with a barrier of 0: it would leave an orphan behind, and move back.
-    if me.primary.fail or len(_reachable_replicas(me.primary)) <= max(1, context.settings.migration_barrier):
+    barrier = max(1, context.settings.migration_barrier)
+    if me.primary.fail or len(_reachable_replicas(me.primary)) <= barrier:
         return
     orphans = [node for node in view.nodes.values() if _is_orphan(context, node)]
     if not orphans:
         return
-    counts = {node.id: len(_reachable_replicas(node)) for node in view.nodes.values() if node.is_primary}
-    most = max(counts.values())
-    candidates = [
-        replica.id
-        for node in view.nodes.values()
-        if node.is_primary and counts[node.id] == most
-        for replica in _reachable_replicas(node)
+    shards = [_reachable_replicas(node) for node in view.nodes.values() if node.is_primary]
+    moves = [
+        (_zone_cost(replica, replicas, orphan), -len(replicas), replica.id, orphan.id)
+        for replicas in shards
+        if len(replicas) > barrier
+        for replica in replicas
+        for orphan in orphans
     ]
-    if me.id == min(candidates):
-        target = min(orphans, key=_id)
-        context.log(Level.NOTICE, f"Migrating to orphaned master {target.id}")
-        ownership.become_replica(context, target)
+    if moves and (best := min(moves))[2] == me.id:
+        context.log(Level.NOTICE, f"Migrating to orphaned master {best[3]}")
+        ownership.become_replica(context, view.nodes[best[3]])
+
+
+def _zone_cost(replica: Node, replicas: list[Node], orphan: Node) -> tuple[bool, bool]:
+    """Whether the move leaves its shard in one zone, and whether it puts the orphan's in one.
+
+    Some replica can always leave without the first. The second is still better than no replica.
+    """
+    if not replica.zone:
+        return False, False
+    others = {node.zone for node in (replica.shard_primary, *replicas) if node is not replica}
+    return len(others) == 1 and replica.zone not in others, replica.zone == orphan.zone
 
 
 def _is_orphan(context: Context, node: Node) -> bool:
@@ -69,7 +81,3 @@ def _is_orphan(context: Context, node: Node) -> bool:
 
 def _reachable_replicas(node: Node) -> list[Node]:
     return [replica for replica in node.replicas if not replica.is_failing]
-
-
-def _id(node: Node) -> str:
-    return node.id

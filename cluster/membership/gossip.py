@@ -216,6 +216,7 @@ def _extensions_for(context: Context, receiver: Node | None) -> Extensions:
         human_name=context.settings.announce_human_name or None,
         shard_id=me.shard_id,
         forgotten=tuple(_unsent_forgotten(context, receiver)),
+        zone=me.zone or None,
     )
 
 
@@ -295,6 +296,7 @@ def _receive_names(context: Context, sender: Node, message: Ping) -> None:
     extensions = message.extensions
     if MessageFlag.EXT_DATA in message.header.message_flags and extensions == Extensions():
         return
+    sender.zone = extensions.zone or ""
     hostname, human_name = extensions.hostname or "", safe_human_name(extensions.human_name or "")
     if (sender.hostname, sender.human_name) != (hostname, human_name):
         sender.hostname, sender.human_name = hostname, human_name

@@ -9,6 +9,8 @@ MAX_ADDRESS_LENGTH = 45
 
 _match_address = re.compile(r"[A-Za-z0-9.:%_-]*").fullmatch
 _replace_unsafe = re.compile(r"[^A-Za-z0-9._/-]").sub
+_replace_unsafe_in_zone = re.compile(r"[^!-~]|[,=]").sub
+MAX_ZONE_LENGTH = 255
 
 
 def is_address(text: str) -> bool:
@@ -19,6 +21,11 @@ def is_address(text: str) -> bool:
 def bus_address(text: str) -> str:
     """Return the address if a packet can carry it, else an empty string. A truncated name is useless."""
     return text if len(text) <= MAX_ADDRESS_LENGTH and is_address(text) else ""
+
+
+def safe_zone(zone: str) -> str:
+    """Valkey writes a peer's zone into its nodes.conf as it is, so a space or a comma would break that file."""
+    return _replace_unsafe_in_zone("_", zone[:MAX_ZONE_LENGTH])
 
 
 def safe_human_name(name: str) -> str:

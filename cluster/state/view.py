@@ -60,6 +60,7 @@ class Node:
 
     - A node in handshake has no role.
     - `shard_id` is empty until it is known.
+    - `zone` is its `availability-zone`. It is not saved, because Redis refuses a nodes.conf with that field.
     - `ping_sent_ms` is 0 when no ping is pending.
     - `knows_us` is set once a packet on the node's own link has proved it (see `gossip.repeat_meet`).
     - `resolved_ip` is the address that we last took from its hostname, at `resolved_ms`.
@@ -85,6 +86,7 @@ class Node:
     hostname: str = ""
     human_name: str = ""
     shard_id: str = ""
+    zone: str = ""
 
     is_myself: bool = False
     is_primary: bool = False

@@ -125,7 +125,7 @@ class ClusterDirectives:
         60, caveat="differs: in seconds, as in Valkey", cluster_field="blacklist_ttl_s", origin="newer"
     )
     cluster_slot_stats_enabled = YesNo(True, origin="newer")
-    availability_zone = Text(caveat="none: clients are not told of it", origin="newer")
+    availability_zone = Text(cluster_field="availability_zone", origin="newer")
     cluster_bus_port_protected_mode = YesNo(
         False, caveat="none: tls-cluster or cluster-secret protects the bus", origin="newer"
     )
