@@ -17,34 +17,48 @@ from shoal.cli.commands.up import find_server
 from shoal.cli.console.output import Json, Printer
 from shoal.cli.errors import CliError
 from shoal.cli.tasks import first_of
-from shoal.cli.torture.options import OVERLAPPING_FAULTS, SINGLE_FAULTS, SYNC_FAULTS
+from shoal.cli.torture.options import OVERLAPPING_FAULTS, SINGLE_FAULTS, SYNC_FAULTS, FaultKind
 from shoal.cli.torture.plan import Settings
 from shoal.cli.torture.report import describe_round, print_counts, print_round, save_round
 from shoal.cli.torture.results import Incident, Round
 from shoal.cli.torture.rounds import StartError, run_round
 
 
+def _read_shape(options: Namespace) -> tuple[int, int]:
+    """The number of primaries, and of replicas for each."""
+    if not options.single_shard:
+        return options.primaries or 3, 1 if options.replicas is None else options.replicas
+    if options.primaries:
+        raise CliError("--single-shard has one primary; leave out --primaries")
+    if options.replicas == 0:
+        raise CliError("--single-shard needs replicas; leave out --replicas 0")
+    return 1, options.replicas or 2
+
+
 def read_settings(options: Namespace) -> Settings:
-    if (options.durable or options.wait) and not options.replicas:
+    primaries, replicas = _read_shape(options)
+    if (options.durable or options.wait) and not replicas:
         raise CliError("--durable and --wait need replicas; leave out --replicas 0")
     if options.linearizable_reads and not options.durable:
         raise CliError("--linearizable-reads needs --durable")
-    can_stall_syncs = bool(options.maxmemory and options.replicas)
+    can_stall_syncs = bool(options.maxmemory and replicas)
     faults = options.faults or [
-        *SINGLE_FAULTS,
+        *(kind for kind in SINGLE_FAULTS if primaries > 1 or kind is not FaultKind.RESHARD),
         *(OVERLAPPING_FAULTS if options.durable else ()),
         *(SYNC_FAULTS if can_stall_syncs else ()),
     ]
     for kind in faults:
         if kind in SYNC_FAULTS and not can_stall_syncs:
             raise CliError(f"the fault {kind} needs --maxmemory and replicas")
+        if kind is FaultKind.RESHARD and primaries == 1:
+            raise CliError(f"the fault {kind} needs several shards")
         if kind in OVERLAPPING_FAULTS and not options.durable:
             raise CliError(f"the fault {kind} needs --durable")
     return Settings(
         program=find_server(options.server),
         directives=options.directives,
-        primaries=options.primaries,
-        replicas=options.replicas,
+        primaries=primaries,
+        replicas=replicas,
         node_timeout_ms=options.node_timeout,
         durable=options.durable,
         linearizable_reads=options.linearizable_reads,

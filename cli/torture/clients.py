@@ -15,6 +15,7 @@ import trio
 
 from shoal.cli.errors import CliError
 from shoal.cli.network.client import Client, Command, connect
+from shoal.cli.topology.discovery import expect_list
 from shoal.cli.torture.history import History, Operation, Outcome
 from shoal.cli.torture.testbed import NO_LOGIN, Node, Testbed
 from shoal.cli.torture.workload import Request, Workload
@@ -84,9 +85,16 @@ class _SlotClient:
                 self._owner = node
         return False
 
+    async def _require_primary(self, link: Client) -> None:
+        """As a Sentinel client does. The replicas of a single shard answer reads, which may be stale."""
+        if expect_list(await link.call("ROLE", timeout=self._timeout))[:1] != [b"master"]:
+            raise CliError(f"{link.address} is not the primary")
+
     async def _send(self, request: Request, node: Node, *, is_asking: bool) -> Operation:
         if node not in self._links:
             self._links[node] = await connect(node.address, NO_LOGIN, timeout=self._timeout)
+            if self._testbed.settings.is_single_shard:
+                await self._require_primary(self._links[node])
         link, settings = self._links[node], self._testbed.settings
         prefix: list[Command] = [("ASKING",)] if is_asking else []
         operation = self._history.invoke(request, self._number, node.name, self._clock())

@@ -81,6 +81,10 @@ async def _read_healthy(testbed: Testbed, links: Links) -> Topology:
             raise CliError(f"{name} reports that the cluster is down")
         if not is_serving(state):
             raise CliError(f"{name} has no link to its primary")
+        if testbed.settings.is_single_shard and state.get("cluster_voters_reachable") != str(
+            len(testbed.nodes)
+        ):
+            raise CliError(f"{name} does not count all nodes as voters")
         node = await read_node(link)
         if node.line.migrating or node.line.importing:
             raise CliError(f"{name} has open slots")

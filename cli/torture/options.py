@@ -12,6 +12,7 @@ _SUMMARY = "test a throwaway cluster under faults; exit status 1 if it breaks a 
 _EXAMPLES = """examples:
   shoal torture
   shoal torture --durable --rounds 10
+  shoal torture --single-shard --durable
   shoal torture --maxmemory 32
   shoal torture --server redis-server --faults cut --wait
   shoal torture --seed 7 -- --appendonly no        extra directives for every node"""
@@ -56,6 +57,11 @@ def add_torture_command(
     add = parser.add_argument
     add("--json", action="store_true", help="print one JSON document instead of lines")
     add("--server", help="server program (default: SHOAL_SERVER, or the shoal-server installed with shoal)")
+    add(
+        "--single-shard",
+        action="store_true",
+        help="test one shard whose nodes all vote; with one replica, a witness is the third node",
+    )
     add("--durable", action="store_true", help="turn on Shoal's durable mode, and allow no lost write")
     add(
         "--linearizable-reads",
@@ -79,12 +85,22 @@ def add_torture_command(
         metavar="MB",
         help="keep the primaries full at this many megabytes, and check how many keys they evict",
     )
+    add(
+        "--primaries",
+        type=partial(integer, minimum=3, maximum=16),
+        metavar="N",
+        help="how many primaries (default 3)",
+    )
+    add(
+        "--replicas",
+        type=partial(integer, minimum=0, maximum=4),
+        metavar="N",
+        help="replicas of each primary (default 1, or 2 with --single-shard)",
+    )
     for name, parse, default, text in (
         ("--rounds", positive, 1, "how many rounds, each with a new cluster"),
         ("--seconds", partial(integer, minimum=1, maximum=86400), 60, "length of a round"),
         ("--interval", positive, 5, "seconds from one fault to the next"),
-        ("--primaries", partial(integer, minimum=3, maximum=16), 3, "how many primaries"),
-        ("--replicas", partial(integer, minimum=0, maximum=4), 1, "replicas of each primary"),
         ("--node-timeout", positive, 1000, "cluster-node-timeout in milliseconds"),
         ("--clients", partial(integer, minimum=1, maximum=256), 12, "how many clients"),
         ("--rate", natural, 400, "requests per second of all clients together; 0: no limit"),

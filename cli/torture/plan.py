@@ -34,6 +34,19 @@ class Settings:
     """In bytes. 0 means that the nodes are not full."""
 
     @property
+    def is_single_shard(self) -> bool:
+        return self.primaries == 1
+
+    @property
+    def data_nodes(self) -> int:
+        return self.primaries * (self.replicas + 1)
+
+    @property
+    def witnesses(self) -> int:
+        """A failover needs three voters."""
+        return max(3 - self.data_nodes, 0)
+
+    @property
     def tags(self) -> list[bytes]:
         """The hash tags in use. Two clients compete for each."""
         return spread_tags(ceil(self.clients / 2))

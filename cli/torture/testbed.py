@@ -96,7 +96,9 @@ class Testbed:
         await self.start(self.nodes)
         addresses = [node.address for node in self.nodes]
         async with open_links(addresses, NO_LOGIN) as links:
-            await form_cluster(links, plan_cluster(addresses, self.settings.replicas))
+            await form_cluster(
+                links, plan_cluster(addresses[: self.settings.data_nodes], self.settings.replicas)
+            )
 
     async def start(self, nodes: Sequence[Node]) -> None:
         """Start the processes, and wait until they accept connections. Raises CliError."""
@@ -132,8 +134,10 @@ class Testbed:
 async def open_testbed(settings: Settings, directory: Path) -> AsyncIterator[Testbed]:
     """Reserve the nodes' ports and write their files. The end of the block kills their processes."""
     with ExitStack() as cleanup:
-        count = settings.primaries * (settings.replicas + 1)
+        count = settings.data_nodes + settings.witnesses
         nodes = [Node(number, directory, cleanup) for number in range(1, count + 1)]
+        for witness in nodes[settings.data_nodes :]:
+            witness.fixed_directives["--cluster-witness"] = "yes"
         for node in nodes:
             _prepare(node, settings)
             cleanup.callback(node.end)
@@ -158,6 +162,8 @@ def _prepare(node: Node, settings: Settings) -> None:
             ) from problem
     directives = initial_settings(NO_LOGIN, node_timeout_ms=settings.node_timeout_ms, with_password=False)
     directives["appendonly"] = "yes"
+    if settings.is_single_shard:
+        directives |= {"cluster-single-shard": "yes", "cluster-replicas-vote": "yes"}
     if settings.durable:
         directives["cluster-durable-replicas"] = "1"
     if settings.linearizable_reads:

@@ -24,7 +24,7 @@ def bus_address(text: str) -> str:
 
 
 def safe_zone(zone: str) -> str:
-    """Valkey writes a peer's zone into its nodes.conf as it is, so a space or a comma would break that file."""
+    """Valkey copies a peer's zone into its nodes.conf, which a space or a comma would break."""
     return _replace_unsafe_in_zone("_", zone[:MAX_ZONE_LENGTH])
 
 

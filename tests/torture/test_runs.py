@@ -130,3 +130,10 @@ async def test_an_isolated_redis_primary_loses_writes_and_a_diverged_replica_is_
             monkeypatch.setattr(convergence, "RECOVERY_TIMEOUT", 0)
             with pytest.raises(CliError, match=f"{old.name} differs"):
                 await convergence.read_final_lists(testbed, final)
+
+
+def test_a_single_shard_passes(tmp_path):
+    status, output = torture(tmp_path, f"{SHORT} --single-shard --durable --seconds 2 --faults kill --json")
+    report = json.loads(output)
+    assert (status, report["errors"]) == (0, []), output
+    assert report["counts"]["acknowledged_writes"] > 0

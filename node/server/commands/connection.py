@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from shoal.cluster.state.names import safe_zone
 from shoal.node.commands.options import check_database, parse_int32
 from shoal.node.commands.registry import command
 from shoal.node.commands.spec import Arg, Flag, block
@@ -138,6 +139,7 @@ def hello(session: ServerSession, *args: bytes) -> Reply:
         session.name = name
     session.resp = resp
     server = session.server
+    zone = safe_zone(server.config.availability_zone)
     return {
         b"server": b"redis",
         b"version": REDIS_VERSION.encode(),
@@ -146,6 +148,7 @@ def hello(session: ServerSession, *args: bytes) -> Reply:
         b"mode": b"standalone" if server.cluster is None else b"cluster",
         b"role": server.role_name,
         b"modules": loaded_modules(),
+        **({b"availability_zone": zone.encode()} if zone else {}),
     }
 
 

@@ -10,6 +10,7 @@ from collections.abc import Callable, Iterable
 from typing import TYPE_CHECKING
 
 from shoal import __version__
+from shoal.cluster.state.names import safe_zone
 from shoal.node import implementation
 from shoal.node.commands.registry import PLUG_IN_VERSIONS, PLUG_INS
 from shoal.node.server.cluster.single_shard.sentinel_view import SentinelView
@@ -89,6 +90,7 @@ def _server(server: Server) -> Fields:
         ("executable", facts.executable),
         ("config_file", config.file or ""),
         ("io_threads_active", 0),
+        ("availability_zone", safe_zone(config.availability_zone)),
         *_listeners(server),
         *_shutdown(server),
     ]
