@@ -3,6 +3,4 @@
 A node imports just the `declarations.py` of each at startup. The code follows when it is first used.
 """
 
-BUILT_IN: tuple[str, ...] = (
-    # one package per line
-)
+BUILT_IN: tuple[str, ...] = ("json",)

@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping
 
 from shoal.lazy_dataclasses import dataclass
+from shoal.node.commands.registry import plug_in_name
 from shoal.node.commands.spec import CommandSpec
 
 ACL_CATEGORIES = (
@@ -128,7 +129,7 @@ class Catalog:
         entry = self.find(name)
         if entry is None:
             return name in _NEWER_COMMANDS
-        return entry.spec.plug_in is not None or not entry.spec.since.startswith(_UP_TO_7_0)
+        return plug_in_name(entry.spec) is not None or not entry.spec.since.startswith(_UP_TO_7_0)
 
     def bit(self, spec: CommandSpec) -> int:
         """Return a command's bit, or 0 if it was registered after the catalog was built."""

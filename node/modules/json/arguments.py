@@ -1,0 +1,97 @@
+"""What the commands share: their keys, their arguments and the errors about them."""
+
+from __future__ import annotations
+
+from collections.abc import Container, Sequence
+
+from shoal.node.modules.json.document import Document
+from shoal.node.modules.json.limits import MAX_BYTES, MAX_DEPTH, MAX_STORED_DEPTH, TOO_DEEP, TOO_LARGE
+from shoal.node.modules.json.nodes import Route, kind_of
+from shoal.node.modules.json.paths import Match, Path
+from shoal.node.modules.json.syntax_errors import NOT_UTF8, JsonError
+from shoal.node.modules.json.text import canonical, text_loops
+from shoal.plugin import Call, CommandError, require_integer
+
+WRONG_TYPE = "Existing key has wrong Redis type"
+NO_KEY = "ERR could not perform this operation on a key that doesn't exist"
+
+
+def read(call: Call, key: bytes) -> Document | None:
+    value = call.db.read(key)
+    if value is None or type(value) is Document:
+        return value
+    raise CommandError(WRONG_TYPE)
+
+
+def for_change(call: Call, key: bytes) -> Document | None:
+    try:
+        return call.db.change_as(key, Document)
+    except CommandError:
+        raise CommandError(WRONG_TYPE) from None
+
+
+def existing(document: Document | None) -> Document:
+    if document is None:
+        raise CommandError(NO_KEY)
+    return document
+
+
+def value_of(call: Call, text: bytes, error_code: str = "") -> bytes:
+    """Return the canonical form of an argument."""
+    try:
+        return canonical(text, MAX_DEPTH)
+    except JsonError as error:
+        reason, value_end = str(error), error.value_end
+    if call.obeys_stream:  # Redis Stack ignores what follows a value
+        try:
+            return canonical(text[:value_end], MAX_STORED_DEPTH)
+        except JsonError:
+            pass
+    raise CommandError(reason if reason == NOT_UTF8 else error_code + reason)
+
+
+def integer_of(text: bytes) -> int:
+    return require_integer(text, "Couldn't parse as integer")
+
+
+def wrong_arity(name: str) -> CommandError:
+    return CommandError(f"ERR wrong number of arguments for '{name}' command")
+
+
+def no_such_path(path: bytes, otherwise: bytes = b"") -> CommandError:
+    return CommandError(b"ERR Path '%b' does not exist%b" % (path, otherwise and b" or " + otherwise))
+
+
+def wrong_kind(expected: bytes, found: bytes) -> CommandError:
+    return CommandError(b"WRONGTYPE wrong type of path value - expected %b but found %b" % (expected, found))
+
+
+def targets_of(matches: Sequence[Match], kinds: Container[int], path: Path, otherwise: bytes) -> list[Match]:
+    """Return the matches that a write applies to. A legacy path must have one."""
+    targets = [match for match in matches if kind_of(match[1]) in kinds]
+    if path.is_legacy and not targets:
+        raise no_such_path(path.text, otherwise)
+    return targets
+
+
+def check_growth(
+    call: Call, document: Document, routes: Sequence[Route], value: bytes, extra: int = 0
+) -> None:
+    """Refuse to put a value at these routes if the document would exceed a limit."""
+    if not routes:
+        return
+    depth = max(map(len, routes)) + text_loops.survey(value)[0]
+    if depth > MAX_DEPTH and (depth > MAX_STORED_DEPTH or not call.obeys_stream):
+        raise CommandError(TOO_DEEP)
+    if len(document.node) + len(routes) * len(value) + extra > MAX_BYTES and not call.obeys_stream:
+        raise CommandError(TOO_LARGE)
+
+
+def outermost(routes: Sequence[Route]) -> list[Route]:
+    """Drop repeated routes, and those that lead through another."""
+    if len(routes) < 2:
+        return list(routes)
+    unique, lengths = dict.fromkeys(routes), sorted(set(map(len, routes)))
+    return [
+        route for route in unique if not any(route[:size] in unique for size in lengths if size < len(route))
+    ]

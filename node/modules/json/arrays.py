@@ -1,0 +1,176 @@
+"""The commands for arrays."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from contextlib import suppress
+
+from shoal.node.modules.json.arguments import (
+    check_growth,
+    existing,
+    for_change,
+    integer_of,
+    no_such_path,
+    read,
+    targets_of,
+    value_of,
+    wrong_arity,
+    wrong_kind,
+)
+from shoal.node.modules.json.document import Document
+from shoal.node.modules.json.nodes import ARRAY, NUMBERS, OBJECT, Array, Node, are_equal, as_array, kind_of
+from shoal.node.modules.json.path_parser import path_of
+from shoal.node.modules.json.paths import Match, Path
+from shoal.node.modules.json.reading import (
+    NO_FORMAT_IN_RESP2,
+    WRONG_FORMAT,
+    Layout,
+    first_of,
+    for_each,
+    type_name,
+)
+from shoal.plugin import Call, CommandError, Reply
+
+NOT_AN_ARRAY = b"not an array"
+
+
+def json_arrlen(call: Call, key: bytes, written: bytes = b".", *ignored: bytes) -> Reply:
+    path, document = path_of(written), read(call, key)
+    if not path.is_legacy:
+        return for_each(path, existing(document), ARRAY, lambda node: as_array(node).count)
+    if document is None:
+        return None
+    if not (matches := path.find(document.node)):
+        raise no_such_path(written)
+    if kind_of(matches[0][1]) != ARRAY:
+        raise no_such_path(written, NOT_AN_ARRAY)
+    return as_array(matches[0][1]).count
+
+
+def json_arrindex(call: Call, key: bytes, written: bytes, text: bytes, *limits: bytes) -> Reply:
+    path = path_of(written)
+    start, stop, *_ = *map(integer_of, limits[:2]), 0, 0
+    if len(limits) > 2:
+        raise wrong_arity("json.arrindex")
+    value, document = value_of(call, text, "ERR "), read(call, key)
+    if document is None:
+        raise no_such_path(written)
+    if not path.is_legacy:
+        return for_each(path, document, ARRAY, lambda node: _index(as_array(node), value, start, stop))
+    if kind_of(node := first_of(path.find(document.node), path)) != ARRAY:
+        raise wrong_kind(b"array", type_name(node))
+    return _index(as_array(node), value, start, stop)
+
+
+def _index(array: Array, value: bytes, start: int, stop: int) -> int:
+    start, stop = _clamped(start, array), slice(stop or None).indices(array.count)[1]
+    is_zero_or_huge = value[0] in NUMBERS and not 0 < abs(float(value)) < 1 << 63
+    has_one_spelling = value[0] not in (OBJECT, ARRAY) and not is_zero_or_huge
+    for index, element in enumerate(array.elements(start, stop), start):
+        if element == value if has_one_spelling else are_equal(element, value, integers_differ=True):
+            return index
+    return -1
+
+
+def _clamped(index: int, array: Array) -> int:
+    """The nearest index that exists, or 0."""
+    return max(index + array.count if index < 0 else min(index, array.count - 1), 0)
+
+
+def _change_each(
+    document: Document, path: Path, matches: Sequence[Match], change: Callable[[Array], Reply]
+) -> Reply:
+    """Change each match that is an array. Inner arrays come first, because the outer ones move them."""
+    results: list[Reply] = [None] * len(matches)
+    targets = [at for at, (_, node) in enumerate(matches) if kind_of(node) == ARRAY]
+
+    def changed(node: Node) -> Node:
+        array = as_array(node)
+        results[at] = change(array)
+        return array
+
+    for at in sorted(targets, key=lambda at: -len(matches[at][0])):
+        document.update(matches[at][0], changed)
+    return results[targets[-1]] if path.is_legacy else results
+
+
+def json_arrappend(call: Call, key: bytes, written: bytes, *texts: bytes) -> Reply:
+    return _insert(call, key, path_of(written), None, texts, "json.arrappend")
+
+
+def json_arrinsert(call: Call, key: bytes, written: bytes, index: bytes, *texts: bytes) -> Reply:
+    return _insert(call, key, path_of(written), integer_of(index), texts, "json.arrinsert")
+
+
+def _insert(
+    call: Call, key: bytes, path: Path, index: int | None, texts: Sequence[bytes], event: str
+) -> Reply:
+    values = [value_of(call, text) for text in texts]
+    document = existing(for_change(call, key))
+    matches = path.find(document.node)
+    targets = [(route, node) for route, node in matches if kind_of(node) == ARRAY]
+    if path.is_legacy and not targets:
+        raise no_such_path(path.written if index is None else path.text, NOT_AN_ARRAY)
+    if index is not None and any(abs(index) > as_array(node).count for _, node in targets):
+        raise CommandError("ERR index out of bounds")
+    check_growth(call, document, [route for route, _ in targets], b"[%b]" % b",".join(values))
+
+    def insert(array: Array) -> int:
+        at = array.count if index is None else index + array.count if index < 0 else index
+        array.splice(at, at, values)
+        return array.count
+
+    reply = _change_each(document, path, matches, insert)
+    if targets:
+        call.db.changed(key, event)
+    return reply
+
+
+def json_arrpop(call: Call, key: bytes, *arguments: bytes) -> Reply:
+    layout = None
+    if len(arguments) > 1 and arguments[0].upper() == b"FORMAT":
+        if arguments[1] not in (b"STRINGS", b"EXPAND1", b"EXPAND"):
+            raise CommandError(WRONG_FORMAT)
+        if call.protocol == 2 and not call.obeys_stream:
+            raise CommandError(NO_FORMAT_IN_RESP2)
+        layout = None if arguments[1] == b"STRINGS" else Layout(format=arguments[1])
+        arguments = arguments[2:]
+    path, index = path_of(arguments[0] if arguments else b"."), -1
+    with suppress(CommandError):  # as in Redis, anything but an integer means the last element
+        index = integer_of(arguments[1]) if len(arguments) > 1 else -1
+    if path.is_legacy and layout is not None:
+        raise CommandError("Legacy paths are supported only with FORMAT STRINGS")
+    document = existing(for_change(call, key))
+    matches = path.find(document.node)
+    has_elements = any(len(node) > 2 for _, node in targets_of(matches, (ARRAY,), path, NOT_AN_ARRAY))
+
+    def pop(array: Array) -> Reply:
+        at = _clamped(index, array)
+        if (element := array.child(at)) is None:
+            return None
+        array.splice(at, at + 1, ())
+        return bytes(element) if layout is None else layout.expanded(element)
+
+    reply = _change_each(document, path, matches, pop)
+    if has_elements or path.is_legacy:
+        call.db.changed(key, "json.arrpop")
+    return reply
+
+
+def json_arrtrim(call: Call, key: bytes, written: bytes, first: bytes, last: bytes, *ignored: bytes) -> Reply:
+    path, start, stop = path_of(written), integer_of(first), integer_of(last)
+    document = existing(for_change(call, key))
+    matches = path.find(document.node)
+    targets = targets_of(matches, (ARRAY,), path, NOT_AN_ARRAY)
+
+    def trim(array: Array) -> int:
+        count = array.count
+        begin, end = slice(start, None).indices(count)[0], min(_clamped(stop, array) + 1, count)
+        array.splice(end, count, ())
+        array.splice(0, min(begin, end), ())
+        return array.count
+
+    reply = _change_each(document, path, matches, trim)
+    if targets:
+        call.db.changed(key, "json.arrtrim")
+    return reply

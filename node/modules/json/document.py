@@ -1,0 +1,127 @@
+"""The value of a JSON key, and the forms in which it is saved and moved."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator
+from functools import partial
+from itertools import islice
+from typing import Self
+
+from shoal.node.modules.json import cbor, nodes
+from shoal.node.modules.json.limits import MAX_STORED_DEPTH
+from shoal.node.modules.json.nodes import Array, Change, Node, Object, Route, packed, updated
+from shoal.node.modules.json.text import canonical
+from shoal.plugin import Item, Items, Loading, ModuleValue, data_type
+
+WITH_INDEX_VERSION, TEXT_VERSION, CBOR_VERSION = 2, 3, 4
+"""RedisJSON 2.0's previews saved the name of an index. Redis 8.8 saves CBOR. All read the text."""
+
+COMMAND_BYTES = 64 * 1024
+"""A larger object or array is moved with several commands."""
+COMMAND_VALUES = 500
+_DOCUMENT_BYTES = 56
+_PIECES_PER_STEP = 1000
+_PLAIN_NAME = re.compile(rb'"[^\\ ][^\\]{0,200}"')
+"""A name that Redis too finds in a path."""
+
+Command = tuple[bytes, ...]
+
+
+@data_type("ReJSON-RL", version=TEXT_VERSION, also_loads=(WITH_INDEX_VERSION, CBOR_VERSION))
+class Document(ModuleValue):
+    __slots__ = ("node",)
+
+    def __init__(self, node: Node) -> None:
+        self.node = node
+
+    def root(self) -> Node:
+        """Return what `Path.values` searches."""
+        return self.node
+
+    def update(self, route: Route, change: Change) -> None:
+        self.node = packed(updated(self.node, route, change))
+
+    def replace(self, route: Route, text: bytes) -> None:
+        self.update(route, lambda old: text)
+
+    def copied(self) -> Self:
+        return type(self)(nodes.copied(self.node))
+
+    def memory_bytes(self) -> int:
+        return _DOCUMENT_BYTES + self.node.__sizeof__()
+
+    def check(self) -> None:
+        nodes.check(self.node)
+        text = bytes(self.node)
+        assert len(text) == len(self.node) and canonical(text, MAX_STORED_DEPTH) == text, "invalid text"
+
+    def pieces(self) -> list[object]:
+        return _pieces(self.node)
+
+    def save(self) -> Iterator[Item]:
+        if isinstance(self.node, bytes):
+            yield self.node
+            return
+        parts: list[bytes] = []
+        steps = self.node.add_text(parts)
+        while len(list(islice(steps, 8))) == 8:
+            yield None
+        yield parts if len(self.node) > COMMAND_BYTES else b"".join(parts)
+
+    @classmethod
+    def load(cls, items: Items) -> Loading[Self]:
+        data = yield from items.string()
+        if items.version == WITH_INDEX_VERSION and (yield from items.unsigned()):
+            yield from items.string()
+            yield from items.string()
+        text = cbor.to_text(data) if items.version == CBOR_VERSION else data
+        return cls(packed(canonical(text, MAX_STORED_DEPTH)))
+
+    def commands(self, key: bytes) -> Iterator[Command]:
+        yield b"JSON.SET", key, b"$", _beginning(self.node)
+        yield from _filling(key, b"$", self.node)
+
+
+def _is_split(node: Node) -> bool:
+    if isinstance(node, bytes) or len(node) <= COMMAND_BYTES:
+        return False
+    return isinstance(node, Array) or all(map(_PLAIN_NAME.fullmatch, node.members))
+
+
+def _beginning(node: Node) -> bytes:
+    """The text of a value, or an empty container if its contents follow."""
+    return (b"{}" if isinstance(node, Object) else b"[]") if _is_split(node) else bytes(node)
+
+
+def _filling(key: bytes, path: bytes, node: Node) -> Iterator[Command]:
+    """Yield the commands that complete a value after its `_beginning`."""
+    if isinstance(node, bytes) or not _is_split(node):
+        return
+    is_array = isinstance(node, Array)
+    head = (b"JSON.ARRAPPEND", key, path) if is_array else (b"JSON.MSET",)
+    children = enumerate(node.elements(0, node.count)) if isinstance(node, Array) else node.members.items()
+    arguments: list[bytes] = []
+    size = 0
+    for step, child in children:
+        child_path = b"%b[%d]" % (path, step) if isinstance(step, int) else b"%b[%b]" % (path, step)
+        arguments += (_beginning(child),) if is_array else (key, child_path, _beginning(child))
+        size += len(child)
+        if size > COMMAND_BYTES or len(arguments) >= COMMAND_VALUES:
+            yield (*head, *arguments)
+            yield from _filling(key, child_path, child)
+            arguments, size = [], 0
+    if arguments:
+        yield (*head, *arguments)
+
+
+def _pieces(node: Node) -> list[object]:
+    if isinstance(node, bytes):
+        return []
+    held = [*node.members, *node.members.values()] if isinstance(node, Object) else node.runs
+    starts = range(0, len(held), _PIECES_PER_STEP)
+    return [partial(_with_inner_pieces, held[start : start + _PIECES_PER_STEP]) for start in starts]
+
+
+def _with_inner_pieces(held: list[Node]) -> list[object]:
+    return [partial(_pieces, node) for node in held if not isinstance(node, bytes)]

@@ -1,0 +1,1 @@
+"""The compiled `text_loops.py`."""

@@ -1,0 +1,53 @@
+# The C types of `text_loops.py`.
+
+cimport cython
+from libc.stdint cimport uint8_t
+
+cdef uint8_t QUOTE, BACKSLASH, COMMA, COLON, MINUS, DOT, ZERO, NINE, LOWER_E, UPPER_E
+cdef uint8_t OPEN_ARRAY, CLOSE_ARRAY, OPEN_OBJECT, CLOSE_OBJECT
+cdef Py_ssize_t SAFE_DIGITS
+
+
+@cython.locals(data=cython.p_uchar, stop=Py_ssize_t, at=Py_ssize_t, depth=Py_ssize_t, byte=uint8_t)
+cpdef Py_ssize_t value_end(bytes text, Py_ssize_t start, Py_ssize_t limit) except -2
+
+cpdef Py_ssize_t next_value(bytes text, Py_ssize_t start) except -2
+
+
+@cython.locals(at=Py_ssize_t, name=bytes, _=Py_ssize_t)
+cpdef Py_ssize_t child_start(bytes text, Py_ssize_t start, step) except -2
+
+
+@cython.locals(start=Py_ssize_t, at=Py_ssize_t)
+cpdef Py_ssize_t route_start(bytes text, tuple route, Py_ssize_t first) except -2
+
+
+@cython.locals(start=Py_ssize_t)
+cpdef bytes part(bytes text, tuple route, Py_ssize_t first)
+
+
+@cython.locals(start=Py_ssize_t)
+cpdef bytes with_part(bytes text, tuple route, Py_ssize_t first, bytes value)
+
+
+@cython.locals(end=Py_ssize_t)
+cpdef list split(bytes text, Py_ssize_t start, Py_ssize_t stop)
+
+
+@cython.locals(at=Py_ssize_t, _=Py_ssize_t)
+cpdef Py_ssize_t skip(bytes text, Py_ssize_t count) except -2
+
+
+@cython.locals(at=Py_ssize_t, count=Py_ssize_t, end=Py_ssize_t)
+cpdef tuple take_run(bytes text, Py_ssize_t start, Py_ssize_t limit)
+
+
+@cython.locals(value_start=Py_ssize_t, end=Py_ssize_t)
+cpdef Py_ssize_t take_members(bytes text, Py_ssize_t start, Py_ssize_t limit, dict members) except -2
+
+
+@cython.locals(
+    data=cython.p_uchar, stop=Py_ssize_t, at=Py_ssize_t, depth=Py_ssize_t, deepest=Py_ssize_t,
+    first=Py_ssize_t, byte=uint8_t, before=uint8_t, is_odd=bint, is_zero=bint,
+)
+cpdef tuple survey(bytes text)

@@ -1,0 +1,396 @@
+"""How a document is stored: as canonical text, which is cut into pieces where it is long.
+
+The problem: Python's dicts and lists take several times the memory of Redis's, and printing them costs time.
+But in one long text, every access would scan, and every change would copy, the whole document.
+
+The rule: a *node* is the text of a value, unless it is an object or array of `PIECE_BYTES` or more. Such a
+*branch* holds nodes again. So an access scans, and a change copies, about one piece. The pieces are
+immutable, which makes a copy or a snapshot of a branch cheap.
+
+A branch acts like its text where that is useful: `len`, `bytes` and `__sizeof__` work on any node.
+"""
+
+from __future__ import annotations
+
+from bisect import bisect_right
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from itertools import accumulate, chain
+from typing import TypeAlias
+
+from shoal.node.modules.json.text import as_number, text_loops
+
+PIECE_BYTES = 1024
+MAX_MEMBERS_TO_SWAP = 256
+"""Redis moves an object's last member to the place of a deleted one. In a dict, that takes linear time."""
+
+OBJECT, ARRAY, STRING = b'{["'
+NUMBERS, BOOLEANS = b"-0123456789", b"tf"
+"""A node's kind is the first byte of its text."""
+
+_EMPTY_BYTES = b"".__sizeof__()
+_BRANCH_BYTES = 112
+"""A branch without its containers, and their headers for the garbage collector."""
+_INDEX_BYTES = 32
+
+Node: TypeAlias = "bytes | Object | Array"
+Step: TypeAlias = bytes | int
+"""A name with its quotes, or an index."""
+Route: TypeAlias = tuple[Step, ...]
+Change: TypeAlias = Callable[[Node], Node]
+"""Returns a node's replacement, which may be text of any length. It may also modify a branch in place."""
+
+
+class Branch:
+    __slots__ = ("_length", "_size")
+
+    def __init__(self, length: int, size: int) -> None:
+        self._length = length
+        """The length of the children's text, with a comma after each."""
+        self._size = size
+        """The memory of the children."""
+
+    def __len__(self) -> int:
+        return max(self._length + 1, 2)
+
+    def __bytes__(self) -> bytes:
+        parts: list[bytes] = []
+        for _ in self.add_text(parts):
+            pass
+        return b"".join(parts)
+
+    def add_text(self, parts: list[bytes]) -> Iterator[None]:
+        """Append the text to a list, in steps."""
+        raise NotImplementedError
+
+    def _count(self, node: Node, sign: int) -> None:
+        self._length += sign * (len(node) + 1)
+        self._size += sign * node.__sizeof__()
+
+    def _changed(self, node: Node, change: Change) -> Node:
+        length, size = len(node), node.__sizeof__()
+        node = packed(change(node))
+        self._length += len(node) - length
+        self._size += node.__sizeof__() - size
+        return node
+
+
+class Object(Branch):
+    """The members by their quoted names."""
+
+    __slots__ = ("members",)
+
+    def __init__(self, members: dict[bytes, Node], length: int, size: int) -> None:
+        super().__init__(length, size)
+        self.members = members
+
+    def __sizeof__(self) -> int:
+        return _BRANCH_BYTES + self.members.__sizeof__() + self._size
+
+    def child(self, step: Step) -> Node | None:
+        return self.members.get(step) if type(step) is bytes else None
+
+    def update(self, name: Step, change: Change) -> None:
+        assert type(name) is bytes
+        self.members[name] = self._changed(self.members[name], change)
+
+    def add(self, name: bytes, text: bytes) -> None:
+        self.members[name] = node = packed(text)
+        self._count(name, 1)
+        self._count(node, 1)
+
+    def remove(self, name: bytes) -> None:
+        members = self.members
+        self._count(name, -1)
+        self._count(members[name], -1)
+        if len(members) > MAX_MEMBERS_TO_SWAP:
+            del members[name]
+        else:
+            items = list(members.items())
+            items[list(members).index(name)] = items[-1]
+            self.members = dict(items[:-1])
+
+    def copied(self) -> Object:
+        members = self.members.copy()
+        size = self._size
+        for name in [name for name, node in members.items() if type(node) is not bytes]:
+            size -= members[name].__sizeof__()
+            members[name] = copied(members[name])
+            size += members[name].__sizeof__()
+        return Object(members, self._length, size)
+
+    def add_text(self, parts: list[bytes]) -> Iterator[None]:
+        batch = [b"{"]
+        for name, node in self.members.items():
+            batch += (name, b":")
+            if isinstance(node, bytes) and len(node) < PIECE_BYTES and len(batch) < PIECE_BYTES:
+                batch += (node, b",")
+                continue
+            parts.append(b"".join(batch))
+            yield from add_text(node, parts)
+            batch = [b","]
+        parts.append(b"".join(batch[:-1]) + b"}" if self.members else b"{}")
+
+
+class Array(Branch):
+    """The elements in *runs*: texts with one or more of them and the commas between, or single branches."""
+
+    __slots__ = ("_ends", "runs")
+
+    def __init__(self, runs: list[Node], ends: list[int]) -> None:
+        super().__init__(sum(map(len, runs)) + len(runs), sum([run.__sizeof__() for run in runs]))
+        self.runs = runs
+        self._ends = ends
+        """For each run, the index after its last element."""
+
+    def __sizeof__(self) -> int:
+        lists = self.runs.__sizeof__() + self._ends.__sizeof__() + len(self._ends) * _INDEX_BYTES
+        return _BRANCH_BYTES + lists + self._size
+
+    @property
+    def count(self) -> int:
+        return self._ends[-1] if self._ends else 0
+
+    def child(self, step: Step) -> Node | None:
+        if type(step) is not int or step >= self.count:
+            return None
+        return next(self._cut(step, step + 1))[0]
+
+    def elements(self, start: int, stop: int) -> Iterator[Node]:
+        for run, count in self._cut(start, stop):
+            yield from text_loops.split(run, 0, len(run)) if count > 1 and isinstance(run, bytes) else (run,)
+
+    def update(self, index: Step, change: Change) -> None:
+        assert type(index) is int
+        at = bisect_right(self._ends, index)
+        if self._ends[at] - self._start_of(at) == 1:
+            self.runs[at] = self._changed(self.runs[at], change)
+        else:
+            self.splice(index, index + 1, [change(next(self._cut(index, index + 1))[0])])
+
+    def splice(self, start: int, stop: int, elements: Iterable[Node]) -> None:
+        """Replace a range of elements. The runs around it are joined if they fit, so that none stays tiny."""
+        ends = self._ends
+        first, last = max(bisect_right(ends, start - 1) - 1, 0), min(bisect_right(ends, stop) + 2, len(ends))
+        begin, end = self._start_of(first), self._start_of(last)
+        added = ((packed(element), 1) for element in elements)
+        runs, counts = _joined(chain(self._cut(begin, start), added, self._cut(stop, end)))
+        for run in self.runs[first:last]:
+            self._count(run, -1)
+        for run in runs:
+            self._count(run, 1)
+        self.runs[first:last] = runs
+        if growth := sum(counts) - (end - begin):
+            ends[last:] = [each + growth for each in ends[last:]]
+        ends[first:last] = list(accumulate(counts, initial=begin))[1:]
+
+    def _start_of(self, run: int) -> int:
+        return self._ends[run - 1] if run else 0
+
+    def _cut(self, start: int, stop: int) -> Iterator[tuple[Node, int]]:
+        """Yield the runs of a range, or their parts in it, each with its number of elements."""
+        at = bisect_right(self._ends, start)
+        while start < stop:
+            run, begin, end = self.runs[at], self._start_of(at), self._ends[at]
+            if isinstance(run, bytes):
+                if start > begin:
+                    run = run[text_loops.skip(run, start - begin) :]
+                if stop < end:
+                    run = run[: text_loops.skip(run, stop - start) - 1]
+            yield run, min(stop, end) - start
+            start, at = end, at + 1
+
+    def copied(self) -> Array:
+        return Array(list(map(copied, self.runs)), self._ends.copy())
+
+    def add_text(self, parts: list[bytes]) -> Iterator[None]:
+        separator = b"["
+        for run in self.runs:
+            parts.append(separator)
+            separator = b","
+            yield from add_text(run, parts)
+        parts.append(b"]" if self.runs else b"[]")
+
+
+def _joined(parts: Iterable[tuple[Node, int]]) -> tuple[list[Node], list[int]]:
+    runs: list[Node] = []
+    counts: list[int] = []
+    for run, count in parts:
+        last = runs[-1] if runs else None
+        if isinstance(last, bytes) and isinstance(run, bytes) and len(last) + len(run) + 1 < PIECE_BYTES:
+            runs[-1] = b",".join((last, run))
+            counts[-1] += count
+        else:
+            runs.append(run)
+            counts.append(count)
+    return runs, counts
+
+
+# --- between text and branches -------------------------------------------------------------------------
+
+
+def packed(node: Node) -> Node:
+    """Return the form in which a value is stored."""
+    if not isinstance(node, bytes):
+        return bytes(node) if len(node) < PIECE_BYTES else node
+    return node if len(node) < PIECE_BYTES else _read_long(node, 0)[0]
+
+
+def as_object(node: Node) -> Object:
+    """Return an object as a branch, in which it can be changed."""
+    branch = _read_object(node, 0)[0] if isinstance(node, bytes) else node
+    assert isinstance(branch, Object)
+    return branch
+
+
+def as_array(node: Node) -> Array:
+    branch = _read_array(node, 0)[0] if isinstance(node, bytes) else node
+    assert isinstance(branch, Array)
+    return branch
+
+
+def _read_long(text: bytes, start: int) -> tuple[Node, int]:
+    """Return a long value and its end."""
+    if text[start] == OBJECT:
+        return _read_object(text, start)
+    if text[start] == ARRAY:
+        return _read_array(text, start)
+    end = text_loops.next_value(text, start) - 1
+    return text[start:end], end
+
+
+def _read_object(text: bytes, start: int) -> tuple[Object, int]:
+    members: dict[bytes, Node] = {}
+    at = start + 1
+    extra_size = 0
+    while text[at] == STRING:
+        at = text_loops.take_members(text, at, PIECE_BYTES, members)
+        if text[at] == STRING:
+            name_end = text_loops.next_value(text, at) - 1
+            node, end = _read_long(text, name_end + 1)
+            members[text[at:name_end]] = node
+            extra_size += node.__sizeof__() - len(node) - _EMPTY_BYTES
+            at = end + text.startswith(b",", end)
+    length = at - start if members else 0
+    return Object(members, length, length + 2 * len(members) * (_EMPTY_BYTES - 1) + extra_size), at + 1
+
+
+def _read_array(text: bytes, start: int) -> tuple[Array, int]:
+    runs: list[Node] = []
+    ends: list[int] = []
+    if text.startswith(b"[]", start):
+        return Array(runs, ends), start + 2
+    end, total = start, 0
+    while not runs or text.startswith(b",", end):
+        at = end + 1
+        end, count = text_loops.take_run(text, at, PIECE_BYTES)
+        run: Node = text[at:end]
+        if not count:
+            run, end = _read_long(text, at)
+        total += count or 1
+        runs.append(run)
+        ends.append(total)
+    return Array(runs, ends), end + 1
+
+
+# --- any node ------------------------------------------------------------------------------------------
+
+
+def kind_of(node: Node) -> int:
+    return node[0] if isinstance(node, bytes) else OBJECT if isinstance(node, Object) else ARRAY
+
+
+def add_text(node: Node, parts: list[bytes]) -> Iterator[None]:
+    if isinstance(node, bytes):
+        parts.append(node)
+        return iter((None,))
+    return node.add_text(parts)
+
+
+def copied(node: Node) -> Node:
+    return node if isinstance(node, bytes) else node.copied()
+
+
+def members_of(node: Node) -> dict[bytes, Node]:
+    """The members of an object. Do not change the result."""
+    if isinstance(node, Object):
+        return node.members
+    assert isinstance(node, bytes)
+    members: dict[bytes, Node] = {}
+    if node != b"{}":
+        text_loops.take_members(node, 1, len(node), members)
+    return members
+
+
+def elements_of(node: Node) -> Sequence[Node]:
+    if isinstance(node, Array):
+        return list(node.elements(0, node.count))
+    assert isinstance(node, bytes)
+    return text_loops.split(node, 1, len(node) - 1)
+
+
+def children_of(node: Node) -> Iterable[tuple[Step, Node]]:
+    kind = kind_of(node)
+    if kind == OBJECT:
+        return members_of(node).items()
+    return enumerate(elements_of(node)) if kind == ARRAY else ()
+
+
+def follow(root: Node, route: Route) -> Node | None:
+    """Return the node at the end of a route."""
+    node: Node | None = root
+    for at, step in enumerate(route):
+        if isinstance(node, bytes):
+            return text_loops.part(node, route, at)
+        if node is None:
+            break
+        node = node.child(step)
+    return node
+
+
+def updated(node: Node, route: Route, change: Change, at: int = 0) -> Node:
+    """Apply a change at the end of a route that exists. The result is for `packed`."""
+    if at == len(route):
+        return change(node)
+    if not isinstance(node, bytes):
+        node.update(route[at], lambda child: updated(child, route, change, at + 1))
+        return node
+    old = text_loops.part(node, route, at)
+    assert old is not None
+    text = text_loops.with_part(node, route, at, bytes(change(old)))
+    assert text is not None
+    return text
+
+
+def are_equal(first: Node, second: Node, *, integers_differ: bool = False) -> bool:
+    """The order of members does not count. With `integers_differ`, 1 is not 1.0."""
+    if first == second:
+        return True
+    kind = kind_of(first)
+    if kind in NUMBERS and kind_of(second) in NUMBERS:
+        one, other = as_number(bytes(first)), as_number(bytes(second))
+        return one == other and not (integers_differ and type(one) is not type(other))
+    if kind != kind_of(second) or kind not in (OBJECT, ARRAY) or _count_of(first) != _count_of(second):
+        return False
+    others = dict(children_of(second))
+    for step, node in children_of(first):
+        if step not in others or not are_equal(node, others[step], integers_differ=integers_differ):
+            return False
+    return True
+
+
+def _count_of(node: Node) -> int:
+    return len(members_of(node)) if kind_of(node) == OBJECT else as_array(node).count
+
+
+def check(node: Node) -> None:
+    """Verify the running counts."""
+    if isinstance(node, bytes):
+        return
+    held = [*node.members, *node.members.values()] if isinstance(node, Object) else node.runs
+    assert node._length == sum(len(each) + 1 for each in held), "a branch has a wrong length"
+    assert node._size == sum(each.__sizeof__() for each in held), "a branch has a wrong size"
+    if isinstance(node, Array):
+        counts = [len(text_loops.split(run, 0, len(run))) if isinstance(run, bytes) else 1 for run in held]
+        assert node._ends == list(accumulate(counts)), "an array has wrong indexes"
+    for each in held:
+        check(each)

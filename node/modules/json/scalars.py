@@ -1,0 +1,129 @@
+"""The commands that change numbers, strings and booleans."""
+
+from __future__ import annotations
+
+import math
+import operator
+from collections.abc import Callable, Container, Sequence
+from typing import Any
+
+from shoal.node.modules.json.arguments import (
+    check_growth,
+    existing,
+    for_change,
+    targets_of,
+    value_of,
+    wrong_kind,
+)
+from shoal.node.modules.json.document import Document
+from shoal.node.modules.json.nodes import BOOLEANS, NUMBERS, STRING, Route, kind_of
+from shoal.node.modules.json.path_parser import path_of
+from shoal.node.modules.json.paths import Match
+from shoal.node.modules.json.text import INT64, as_number, encode, string_of
+from shoal.plugin import Call, CommandError, Reply
+
+NOT_A_NUMBER = "ERR result is not a number"
+OVERFLOW = "ERR numeric overflow"
+
+Operation = Callable[[Any, Any], Any]
+
+
+def _rewrite(
+    document: Document, matches: Sequence[Match], kinds: Container[int], rewritten: Callable[[bytes], bytes]
+) -> list[bytes | None]:
+    """Return the new text of each match of these kinds. If `rewritten` fails for one, none is changed."""
+    texts: dict[Route, bytes] = {}
+    results: list[bytes | None] = []
+    for route, node in matches:
+        if kind_of(node) in kinds:
+            texts[route] = rewritten(texts.get(route) or bytes(node))
+        results.append(texts.get(route))
+    for route, text in texts.items():
+        document.replace(route, text)
+    return results
+
+
+def _last(results: Sequence[bytes | None]) -> bytes:
+    """What a legacy path reports."""
+    return next(filter(None, reversed(results)))
+
+
+def json_numincrby(call: Call, key: bytes, written: bytes, number: bytes, *ignored: bytes) -> Reply:
+    return _calculate(call, key, written, number, operator.add, "json.numincrby")
+
+
+def json_nummultby(call: Call, key: bytes, written: bytes, number: bytes, *ignored: bytes) -> Reply:
+    return _calculate(call, key, written, number, operator.mul, "json.nummultby")
+
+
+def json_numpowby(call: Call, key: bytes, written: bytes, number: bytes, *ignored: bytes) -> Reply:
+    return _calculate(call, key, written, number, _power, "json.numpowby")
+
+
+def _power(base: float, exponent: float) -> float:
+    if type(base) is int and type(exponent) is int and exponent >= 0:
+        if abs(base) > 1 and exponent >= 64:  # only its last 64 bits matter, and that it overflows
+            return pow(base, exponent, 1 << 64) + (1 << 64)
+        return base**exponent  # type: ignore[no-any-return]
+    return math.pow(base, exponent)
+
+
+def _calculate(
+    call: Call, key: bytes, written: bytes, text: bytes, operation: Operation, event: str
+) -> Reply:
+    path, document = path_of(written), existing(for_change(call, key))
+    matches = path.find(document.node)
+    results: list[bytes | None] = [None] * len(matches)
+    if any(kind_of(node) in NUMBERS for _, node in matches):
+        if (text := value_of(call, text, "ERR "))[0] not in NUMBERS:
+            raise CommandError("bad input number")
+        operand = as_number(text)
+        results = _rewrite(document, matches, NUMBERS, lambda old: _result(call, operation, old, operand))
+        call.db.changed(key, event)
+    if call.protocol == 3:
+        return [result and as_number(result) for result in results]
+    if path.is_legacy:
+        targets_of(matches, NUMBERS, path, b"does not contains a number")
+        return _last(results)
+    return b"[%b]" % b",".join([result or b"null" for result in results])
+
+
+def _result(call: Call, operation: Operation, old: bytes, operand: float) -> bytes:
+    try:
+        result = operation(as_number(old), operand)
+    except (OverflowError, ValueError):
+        raise CommandError(NOT_A_NUMBER) from None
+    if type(result) is float:
+        if not math.isfinite(result):
+            raise CommandError(NOT_A_NUMBER)
+    elif result not in INT64:
+        if not call.obeys_stream:
+            raise CommandError(OVERFLOW)
+        result = (result - INT64.start) % (1 << 64) + INT64.start  # Redis Stack wraps around
+    return encode(result)
+
+
+def json_toggle(call: Call, key: bytes, written: bytes, *ignored: bytes) -> Reply:
+    path, document = path_of(written), existing(for_change(call, key))
+    matches = path.find(document.node)
+    targets = targets_of(matches, BOOLEANS, path, b"not a bool")
+    results = _rewrite(document, matches, BOOLEANS, lambda old: b"true" if old == b"false" else b"false")
+    if targets:
+        call.db.changed(key, "json.toggle")
+    return _last(results) if path.is_legacy else [result and int(result == b"true") for result in results]
+
+
+def json_strappend(call: Call, key: bytes, *arguments: bytes) -> Reply:
+    written, text = arguments[:2] if len(arguments) > 1 else (b".", arguments[0])
+    path, document = path_of(written), existing(for_change(call, key))
+    matches = path.find(document.node)
+    if not (targets := targets_of(matches, (STRING,), path, b"not a string")):
+        return [None] * len(matches)
+    if (suffix := value_of(call, text, "ERR "))[0] != STRING:
+        raise wrong_kind(b"string", text)
+    check_growth(call, document, [route for route, _ in targets], suffix)
+    results = _rewrite(document, matches, (STRING,), lambda old: old[:-1] + suffix[1:])
+    call.db.changed(key, "json.strappend")
+    if path.is_legacy:
+        return len(string_of(_last(results)))
+    return [result and len(string_of(result)) for result in results]

@@ -1,0 +1,86 @@
+"""JSON text. Whatever is stored is *canonical*: the library has parsed and printed it.
+
+So a value has no spaces and no repeated names, and each string and number has one spelling.
+"""
+
+from __future__ import annotations
+
+import re
+from typing import TYPE_CHECKING, Any
+
+import msgspec
+
+from shoal.node.modules.json.limits import MAX_BYTES, TOO_LARGE_REPLY
+from shoal.node.modules.json.syntax_errors import JsonError, find_error
+from shoal.plugin import IS_COMPILED, CommandError
+
+if IS_COMPILED and not TYPE_CHECKING:
+    from shoal.node.modules.json.native import text_loops
+else:
+    from shoal.node.modules.json import text_loops
+
+__all__ = ["INT64", "as_number", "canonical", "decode", "encode", "indented", "string_of", "text_loops"]
+
+INT64 = range(-(1 << 63), 1 << 63)
+
+decode = msgspec.json.Decoder().decode
+encode = msgspec.json.Encoder().encode
+
+_STRING = rb'"(?:[^"\\]++|\\.)*+"'
+_STRING_OR_NUMBER = re.compile(_STRING + rb"|(-?\d++)([.eE][-+.eE\d]*+)?")
+_TOKEN = re.compile(_STRING + rb'|\[\]|\{\}|[^][{},:"]+|.')
+
+
+def canonical(text: bytes, max_depth: int) -> bytes:
+    """Return the canonical form of a text. Raises JsonError."""
+    depth, has_odd_numbers = text_loops.survey(text)
+    if depth <= max_depth:
+        try:
+            return encode(decode(_STRING_OR_NUMBER.sub(_widen, text) if has_odd_numbers else text))
+        except (msgspec.DecodeError, UnicodeError):
+            pass
+    raise find_error(text, max_depth) or JsonError("invalid JSON")
+
+
+def _widen(found: re.Match[bytes]) -> bytes:
+    """Turn an integer that 64 bits cannot hold into a double."""
+    digits = found[1]
+    if digits is None or found[2]:
+        return found[0]
+    fits = digits != b"-0" and len(digits) <= 20 and -(1 << 63) <= int(digits) < 1 << 64
+    return digits if fits else digits + b".0"
+
+
+def as_number(text: bytes) -> int | float:
+    """Decode a number. As in Redis, an integer above the signed range is printed exactly but is a double."""
+    number: Any = decode(text)
+    return number if type(number) is float or number in INT64 else float(number)
+
+
+def string_of(text: bytes) -> bytes:
+    """Decode a string to UTF-8."""
+    string: bytes = decode(text).encode() if b"\\" in text else text[1:-1]
+    return string
+
+
+def indented(text: bytes, indent: bytes, newline: bytes, space: bytes) -> bytes:
+    """Lay out a text as the options of JSON.GET ask."""
+    parts: list[bytes] = []
+    lines: dict[int, bytes] = {}
+    depth, size, colon = 0, len(text), b":" + space
+    for token in _TOKEN.findall(text):
+        if token == b":":
+            token, size = colon, size + len(space)
+        elif token in (b"[", b"{", b",", b"]", b"}"):
+            depth += (token in b"[{") - (token in b"]}")
+            size += len(newline) + len(indent) * depth
+            if size > MAX_BYTES:
+                break
+            if depth not in lines:
+                lines[depth] = newline + indent * depth
+            parts += (lines[depth], token) if token in b"]}" else (token, lines[depth])
+            continue
+        parts.append(token)
+    if size > MAX_BYTES:
+        raise CommandError(TOO_LARGE_REPLY)
+    return b"".join(parts)

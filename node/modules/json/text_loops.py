@@ -1,0 +1,152 @@
+# cython: annotation_typing=False
+"""Finds the boundaries of values in JSON text, without decoding them.
+
+Except for `survey`, the text is canonical: valid, and without spaces. See `text.py`.
+"""
+
+from typing import Any
+
+QUOTE, BACKSLASH, COMMA, COLON, MINUS, DOT, ZERO, NINE, LOWER_E, UPPER_E = b'"\\,:-.09eE'
+OPEN_ARRAY, CLOSE_ARRAY, OPEN_OBJECT, CLOSE_OBJECT = b"[]{}"
+SAFE_DIGITS = 18
+"""An integer with no more digits fits in 64 bits."""
+
+
+def value_end(text: bytes, start: int, limit: int) -> int:
+    """Return where the value or name at `start` ends, or -1 if it is not shorter than `limit`."""
+    data, stop = text, min(len(text), start + limit)
+    at, depth = max(start, 0), 0
+    while at < stop:
+        byte = data[at]
+        if byte == QUOTE:
+            at += 1
+            while at < stop and data[at] != QUOTE:
+                at += 2 if data[at] == BACKSLASH else 1
+        elif byte in (OPEN_ARRAY, OPEN_OBJECT):
+            depth += 1
+        elif byte in (CLOSE_ARRAY, CLOSE_OBJECT):
+            if depth == 0:
+                return at
+            depth -= 1
+        elif depth == 0 and byte in (COMMA, COLON):
+            return at
+        at += 1
+    return stop if stop - start < limit else -1
+
+
+def next_value(text: bytes, start: int) -> int:
+    """Return the position after the value at `start` and its delimiter."""
+    return value_end(text, start, len(text) + 1) + 1
+
+
+def child_start(text: bytes, start: int, step: Any) -> int:
+    """Return where a child of the value at `start` begins, or -1. `step` is a quoted name or an index."""
+    at = start + 1
+    if type(step) is bytes:
+        name = step
+        if text[start] != OPEN_OBJECT:
+            return -1
+        while text[at - 1] != CLOSE_OBJECT and text[at] == QUOTE:
+            if text.startswith(name, at):
+                return at + len(name) + 1
+            at = next_value(text, next_value(text, at))
+        return -1
+    if text[start] != OPEN_ARRAY or text[at] == CLOSE_ARRAY or step >= len(text):
+        return -1
+    for _ in range(step):
+        at = next_value(text, at)
+        if text[at - 1] != COMMA:
+            return -1
+    return at
+
+
+def route_start(text: bytes, route: tuple[bytes | int, ...], first: int) -> int:
+    """Follow `route[first:]`. Return where its value begins, or -1."""
+    start = 0
+    for at in range(first, len(route)):
+        start = child_start(text, start, route[at])
+        if start < 0:
+            break
+    return start
+
+
+def part(text: bytes, route: tuple[bytes | int, ...], first: int) -> bytes | None:
+    """Return the value at `route[first:]`."""
+    start = route_start(text, route, first)
+    return None if start < 0 else text[start : next_value(text, start) - 1]
+
+
+def with_part(text: bytes, route: tuple[bytes | int, ...], first: int, value: bytes) -> bytes | None:
+    """Return the text with another value at `route[first:]`, or None if it has none there."""
+    start = route_start(text, route, first)
+    return None if start < 0 else b"".join((text[:start], value, text[next_value(text, start) - 1 :]))
+
+
+def split(text: bytes, start: int, stop: int) -> list[bytes]:
+    """Return the values between two positions. Names count as values."""
+    values = []
+    while start < stop:
+        end = next_value(text, start)
+        values.append(text[start : end - 1])
+        start = end
+    return values
+
+
+def skip(text: bytes, count: int) -> int:
+    """Return the position after this many values and their commas."""
+    at = 0
+    for _ in range(count):
+        at = next_value(text, at)
+    return at
+
+
+def take_run(text: bytes, start: int, limit: int) -> tuple[int, int]:
+    """Return the end and the number of the elements from `start` that are together shorter than `limit`."""
+    at, count = start, 0
+    while count == 0 or text[at - 1] == COMMA:
+        end = value_end(text, at, start + limit - at)
+        if end < 0:
+            break
+        at, count = end + 1, count + 1
+    return at - 1, count
+
+
+def take_members(text: bytes, start: int, limit: int, members: dict[bytes, Any]) -> int:
+    """Add the members from `start` to a dict. Stop at the closing brace, or at the name of a long value."""
+    while True:
+        value_start = next_value(text, start)
+        end = value_end(text, value_start, limit)
+        if end < 0:
+            return start
+        members[text[start : value_start - 1]] = text[value_start:end]
+        if text[end] != COMMA:
+            return end
+        start = end + 1
+
+
+def survey(text: bytes) -> tuple[int, bool]:
+    """Return the nesting depth of any text, and whether it has -0 or an integer that may exceed 64 bits."""
+    data, stop = text, len(text)
+    at = depth = deepest = 0
+    is_odd = False
+    while at < stop:
+        byte = data[at]
+        at += 1
+        if byte == QUOTE:
+            while at < stop and data[at] != QUOTE:
+                at += 2 if data[at] == BACKSLASH else 1
+            at += 1
+        elif byte in (OPEN_ARRAY, OPEN_OBJECT):
+            depth += 1
+            deepest = max(deepest, depth)
+        elif byte in (CLOSE_ARRAY, CLOSE_OBJECT):
+            depth -= 1
+        elif ZERO <= byte <= NINE:
+            first = at - 1
+            while at < stop and ZERO <= data[at] <= NINE:
+                at += 1
+            before = data[first - 1] if first else COMMA
+            if before != DOT and (at == stop or data[at] not in (DOT, LOWER_E, UPPER_E)):
+                is_zero = byte == ZERO and at - first == 1
+                is_odd = is_odd or at - first > SAFE_DIGITS or (is_zero and before == MINUS)
+    return deepest, is_odd

@@ -1,0 +1,262 @@
+"""The commands that set, merge and delete values. Each checks everything before its first change."""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Sequence
+from contextlib import suppress
+from functools import partial
+from typing import NamedTuple
+
+from shoal.node.modules.json import narrow_floats
+from shoal.node.modules.json.arguments import (
+    WRONG_TYPE,
+    check_growth,
+    existing,
+    for_change,
+    outermost,
+    value_of,
+    wrong_arity,
+)
+from shoal.node.modules.json.document import Document
+from shoal.node.modules.json.nodes import (
+    ARRAY,
+    NUMBERS,
+    OBJECT,
+    Node,
+    Route,
+    Step,
+    as_array,
+    as_object,
+    kind_of,
+    members_of,
+    packed,
+)
+from shoal.node.modules.json.path_parser import path_of
+from shoal.node.modules.json.paths import Names, Path, Search
+from shoal.node.modules.json.text import decode, encode
+from shoal.plugin import OK, Call, CommandError, Reply
+
+NOT_AT_ROOT = "ERR new objects must be created at the root"
+SYNTAX_ERROR = "ERR syntax error"
+FEW_DELETIONS = 32
+"""With more in one array, rebuilding the range between them is faster."""
+
+
+class Places(NamedTuple):
+    """Where a value goes."""
+
+    routes: list[Route]
+    are_new: bool
+    """Whether each route ends with a name that its object lacks."""
+    growth: int
+    """The most by which the text grows, apart from the value."""
+
+
+def json_set(call: Call, key: bytes, written: bytes, text: bytes, *options: bytes) -> Reply:
+    path = path_of(written)
+    condition, float_type = _options("json.set", options) if options else (None, None)
+    document = _document(call, key, path)
+    value = value_of(call, text)
+    if float_type is not None:
+        value = _narrowed(value, float_type)
+    if document is None and condition == b"XX":
+        return None
+    if not _set(call, key, document, path, value, condition):
+        return None
+    call.db.changed(key, "json.set")
+    return OK
+
+
+def _options(command: str, options: Sequence[bytes]) -> tuple[bytes | None, str | None]:
+    """Return NX or XX, and the type after FPHA."""
+    condition, float_type, rest = None, None, iter(options)
+    for option in map(bytes.upper, rest):
+        if option in (b"NX", b"XX") and condition is None and command == "json.set":
+            condition = option
+            continue
+        if option != b"FORMAT" and (option, command) != (b"FPHA", "json.set"):
+            raise CommandError(SYNTAX_ERROR)
+        if (operand := next(rest, None)) is None:
+            raise wrong_arity(command)
+        if option == b"FPHA":
+            if (float_type := narrow_floats.TYPES.get(operand.upper())) is None:
+                raise CommandError("ERR invalid FPHA type")
+        elif operand not in (b"JSON", b"STRING"):
+            raise CommandError("ERR BSON is not supported" if operand == b"BSON" else "ERR wrong format")
+    return condition, float_type
+
+
+def _narrowed(value: bytes, float_type: str) -> bytes:
+    try:
+        return encode(narrow_floats.narrowed(decode(value), float_type))
+    except OverflowError:
+        raise CommandError(f"ERR value out of range for {float_type}") from None
+
+
+def _document(call: Call, key: bytes, path: Path) -> Document | None:
+    """A document that is replaced as a whole needs no copy for a snapshot."""
+    if path.route != ():
+        return for_change(call, key)
+    value = call.db.touch(key)
+    if value is None or type(value) is Document:
+        return value
+    raise CommandError(WRONG_TYPE)
+
+
+def _set(
+    call: Call, key: bytes, document: Document | None, path: Path, value: bytes, condition: bytes | None
+) -> bool:
+    """Return whether anything was set."""
+    if path.route == ():
+        if document is not None and condition == b"NX":
+            return False
+        call.db.set(key, Document(packed(value)), keep_expiry=document is not None)
+        return True
+    if document is None:
+        raise CommandError(NOT_AT_ROOT)
+    places = _places(document, path, condition)
+    check_growth(call, document, places.routes, value, places.growth)
+    for route in places.routes:
+        if places.are_new:
+            document.update(route[:-1], partial(_with_member, route[-1], value))
+        else:
+            document.replace(route, value)
+    return bool(places.routes)
+
+
+def _places(document: Document, path: Path, condition: bytes | None = None) -> Places:
+    matches = path.find(document.node)
+    if matches and condition != b"NX":
+        return Places(outermost([route for route, _ in matches]), False, -len(matches[0][1]))
+    if condition != b"XX" and not path.is_static:
+        raise CommandError("Err wrong static path")
+    if matches or condition == b"XX":
+        return Places([], False, 0)
+    *leading, last = path.selectors
+    if not isinstance(last, Names):
+        raise CommandError("ERR array index out of range")
+    (name,), parents = last.steps, Search(document.node).select(leading, document.node)
+    routes = [(*route, name) for route, parent in parents if kind_of(parent) == OBJECT]
+    return Places(routes, True, len(name) + 2)
+
+
+def _with_member(name: Step, value: bytes, node: Node) -> Node:
+    assert isinstance(name, bytes)
+    branch = as_object(node)
+    branch.add(name, value)
+    return branch
+
+
+def json_mset(call: Call, *arguments: bytes) -> Reply:
+    writes = []
+    growth: dict[bytes, int] = defaultdict(int)
+    for at in range(0, len(arguments), 3):
+        key, *rest = arguments[at : at + 3]
+        if len(rest) < 2:
+            raise wrong_arity("json.mset")
+        path = path_of(rest[0])
+        document = _document(call, key, path)
+        if document is None and path.route != ():
+            raise CommandError(NOT_AT_ROOT)
+        places = None if document is None or path.route == () else _places(document, path)
+        value = value_of(call, rest[1])
+        if document is not None and places is not None:
+            check_growth(call, document, places.routes, value, places.growth + growth[key])
+        growth[key] += len(value) if places is None else len(places.routes) * len(value) + places.growth
+        writes.append((key, path, value))
+    for key, path, value in writes:
+        with suppress(CommandError):  # an earlier write to the same key has removed the place
+            if _set(call, key, _document(call, key, path), path, value, None):
+                call.db.changed(key, "json.mset")
+    return OK
+
+
+def json_merge(call: Call, key: bytes, written: bytes, text: bytes, *options: bytes) -> Reply:
+    path = path_of(written)
+    _options("json.merge", options)
+    document, value = for_change(call, key), value_of(call, text)
+    places = None if document is None else _places(document, path)
+    if document is None or places is None or places.are_new:
+        is_changed = _set(call, key, document, path, value, None)
+    else:
+        check_growth(call, document, places.routes, value)
+        merge = partial(_merged, packed(value))
+        for route in places.routes:
+            document.update(route, merge)
+        is_changed = bool(places.routes)
+    if not is_changed:
+        return None
+    call.db.changed(key, "json.merge")
+    return OK
+
+
+def _merged(patch: Node, node: Node) -> Node:
+    """JSON Merge Patch, RFC 7396."""
+    if kind_of(patch) != OBJECT:
+        return bytes(patch)
+    branch = as_object(node if kind_of(node) == OBJECT else b"{}")
+    for name, member in members_of(patch).items():
+        if member != b"null":
+            if name not in branch.members:
+                branch.add(name, b"null")
+            branch.update(name, partial(_merged, member))
+        elif name in branch.members:
+            branch.remove(name)
+    return branch
+
+
+def json_del(call: Call, key: bytes, written: bytes = b".", *ignored: bytes) -> Reply:
+    path = path_of(written)
+    document = _document(call, key, path)
+    if document is None:
+        return 0
+    if path.route == ():
+        call.db.delete(key)
+        call.db.changed(key, "json.del")
+        return 1
+    by_parent: dict[Route, list[Step]] = defaultdict(list)
+    for route in outermost([route for route, _ in path.find(document.node) if route]):
+        by_parent[route[:-1]].append(route[-1])
+    # Removing an element moves the later ones, so the routes that lead through arrays come first.
+    for parent in sorted(by_parent, key=len, reverse=True):
+        document.update(parent, partial(_without, by_parent[parent]))
+    if by_parent:
+        call.db.changed(key, "json.del")
+    return sum(map(len, by_parent.values()))
+
+
+def _without(steps: list[Step], node: Node) -> Node:
+    if kind_of(node) == OBJECT:
+        branch = as_object(node)
+        for name in sorted(step for step in steps if isinstance(step, bytes)):
+            branch.remove(name)
+        return branch
+    array, indexes = as_array(node), {step for step in steps if isinstance(step, int)}
+    if len(indexes) <= FEW_DELETIONS:
+        for index in sorted(indexes, reverse=True):
+            array.splice(index, index + 1, ())
+    else:
+        start, stop = min(indexes), max(indexes) + 1
+        kept = (each for index, each in enumerate(array.elements(start, stop), start) if index not in indexes)
+        array.splice(start, stop, kept)
+    return array
+
+
+def json_clear(call: Call, key: bytes, written: bytes = b".", *ignored: bytes) -> Reply:
+    path, document = path_of(written), existing(for_change(call, key))
+    cleared = {route: empty for route, node in path.find(document.node) if (empty := _cleared(node))}
+    routes = outermost(list(cleared))
+    for route in routes:
+        document.replace(route, cleared[route])
+    if routes:
+        call.db.changed(key, "json.clear")
+    return len(routes)
+
+
+def _cleared(node: Node) -> bytes | None:
+    """Return the empty form of a value, or None if it is empty or cannot be cleared."""
+    kind = kind_of(node)
+    if kind in NUMBERS:
+        return b"0" if float(bytes(node)) else None
+    return {OBJECT: b"{}", ARRAY: b"[]"}.get(kind) if len(node) > 2 else None
