@@ -66,6 +66,9 @@ EXPIRY_SECONDS = 253
 SELECT_DATABASE = 254
 END = 255
 
+OPTIONAL_DATA = b"shoal-module-data"
+"""An auxiliary field whose value is what would follow MODULE_AUX."""
+
 STRING = 0
 LIST = 1
 SET = 2

@@ -260,7 +260,7 @@ class RdbReader:
             for _ in range(3):
                 source.length()
         elif opcode == rdb.AUX:
-            self._events.append(Auxiliary(source.string(), source.string()))
+            self._read_auxiliary(source.string(), source.string())
         elif opcode == rdb.FUNCTION2:
             self._events.append(FunctionLibrary(source.string()))
         elif opcode == rdb.MODULE_AUX:
@@ -280,6 +280,19 @@ class RdbReader:
             raise RdbError(f"it holds {rdb.UNSUPPORTED_OPCODES[resolved]}")
         elif resolved != rdb.KEY_NOT_EVICTED:
             raise RdbError(f"unknown opcode {opcode}")
+
+    def _read_auxiliary(self, name: bytes, value: bytes) -> None:
+        if name != rdb.OPTIONAL_DATA:
+            self._events.append(Auxiliary(name, value))
+            return
+        source = RdbSource(value)
+        try:
+            self._begin_module_data(source)
+            if self._data is not None:
+                self._events.append(self._data.read(source))
+        except NeedMore:
+            raise RdbError("a module's data ends too early") from None
+        self._data, self._is_skipping = None, False
 
     def _begin_module_data(self, source: RdbSource) -> None:
         """Data of an unknown module is skipped, because the keys can be used without it."""

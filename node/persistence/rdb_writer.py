@@ -87,7 +87,11 @@ class RdbWriter:
     def module_data(self, data: ModuleData) -> None:
         """Write a plug-in's data that belongs to no key."""
         when, parts = (AFTER_KEYS, self._after_keys) if data.follows_keys else (BEFORE_KEYS, self._parts)
-        parts += (_MODULE_AUX, *encode_saved(data, self._dialect.string, first=(when,)))
+        encoded = encode_saved(data, self._dialect.string, first=(when,))
+        if data.is_optional:
+            parts += (_AUX, encode_string(rdb.OPTIONAL_DATA), encode_string(b"".join(encoded)))
+        else:
+            parts += (_MODULE_AUX, *encoded)
 
     def add_batch(self, database: int, strings: StringBatch) -> int:
         """Like `add` for each key, but faster."""

@@ -150,6 +150,8 @@ class ModuleData(Saved):
     """Whether a file has it after the keys instead of before them."""
     skips_other_versions: ClassVar[bool] = False
     """Whether a file with an unknown version of it loads without this data. Otherwise it is refused."""
+    is_optional: ClassVar[bool] = False
+    """Whether to save it as an auxiliary field, which Redis skips. It refuses the data of unknown modules."""
 
     @abstractmethod
     def commands(self) -> Iterator[Command]:

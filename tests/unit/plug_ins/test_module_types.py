@@ -10,6 +10,7 @@ import pytest
 from shoal import plugin
 from shoal.cli.file_checks import check_snapshot
 from shoal.node.dataset.keyspace import Keyspace
+from shoal.node.dataset.types import module_values
 from shoal.node.implementation import IS_COMPILED
 from shoal.node.persistence.dump_payload import dump, restore, seal
 from shoal.node.persistence.errors import RdbError
@@ -253,3 +254,28 @@ def test_a_large_value_is_freed_in_its_pieces():
     for _ in range(101):
         source.keyspace.discarded_values.free_piece()
     assert len(parts) == 900
+
+
+def test_optional_data_is_an_auxiliary_field():
+    @plugin.data_type("toy-hints")
+    class Hints(plugin.ModuleData):
+        __init__, append, save, load = Toy.__init__, Toy.append, Toy.save, vars(Toy)["load"]
+        is_optional = True
+
+        def commands(self):
+            return iter(())
+
+        def is_empty(self):
+            return False
+
+    source, copy, without = Node(1), Node(2), Node(3)
+    source.keyspace.module_data[Hints] = hints = Hints()
+    hints.entries += [b"a", b"b"]
+    source("SET", "key", "value")
+    saved = rest_of(source.start_snapshot())
+    assert b"\xfa\x11shoal-module-data" in saved
+    copy.load_snapshot(saved)
+    assert copy.keyspace.module_data[Hints].entries == [b"a", b"b"]
+    del module_values.DATA_CLASSES["toy-hints", False]
+    without.load_snapshot(saved)
+    assert not without.keyspace.module_data and len(without.keyspace) == 1
