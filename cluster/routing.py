@@ -1,6 +1,6 @@
 """Decide whether this node serves a command or redirects the client.
 
-The fast path handles commands for one stable slot that this node owns. `route` handles every case, with its
+The compiled dispatcher skips this for one stable slot that is served. `route` handles every case, with its
 checks in Redis's order. It returns a value that has the exact error text that cluster clients parse.
 
 Source: Redis Cluster specification, "MOVED redirection", "ASK redirection" and "Multiple keys operations".

@@ -35,7 +35,7 @@ from shoal.node.resp.replies import (
 )
 
 if IS_COMPILED:
-    from shoal.node.resp.native.writer import encode_common, encode_words
+    from shoal.node.resp.native.replies import encode_common, encode_words
 
 T = TypeVar("T")
 Encoder = Callable[[Any], bytes]

@@ -24,7 +24,6 @@ from shoal.node.server.eviction import Eviction
 from shoal.node.server.monitoring.command_logs import CommandLogs
 from shoal.node.server.monitoring.command_timing import CommandTimer
 from shoal.node.server.persistence.aof_state import AofState
-from shoal.node.server.state.command_table import CommandTable
 from shoal.node.server.state.context import ServerContext
 from shoal.node.server.state.effects import FsyncAof
 from shoal.node.server.writes.replication_stream import ReplicationStream
@@ -92,13 +91,11 @@ def register_client_hooks(
     _register(context, hooks)
 
 
-def register_monitoring_hooks(
-    context: ServerContext, command_logs: CommandLogs, timer: CommandTimer, table: CommandTable
-) -> None:
+def register_monitoring_hooks(context: ServerContext, command_logs: CommandLogs, timer: CommandTimer) -> None:
     """The directives of the command logs and the latency monitor."""
     hooks: Hooks = [
         (_COMMAND_LOGS, command_logs.apply_config),
-        (_COMMAND_LOGS, lambda: timer.apply_config(table.all_entries)),
+        (_COMMAND_LOGS, timer.apply_config),
     ]
     _register(context, hooks)
 

@@ -6,10 +6,10 @@ unparsed in `read_ahead`.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
+from collections import deque
+from collections.abc import Iterable
 
-from shoal.node.implementation import IS_COMPILED
-from shoal.node.resp.parser import SHORT_READ_BYTES, Arguments, QueryBufferExceeded, parse_short
+from shoal.node.resp.parser import QueryBufferExceeded
 from shoal.node.resp.replies import CommandError
 from shoal.node.server.clients.client_eviction import ClientEviction
 from shoal.node.server.clients.client_limits import ClientLimits
@@ -60,70 +60,39 @@ class ClientInput:
 
     def receive(self, session: Session, data: bytes) -> None:
         """Run the commands that `data` completes, up to the client's share of the turn."""
-        self.receive_all([(session, data)])
+        if session.closing:
+            return
+        session.last_seen_ms = self._context.keyspace.steady_ms
+        self._context.statistics.reads += 1
+        self._context.statistics.input_bytes += len(data)
+        if not self._defer(session, data):
+            self._parse(session, data)
+            self._run_share(session)
 
     def receive_all(self, received: Iterable[tuple[Session, bytes]]) -> None:
-        """Parse the input of several clients, then run their commands as one batch.
-
-        With `maxmemory-clients`, clients run one by one, so that one that uses too much is closed at once.
-        In pure Python, the most common read, one short command, bypasses `feed`.
-        """
-        statistics, steady_ms = self._context.statistics, self._context.keyspace.steady_ms
-        credit = self._client_limits.credit_bytes
-        is_limited, reads, input_bytes = bool(self._client_eviction.limit), 0, 0
-        short_bytes = min(SHORT_READ_BYTES, self._command_logs.request_bytes - 1)
-        if is_limited or IS_COMPILED:
-            short_bytes = 0
-        batch: list[tuple[Session, Sequence[Arguments]]] = []
         for session, data in received:
-            if session.closing:
-                continue
-            session.last_seen_ms = steady_ms
-            reads += 1
-            size = len(data)
-            input_bytes += size
-            if (
-                session.pending
-                or session.read_ahead
-                or session.blocked is not None
-                or session.out_bytes > credit
-                or is_limited
-            ) and self._defer(session, data):
-                continue
-            parser = session.parser
-            if size <= short_bytes and parser.at_boundary and (command := parse_short(data)) is not None:
-                batch.append((session, (command,)))
-                continue
-            length = size if parser.at_boundary else size + parser.buffered
-            commands = parser.feed(data)
-            if length >= self._command_logs.request_bytes:
-                self._command_logs.record_requests(session, commands)
-            if len(commands) > COMMANDS_PER_CLIENT_PER_TURN or parser.has_more or parser.error is not None:
-                session.pending.extend(commands)
-                self.run_pending(session)
-            elif commands:
-                batch.append((session, commands))
-                if is_limited:
-                    self._run(batch)
-                    batch.clear()
-        statistics.reads += reads
-        statistics.input_bytes += input_bytes
-        self._run(batch)
+            self.receive(session, data)
 
     def unchecked_sizes(self) -> tuple[int, int]:
         """The most output and the largest read for which no limit or log needs to see a client's commands."""
         read_bytes = min(self._command_logs.request_bytes - 1, PARSE_BYTES)
-        return self._client_limits.credit_bytes, 0 if self._client_eviction.limit else read_bytes
+        if self._client_eviction.limit:
+            unmeasured = self._client_eviction.unmeasured_bytes
+            return min(self._client_limits.credit_bytes, unmeasured), min(read_bytes, unmeasured)
+        return self._client_limits.credit_bytes, read_bytes
+
+    def measure(self, session: Session) -> None:
+        """Apply `maxmemory-clients` to a client that has grown in the compiled dispatcher."""
+        if self._client_eviction.limit:
+            self._client_eviction.touched.add(session)
+            self._client_eviction.enforce()
 
     def postpone(self, session: Session, rest: bytes) -> None:
-        """Keep the rest of a read, because compiled handlers have used up the client's share of the turn."""
+        """Keep the rest of a read, because the compiled dispatcher has stopped its client."""
         session.read_ahead += rest
         self._client_limits.check_output(session)
+        self.measure(session)
         self._after_share(session)
-
-    def _run(self, batch: Iterable[tuple[Session, Sequence[Arguments]]]) -> None:
-        for session in self._dispatcher.execute_all(batch):
-            self._after_share(session)
 
     def _defer(self, session: Session, data: bytes) -> bool:
         """Buffer a client's input if it cannot run yet. Returns True if it must not be parsed now."""
@@ -160,20 +129,29 @@ class ClientInput:
 
     def run_pending(self, session: Session) -> None:
         """Run a client's pending commands, up to its share of a turn."""
-        pending = session.pending
         if not self._client_limits.may_continue(session):
             return  # called again once the client is unblocked or has read its output
         if self._client_eviction.limit:
             self._client_eviction.touched.add(session)
         if _should_parse_more(session):
-            part = _next_part(session)
-            length = len(part) + session.parser.buffered
-            commands = session.parser.feed(part)
-            if length >= self._command_logs.request_bytes:
-                self._command_logs.record_requests(session, commands)
-            pending.extend(commands)
-        share = [pending.popleft() for _ in range(min(COMMANDS_PER_CLIENT_PER_TURN, len(pending)))]
-        self._dispatcher.execute_all([(session, share)])
+            self._parse(session, _next_part(session))
+        self._run_share(session)
+
+    def _parse(self, session: Session, data: bytes) -> None:
+        parser = session.parser
+        length = len(data) if parser.at_boundary else len(data) + parser.buffered
+        commands = parser.feed(data)
+        if length >= self._command_logs.request_bytes:
+            self._command_logs.record_requests(session, commands)
+        session.pending.extend(commands)
+
+    def _run_share(self, session: Session) -> None:
+        share = session.pending
+        if len(share) <= COMMANDS_PER_CLIENT_PER_TURN:
+            session.pending = deque()
+        else:
+            share = deque(session.pending.popleft() for _ in range(COMMANDS_PER_CLIENT_PER_TURN))
+        self._dispatcher.execute_share(session, share)
         self._after_share(session)
 
     def _after_share(self, session: Session) -> None:

@@ -1,10 +1,9 @@
 """Enforces `maxmemory`: evicts keys, and has writes refused if none can be evicted.
 
 Only data counts (`memory_usage.py`). Both dispatchers compare `keyspace.data_bytes` with its maximum before
-a command that may add data, and take the slow path if it is greater. That calls `make_room`, and so does
-each turn.
+a command that may add data, and `make_room` is called if it is greater. Each turn calls it too.
 
-Eviction frees a little more than it must. The writes that follow then stay on the fast path, and keys are
+Eviction frees a little more than it must. The writes that follow then find room, and keys are
 chosen and propagated in batches, which is several times faster than one by one.
 
 Eviction runs between commands and belongs to no client. Each key is propagated as a DEL, and a tracking

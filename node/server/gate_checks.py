@@ -1,8 +1,4 @@
-"""The checks of the slow path, in the order in which Redis's clients expect errors.
-
-A command gets here if its client is in a special state, such as subscribed, if ACL rules deny it, if one
-of the `Gates` is closed, or if its slot is not simply served by this node.
-"""
+"""The checks before a command, in the order in which Redis's clients expect errors."""
 
 from __future__ import annotations
 
@@ -105,10 +101,6 @@ class GateChecks:
         if (busy := self._scripts.busy) is not None and not flags & Flag.ALLOW_BUSY:
             raise CommandError(busy.busy_text)
         return flags
-
-    def is_permitted(self, session: Session, entry: CommandEntry, argv: Arguments) -> bool:
-        """Whether the client's ACL rules allow a command. A denial is not logged; `check` does that."""
-        return self._acl.denial(session.user, entry.spec, argv) is None
 
     def hold(
         self, session: Session, entry: CommandEntry, argv: Arguments, flags: int, *, is_queued: bool

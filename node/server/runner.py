@@ -7,8 +7,7 @@ There are two steps, whether the command comes from a client, a script, the prim
 2. `finish` follows the outermost command. It propagates the recorded changes as one unit, queues the reply
    and serves the clients that are blocked on the changed keys.
 
-`run_plain` does both steps in one for the fast path. It times and propagates commands in batches.
-`tests/unit/server/test_runner.py` compares the two ways. The compiled counterpart is `native/dispatch.pyx`.
+The compiled counterpart is `native/dispatch.pyx`.
 """
 
 from __future__ import annotations
@@ -22,8 +21,8 @@ from shoal.cluster.effects import Level
 from shoal.node.commands.spec import Flag
 from shoal.node.persistence.errors import RdbError
 from shoal.node.resp.parser import Arguments
-from shoal.node.resp.replies import NO_REPLY, OK, CommandError, FramedBulkStrings, Reply
-from shoal.node.resp.writer import BULK_HEADERS, INTEGERS, SHORT, encode
+from shoal.node.resp.replies import NO_REPLY, CommandError, FramedBulkStrings, Reply
+from shoal.node.resp.writer import encode
 from shoal.node.server.clients.blocked_on_keys import BlockedOnKeys
 from shoal.node.server.clients.replies import Replies
 from shoal.node.server.monitoring.command_timing import CommandTimer
@@ -81,7 +80,7 @@ class CommandRunner:
         """Call a command's handler. An error that it raises becomes the reply."""
         timer, changes = self.timer, self._keyspace.changes
         reply: Reply
-        timer.flush()
+        timer.start()
         session.last_entry = entry
         try:
             reply = entry.handler(session, *argv[entry.skip :])
@@ -91,50 +90,6 @@ class CommandRunner:
         session.last_entry = entry
         timer.started_ns = self.after_call(session, entry, argv, changes, timer.started_ns)
         return reply
-
-    def run_plain(self, session: Session, entry: CommandEntry, argv: Arguments, slot: int | None) -> int:
-        """`call` and `finish` for a plain client while the gates are open. Returns the size of the reply."""
-        keyspace, timer, propagation = self._keyspace, self.timer, self.propagation
-        if entry is not timer.shared_by:
-            timer.begin(entry)
-            if entry.reads_server_state and propagation.batch:
-                propagation.flush()
-        session.last_entry, timer.session = entry, session
-        handler, changes, count = entry.handler, keyspace.changes, len(argv)
-        try:  # a call with `*` is much slower
-            if count == 2:
-                reply: Reply = handler(session, argv[1])
-            elif count == 3:
-                reply = handler(session, argv[1], argv[2])
-            elif count == 4:
-                reply = handler(session, argv[1], argv[2], argv[3])
-            elif count == 5:
-                reply = handler(session, argv[1], argv[2], argv[3], argv[4])
-            else:
-                reply = handler(session, *argv[1:])
-        except Exception as error:
-            reply = self.failed(entry, error)
-        if not keyspace.is_propagating:
-            session.propagated = None
-        elif keyspace.changes != changes or session.propagated is not None:
-            propagation.record_or_batch(session, argv)
-        if propagation.operations:
-            propagation.propagate_recorded(session, entry)
-        if type(reply) is bytes and (length := len(reply)) < SHORT:
-            data = BULK_HEADERS[length] + reply + b"\r\n"
-        elif type(reply) is int:
-            data = INTEGERS[reply] if 0 <= reply < SHORT else b":%d\r\n" % reply
-        else:
-            data = b"+OK\r\n" if reply is OK else encode(reply, session.resp)
-        timer.calls.append((session.db, entry, argv, slot, 0, size := len(data), False))
-        if self.ready_keys:
-            self.serve_blocked()
-        if data:
-            if not session.out:
-                self._context.outgoing.append(session)
-            session.out.append(data)
-            session.out_bytes += size
-        return size
 
     def run_uncounted(self, session: Session, entry: CommandEntry, argv: Arguments) -> None:
         """Run and propagate a write without a reply or statistics. Raises what the handler raises."""
@@ -163,7 +118,7 @@ class CommandRunner:
         """Retry the command of a client that is blocked on keys. Returns whether it has finished."""
         entry, blocked, timer = session.last_entry, session.blocked, self.timer
         assert entry is not None and blocked is not None
-        timer.flush()
+        timer.start()
         changes = self._keyspace.changes
         self._tracking.running = session
         if entry.spec.plug_in is not None:
@@ -219,7 +174,7 @@ class CommandRunner:
         empty `argv` if the client stays blocked.
         """
         self._record(session, argv, changes)
-        if not session.plain and session.tracker is not None and argv:
+        if session.tracker is not None and argv:
             self._tracking.command_ran(session.tracker, entry, argv)
         timer = self.timer
         clock_ns = timer.clock_ns  # a local is faster to call than an attribute
@@ -245,10 +200,9 @@ class CommandRunner:
         if self.propagation.operations:
             self.propagation.propagate_recorded(session, entry)
         if session.takes_replies:
-            before = session.out_bytes
-            self.replies.send(session, entry, argv, reply)
+            size = self.replies.send(session, entry, argv, reply)
             if self._metered:
-                self.timer.meter.count(self._metered, 0, session.out_bytes - before)
+                self.timer.meter.count(self._metered, 0, size)
             if self._pubsub.held:
                 self._pubsub.send_held()
         if self.ready_keys:
@@ -260,7 +214,7 @@ class CommandRunner:
         Returns the replies of the rest.
         """
         db, argv = session.db, [b"EXEC"]
-        self.propagation.operations += [(db.index, write) for write in begun.writes]
+        self.propagation.operations[:0] = [(db.index, write) for write in begun.writes]
         self._metered += [(db, ran, arguments, None, ns, 0, False) for ran, arguments, ns in begun.metered]
         session.transaction = Transaction(begun.rest)
         self._tracking.running = self._pubsub.running = session
@@ -279,6 +233,4 @@ class CommandRunner:
 
     def serve_blocked(self) -> None:
         """Serve the clients that are blocked on `ready_keys`."""
-        if self.timer.calls:
-            self.timer.flush()
         self._blocked_on_keys.serve(self._retry)

@@ -38,8 +38,9 @@ from shoal.node.server.cluster.migrate import KeysInFlight
 from shoal.node.server.cluster.migration.journal import Journal
 from shoal.node.server.cluster.migration.slot_migrations import SlotMigrations
 from shoal.node.server.cluster.shard_queries.coordinator import ShardQueries
+from shoal.node.server.compiled_dispatch import CompiledDispatch
 from shoal.node.server.config.config import Config
-from shoal.node.server.dispatch import Compiled, Dispatcher
+from shoal.node.server.dispatch import Dispatcher
 from shoal.node.server.eviction import Eviction
 from shoal.node.server.extensions import add_subscribers
 from shoal.node.server.gate_checks import GateChecks
@@ -105,7 +106,7 @@ class Server:
         self._create_write_path(context)
         self._create_command_sources(context)
         add_subscribers(self.keyspace)
-        register_monitoring_hooks(context, self.command_logs, self.timer, self.table)
+        register_monitoring_hooks(context, self.command_logs, self.timer)
         register_data_hooks(context, self.replication.stream, self.eviction, self.aof)
         register_client_hooks(
             context, self.acl, self.client_limits, self.client_eviction, self.pubsub, self.tracking
@@ -146,7 +147,7 @@ class Server:
         table, runner = self.table, self.runner
         native = NativeDispatcher(context, table, runner, self.acl) if IS_COMPILED else None
         self.suspension = Suspension(context, table, runner, self.tracking, self._catch_up_with_primary)
-        transactions = NativeTransactions(context, native, table, runner) if native else None
+        transactions = NativeTransactions(context, native, runner) if native else None
         new_session = partial(ReplaySession, self)
         self.replay = Replay(self.keyspace, table, runner, self.suspension, new_session, native, transactions)
         self.replication = Replication(
@@ -171,11 +172,13 @@ class Server:
         self.eviction = Eviction(context, self.propagation, self.timer)
         checks = GateChecks(context, self.acl, self.scripts, self.eviction, self.tracking, self.blocked)
         self.timers = Timers(context, TimerSession(self), table, checks, runner, self.blocked)
-        compiled = None
+        compiled = run_compiled = None
         if native and native_scripts and transactions:
-            compiled = Compiled(native, native_scripts, transactions)
+            compiled = native, native_scripts, transactions
+            run_compiled = CompiledDispatch(table, *compiled).run_leading
+            self.propagation.flush = native.propagate
         self.dispatcher = Dispatcher(
-            context, table, checks, runner, self.client_limits, self.suspension, compiled
+            context, table, checks, runner, self.client_limits, self.suspension, run_compiled
         )
         self.input = ClientInput(
             context,
@@ -251,6 +254,12 @@ class Server:
             or self.timers.is_behind
             or self.keyspace.fills_indexes
         )
+
+    @property
+    def has_work_for_full_turn(self) -> bool:
+        """Whether a command has left more than its writes and replies for the end of the turn."""
+        leftovers = self.effects or self.closing or self.tracking.to_broadcast or self.client_eviction.touched
+        return bool(leftovers) or self.wants_turn
 
     def _tick(self) -> None:
         steady_ms = self.keyspace.steady_ms

@@ -6,10 +6,10 @@
 # written to `reply` and `propagated` is discarded.
 #
 # The caller has checked the arity, the slot of every key and the gates. A command that adds to `changes` is
-# propagated as it was sent, unless it writes exactly one other command to `propagated`.
+# propagated as it was sent, unless it writes other commands to `propagated`.
 #
 # Handlers send no key events, so the lookups make them decline for a key that a watcher or an observer
-# follows. An index needs only the final value: `end` reports the keys that it may list.
+# follows. An index needs only the final value: `publish` reports the keys that it may list.
 
 cimport cython
 from libc.stdint cimport int64_t
@@ -37,7 +37,7 @@ cdef class NativeCall:
     cdef int argc
     cdef int slot  # of the first key, argv[1]
 
-    # Set by `begin`. Valid until Python code runs another command or a turn starts.
+    # Set by `begin`. Valid until Python code runs a command or a turn starts; see `refresh`.
     cdef object session  # the Python `Call`, for `rng` and `encoding_limits`
     cdef object db
     cdef int resp
@@ -57,9 +57,12 @@ cdef class NativeCall:
 
     # Results
     cdef Buffer reply, propagated
+    cdef int more_propagated  # the number of commands in `propagated` after the first
     cdef int64_t changes, hits, misses
 
     cdef int begin(self, session) except -1
+    cdef int publish(self) except -1
+    cdef int refresh(self) except -1
     cdef int end(self) except -1
     cdef bint is_over_limit(self) noexcept
     cdef void prefetch(self, const Slice* keys, const int* slots, int count) noexcept

@@ -27,29 +27,41 @@ cdef class NativeCall:
     cdef int begin(self, session) except -1:
         """Read the state that stays the same while only compiled handlers run on `session.db`."""
         keyspace, db = session.keyspace, session.db
-        self.store, self.watchers, self.indexed = <KeyStore?>db.store, db.watchers, db.indexes.filters
+        self.watchers = db.watchers
         self.observed, self.reports_misses = keyspace.observers.writes, keyspace.observers.misses
         self.now_ms, self.steady_ms = keyspace.now_ms, keyspace.steady_ms
         self.lfu_settings, self.held_values = keyspace.lfu_settings, keyspace.held_values
         self.is_propagating = keyspace.is_propagating
-        self.max_table_bytes = keyspace.max_data_bytes - (keyspace.data_bytes - self.store.reported_bytes)
         self.ignores_expiry = keyspace.is_replaying
         self.hides_expired = not (self.ignores_expiry or keyspace.owns_expiry)
         self.session, self.keyspace, self.db = session, keyspace, db
+        self.refresh()
+
+    cdef int publish(self) except -1:
+        """Bring the memory count and the indexes up to date, because Python is about to use the keys."""
+        self.store.report_bytes()
+        if self.to_index:
+            keys, self.to_index = self.to_index, {}
+            self.db.update_indexes(keys)
+
+    cdef int refresh(self) except -1:
+        """Read again what a Python handler may have changed, although it uses nothing but keys."""
+        keyspace, db = self.keyspace, self.db
+        self.store, self.indexed = <KeyStore?>db.store, db.indexes.filters
+        self.max_table_bytes = <Py_ssize_t>keyspace.max_data_bytes - (
+            <Py_ssize_t>keyspace.data_bytes - self.store.reported_bytes
+        )
 
     cdef int end(self) except -1:
         """Add the counters to those of the keyspace, and drop the references to the client and the keys."""
         if self.changes:
             self.keyspace.changes += self.changes
-        self.store.report_bytes()
         if self.hits:
             self.keyspace.hits += self.hits
         if self.misses:
             self.keyspace.misses += self.misses
         self.changes = self.hits = self.misses = 0
-        if self.to_index:
-            keys, self.to_index = self.to_index, {}
-            self.db.update_indexes(keys)
+        self.publish()
         self.session = self.db = self.store = self.observed = None
 
     cdef bint is_over_limit(self) noexcept:

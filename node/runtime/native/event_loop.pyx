@@ -1,9 +1,10 @@
-"""Runs turns without calling Python, as long as all their commands have compiled handlers.
+"""Runs turns without the Python reactor, as long as their commands use nothing but keys.
 
 How it arises: without pipelining, a turn often holds a single GET. `Server.begin_turn` and
 `Reactor.finish_turn` then cost far more than the command.
 The rule: a *full* turn calls both. A *quick* turn only keeps the clocks current, reads, runs, propagates and
-replies. A turn is full after Python has handled anything, after much input, and after each return from trio.
+replies. A turn is full after Python has handled input or left work, after much input, and after each return
+from trio.
 Why it is safe: quick turns go on for at most `MAX_QUICK_MS`, so timers run as often as on an idle node.
 All other work arises from Python code. The only effect of a quick turn is the write to the AOF, which
 precedes the replies. If that fails or needs an fsync, the turn ends as a full one.
@@ -81,7 +82,7 @@ cdef class EventLoop:
         self._read_buffer, self._readers = bytearray(2 * READ_SIZE), [None] * MAX_BATCH_COMMANDS
         self._quick_writes = QuickWrites(reactor.server, reactor.node, native_input.dispatcher)
         if reactor.server.context.clock_ns is perf_counter_ns:  # the same clock, without a Python call
-            native_input.dispatcher.compiled_clock = _steady_ns
+            native_input.dispatcher.timing.compiled_clock = _steady_ns
 
     def serve(self, double seconds, bint lingers, others):
         """Run turns until the `OtherTasks` or a timer are due. Return whether to linger next time.
@@ -144,6 +145,9 @@ cdef class EventLoop:
             self._read(self._poller.events[index].fd, self._poller.events[index].events)
         self._run_reads()
         self._needs_full_turn |= self._input.used_python
+        if self._input.dispatcher.has_called_python:
+            self._input.dispatcher.has_called_python = False
+            self._needs_full_turn = self._needs_full_turn or self._server.has_work_for_full_turn
         if not (is_full or self._needs_full_turn):
             self._finish_quick_turn()
             if not self._needs_full_turn:

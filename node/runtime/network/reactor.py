@@ -224,8 +224,6 @@ class Reactor:
         if server.durable is not None:
             server.durable.sort_output()
         while server.outgoing:
-            if server.client_eviction.limit:
-                server.client_eviction.touched.update(server.outgoing)
             self._send_replies()
         if server.closing:
             closing = server.closing.copy()
@@ -273,6 +271,8 @@ class Reactor:
     def _handle_partial_send(self, connection: Connection) -> None:
         """Handle a partial send: wait until the socket is writable, or close a client over its limit."""
         session = connection.session
+        if self.server.client_eviction.limit:
+            self.server.client_eviction.touched.add(session)
         if exceeds_unauthenticated_limit(session):
             self._close(connection)
         elif not connection.awaits_writable:

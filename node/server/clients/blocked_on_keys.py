@@ -115,7 +115,7 @@ class BlockedOnKeys:
         self._acl = acl
         self._is_serving = False
         self.ready: list[BlockedKey] = []
-        """The keys that changed since they were last served, in order. The fast path holds this very list."""
+        """The keys that changed since they were last served, in order. Other parts hold this very list."""
         self._held: list[BlockedKey] = []
         """Ready keys that cannot be served until a MIGRATE ends."""
         self._keys: dict[tuple[Database, bytes], BlockedKey] = {}

@@ -1,8 +1,8 @@
 """Enforces `maxmemory-clients` by closing the clients that use the most memory.
 
-Only clients with input or output in a turn are measured, so idle ones cost nothing. They are measured before
-the next client runs and at the end of the turn. A large command is counted before it runs. Replicas,
-primaries and NO-EVICT clients are exempt.
+A client is measured when it may have grown: before the next client runs, and at the end of the turn. So idle
+clients cost nothing, and neither do small commands whose replies leave at once. A large command is counted
+before it runs. Replicas, primaries and NO-EVICT clients are exempt.
 """
 
 from __future__ import annotations
@@ -37,6 +37,14 @@ class ClientEviction:
             self.touched.update(self._context.sessions.values())
         else:
             self.touched, self._sizes, self._total = set(), {}, 0
+
+    @property
+    def unmeasured_bytes(self) -> int:
+        """How much a client may read or be answered in a turn without being measured."""
+        return min(LARGE_COMMAND_BYTES, self.limit // (len(self._context.sessions) + 1) // 4)
+
+    def touch_new_clients(self) -> None:
+        self.touched.update(set(self._context.sessions.values()).difference(self._sizes))
 
     def forget(self, session: Session) -> None:
         self.touched.discard(session)

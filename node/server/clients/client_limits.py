@@ -99,6 +99,8 @@ class ClientLimits:
         Without `timeout`, which is the default, only the few clients above their soft limit are visited.
         """
         self.next_ms = steady_ms + TICK_INTERVAL_MS
+        if self._client_eviction.limit:
+            self._client_eviction.touch_new_clients()
         for session in list(self._over_soft_limit_since):
             self.check_output(session)
         if not self._context.config.timeout:
@@ -128,6 +130,8 @@ class ClientLimits:
 
     def output_budget(self, session: Session) -> int:
         """The size of unsent output above which the client must be checked and wait for the next turn."""
+        if not session.out_bytes:
+            return self.credit_bytes
         unsent, limit = session.out_bytes, self._limit_of(session)
         shared = self._client_eviction.limit
         most = unsent + min(CREDIT_BYTES, shared // 16 or CREDIT_BYTES)

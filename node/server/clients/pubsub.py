@@ -64,7 +64,7 @@ class PubSub:
         self._channels_of_slot: dict[int, set[bytes]] = {}
         """The subscribed shard channels, by slot."""
         self.running: Session | None = None
-        """The client whose command is running. Only the slow path sets it, which subscribers always take."""
+        """The client whose command is running. It may be None unless that client has subscribed."""
         self.held: list[tuple[Session, bytes]] = []
         """Messages that a command published to its own client. They follow its reply."""
 

@@ -1,4 +1,4 @@
-"""Queues the reply of a command that took the slow path, blocked or was suspended."""
+"""Queues the reply of a command."""
 
 from __future__ import annotations
 
@@ -33,10 +33,13 @@ class Replies:
         self.pubsub = pubsub
         self._on_replica_reply = on_replica_reply
 
-    def send(self, session: Session, entry: CommandEntry | None, argv: Arguments, reply: Reply) -> None:
-        """Queue a reply unless CLIENT REPLY suppresses it, and clear the modes that last for one command."""
+    def send(self, session: Session, entry: CommandEntry | None, argv: Arguments, reply: Reply) -> int:
+        """Queue a reply unless CLIENT REPLY suppresses it, and return its size.
+
+        This also clears the modes that last for one command.
+        """
         if session.blocked is not None:
-            return  # the command has not finished
+            return 0  # the command has not finished
         if session.asking and (entry is None or entry.spec.name != "ASKING") and session.transaction is None:
             session.asking = False
         tracker = session.tracker
@@ -46,18 +49,20 @@ class Replies:
             if reply is not NO_REPLY:  # it would corrupt the replication stream
                 self._on_replica_reply(session, entry, reply)
                 self._context.effects.append(CloseSession(session))
-            return
-        mode = session.reply_mode
+            return 0
+        mode, size = session.reply_mode, 0
         if reply is not NO_REPLY and (mode is ReplyMode.ON or type(reply) is Pushes):
             before = session.out_bytes
             session.send(reply)
-            self.command_logs.record_reply(session, argv, session.out_bytes - before)
+            size = session.out_bytes - before
+            self.command_logs.record_reply(session, argv, size)
         if mode is ReplyMode.SKIP_NEXT:
             session.reply_mode = ReplyMode.SKIP
         elif mode is ReplyMode.SKIP:
             session.reply_mode = ReplyMode.ON
         if tracker is not None and tracker.pending:
             self.tracking.send_pending(tracker)
+        return size
 
 
 def _ends_caching(session: Session, entry: CommandEntry | None) -> bool:

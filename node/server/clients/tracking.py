@@ -41,7 +41,7 @@ class Tracking(KeyObserver):
     changes = ALL_CHANGES - {Change.BOOKKEEPING, Change.LOADED}
 
     def __init__(self, context: ServerContext, client_eviction: ClientEviction) -> None:
-        self._context = context
+        self._context, self._config = context, context.config
         self._client_eviction = client_eviction
         self._sessions: dict[Tracker, Session] = {}
         self.trackers: dict[int, Tracker] = {}
@@ -49,7 +49,7 @@ class Tracking(KeyObserver):
         self.items = 0
         """The number of (key, client) pairs in the table."""
         self.running: Session | None = None
-        """The client whose command is running. Only the slow path sets it, which trackers always take."""
+        """The client whose command is running. It may be None unless that client tracks."""
         self._holders: Table[set[int] | frozenset[int]] = Table()
         """The IDs of the clients that have read each key since it last changed."""
         self._broadcasts: dict[bytes, dict[Tracker, None]] = {}
@@ -130,26 +130,26 @@ class Tracking(KeyObserver):
             return
         if entry.script_at or entry.flag_bits & _PUBSUB:
             return
-        self._remember(tracker, [argv[position] for position in entry.spec.key_positions(argv)])
+        for position in entry.spec.key_positions(argv):
+            self.remember(tracker, argv[position])
 
-    def _remember(self, tracker: Tracker, keys: Sequence[bytes]) -> None:
-        client = tracker.client_id
-        for key in keys:
-            holders = self._holders.get(key)
-            if holders is None:
-                self._holders.put(key, tracker.alone)
-            elif client in holders:
-                continue
-            elif isinstance(holders, set):
-                holders.add(client)
-            else:
-                self._holders.put(key, {client, *holders})
+    def remember(self, tracker: Tracker, key: bytes) -> None:
+        holders = self._holders.get(key)
+        if holders is None:
+            self._holders.put(key, tracker.alone)
             self.items += 1
-        self.limit_table()
+            if 0 < self._config.tracking_table_max_keys < len(self._holders):
+                self.limit_table()
+        elif tracker.client_id not in holders:
+            self.items += 1
+            if isinstance(holders, set):
+                holders.add(tracker.client_id)
+            else:
+                self._holders.put(key, {tracker.client_id, *holders})
 
     def limit_table(self) -> None:
         """Invalidate random keys while the table exceeds `tracking-table-max-keys`."""
-        limit = self._context.config.tracking_table_max_keys
+        limit = self._config.tracking_table_max_keys
         if not limit:
             return
         for _ in range(min(len(self._holders) - limit, EVICTED_AT_ONCE)):

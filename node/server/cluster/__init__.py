@@ -1,7 +1,7 @@
 """The server's side of cluster mode. The cluster protocol itself is in `shoal.cluster`.
 
 - `cluster_mode` feeds events to the state machine and applies its effects to the server. Start there.
-- `served_slots` maintains the table of slots that the fast path reads.
+- `served_slots` maintains the table of slots that the compiled dispatcher reads.
 - `settings` turns directives into the state machine's settings.
 - `migrate` is the source's side of MIGRATE, and `imported_keys` is the target's.
 - `single_shard/` serves plain clients and answers as a Sentinel.

@@ -1,7 +1,7 @@
 """Decides whether a command's reply must wait for confirmation, and whether it needs a marker of its own.
 
-The fast path does not look at commands, so its replies always wait. That would also hold the handshake of the
-replica which the shard is waiting for. So a new client takes the slow path until it first uses the dataset.
+The replies of the compiled dispatcher always wait. That would also hold the PING of the replica which the
+shard is waiting for. So a new client is not plain until it first uses the dataset.
 """
 
 from __future__ import annotations
@@ -44,9 +44,9 @@ def request_marker(context: ServerContext, entry: CommandEntry, *, may_write: bo
 
     How it arises: a primary has been replaced and does not know it yet. A DEL finds no key there.
     Why it matters: nothing has changed, so no marker would hold the reply. But the shard has that key.
-    The rule: every write command needs a marker, and with linearizable reads every read does. The fast paths
-    do not look at commands, so their gate stays closed until the turn's first such command has come here.
-    Its marker covers the others.
+    The rule: every write command needs a marker, and with linearizable reads every read does. The compiled
+    dispatcher does not ask for one, so its gate stays closed until the turn's first such command has come
+    here. That command's marker covers the others.
 
     Without enough replicas, writes are refused. A script that gets here all the same can only read.
     """

@@ -2,7 +2,7 @@
 
 Sizes are bytes on the wire. Few commands need to be measured. A request can be large only if its read was
 large or continued an earlier one. A large reply exceeds its client's output credit, which the dispatcher
-checks anyway. A reply threshold below that credit sends every command down the slow path.
+checks anyway. A reply threshold below that credit leaves every command to Python.
 """
 
 from __future__ import annotations

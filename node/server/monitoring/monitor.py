@@ -11,7 +11,7 @@ from shoal.node.server.state.session import Session
 
 
 class Monitors:
-    """The clients in MONITOR mode. While there are any, every command takes the slow path."""
+    """The clients in MONITOR mode. While there are any, Python dispatches every command."""
 
     def __init__(self, gates: Gates) -> None:
         self._gates = gates

@@ -1,8 +1,8 @@
 """Which slots and keys the clients' commands go to: the state behind CLUSTER SLOT-STATS and HOTKEYS.
 
-Three places report to the meter, and reuse the clock readings of the command statistics: the compiled
-dispatcher, `CommandTimer` for the fast path, and `CommandRunner` for the slow path. A script counts as one
-command, for the keys that it declares. Refused and replayed commands do not count.
+The compiled dispatcher and `CommandRunner` report to the meter, and reuse the clock readings of the command
+statistics. A script counts as one command, for the keys that it declares. Refused and replayed commands do
+not count.
 """
 
 from __future__ import annotations

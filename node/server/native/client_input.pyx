@@ -8,7 +8,7 @@ cimport cython
 from shoal.node.resp.native.buffer cimport slice_of, to_bytes
 from shoal.node.resp.native.parser cimport parse_bulk, parse_header
 from shoal.node.server.native.attributes cimport Attribute, attribute, load, store
-from shoal.node.server.native.commands cimport HANDLER, SCRIPT
+from shoal.node.server.native.commands cimport HANDLER, OTHER, SCRIPT
 from shoal.node.server.native.dispatch cimport (
     FINISHED, HANDED_OVER, MAX_BATCH_ARGUMENTS, MAX_BATCH_COMMANDS, NOT_STARTED, Batch,
 )
@@ -18,6 +18,8 @@ from shoal.node.server import client_input
 from shoal.node.server.state.session import Session
 
 cdef Attribute PLAIN = attribute(Session, "plain")
+cdef Attribute ONLY_TRACKS = attribute(Session, "only_tracks")
+cdef Attribute WATCHED = attribute(Session, "watched")
 cdef Attribute PARSER = attribute(Session, "parser")
 cdef Attribute BLOCKED = attribute(Session, "blocked")
 cdef Attribute CLOSING = attribute(Session, "closing")
@@ -78,7 +80,8 @@ cdef class NativeInput:
 
     cdef int feed(self, session, Slice data) except -1:
         """Run the commands of one read, or keep them for `end`."""
-        if self._first_command(data) is None or not load(session, PLAIN):
+        command = self._first_command(data)
+        if command is None or command.kind == OTHER:
             return self._pass_on(session, data)
         if self._passed_on:
             self.end()  # clients run in the order of their reads
@@ -110,7 +113,7 @@ cdef class NativeInput:
     cdef bint _may_run(self, session, Py_ssize_t size) except -1:
         return (
             size <= self._max_read_bytes
-            and load(session, PLAIN)
+            and (load(session, PLAIN) or (load(session, ONLY_TRACKS) and not session.tracker.caching))
             and load(load(session, PARSER), AT_BOUNDARY)
             and load(session, BLOCKED) is None
             and not (load(session, PENDING) or load(session, READ_AHEAD))
@@ -140,6 +143,9 @@ cdef class NativeInput:
             elif not 0 < done == added:
                 break
         dispatcher.end_client()
+        if load(session, WATCHED):
+            self._input.measure(session)
+            dispatcher.has_called_python = True
 
         cdef bint must_wait = dispatcher.is_share_over or not left
         if at < end and not must_wait:
@@ -155,7 +161,7 @@ cdef class NativeInput:
     cdef Progress _run_unbatched(self, session, Pipeline* pipeline) except RAISED:
         """Run the leading scripts, or one transaction."""
         command = self._first_command(pipeline.unread)
-        if command is None or command.kind == HANDLER:
+        if command is None or command.kind in (HANDLER, OTHER) or not load(session, PLAIN):
             return NOT_STARTED
         if command.kind == SCRIPT:
             outcome = self._scripts.run(session, pipeline)

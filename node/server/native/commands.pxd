@@ -5,7 +5,7 @@ from shoal.node.commands.native.call cimport HandlerFunction
 from shoal.node.resp.native.buffer cimport Slice
 
 cdef enum:
-    # The bits of the flag word
+    # The bits of `Checks.open_gates`
     READS_OPEN = 1
     WRITES_OPEN = 2
     REMOVALS_OPEN = 4  # writes that add no data
@@ -13,7 +13,8 @@ cdef enum:
     HISTOGRAM_BUCKETS = 64
 
 cdef enum Kind:
-    HANDLER  # only such a command joins a batch
+    HANDLER  # uses nothing but keys; only such a command joins a batch
+    OTHER  # is left to the Python dispatcher
     SCRIPT
     MULTI
     EXEC
@@ -25,18 +26,20 @@ cdef enum Kind:
 cdef class Command:
     cdef object entry
     cdef bytes name
-    cdef HandlerFunction run
+    cdef HandlerFunction run  # NULL without a compiled handler
     cdef Kind kind
     cdef int index  # in `Commands.all`
-    cdef int gate  # a bit of the flag word
+    cdef int gate  # the bit that it needs
     cdef Py_ssize_t min_args, max_args
     cdef bint has_keys
-    cdef int first_key  # its position in argv
+    cdef bint is_irregular  # only its declaration can find its keys or channels
+    cdef int first_key  # its position in argv, or 0
     cdef int key_step  # the distance to each further key, or 0
-    cdef int key_count  # 0 if the keys run up to the last argument
+    cdef int key_count  # 0 if it varies
+    cdef int after_keys  # if it varies, the number of arguments that follow the keys
     cdef int access  # the ACL permissions on its keys that are enough for any arguments
     cdef bint is_quick  # if so, consecutive calls are timed together
-    cdef bint may_grow
+    cdef bint may_grow, is_read, changes_data, runs_in_scripts
     cdef bint is_counted
     cdef int64_t nanoseconds
     cdef int64_t[HISTOGRAM_BUCKETS] histogram_ns
@@ -45,9 +48,11 @@ cdef class Command:
 @cython.final
 cdef class Commands:
     cdef list all
+    cdef dict _entries
     cdef list _buckets
     cdef list _counted
 
     cdef Command find(self, Slice name)
+    cdef Command _add(self, bytes name)
     cdef int count(self, Command command, int64_t calls, int64_t nanoseconds) except -1
     cdef int publish(self) except -1

@@ -1,11 +1,12 @@
-"""The part of a server's command table that has compiled handlers."""
+"""A server's command table in C types."""
 
 cimport cython
 
 from shoal.node.commands.native.call cimport Handler
-from shoal.node.resp.native.buffer cimport slice_of
+from shoal.node.resp.native.buffer cimport slice_of, to_bytes
 
 from shoal.node.commands.native.handlers import HANDLERS
+from shoal.node.commands.spec import Flag
 from shoal.node.server.acl.permissions import needed_access
 from shoal.node.server.acl.selectors import Access
 from shoal.node.server.state.command_entry import NO_SINGLE_KEY, WRITES
@@ -16,7 +17,8 @@ cdef dict KINDS = {
 }
 
 cdef enum:
-    BUCKETS = 256
+    BUCKETS = 1024
+    MAX_NAME_BYTES = 64
 
 # (begin, last, is_range) of the two keys of a command such as LMOVE
 cdef list SOURCE_AND_DESTINATION = [(1, 0, True), (2, 0, True)]
@@ -26,54 +28,71 @@ cdef list SOURCE_AND_DESTINATION = [(1, 0, True), (2, 0, True)]
 cdef class Command:
     """A `CommandEntry` in C types, with the statistics that have not been added to it yet."""
 
-    def __cinit__(self, bytes name not None, entry, Handler handler, int index):
+    def __cinit__(self, bytes name not None, entry, int index):
+        spec = entry.spec
         self.name, self.entry, self.index = name, entry, index
-        self.kind = KINDS.get(entry.spec.name, HANDLER)
+        self.kind = KINDS.get(spec.name, HANDLER if entry.is_direct else OTHER)
+        if name != spec.name.lower().encode():  # it has been renamed
+            self.kind = OTHER
         self.min_args, self.max_args, self.may_grow = entry.min_args, entry.max_args, entry.may_grow
         self.gate = READS_OPEN if entry.gate != WRITES else WRITES_OPEN if self.may_grow else REMOVALS_OPEN
-        for spec in entry.spec.keys:
-            self.access |= needed_access(spec.use) if spec.used_as is None else Access.BOTH
-        if entry.spec.channels is not None:
-            raise ValueError(f"the ACL rules for the channels of {entry.spec.name} would not be checked")
-        if self.kind == SCRIPT or self.kind == EXEC:  # their arguments decide where their keys are
-            return
-        if self.kind == HANDLER:
-            self.run = handler.run
-        self.has_keys, self.is_quick = entry.key_position != 0, entry.is_quick
-        self.first_key, self.key_count = entry.key_position, 1
-        if [(spec.begin, spec.last, spec.is_range) for spec in entry.spec.keys] == SOURCE_AND_DESTINATION:
-            self.first_key, self.key_step, self.key_count = 1, 1, 2
-        elif entry.key_position == NO_SINGLE_KEY:
-            keys = entry.key_slice
-            if keys is None or keys.stop is not None:
-                raise ValueError(f"the keys of {entry.spec.name} do not run up to its last argument")
-            self.first_key, self.key_step, self.key_count = keys.start, keys.step, 0
-        if self.first_key >= self.min_args:
-            raise ValueError(f"the first key of {entry.spec.name} is optional")
+        self.is_read, self.changes_data = Flag.READONLY in spec.flags, entry.changes_data
+        self.runs_in_scripts = entry.runs_in_scripts
+        for keys in spec.keys:
+            self.access |= needed_access(keys.use) if keys.used_as is None else Access.BOTH
+        if self.kind in (HANDLER, WATCH):  # the arguments of scripts and EXEC decide where their keys are
+            self.has_keys = entry.names_keys
+            self.is_quick = Flag.FAST in spec.flags or spec.complexity == "O(1)"
+            self.is_irregular = spec.channels is not None or (self.has_keys and not _locate_keys(self))
+        if spec.name in HANDLERS:
+            self.run = (<Handler?>HANDLERS[spec.name]).run
+
+
+cdef bint _locate_keys(Command command) except -1:
+    """Describe the positions of the keys, unless they depend on the values of arguments."""
+    entry, keys = command.entry, command.entry.key_slice
+    if [(spec.begin, spec.last, spec.is_range) for spec in entry.spec.keys] == SOURCE_AND_DESTINATION:
+        layout = 1, 1, 2, 0
+    elif entry.key_position != NO_SINGLE_KEY:
+        layout = entry.key_position, 0, 1, 0
+    elif keys is not None:
+        layout = keys.start, keys.step, 0, -(keys.stop or 0)
+    else:
+        return False
+    first, step, count, after = layout
+    if not 0 < first <= command.min_args - max(count, 1) - after:  # a key is optional
+        return False
+    command.first_key, command.key_step, command.key_count, command.after_keys = first, step, count, after
+    return True
 
 
 @cython.final
 cdef class Commands:
-    """Finds commands by name, in any case. A renamed command is left to Python."""
+    """Finds commands by name, in any case. Those without compiled code are added when they are first used."""
 
     def __cinit__(self, table):
-        self._buckets = [()] * BUCKETS
+        self._entries, self._buckets = table.entries, [()] * BUCKETS
         self._counted, self.all = [], []
-        for declared, handler in (HANDLERS | dict.fromkeys(KINDS)).items():
-            name = declared.lower().encode()
-            entry = table.entries.get(name)
-            if entry is not None and entry.spec.name == declared:
-                command = Command(name, entry, handler, len(self.all))
-                entry.is_compiled = command.kind in (HANDLER, SCRIPT, MULTI)
-                self.all.append(command)
-                self._buckets[_bucket_of(slice_of(name))] += (command,)
+        for declared in (*HANDLERS, *KINDS):
+            if (command := self._add(declared.lower().encode())) is not None:
+                command.entry.is_compiled = command.kind in (HANDLER, SCRIPT, MULTI)
 
     cdef Command find(self, Slice name):
-        if name.size >= 3:
-            for command in <tuple>self._buckets[_bucket_of(name)]:
-                if _is_name(name, slice_of((<Command>command).name)):
-                    return <Command>command
-        return None
+        if not 3 <= name.size <= MAX_NAME_BYTES:
+            return None
+        for command in <tuple>self._buckets[_bucket_of(name)]:
+            if _is_name(name, slice_of((<Command>command).name)):
+                return <Command>command
+        return self._add(to_bytes(name).lower())
+
+    cdef Command _add(self, bytes name):
+        entry = self._entries.get(name)
+        if entry is None:
+            return None
+        command = Command(name, entry, len(self.all))
+        self.all.append(command)
+        self._buckets[_bucket_of(slice_of(name))] += (command,)
+        return command
 
     cdef int count(self, Command command, int64_t calls, int64_t nanoseconds) except -1:
         """Record calls that were timed together."""
@@ -117,4 +136,5 @@ cdef inline bint _is_name(Slice text, Slice name) noexcept:
 
 cdef inline int _bucket_of(Slice name) noexcept:
     """The low five bits of a letter are the same in both cases."""
-    return (7 * (name.data[0] & 31) + 33 * (name.data[1] & 31) + (name.data[2] & 31) + name.size) % BUCKETS
+    cdef int first = name.data[0] & 31, second = name.data[1] & 31, last = name.data[name.size - 1] & 31
+    return (7 * first + 33 * second + 101 * last + (name.data[name.size // 2] & 31) + name.size) % BUCKETS

@@ -6,6 +6,9 @@ from shoal.node.server.native.commands cimport Command
 
 @cython.final
 cdef class Permissions:
+    cdef object _rules, _catalog
+    cdef list _commands
+    cdef Py_ssize_t _known_commands
     cdef tuple _selectors
 
     cdef bint allows(self, Command command, const Slice* keys, Py_ssize_t span, int step) except -1

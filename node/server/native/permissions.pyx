@@ -66,12 +66,15 @@ cdef class Permissions:
     """Kept in `User.compiled` until the user's rules change."""
 
     def __cinit__(self, user, catalog, list commands not None):
-        bits = [catalog.bit((<Command?>command).entry.spec) for command in commands]
-        self._selectors = tuple([Selector(selector, bits) for selector in user.selectors])
+        self._rules, self._catalog, self._commands = tuple(user.selectors), catalog, commands
 
     cdef bint allows(self, Command command, const Slice* keys, Py_ssize_t span, int step) except -1:
         """Whether one selector allows the command, and every `step`th of `span` arguments as its key."""
         cdef Selector selector
+        if command.index >= self._known_commands:
+            bits = [self._catalog.bit((<Command?>each).entry.spec) for each in self._commands]
+            self._selectors = tuple([Selector(each, bits) for each in self._rules])
+            self._known_commands = len(bits)
         for each in self._selectors:
             selector = <Selector>each
             if (<const char*>selector.commands)[command.index]:

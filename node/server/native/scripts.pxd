@@ -5,6 +5,7 @@ from shoal.node.resp.native.buffer cimport Buffer, Slice
 from shoal.node.server.native.commands cimport Command
 from shoal.node.server.native.dispatch cimport RAISED, NativeDispatcher, Pipeline, Progress
 from shoal.node.server.native.meter cimport Meter
+from shoal.node.server.native.requests cimport Unit
 
 
 @cython.final
@@ -30,8 +31,9 @@ cdef class NativeScripts:
     cdef int64_t _key_count, _started_ns
     cdef int _flags, _slot
     cdef bint _wrote
-    cdef Buffer _reply, _writes
-    cdef Py_ssize_t _write_count, _request_bytes
+    cdef Buffer _reply
+    cdef Unit _writes
+    cdef Py_ssize_t _request_bytes
 
     cdef Progress run(self, session, Pipeline* pipeline) except RAISED
     cdef object call(self, tuple args, interpreter)
@@ -40,6 +42,7 @@ cdef class NativeScripts:
     cdef bint _start_next(self, session, bint may_be_long) except -1
     cdef bint _start(self, session, list argv, bint may_be_long) except -1
     cdef bint _check_keys(self, list argv) except -1
+    cdef bint _is_permitted(self, Command command, list argv) except -1
     cdef object _find(self, Command command, bytes name)
     cdef object _execute_in_worker(self)
     cpdef object _execute_all(self, bint is_in_worker)

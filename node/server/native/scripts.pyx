@@ -1,11 +1,11 @@
 """Runs cached scripts and functions, and their commands, with the compiled handlers.
 
-How it arises: a handler declines before it changes anything. But a script may need Python halfway, after it
-has written: for a rare command, an error, RESP3, or because it has become busy.
+How it arises: a script may need Python's dispatcher halfway, after it has written: for a command that uses
+more than keys, for a refusal, for RESP3, or because it has become busy.
 The rule: a script starts here only for a plain client while every gate is open. Its writes collect in a
 buffer. Before Python sees anything of it, `hand_over` builds the state that Python would have by then. Python
 then runs the script's remaining commands, propagates all of its writes and replies.
-Why it is safe: until the handover only compiled handlers have run, so the dispatcher's state is current. The
+Why it is safe: until the handover, commands have used only keys, so the dispatcher's state is current. The
 handover ends the dispatcher, and the script never uses it again. So a suspended script holds nothing here.
 """
 
@@ -24,9 +24,10 @@ from shoal.node.scripting.native.conversion cimport encode_arguments, to_lua, wr
 from shoal.node.server.native.attributes cimport Attribute, attribute, load
 from shoal.node.server.native.commands cimport READS_OPEN, SCRIPT
 from shoal.node.server.native.dispatch cimport (
-    FINISHED, HANDED_OVER, MAX_REQUEST_BYTES, NO_SLOT, NOT_STARTED, Request, trim,
+    FINISHED, HANDED_OVER, MAX_BATCH_ARGUMENTS, MAX_REQUEST_BYTES, MUST_HAND_OVER, NOT_STARTED,
 )
 from shoal.node.server.native.meter cimport Usage, charge, header_bytes, is_sample
+from shoal.node.server.native.requests cimport NO_SLOT, Request, clear_unit, trim, writes_of
 
 from shoal.node.resp.native.parser import parse_leading
 from shoal.node.scripting import conversion
@@ -47,7 +48,6 @@ cdef char SERVED = command_entry.SERVED
 cdef Py_ssize_t ARGUMENTS_MAX = conversion.ARGUMENTS_MAX
 cdef int NO_WRITES = ScriptFlag.NO_WRITES, NO_CLUSTER = ScriptFlag.NO_CLUSTER
 cdef int MAY_CROSS_SLOTS = ScriptFlag.COMPATIBLE | ScriptFlag.ALLOW_CROSS_SLOT_KEYS
-cdef Slice MULTI = literal(b"*1\r\n$5\r\nMULTI\r\n"), EXEC = literal(b"*1\r\n$4\r\nEXEC\r\n")
 cdef object ENCODED = object()  # stands for the reply that is in the buffer
 
 cdef enum:
@@ -65,7 +65,7 @@ cdef class NativeScripts:
 
     def __dealloc__(self):
         release(&self._reply)
-        release(&self._writes)
+        release(&self._writes.encoded)
 
     # --- starting ----------------------------------------------------------------------------------
 
@@ -109,7 +109,7 @@ cdef class NativeScripts:
     cdef bint _start_next(self, session, bint may_be_long) except -1:
         """If the next command can start here, remove it from the pipeline and make it the running script."""
         cdef Slice unread = self._pipeline.unread
-        self._started_ns = self._dispatcher.started_ns()
+        self._started_ns = self._dispatcher.timing.started_ns
         if not self._pipeline.left or self._dispatcher.is_share_over or self._started_ns > self._until_ns:
             return False
         argv = take_command(&unread) if self._waiting is None else <list?>self._waiting[0]
@@ -129,7 +129,7 @@ cdef class NativeScripts:
             return False
         if load(session, DEBUGS_SCRIPTS) or not self._check_keys(argv):
             return False
-        if not self._dispatcher.allows_script(command, argv, FIRST_KEY, self._key_count):
+        if not self._is_permitted(command, argv):
             return False
         script = self._find(command, argv[1])
         if script is None or not (may_be_long or load(script, IS_BOUNDED)):
@@ -137,7 +137,6 @@ cdef class NativeScripts:
         self._flags = load(script, FLAGS)
         if self._flags & NO_CLUSTER and self._served is not None:
             return False
-        append(&self._writes, MULTI)
         self._caller, self._script, self._command, self._argv = session, script, command, argv
         return True
 
@@ -156,6 +155,15 @@ cdef class NativeScripts:
             if slot_of(slice_of(argv[position])) != self._slot:
                 return False
         return self._served[self._slot] == SERVED
+
+    cdef bint _is_permitted(self, Command command, list argv) except -1:
+        cdef Slice* keys = self._dispatcher.batch.arguments  # the batch is empty
+        cdef Py_ssize_t index
+        if self._key_count > MAX_BATCH_ARGUMENTS:
+            return False
+        for index in range(self._key_count):
+            keys[index] = slice_of(<bytes?>argv[FIRST_KEY + index])
+        return self._dispatcher.checks.allows_keys(command, keys, self._key_count)
 
     cdef object _find(self, Command command, bytes name):
         """The script or function, or None if it is unknown or has to be compiled first."""
@@ -220,22 +228,23 @@ cdef class NativeScripts:
         cdef Request* request = dispatcher.check_nested(argv)
         if request is NULL or not self._may_call(<Command>request.command, request.slot):
             return None
-        cdef Py_ssize_t recorded = self._writes.size
         cdef Slice reply
+        cdef Progress progress = FINISHED
         try:
-            if not dispatcher.run_nested(self._script_session, request, &reply, &self._writes):
-                return None
+            progress = dispatcher.run_nested(self._script_session, request, &reply, &self._writes)
         except Exception as error:  # the script could catch it, and go on without the write's record
             self._runner.stop((<Command>request.command).entry, error)
-        self._write_count += self._writes.size > recorded
-        if (<Command>request.command).gate != READS_OPEN:
+        if (<Command>request.command).changes_data:
             self._wrote = True
             self.written_bytes += request.encoded.size
-        return to_lua(reply, interpreter)
+        result = to_lua(reply, interpreter)
+        if progress == MUST_HAND_OVER:
+            self.hand_over()
+        return result
 
     cdef bint _may_call(self, Command command, int slot) noexcept:
         """Apply the script's flags. If it declares no keys, the first one that it uses sets its slot."""
-        if command.gate != READS_OPEN and self._flags & NO_WRITES:
+        if not command.runs_in_scripts or (command.gate != READS_OPEN and self._flags & NO_WRITES):
             return False
         if self._served is None or not command.has_keys:
             return True
@@ -246,16 +255,15 @@ cdef class NativeScripts:
     # --- ending ------------------------------------------------------------------------------------
 
     cdef int _finish(self) except -1:
-        """Reply, propagate and count. Several writes become a transaction."""
-        cdef Slice writes = _after_multi(&self._writes)
+        """Reply, propagate, count and serve blocked clients."""
+        cdef NativeDispatcher dispatcher = self._dispatcher
         cdef Usage usage = Usage(0, self._request_bytes, self._reply.size, 0)
         try:
-            if self._write_count > 1:
-                append(&self._writes, EXEC)
-                writes = contents(&self._writes)
-            usage.nanoseconds = self._dispatcher.finish_script(
-                self._command, self._argv, contents(&self._reply), writes
-            )
+            append(dispatcher.replies(), contents(&self._reply))
+            usage.nanoseconds = dispatcher.finish_unit(self._command, &self._writes)
+            if <int64_t>usage.nanoseconds >= dispatcher.timing.slow_after_ns:
+                entry = self._command.entry
+                self._runner.timer.record_slow(self._caller, entry, self._argv, usage.nanoseconds // 1000)
             if self._meter.is_on:
                 if self._key_count and self._slot != NO_SLOT:
                     charge(self._meter, self._slot, usage)
@@ -264,6 +272,7 @@ cdef class NativeScripts:
                     self._meter.add_sample(self._caller.db, keys, usage)
         finally:
             self._forget()
+        dispatcher.serve_blocked()
 
     @property
     def started_ns(self):
@@ -287,17 +296,16 @@ cdef class NativeScripts:
         run = ScriptRun(self._script, caller, self._key_count, arguments, False, self._started_ns)
         self._scripts.enter(run)
         run.wrote, run.slot = self._wrote, None if self._slot == NO_SLOT else self._slot
-        if self._write_count:
-            writes, _ = parse_leading(to_bytes(_after_multi(&self._writes)))
-            self._runner.propagation.operations += [(caller.db.index, argv) for argv in writes]
+        writes, _ = parse_leading(to_bytes(writes_of(&self._writes)))
+        self._runner.propagation.operations[:0] = [(caller.db.index, argv) for argv in writes]
         self._forget()
 
     cdef void _forget(self) noexcept:
         self._caller = self._script = self._argv = None
-        self._reply.size = self._writes.size = self._write_count = 0
+        self._reply.size = 0
         self._wrote = False
         trim(&self._reply)
-        trim(&self._writes)
+        clear_unit(&self._writes)
 
 
 @cython.final
@@ -324,10 +332,6 @@ cdef tuple _lua_arguments(key_count, list argv):
         Py_INCREF(value)
         PyTuple_SET_ITEM(args, index, value)
     return args
-
-
-cdef inline Slice _after_multi(const Buffer* writes) noexcept:
-    return Slice(writes.data + MULTI.size, writes.size - MULTI.size)
 
 
 cdef Py_ssize_t _request_bytes(list argv) except -1:

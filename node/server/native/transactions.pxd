@@ -2,20 +2,20 @@ cimport cython
 
 from shoal.node.resp.native.buffer cimport Buffer, Slice
 from shoal.node.server.native.commands cimport Command
-from shoal.node.server.native.dispatch cimport RAISED, NativeDispatcher, Pipeline, Progress, Request
+from shoal.node.server.native.dispatch cimport RAISED, NativeDispatcher, Pipeline, Progress
+from shoal.node.server.native.requests cimport Request, Unit
 
 
 @cython.final
 cdef class NativeTransactions:
     cdef NativeDispatcher _dispatcher
     cdef object _context, _runner
-    cdef dict _entries
     cdef Command _multi, _exec
 
     # The transaction that is being checked or run. It borrows its arguments from the client's input.
-    cdef Buffer _requests  # of `Request`; the command is NULL if it has no compiled handler
+    cdef Buffer _requests  # of `Request`; the command is NULL if it is unknown
     cdef Buffer _arguments  # of `Slice`
-    cdef Buffer _writes
+    cdef Unit _writes
     cdef object _late_replies  # of the commands that Python ran in the last replayed transaction
 
     cdef Progress run(self, session, Command command, Pipeline* pipeline) except RAISED
@@ -26,8 +26,6 @@ cdef class NativeTransactions:
     cdef Request* _take(self, list argv) except? NULL
     cdef Request* _add(self, Py_ssize_t argc, Slice encoded) except NULL
     cdef bint _check_all(self, session, Request* queued, int count) except -1
-    cdef int _check_uncompiled(self, session, const Request* request) except -2
-    cdef object _entry(self, const Request* request)
     cdef Progress _run_whole(self, session) except RAISED
     cdef Progress _execute(self, session, Request* queued, int count) except RAISED
     cdef int _hand_over(self, session, const Request* queued, int count, int done, Py_ssize_t start) except -1

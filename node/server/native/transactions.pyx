@@ -2,9 +2,9 @@
 
 How it arises: clients send MULTI, the commands and EXEC in one piece. Queueing costs more than the commands.
 The rule: a transaction starts here only if it is complete and every command passes every check. Otherwise
-nothing happens, and Python queues it or replies with the error. Its writes collect in a buffer. At the first
-command that needs Python, `_hand_over` builds the state that Python would have by then. Python then runs the
-remaining commands, propagates all writes as one unit and replies.
+nothing happens, and Python queues it or replies with the error. Its writes collect in a buffer. If only
+Python can propagate one of them, or the reply grows large, `_hand_over` builds the state that Python would
+have by then. Python runs the remaining commands, propagates all writes as one unit and replies.
 Why it is safe: no other client runs between MULTI and EXEC, so one check stands for those at both times.
 Nothing is propagated before the last command has run.
 """
@@ -14,20 +14,20 @@ from cpython.pyport cimport PY_SSIZE_T_MAX
 from libc.stdint cimport int64_t
 
 from shoal.node.commands.native.call cimport MAX_REPLY_BYTES
-from shoal.node.resp.native.buffer cimport append, contents, literal, release, reserve, slice_of, to_bytes
+from shoal.node.resp.native.buffer cimport append, literal, release, reserve, slice_of, to_bytes
 from shoal.node.resp.native.parser cimport parse_bulk, parse_header
 from shoal.node.resp.native.writer cimport write_array, write_ok
 from shoal.node.server.native.attributes cimport Attribute, attribute, load
 from shoal.node.server.native.commands cimport EXEC, HANDLER, MULTI, UNWATCH, WATCH, Kind
 from shoal.node.server.native.dispatch cimport (
-    FINISHED, HANDED_OVER, MAX_BATCH_ARGUMENTS, MAX_BATCH_COMMANDS, MAX_REQUEST_BYTES, NO_SLOT, NOT_STARTED,
-    REFUSED, arguments_of, trim,
+    FINISHED, HANDED_OVER, MAX_BATCH_ARGUMENTS, MAX_BATCH_COMMANDS, MAX_REQUEST_BYTES, NOT_STARTED,
 )
 from shoal.node.server.native.meter cimport header_bytes
+from shoal.node.server.native.requests cimport NO_SLOT, REFUSED, arguments_of, clear_unit, trim, writes_of
 
 from shoal.node.resp.native.parser import parse_leading
+from shoal.node.server.monitoring.command_timing import SHARE_NS
 from shoal.node.server.state import transaction as transaction_module
-from shoal.node.server.state.command_entry import UNKNOWN
 from shoal.node.server.state.session import Session
 from shoal.node.server.state.transaction import BegunTransaction
 
@@ -36,7 +36,6 @@ cdef Attribute WATCHED = attribute(Session, "watched")
 cdef Attribute WATCHED_CHANGED = attribute(Session, "watched_changed")
 
 cdef Py_ssize_t BYTES_PER_ARGUMENT = transaction_module.BYTES_PER_ARGUMENT
-cdef Slice ENCODED_MULTI = literal(b"*1\r\n$5\r\nMULTI\r\n"), ENCODED_EXEC = literal(b"*1\r\n$4\r\nEXEC\r\n")
 cdef Slice QUEUED = literal(b"+QUEUED\r\n")
 
 
@@ -44,16 +43,15 @@ cdef Slice QUEUED = literal(b"+QUEUED\r\n")
 cdef class NativeTransactions:
     """The compiled counterpart of `commands/transactions.py`."""
 
-    def __cinit__(self, context, NativeDispatcher dispatcher not None, table, runner):
-        self._context, self._dispatcher = context, dispatcher
-        self._entries, self._runner = table.entries, runner
+    def __cinit__(self, context, NativeDispatcher dispatcher not None, runner):
+        self._context, self._dispatcher, self._runner = context, dispatcher, runner
         self._multi = dispatcher.commands.find(literal(b"multi"))
         self._exec = dispatcher.commands.find(literal(b"exec"))
 
     def __dealloc__(self):
         release(&self._requests)
         release(&self._arguments)
-        release(&self._writes)
+        release(&self._writes.encoded)
 
     # --- starting ----------------------------------------------------------------------------------
 
@@ -91,6 +89,28 @@ cdef class NativeTransactions:
         self._dispatcher.end()
         replies, self._late_replies = self._late_replies, None
         return size, replies
+
+    def queue_leading(self, session, waiting):
+        """Queue and remove the leading commands of a transaction that arrives in parts. Returns how many."""
+        cdef NativeDispatcher dispatcher = self._dispatcher
+        cdef Py_ssize_t count = 0
+        transaction, limit = session.transaction, self._context.config.client_query_buffer_limit
+        dispatcher.begin()
+        dispatcher.begin_client(session, 0)
+        until_ns = dispatcher.timing.started_ns + SHARE_NS
+        while waiting and dispatcher.is_fully_open() and transaction.queued_bytes < limit // 2:
+            request = dispatcher.check_nested(waiting[0])
+            if request is NULL or request.encoded.size + BYTES_PER_ARGUMENT * request.argc > limit // 2:
+                break
+            entry = (<Command>request.command).entry
+            transaction.queue(entry, waiting.popleft(), entry.flag_bits)
+            append(dispatcher.replies(), QUEUED)
+            count += 1
+            if dispatcher.timing.now_ns() > until_ns:
+                break
+        dispatcher.end_client()
+        dispatcher.end()
+        return count
 
     def run_queued(self, session):
         """EXEC for a transaction that Python has queued. Returns whether it ran."""
@@ -190,10 +210,10 @@ cdef class NativeTransactions:
         return request
 
     cdef void _forget(self) noexcept:
-        self._requests.size = self._arguments.size = self._writes.size = 0
+        self._requests.size = self._arguments.size = 0
         trim(&self._requests)
         trim(&self._arguments)
-        trim(&self._writes)
+        clear_unit(&self._writes)
 
     # --- checking ----------------------------------------------------------------------------------
 
@@ -205,21 +225,17 @@ cdef class NativeTransactions:
         cdef int index, slot, common_slot = NO_SLOT
         for index in range(self._requests.size // <Py_ssize_t>sizeof(Request)):
             request[index].argv, argv = argv, argv + request[index].argc
-        if dispatcher.is_over_limit() or dispatcher.check(self._exec, NULL, 1) == REFUSED:
+        if dispatcher.is_over_limit() or dispatcher.checks.check(self._exec, NULL, 1) == REFUSED:
             return False
         for index in range(count):
             request = queued + index
-            if request.encoded.size > MAX_REQUEST_BYTES:
+            if request.encoded.size > MAX_REQUEST_BYTES or not _is(request, HANDLER):
                 return False
-            if request.command is NULL:
-                slot = self._check_uncompiled(session, request)
-            elif _is(request, HANDLER):
-                slot = request.slot = dispatcher.check(<Command>request.command, request.argv, request.argc)
-            else:
-                return False
+            slot = dispatcher.checks.check(<Command>request.command, request.argv, request.argc)
+            request.slot = slot
             if slot == REFUSED:
                 return False
-            if slot != NO_SLOT and dispatcher.is_clustered():
+            if slot != NO_SLOT and dispatcher.checks.served is not None:
                 if common_slot != NO_SLOT and common_slot != slot:
                     return False
                 common_slot = slot
@@ -229,18 +245,6 @@ cdef class NativeTransactions:
             if database is not load(session, DB) or dispatcher.is_due(slice_of(<bytes?>key)):
                 return False
         return True
-
-    cdef int _check_uncompiled(self, session, const Request* request) except -2:
-        """`NativeDispatcher.check` for a command that only Python can run."""
-        entry = self._entry(request)
-        if not (entry.may_follow_compiled and entry.min_args <= request.argc <= entry.max_args):
-            return REFUSED
-        return self._dispatcher.check_entry(entry, request)
-
-    cdef object _entry(self, const Request* request):
-        if request.command is not NULL:
-            return (<Command>request.command).entry
-        return self._entries.get(to_bytes(request.argv[0]), UNKNOWN)
 
     # --- running -----------------------------------------------------------------------------------
 
@@ -254,7 +258,7 @@ cdef class NativeTransactions:
             queued_bytes += multi[index].encoded.size + BYTES_PER_ARGUMENT * multi[index].argc
         if queued_bytes > <int64_t>self._context.config.client_query_buffer_limit:
             return NOT_STARTED
-        if dispatcher.check(self._multi, NULL, multi.argc) == REFUSED or multi[count + 1].argc != 1:
+        if dispatcher.checks.check(self._multi, NULL, multi.argc) == REFUSED or multi[count + 1].argc != 1:
             return NOT_STARTED
         if not self._check_all(session, multi + 1, count):
             return NOT_STARTED
@@ -267,28 +271,23 @@ cdef class NativeTransactions:
     cdef Progress _execute(self, session, Request* queued, int count) except RAISED:
         cdef NativeDispatcher dispatcher = self._dispatcher
         cdef Buffer* replies = dispatcher.replies()
-        cdef Py_ssize_t recorded, start = replies.size
-        cdef int done = 0, write_count = 0
+        cdef Py_ssize_t start = replies.size
+        cdef Progress progress = FINISHED
+        cdef int done = 0
         if load(session, WATCHED):
             session.unwatch()
         write_array(replies, count)
-        append(&self._writes, ENCODED_MULTI)
-        while done < count and queued[done].command is not NULL and replies.size - start <= MAX_REPLY_BYTES:
+        while done < count and progress == FINISHED and replies.size - start <= MAX_REPLY_BYTES:
             if done % MAX_BATCH_COMMANDS == 0 and count - done > 1:
                 dispatcher.prefetch(queued + done, min(count - done, <int>MAX_BATCH_COMMANDS))
-            recorded = self._writes.size
-            if not dispatcher.run_queued(queued + done, &self._writes):
-                break
-            write_count += self._writes.size > recorded
-            done += 1
-        if done < count or replies.size - start > MAX_REPLY_BYTES:  # only Python logs a large reply
+            progress = dispatcher.run_queued(queued + done, &self._writes)
+            done += progress != NOT_STARTED
+        if progress != FINISHED or replies.size - start > MAX_REPLY_BYTES:  # only Python logs a large reply
             self._hand_over(session, queued, count, done, start)
             return HANDED_OVER
-        cdef Slice writes = _after_multi(&self._writes)
-        if write_count > 1:
-            append(&self._writes, ENCODED_EXEC)
-            writes = contents(&self._writes)
-        dispatcher.finish_transaction(self._exec, queued, count, replies.size - start, writes)
+        dispatcher.finish_unit(self._exec, &self._writes)
+        dispatcher.charge_queued(queued, count, replies.size - start)
+        dispatcher.serve_blocked()
         return FINISHED
 
     cdef int _hand_over(
@@ -300,14 +299,14 @@ cdef class NativeTransactions:
         cdef int index
         begun = BegunTransaction(done, to_bytes(Slice(replies.data + first, replies.size - first)))
         replies.size = start if session.takes_replies else 0
-        if self._writes.size > ENCODED_MULTI.size:
-            begun.writes, _ = parse_leading(to_bytes(_after_multi(&self._writes)))
+        begun.writes, _ = parse_leading(to_bytes(writes_of(&self._writes)))
         for index in range(count):
-            entry = self._entry(queued + index)
+            entry = (<Command>queued[index].command).entry
+            argv = arguments_of(queued[index].argv, queued[index].argc)
             if index >= done:
-                begun.rest.append((entry, arguments_of(queued + index)))
+                begun.rest.append((entry, argv))
             elif entry.is_metered and session.takes_replies:
-                begun.metered.append((entry, arguments_of(queued + index), queued[index].nanoseconds))
+                begun.metered.append((entry, argv, queued[index].nanoseconds))
         self._forget()
         self._dispatcher.end_client()
         self._dispatcher.end()
@@ -320,7 +319,7 @@ cdef class NativeTransactions:
         cdef int position
         if not (_is(request, WATCH) or _is(request, UNWATCH)):
             return NOT_STARTED
-        request.slot = dispatcher.check(<Command>request.command, request.argv, request.argc)
+        request.slot = dispatcher.checks.check(<Command>request.command, request.argv, request.argc)
         if request.slot == REFUSED:
             return NOT_STARTED
         for position in range(1, request.argc):
@@ -340,7 +339,3 @@ cdef class NativeTransactions:
 
 cdef inline bint _is(const Request* request, Kind kind) noexcept:
     return request.command is not NULL and (<Command>request.command).kind == kind
-
-
-cdef inline Slice _after_multi(const Buffer* writes) noexcept:
-    return Slice(writes.data + ENCODED_MULTI.size, writes.size - ENCODED_MULTI.size)

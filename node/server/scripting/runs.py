@@ -88,7 +88,7 @@ class ScriptRun:
             caller.time_us = None
         self.started_ns = started_ns
         self.is_plain = False
-        """Whether its commands may take the fast path."""
+        """Whether its commands may skip the checks."""
         self.is_busy = False
         """Whether it has exceeded `busy-reply-threshold`."""
         self.wrote = self.killed = self.was_out_of_memory = False

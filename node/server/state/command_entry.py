@@ -17,12 +17,8 @@ HISTOGRAM_BUCKETS = 64
 NO_CALLS = [0] * HISTOGRAM_BUCKETS
 """The histogram of most commands. Comparing with it is much faster than summing."""
 
-NOT_SERVED, SERVED_IF_READONLY, SERVED_TO_MIGRATE, SERVED_IF_ASKED, SERVED = range(5)
-"""Which commands may take the fast path for a slot: none, MIGRATE, also those that imply ASKING, or all.
-
-The last three are for a slot that is migrating, one that is importing, and one that is owned and not open.
-SERVED_IF_READONLY stands apart. It is for reads after READONLY, on a replica, of a slot that is not open.
-"""
+NOT_SERVED, SERVED_IF_READONLY, SERVED = range(3)
+"""Which commands need no further routing in a slot: none, reads after READONLY on a replica, or all."""
 
 ANY_SLOT, SEVERAL_SLOTS = SLOT_COUNT, SLOT_COUNT + 1
 """Pseudo-slots for commands without keys (always served) and with keys in several slots (never served)."""
@@ -30,6 +26,8 @@ ANY_SLOT, SEVERAL_SLOTS = SLOT_COUNT, SLOT_COUNT + 1
 
 RUN_INSIDE_MULTI = frozenset({"EXEC", "DISCARD", "MULTI", "WATCH", "QUIT", "RESET"})
 """Commands that a transaction does not queue."""
+
+_ALSO_DIRECT = frozenset({"PING", "ECHO", "PUBLISH", "SPUBLISH"})
 
 READS, WRITES = range(2)
 """Indexes into `Gates.open_for`."""
@@ -54,25 +52,19 @@ class CommandEntry:
         "handler",
         "histogram_ns",
         "is_compiled",
-        "is_light",
+        "is_direct",
         "is_metered",
-        "is_quick",
         "is_write",
         "key_position",
         "key_slice",
         "max_args",
-        "may_be_queued",
-        "may_follow_compiled",
         "may_grow",
         "min_args",
         "names_keys",
         "nanoseconds",
-        "needs_slot",
-        "reads_server_state",
         "rejected_calls",
         "runs_in_scripts",
         "script_at",
-        "shares_clock",
         "skip",
         "spec",
     )
@@ -83,18 +75,15 @@ class CommandEntry:
         self.skip = 2 if "|" in spec.name else 1
         self.min_args = spec.min_args
         self.max_args = spec.max_args
-        self.is_quick = Flag.FAST in spec.flags or spec.complexity == "O(1)"
-        self.shares_clock = True
-        """Whether consecutive calls are timed together. See `command_timing.py`."""
-        self.is_light = False
-        """Whether the command is quick and affects only its keys, so that the next one can follow at once."""
+        self.is_direct = _is_direct(spec)
+        """Whether it changes nothing but keys, so that the compiled dispatcher can call its handler."""
         self.is_compiled = False
-        """Whether a compiled handler gets the first try."""
+        """Whether it has compiled code of its own."""
         self.is_metered = False
         """Whether calls count for their slot and keys. See `monitoring/traffic.py`."""
         self.is_write = Flag.WRITE in spec.flags or Flag.MAY_REPLICATE in spec.flags
         self.gate = WRITES if self.is_write or Flag.NO_ASYNC_LOADING in spec.flags else READS
-        """The gate that must be open for the fast path. On a replica, WRITES is closed."""
+        """The gate that must be open for the compiled dispatcher. On a replica, WRITES is closed."""
         self.key_position = _single_key_position(spec)
         """The position of the only key or shard channel, 0 if there is none, or NO_SINGLE_KEY."""
         self.count_position = _count_position(spec)
@@ -102,8 +91,6 @@ class CommandEntry:
         self.key_slice = _key_slice(spec)
         """The positions of the keys, if they depend only on the number of arguments."""
         self.names_keys = bool(spec.keys)
-        self.needs_slot = _needed_level(spec)
-        """The lowest level in `Gates.served` at which the command takes the fast path."""
         self.flag_bits = int(spec.flags)
         """The flags as an int, which is faster to test than an enum."""
         self.changes_data = Flag.WRITE in spec.flags
@@ -112,16 +99,6 @@ class CommandEntry:
         """The position of the script or function that the command runs, or 0."""
         self.may_grow = Flag.DENYOOM in spec.flags or bool(self.script_at) or spec.name == "EXEC"
         """Whether it may add data, so that it must wait for eviction."""
-        is_queued = spec.name not in RUN_INSIDE_MULTI and Flag.NO_MULTI not in spec.flags
-        self.may_be_queued = is_queued and not self.script_at
-        """Whether MULTI can queue it on the fast path. A script's flags must be looked up first."""
-        is_about_data = self.names_keys and bool(spec.flags & (Flag.READONLY | Flag.WRITE))
-        self.may_follow_compiled = self.may_be_queued and (
-            spec.name == "PUBLISH" or (is_about_data and spec.name != "MIGRATE")
-        )
-        """Whether a transaction with it may begin in compiled code: it leaves the client's state alone."""
-        self.reads_server_state = not spec.keys or bool(self.script_at)
-        """Whether it may read state other than its keys, such as the replication offset."""
         self.reset_statistics()
 
     def _import_and_call(self, call: Call, *arguments: bytes) -> Reply:
@@ -178,10 +155,12 @@ class CommandEntry:
         return sum(self.histogram_ns)
 
 
-def _needed_level(spec: CommandSpec) -> int:
-    if spec.name == "MIGRATE":
-        return SERVED_TO_MIGRATE
-    return SERVED_IF_ASKED if Flag.ASKING in spec.flags else SERVED
+def _is_direct(spec: CommandSpec) -> bool:
+    if spec.name in _ALSO_DIRECT:
+        return True
+    if "|" in spec.name or spec.name == "MIGRATE" or spec.group == "scripting" or Flag.NO_MULTI in spec.flags:
+        return False
+    return Flag.READONLY in spec.flags or (Flag.WRITE in spec.flags and bool(spec.keys))
 
 
 def _count_position(spec: CommandSpec) -> int:
@@ -216,4 +195,4 @@ def _single_key_position(spec: CommandSpec) -> int:
 
 
 UNKNOWN = CommandEntry(CommandSpec("UNKNOWN", -(1 << 31), Flag(0), "", "", "", ""), lambda: None)
-"""Stands for an unknown or container command. No arity matches it, so it never takes the fast path."""
+"""Stands for an unknown or container command. No arity matches it."""

@@ -1,7 +1,7 @@
-"""The server-wide conditions that restrict commands, and the flags that summarize them for the fast path.
+"""The server-wide conditions that restrict commands, and the flags that summarize them.
 
 A part of the server reports a condition by assigning it, as in `gates.loading = True`. The flags follow at
-once. While a gate is closed, commands take the slow path, where `gate_checks.py` decides about each one.
+once. While a gate is closed, the compiled dispatcher leaves each command to `gate_checks.py`.
 """
 
 from __future__ import annotations
@@ -95,9 +95,8 @@ class Gates:
         """When this node last stopped being the primary of a single shard."""
 
         self.open_for = [True, True]
-        """Whether READS and WRITES may take the fast path. The list is updated in place."""
-        self.is_open_for_removals = True
-        """Whether compiled handlers may run writes that add no data. A lack of memory does not stop them."""
+        """Whether READS and WRITES need no checks of the server's state. The list is updated in place."""
+        self._open_with_replicas = True, True, True
         self.is_open_for_busy_script = True
         """Whether a suspended script is the only reason for a closed gate."""
         self.is_stale_replica = False
@@ -119,23 +118,35 @@ class Gates:
         removals = reads and not (
             not self._is_primary
             or self._migrating_keys
-            or self.needs_replicas
             or self._lacks_durable_replicas
             or self.cannot_save
             or self._aof_error is not None
         )
         writes = removals and not self._is_out_of_memory
-        self.is_open_for_removals = removals and not (self._awaits_command or self._is_script_suspended)
-        self.is_open_for_busy_script = writes
+        self.is_open_for_busy_script = writes and not self.needs_replicas
         if self._awaits_command:
             reads, writes = reads and not self._config.cluster_durable_linearizable_reads, False
-        self.open_for[:] = (False, False) if self._is_script_suspended else (reads, writes)
+            removals = False
+        if self._is_script_suspended:
+            reads = writes = removals = False
+        self._open_with_replicas = reads, writes, removals
+        self.open_for[:] = reads, writes and not self.needs_replicas
         if not self._is_script_suspended:  # a script ends under the rule that it began with
             # During a pause, the primary's offset must not advance.
             self._keyspace.owns_expiry = self._is_primary and not self.pause.until_ms and not self._loading
         self._keyspace.is_propagating = (
             self._has_backlog or self._is_aof_recording or bool(self._exported_slots)
         )
+
+    def open_now(self) -> tuple[bool, bool, bool]:
+        """Whether reads, writes, and writes that add no data need no checks of the server's state."""
+        if self._config.min_replicas_to_write and self._lacks_good_replicas:
+            return self._open_with_replicas[0], False, False
+        return self._open_with_replicas
+
+    @property
+    def _lacks_good_replicas(self) -> bool:
+        return self.needs_replicas and self.count_good_replicas() < self._config.min_replicas_to_write
 
     @property
     def needs_replicas(self) -> bool:
@@ -157,7 +168,5 @@ class Gates:
             raise CommandError(_MISCONF)
         elif self._aof_error is not None:
             raise CommandError(f"MISCONF Errors writing to the AOF file: {self._aof_error}")
-        elif self._lacks_durable_replicas or (
-            self.needs_replicas and self.count_good_replicas() < self._config.min_replicas_to_write
-        ):
+        elif self._lacks_durable_replicas or self._lacks_good_replicas:
             raise CommandError("NOREPLICAS Not enough good replicas to write.")

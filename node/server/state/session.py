@@ -80,6 +80,7 @@ class Session(Call, ABC):
         "name",
         "no_evict",
         "only_queues",
+        "only_tracks",
         "out",
         "out_bytes",
         "parser",
@@ -99,7 +100,7 @@ class Session(Call, ABC):
     is_metered: ClassVar[bool] = True
     """Whether its commands count in the statistics of slots and keys."""
 
-    # The inputs of `plain`, `only_queues` and `restricted`
+    # The inputs of `plain`, `only_queues`, `only_tracks` and `restricted`
     user = FlagInput[User]()
     authenticated = FlagInput[bool]()
     transaction = FlagInput[Transaction | None]()
@@ -188,16 +189,18 @@ class Session(Call, ABC):
         is_plain = (
             (self._authenticated or self._default_user.is_open)
             and self._subscriptions is None
-            and self._tracker is None
             and self._divert is None
             and self._reply_mode is ReplyMode.ON
             and not (self._asking or self._no_touch or self._is_redirect_target)
             and not (self._is_primary_link or self._is_replica_link or self._skips_confirmation)
         )
-        self.plain = is_plain and self._transaction is None
-        """Whether this client's commands may take the fast path. That still has to check `restricted`."""
-        self.only_queues = is_plain and self._transaction is not None
+        queues, tracks = self._transaction is not None, self._tracker is not None
+        self.plain = is_plain and not queues and not tracks
+        """Whether the client is in no special state. It may still be `restricted`."""
+        self.only_queues = is_plain and queues and not tracks
         """Whether MULTI is the only reason why the client is not plain."""
+        self.only_tracks = is_plain and tracks and not queues
+        """The same for CLIENT TRACKING."""
 
     # --- input and output --------------------------------------------------------------------------
 

@@ -2,10 +2,6 @@
 
 Changes are recorded while a command runs. When it finishes they are propagated as one unit, inside MULTI and
 EXEC if there are several.
-
-Most writes propagate as a single command. The fast path batches these and encodes them together, which is
-about three times faster. `flush` sends the batch. It must be called before anything else is sent, and before
-anything reads the replication offset.
 """
 
 from __future__ import annotations
@@ -38,12 +34,10 @@ class Propagation(KeyObserver):
         self.only_for_replicas: list[Sequence[bytes]] = []
         self.only_for_aof: list[Sequence[bytes]] = []
         """The recorded commands that go to only one of the two destinations."""
-        self.batch: list[tuple[int, tuple[bytes, ...] | Arguments]] = []
-        """Finished writes that wait for `flush`."""
-        self._writers: list[Session] = []
-        """The client of each write in the batch."""
+        self.flush: Callable[[], object] = lambda: None
+        """Sends the finished writes that the compiled dispatcher holds, so that others can follow them."""
         self.on_writes: Callable[[Operations], None] | None = None
-        """Gets the writes of the slow path, expiry and eviction while slots are being exported."""
+        """Gets the writes that may concern slots which are being exported, while there are any."""
 
     @property
     def is_wanted(self) -> bool:
@@ -86,26 +80,6 @@ class Propagation(KeyObserver):
         self.operations += [(database, (b"DEL", key)) for key in keys]
 
     # --- sending -----------------------------------------------------------------------------------
-
-    def record_or_batch(self, session: Session, argv: Arguments) -> None:
-        """`record` for the fast path. A write that propagates as a single command joins the batch."""
-        propagated = session.propagated
-        if self.operations or (propagated is not None and len(propagated) != 1):
-            self.record(session, argv)
-        else:
-            session.propagated = None
-            self.batch.append((session.db.index, propagated[0] if propagated else argv))
-            self._writers.append(session)
-
-    def flush(self) -> None:
-        """Send the batch, which brings the replication offset up to date."""
-        if self.batch:
-            operations, self.batch = self.batch, []
-            writers, self._writers = self._writers, []
-            self._append(operations, operations, render_each)
-            offset = self.stream.history.offset
-            for session in writers:
-                session.write_offset = offset
 
     def send_encoded(self, database: int, writes: bytes, writers: Sequence[Session]) -> None:
         """Send writes to one database that compiled handlers have run and encoded."""

@@ -19,7 +19,9 @@ _KEY_RULES = r"""
     ~{b}[hlsz]*; ~*2 ~?; ~\{b}* ~; ~{b}*2*; ~{b}s* (+@all ~{b}[^s]*); %R~* (+@write %W~{b}*)"""
 _CHANGES = """
     AUTH ann secret; AUTH bob secret; AUTH default any; READONLY; READONLY; READWRITE; HELLO 3; HELLO 2;
-    WATCH $key; WATCH $key $key; UNWATCH"""
+    WATCH $key; WATCH $key $key; UNWATCH; CLIENT TRACKING ON; CLIENT TRACKING ON OPTIN NOLOOP;
+    CLIENT CACHING YES; CLIENT TRACKING OFF; CLIENT TRACKING OFF; BLPOP $list 0.002;
+    BLMOVE $list $list LEFT RIGHT 0.002; RPUSH $list x y"""
 _RARELY_QUEUED = """
     HELLO 3; SELECT 1; MULTI; WATCH $key; UNWATCH; NOSUCH; DBSIZE; AUTH bob secret;
     ACL SETUSER ann -@write; EVAL redis.call('INCR',KEYS[1]) 1 $string; GET a"""

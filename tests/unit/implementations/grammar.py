@@ -111,7 +111,7 @@ CONDITIONS = _patterns("""
     ACL SETUSER default +@all; CONFIG SET notify-keyspace-events KEA; CONFIG SET notify-keyspace-events Em;
     CONFIG SET notify-keyspace-events En; CONFIG SET slowlog-log-slower-than 0; CONFIG RESETSTAT;
     CONFIG SET maxmemory-policy allkeys-lfu lfu-log-factor 0; CONFIG SET maxmemory-policy allkeys-lru;
-    CONFIG SET min-replicas-to-write 1; CONFIG SET min-replicas-to-write 0;
+    CONFIG SET min-replicas-to-write 1; CONFIG SET min-replicas-to-write 0; CONFIG SET maxmemory-clients 9mb;
     CONFIG SET commandlog-request-larger-than 60; CONFIG SET commandlog-reply-larger-than 60;
     EVAL redis.call('INCR',KEYS[1]) 1 $string""")
 """These change what the compiled handlers may do."""

@@ -35,7 +35,7 @@ def check(world: World, data: bytes, cut: int) -> None:
     except ProtocolError as raised:
         error = str(raised)
     for argv in commands:
-        server.dispatcher.execute_checked(reference, argv)
+        server.dispatcher.execute(reference, argv)
     assert (tested.parser.error and str(tested.parser.error)) == error, data
     assert b"".join(tested.out[:-1] if error else tested.out) == b"".join(reference.out), data
     for session in (tested, reference):

@@ -35,6 +35,6 @@ def test_a_scan_with_a_huge_count_runs_in_batches(build):
 
 
 def test_a_large_reply_of_short_arrays_is_left_to_python():
-    from shoal.node.resp.native.writer import encode_common
+    from shoal.node.resp.native.replies import encode_common
 
     assert encode_common([[b"x" * 1000] * 200] * 200, 2) is None

@@ -129,13 +129,13 @@ def test_a_transaction_that_arrives_in_parts():
     assert run(client, "INCR n; EXEC") == (["QUEUED", [1, 2]], [])
 
 
-def test_python_finishes_a_transaction_and_propagates_it_as_a_whole():
+def test_a_python_handler_leaves_the_rest_of_a_transaction_compiled():
     world = World()
     world.server.aof.record(AofMode.ON, recording=True)
     lines = "MULTI; SET s v; LPUSH s x; INCR n; EXEC"
     replies, in_python = run(world.client(), lines)
     assert [str(reply).split()[0] for reply in replies[-1]] == ["OK", "WRONGTYPE", "1"]
-    assert in_python == ["EXEC", "LPUSH", "INCR"]
+    assert in_python == ["LPUSH"]
     assert world.server.aof.take().endswith(encoded("SELECT 0; MULTI; SET s v; INCR n; EXEC"))
 
 

@@ -10,7 +10,7 @@ from shoal.cluster.effects import ClusterStateChanged, TopologyChanged
 from shoal.cluster.events import Tick
 from shoal.node.server.persistence.aof_state import AofMode
 from shoal.node.server.state.client_state import ReplyMode
-from shoal.node.server.state.command_entry import NOT_SERVED, SERVED, SERVED_IF_ASKED, SERVED_TO_MIGRATE
+from shoal.node.server.state.command_entry import NOT_SERVED, SERVED
 from shoal.node.server.state.effects import MigrateKeys
 from tests.cluster.stage import A, B
 from tests.unit.server.client import World
@@ -187,11 +187,8 @@ def test_served_slots_follow_random_slot_changes():
                 member.cluster.apply(effect)
         assert gates.open_for == [view.state_ok] * 2
         for slot in slots:
-            level = NOT_SERVED
-            if slot in view.importing and view.slot_owner[slot] is not None:
-                level = SERVED_IF_ASKED
-            elif view.slot_owner[slot] is view.myself:
-                level = SERVED_TO_MIGRATE if slot in view.migrating else SERVED
-            assert gates.served[slot] == level
-            seen.add(level)
+            is_open = slot in view.importing or slot in view.migrating
+            is_ours = view.slot_owner[slot] is view.myself
+            assert gates.served[slot] == (SERVED if is_ours and not is_open else NOT_SERVED)
+            seen.add((is_ours, is_open))
     assert len(seen) == 4

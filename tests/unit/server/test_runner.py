@@ -50,7 +50,7 @@ def outcome(reads, *, slowlog_us, is_fast):
 @given(st.lists(READS, max_size=8), st.sampled_from([0, 10_000]))
 @example([(0, ["BLMOVE la lb LEFT RIGHT 0"]), (1, ["SET a v", "RPUSH la x y", "LPOP lb", "INCR la"])], 0)
 @example([(0, ["SET short v PX 5"]), (1, MORE_LINES[-1:]), (2, ["SET a v", "GET short"])], 10_000)
-def test_the_fast_path_and_the_runner_have_the_same_outcome(reads, slowlog_us):
+def test_the_compiled_dispatcher_and_the_runner_have_the_same_outcome(reads, slowlog_us):
     fast, slow = (outcome(reads, slowlog_us=slowlog_us, is_fast=is_fast) for is_fast in (True, False))
     assert fast == slow
 

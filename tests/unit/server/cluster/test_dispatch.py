@@ -1,4 +1,4 @@
-"""In a cluster, a command takes the fast path only if all its keys are in one slot that the node serves."""
+"""In a cluster, a command is served only if all its keys are in one slot that the node serves."""
 
 from __future__ import annotations
 
@@ -6,6 +6,7 @@ from hashlib import sha1
 
 import pytest
 
+from shoal.node.implementation import IS_COMPILED
 from tests.cluster.stage import A, B
 from tests.unit.server.cluster.test_pubsub import Member, channel_of
 
@@ -16,19 +17,19 @@ return {redis.call('mget', KEYS[1], KEYS[1]), redis.call('del', KEYS[1])}
 
 
 class Counted(Member):
-    """A member that counts the commands on its slow path."""
+    """A member that counts the commands that Python dispatches."""
 
     def __init__(self) -> None:
         super().__init__(A)
-        self.slow_calls = 0
+        self.python_calls = 0
         dispatcher = self.server.dispatcher
-        execute_checked = dispatcher.execute_checked
+        execute = dispatcher.execute
 
         def counted(session, argv):
-            self.slow_calls += 1
-            execute_checked(session, argv)
+            self.python_calls += 1
+            execute(session, argv)
 
-        dispatcher.execute_checked = counted
+        dispatcher.execute = counted
         self.set_cluster_ok(True)
         self.ours = channel_of(self, A, "ours")
         self.also_ours = channel_of(self, A, "more")
@@ -39,7 +40,7 @@ class Counted(Member):
 def member() -> Counted:
     member = Counted()
     member.client()("SCRIPT", "LOAD", BODY)
-    member.slow_calls = 0
+    member.python_calls = 0
     return member
 
 
@@ -61,10 +62,9 @@ DIGEST = sha1(BODY.encode()).hexdigest()
         (("SINTERSTORE", "{%}c", "{%}a", "{%}b"), 0),
     ],
 )
-def test_keys_in_one_served_slot_take_the_fast_path(words, reply, member) -> None:
-    before = member.slow_calls
+def test_keys_in_one_served_slot_stay_in_the_compiled_dispatcher(words, reply, member) -> None:
     assert member.client()(*(str(word).replace("%", member.ours) for word in words)) == reply
-    assert member.slow_calls == before
+    assert member.python_calls == (not IS_COMPILED or words[0] == "EVAL")
 
 
 @pytest.mark.parametrize(

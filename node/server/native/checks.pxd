@@ -1,0 +1,28 @@
+cimport cython
+
+from shoal.node.resp.native.buffer cimport Slice
+from shoal.node.server.native.commands cimport Command, Commands
+from shoal.node.server.native.permissions cimport Permissions
+
+
+@cython.final
+cdef class Checks:
+    cdef object _gates, _acl
+    cdef Commands _commands
+
+    # Set by `begin`
+    cdef int open_gates
+    cdef bytearray served  # None unless slots are checked
+
+    # Set by `begin_client`
+    cdef object _session
+    cdef Permissions _permissions  # None unless the client is restricted
+
+    cdef int begin(self, bint is_replay) except -1
+    cdef int begin_client(self, session) except -1
+    cdef void end_client(self) noexcept
+    cdef int check(self, Command command, const Slice* argv, Py_ssize_t argc) except -2
+    cdef bint allows_keys(self, Command command, const Slice* keys, Py_ssize_t count) except -1
+
+    cdef int _check_by_declaration(self, Command command, const Slice* argv, Py_ssize_t argc) except -2
+    cdef bint _serves(self, Command command, int slot) except -1

@@ -1,0 +1,94 @@
+"""The compiled counterpart of `gate_checks.py`.
+
+It can only allow a command. Python checks one that is refused here, and replies with the error or holds it.
+"""
+
+cimport cython
+
+from shoal.node.dataset.native.slots cimport slot_of
+from shoal.node.server.native.attributes cimport Attribute, attribute, load
+from shoal.node.server.native.commands cimport READS_OPEN, REMOVALS_OPEN, WRITES_OPEN
+from shoal.node.server.native.requests cimport NO_SLOT, REFUSED, arguments_of
+
+from shoal.node.server.state import command_entry
+from shoal.node.server.state.session import Session
+
+cdef Attribute USER = attribute(Session, "_user")
+cdef Attribute RESTRICTED = attribute(Session, "restricted")
+cdef Attribute READONLY = attribute(Session, "_readonly")
+
+cdef char SERVED = command_entry.SERVED, SERVED_IF_READONLY = command_entry.SERVED_IF_READONLY
+cdef int ANY_SLOT = command_entry.ANY_SLOT
+
+
+@cython.final
+cdef class Checks:
+    def __cinit__(self, gates, acl, Commands commands not None):
+        self._gates, self._acl, self._commands = gates, acl, commands
+
+    cdef int begin(self, bint is_replay) except -1:
+        """Read the gates. Replayed commands have passed them before."""
+        reads, writes, removals = (True, True, True) if is_replay else self._gates.open_now()
+        self.open_gates = (READS_OPEN if reads else 0) | (WRITES_OPEN if writes else 0)
+        self.open_gates |= REMOVALS_OPEN if removals else 0
+        self.served = None if is_replay else self._gates.served
+
+    cdef int begin_client(self, session) except -1:
+        self._session, self._permissions = session, None
+        if load(session, RESTRICTED):
+            user = load(session, USER)
+            if user.compiled is None:
+                user.compiled = Permissions(user, self._acl.catalog, self._commands.all)
+            self._permissions = <Permissions?>user.compiled
+
+    cdef void end_client(self) noexcept:
+        self._session = None
+
+    cdef int check(self, Command command, const Slice* argv, Py_ssize_t argc) except -2:
+        """Check the gate, the arity, the slot and the ACL rules. Returns the slot, NO_SLOT or REFUSED."""
+        cdef int slot = NO_SLOT
+        cdef Py_ssize_t position, span = 0
+        if not self.open_gates & command.gate or not command.min_args <= argc <= command.max_args:
+            return REFUSED
+        if command.is_irregular:
+            return self._check_by_declaration(command, argv, argc)
+        if command.has_keys:
+            argv += command.first_key
+            slot, span = slot_of(argv[0]), command.key_count or argc - command.first_key - command.after_keys
+            if self.served is not None:
+                if (<char*>self.served)[slot] != SERVED and not self._serves(command, slot):
+                    return REFUSED
+                position = command.key_step
+                while 0 < position < span:
+                    if slot_of(argv[position]) != slot:
+                        return REFUSED
+                    position += command.key_step
+        if self._permissions is None or self._permissions.allows(command, argv, span, command.key_step or 1):
+            return slot
+        return REFUSED
+
+    cdef bint allows_keys(self, Command command, const Slice* keys, Py_ssize_t count) except -1:
+        """Check the ACL rules for a script's command and its declared keys."""
+        return self._permissions is None or self._permissions.allows(command, keys, count, 1)
+
+    cdef int _check_by_declaration(self, Command command, const Slice* argv, Py_ssize_t argc) except -2:
+        """Let Python find the keys and channels, if anything depends on them."""
+        cdef int slot = slot_of(argv[1]) if command.has_keys and argc > 1 else NO_SLOT
+        if self._permissions is None and (self.served is None or not command.has_keys):
+            return slot
+        arguments = arguments_of(argv, argc)
+        if self._permissions is not None:
+            if self._acl.denial(load(self._session, USER), command.entry.spec, arguments) is not None:
+                return REFUSED
+        if self.served is None:
+            return slot
+        slot = command.entry.slot(arguments)
+        if slot == ANY_SLOT:
+            return REFUSED if command.has_keys else NO_SLOT
+        return slot if self._serves(command, slot) else REFUSED
+
+    cdef bint _serves(self, Command command, int slot) except -1:
+        cdef char level = (<char*>self.served)[slot]
+        if level == SERVED_IF_READONLY:
+            return command.gate == READS_OPEN and load(self._session, READONLY)
+        return level == SERVED
