@@ -1,0 +1,51 @@
+"""One durable shard whose nodes all vote, on complete nodes in virtual time."""
+
+from __future__ import annotations
+
+import hiredis
+import pytest
+
+from tests.sim.nodes.cluster import Cluster
+from tests.sim.nodes.node import Node
+
+DIRECTIVES = {"cluster_replicas_vote": True, "cluster_durable_replicas": 1, "cluster_node_timeout": 15_000}
+
+
+def wait_until_all_vote(cluster: Cluster) -> None:
+    groups = (frozenset(node.id for node in cluster.nodes),)
+    cluster.run_until(lambda: all(node.view.voters.groups == groups for node in cluster.nodes), "all vote")
+    cluster.run_until(cluster.is_settled, "the shard is whole")
+
+
+def wait_for_successor(cluster: Cluster) -> Node:
+    cluster.run_until(lambda: any(n.view.myself.owns_slots for n in cluster.alive), "an election", every_ms=1)
+    return cluster.owner_of(0)
+
+
+@pytest.mark.parametrize("seed", range(3))
+def test_a_successor_confirms_writes_a_few_round_trips_after_each_kill(seed):
+    cluster = Cluster(seed, (2,), **DIRECTIVES)
+    for count in range(1, 6):
+        wait_until_all_vote(cluster)
+        cluster.run(200)
+        primary, killed_ms = cluster.owner_of(0), cluster.scheduler.now
+        primary.kill()
+        assert cluster.ask(wait_for_successor(cluster), "INCR", "count") == count
+        assert cluster.scheduler.now - killed_ms < 150
+        primary.start()
+
+
+def test_with_a_witness_the_replica_keeps_every_write_and_waits_for_a_second_copy():
+    cluster = Cluster(0, (1, 0), (16384, 0), **DIRECTIVES)
+    primary, replica, _ = cluster.nodes
+    wait_until_all_vote(cluster)
+    cluster.run(200)
+    assert cluster.ask(primary, "INCR", "count") == 1
+    primary.kill()
+    assert wait_for_successor(cluster) is replica
+    cluster.run(2000)
+    with pytest.raises(hiredis.ReplyError, match="CLUSTERDOWN Too few replicas"):
+        cluster.ask(replica, "INCR", "count")
+    primary.start()  # without its data
+    cluster.run_until(lambda: not replica.server.gates.durability_problem, "the write is confirmed")
+    assert cluster.ask(replica, "INCR", "count") == 2
