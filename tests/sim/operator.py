@@ -71,6 +71,14 @@ class Operator:
         if config.appendonly or config.save:
             self.scripts.send(node, "BGREWRITEAOF" if config.appendonly else "BGSAVE")
 
+    def switch_voting(self) -> None:
+        """Turn `cluster-replicas-vote` on or off, mostly on all nodes. A restart undoes it."""
+        value = self._rng.choice(["yes", "no"])
+        for node in self._responsive():
+            if self._rng.random() < 0.9:
+                self.scripts.send(node, "CONFIG", "SET", "cluster-replicas-vote", value)
+        self._sabotage(self.members, round_trips=4)
+
     # --- replicas ----------------------------------------------------------------------------------
 
     def fail_over(self) -> None:

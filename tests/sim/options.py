@@ -114,6 +114,7 @@ def _make_small(options: Options, rng: Random) -> Options:
     witnesses = int(shards + sum(replicas) < 3 or rng.random() < 0.25)
     resizes = ("grow", "shrink") * 3 if empty or has_small_shard else ()
     has_spare = options.has_spare or (shards == 1 and rng.random() < 0.3)
+    switches = ("switch_voting",) * 2 * (rng.random() < 0.2)
     return replace(
         options,
         replicas=tuple(map(int, replicas)),
@@ -123,7 +124,7 @@ def _make_small(options: Options, rng: Random) -> Options:
         has_spare=has_spare,
         spare_has_directive=rng.random() < 0.5,
         operation_every_ms=options.operation_every_ms // (2 if resizes else 1),
-        operations=(*options.operations, *resizes, *["change_spare"] * has_spare),
+        operations=(*options.operations, *resizes, *switches, *["change_spare"] * has_spare),
         directives=options.directives
         | {"cluster_replicas_vote": True, "cluster_allow_replica_migration": rng.random() < 0.4},
     )
