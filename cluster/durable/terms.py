@@ -1,6 +1,6 @@
 """Durable mode: only a node with every confirmed write may lead its shard.
 
-How it arises: the voters of an election belong to other shards and do not know which replica has which write.
+How it arises: the voters of an election do not know which replica has which write.
 A primary that restarts with old data needs no election at all.
 Why it matters: the shard copies its primary's data, so a write that the primary lacks is lost everywhere.
 The rule: a primary needs a term before it serves, and a replica needs one before it requests votes. To win a
