@@ -3,4 +3,7 @@
 A node imports just the `declarations.py` of each at startup. The code follows when it is first used.
 """
 
-BUILT_IN: tuple[str, ...] = ("json",)
+BUILT_IN: tuple[str, ...] = (
+    "json",
+    "probabilistic",
+)

@@ -1,0 +1,169 @@
+"""The Bloom filter as a value: the sizes of its layers, and its stored forms."""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Iterator, Sequence
+from struct import Struct
+from typing import NamedTuple, Self
+
+from shoal.node.modules.probabilistic.filters import Filter
+from shoal.node.modules.probabilistic.sketch import (
+    INT64_MAX,
+    MAX_COUNT,
+    UINT32_MAX,
+    as_item,
+    filled_from,
+    loops,
+    read_pages,
+    require,
+)
+from shoal.plugin import Item, Items, Loading, data_type
+
+UNROUNDED, NONSCALING, ALL_OPTIONS = 1, 8, 15
+TIGHTENING = 0.5
+"""Each layer has this share of the error rate of the one before. Their sum stays below the user's rate."""
+MAX_HALVINGS = 1100
+"""No double can be halved this often. That bounds the layers, and the hashes of each."""
+
+_LN_2, _LN_2_SQUARED = 0.693147180559945, 0.480453013918201
+"""With Redis's digits, so that the sizes are the same."""
+_HEADER, _LAYER = Struct("<QIII"), Struct("<QQQddIQB")
+
+
+def _bits_per_item(error: float) -> float:
+    return -math.log(error) / _LN_2_SQUARED
+
+
+class Shape(NamedTuple):
+    """A layer without its bits."""
+
+    size: int
+    bits: int
+    items: int
+    error: float
+    hashes: int
+    capacity: int
+    exponent: int
+
+    @classmethod
+    def of(cls, layer: loops.Layer) -> Self:
+        return cls(
+            layer.size, layer.bits, layer.count, layer.error, layer.hashes, layer.capacity, layer.exponent
+        )
+
+    @classmethod
+    def planned(cls, capacity: int, error: float, options: int) -> Self:
+        per_item = _bits_per_item(error)
+        wanted, exponent = capacity * per_item, 0
+        if not options & UNROUNDED:  # an old filter
+            exponent = max(math.frexp(wanted)[1], 1)
+            capacity += int(int((1 << exponent) - wanted) / per_item)
+            wanted = 1 << exponent
+        size = (max(int(wanted), 1) + 63) // 64 * 8
+        return cls(size, 8 * size, 0, error, math.ceil(_LN_2 * per_item), capacity, exponent)
+
+    def checked(self) -> Self:
+        require(0 < self.error < 1 and 0 < self.hashes < MAX_HALVINGS, "the error rate")
+        require(0 < self.capacity <= INT64_MAX, "the capacity")
+        require(self.exponent < 64 and self.bits <= 8 * self.size, "the number of bits")
+        require(0 < (1 << self.exponent if self.exponent else self.bits) <= 8 * self.size, "the size")
+        require(self.items < MAX_COUNT, "the number of items")
+        return self
+
+
+class Header(NamedTuple):
+    """A filter without its bits."""
+
+    shapes: list[Shape]
+    options: int
+    expansion: int
+
+    @classmethod
+    def parse(cls, data: bytes) -> Self:
+        """Raises ValueError."""
+        require(len(data) > _HEADER.size, "the size")
+        items, count, options, expansion = _HEADER.unpack_from(data)
+        require(count < MAX_HALVINGS and len(data) == _HEADER.size + count * _LAYER.size, "the size")
+        shapes = [Shape(*row[:4], *row[5:]).checked() for row in _LAYER.iter_unpack(data[_HEADER.size :])]
+        return cls(shapes, options, expansion).checked(items)
+
+    def checked(self, items: int) -> Self:
+        require(not self.options & ~ALL_OPTIONS and self.expansion <= UINT32_MAX, "an option")
+        require(items == sum(shape.items for shape in self.shapes) < MAX_COUNT, "the number of items")
+        return self
+
+    @property
+    def size(self) -> int:
+        return sum(shape.size for shape in self.shapes)
+
+    def build(self) -> BloomFilter:
+        return BloomFilter(tuple(loops.Layer(*shape) for shape in self.shapes), self.options, self.expansion)
+
+
+@data_type("MBbloom--", version=4, also_loads=(2, 3))
+class BloomFilter(loops.Bloom, Filter):
+    __slots__ = ()
+
+    load_command = b"BF.LOADCHUNK"
+
+    def blocks(self) -> Sequence[loops.Block]:
+        return self.layers
+
+    @property
+    def items(self) -> int:
+        return sum(layer.count for layer in self.layers)
+
+    @property
+    def scales(self) -> bool:
+        return not self.options & NONSCALING
+
+    def next_shape(self) -> Shape | None:
+        """Return the layer that a full filter needs, or None if there can be no such layer."""
+        last = self.layers[-1]
+        capacity, error = last.capacity * self.expansion, last.error * TIGHTENING
+        if not capacity or not error or len(self.layers) + 1 >= MAX_HALVINGS:
+            return None
+        return Shape.planned(capacity, error, self.options)
+
+    def copied(self) -> Self:
+        layers = tuple(filled_from(loops.Layer(*Shape.of(layer)), layer) for layer in self.layers)
+        return type(self)(layers, self.options, self.expansion)
+
+    def header(self) -> bytes:
+        shapes = map(Shape.of, self.layers)
+        rows = (_LAYER.pack(*shape[:4], _bits_per_item(shape.error), *shape[4:]) for shape in shapes)
+        return _HEADER.pack(self.items, len(self.layers), self.options, self.expansion) + b"".join(rows)
+
+    def save(self) -> Iterator[Item]:
+        yield from (self.items, len(self.layers), self.options, self.expansion)
+        for layer in self.layers:
+            yield from (layer.capacity, layer.error, layer.hashes, _bits_per_item(layer.error))
+            yield from (layer.bits, layer.exponent, as_item(layer), layer.count)
+
+    @classmethod
+    def load(cls, items: Items) -> Loading[Self]:
+        total = yield from items.unsigned()
+        count = yield from items.unsigned()
+        options = yield from items.unsigned()
+        expansion = (yield from items.unsigned()) if items.version >= 4 else 2
+        require(0 < count < MAX_HALVINGS, "the number of layers")
+        layers = []
+        for _ in range(count):
+            layers.append((yield from _load_layer(items)))  # noqa: PERF401 (a comprehension cannot yield)
+        Header([*map(Shape.of, layers)], options, expansion).checked(total)
+        return cls(tuple(layers), options, expansion)
+
+
+def _load_layer(items: Items) -> Loading[loops.Layer]:
+    capacity = yield from items.unsigned()
+    error = yield from items.double()
+    hashes = yield from items.unsigned()
+    yield from items.double()  # the bits per item follow from the error rate
+    bits = yield from items.unsigned()
+    exponent = yield from items.unsigned()
+    pages, size = yield from read_pages(items)
+    count = yield from items.unsigned()
+    layer = loops.Layer(*Shape(size, bits, count, error, hashes, capacity, exponent).checked())
+    layer.take(pages)
+    return layer

@@ -1,0 +1,272 @@
+"""The BF commands."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from shoal.node.modules.probabilistic import declarations as defaults
+from shoal.node.modules.probabilistic.bloom import (
+    NONSCALING,
+    TIGHTENING,
+    UNROUNDED,
+    BloomFilter,
+    Header,
+    Shape,
+)
+from shoal.node.modules.probabilistic.filters import EXISTS, NOT_FOUND, TOO_LARGE, UNKNOWN_ARGUMENT, store
+from shoal.node.modules.probabilistic.sketch import (
+    INT64_MAX,
+    MAX_FILTER_BYTES,
+    UINT32_MAX,
+    as_info,
+    loops,
+    position_of,
+    refusal,
+    require_room,
+    wrong_count,
+)
+from shoal.plugin import OK, Call, CommandError, Reply, require_float, require_integer
+
+ADDED, FULL = loops.ADDED, loops.FULL
+REPORTED_FILTER_BYTES, REPORTED_LAYER_BYTES = 32, 64
+"""What BF.INFO adds to the size of the bits."""
+INFO_FIELDS = {
+    b"CAPACITY": "Capacity",
+    b"SIZE": "Size",
+    b"FILTERS": "Number of filters",
+    b"ITEMS": "Number of items inserted",
+    b"EXPANSION": "Expansion rate",
+}
+CANNOT_GROW, BAD_DATA = "ERR problem inserting into filter", "ERR received bad data"
+
+
+class Plan:
+    """The options for a new filter."""
+
+    def __init__(self, call: Call) -> None:
+        self.error, self.capacity = float(defaults.bf_error_rate(call)), defaults.bf_initial_size(call)
+        self.expand_by(defaults.bf_expansion_factor(call))
+
+    def expand_by(self, expansion: int) -> None:
+        self.scales, self.expansion = bool(expansion), expansion
+
+    def build(self, call: Call) -> BloomFilter:
+        options = UNROUNDED | loops.LONG_HASHES | (0 if self.scales else NONSCALING)
+        error = self.error * TIGHTENING if self.scales else self.error
+        if not error:
+            raise CommandError("ERR could not create filter")
+        header = Header([Shape.planned(self.capacity, error, options)], options, self.expansion)
+        require_room(call, header.size, MAX_FILTER_BYTES, TOO_LARGE)
+        return header.build()
+
+
+def _least_expansion(call: Call) -> int:
+    """A primary that runs Redis 8 accepts 0, for a filter that does not scale."""
+    return 0 if call.obeys_stream else 1
+
+
+def reserve(call: Call, key: bytes, error: bytes, capacity: bytes, *options: bytes) -> Reply:
+    if len(options) > 3:
+        raise wrong_count("bf.reserve")
+    plan = Plan(call)
+    plan.error = require_float(error, "ERR bad error rate")
+    if not 0 < plan.error < 1:
+        raise CommandError("ERR (0 < error rate range < 1) ")
+    plan.capacity = require_integer(capacity, "ERR bad capacity")
+    if plan.capacity <= 0:
+        raise CommandError("ERR (capacity should be larger than 0)")
+    is_fixed = position_of(b"NONSCALING", options) is not None
+    if (at := position_of(b"EXPANSION", options)) is not None:
+        if at + 1 == len(options):
+            raise CommandError("ERR no expansion")
+        if is_fixed:
+            raise CommandError("Nonscaling filters cannot expand")
+        plan.expand_by(require_integer(options[at + 1], "ERR bad expansion"))
+        if plan.expansion < _least_expansion(call):
+            raise CommandError("ERR expansion should be greater or equal to 1")
+        if plan.expansion > UINT32_MAX:
+            raise CommandError("ERR bad expansion")
+    plan.scales &= not is_fixed
+    if call.db.read_as(key, BloomFilter) is not None:
+        raise CommandError(EXISTS)
+    store(call, key, plan.build(call), "bf.reserve")
+    return OK
+
+
+def add(call: Call, key: bytes, item: bytes) -> Reply:
+    bloom = call.db.change_as(key, BloomFilter)
+    if bloom is None or (outcome := bloom.add(item)) == FULL:
+        (reply,) = _add_all(call, key, bloom or _create(call, key, Plan(call)), (item,))
+        if isinstance(reply, CommandError):
+            raise reply
+        return reply
+    if outcome == ADDED:
+        call.db.changed(key, "bf.add")
+        return True
+    return False
+
+
+def madd(call: Call, key: bytes, *items: bytes) -> Reply:
+    return _add_all(call, key, call.db.change_as(key, BloomFilter) or _create(call, key, Plan(call)), items)
+
+
+def insert(call: Call, key: bytes, *arguments: bytes) -> Reply:
+    plan, items = _parse_insert(call, arguments)
+    bloom = call.db.change_as(key, BloomFilter)
+    if bloom is None:
+        if plan is None:
+            raise CommandError(NOT_FOUND)
+        bloom = _create(call, key, plan)
+    return _add_all(call, key, bloom, items)
+
+
+def _parse_insert(call: Call, arguments: Sequence[bytes]) -> tuple[Plan | None, list[bytes]]:
+    """Redis reads only as many letters of a keyword as it needs. With NOCREATE, there is no plan."""
+    plan, creates, is_fixed, least, words = Plan(call), True, False, 0, iter(arguments)
+    for word in map(bytes.upper, words):
+        if word.startswith(b"I"):
+            break
+        if word.startswith(b"N"):
+            creates, is_fixed = (False, is_fixed) if word[2:3] == b"C" else (creates, True)
+        elif not word.startswith((b"C", b"E")):
+            raise CommandError(UNKNOWN_ARGUMENT)
+        elif (operand := next(words, None)) is None:
+            break
+        elif word.startswith(b"C"):
+            plan.capacity = require_integer(operand, "Bad capacity")
+        elif word.startswith(b"ER"):
+            plan.error = require_float(operand, "Bad error rate")
+        else:
+            plan.expand_by(require_integer(operand, "Bad expansion"))
+            least = _least_expansion(call)
+    if not (items := list(words)):
+        raise wrong_count("bf.insert")
+    if not (0 < plan.error < 1 and plan.capacity > 0 and least <= plan.expansion <= UINT32_MAX):
+        raise CommandError("Bad argument received")
+    plan.scales &= not is_fixed
+    return plan if creates else None, items
+
+
+def _create(call: Call, key: bytes, plan: Plan) -> BloomFilter:
+    bloom = plan.build(call)
+    store(call, key, bloom, None)
+    return bloom
+
+
+def _add_all(call: Call, key: bytes, bloom: BloomFilter, items: Sequence[bytes]) -> list[Reply]:
+    """Replicas get only the added items, so they add no layer that was refused here."""
+    replies: list[Reply] = []
+    added = []
+    for item in items:
+        outcome = bloom.add(item)
+        if outcome == FULL:
+            if not bloom.scales:
+                replies.append(CommandError("ERR non scaling filter is full"))
+                break
+            if error := _grow(call, key, bloom):
+                replies.append(error)
+                continue
+            outcome = bloom.add(item)
+        replies.append(outcome == ADDED)
+        if outcome == ADDED:
+            added.append(item)
+    if added:
+        call.db.changed(key, "bf.add", len(added))
+        call.propagate(b"BF.MADD", key, *added)
+    return replies
+
+
+def _grow(call: Call, key: bytes, bloom: BloomFilter) -> CommandError | None:
+    if (shape := bloom.next_shape()) is None:
+        return CommandError(CANNOT_GROW)
+    error = refusal(call, shape.size, MAX_FILTER_BYTES, CANNOT_GROW, bloom.size)
+    if error is None:
+        bloom.layers += (loops.Layer(*shape),)
+        call.db.changed(key, None)
+    return error
+
+
+def exists(call: Call, key: bytes, item: bytes) -> Reply:
+    """As in Redis, a key of another type counts as empty."""
+    value = call.db.read(key)
+    return type(value) is BloomFilter and value.contains(item)
+
+
+def mexists(call: Call, key: bytes, *items: bytes) -> Reply:
+    value = call.db.read(key)
+    return list(map(value.contains, items)) if type(value) is BloomFilter else [False] * len(items)
+
+
+def card(call: Call, key: bytes) -> Reply:
+    bloom = call.db.read_as(key, BloomFilter)
+    return 0 if bloom is None else bloom.items
+
+
+def _existing(call: Call, key: bytes) -> BloomFilter:
+    if (bloom := call.db.read_as(key, BloomFilter)) is None:
+        raise CommandError(NOT_FOUND)
+    return bloom
+
+
+def info(call: Call, key: bytes, *wanted: bytes) -> Reply:
+    if len(wanted) > 1:
+        raise wrong_count("bf.info")
+    bloom = _existing(call, key)
+    figures: list[Reply] = [
+        min(sum(layer.capacity for layer in bloom.layers), INT64_MAX),
+        REPORTED_FILTER_BYTES + REPORTED_LAYER_BYTES * len(bloom.layers) + bloom.size,
+        len(bloom.layers),
+        bloom.items,
+        bloom.expansion if bloom.scales else None,
+    ]
+    fields = dict(zip(INFO_FIELDS.values(), figures, strict=True))
+    if not wanted:
+        return as_info(fields)
+    if (name := INFO_FIELDS.get(wanted[0].upper())) is None:
+        raise CommandError("Invalid information value")
+    return as_info({name: fields[name]}) if call.protocol == 3 else [fields[name]]
+
+
+def debug(call: Call, key: bytes) -> Reply:
+    bloom = _existing(call, key)
+    width = 64 if bloom.options & loops.LONG_HASHES else 32
+    lines = (
+        f"bytes:{layer.size} bits:{layer.bits or 1 << layer.exponent} hashes:{layer.hashes} "
+        f"hashwidth:{width} capacity:{layer.capacity} size:{layer.count} ratio:{layer.error:g}"
+        for layer in bloom.layers
+    )
+    return [b"size:%d" % bloom.items, *map(str.encode, lines)]
+
+
+def scandump(call: Call, key: bytes, iterator: bytes) -> Reply:
+    bloom = _existing(call, key)
+    cursor = require_integer(iterator, "Second argument must be numeric")
+    if cursor == 0:
+        return [1, bloom.header()]
+    chunk = bloom.chunk_at(cursor)
+    return [cursor + len(chunk) if chunk else 0, chunk]
+
+
+def loadchunk(call: Call, key: bytes, iterator: bytes, data: bytes) -> Reply:
+    cursor = require_integer(iterator, "ERR Second argument must be numeric")
+    bloom = call.db.change_as(key, BloomFilter)
+    if bloom is None:
+        if cursor != 1:
+            raise CommandError(NOT_FOUND)
+        try:
+            header = Header.parse(data)
+        except ValueError:
+            raise CommandError(BAD_DATA) from None
+        require_room(call, header.size, MAX_FILTER_BYTES, TOO_LARGE)
+        store(call, key, header.build(), "bf.loadchunk")
+        return OK
+    if cursor < max(len(data), 1):
+        raise CommandError(BAD_DATA)
+    if (place := bloom.locate(cursor - len(data))) is None:
+        raise CommandError("ERR invalid offset - no link found")
+    layer, start = place
+    if start + len(data) > layer.size:
+        raise CommandError("ERR invalid chunk - Too big for current filter")
+    layer.write(start, data)
+    call.db.changed(key, "bf.loadchunk")
+    return OK

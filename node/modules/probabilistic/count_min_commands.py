@@ -1,0 +1,120 @@
+"""The CMS commands."""
+
+from __future__ import annotations
+
+import math
+from array import array
+
+from shoal.node.modules.probabilistic.count_min import COUNTER_BYTES, CountMinSketch
+from shoal.node.modules.probabilistic.sketch import (
+    INT64_MAX,
+    MAX_SKETCH_BYTES,
+    UINT32_MAX,
+    as_info,
+    position_of,
+    require_room,
+    wrong_count,
+)
+from shoal.plugin import OK, Call, CommandError, Reply, require_float, require_integer
+
+
+def _existing(sketch: CountMinSketch | None) -> CountMinSketch:
+    if sketch is None:
+        raise CommandError("CMS: key does not exist")
+    return sketch
+
+
+def _require_new(call: Call, key: bytes) -> None:
+    if call.db.read(key) is not None:
+        raise CommandError("CMS: key already exists")
+
+
+def _positive(text: bytes, error: str) -> int:
+    if (number := require_integer(text, error)) < 1:
+        raise CommandError(error)
+    return number
+
+
+def _fraction(text: bytes, error: str) -> float:
+    if not 0 < (number := require_float(text, error)) < 1:
+        raise CommandError(error)
+    return number
+
+
+def initbydim(call: Call, key: bytes, width: bytes, depth: bytes) -> Reply:
+    _require_new(call, key)
+    return _create(call, key, _positive(width, "CMS: invalid width"), _positive(depth, "CMS: invalid depth"))
+
+
+def initbyprob(call: Call, key: bytes, error: bytes, probability: bytes) -> Reply:
+    _require_new(call, key)
+    width = 2 / _fraction(error, "CMS: invalid overestimation value")
+    chance = _single(_fraction(probability, "CMS: invalid prob value"))
+    depth = _single(_single(math.log10(chance)) / _single(math.log10(0.5))) if chance else 0
+    return _create(call, key, math.ceil(min(width, 2 * INT64_MAX)), math.ceil(depth))
+
+
+def _single(number: float) -> float:
+    """Round to single precision, in which Redis computes the depth."""
+    return array("f", (number,))[0]
+
+
+def _create(call: Call, key: bytes, width: int, depth: int) -> Reply:
+    if not 0 < width * depth <= INT64_MAX:
+        raise CommandError("CMS: invalid init arguments")
+    size = COUNTER_BYTES * width * depth
+    require_room(call, size, MAX_SKETCH_BYTES, "CMS: Insufficient memory to create the key")
+    call.db.set(key, CountMinSketch(width, depth, 0))
+    call.db.changed(key, "cms.init")
+    call.propagate(b"CMS.INITBYDIM", key, b"%d" % width, b"%d" % depth)
+    return OK
+
+
+def incrby(call: Call, key: bytes, *pairs: bytes) -> Reply:
+    if len(pairs) % 2:
+        raise wrong_count("cms.incrby")
+    sketch = _existing(call.db.change_as(key, CountMinSketch))
+    amounts = list(map(_amount, pairs[1::2]))
+    counts = list(map(sketch.add, pairs[::2], amounts))
+    call.db.changed(key, "cms.incrby", len(counts))
+    return [count if count < UINT32_MAX else CommandError("CMS: INCRBY overflow") for count in counts]
+
+
+def _amount(text: bytes) -> int:
+    if (amount := require_integer(text, "CMS: Cannot parse number")) < 0:
+        raise CommandError("CMS: Number cannot be negative")
+    return amount
+
+
+def query(call: Call, key: bytes, *items: bytes) -> Reply:
+    return list(map(_existing(call.db.read_as(key, CountMinSketch)).count, items))
+
+
+def merge(call: Call, key: bytes, numkeys: bytes, *arguments: bytes) -> Reply:
+    sketch = _existing(call.db.change_as(key, CountMinSketch))
+    if (count := require_integer(numkeys, "CMS: invalid numkeys")) < 1:
+        raise CommandError("CMS: Number of keys must be positive")
+    at = position_of(b"WEIGHTS", arguments)
+    if at is None and len(arguments) != count:
+        raise CommandError("CMS: wrong number of keys")
+    if at is not None and (at != count or len(arguments) != 2 * count + 1):
+        raise CommandError("CMS: wrong number of keys/weights")
+    blocks, weights, total = [], [], 0
+    for name, weight in zip(arguments[:count], arguments[count + 1 :] or [b"1"] * count, strict=True):
+        weights.append(require_integer(weight, "CMS: invalid weight value"))
+        source = _existing(call.db.read_as(name, CountMinSketch))
+        if (source.width, source.depth) != (sketch.width, sketch.depth):
+            raise CommandError("CMS: width/depth is not equal")
+        blocks.append(source.counters)
+        total += source.total * weights[-1]
+    if not 0 <= total <= INT64_MAX or not sketch.set_to_sum(blocks, weights):
+        raise CommandError("CMS: MERGE overflow")
+    sketch.total = total
+    call.db.changed(key, "cms.merge")
+    return OK
+
+
+def info(call: Call, key: bytes) -> Reply:
+    sketch = _existing(call.db.read_as(key, CountMinSketch))
+    total = sketch.total if sketch.total <= INT64_MAX else sketch.total - (1 << 64)
+    return as_info({"width": sketch.width, "depth": sketch.depth, "count": total})

@@ -1,0 +1,109 @@
+"""The cuckoo filter as a value: the sizes of its tables, and its stored forms."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from struct import Struct
+from typing import NamedTuple, Self
+
+from shoal.node.modules.probabilistic.filters import Filter
+from shoal.node.modules.probabilistic.sketch import (
+    MAX_COUNT,
+    as_item,
+    filled_from,
+    loops,
+    read_pages,
+    require,
+)
+from shoal.plugin import Item, Items, Loading, data_type
+
+MAX_BUCKET_SIZE, MAX_ITERATIONS, MAX_EXPANSION, MAX_TABLES = 255, 65535, 32768, 65535
+
+_HEADER = Struct("<QQQQHHH")
+
+
+def next_power_of_two(number: int) -> int:
+    """It leaves 0 as it is."""
+    return number and 1 << (number - 1).bit_length()
+
+
+class Header(NamedTuple):
+    """A filter without its fingerprints."""
+
+    items: int
+    buckets: int
+    deletes: int
+    tables: int
+    bucket_size: int
+    max_iterations: int
+    expansion: int
+
+    @classmethod
+    def parse(cls, data: bytes) -> Self | None:
+        return cls(*_HEADER.unpack(data)) if len(data) == _HEADER.size else None
+
+    def checked(self) -> Self:
+        """Only with a power of two does a fingerprint's other bucket lead back to the first."""
+        require(self.items < MAX_COUNT and self.deletes < MAX_COUNT, "the number of items")
+        require(0 < self.buckets == next_power_of_two(self.buckets), "the number of buckets")
+        require(0 < self.bucket_size <= MAX_BUCKET_SIZE, "the bucket size")
+        require(0 < self.max_iterations <= MAX_ITERATIONS, "the number of iterations")
+        require(self.expansion == next_power_of_two(self.expansion) <= MAX_EXPANSION, "the expansion")
+        require(0 < self.tables <= {0: 1, 1: MAX_TABLES}.get(self.expansion, 64), "the number of tables")
+        return self
+
+    def buckets_by_table(self) -> list[int]:
+        return [self.buckets * self.expansion**index for index in range(self.tables)]
+
+    @property
+    def size(self) -> int:
+        """With about what each table needs besides its buckets, since a short header can ask for many."""
+        return sum(self.buckets_by_table()) * self.bucket_size + 200 * (self.tables - 1)
+
+    def build(self, tables: Sequence[loops.Table] = ()) -> CuckooFilter:
+        tables = tables or [loops.Table(buckets, self.bucket_size) for buckets in self.buckets_by_table()]
+        return CuckooFilter(tuple(tables), self.items, self.deletes, self.max_iterations, self.expansion)
+
+
+@data_type("MBbloomCF", version=4)
+class CuckooFilter(loops.Cuckoo, Filter):
+    __slots__ = ()
+
+    load_command = b"CF.LOADCHUNK"
+
+    def blocks(self) -> Sequence[loops.Block]:
+        return self.tables
+
+    def describe(self) -> Header:
+        first = self.tables[0]
+        sizes = len(self.tables), first.bucket_size
+        return Header(self.items, first.buckets, self.deletes, *sizes, self.max_iterations, self.expansion)
+
+    def copied(self) -> CuckooFilter:
+        tables = [filled_from(loops.Table(table.buckets, table.bucket_size), table) for table in self.tables]
+        return self.describe().build(tables)
+
+    def header(self) -> bytes:
+        return _HEADER.pack(*self.describe())
+
+    def save(self) -> Iterator[Item]:
+        items, buckets, deletes, tables, *options = self.describe()
+        yield from (tables, buckets, items, deletes, *options)
+        for table in self.tables:
+            yield from (table.buckets, as_item(table))
+
+    @classmethod
+    def load(cls, items: Items) -> Loading[CuckooFilter]:
+        numbers = []
+        for _ in Header._fields:
+            numbers.append((yield from items.unsigned()))  # noqa: PERF401 (a comprehension cannot yield)
+        count, buckets, total, deletes, *options = numbers
+        header = Header(total, buckets, deletes, count, *options).checked()
+        tables = []
+        for expected in header.buckets_by_table():
+            buckets = yield from items.unsigned()
+            pages, size = yield from read_pages(items)
+            require(buckets == expected and size == buckets * header.bucket_size, "the size of a table")
+            tables.append(loops.Table(buckets, header.bucket_size))
+            tables[-1].take(pages)
+        return header.build(tables)

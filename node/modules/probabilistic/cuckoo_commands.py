@@ -1,0 +1,276 @@
+"""The CF commands."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from shoal.node.modules.probabilistic import declarations as defaults
+from shoal.node.modules.probabilistic.cuckoo import (
+    MAX_BUCKET_SIZE,
+    MAX_EXPANSION,
+    MAX_ITERATIONS,
+    MAX_TABLES,
+    CuckooFilter,
+    Header,
+    next_power_of_two,
+)
+from shoal.node.modules.probabilistic.filters import EXISTS, NOT_FOUND, TOO_LARGE, UNKNOWN_ARGUMENT, store
+from shoal.node.modules.probabilistic.sketch import (
+    MAX_FILTER_BYTES,
+    as_info,
+    loops,
+    position_of,
+    refusal,
+    require_room,
+    wrong_count,
+)
+from shoal.plugin import OK, Call, CommandError, Reply, require_integer
+
+ADDED, PRESENT, FULL = loops.ADDED, loops.PRESENT, loops.FULL
+REPORTED_FILTER_BYTES, REPORTED_TABLE_BYTES = 40, 16
+"""What CF.INFO adds to the size of the buckets."""
+TABLES_IN_ONE_COMMAND = 1024
+"""As in Redis, `cf-max-expansions` is checked before a command. This bounds what one command can add."""
+
+TOO_SMALL = "Capacity must be at least (BucketSize * 2)"
+TOO_MANY_TABLES, BAD_POSITION = "Maximum expansions reached", "Invalid position"
+
+
+def reserve(call: Call, key: bytes, capacity: bytes, *options: bytes) -> Reply:
+    if len(options) % 2:
+        raise wrong_count("cf.reserve")
+    wanted = require_integer(capacity, "Bad capacity")
+    iterations = _option(options, "MAXITERATIONS", defaults.cf_max_iterations(call), 1, MAX_ITERATIONS)
+    bucket_size = _option(options, "BUCKETSIZE", defaults.cf_bucket_size(call), 1, MAX_BUCKET_SIZE)
+    expansion = _option(options, "EXPANSION", defaults.cf_expansion_factor(call), 0, MAX_EXPANSION)
+    if wanted < 2 * bucket_size:
+        raise CommandError(TOO_SMALL)
+    if call.db.read_as(key, CuckooFilter) is not None:
+        raise CommandError(EXISTS)
+    store(call, key, _build(call, wanted, bucket_size, iterations, expansion), "cf.reserve")
+    return OK
+
+
+def _option(options: Sequence[bytes], name: str, default: int, least: int, most: int) -> int:
+    if (at := position_of(name.encode(), options)) is None:
+        return default
+    number = require_integer(b"".join(options[at + 1 : at + 2]), f"Couldn't parse {name}")
+    if not least <= number <= most:
+        raise CommandError(f"{name}: value must be an integer between {least} and {most}, inclusive.")
+    return number
+
+
+def _build(call: Call, capacity: int, bucket_size: int, iterations: int, expansion: int) -> CuckooFilter:
+    buckets = next_power_of_two(max(capacity // bucket_size, 1))
+    header = Header(0, buckets, 0, 1, bucket_size, iterations, next_power_of_two(expansion))
+    require_room(call, header.size, MAX_FILTER_BYTES, TOO_LARGE)
+    return header.build()
+
+
+def add(call: Call, key: bytes, item: bytes) -> Reply:
+    return _add_one(call, key, item, is_unique=False)
+
+
+def addnx(call: Call, key: bytes, item: bytes) -> Reply:
+    return _add_one(call, key, item, is_unique=True)
+
+
+def _add_one(call: Call, key: bytes, item: bytes, *, is_unique: bool) -> Reply:
+    (outcome,) = _add_all(call, key, _open(call, key, defaults.cf_initial_size(call)), (item,), is_unique)
+    if isinstance(outcome, CommandError):
+        raise outcome
+    if outcome == FULL:
+        raise CommandError("Filter is full")
+    return outcome == ADDED
+
+
+def insert(call: Call, key: bytes, *arguments: bytes) -> Reply:
+    capacity, items = _parse_insert(call, "cf.insert", arguments)
+    outcomes = _add_all(call, key, _open(call, key, capacity), items, is_unique=False)
+    return _replies(outcomes, {ADDED: True, FULL: False if call.protocol == 3 else -1})
+
+
+def insertnx(call: Call, key: bytes, *arguments: bytes) -> Reply:
+    capacity, items = _parse_insert(call, "cf.insertnx", arguments)
+    outcomes = _add_all(call, key, _open(call, key, capacity), items, is_unique=True)
+    return _replies(outcomes, {ADDED: 1, PRESENT: 0, FULL: -1})
+
+
+def _replies(outcomes: list[int | CommandError], reply_for: dict[int, int]) -> Reply:
+    return [each if isinstance(each, CommandError) else reply_for[each] for each in outcomes]
+
+
+def _parse_insert(call: Call, name: str, arguments: Sequence[bytes]) -> tuple[int | None, list[bytes]]:
+    """Redis reads only the first letter of a keyword. With NOCREATE, there is no capacity."""
+    capacity, creates, words = defaults.cf_initial_size(call), True, iter(arguments)
+    for word in map(bytes.upper, words):
+        if word.startswith(b"I"):
+            break
+        if word.startswith(b"N"):
+            creates = False
+        elif not word.startswith(b"C"):
+            raise CommandError(UNKNOWN_ARGUMENT)
+        elif (operand := next(words, None)) is not None:
+            capacity = require_integer(operand, "Bad capacity")
+            if capacity < 2 * defaults.cf_bucket_size(call) and not call.obeys_stream:
+                raise CommandError(TOO_SMALL)
+    if not (items := list(words)):
+        raise wrong_count(name)
+    return capacity if creates else None, items
+
+
+def _open(call: Call, key: bytes, capacity: int | None) -> CuckooFilter:
+    """Return the filter to add to. Create it if there is a capacity."""
+    cuckoo = call.db.change_as(key, CuckooFilter)
+    if cuckoo is None:
+        if capacity is None:
+            raise CommandError(NOT_FOUND)
+        options = defaults.cf_bucket_size, defaults.cf_max_iterations, defaults.cf_expansion_factor
+        cuckoo = _build(call, capacity, *(option(call) for option in options))
+        store(call, key, cuckoo, None)
+    elif len(cuckoo.tables) >= defaults.cf_max_expansions(call) and not call.obeys_stream:
+        raise CommandError(TOO_MANY_TABLES)
+    return cuckoo
+
+
+def _add_all(
+    call: Call, key: bytes, cuckoo: CuckooFilter, items: Sequence[bytes], is_unique: bool
+) -> list[int | CommandError]:
+    """Replicas get only the added items, so they add no table that was refused here."""
+    outcomes: list[int | CommandError] = []
+    added = []
+    for item in items:
+        outcome: int | CommandError = PRESENT if is_unique and cuckoo.count(item) else cuckoo.add(item)
+        if outcome == FULL and cuckoo.expansion:
+            outcome = _grow(call, key, cuckoo) or cuckoo.add(item)
+        outcomes.append(outcome)
+        if outcome == ADDED:
+            added.append(item)
+    if added:
+        call.db.changed(key, "cf.add", len(added))
+        call.propagate(b"CF.INSERT", key, b"ITEMS", *added)
+    return outcomes
+
+
+def _grow(call: Call, key: bytes, cuckoo: CuckooFilter) -> CommandError | None:
+    limit = MAX_TABLES if call.obeys_stream else max(defaults.cf_max_expansions(call), TABLES_IN_ONE_COMMAND)
+    if len(cuckoo.tables) >= min(limit, MAX_TABLES):
+        return CommandError(TOO_MANY_TABLES)
+    last = cuckoo.tables[-1]
+    size = last.size * cuckoo.expansion
+    error = refusal(call, size, MAX_FILTER_BYTES, "Memory allocation failure", cuckoo.size)
+    if error is None:
+        cuckoo.tables += (loops.Table(last.buckets * cuckoo.expansion, last.bucket_size),)
+        call.db.changed(key, None)
+    return error
+
+
+def count(call: Call, key: bytes, item: bytes) -> int:
+    """As in Redis, a key of another type counts as empty."""
+    value = call.db.read(key)
+    return value.count(item) if type(value) is CuckooFilter else 0
+
+
+def exists(call: Call, key: bytes, item: bytes) -> Reply:
+    return count(call, key, item) > 0
+
+
+def mexists(call: Call, key: bytes, *items: bytes) -> Reply:
+    value = call.db.read(key)
+    return [type(value) is CuckooFilter and value.count(item) > 0 for item in items]
+
+
+def _to_change(call: Call, key: bytes, missing: str) -> CuckooFilter:
+    try:
+        cuckoo = call.db.change_as(key, CuckooFilter)
+    except CommandError:  # Redis has the same reply for another type
+        cuckoo = None
+    if cuckoo is None:
+        raise CommandError(missing)
+    return cuckoo
+
+
+def delete(call: Call, key: bytes, item: bytes) -> Reply:
+    if not _to_change(call, key, "Not found").delete(item):
+        return False
+    call.db.changed(key, "cf.del")
+    return True
+
+
+def compact(call: Call, key: bytes) -> Reply:
+    _to_change(call, key, "Cuckoo filter was not found").compact(True)
+    call.db.changed(key, "cf.compact")
+    return OK
+
+
+def _existing(call: Call, key: bytes) -> CuckooFilter:
+    if (cuckoo := call.db.read_as(key, CuckooFilter)) is None:
+        raise CommandError(NOT_FOUND)
+    return cuckoo
+
+
+def info(call: Call, key: bytes) -> Reply:
+    cuckoo = _existing(call, key)
+    header = cuckoo.describe()
+    fields: dict[str, Reply] = {
+        "Size": REPORTED_FILTER_BYTES + REPORTED_TABLE_BYTES * header.tables + cuckoo.size,
+        "Number of buckets": header.buckets,
+        "Number of filters": header.tables,
+        "Number of items inserted": header.items,
+        "Number of items deleted": header.deletes,
+        "Bucket size": header.bucket_size,
+        "Expansion rate": header.expansion,
+        "Max iterations": header.max_iterations,
+    }
+    return as_info(fields)
+
+
+def debug(call: Call, key: bytes) -> Reply:
+    header = _existing(call, key).describe()
+    return (
+        f"bktsize:{header.bucket_size} buckets:{header.buckets} items:{header.items} "
+        f"deletes:{header.deletes} filters:{header.tables} max_iterations:{header.max_iterations} "
+        f"expansion:{header.expansion}"
+    ).encode()
+
+
+def scandump(call: Call, key: bytes, iterator: bytes) -> Reply:
+    if (cursor := require_integer(iterator, BAD_POSITION)) < 0:
+        raise CommandError(BAD_POSITION)
+    cuckoo = _existing(call, key)
+    if not cuckoo.items:
+        return [0, None]
+    if cursor == 0:
+        return [1, cuckoo.header()]
+    chunk = cuckoo.chunk_at(cursor)
+    return [cursor + len(chunk), chunk] if chunk else [0, None]
+
+
+def loadchunk(call: Call, key: bytes, iterator: bytes, data: bytes) -> Reply:
+    if not (cursor := require_integer(iterator, BAD_POSITION)):
+        raise CommandError(BAD_POSITION)
+    cuckoo = call.db.change_as(key, CuckooFilter)
+    if cursor == 1:
+        if cuckoo is not None:
+            raise CommandError(EXISTS)
+        store(call, key, _from_header(call, data), "cf.loadchunk")
+        return OK
+    if cuckoo is None:
+        raise CommandError(NOT_FOUND)
+    place = cuckoo.locate(cursor - len(data))
+    if not data or place is None or place[1] + len(data) > place[0].size:
+        raise CommandError("Couldn't load chunk!")
+    place[0].write(place[1], data)
+    call.db.changed(key, "cf.loadchunk")
+    return OK
+
+
+def _from_header(call: Call, data: bytes) -> CuckooFilter:
+    if (header := Header.parse(data)) is None:
+        raise CommandError("Invalid header")
+    try:
+        header.checked()
+    except ValueError:
+        raise CommandError("Couldn't create filter!") from None
+    require_room(call, header.size, MAX_FILTER_BYTES, TOO_LARGE)
+    return header.build()

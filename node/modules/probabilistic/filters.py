@@ -1,0 +1,64 @@
+"""What Bloom and cuckoo filters share: they move as a header and chunks, with SCANDUMP and LOADCHUNK.
+
+A cursor counts the bytes of all blocks, from 1 on. A chunk comes with the cursor of its end, and the header
+with cursor 1.
+"""
+
+from __future__ import annotations
+
+from abc import abstractmethod
+from collections.abc import Iterator
+from typing import ClassVar
+
+from shoal.node.modules.probabilistic.sketch import Sketch, loops
+from shoal.plugin import Call
+
+DUMP_CHUNK_BYTES, COMMAND_CHUNK_BYTES = 16 << 20, 64 << 10
+
+NOT_FOUND, EXISTS = "ERR not found", "ERR item exists"
+TOO_LARGE = "ERR Insufficient memory to create filter"
+UNKNOWN_ARGUMENT = "Unknown argument received"
+
+
+class Filter(Sketch):
+    __slots__ = ()
+
+    load_command: ClassVar[bytes]
+
+    @abstractmethod
+    def header(self) -> bytes: ...
+
+    @property
+    def size(self) -> int:
+        return sum(block.size for block in self.blocks())
+
+    def locate(self, cursor: int) -> tuple[loops.Block, int] | None:
+        at = cursor - 1
+        for block in self.blocks():
+            if 0 <= at < block.size:
+                return block, at
+            at -= block.size
+        return None
+
+    def chunk_at(self, cursor: int) -> bytes:
+        """It is empty after the end."""
+        place = self.locate(cursor)
+        return b"" if place is None else place[0].read(place[1], DUMP_CHUNK_BYTES)
+
+    def commands(self, key: bytes) -> Iterator[tuple[bytes, ...]]:
+        yield self.load_command, key, b"1", self.header()
+        cursor = 1
+        for block in self.blocks():
+            end = 0
+            while (start := block.next_used(end)) < block.size:
+                chunk = block.read(start, COMMAND_CHUNK_BYTES)
+                end = start + len(chunk)
+                yield self.load_command, key, b"%d" % (cursor + end), chunk
+            cursor += block.size
+
+
+def store(call: Call, key: bytes, created: Filter, event: str | None) -> None:
+    """Store an empty filter. Replicas get its header, because its shape may depend on directives."""
+    call.db.set(key, created)
+    call.db.changed(key, event)
+    call.propagate(created.load_command, key, b"1", created.header())

@@ -1,0 +1,98 @@
+"""What the types have in common: the choice of the loops, the limits on their size, and their blocks."""
+
+from __future__ import annotations
+
+from abc import abstractmethod
+from collections.abc import Iterable, Iterator, Sequence
+from typing import TYPE_CHECKING, TypeVar
+
+from shoal.plugin import IS_COMPILED, Call, CommandError, Item, Items, Loading, ModuleValue, Reply, Status
+
+if IS_COMPILED and not TYPE_CHECKING:
+    from shoal.node.modules.probabilistic.native import sketch_loops as loops
+else:
+    from shoal.node.modules.probabilistic import sketch_loops as loops
+
+__all__ = ["loops"]
+
+INT64_MAX, UINT32_MAX = (1 << 63) - 1, (1 << 32) - 1
+MAX_COUNT = 1 << 62
+"""Of the items in a loaded value, so that it can count on."""
+MAX_FILTER_BYTES = (4 << 30) - 1
+MAX_SKETCH_BYTES = 256 << 20
+"""The other types have no LOADCHUNK, so they must fit in one RESTORE."""
+MAX_REPLAYED_BYTES = 256 << 30
+"""A primary that runs Redis has other limits."""
+SMALL_BYTES = 1 << 20
+"""Like any other write, a value of this size may take a node beyond `maxmemory`."""
+PAGES_PER_PIECE = 32
+
+NO_ROOM = "OOM the value would not fit within 'maxmemory'"
+
+B = TypeVar("B", bound=loops.Block)
+
+
+class Sketch(ModuleValue):
+    """A value whose memory is in blocks."""
+
+    __slots__ = ()
+
+    @abstractmethod
+    def blocks(self) -> Sequence[loops.Block]: ...
+
+    def digest(self) -> Iterator[Item]:
+        for item in self.save():
+            yield from item if isinstance(item, list) else (item,)
+
+    def pieces(self) -> list[object]:
+        pages = [page for block in self.blocks() for page in block.pages()]
+        return [pages[start : start + PAGES_PER_PIECE] for start in range(0, len(pages), PAGES_PER_PIECE)]
+
+
+def as_item(block: loops.Block) -> Item:
+    pages = block.pages()
+    return pages if len(pages) > 1 else pages[0]  # a file compresses only a string in one part
+
+
+def read_pages(items: Items) -> Loading[tuple[list[bytearray], int]]:
+    """Read the contents of a block, and return them with their size."""
+    pages = yield from items.string_parts(loops.PAGE_BYTES)
+    return pages, sum(map(len, pages))
+
+
+def filled_from(block: B, original: loops.Block) -> B:
+    block.copy_from(original)
+    return block
+
+
+def require(condition: object, what: str) -> None:
+    """Check stored data."""
+    if not condition:
+        raise ValueError(f"{what} is out of range")
+
+
+def refusal(call: Call, size: float, limit: int, too_large: str, kept: int = 0) -> CommandError | None:
+    """Return an error unless a value may grow by `size` bytes from the `kept` that it has."""
+    if kept + size > (MAX_REPLAYED_BYTES if call.obeys_stream else limit):
+        return CommandError(too_large)
+    if kept + size > SMALL_BYTES and not call.has_room_for(int(size), kept):
+        return CommandError(NO_ROOM)
+    return None
+
+
+def require_room(call: Call, size: float, limit: int, too_large: str) -> None:
+    if error := refusal(call, size, limit, too_large):
+        raise error
+
+
+def wrong_count(command: str) -> CommandError:
+    return CommandError(f"ERR wrong number of arguments for '{command}' command")
+
+
+def position_of(keyword: bytes, options: Iterable[bytes]) -> int | None:
+    """Redis looks for its keywords among the options, and ignores all other words."""
+    return next((at for at, option in enumerate(options) if option.upper() == keyword), None)
+
+
+def as_info(fields: dict[str, Reply]) -> Reply:
+    return {Status(name.encode()): value for name, value in fields.items()}

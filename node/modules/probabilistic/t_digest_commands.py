@@ -1,0 +1,208 @@
+"""The TDIGEST commands."""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Sequence
+
+from shoal.node.modules.probabilistic.sketch import (
+    MAX_SKETCH_BYTES,
+    as_info,
+    position_of,
+    require_room,
+    wrong_count,
+)
+from shoal.node.modules.probabilistic.t_digest import CENTROID_BYTES, MAX_OBSERVATIONS, TDigest, capacity_for
+from shoal.plugin import OK, Call, CommandError, Reply, require_float, require_integer
+
+DEFAULT_COMPRESSION, MAX_COMPRESSION = 100, 100_000
+REPORTED_BYTES = 8
+"""What TDIGEST.INFO adds to the size of the centroids."""
+
+PREFIX = "ERR T-Digest: "
+
+
+def _error(text: str) -> CommandError:
+    return CommandError(PREFIX + text)
+
+
+def _existing(digest: TDigest | None) -> TDigest:
+    if digest is None:
+        raise _error("key does not exist")
+    return digest
+
+
+def _read(call: Call, key: bytes) -> TDigest:
+    return _existing(call.db.read_as(key, TDigest))
+
+
+def _number(text: bytes, name: str) -> float:
+    return require_float(text, f"{PREFIX}error parsing {name}")
+
+
+def _positive(text: bytes, name: str) -> int:
+    if (number := require_integer(text, f"{PREFIX}error parsing {name}")) < 1:
+        raise _error(f"{name} needs to be a positive integer")
+    return number
+
+
+def _new(call: Call, compression: int, too_large: str) -> TDigest:
+    if compression > MAX_COMPRESSION and not call.obeys_stream:
+        raise _error(too_large)
+    require_room(call, CENTROID_BYTES * capacity_for(compression), MAX_SKETCH_BYTES, PREFIX + too_large)
+    return TDigest(compression)
+
+
+def create(call: Call, key: bytes, *options: bytes) -> Reply:
+    if len(options) not in (0, 2):
+        raise wrong_count("tdigest.create")
+    if call.db.read_as(key, TDigest) is not None:
+        raise _error("key already exists")
+    if options and position_of(b"COMPRESSION", options) is None:
+        raise _error("wrong keyword")
+    compression = _positive(options[1], "compression parameter") if options else DEFAULT_COMPRESSION
+    call.db.set(key, _new(call, compression, "allocation failed"))
+    call.db.changed(key, "tdigest.create")
+    return OK
+
+
+def reset(call: Call, key: bytes) -> Reply:
+    call.db.set(key, TDigest(_read(call, key).compression), keep_expiry=True)
+    call.db.changed(key, "tdigest.reset")
+    return OK
+
+
+def add(call: Call, key: bytes, *texts: bytes) -> Reply:
+    digest = _existing(call.db.change_as(key, TDigest))
+    values = list(map(_observation, texts))
+    if digest.centroids.total + len(values) > MAX_OBSERVATIONS:
+        raise _error("overflow detected")
+    if digest.view is not None and not call.obeys_stream:  # see `t_digest.py`
+        digest.compress()
+        call.propagate(b"TDIGEST.CDF", key, b"0")
+        call.propagate(b"TDIGEST.ADD", key, *texts)
+    digest.add(values, [1.0] * len(values))
+    call.db.changed(key, "tdigest.add", len(values))
+    return OK
+
+
+def _observation(text: bytes) -> float:
+    if math.isinf(value := _number(text, "val parameter")):
+        raise _error("val parameter needs to be a finite number")
+    return value
+
+
+def merge(call: Call, key: bytes, numkeys: bytes, *arguments: bytes) -> Reply:
+    old = call.db.read_as(key, TDigest)
+    if (count := _positive(numkeys, "numkeys")) > len(arguments):
+        raise wrong_count("tdigest.merge")
+    compression, overrides = _parse_merge(arguments[count:])
+    sources = [_read(call, name) for name in arguments[:count]]
+    if old is not None and not overrides:
+        compression, sources = compression or old.compression, [old, *sources]
+    compression = compression or max(source.compression for source in sources)
+    digest = _new(call, compression, "allocation of destination digest failed")
+    if sum(source.centroids.total for source in sources) > MAX_OBSERVATIONS:
+        raise _error("overflow detected")
+    for source in sources:
+        digest.compress()
+        digest.add(source.viewed().means, source.viewed().weights)
+    call.db.set(key, digest)
+    call.db.changed(key, "tdigest.merge")
+    return OK
+
+
+def _parse_merge(options: Sequence[bytes]) -> tuple[int | None, bool]:
+    """Return the compression, and whether to override the destination."""
+    at, overrides = position_of(b"COMPRESSION", options), position_of(b"OVERRIDE", options) is not None
+    if at is None:
+        if options and not overrides:
+            raise _error("wrong keyword")
+        return None, overrides
+    if at + 1 == len(options):
+        raise wrong_count("tdigest.merge")
+    return _positive(options[at + 1], "compression parameter"), overrides
+
+
+def minimum(call: Call, key: bytes) -> Reply:
+    digest = _read(call, key)
+    return digest.minimum if digest.centroids.total else math.nan
+
+
+def maximum(call: Call, key: bytes) -> Reply:
+    digest = _read(call, key)
+    return digest.maximum if digest.centroids.total else math.nan
+
+
+def quantile(call: Call, key: bytes, *texts: bytes) -> Reply:
+    digest, fractions = _read(call, key), list(map(_fraction, texts))
+    return list(map(digest.estimates().quantile, fractions))
+
+
+def _fraction(text: bytes) -> float:
+    if not 0 <= (fraction := _number(text, "quantile")) <= 1:
+        raise _error("quantile should be in [0,1]")
+    return fraction
+
+
+def cdf(call: Call, key: bytes, *texts: bytes) -> Reply:
+    digest, values = _read(call, key), [_number(text, "cdf") for text in texts]
+    if call.obeys_stream:  # see `t_digest.py`
+        _existing(call.db.change_as(key, TDigest)).compress()
+        call.db.changed(key, None)
+        return []
+    return list(map(digest.estimates().cdf, values))
+
+
+def rank(call: Call, key: bytes, *texts: bytes, is_reversed: bool = False) -> Reply:
+    digest, values = _read(call, key), [_number(text, "value") for text in texts]
+    estimates = digest.estimates()
+    return [estimates.rank(value, is_reversed) for value in values]
+
+
+def revrank(call: Call, key: bytes, *texts: bytes) -> Reply:
+    return rank(call, key, *texts, is_reversed=True)
+
+
+def byrank(call: Call, key: bytes, *texts: bytes, is_reversed: bool = False) -> Reply:
+    digest, ranks = _read(call, key), list(map(_rank, texts))
+    estimates = digest.estimates()
+    return [estimates.by_rank(each, is_reversed) for each in ranks]
+
+
+def _rank(text: bytes) -> int:
+    if (number := require_integer(text, PREFIX + "error parsing rank")) < 0:
+        raise _error("rank needs to be non negative")
+    return number
+
+
+def byrevrank(call: Call, key: bytes, *texts: bytes) -> Reply:
+    return byrank(call, key, *texts, is_reversed=True)
+
+
+def trimmed_mean(call: Call, key: bytes, low_cut: bytes, high_cut: bytes) -> Reply:
+    digest = _read(call, key)
+    low, high = _number(low_cut, "low_cut_percentile"), _number(high_cut, "high_cut_percentile")
+    if not (0 <= low <= 1 and 0 <= high <= 1):
+        raise _error("low_cut_percentile and high_cut_percentile should be in [0,1]")
+    if low >= high:
+        raise _error("low_cut_percentile should be lower than high_cut_percentile")
+    return digest.estimates().trimmed_mean(low, high)
+
+
+def info(call: Call, key: bytes) -> Reply:
+    digest = _read(call, key)
+    centroids, capacity = digest.view or digest.centroids, capacity_for(digest.compression)
+    merged_weight = int(sum(centroids.weights[: centroids.merged]))
+    fields: dict[str, Reply] = {
+        "Compression": digest.compression,
+        "Capacity": capacity,
+        "Merged nodes": centroids.merged,
+        "Unmerged nodes": len(centroids.means) - centroids.merged,
+        "Merged weight": merged_weight,
+        "Unmerged weight": int(centroids.total) - merged_weight,
+        "Observations": int(centroids.total),
+        "Total compressions": centroids.compressions,
+        "Memory usage": REPORTED_BYTES + CENTROID_BYTES * capacity,
+    }
+    return as_info(fields)

@@ -1,0 +1,95 @@
+"""The TOPK commands."""
+
+from __future__ import annotations
+
+from shoal.node.modules.probabilistic.sketch import MAX_SKETCH_BYTES, as_info, require_room, wrong_count
+from shoal.node.modules.probabilistic.top_k import BUCKET_BYTES, TopK
+from shoal.plugin import OK, Call, CommandError, Reply, require_float, require_integer
+
+MAX_K, MAX_INCREMENT = 1_000_000, 100_000
+DEFAULTS = b"8", b"7", b"0.9"
+"""The width, the depth and the decay."""
+ENTRY_BYTES = 24
+
+BAD_DECAY = "TopK: invalid decay value. must be '<= 1' & '> 0'"
+BAD_INCREMENT = (
+    f"TopK: increment must be an integer greater or equal to 0{' ' * 28}and smaller or equal to 100,000"
+)
+TOO_LARGE = "ERR Insufficient memory to create topk data structure"
+
+
+def _existing(sketch: TopK | None) -> TopK:
+    if sketch is None:
+        raise CommandError("TopK: key does not exist")
+    return sketch
+
+
+def _in_range(text: bytes, least: int, most: int, error: str) -> int:
+    if not least <= (number := require_integer(text, error)) <= most:
+        raise CommandError(error)
+    return number
+
+
+def reserve(call: Call, key: bytes, topk: bytes, *options: bytes) -> Reply:
+    if len(options) not in (0, len(DEFAULTS)):
+        raise wrong_count("topk.reserve")
+    if call.db.read(key) is not None:
+        raise CommandError("TopK: key already exists")
+    options, most = options or DEFAULTS, (1 << 32) - 1
+    k = _in_range(topk, 1, most if call.obeys_stream else MAX_K, "TopK: invalid k")
+    width = _in_range(options[0], 1, most, "TopK: invalid width")
+    depth = _in_range(options[1], 1, most, "TopK: invalid depth")
+    if not 0 < (decay := require_float(options[2], BAD_DECAY)) <= 1:
+        raise CommandError(BAD_DECAY)
+    require_room(call, BUCKET_BYTES * width * depth + ENTRY_BYTES * k, MAX_SKETCH_BYTES, TOO_LARGE)
+    call.db.set(key, TopK(k, width, depth, decay))
+    call.db.changed(key, "topk.reserve")
+    return OK
+
+
+def add(call: Call, key: bytes, *items: bytes) -> Reply:
+    sketch = _existing(call.db.change_as(key, TopK))
+    expelled = [sketch.add(item, 1) for item in items]
+    call.db.changed(key, "topk.add", len(items))
+    return expelled
+
+
+def incrby(call: Call, key: bytes, *pairs: bytes) -> Reply:
+    """As in Redis, the items before a bad increment count."""
+    if len(pairs) % 2:
+        raise wrong_count("topk.incrby")
+    sketch = _existing(call.db.change_as(key, TopK))
+    replies: list[Reply] = []
+    refused: list[Reply] = []
+    try:
+        for item, increment in zip(pairs[::2], pairs[1::2], strict=True):
+            replies.append(sketch.add(item, _in_range(increment, 0, MAX_INCREMENT, BAD_INCREMENT)))
+    except CommandError:
+        refused.append(CommandError(BAD_INCREMENT))
+    if replies:
+        call.db.changed(key, "topk.incrby", len(replies))
+        if refused:
+            call.propagate(b"TOPK.INCRBY", key, *pairs[: 2 * len(replies)])
+    return replies + refused
+
+
+def query(call: Call, key: bytes, *items: bytes) -> Reply:
+    return list(map(_existing(call.db.read_as(key, TopK)).contains, items))
+
+
+def count(call: Call, key: bytes, *items: bytes) -> Reply:
+    return list(map(_existing(call.db.read_as(key, TopK)).count, items))
+
+
+def list_items(call: Call, key: bytes, *options: bytes) -> Reply:
+    if len(options) > 1:
+        raise wrong_count("topk.list")
+    if options and not b"WITHCOUNT".startswith(options[0].upper()):
+        raise CommandError("WITHCOUNT keyword expected")
+    ranking = _existing(call.db.read_as(key, TopK)).ranking()
+    return [part for entry in ranking for part in entry] if options else [name for name, _ in ranking]
+
+
+def info(call: Call, key: bytes) -> Reply:
+    top = _existing(call.db.read_as(key, TopK))
+    return as_info({"k": len(top.names), "width": top.width, "depth": top.depth, "decay": top.decay})
