@@ -15,7 +15,7 @@ from typing import Any, NamedTuple
 import hiredis
 
 from tests.patience import DEADLINE_SECONDS
-from tests.peers import REDIS7_SERVER, REDIS82_SERVER, REDIS88_SERVER, VALKEY9_SERVER
+from tests.peers import REDIS7_SERVER, REDIS82_SERVER, REDIS88_SERVER, STACK74_SERVER, VALKEY9_SERVER
 from tests.ports import HOST, free_port
 from tests.processes.nodes import ask, wait_until
 
@@ -39,6 +39,7 @@ PROGRAMS = {
     "redis82": Program("Redis 8.2", (str(REDIS82_SERVER),)),
     "redis88": Program("Redis 8.8", (str(REDIS88_SERVER),)),
     "valkey9": Program("Valkey 9.1", (str(VALKEY9_SERVER),)),
+    "stack74": Program("Redis Stack 7.4", (str(STACK74_SERVER),)),
 }
 USUAL_SERVERS = ("shoal", "pure", "redis7", "redis82", "valkey9")
 NEWEST_SERVERS = ("shoal", "redis88", "valkey9")
