@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import math
 import os
+import tracemalloc
 from collections import Counter
 from random import Random
 from types import SimpleNamespace
@@ -14,7 +15,7 @@ import pytest
 from shoal.node.dataset.dataset_check import check_dataset
 from shoal.node.persistence.module_encoding import encode_saved
 from shoal.node.persistence.rdb_primitives import encode_length, seal
-from shoal.type_kit import check_type
+from shoal.type_kit import CHECKS, check_type
 from tests.differential.twin import Ours
 from tests.modules.harness import ask, replies, run_example
 from tests.modules.probabilistic.samples import LARGE, SAMPLES, SMALL
@@ -43,7 +44,23 @@ def test_the_kit(name):
     def read(key):
         return ["TDIGEST.RANK", key, *range(26)] if name == "tdigest" else sample.read(key)  # without NaN
 
-    check_type(sample.type_name, write=write, read=read, empty=lambda key: [sample.create(key, SMALL)])
+    # That check expects a loaded value to have the same size, but a t-digest is saved compressed.
+    only = [check for check in CHECKS if (name, check) != ("tdigest", "memory")]
+    check_type(
+        sample.type_name, write=write, read=read, empty=lambda key: [sample.create(key, SMALL)], only=only
+    )
+
+
+def test_the_memory_of_a_t_digest_is_counted():
+    server = Ours()
+    replies(server, [("TDIGEST.CREATE", "a", "COMPRESSION", 1000), ("TDIGEST.QUANTILE", "a", 0.5)])
+    tracemalloc.start()
+    for first in range(0, 6000, 100):
+        ask(server, "TDIGEST.ADD", "a", *range(first, first + 100))
+    ask(server, "TDIGEST.QUANTILE", "a", 0.5)
+    allocated = tracemalloc.get_traced_memory()[0]
+    tracemalloc.stop()
+    assert ask(server, "MEMORY", "USAGE", "a") == pytest.approx(allocated, rel=0.3)
 
 
 def test_the_example_of_the_manual():
