@@ -87,7 +87,8 @@ class _SlotClient:
 
     async def _require_primary(self, link: Client) -> None:
         """As a Sentinel client does. The replicas of a single shard answer reads, which may be stale."""
-        if expect_list(await link.call("ROLE", timeout=self._timeout))[:1] != [b"master"]:
+        role = expect_list(await link.call("ROLE", timeout=self._timeout), "asking for the role")
+        if role[:1] != [b"master"]:
             raise CliError(f"{link.address} is not the primary")
 
     async def _send(self, request: Request, node: Node, *, is_asking: bool) -> Operation:
