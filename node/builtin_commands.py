@@ -6,7 +6,9 @@ import os
 from functools import cache
 from importlib import import_module
 
-from shoal.node.modules import BUILT_IN
+from shoal.node.commands.registry import COMMANDS, MODULE_COMMANDS, PLUG_IN_NAMES, PLUG_INS
+from shoal.node.dataset.types.module_values import DATA_CLASSES, LAZY_TYPES, VALUE_CLASSES
+from shoal.node.modules import BUILT_IN, is_built_in
 
 PACKAGES = ("shoal.node.commands", "shoal.node.server.commands")
 
@@ -17,7 +19,25 @@ def load() -> None:
     for package in PACKAGES:
         _import_all(package)
     for name in BUILT_IN:
-        import_module(f"shoal.node.modules.{name}.declarations")
+        package, known = f"shoal.node.modules.{name}", len(COMMANDS)
+        import_module(f"{package}.declarations")
+        MODULE_COMMANDS.update(dict.fromkeys(list(COMMANDS)[known:], package))
+
+
+def yield_to_plug_ins() -> None:
+    """Remove each built-in module with a type that a plug-in has declared.
+
+    Its commands would create values that are saved under the type's name, and then loaded by the plug-in.
+    """
+    for cls in (*VALUE_CLASSES.values(), *DATA_CLASSES.values()):
+        if is_built_in(cls) or (source := LAZY_TYPES.get(cls.type_name)) is None:
+            continue
+        for name, package in list(MODULE_COMMANDS.items()):
+            if source.startswith(f"{package}."):
+                del COMMANDS[name], MODULE_COMMANDS[name]
+                listed = PLUG_IN_NAMES.pop(package, None)
+                if listed is not None and listed not in PLUG_IN_NAMES.values():
+                    del PLUG_INS[listed]
 
 
 def _import_all(name: str) -> None:

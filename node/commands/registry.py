@@ -15,6 +15,9 @@ from shoal.node.commands.spec import Arg, ChannelSpec, CommandSpec, Flag, Handle
 COMMANDS: dict[bytes, CommandSpec] = {}
 """Every command by its lower-case name. Subcommands are in their container's `subcommands`."""
 
+MODULE_COMMANDS: dict[bytes, str] = {}
+"""The package of each command of a built-in module. A plug-in may take over these names."""
+
 PLUG_INS: dict[str, str] = {}
 """The plug-ins that have registered commands or described themselves: name -> file."""
 PLUG_IN_NAMES: dict[str, str] = {}
@@ -102,7 +105,7 @@ def add(spec: CommandSpec) -> None:
         table, key = COMMANDS[parent].subcommands, child
     else:
         raise ValueError(f"{spec.name}: declare the container {parent.decode()!r} first")
-    if key in table:
+    if key in table and (child or MODULE_COMMANDS.pop(key, None) is None):
         raise ValueError(f"the command {spec.name} is declared twice")
     table[key] = spec
     if spec.plug_in is not None and plug_in_name(spec) == spec.plug_in:

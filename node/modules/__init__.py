@@ -7,3 +7,8 @@ BUILT_IN: tuple[str, ...] = (
     "json",
     "probabilistic",
 )
+
+
+def is_built_in(code: object) -> bool:
+    """Whether a class or function belongs to one of these packages."""
+    return str(getattr(code, "__module__", "")).startswith(f"{__name__}.")

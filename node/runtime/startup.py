@@ -68,6 +68,7 @@ def serve(config: Config) -> int:
     builtin_commands.load()
     try:
         plug_ins.load(config.command_modules)
+        builtin_commands.yield_to_plug_ins()
         read_plug_in_lines(config)
     except (plug_ins.PlugInError, ConfigFileError) as error:
         print(error, file=sys.stderr)

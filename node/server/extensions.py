@@ -13,12 +13,10 @@ from shoal.node.resp.replies import Reply
 from shoal.node.server.config.config import DIRECTIVES
 from shoal.node.server.config.config_file import PLUG_IN_NAME
 from shoal.node.server.config.directive_types import Directive
+from shoal.node.server.config.loadmodule import REDIS_8_PREFIXES
 
 T = TypeVar("T")
 S = TypeVar("S", bound=type[KeyObserver] | type[KeyIndex])
-
-REDIS_8_PREFIXES = ("bf-", "cf-", "ts-", "search-", "vset-")
-"""The directives of Redis 8's own modules have no dot."""
 
 SUBSCRIBERS: list[type[KeyObserver] | type[KeyIndex]] = []
 
@@ -60,7 +58,10 @@ def directive(name: str, declaration: Directive[T]) -> Setting[T]:
     if name in DIRECTIVES:
         raise ValueError(f"the directive {name} is declared twice")
     declaration.name = declaration.attribute = name
-    declaration.origin = "shoal"
+    if "." in name:
+        declaration.origin = "shoal"
+    elif declaration.origin != "shoal":
+        declaration.origin = "newer"
     DIRECTIVES[name] = declaration
     return Setting(declaration)
 

@@ -48,6 +48,7 @@ FOREIGN = {
     *keyword.kwlist,
     *dir(builtins),
 }
+builtin_commands.load()
 DIRECTIVE_NAMES = {*DIRECTIVES, *own_names()}
 DIRECTIVE_VALUES = {value for directive in DIRECTIVES.values() for value in getattr(directive, "choices", ())}
 
@@ -204,7 +205,6 @@ def _unknown_commands(text: str) -> Iterator[str]:
 
 @cache
 def _capitalized_names() -> set[str]:
-    builtin_commands.load()
     index = product_index()
     known = FOREIGN | index.names | index.literals | {name.decode().upper() for name in DEBUG_SUBCOMMANDS}
     for command in COMMANDS.values():

@@ -24,6 +24,7 @@ def unread_directives(source: str) -> set[str]:
         directive.name
         for directive in DIRECTIVES.values()
         if not (directive.attribute in read or directive.cluster_field or directive.caveat)
+        and directive.attribute.isidentifier()  # a module reads its directives through their declarations
     }
 
 
@@ -33,7 +34,7 @@ def test_every_directive_is_read_somewhere_or_says_why_it_has_no_effect() -> Non
 
 def test_each_of_shoals_own_directives_is_found_if_it_is_only_named_or_assigned() -> None:
     source = "\n".join(path.read_text() for path in readers())
-    own = [DIRECTIVES[name] for name in own_names() & set(DIRECTIVES)]
+    own = [DIRECTIVES[name] for name in own_names() & set(DIRECTIVES) if DIRECTIVES[name].attribute != name]
     read = [directive for directive in own if not (directive.cluster_field or directive.caveat)]
     assert len(read) > 3
     for directive in read:

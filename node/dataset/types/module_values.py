@@ -14,6 +14,7 @@ from typing import Any, ClassVar, Protocol, Self, TypeAlias, TypeVar
 
 from shoal.node.dataset.algorithms.digests import chain_all
 from shoal.node.dataset.types.value_type import VALUE_TYPES, ValueType, register
+from shoal.node.modules import is_built_in
 
 BYTES_PER_EFFORT = 64
 MAX_VERSION = 1023
@@ -191,8 +192,8 @@ def data_type(name: str, *, version: int = 0, also_loads: Iterable[int] = ()) ->
             raise TypeError(f"the type {name} lacks {', '.join(sorted(cls.__abstractmethods__))}")
         if issubclass(cls, ModuleValue):
             _register_value(name, cls)
-        elif DATA_CLASSES.setdefault((name, cls.follows_keys), cls) is not cls:
-            raise ValueError(f"the type {name} is declared twice")
+        elif _gets_name(name, cls, DATA_CLASSES.get((name, cls.follows_keys))):
+            DATA_CLASSES[name, cls.follows_keys] = cls
         cls.type_name, cls.versions = name, versions
         return cls
 
@@ -210,10 +211,20 @@ def import_type(name: str) -> None:
         import_module(LAZY_TYPES[name])
 
 
-def _register_value(name: str, cls: type[ModuleValue]) -> None:
-    if name in VALUE_CLASSES or cls in VALUE_TYPES:
+def _gets_name(name: str, cls: type, holder: type | None) -> bool:
+    """A plug-in wins over a built-in module, whichever is imported first."""
+    if holder is None or holder is cls:
+        return True
+    if is_built_in(holder) == is_built_in(cls):
         raise ValueError(f"the type {name} is declared twice")
-    VALUE_CLASSES[name] = cls
+    return is_built_in(holder)
+
+
+def _register_value(name: str, cls: type[ModuleValue]) -> None:
+    if cls in VALUE_TYPES:
+        raise ValueError(f"the type {name} is declared twice")
+    if _gets_name(name, cls, VALUE_CLASSES.get(name)):
+        VALUE_CLASSES[name] = cls
     if cls.break_cycles is not ModuleValue.break_cycles:
         # Only the reference count knows that no key, snapshot or reply holds the value.
         cls.__del__ = cls.break_cycles  # type: ignore[attr-defined]

@@ -53,9 +53,7 @@ def chosen_sections(wanted: Iterable[str]) -> set[str]:
         name = keyword.lower()
         if name == "default":
             chosen |= _DEFAULT
-        elif name == "all":
-            chosen |= set(SECTIONS) - {"modules"}
-        elif name == "everything":
+        elif name in ("all", "everything"):
             chosen |= set(SECTIONS)
         else:
             chosen.add(name)

@@ -56,6 +56,8 @@ class Config(
         """The plug-ins that `load-commands` names, in the order of the file."""
         self.plug_in_lines: list[tuple[str, str]] = []
         """Each line that may set a plug-in's directive, with its location. Plug-ins load later."""
+        self.skipped_settings: list[str] = []
+        """The settings for modules of Redis that the built-in ones lack."""
         self.users: list[UserLine] = []
         """The `user` lines, in the order of the file."""
         self._hooks: list[tuple[frozenset[str], Hook]] = []
@@ -92,6 +94,8 @@ class Config(
             is_set = name == directive.name and self.value(directive) != directive.default
             if is_set and directive.caveat.startswith(NO_EFFECT):
                 yield name, directive.caveat.removeprefix(NO_EFFECT)
+        for name in self.skipped_settings:
+            yield name, "Shoal's built-in modules do not have it"
 
     def on_change(self, names: Iterable[str], hook: Hook) -> None:
         """Call `hook` once after every CONFIG SET that changed any of these directives."""

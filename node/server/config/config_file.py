@@ -17,6 +17,7 @@ from shoal.node.server import hidden_characters
 from shoal.node.server.acl.lines import AclError, read_user_line
 from shoal.node.server.config.config import DIRECTIVES, Config, Renaming
 from shoal.node.server.config.directive_types import WRONG_COUNT, DirectiveError
+from shoal.node.server.config.loadmodule import REDIS_8_PREFIXES, module_options
 
 LOAD_COMMANDS = "load-commands"
 """Names a plug-in. Like `include` and `user`, it is a line of the file that CONFIG does not know."""
@@ -30,7 +31,6 @@ _RETIRED = frozenset({"list-max-ziplist-entries", "list-max-ziplist-value", "lua
 
 NO_SENTINEL = "There is no Sentinel mode. With cluster-single-shard yes, every node answers as a Sentinel"
 _UNSUPPORTED = {
-    "loadmodule": "Modules are compiled for Redis and cannot be loaded",
     "sentinel": NO_SENTINEL,
 }
 
@@ -104,10 +104,21 @@ class ConfigReader:
             self.config.command_modules.append(values[0])
         elif self.awaits_plug_ins and re.fullmatch(PLUG_IN_NAME, name):
             self.config.plug_in_lines.append((line, self.place))
+        elif name == "loadmodule" and values:
+            self._load_module(values[0], values[1:])
+        elif name.startswith(REDIS_8_PREFIXES):
+            self.config.skipped_settings.append(name)
         elif name in _UNSUPPORTED:
             raise DirectiveError(_UNSUPPORTED[name])
         elif name not in _RETIRED or len(values) != 1:
             raise DirectiveError(BAD_DIRECTIVE)
+
+    def _load_module(self, path: str, arguments: list[str]) -> None:
+        for name, value in module_options(path, arguments):
+            if value is None:
+                self.config.skipped_settings.append(name)
+            else:
+                self.config.read(name, [value])
 
     def _add_user(self, args: list[str]) -> None:
         spelled = [arg.encode("utf-8", "surrogateescape") for arg in args]

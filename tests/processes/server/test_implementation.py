@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 import sys
 from pathlib import Path
 
@@ -37,7 +38,9 @@ def test_a_node_that_serves_a_get_avoids_slow_imports(tmp_path: Path) -> None:
         node.process.wait()
     imported = set((node.directory / "modules").read_text().split())
     assert "trio" in imported
-    assert imported & SLOW_IMPORTS == set()
+    assert imported & {*SLOW_IMPORTS, "msgspec", "numpy", "re2", "usearch"} == set()
+    of_modules = {name.split(".")[4] for name in imported if re.match(r"shoal\.node\.modules\.\w+\.", name)}
+    assert of_modules == {"declarations"}
 
 
 @pytest.mark.parametrize("pure", ["0", "1"])

@@ -13,13 +13,15 @@ from shoal.node.server.config.config import DIRECTIVES
 REGISTRIES = (
     registry.COMMANDS, registry.PLUG_INS, registry.PLUG_IN_NAMES, registry.PLUG_IN_VERSIONS, DIRECTIVES,
     value_type.VALUE_TYPES, module_values.VALUE_CLASSES, module_values.DATA_CLASSES, extensions.SUBSCRIBERS,
-    extensions.TIMERS,
+    extensions.TIMERS, registry.MODULE_COMMANDS, module_values.LAZY_TYPES,
 )  # fmt: skip
 
 
 @pytest.fixture(autouse=True)
 def _forget_declarations() -> Iterator[None]:
     builtin_commands.load()
+    for name in module_values.LAZY_TYPES:  # or one that a test imports would be forgotten too
+        module_values.import_type(name)
     before = [each.copy() for each in REGISTRIES]
     yield
     for each, saved in zip(REGISTRIES, before, strict=True):

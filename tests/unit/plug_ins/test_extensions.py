@@ -39,12 +39,12 @@ def test_an_observer_hears_its_keys():
 
 
 def test_a_package_can_name_itself():
-    plugin.describe_plug_in("tests.unit.plug_ins", name="ReJSON", version=20803)
+    plugin.describe_plug_in("tests.unit.plug_ins", name="toys", version=20803)
     declare_command("TOY.PROTOCOL", Flag.NONE)(lambda call: call.protocol)
     client = World().client()
-    assert [module[:4] for module in client("MODULE", "LIST")] == [["name", "ReJSON", "ver", 20803]]
-    assert "name=ReJSON,ver=20803," in client("INFO", "modules")
-    assert client("COMMAND", "LIST", "FILTERBY", "MODULE", "ReJSON") == ["toy.protocol"]
+    assert client("MODULE", "LIST")[-1][:4] == ["name", "toys", "ver", 20803]
+    assert "name=toys,ver=20803," in client("INFO", "modules")
+    assert client("COMMAND", "LIST", "FILTERBY", "MODULE", "toys") == ["toy.protocol"]
     assert client("TOY.PROTOCOL") == 2 and client("HELLO", 3) and client("TOY.PROTOCOL") == 3
 
 

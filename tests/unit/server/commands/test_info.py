@@ -20,7 +20,7 @@ def test_sections_are_chosen_by_name_and_unknown_ones_are_ignored() -> None:
 def test_default_all_and_everything() -> None:
     client = World().client()
     assert "cmdstat_info" not in client("INFO")
-    assert "# Modules" in client("INFO") and "# Modules" not in client("INFO", "all")
+    assert "# Modules" in client("INFO") and "# Modules" in client("INFO", "all")
     assert "cmdstat_info" in client("INFO", "everything") and "# Modules" in client("INFO", "everything")
 
 

@@ -11,7 +11,6 @@ from tests.unit.server.client import NOW_MS, World
 
 def test_module_load_needs_permission_and_always_fails() -> None:
     client = World().client()
-    assert client("MODULE", "LIST") == []
     for args in (["LOAD", "/x.so"], ["LOADEX", "/x.so", "CONFIG", "a", "b"], ["UNLOAD", "x"]):
         assert client("MODULE", *args).startswith("ERR MODULE command not allowed.")
     client = World(enable_module_command="local").client()
