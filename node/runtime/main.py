@@ -1,11 +1,15 @@
 """The entry point of `shoal-server`. It continues in `startup.py`."""
 
 import gc
+import os
 import sys
 
 
 def import_node() -> None:
     """Import everything that does not depend on the configuration."""
+    # A node uses one core. When numpy is imported, its BLAS would start a busy thread for each.
+    for name in ("OPENBLAS_NUM_THREADS", "MKL_NUM_THREADS", "VECLIB_MAXIMUM_THREADS"):
+        os.environ.setdefault(name, "1")
     # Imports create many objects and little garbage, so collections would only delay the start.
     gc.disable()
     if "shoal.node.runtime.startup" in sys.modules:  # a forked node

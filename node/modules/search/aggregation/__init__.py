@@ -1,0 +1,1 @@
+"""What FT.AGGREGATE does with its rows: `pipeline.py` has the stages."""

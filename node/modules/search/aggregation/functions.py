@@ -1,0 +1,170 @@
+"""The functions of APPLY and FILTER. Each returns null for an argument of the wrong kind."""
+
+from __future__ import annotations
+
+import math
+import re
+from collections.abc import Callable
+from typing import Any, NamedTuple
+
+import numpy as np
+
+from shoal.node.modules.search.aggregation.values import Value, as_number, as_text
+from shoal.node.modules.search.index.places import Point, meters_between, parse_point
+from shoal.node.modules.search.index.tokens import lowered
+from shoal.plugin import CommandError
+
+MAX_FORMATTED_BYTES = 1 << 16
+
+_DAY = 86_400
+_LAST_SECOND = 253_402_300_799  # of the year 9999
+_PLACEHOLDER = re.compile(rb"%(.?)", re.DOTALL)
+_PADDED = re.compile(rb"%[-_0^#]*\d")
+
+
+class Function(NamedTuple):
+    run: Callable[..., Value]
+    fewest: int = 1
+    most: int = 1
+    """The number of arguments."""
+
+
+def _of_number(compute: Callable[[Any], Any]) -> Function:
+    def run(value: Value) -> Value:
+        number = as_number(value)
+        if number is None:
+            return math.nan
+        with np.errstate(all="ignore"):
+            return float(compute(number))
+
+    return Function(run)
+
+
+def _moment(value: Value) -> Any:
+    """Return a `datetime` in UTC, or None."""
+    seconds = as_number(value)
+    if seconds is None or not 0 <= seconds <= _LAST_SECOND:
+        return None
+    return np.datetime64(int(seconds), "s").item()
+
+
+def _of_time(compute: Callable[[Any, int], int]) -> Function:
+    def run(value: Value) -> Value:
+        moment = _moment(value)
+        return None if moment is None else float(compute(moment, int(as_number(value) or 0)))
+
+    return Function(run)
+
+
+def _format_time(value: Value, layout: Value = b"%FT%TZ") -> Value:
+    moment = _moment(value)
+    if moment is None or not isinstance(layout, bytes) or len(layout) > 256 or _PADDED.search(layout):
+        return None
+    text: str = moment.strftime(layout.decode(errors="replace").replace("\0", ""))
+    return text.encode()
+
+
+def _upper(text: Value) -> Value:
+    if not isinstance(text, bytes):
+        return None
+    return text.decode(errors="surrogateescape").upper().encode(errors="surrogateescape")
+
+
+def _substring(text: Value, start: Value, length: Value) -> Value:
+    """A negative length leaves out so many bytes at the end."""
+    if not (isinstance(text, bytes) and isinstance(start, float) and isinstance(length, float)):
+        return None
+    if not math.isfinite(start + length):
+        return None
+    return text[int(start) :][: int(length)]
+
+
+def _format(layout: Value, *values: Value) -> Value:
+    remaining, size = iter(values), len(as_text(layout))
+
+    def replacement(match: re.Match[bytes]) -> bytes:
+        nonlocal size
+        if match[1] == b"%":
+            return b"%"
+        if match[1] != b"s":
+            raise CommandError("Unknown format specifier passed")
+        for value in remaining:
+            text = b"(null)" if value is None else as_text(value)
+            size += len(text)
+            if size > MAX_FORMATTED_BYTES:
+                raise CommandError(f"The result of format is longer than {MAX_FORMATTED_BYTES} bytes")
+            return text
+        raise CommandError("Not enough arguments for format")
+
+    return _PLACEHOLDER.sub(replacement, as_text(layout))
+
+
+def _split(text: Value, separators: Value = b",", stripped: Value = b" ") -> Value:
+    if not (isinstance(text, bytes) and isinstance(separators, bytes) and isinstance(stripped, bytes)):
+        return None
+    first = separators[:1]
+    pieces = (
+        text.translate(bytes.maketrans(separators, first * len(separators))).split(first) if first else [text]
+    )
+    return [piece for each in pieces if (piece := each.strip(stripped))]
+
+
+def _of_texts(compute: Callable[..., int], count: int) -> Function:
+    def run(*texts: Value) -> Value:
+        return float(compute(*texts)) if all(isinstance(text, bytes) for text in texts) else None
+
+    return Function(run, count, count)
+
+
+def _to_number(value: Value) -> Value:
+    number = as_number(value)
+    if number is None and value is not None:
+        raise CommandError("to_number: cannot convert string")
+    return number
+
+
+def _distance(*values: Value) -> Value:
+    """Each of the two points is a string, or two numbers."""
+    points: list[Point | None] = []
+    remaining = iter(values)
+    for value in remaining:
+        if isinstance(value, float):
+            value = b"%r,%r" % (value, as_number(next(remaining, None)))
+        points.append(parse_point(as_text(value)))
+    if len(points) != 2 or points[0] is None or points[1] is None:
+        return math.nan
+    return round(float(meters_between(points[0], *points[1])), 2)
+
+
+FUNCTIONS = {
+    b"abs": _of_number(abs),
+    b"ceil": _of_number(np.ceil),
+    b"floor": _of_number(np.floor),
+    b"exp": _of_number(np.exp),
+    b"log": _of_number(np.log),
+    b"log2": _of_number(np.log2),
+    b"sqrt": _of_number(np.sqrt),
+    b"exists": Function(lambda value: float(value is not None)),
+    b"case": Function(lambda condition, yes, no: yes if condition else no, 3, 3),
+    b"lower": Function(lambda text: lowered(text) if isinstance(text, bytes) else None),
+    b"upper": Function(_upper),
+    b"strlen": _of_texts(len, 1),
+    b"startswith": _of_texts(bytes.startswith, 2),
+    b"contains": _of_texts(bytes.count, 2),
+    b"substr": Function(_substring, 3, 3),
+    b"format": Function(_format, 1, 256),
+    b"split": Function(_split, 1, 3),
+    b"to_number": Function(_to_number),
+    b"to_str": Function(as_text),
+    b"geodistance": Function(_distance, 2, 4),
+    b"timefmt": Function(_format_time, 1, 2),
+    b"minute": _of_time(lambda _, seconds: seconds - seconds % 60),
+    b"hour": _of_time(lambda _, seconds: seconds - seconds % 3600),
+    b"day": _of_time(lambda _, seconds: seconds - seconds % _DAY),
+    b"month": _of_time(lambda moment, seconds: seconds - seconds % _DAY - (moment.day - 1) * _DAY),
+    b"dayofweek": _of_time(lambda moment, _: moment.isoweekday() % 7),
+    b"dayofmonth": _of_time(lambda moment, _: moment.day),
+    b"dayofyear": _of_time(lambda moment, _: moment.timetuple().tm_yday - 1),
+    b"monthofyear": _of_time(lambda moment, _: moment.month - 1),
+    b"year": _of_time(lambda moment, _: moment.year),
+}

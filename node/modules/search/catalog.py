@@ -1,0 +1,72 @@
+"""The definitions and aliases of a dataset. They are saved, replicated and, unlike the indexes, data."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator
+from typing import Self
+
+from shoal.node.modules.search.aggregation.cursors import Cursors
+from shoal.node.modules.search.definition import Definition
+from shoal.node.modules.search.index.search_index import SearchIndex
+from shoal.node.modules.search.stored_form import load_definition, save_definition
+from shoal.plugin import Item, Items, Loading, ModuleData, data_type
+
+
+class Entry:
+    """Creates the `SearchIndex` of each database, and identifies it. It stays the same through FT.ALTER."""
+
+    def __init__(self, definition: Definition) -> None:
+        self.definition = definition
+
+    def __call__(self) -> SearchIndex:
+        return SearchIndex(self.definition)
+
+
+@data_type("ft_index0", version=23)
+class Catalog(ModuleData):
+    skips_other_versions = True  # the keys in a snapshot of Redis 8 must still load
+
+    def __init__(self) -> None:
+        self.entries: dict[bytes, Entry] = {}
+        self.aliases: dict[bytes, bytes] = {}
+        self.cursors = Cursors()
+        """They are not saved, and end with the dataset that they have read."""
+
+    def find(self, name: bytes) -> Entry | None:
+        """Look up an index or an alias."""
+        return self.entries.get(name) or self.entries.get(self.aliases.get(name))  # type: ignore[arg-type]
+
+    def aliases_of(self, name: bytes) -> list[bytes]:
+        return [alias for alias, target in self.aliases.items() if target == name]
+
+    def drop(self, name: bytes) -> None:
+        del self.entries[name]
+        for alias in self.aliases_of(name):
+            del self.aliases[alias]
+        self.cursors.drop_all(name)
+
+    def indexes(self) -> Iterable[Entry]:
+        return self.entries.values()
+
+    def is_empty(self) -> bool:
+        return not self.entries
+
+    def commands(self) -> Iterator[tuple[bytes, ...]]:
+        for entry in self.entries.values():
+            yield b"FT.CREATE", *entry.definition.arguments()
+        for alias, name in self.aliases.items():
+            yield b"FT.ALIASADD", alias, name
+
+    def save(self) -> Iterator[Item]:
+        yield len(self.entries)
+        for name, entry in self.entries.items():
+            yield from save_definition(entry.definition, self.aliases_of(name))
+
+    @classmethod
+    def load(cls, items: Items) -> Loading[Self]:
+        catalog = cls()
+        for _ in range((yield from items.unsigned())):
+            definition, aliases = yield from load_definition(items)
+            catalog.entries[definition.name] = Entry(definition)
+            catalog.aliases |= dict.fromkeys(aliases, definition.name)
+        return catalog

@@ -1,0 +1,210 @@
+"""Parses the arguments of FT.CREATE and FT.ALTER into a `Definition`."""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Sequence
+from dataclasses import replace
+from typing import Any
+
+from shoal.node.modules.search.aggregation.expressions import parse_expression
+from shoal.node.modules.search.definition import (
+    COMMON_FLAGS,
+    ELEMENT_BYTES,
+    GEOSHAPE,
+    INDEX_OPTIONS,
+    LANGUAGES,
+    METRICS,
+    NUMERIC,
+    TAG,
+    TEXT,
+    TYPE_FLAGS,
+    VECTOR,
+    Definition,
+    Field,
+    VectorOptions,
+)
+from shoal.node.modules.search.documents import json_path
+from shoal.node.modules.search.index.tokens import lowered
+from shoal.node.modules.search.words import OUT_OF_BOUNDS, Words, bad_arguments, shown, to_number, unsupported
+from shoal.plugin import CommandError
+
+MAX_FIELDS = 1024
+MAX_TEXT_FIELDS = 128
+MAX_DIMENSIONS = 32_768
+MAX_LINKS = 512
+MAX_EF = 4096
+
+_NAMED_FIELDS = (b"FILTER", b"LANGUAGE_FIELD", b"SCORE_FIELD", b"PAYLOAD_FIELD")
+_GRAPH_OPTIONS = {
+    b"M": ("links", "m", MAX_LINKS),
+    b"EF_CONSTRUCTION": ("ef_construction", "efConstruction", MAX_EF),
+    b"EF_RUNTIME": ("ef_runtime", "efRuntime", 2**31),
+}
+
+
+def parse_definition(arguments: Sequence[bytes], *, is_strict: bool = False) -> Definition:
+    """Parse the words after FT.CREATE.
+
+    `is_strict` refuses what would have no effect. An index from a Redis primary or snapshot may have that.
+    """
+    words = Words(arguments)
+    name = words.take("the index")
+    settings: dict[str, Any] = {}
+    options = set()
+    while not words.skip(b"SCHEMA"):
+        if not words:
+            raise CommandError("No schema found")
+        word = words.take("an option")
+        if word.upper() in INDEX_OPTIONS:
+            options.add(word.upper())
+        elif word.upper() == b"TEMPORARY":
+            if is_strict:
+                raise unsupported(b"TEMPORARY")
+            words.take("TEMPORARY")
+        else:
+            settings.update([_setting(word, words)])
+    if is_strict and settings.get("language") == b"chinese":
+        raise unsupported(b"LANGUAGE chinese")
+    if b"NOOFFSETS" in options:
+        options.add(b"NOHL")
+    if not words:
+        raise CommandError("Fields arguments are missing")
+    return with_fields(Definition(name, (), options=frozenset(options), **settings), words, is_strict)
+
+
+def with_fields(definition: Definition, words: Words, is_strict: bool) -> Definition:
+    """Return the definition with the fields that the remaining words describe."""
+    fields = dict(definition.by_name)
+    while words:
+        field = _field(words, definition.is_json)
+        if is_strict:
+            _require_supported(field, definition.is_json)
+        if field.name in fields:
+            raise CommandError(f"Duplicate field in schema - {shown(field.name)}")
+        fields[field.name] = field
+        if len(fields) > MAX_FIELDS:
+            raise CommandError(f"Schema is limited to {MAX_FIELDS} fields")
+    if sum(field.kind == TEXT for field in fields.values()) > MAX_TEXT_FIELDS:
+        raise CommandError(f"Schema is limited to {MAX_TEXT_FIELDS} TEXT fields")
+    return replace(definition, fields=tuple(fields.values()))
+
+
+def _require_supported(field: Field, is_json: bool) -> None:
+    if field.kind == GEOSHAPE or b"PHONETIC" in field.flags:
+        raise unsupported(GEOSHAPE if field.kind == GEOSHAPE else b"PHONETIC")
+    if is_json and json_path(field.path) is None:
+        raise CommandError(f"Invalid JSONPath '{shown(field.path)}' in attribute '{shown(field.name)}'")
+
+
+def _setting(word: bytes, words: Words) -> tuple[str, object]:
+    """Read one option. Returns the attribute of `Definition` that it sets, and the value."""
+    keyword = word.upper()
+    if keyword == b"ON":
+        kind = words.take("ON")
+        if kind.upper() not in (b"HASH", b"JSON"):
+            raise CommandError(f"Invalid rule type: {shown(kind)}")
+        return "is_json", kind.upper() == b"JSON"
+    if keyword == b"PREFIX":
+        return "prefixes", tuple(words.counted("PREFIX")) or (b"",)
+    if keyword == b"STOPWORDS":
+        return "own_stop_words", frozenset(map(lowered, words.counted("STOPWORDS")))
+    if keyword == b"LANGUAGE":
+        language = words.take("LANGUAGE").lower()
+        if language not in LANGUAGES:
+            raise CommandError("Invalid language")
+        return "language", language
+    if keyword == b"SCORE":
+        score = to_number(words.take("SCORE"))
+        if score is None or not 0 <= score <= 1:
+            raise CommandError("Invalid score")
+        return "score", score
+    if keyword in _NAMED_FIELDS:
+        text = words.take(keyword.decode())
+        if keyword == b"FILTER":
+            parse_expression(text)
+        return keyword.decode().lower(), text
+    raise CommandError(f"Unknown argument `{shown(word)}`")
+
+
+def _field(words: Words, is_json: bool) -> Field:
+    name = path = words.take("a field")
+    if words.skip(b"AS"):
+        if not words:
+            raise CommandError("AS requires an argument")
+        name = words.take("AS")
+    if not words:
+        raise CommandError(f"Field `{shown(name)}` does not have a type")
+    kind = words.take("a field").upper()
+    if kind not in TYPE_FLAGS:
+        raise CommandError(f"Invalid field type for field `{shown(name)}`")
+    vector = _vector_options(words) if kind == VECTOR else None
+    flags, weight, separator = set(), 1.0, b"," if kind == TAG and not is_json else b""
+    known = TYPE_FLAGS[kind] + (() if vector else COMMON_FLAGS)
+    while True:
+        if words.peek() in known:
+            flags.add(words.take("a flag").upper())
+        elif kind == TEXT and words.skip(b"WEIGHT"):
+            weight = words.number("weight")
+            if not math.isfinite(weight):
+                raise bad_arguments("weight", OUT_OF_BOUNDS)
+        elif kind == TEXT and words.skip(b"PHONETIC"):
+            words.take("PHONETIC")
+            flags.add(b"PHONETIC")
+        elif kind == TAG and words.skip(b"SEPARATOR"):
+            separator = words.take("SEPARATOR")
+            if len(separator) != 1:
+                raise CommandError(f"Tag separator must be a single character. Got `{shown(separator)}`")
+        else:
+            break
+    if b"SORTABLE" in flags and (kind == NUMERIC or b"CASESENSITIVE" in flags):
+        flags.add(b"UNF")
+    return Field(name, path, kind, frozenset(flags), weight, separator.strip(b"\0"), vector)
+
+
+def _vector_options(words: Words) -> VectorOptions:
+    if words.peek() == b"SVS-VAMANA":
+        raise unsupported(words.peek())
+    algorithm = words.choice("vector similarity algorithm", (b"FLAT", b"HNSW"))
+    count = words.count("vector similarity number of parameters")
+    if count % 2:
+        raise CommandError(
+            f"Bad number of arguments for vector similarity index: got {count} but expected even number as "
+            "algorithm parameters (should be submitted as named arguments)"
+        )
+    settings: dict[str, Any] = {}
+    for done in range(0, count, 2):
+        if not words:
+            raise CommandError(f"Expected {count} parameters but got {done}")
+        _vector_setting(algorithm, words, settings)
+    for attribute, keyword in (("element", "TYPE"), ("dimensions", "DIM"), ("metric", "DISTANCE_METRIC")):
+        if attribute not in settings:
+            raise CommandError(
+                f"Missing mandatory parameter: cannot create {algorithm.decode()} index without specifying "
+                f"{keyword} argument"
+            )
+    return VectorOptions(algorithm, **settings)
+
+
+def _vector_setting(algorithm: bytes, words: Words, settings: dict[str, Any]) -> None:
+    """Hints for Redis's own structures are checked, and not kept."""
+    word = words.take("a vector")
+    keyword, subject = word.upper(), f"vector similarity {algorithm.decode()} index"
+    if keyword == b"TYPE":
+        settings["element"] = words.choice(f"{subject} type", tuple(ELEMENT_BYTES))
+    elif keyword == b"DIM":
+        settings["dimensions"] = words.count(f"{subject} dim", 1, MAX_DIMENSIONS)
+    elif keyword == b"DISTANCE_METRIC":
+        settings["metric"] = words.choice(f"{subject} metric", METRICS)
+    elif keyword == b"INITIAL_CAP":
+        words.count(f"{subject} initial cap")
+    elif keyword == b"BLOCK_SIZE":
+        words.count(f"{subject} blocksize", 1)
+    elif algorithm == b"HNSW" and keyword in _GRAPH_OPTIONS:
+        attribute, name, maximum = _GRAPH_OPTIONS[keyword]
+        settings[attribute] = words.count(f"{subject} {name}", 1, maximum)
+    elif algorithm == b"HNSW" and keyword == b"EPSILON":
+        if words.number(f"{subject} epsilon") < 0:
+            raise bad_arguments(f"{subject} epsilon", OUT_OF_BOUNDS)
+    else:
+        raise bad_arguments(f"algorithm {algorithm.decode()}", shown(word))

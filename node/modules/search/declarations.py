@@ -1,0 +1,59 @@
+"""The commands and directives of search. A node imports only this file until one of the commands runs."""
+
+from shoal.plugin import Flag, Integer, command, describe_plug_in, directive, lazy, lazy_type, timer
+
+_PACKAGE = "shoal.node.modules.search"
+
+describe_plug_in(_PACKAGE, name="search", version=21005)
+lazy_type("ft_index0", f"{_PACKAGE}.catalog")
+timer(every_ms=5000)(lazy(f"{_PACKAGE}.aggregating", "drop_idle_cursors"))
+
+DEFAULT_DIALECT = directive("search-default-dialect", Integer(1, minimum=1, maximum=4))
+TIMEOUT = directive("search-timeout", Integer(500, minimum=0))
+MAX_TIMEOUT = directive("search-max-timeout", Integer(1000, minimum=0))
+
+_READ, _WRITE, _GROW = Flag.READONLY, Flag.WRITE, Flag.WRITE | Flag.DENYOOM
+_CONSTANT = "O(1)"
+_BY_MATCHES = "O(N) for N documents that the most selective part of the query matches."
+
+
+def _declare(name: str, arity: int, flags: Flag, function: str, complexity: str, summary: str) -> None:
+    module, _, handler = function.partition(".")
+    command(
+        name, arity=arity, flags=flags, group="module", acl={"search"}, since="8.0.0", complexity=complexity,
+        summary=summary,
+    )(lazy(f"{_PACKAGE}.{module}", handler))  # fmt: skip
+
+
+# fmt: off
+_declare("FT.CREATE", -4, _GROW, "defining.ft_create", "O(1). Existing keys are indexed in the background.",
+         "Creates an index of hashes or JSON documents.")
+_declare("FT.ALTER", -5, _GROW, "defining.ft_alter", "O(1). Existing keys are indexed in the background.",
+         "Adds fields to an index.")
+_declare("FT.DROPINDEX", -2, _WRITE, "defining.ft_dropindex", "O(1), or with DD O(N) for N documents.",
+         "Deletes an index, and with DD its documents.")
+_declare("FT.ALIASADD", 3, _GROW, "defining.ft_aliasadd", _CONSTANT, "Gives an index another name.")
+_declare("FT.ALIASUPDATE", 3, _GROW, "defining.ft_aliasupdate", _CONSTANT, "Adds an alias, or moves it.")
+_declare("FT.ALIASDEL", 2, _WRITE, "defining.ft_aliasdel", _CONSTANT, "Deletes an alias.")
+
+_declare("FT._LIST", 1, _READ, "commands.ft_list", "O(N) for N indexes.", "Returns the names of all indexes.")
+_declare("FT.INFO", 2, _READ, "commands.ft_info", _CONSTANT, "Returns an index's definition and statistics.")
+_declare("FT.SEARCH", -2, _READ, "commands.ft_search", _BY_MATCHES, "Returns documents that match a query.")
+_declare("FT.AGGREGATE", -2, _READ, "commands.ft_aggregate", _BY_MATCHES,
+         "Groups, transforms and sorts the documents that match a query.")
+_declare("FT.CURSOR", -4, _READ, "aggregating.ft_cursor", "O(N) for N rows.",
+         "Reads further rows of an aggregation, or discards them.")
+_declare("FT.PROFILE", -5, _READ, "commands.ft_profile", _BY_MATCHES, "Runs a query, and reports its time.")
+_declare("FT.EXPLAIN", -3, _READ, "commands.ft_explain", _CONSTANT, "Shows how a query is understood.")
+_declare("FT.EXPLAINCLI", -3, _READ, "commands.ft_explaincli", _CONSTANT, "Returns FT.EXPLAIN's lines.")
+_declare("FT.TAGVALS", 3, _READ, "commands.ft_tagvals", "O(N) for N tags.", "Returns the tags of a field.")
+
+# A Redis primary sends these to its replicas.
+_declare("FT._CREATEIFNX", -4, _GROW, "defining.ft_create_if_new", _CONSTANT, "Creates a missing index.")
+_declare("FT._ALTERIFNX", -5, _GROW, "defining.ft_alter_if_new", _CONSTANT, "Adds fields if they are new.")
+_declare("FT._DROPINDEXIFX", -2, _WRITE, "defining.ft_dropindex_if_present", _CONSTANT,
+         "Deletes an index if it exists.")
+_declare("FT._ALIASADDIFNX", 3, _GROW, "defining.ft_aliasadd_if_new", _CONSTANT, "Adds a missing alias.")
+_declare("FT._ALIASDELIFX", 2, _WRITE, "defining.ft_aliasdel_if_present", _CONSTANT,
+         "Deletes an alias if it exists.")
+# fmt: on

@@ -1,0 +1,126 @@
+"""The commands that change the catalog."""
+
+from __future__ import annotations
+
+from shoal.node.modules.search.catalog import Catalog, Entry
+from shoal.node.modules.search.create_arguments import parse_definition, with_fields
+from shoal.node.modules.search.definition import Definition
+from shoal.node.modules.search.words import Words, shown
+from shoal.plugin import OK, Call, CommandError, Reply
+
+MAX_INDEXES = 1024
+
+
+def ft_create(call: Call, *arguments: bytes) -> Reply:
+    catalog = call.module_data(Catalog)
+    if arguments[0] in catalog.entries:
+        raise CommandError("Index already exists")
+    if len(catalog.entries) >= MAX_INDEXES and not call.obeys_stream:
+        raise CommandError(f"Maximum number of indexes ({MAX_INDEXES}) reached")
+    create_index(call, parse_definition(arguments, is_strict=not call.obeys_stream))
+    return OK
+
+
+def create_index(call: Call, definition: Definition) -> None:
+    call.module_data(Catalog).entries[definition.name] = Entry(definition)
+    call.module_data_changed()
+
+
+def ft_alter(call: Call, name: bytes, *arguments: bytes) -> Reply:
+    entry, words = call.module_data(Catalog).find(name), Words(arguments)
+    if entry is None:
+        raise CommandError("Unknown index name")
+    reads_keys = not words.skip(b"SKIPINITIALSCAN")
+    if not words.skip(b"SCHEMA"):
+        raise CommandError("ALTER must be followed by SCHEMA")
+    if not words.skip(b"ADD"):
+        raise CommandError("Unknown action passed to ALTER SCHEMA")
+    if not words:
+        raise CommandError("No fields provided")
+    extend_index(call, entry, with_fields(entry.definition, words, not call.obeys_stream), reads_keys)
+    return OK
+
+
+def extend_index(call: Call, entry: Entry, definition: Definition, reads_keys: bool = True) -> None:
+    """Give an index further fields. Queries on the others stay complete while the keys are read again."""
+    entry.definition = definition
+    for db in call.keyspace.databases:
+        db.index_of(entry).extend(definition)
+    if reads_keys:
+        call.refill_index(entry)
+    call.module_data_changed()
+
+
+def ft_dropindex(call: Call, name: bytes, *options: bytes) -> Reply:
+    catalog = call.module_data(Catalog)
+    entry = catalog.find(name)
+    if entry is None:
+        raise CommandError("Unknown Index name")
+    modes = [option.upper() for option in options if option]  # redis-py sends an empty word for none
+    if modes not in ([], [b"DD"], [b"_FORCEKEEPDOCS"]):
+        raise CommandError(f"Unknown argument `{shown(options[-1])}`")
+    keys = list(call.db.index_of(entry).ids) if modes == [b"DD"] else []
+    catalog.drop(entry.definition.name)
+    call.module_data_changed()
+    call.propagate(b"FT.DROPINDEX", entry.definition.name)
+    delete_documents(call, keys)
+    return OK
+
+
+def delete_documents(call: Call, keys: list[bytes]) -> None:
+    """Replicas get each deletion, because their index may be incomplete, and they know no client's rules."""
+    for key in filter(call.key_filter(writes=True) or (lambda key: True), keys):
+        if call.db.delete(key):
+            call.db.changed(key, "del")
+            call.propagate(b"DEL", key)
+
+
+def ft_aliasadd(call: Call, alias: bytes, name: bytes) -> Reply:
+    catalog = call.module_data(Catalog)
+    if alias in catalog.aliases and name in catalog.entries:
+        raise CommandError("Alias already exists")
+    return ft_aliasupdate(call, alias, name)
+
+
+def ft_aliasupdate(call: Call, alias: bytes, name: bytes) -> Reply:
+    catalog = call.module_data(Catalog)
+    if name not in catalog.entries:
+        raise CommandError("Unknown index name (or name is an alias itself)")
+    catalog.aliases[alias] = name
+    call.module_data_changed()
+    return OK
+
+
+def ft_aliasdel(call: Call, alias: bytes) -> Reply:
+    if call.module_data(Catalog).aliases.pop(alias, None) is None:
+        raise CommandError("Alias does not exist")
+    call.module_data_changed()
+    return OK
+
+
+# --- the forms in which a Redis primary sends these commands ---------------------------------------
+
+
+def ft_create_if_new(call: Call, *arguments: bytes) -> Reply:
+    return OK if arguments[0] in call.module_data(Catalog).entries else ft_create(call, *arguments)
+
+
+def ft_alter_if_new(call: Call, name: bytes, *arguments: bytes) -> Reply:
+    try:
+        return ft_alter(call, name, *arguments)
+    except CommandError as error:
+        if not error.text.startswith(b"Duplicate field"):
+            raise
+    return OK
+
+
+def ft_dropindex_if_present(call: Call, name: bytes, *options: bytes) -> Reply:
+    return OK if call.module_data(Catalog).find(name) is None else ft_dropindex(call, name, *options)
+
+
+def ft_aliasadd_if_new(call: Call, alias: bytes, name: bytes) -> Reply:
+    return OK if alias in call.module_data(Catalog).aliases else ft_aliasadd(call, alias, name)
+
+
+def ft_aliasdel_if_present(call: Call, alias: bytes) -> Reply:
+    return ft_aliasdel(call, alias) if alias in call.module_data(Catalog).aliases else OK

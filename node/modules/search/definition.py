@@ -1,0 +1,124 @@
+"""What FT.CREATE says about an index. A definition is plain data and never changes."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from dataclasses import dataclass
+from functools import cached_property
+
+from shoal.node.modules.search.words import exact
+
+TEXT, TAG, NUMERIC, GEO, VECTOR, GEOSHAPE = b"TEXT", b"TAG", b"NUMERIC", b"GEO", b"VECTOR", b"GEOSHAPE"
+
+# The order of these three is that of their numbers in a snapshot.
+LANGUAGES = tuple(
+    b"english arabic basque catalan chinese danish dutch finnish french german greek hindi hungarian italian "
+    b"indonesian irish lithuanian nepali norwegian portuguese romanian russian spanish swedish tamil turkish "
+    b"armenian serbian yiddish".split()
+)
+ELEMENT_BYTES = {b"FLOAT32": 4, b"FLOAT64": 8, b"BFLOAT16": 2, b"FLOAT16": 2, b"INT8": 1, b"UINT8": 1}
+METRICS = (b"L2", b"IP", b"COSINE")
+
+INDEX_OPTIONS = (b"NOFREQS", b"NOFIELDS", b"NOOFFSETS", b"NOHL", b"MAXTEXTFIELDS", b"SKIPINITIALSCAN")
+TYPE_FLAGS = {
+    TEXT: (b"NOSTEM", b"WITHSUFFIXTRIE", b"INDEXEMPTY", b"INDEXMISSING"),
+    TAG: (b"CASESENSITIVE", b"WITHSUFFIXTRIE", b"INDEXEMPTY", b"INDEXMISSING"),
+    NUMERIC: (b"INDEXMISSING",),
+    GEO: (b"INDEXMISSING",),
+    VECTOR: (b"INDEXMISSING",),
+    GEOSHAPE: (b"FLAT", b"SPHERICAL", b"INDEXMISSING"),
+}
+COMMON_FLAGS = (b"SORTABLE", b"UNF", b"NOINDEX")
+DEFAULT_STOP_WORDS = frozenset(
+    b"a an and are as at be but by for if in into is it no not of on or such that the their then there these "
+    b"they this to was will with".split()
+)
+
+
+@dataclass(frozen=True)
+class VectorOptions:
+    algorithm: bytes
+    element: bytes
+    dimensions: int
+    metric: bytes
+    links: int = 16
+    """M, for HNSW."""
+    ef_construction: int = 200
+    ef_runtime: int = 10
+
+    @property
+    def blob_bytes(self) -> int:
+        return self.dimensions * ELEMENT_BYTES[self.element]
+
+    def arguments(self) -> list[bytes]:
+        words = [b"TYPE", self.element, b"DIM", b"%d" % self.dimensions, b"DISTANCE_METRIC", self.metric]
+        if self.algorithm == b"HNSW":
+            words += [b"M", b"%d" % self.links, b"EF_CONSTRUCTION", b"%d" % self.ef_construction]
+            words += [b"EF_RUNTIME", b"%d" % self.ef_runtime]
+        return [self.algorithm, b"%d" % len(words), *words]
+
+
+@dataclass(frozen=True)
+class Field:
+    name: bytes
+    """What queries call it."""
+    path: bytes
+    """The field of a hash, or a JSON path."""
+    kind: bytes
+    flags: frozenset[bytes] = frozenset()
+    weight: float = 1.0
+    separator: bytes = b""
+    vector: VectorOptions | None = None
+
+    def arguments(self) -> Iterator[bytes]:
+        yield from (self.path, b"AS", self.name, self.kind)
+        if self.vector:
+            yield from self.vector.arguments()
+        if self.kind == TEXT:
+            yield from (b"WEIGHT", exact(self.weight))
+        if self.separator:
+            yield from (b"SEPARATOR", self.separator)
+        if b"PHONETIC" in self.flags:
+            yield from (b"PHONETIC", b"dm:en")
+        yield from (flag for flag in TYPE_FLAGS[self.kind] + COMMON_FLAGS if flag in self.flags)
+
+
+@dataclass(frozen=True)
+class Definition:
+    name: bytes
+    fields: tuple[Field, ...]
+    is_json: bool = False
+    prefixes: tuple[bytes, ...] = (b"",)
+    options: frozenset[bytes] = frozenset()
+    filter: bytes | None = None
+    language: bytes = b"english"
+    language_field: bytes | None = None
+    score: float = 1.0
+    score_field: bytes | None = None
+    payload_field: bytes | None = None
+    own_stop_words: frozenset[bytes] | None = None
+
+    @cached_property
+    def by_name(self) -> dict[bytes, Field]:
+        return {field.name: field for field in self.fields}
+
+    @cached_property
+    def stop_words(self) -> frozenset[bytes]:
+        return DEFAULT_STOP_WORDS if self.own_stop_words is None else self.own_stop_words
+
+    def arguments(self) -> list[bytes]:
+        """Return the words after FT.CREATE that give an equal definition."""
+        words = [self.name, b"ON", b"JSON" if self.is_json else b"HASH"]
+        words += [b"PREFIX", b"%d" % len(self.prefixes), *self.prefixes, *sorted(self.options)]
+        words += [b"LANGUAGE", self.language, b"SCORE", exact(self.score)]
+        for keyword, word in (
+            (b"FILTER", self.filter),
+            (b"LANGUAGE_FIELD", self.language_field),
+            (b"SCORE_FIELD", self.score_field),
+            (b"PAYLOAD_FIELD", self.payload_field),
+        ):
+            if word is not None:
+                words += [keyword, word]
+        if self.own_stop_words is not None:
+            words += [b"STOPWORDS", b"%d" % len(self.own_stop_words), *sorted(self.own_stop_words)]
+        return [*words, b"SCHEMA", *(word for field in self.fields for word in field.arguments())]

@@ -1,0 +1,113 @@
+"""Vectors as the rows of one array, and exact search in it."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Any, TypeAlias
+
+import numpy as np
+from numpy.typing import NDArray
+
+from shoal.node.modules.search.index.parts import Ids
+
+Vector: TypeAlias = NDArray[np.floating[Any]]
+Neighbors: TypeAlias = tuple[Ids, Vector]
+"""Labels or ids, and their distances. The nearest comes first."""
+
+_MAX_SPARE_BYTES = 4 << 20
+_SCAN_BYTES = 32 << 20
+"""How much is scanned between two checks of the timeout."""
+_GATHER_BYTES = 256 << 10
+"""Scattered rows are copied in batches that fit the CPU's cache."""
+
+
+class Matrix:
+    """Each vector has a label. The rows are dense: the last one fills the place of one that is removed."""
+
+    def __init__(self, dimensions: int, dtype: type[np.floating[Any]], is_euclidean: bool) -> None:
+        self._is_euclidean = is_euclidean
+        self._vectors = np.empty((0, dimensions), dtype)
+        self._squares = np.empty(0, dtype)
+        self._labels: Ids = np.empty(0, np.int64)
+        self._rows: dict[int, int] = {}
+        self.row_bytes = dimensions * self._vectors.itemsize
+        self._rounding = (dimensions + 4) * float(np.finfo(dtype).eps)
+
+    def __len__(self) -> int:
+        return len(self._rows)
+
+    def add(self, label: int, vector: Vector) -> None:
+        row = len(self._rows)
+        if row == len(self._labels):
+            self._resize(row + self._spare_rows())
+        self._rows[label] = row
+        self._vectors[row], self._squares[row], self._labels[row] = vector, vector.dot(vector), label
+
+    def remove(self, label: int) -> None:
+        row, last = self._rows.pop(label), len(self._rows)
+        if row != last:
+            for column in (self._vectors, self._squares, self._labels):
+                column[row] = column[last]
+            self._rows[self._labels.item(row)] = row
+        if len(self._labels) > last + 2 * self._spare_rows():
+            self._resize(last + self._spare_rows())
+
+    def _spare_rows(self) -> int:
+        return 4 + min(len(self._rows) // 8, _MAX_SPARE_BYTES // self.row_bytes)
+
+    def _resize(self, rows: int) -> None:
+        """In place, so that the allocator can remap a large array instead of copying it. No view is kept."""
+        for column in (self._vectors, self._squares, self._labels):
+            column.resize((rows, *column.shape[1:]), refcheck=False)
+
+    def rows_of(self, labels: Ids) -> Ids:
+        return np.fromiter(map(self._rows.__getitem__, labels.tolist()), np.int64, len(labels))
+
+    def closest(self, query: Vector, count: int, rows: Ids | None, check: Callable[[], None]) -> Neighbors:
+        """Return at least the `count` nearest of these rows, or of all. `check` may raise a timeout."""
+        lowest, highest = self._bounds(query, rows, check)
+        limit = np.partition(highest, count - 1)[count - 1] if count < len(highest) else np.inf
+        near = (lowest <= limit).nonzero()[0]
+        return self.measured(query, near if rows is None else rows[near], check)
+
+    def within(self, query: Vector, radius: float, check: Callable[[], None]) -> Neighbors:
+        """Return at least the vectors within the radius."""
+        lowest, _ = self._bounds(query, None, check)
+        return self.measured(query, (lowest <= np.float64(radius) + self._rounding).nonzero()[0], check)
+
+    def measured(self, query: Vector, rows: Ids, check: Callable[[], None]) -> Neighbors:
+        if self._is_euclidean:
+            distances = self._each(rows, lambda batch: np.square(batch - query).sum(axis=1), check)
+        else:
+            distances = 1 - self._each(rows, lambda batch: batch.dot(query), check)
+        order = distances.argsort(kind="stable")
+        return self._labels[rows[order]], distances[order]
+
+    def _bounds(self, query: Vector, rows: Ids | None, check: Callable[[], None]) -> tuple[Vector, Vector]:
+        """Return a lower and an upper bound for each distance.
+
+        One product of the matrix is much faster than a difference for each row. But |a|² + |b|² - 2ab loses
+        digits where the vectors are long and close, so it only selects the rows that are then measured.
+        """
+        products = self._each(rows, lambda batch: batch.dot(query), check)
+        if not self._is_euclidean:
+            distances = 1 - products
+            return distances, distances
+        squares = (self._squares[: len(self)] if rows is None else self._squares[rows]) + query.dot(query)
+        estimates, errors = squares - 2 * products, squares * self._rounding
+        return estimates - errors, estimates + errors
+
+    def _each(
+        self, rows: Ids | None, compute: Callable[[Vector], Vector], check: Callable[[], None]
+    ) -> Vector:
+        count = len(self) if rows is None else len(rows)
+        step = 1 + (_SCAN_BYTES if rows is None else _GATHER_BYTES) // self.row_bytes
+        results = np.empty(count, self._vectors.dtype)
+        for start in range(0, count, step):
+            if start:
+                check()
+            batch = slice(start, min(start + step, count))
+            results[batch] = compute(
+                self._vectors[batch] if rows is None else self._vectors.take(rows[batch], 0)
+            )
+        return results

@@ -1,0 +1,208 @@
+"""`SearchIndex` follows the keys that a definition covers, and feeds one part for each field."""
+
+from __future__ import annotations
+
+from array import array
+from collections import Counter
+from dataclasses import dataclass
+
+import numpy as np
+
+from shoal.node.modules.json import api as json
+from shoal.node.modules.search.aggregation.expressions import parse_expression
+from shoal.node.modules.search.definition import GEO, NUMERIC, TAG, TEXT, Definition, Field
+from shoal.node.modules.search.documents import Document, IndexingError, as_document
+from shoal.node.modules.search.index.numbers import NumericIndex
+from shoal.node.modules.search.index.parts import (
+    BYTES_OVERHEAD,
+    Ids,
+    MissingValues,
+    Numbers,
+    Part,
+    SortValues,
+    grow_list,
+    grown,
+)
+from shoal.node.modules.search.index.places import PlaceIndex
+from shoal.node.modules.search.index.tags import TagIndex
+from shoal.node.modules.search.index.text import TextIndex
+from shoal.node.modules.search.index.vectors import VectorIndex
+from shoal.node.modules.search.words import to_number
+from shoal.plugin import CommandError, HashValue, KeyIndex, Value
+
+_DOCUMENT_BYTES = BYTES_OVERHEAD + 110
+
+
+@dataclass
+class Failures:
+    count: int = 0
+    last_reason: bytes = b"N/A"
+    last_key: bytes = b"N/A"
+
+
+class Scores:
+    """The score of each document, from SCORE_FIELD."""
+
+    def __init__(self, path: bytes, default: float) -> None:
+        self._path, self._default = path, default
+        self.values: Numbers = np.empty(0, np.float64)
+        self.memory = 0
+
+    def read(self, document: Document) -> float:
+        score = document.first(self._path)
+        score = to_number(score) if isinstance(score, bytes) else score
+        return score if score is not None and abs(score) < 1e30 else self._default
+
+    def put(self, id_: int, content: float | None) -> bool:
+        self.values[id_] = content or 0
+        return False
+
+    def grow(self, capacity: int) -> None:
+        self.values = grown(self.values, capacity)
+
+
+class SearchIndex(KeyIndex):
+    fills_in_background = True
+
+    def __init__(self, definition: Definition) -> None:
+        self.definition = definition
+        self.prefixes = definition.prefixes
+        self.types = (json.Document,) if definition.is_json else (HashValue,)
+        self.reads_existing_keys = b"SKIPINITIALSCAN" not in definition.options
+        self._filter = None if definition.filter is None else parse_expression(definition.filter)
+        self.failures: dict[bytes | None, Failures] = {}
+        """By the name of the field. None has the sum."""
+        self.uses: Counter[int] = Counter()
+        """The number of queries in each dialect."""
+        self.writes = 0
+        self._clear()
+
+    def _clear(self) -> None:
+        definition = self.definition
+        self.ids: dict[bytes, int] = {}
+        self.keys: list[bytes] = []
+        """By id. Those of free ids are not valid."""
+        self.ages: Ids = np.empty(0, np.int64)
+        """By id: the value of `writes` when the document last changed, or 0 for a free id. It breaks ties."""
+        self._free_ids = array("q")
+        self.key_bytes = 0
+        self.text = TextIndex(definition)
+        self.tags: dict[bytes, TagIndex] = {}
+        self.numbers: dict[bytes, NumericIndex] = {}
+        self.places: dict[bytes, PlaceIndex] = {}
+        self.vectors: dict[bytes, VectorIndex] = {}
+        self.sort_values: dict[bytes, SortValues] = {}
+        self.missing: dict[bytes, MissingValues] = {}
+        self.scores = (
+            None if definition.score_field is None else Scores(definition.score_field, definition.score)
+        )
+        self._add_fields(definition.fields)
+
+    def extend(self, definition: Definition) -> None:
+        """Adopt a definition with further fields. They are empty until each document is put again."""
+        added = definition.fields[len(self.definition.fields) :]
+        self.definition = definition
+        self._add_fields(added)
+
+    def _add_fields(self, fields: tuple[Field, ...]) -> None:
+        for field in fields:
+            name, is_searched = field.name, b"NOINDEX" not in field.flags
+            if field.kind == TEXT and is_searched:
+                self.text.add_field(field)
+            elif field.kind == TAG and is_searched:
+                self.tags[name] = TagIndex(field)
+            elif field.kind == NUMERIC and (is_searched or b"SORTABLE" in field.flags):
+                self.numbers[name] = NumericIndex(field)
+            elif field.kind == GEO and is_searched:
+                self.places[name] = PlaceIndex(field)
+            elif field.vector:
+                self.vectors[name] = VectorIndex(field, field.vector)
+            if b"SORTABLE" in field.flags and field.kind != NUMERIC:
+                self.sort_values[name] = SortValues(field)
+            if b"INDEXMISSING" in field.flags:
+                self.missing[name] = MissingValues(field)
+        self._parts: list[Part] = [self.text] if self.text.fields else []
+        for parts in (self.tags, self.numbers, self.places, self.vectors, self.sort_values, self.missing):
+            self._parts += parts.values()
+        if self.scores:
+            self._parts.append(self.scores)
+        if self.keys:
+            self._grow(len(self.keys))
+
+    def put(self, key: bytes, value: Value) -> None:
+        document = as_document(value)
+        if self._filter is not None and not self._passes_filter(key, document):
+            return self.remove(key)
+        try:
+            contents = [part.read(document) for part in self._parts]
+        except (IndexingError, CommandError) as error:  # a JSON path can exceed its limit of work
+            self._note_failure(key, error)
+            return self.remove(key)
+        id_ = self.ids.get(key)
+        has_changed = id_ is None
+        if id_ is None:
+            id_ = self._new_id(key)
+        for part, content in zip(self._parts, contents, strict=True):
+            has_changed |= part.put(id_, content)
+        if has_changed:
+            self.writes += 1
+            self.ages[id_] = self.writes
+        return None
+
+    def remove(self, key: bytes) -> None:
+        id_ = self.ids.pop(key, None)
+        if id_ is None:
+            return
+        if not self.ids:
+            self._clear()
+            return
+        for part in self._parts:
+            part.put(id_, None)
+        self.keys[id_], self.ages[id_] = b"", 0
+        self._free_ids.append(id_)
+        self.key_bytes -= _DOCUMENT_BYTES + len(key)
+
+    def memory_bytes(self) -> int:
+        total = self.key_bytes
+        for part in self._parts:
+            total += part.memory
+        return total
+
+    def pieces(self) -> list[object]:
+        return [self.ids, self.keys, *self._parts]
+
+    def all_ids(self) -> Ids:
+        return self.ages.nonzero()[0]
+
+    def _new_id(self, key: bytes) -> int:
+        if not self._free_ids:
+            used = len(self.keys)
+            self._grow(used + used // 8 + 16)
+            self._free_ids.extend(range(len(self.keys) - 1, used - 1, -1))
+        id_ = self.ids[key] = self._free_ids.pop()
+        self.keys[id_] = key
+        self.key_bytes += _DOCUMENT_BYTES + len(key)
+        return id_
+
+    def _grow(self, capacity: int) -> None:
+        grow_list(self.keys, capacity)
+        self.ages = grown(self.ages, capacity)
+        for part in self._parts:
+            part.grow(capacity)
+
+    def _passes_filter(self, key: bytes, document: Document) -> bool:
+        assert self._filter is not None
+        row = {}
+        for name in self._filter.names:
+            field = self.definition.by_name.get(name)
+            row[name] = key if name == b"__key" else document.first(field.path if field else name)
+        try:
+            return bool(self._filter.evaluate(row))
+        except CommandError:
+            return False
+
+    def _note_failure(self, key: bytes, error: Exception) -> None:
+        for name in (None, error.field.name) if isinstance(error, IndexingError) else (None,):
+            failures = self.failures.setdefault(name, Failures())
+            failures.count += 1
+            failures.last_reason, failures.last_key = str(error).encode(), key

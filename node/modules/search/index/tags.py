@@ -1,0 +1,60 @@
+"""The index of a TAG field."""
+
+from __future__ import annotations
+
+from shoal.node.modules.search.definition import Field
+from shoal.node.modules.search.documents import Document
+from shoal.node.modules.search.index.parts import BYTES_OVERHEAD, grow_list
+from shoal.node.modules.search.index.postings import Postings
+from shoal.node.modules.search.index.tokens import lowered
+
+Tags = bytes | tuple[bytes, ...]
+"""One tag needs no tuple."""
+
+
+class TagIndex:
+    def __init__(self, field: Field) -> None:
+        self.field = field
+        self.keeps_case = b"CASESENSITIVE" in field.flags
+        self._keeps_empty = b"INDEXEMPTY" in field.flags
+        self.postings = Postings(shift=0)
+        self._tags: list[Tags | None] = []
+        self._tag_bytes = 0
+        self.memory = 0
+
+    def read(self, document: Document) -> Tags | None:
+        tags, separator = document.tags(self.field), self.field.separator
+        if separator:
+            tags = [tag.strip() for text in tags for tag in text.split(separator)]
+        if len(tags) == 1:
+            tag = tags[0] if self.keeps_case else lowered(tags[0])
+            return tag if tag or self._keeps_empty else None
+        distinct = dict.fromkeys(tags if self.keeps_case else map(lowered, tags))
+        if not self._keeps_empty:
+            distinct.pop(b"", None)
+        return tuple(distinct) or None
+
+    def put(self, id_: int, content: Tags | None) -> bool:
+        old = self._tags[id_]
+        if old == content:
+            return False
+        self._tags[id_] = content
+        if old is not None:
+            self.postings.remove(id_, _entries(id_, old))
+            self._tag_bytes -= _size(old)
+        if content is not None:
+            self.postings.add(_entries(id_, content))
+            self._tag_bytes += _size(content)
+        self.memory = self._tag_bytes + self.postings.memory
+        return True
+
+    def grow(self, capacity: int) -> None:
+        grow_list(self._tags, capacity)
+
+
+def _entries(id_: int, tags: Tags) -> dict[bytes, int]:
+    return {tags: id_} if isinstance(tags, bytes) else dict.fromkeys(tags, id_)
+
+
+def _size(tags: Tags) -> int:
+    return 8 + BYTES_OVERHEAD + (len(tags) if isinstance(tags, bytes) else sum(map(_size, tags)))

@@ -1,0 +1,157 @@
+"""The index of all TEXT fields.
+
+An entry of a term has the document's id, a bit for each field that has the term, and its weighted frequency.
+Entries have no positions. Instead, the index keeps the words of each field in order, as one string. That
+string tells which entries to remove when the document changes, and a phrase is simply a part of it.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Sequence
+
+import numpy as np
+
+from shoal.node.modules.search.definition import LANGUAGES, Definition, Field
+from shoal.node.modules.search.documents import Document
+from shoal.node.modules.search.index.parts import BYTES_OVERHEAD, grow_list, grown
+from shoal.node.modules.search.index.postings import Postings
+from shoal.node.modules.search.index.tokens import split_words, stem_terms
+
+ID_SHIFT = 32
+FIELD_SHIFT = 16
+FIELD_BITS = 16
+"""Further fields share these bits. A query for one of them then checks the words."""
+MAX_FREQUENCY = (1 << FIELD_SHIFT) - 1
+
+BETWEEN_WORDS = b"\0"
+BETWEEN_VALUES = b"\1"
+"""A word of its own, which keeps a phrase within one element of a JSON array."""
+
+Content = tuple[bytes, list[bytes | None]]
+"""A document's language, and the words of each field."""
+
+
+def joined(words: Iterable[bytes]) -> bytes:
+    return BETWEEN_WORDS + BETWEEN_WORDS.join(words) + BETWEEN_WORDS
+
+
+class TextField:
+    def __init__(self, field: Field, number: int) -> None:
+        self.field = field
+        self.bit = 1 << (FIELD_SHIFT + number % FIELD_BITS)
+        self.weight = min(max(1, int(field.weight)), MAX_FREQUENCY)
+        self.is_stemmed = b"NOSTEM" not in field.flags
+        self.keeps_empty = b"INDEXEMPTY" in field.flags
+        self.words: list[bytes | None] = []
+        """By id, as `joined` returns them."""
+
+    def read(self, document: Document, stop_words: frozenset[bytes]) -> bytes | None:
+        words: list[bytes] = []
+        for text in document.strings(self.field):
+            if words:
+                words.append(BETWEEN_VALUES)
+            words += [word for word in split_words(text) if word not in stop_words]
+            if not text and self.keeps_empty:
+                words.append(b"")
+        return joined(words) if words else None
+
+
+class TextIndex:
+    def __init__(self, definition: Definition) -> None:
+        self._definition = definition
+        self.fields: dict[bytes, TextField] = {}
+        self.postings = Postings(ID_SHIFT)
+        self.languages: list[bytes | None] = []
+        self.lengths = np.empty(0, np.float64)
+        """By id: the sum of the frequencies of its words."""
+        self.top_frequencies = np.empty(0, np.float32)
+        self.total_length = 0
+        self._word_bytes = 0
+        self.memory = 0
+
+    def add_field(self, field: Field) -> None:
+        self.fields[field.name] = TextField(field, len(self.fields))
+
+    def read(self, document: Document) -> Content | None:
+        definition = self._definition
+        texts = [field.read(document, definition.stop_words) for field in self.fields.values()]
+        if not any(texts):
+            return None
+        language = definition.language
+        if definition.language_field is not None:
+            named = document.first(definition.language_field)
+            if isinstance(named, bytes) and named.lower() in LANGUAGES:
+                language = LANGUAGES[LANGUAGES.index(named.lower())]  # shared by all documents
+        return language, texts
+
+    def put(self, id_: int, content: Content | None) -> bool:
+        fields, old_language = self.fields.values(), self.languages[id_]
+        old = None if old_language is None else (old_language, [field.words[id_] for field in fields])
+        if old == content:
+            return False
+        if old is not None:
+            entries, length, _ = self._entries(id_, old)
+            self.postings.remove(id_, entries)
+            self.total_length -= length
+            self._word_bytes -= _size(old[1])
+        length = top_frequency = 0
+        if content is not None:
+            entries, length, top_frequency = self._entries(id_, content)
+            self.postings.add(entries)
+            self.total_length += length
+            self._word_bytes += _size(content[1])
+        self.languages[id_] = content[0] if content else None
+        for number, field in enumerate(fields):
+            field.words[id_] = content[1][number] if content else None
+        self.lengths[id_], self.top_frequencies[id_] = length, top_frequency
+        self.memory = self._word_bytes + self.postings.memory
+        return True
+
+    def _entries(self, id_: int, content: Content) -> tuple[dict[bytes, int], int, int]:
+        """Return a document's entries, its length, and the frequency of its most frequent term."""
+        entries: dict[bytes, int] = {}
+        blank, length, top_frequency = id_ << ID_SHIFT, 0, 0
+        for field, text in zip(self.fields.values(), content[1], strict=True):
+            if text is None:
+                continue
+            words = text[1:-1].split(BETWEEN_WORDS)
+            if BETWEEN_VALUES[0] in text:
+                words = [word for word in words if word != BETWEEN_VALUES]
+            length += len(words) * field.weight
+            stems = stem_terms(words, content[0]) if field.is_stemmed else []
+            for terms, weight in ((words, field.weight), (stems, max(1, field.weight // 5))):
+                first = blank | field.bit | weight
+                for term in terms:
+                    if term not in entries:
+                        entries[term] = first
+                    elif (frequency := (entries[term] & MAX_FREQUENCY) + weight) <= MAX_FREQUENCY:
+                        entries[term] = (entries[term] | field.bit) + weight
+                        top_frequency = max(top_frequency, frequency)
+                    else:
+                        entries[term] |= field.bit
+            top_frequency = max(top_frequency, field.weight)
+        return entries, length, top_frequency
+
+    def terms_by_position(self, id_: int, field: TextField) -> list[list[tuple[bytes, ...]]]:
+        """Return, for each value of a document's field, the terms at each position: a word and its stem."""
+        text, language = field.words[id_], self.languages[id_]
+        if text is None or language is None:
+            return []
+        return [
+            [
+                (word, *stem_terms([word], language)) if field.is_stemmed else (word,)
+                for word in value[1:-1].split(BETWEEN_WORDS)
+            ]
+            for value in text.split(BETWEEN_VALUES)
+        ]
+
+    def grow(self, capacity: int) -> None:
+        grow_list(self.languages, capacity)
+        for field in self.fields.values():
+            grow_list(field.words, capacity)
+        self.lengths = grown(self.lengths, capacity)
+        self.top_frequencies = grown(self.top_frequencies, capacity)
+
+
+def _size(texts: Sequence[bytes | None]) -> int:
+    return 20 + sum([8 if text is None else 8 + BYTES_OVERHEAD + len(text) for text in texts])

@@ -1,0 +1,154 @@
+"""Runs a query on this node's index. FT.SEARCH and FT.AGGREGATE both start here."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from dataclasses import dataclass
+
+import numpy as np
+
+from shoal.node.modules.search.catalog import Catalog
+from shoal.node.modules.search.declarations import DEFAULT_DIALECT, MAX_TIMEOUT, TIMEOUT
+from shoal.node.modules.search.definition import Definition
+from shoal.node.modules.search.index.matrix import Neighbors
+from shoal.node.modules.search.index.parts import NO_IDS, Ids, Mask
+from shoal.node.modules.search.index.search_index import SearchIndex
+from shoal.node.modules.search.options import Options
+from shoal.node.modules.search.query import steps
+from shoal.node.modules.search.query.nodes import And, Node, Similar
+from shoal.node.modules.search.query.parser import parse_query
+from shoal.node.modules.search.query.planner import Planner, query_vector
+from shoal.node.modules.search.query.scoring import Scorer, Scores
+from shoal.node.modules.search.words import shown
+from shoal.plugin import Call, CommandError
+
+_BATCH = 8192
+
+
+class Request:
+    """A parsed query, with the index that it names and the time that it may take."""
+
+    def __init__(self, call: Call, name: bytes, text: bytes, options: Options) -> None:
+        found = call.module_data(Catalog).find(name)
+        if found is None:
+            raise CommandError(f"{shown(name)}: no such index")
+        self.entry = found
+        self.definition: Definition = found.definition
+        self.dialect = options.dialect or DEFAULT_DIALECT(call)
+        stop_words = () if options.keeps_stop_words else self.definition.stop_words
+        query = parse_query(text, self.dialect, options.parameters, stop_words)
+        root = self.root = query.root
+        self.nearest = root if isinstance(root, Similar) and root.count is not None else None
+        self.distance_names = self._distance_names(query.similar) if query.similar else []
+        """KNN's is the last."""
+        wanted, limit = TIMEOUT(call) if options.timeout_ms is None else options.timeout_ms, MAX_TIMEOUT(call)
+        self.timeout_ms = min(wanted, limit) if wanted and limit else wanted or limit
+        self._clock = call.clock_ns
+        self.restart_clock()
+
+    def _distance_names(self, searches: list[Similar]) -> list[bytes]:
+        names = [search.alias for search in searches if search.alias is not None]
+        for name in names:
+            if name in self.definition.by_name:
+                raise CommandError(f"Property `{shown(name)}` already exists in schema")
+        if len(set(names)) < len(names):
+            raise CommandError("The name of a distance was specified more than once")
+        return names
+
+    def add_filters(self, filters: list[Node]) -> None:
+        """Let the query match only what these nodes match too."""
+        if self.nearest is not None:
+            among = self.nearest.filter
+            self.nearest.filter = And(filters if among is None else [among, *filters])
+        elif self.root is not None:
+            self.root = And([self.root, *filters])
+
+    def restart_clock(self) -> None:
+        self._deadline_ns = self._clock() + self.timeout_ms * 1_000_000
+
+    def check(self) -> None:
+        """Call this now and then during long work. The node serves nobody else meanwhile."""
+        if self._clock() > self._deadline_ns and self.timeout_ms:
+            raise CommandError("Timeout limit was reached")
+
+
+@dataclass(slots=True)
+class Matches:
+    index: SearchIndex
+    ids: Ids
+    scores: Scores
+    distances: dict[bytes, Neighbors]
+    """By the name of each vector search, the documents that it has found."""
+
+    def distances_of(self, name: bytes, ids: Ids) -> list[float | None]:
+        found, distances = self.distances.get(name) or (NO_IDS, NO_IDS)
+        return list(map(dict(zip(found.tolist(), distances.tolist(), strict=True)).get, ids.tolist()))
+
+
+def find_matches(call: Call, request: Request, options: Options, needs_scores: bool) -> Matches:
+    index = call.db.index_of(request.entry)
+    index.uses[request.dialect] += 1
+    scorer = options.scorer(index) if needs_scores else Scorer(index)
+    planner = Planner(index, options, scorer, request.check)
+    nearest, accept = request.nearest, _visibility(call, request, index)
+    node = request.root if nearest is None else nearest.filter
+    step = None if node is None else planner.plan(node)
+    if options.in_keys is not None and request.root is not None:
+        named = {index.ids[key] for key in options.in_keys if key in index.ids}
+        given = steps.Given(np.fromiter(named, np.int64), 0.0)
+        step = given if step is None else steps.Intersection([step, given], request.check)
+    if nearest is not None:
+        ids, _ = planner.distances[request.distance_names[-1]] = _nearest(request, index, step, accept)
+        scores = step.test(ids)[1] if step is not None and needs_scores else 0.0
+    else:
+        ids, scores = (step or steps.NOTHING).find()
+        if accept is not None:
+            mask = accept(ids)
+            ids, scores = ids[mask], steps.picked(scores, mask)
+    return Matches(index, ids, scorer.final(ids, scores), planner.distances)
+
+
+def _nearest(
+    request: Request, index: SearchIndex, among: steps.Step | None, accept: Callable[[Ids], Mask] | None
+) -> Neighbors:
+    node = request.nearest
+    assert node is not None
+    vectors = index.vectors.get(node.field)
+    query = None if vectors is None else query_vector(node, vectors.options)
+    if vectors is None or query is None or not node.count:
+        return NO_IDS, np.empty(0)
+    effort = int(node.settings.get(b"ef_runtime", vectors.options.ef_runtime))
+    ids = None if among is None else among.find()[0]
+    return vectors.nearest(query, node.count, effort, ids, accept, request.check)
+
+
+def key_test(call: Call) -> Callable[[bytes], bool] | None:
+    """Return whether a key may be in a result, or None if all may.
+
+    An index also lists keys that have expired, that are in a slot on its way here, or that the client may not
+    read.
+    """
+    allows, db, now_ms = call.key_filter(), call.db, call.now_ms
+    if not db.may_have_expired_keys():
+        return allows
+
+    def is_visible(key: bytes) -> bool:
+        expiry = db.expiry(key)  # `peek` would delete the key, and so change the index during the query
+        return (expiry is None or expiry > now_ms) and (allows is None or allows(key))
+
+    return is_visible
+
+
+def _visibility(call: Call, request: Request, index: SearchIndex) -> Callable[[Ids], Mask] | None:
+    is_visible = key_test(call)
+    if is_visible is None:
+        return None
+
+    def accept(ids: Ids) -> Mask:
+        results: list[bool] = []
+        for start in range(0, len(ids), _BATCH):
+            request.check()
+            results += map(is_visible, map(index.keys.__getitem__, ids[start : start + _BATCH].tolist()))
+        return np.array(results, np.bool_)
+
+    return accept

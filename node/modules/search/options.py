@@ -1,0 +1,130 @@
+"""The options that FT.SEARCH and FT.AGGREGATE share."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping, Sequence
+from typing import Any
+
+from shoal.node.modules.search.definition import LANGUAGES
+from shoal.node.modules.search.query.scoring import SCORERS, Bm25, Scorer
+from shoal.node.modules.search.words import Words, bad_arguments, shown, to_count, unsupported
+from shoal.plugin import CommandError
+
+MAX_DIALECT = 4
+MAX_RESULTS = 1_000_000
+
+Readers = Mapping[bytes, Callable[[Any, Words], None]]
+"""For each keyword, the method that reads its arguments."""
+
+_UNSUPPORTED = (b"EXPLAINSCORE", b"EXPANDER", b"PAYLOAD", b"SUMMARIZE", b"HIGHLIGHT", b"FORMAT")
+
+
+class Options:
+    """The attributes of the class are the defaults."""
+
+    dialect: int | None = None
+    timeout_ms: int | None = None
+    parameters: Mapping[bytes, bytes] = {}
+    scorer: type[Scorer] = Bm25
+    language: bytes | None = None
+    is_verbatim = False
+    keeps_stop_words = False
+    slop = -1
+    in_order = False
+    in_fields: frozenset[bytes] | None = None
+    in_keys: Sequence[bytes] | None = None
+
+    def read(self, words: Words, readers: Readers, switches: Mapping[bytes, str]) -> None:
+        """Read all words. `switches` names the attribute that each keyword without arguments turns on."""
+        while keyword := words.keyword():
+            if reader := readers.get(keyword):
+                reader(self, words)
+            elif keyword in switches:
+                setattr(self, switches[keyword], True)
+            elif keyword in _UNSUPPORTED:
+                raise unsupported(keyword)
+            else:
+                word, position = shown(words.previous()), words.position
+                raise CommandError(f"Unknown argument `{word}` at position {position} for <main>")
+
+    def read_dialect(self, words: Words) -> None:
+        self.dialect = to_count(words.take("DIALECT"))
+        if not self.dialect or self.dialect > MAX_DIALECT:
+            raise CommandError(f"DIALECT requires a non negative integer >=1 and <= {MAX_DIALECT}")
+
+    def read_timeout(self, words: Words) -> None:
+        self.timeout_ms = to_count(words.take("TIMEOUT"))
+        if self.timeout_ms is None:
+            raise CommandError("TIMEOUT requires a non negative integer")
+
+    def read_parameters(self, words: Words) -> None:
+        pairs = words.counted("PARAMS")
+        if self.parameters:
+            raise CommandError("Multiple PARAMS are not allowed. Parameters can be defined only once")
+        if not pairs or len(pairs) % 2:
+            raise CommandError("Parameters must be specified in PARAM VALUE pairs")
+        self.parameters = parameters = {}
+        for name, value in zip(pairs[::2], pairs[1::2], strict=True):
+            if name in parameters:
+                raise CommandError(f"Duplicate parameter `{shown(name)}`")
+            parameters[name] = value
+
+    def read_scorer(self, words: Words) -> None:
+        name = words.take("SCORER")
+        if name not in SCORERS:
+            is_known = name in (b"HAMMING", b"BM25STD.NORM")
+            raise unsupported(name) if is_known else CommandError(f"No such scorer {shown(name)}")
+        self.scorer = SCORERS[name]
+
+    def read_language(self, words: Words) -> None:
+        self.language = words.take("LANGUAGE").lower()
+        if self.language not in LANGUAGES:
+            raise CommandError("No such language")
+        if self.language == b"chinese":
+            raise unsupported(b"LANGUAGE chinese")
+
+    def read_slop(self, words: Words) -> None:
+        self.slop = -1 if words.skip(b"-1") else words.count("SLOP")
+
+    def read_in_fields(self, words: Words) -> None:
+        self.in_fields = frozenset(words.counted("INFIELDS")) or None
+
+    def read_in_keys(self, words: Words) -> None:
+        self.in_keys = words.counted("INKEYS")
+
+
+COMMON_READERS: Readers = {
+    b"DIALECT": Options.read_dialect,
+    b"TIMEOUT": Options.read_timeout,
+    b"PARAMS": Options.read_parameters,
+    b"SCORER": Options.read_scorer,
+    b"LANGUAGE": Options.read_language,
+    b"SLOP": Options.read_slop,
+    b"INFIELDS": Options.read_in_fields,
+    b"INKEYS": Options.read_in_keys,
+}
+COMMON_SWITCHES = {b"VERBATIM": "is_verbatim", b"NOSTOPWORDS": "keeps_stop_words", b"INORDER": "in_order"}
+
+
+def read_limit(words: Words) -> tuple[int, int]:
+    """Return the offset and the count."""
+    if len(words) < 2:
+        raise CommandError("LIMIT requires two arguments")
+    offset, count = to_count(words.take("LIMIT")), to_count(words.take("LIMIT"))
+    if offset is None or count is None:
+        raise CommandError("LIMIT needs two numeric arguments")
+    return offset, count
+
+
+def read_aliased(words: Words, option: str) -> list[tuple[bytes, bytes]]:
+    """Read a counted list of `path [AS name]`. Returns each path and name."""
+    paths, result = words.counted(option), list[tuple[bytes, bytes]]()
+    remaining = iter(paths)
+    for path in remaining:
+        if not result or path not in (b"AS", b"as"):
+            result.append((path, path))
+        elif (name := next(remaining, None)) is None:
+            raise bad_arguments(option, "AS must be followed by a name")
+        else:
+            result[-1] = result[-1][0], name
+    return result

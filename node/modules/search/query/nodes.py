@@ -1,0 +1,118 @@
+"""The tree of a parsed query. Parameters are already replaced by their values."""
+
+from __future__ import annotations
+
+import dataclasses
+from dataclasses import dataclass
+from typing import Literal, TypeAlias
+
+Fields: TypeAlias = tuple[bytes, ...] | None
+"""The TEXT fields to search, or None for all."""
+
+
+class Node:
+    """Attributes such as `=>{$weight: 2}` override these defaults."""
+
+    weight = 1.0
+    slop: int | None = None
+    in_order: bool | None = None
+
+
+class Everything(Node):
+    pass
+
+
+@dataclass
+class Word(Node):
+    text: bytes
+    fields: Fields
+
+
+@dataclass
+class Phrase(Node):
+    words: list[bytes]
+    fields: Fields
+
+
+@dataclass
+class Pattern(Node):
+    """Stands for several words or tags."""
+
+    kind: Literal["PREFIX", "SUFFIX", "INFIX", "WILDCARD", "FUZZY"]
+    text: bytes
+    fields: Fields = None
+    distance: int = 0
+
+
+@dataclass
+class Tags(Node):
+    field: bytes
+    values: list[bytes | Pattern]
+
+
+@dataclass
+class Range(Node):
+    field: bytes
+    low: float
+    high: float
+    excludes_low: bool = False
+    excludes_high: bool = False
+
+
+@dataclass
+class Circle(Node):
+    field: bytes
+    center: tuple[float, float]
+    radius: float
+    unit: bytes
+
+
+@dataclass
+class Missing(Node):
+    field: bytes
+
+
+@dataclass
+class And(Node):
+    children: list[Node]
+
+
+@dataclass
+class Or(Node):
+    children: list[Node]
+
+
+@dataclass
+class Not(Node):
+    child: Node
+
+
+@dataclass
+class Maybe(Node):
+    """Matches everything, and raises the score of what its child matches."""
+
+    child: Node
+
+
+@dataclass
+class Similar(Node):
+    """KNN, which is always the root, or VECTOR_RANGE."""
+
+    field: bytes
+    parameter: bytes
+    blob: bytes
+    count: int | None = None
+    """K, or None for a range."""
+    radius: float = 0.0
+    filter: Node | None = None
+    alias: bytes | None = None
+    """The name under which a reply has the distance."""
+    settings: dict[bytes, bytes] = dataclasses.field(default_factory=dict)
+
+
+@dataclass
+class Query:
+    root: Node | None
+    """None if the query is empty, or has only stop words."""
+    similar: list[Similar]
+    """All its vector searches."""

@@ -1,0 +1,319 @@
+"""Parses a query. The dialects differ in how their operators bind.
+
+    Query              Dialect 1            Dialect 2 and later
+    a b | c d          (a b) | (c d)        (a b) | (c d)
+    (a) (b) | (c)      a (b | c)            (a b) | c
+    -a b               -(a b)               (-a) b
+    @f:a b | c         @f:((a b) | c)       ((@f:a) b) | c
+
+A method returns None for a part that has only stop words. Such a part is left out.
+"""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Container, Mapping
+
+from shoal.node.modules.search.index.places import METERS, is_on_earth
+from shoal.node.modules.search.index.tokens import lowered, split_words, unescaped
+from shoal.node.modules.search.query.nodes import (
+    And,
+    Circle,
+    Everything,
+    Fields,
+    Maybe,
+    Missing,
+    Node,
+    Not,
+    Or,
+    Pattern,
+    Phrase,
+    Query,
+    Range,
+    Similar,
+    Tags,
+    Word,
+)
+from shoal.node.modules.search.query.scanner import AT, COMPARISONS, DOLLAR, END, Scanner
+from shoal.node.modules.search.words import shown, to_count, to_number, unsupported
+from shoal.plugin import CommandError
+
+MAX_DEPTH = 128
+
+_CLOSERS = frozenset((END, b")", b"|"))
+_SHAPE_RELATIONS = (b"WITHIN", b"CONTAINS", b"INTERSECTS", b"DISJOINT")
+_VECTOR_SETTINGS = (b"ef_runtime", b"epsilon", b"hybrid_policy", b"batch_size")
+
+
+def parse_query(
+    text: bytes, dialect: int, parameters: Mapping[bytes, bytes], stop_words: Container[bytes]
+) -> Query:
+    return _Parser(text, dialect, parameters, stop_words).query()
+
+
+def circle(field: bytes, longitude: float, latitude: float, radius: float, unit: bytes) -> Circle:
+    if unit.lower() not in METERS:
+        raise CommandError("Invalid GeoFilter unit")
+    if not is_on_earth(longitude, latitude):
+        raise CommandError("Invalid GeoFilter lat/lon")
+    if radius <= 0:
+        raise CommandError("Invalid GeoFilter radius")
+    return Circle(field, (longitude, latitude), radius, unit.lower())
+
+
+class _Parser(Scanner):
+    def __init__(
+        self, text: bytes, dialect: int, parameters: Mapping[bytes, bytes], stop_words: Container[bytes]
+    ) -> None:
+        super().__init__(text, dialect, parameters)
+        self._stop_words = stop_words
+        self._similar: list[Similar] = []
+        self._depth = 0
+
+    def query(self) -> Query:
+        root: Node | None = None
+        if self._skip_star():
+            root = self._nearest(None) if self._is_at_nearest() else Everything()
+        elif self.token is not END and self.dialect == 1:
+            root = self._sequence_1(None, ())
+        elif self.token is not END:
+            root = self._unit(None)
+            root = self._nearest(root) if self._is_at_nearest() else self._union(root, None)
+        if self.token is not END:
+            raise self.error()
+        return Query(root, self._similar)
+
+    def _skip_star(self) -> bool:
+        """A star is the whole query or the whole filter of KNN. Dialect 2 allows parentheses around it."""
+        opened = 0
+        while self.dialect > 1 and self.ahead(opened) == b"(":
+            opened += 1
+        if self.ahead(opened) != b"*":
+            return False
+        for symbol in (*[b"("] * opened, b"*", *[b")"] * opened):
+            self.expect(symbol)
+        return True
+
+    # --- operators ---------------------------------------------------------------------------------
+
+    def _union(self, first: Node | None, fields: Fields) -> Node | None:
+        """Parse the rest of an expression of dialect 2."""
+        alternatives, units = [], [first]
+        while True:
+            while self.token not in _CLOSERS:
+                units.append(self._unit(fields))
+            alternatives.append(_combined(And, units))
+            if not self.skip(b"|"):
+                return _combined(Or, alternatives)
+            units = [self._unit(fields)]
+
+    def _sequence_1(self, fields: Fields, enders: tuple[bytes, ...]) -> Node | None:
+        units = [self._union_1(fields)]
+        while self.token not in _CLOSERS and self.token[:1] not in enders:
+            units.append(self._union_1(fields))
+        return _combined(And, units)
+
+    def _union_1(self, fields: Fields) -> Node | None:
+        alternatives = [self._unit(fields)]
+        while self.skip(b"|"):
+            alternatives.append(self._unit(fields))
+        return _combined(Or, alternatives)
+
+    def _unit(self, fields: Fields) -> Node | None:
+        """Parse an operand with its prefixes and attributes."""
+        self._depth += 1
+        if self._depth > MAX_DEPTH:
+            raise CommandError(f"The query is nested deeper than {MAX_DEPTH} levels")
+        token = self.token
+        if token[0] == AT:
+            node = self._field_query(fields)
+        elif self.skip(b"("):
+            is_first = self.dialect == 1
+            node = self._sequence_1(fields, ()) if is_first else self._union(self._unit(fields), fields)
+            self.expect(b")")
+        elif token == b"-" or token == b"~":
+            self.take()
+            enders = (b"-", b"~", b'"') if token == b"-" else (b"~",)
+            child = self._sequence_1(fields, enders) if self.dialect == 1 else self._unit(fields)
+            node = child and (Not(child) if token == b"-" else Maybe(child))
+        else:
+            node = self._text(fields)
+        while self.token == b"=>" and self.ahead(1) == b"{":
+            self._attributes(node)
+        self._depth -= 1
+        return node
+
+    # --- text --------------------------------------------------------------------------------------
+
+    def _text(self, fields: Fields) -> Node | None:
+        if self.is_at_word():
+            if self.dialect == 1:
+                words = []
+                while self.is_at_word():
+                    words.append(self._word(fields))
+                return _combined(And, words)
+            if self.ahead(1) == b"(" and self.token.lower() == b"ismissing":
+                return self._missing()
+            return self._word(fields)
+        if self.token == b"%":
+            return self._fuzzy(fields)
+        if (text := self.quoted()) is not None:
+            words_in_order = [word for word in split_words(text) if word not in self._stop_words]
+            return Phrase(words_in_order if text else [b""], fields)
+        if pattern := self.pattern(fields):
+            return pattern
+        raise self.error()
+
+    def _word(self, fields: Fields) -> Word | None:
+        is_parameter = self.token[0] == DOLLAR
+        text = lowered(self.word())
+        return None if text in self._stop_words and not is_parameter else Word(text, fields)
+
+    def _fuzzy(self, fields: Fields) -> Pattern:
+        distance = 0
+        while distance < 3 and self.skip(b"%"):
+            distance += 1
+        text = self.word()
+        for _ in range(distance):
+            self.expect(b"%")
+        return Pattern("FUZZY", text, fields, distance)
+
+    def _missing(self) -> Missing:
+        self.take()
+        self.expect(b"(")
+        field = self.field()
+        self.expect(b")")
+        return Missing(field)
+
+    # --- fields ------------------------------------------------------------------------------------
+
+    def _field_query(self, outer: Fields) -> Node | None:
+        if outer is not None and self.dialect > 1:
+            raise self.error()
+        names = [self.field()]
+        if self.token in COMPARISONS:
+            return self._comparison(names[0])
+        while self.skip(b"|"):
+            names.append(self.word())
+        self.expect(b":")
+        if len(names) == 1 and self.skip(b"{"):
+            return self._tags(names[0])
+        if len(names) == 1 and self.skip(b"["):
+            node = self._bracket(names[0])
+            self.expect(b"]")
+            return node
+        fields = tuple(name for name in names if outer is None or name in outer)
+        return self._union_1(fields) if self.dialect == 1 else self._unit(fields)
+
+    def _tags(self, field: bytes) -> Tags:
+        values = [self._tag()]
+        while self.skip(b"|"):
+            values.append(self._tag())
+        self.expect(b"}")
+        return Tags(field, values)
+
+    def _tag(self) -> bytes | Pattern:
+        if self.is_at_word():
+            text = self.word()
+            while self.token != b"}" and self.is_at_word():
+                text += b" " + self.word()
+            return text
+        if self.dialect > 1 and (quoted := self.quoted()) is not None:
+            return unescaped(quoted)
+        if pattern := self.pattern(None):
+            return pattern
+        raise self.error()
+
+    def _comparison(self, field: bytes) -> Node:
+        operator, number = self.take(), self.number()
+        if operator[:1] == b"<":
+            return Range(field, -math.inf, number, excludes_high=operator == b"<")
+        if operator[:1] == b">":
+            return Range(field, number, math.inf, excludes_low=operator == b">")
+        return Range(field, number, number) if operator == b"==" else Not(Range(field, number, number))
+
+    def _bracket(self, field: bytes) -> Node:
+        keyword = self.token.upper()
+        if keyword in _SHAPE_RELATIONS:
+            raise unsupported(b"GEOSHAPE")
+        if keyword == b"VECTOR_RANGE" and self.dialect > 1:
+            self.take()
+            radius = self.number()
+            self._similar.append(Similar(field, *self.parameter(), radius=radius))
+            return self._similar[-1]
+        excludes_low, low = self.skip(b"("), self.number("Bad lower range")
+        if self.token == b"]" and self.dialect > 1 and not excludes_low:
+            return Range(field, low, low)
+        excludes_high, high = self.skip(b"("), self.number("Bad upper range")
+        if self.token == b"]":
+            return Range(field, low, high, excludes_low, excludes_high)
+        return circle(field, low, high, self.number(), self.word())
+
+    # --- vectors and attributes --------------------------------------------------------------------
+
+    def _is_at_nearest(self) -> bool:
+        return self.token == b"=>" and self.dialect > 1
+
+    def _nearest(self, among: Node | None) -> Similar:
+        self.expect(b"=>")
+        self.expect(b"[")
+        if self.token.upper() != b"KNN":
+            raise self.error("Syntax error: Expecting Vector Similarity command")
+        self.take()
+        if self.token[0] != DOLLAR and to_count(self.token) is None:
+            raise self.error()
+        text = self.word()
+        if (count := to_count(text)) is None:
+            raise CommandError(f"Invalid numeric value ({shown(text)}) for K")
+        node = Similar(self.field(), *self.parameter(), count=count, filter=among)
+        while not self.skip(b"]"):
+            name, value = self.word().lower(), self.word()
+            if name == b"as":
+                node.alias = value
+            else:
+                node.settings[name] = value
+        if self.token == b"=>":
+            self._attributes(node)
+        node.alias = node.alias or b"__%s_score" % node.field
+        self._similar.append(node)
+        return node
+
+    def _attributes(self, node: Node | None) -> None:
+        self.expect(b"=>")
+        self.expect(b"{")
+        while self.token[0] == DOLLAR:
+            name = self.take()[1:]
+            self.expect(b":")
+            _set_attribute(node or Node(), name, self.word())
+            if not self.skip(b";"):
+                break
+        self.expect(b"}")
+
+
+def _combined(kind: type[And] | type[Or], nodes: list[Node | None] | list[Word | None]) -> Node | None:
+    if len(nodes) == 1:
+        return nodes[0]
+    children: list[Node] = [node for node in nodes if node is not None]
+    return kind(children) if len(children) > 1 else children[0] if children else None
+
+
+def _set_attribute(node: Node, name: bytes, text: bytes) -> None:
+    key, number = name.lower(), to_number(text)
+    switch = {b"true": True, b"1": True, b"false": False, b"0": False}.get(text.lower())
+    if key == b"weight" and number is not None and 0 <= number < 1e30:
+        node.weight = number
+    elif key == b"slop" and number is not None and number.is_integer() and number >= -1:
+        node.slop = int(number)
+    elif key == b"inorder" and switch is not None:
+        node.in_order = switch
+    elif key == b"phonetic" and switch is not None:
+        if switch:
+            raise unsupported(b"PHONETIC")
+    elif key in (b"weight", b"slop", b"inorder", b"phonetic"):
+        raise CommandError(f"Invalid value ({shown(text)}) for `{shown(name)}`")
+    elif key == b"yield_distance_as" and isinstance(node, Similar):
+        node.alias = text
+    elif key in _VECTOR_SETTINGS and isinstance(node, Similar):
+        node.settings[key] = text
+    else:
+        raise CommandError(f"Invalid attribute {shown(name)}")

@@ -1,0 +1,303 @@
+"""Turns the tree of a query into steps on one index. A field that the index lacks matches nothing."""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Callable, Sequence
+from typing import Any
+
+from shoal.node.modules.search.definition import VectorOptions
+from shoal.node.modules.search.index.matrix import Neighbors, Vector
+from shoal.node.modules.search.index.parts import Ids
+from shoal.node.modules.search.index.places import METERS
+from shoal.node.modules.search.index.postings import Postings
+from shoal.node.modules.search.index.search_index import SearchIndex
+from shoal.node.modules.search.index.text import FIELD_BITS, TextField, joined
+from shoal.node.modules.search.index.tokens import STEM_MARK, lowered, stemmer
+from shoal.node.modules.search.index.vectors import to_vector
+from shoal.node.modules.search.options import Options
+from shoal.node.modules.search.query import nodes, steps
+from shoal.node.modules.search.query.patterns import matching_terms
+from shoal.node.modules.search.query.proximity import are_close
+from shoal.node.modules.search.query.scoring import Scorer, Scores
+from shoal.node.modules.search.query.steps import NOTHING, Step
+from shoal.node.modules.search.words import shown, to_count, to_number, unsupported
+from shoal.plugin import CommandError
+
+_MAX_SINGLE_TERMS = 4
+_NEEDS_INDEXEMPTY = "Use `INDEXEMPTY` in field creation in order to index and query for empty strings"
+
+
+def expansions(word: bytes, language: bytes) -> list[bytes]:
+    """Return the terms that a word finds: itself, the words with its stem, and that stem as a word."""
+    stem = stemmer(language)(word)
+    return [word, STEM_MARK + stem] if stem == word else [word, STEM_MARK + stem, stem]
+
+
+def query_vector(node: nodes.Similar, options: VectorOptions) -> Vector:
+    """Check a vector search against its field, and return its vector."""
+    for name, text in node.settings.items():
+        _check_setting(node, options.algorithm, name, text)
+    if node.radius < 0:
+        reason = f"negative radius ({node.radius:g}) given in a range query"
+    elif len(node.blob) != options.blob_bytes:
+        size, expected = len(node.blob), options.blob_bytes
+        reason = f"query vector blob size ({size}) does not match index's expected size ({expected})."
+    elif (vector := to_vector(options, node.blob)) is None:
+        reason = "query vector has an element that is not a number, or too large"
+    else:
+        return vector
+    raise CommandError(f"Error parsing vector similarity query: {reason}")
+
+
+def _check_setting(node: nodes.Similar, algorithm: bytes, name: bytes, text: bytes) -> None:
+    """Only EF_RUNTIME has an effect. The others choose among strategies that give the same result."""
+    is_range, is_hybrid = node.count is None, name in (b"hybrid_policy", b"batch_size")
+    if is_hybrid and node.filter is None:
+        reason = "hybrid query attributes were sent for a non-hybrid query"
+    elif name == b"epsilon" and algorithm == b"HNSW" and not is_range:
+        reason = "range query attributes were sent for a non-range query"
+    elif not is_hybrid and (algorithm != b"HNSW" or name != (b"epsilon" if is_range else b"ef_runtime")):
+        reason = "Invalid option"
+    elif name == b"hybrid_policy":
+        reason = "" if text.lower() in (b"batches", b"adhoc_bf") else "invalid hybrid policy was given"
+    else:
+        value = to_number(text) if is_range else to_count(text)
+        reason = "" if value is not None and value > 0 else "Invalid value was given"
+    if reason:
+        raise CommandError(f"Error parsing vector similarity parameters: {reason}")
+
+
+class Planner:
+    def __init__(self, index: SearchIndex, options: Options, scorer: Scorer, check: steps.Check) -> None:
+        self._index, self._options, self._scorer, self._check = index, options, scorer, check
+        self._is_verbatim = options.is_verbatim
+        self.distances: dict[bytes, Neighbors] = {}
+        """What each VECTOR_RANGE with an alias has found."""
+
+    def plan(self, node: nodes.Node) -> Step:
+        step: Step = _PLANS[type(node)](self, node)
+        return step if node.weight == 1 else steps.Weighted(step, node.weight)
+
+    # --- operators ---------------------------------------------------------------------------------
+
+    def _everything(self, node: nodes.Everything) -> Step:
+        return steps.All(self._index, self._scorer.everything)
+
+    def _children(self, node: nodes.And | nodes.Or) -> list[Step]:
+        children = []
+        for child in node.children:
+            self._check()
+            children.append(self.plan(child))
+        return children
+
+    def _and(self, node: nodes.And) -> Step:
+        step = steps.Intersection(self._children(node), self._check)
+        slop = self._options.slop if node.slop is None else node.slop
+        in_order = self._options.in_order if node.in_order is None else node.in_order
+        return self._close_together(node, step, slop, in_order) if slop >= 0 or in_order else step
+
+    def _or(self, node: nodes.Or) -> Step:
+        return self._union([child for child in self._children(node) if child.estimate])
+
+    def _union(self, children: list[Step]) -> Step:
+        if len(children) > 1:
+            return steps.Union(children, self._scorer.add, self._check)
+        return children[0] if children else NOTHING
+
+    def _plan_verbatim(self, node: nodes.Node) -> Step:
+        """As in Redis, the words after `-` and `~` are not stemmed."""
+        was_verbatim, self._is_verbatim = self._is_verbatim, True
+        step = self.plan(node)
+        self._is_verbatim = was_verbatim
+        return step
+
+    def _not(self, node: nodes.Not) -> Step:
+        child = self._plan_verbatim(node.child)
+        return steps.Predicate(
+            len(self._index.ids), self._index.all_ids, lambda ids: ~child.test(ids)[0], 0.0
+        )
+
+    def _maybe(self, node: nodes.Maybe) -> Step:
+        child = self._plan_verbatim(node.child)
+
+        def scores(ids: Ids) -> Scores:
+            mask, found = child.test(ids)
+            return steps.matching_only(found, mask)
+
+        return steps.All(self._index, scores)
+
+    # --- text --------------------------------------------------------------------------------------
+
+    def _text_fields(self, names: nodes.Fields) -> Sequence[TextField]:
+        fields, allowed = self._index.text.fields, self._options.in_fields
+        if names is None and allowed is None:
+            return list(fields.values())
+        wanted = fields if names is None else dict.fromkeys(names)
+        return [fields[name] for name in wanted if name in fields and (allowed is None or name in allowed)]
+
+    def _terms_of(self, node: nodes.Word | nodes.Pattern, fields: Sequence[TextField]) -> list[bytes]:
+        if isinstance(node, nodes.Pattern):
+            return matching_terms(node, lowered(node.text), self._index.text.postings, self._check)
+        if self._is_verbatim or not node.text:
+            return [node.text]
+        if not any(field.is_stemmed for field in fields):
+            return [node.text]
+        return expansions(node.text, self._options.language or self._index.definition.language)
+
+    def _word(self, node: nodes.Word | nodes.Pattern) -> Step:
+        fields = self._text_fields(node.fields)
+        return self._in_fields(self._terms_of(node, fields), fields)
+
+    def _in_fields(self, terms: list[bytes], fields: Sequence[TextField]) -> Step:
+        text = self._index.text
+        if not fields:
+            return NOTHING
+        if terms == [b""] and not any(field.keeps_empty for field in fields):
+            raise CommandError(_NEEDS_INDEXEMPTY)
+        if len(fields) == len(text.fields):
+            return self._any_term(text.postings, terms, 0)
+        step = self._any_term(text.postings, terms, sum({field.bit for field in fields}))
+        if len(text.fields) <= FIELD_BITS:
+            return step
+        return self._with_positions(step, [set(terms)], fields, math.inf, in_order=False)
+
+    def _any_term(self, postings: Postings, terms: list[bytes], field_bits: int) -> Step:
+        present = [term for term in terms if term in postings.lists]
+        if len(present) > _MAX_SINGLE_TERMS:
+            return steps.Terms(postings, present, field_bits, self._scorer)
+        return self._union([steps.Term(postings, term, field_bits, self._scorer) for term in present])
+
+    def _phrase(self, node: nodes.Phrase) -> Step:
+        fields = self._text_fields(node.fields)
+        words = [self._in_fields([word], fields) for word in node.words]
+        if len(words) < 2:
+            return words[0] if words else NOTHING
+        self._require_offsets()
+        phrase, columns = joined(node.words), [field.words for field in fields]
+
+        def have_phrase(ids: list[int]) -> list[bool]:
+            found = [[(column[id_] or b"").find(phrase) >= 0 for id_ in ids] for column in columns]
+            return found[0] if len(found) == 1 else list(map(any, zip(*found, strict=True)))
+
+        return steps.Verified(steps.Intersection(words, self._check), have_phrase, self._check)
+
+    def _close_together(self, node: nodes.And, step: Step, slop: int, in_order: bool) -> Step:
+        """Only words and their alternatives have a position."""
+        places = [terms for child in node.children for terms in self._places(child)]
+        if len(places) < 2:
+            return step
+        self._require_offsets()
+        return self._with_positions(
+            step, places, self._text_fields(None), math.inf if slop < 0 else slop, in_order
+        )
+
+    def _places(self, node: nodes.Node) -> list[set[bytes]]:
+        """Return the terms that may stand at each of the node's positions."""
+        if isinstance(node, nodes.Word | nodes.Pattern):
+            return [set(self._terms_of(node, self._text_fields(node.fields)))]
+        if isinstance(node, nodes.Phrase):
+            return [{word} for word in node.words]
+        if isinstance(node, nodes.And | nodes.Or):
+            places = [self._places(child) for child in node.children]
+            flat = [terms for each in places for terms in each]
+            return flat if isinstance(node, nodes.And) else [set().union(*flat)] if all(places) else []
+        return []
+
+    def _with_positions(
+        self, step: Step, places: list[set[bytes]], fields: Sequence[TextField], slop: float, in_order: bool
+    ) -> Step:
+        text, check = self._index.text, self._check
+
+        def matches(id_: int) -> bool:
+            for value in (value for field in fields for value in text.terms_by_position(id_, field)):
+                positions = []
+                for terms in places:
+                    check()
+                    positions.append([at for at, found in enumerate(value) if not terms.isdisjoint(found)])
+                if are_close(positions, slop, in_order):
+                    return True
+            return False
+
+        return steps.Verified(step, lambda ids: list(map(matches, ids)), check)
+
+    def _require_offsets(self) -> None:
+        if b"NOOFFSETS" in self._index.definition.options:
+            raise unsupported(b"A search by position in an index with NOOFFSETS")
+
+    # --- other fields ------------------------------------------------------------------------------
+
+    def _tags(self, node: nodes.Tags) -> Step:
+        index = self._index.tags.get(node.field)
+        if index is None:
+            return NOTHING
+        terms: list[bytes] = []
+        for value in node.values:
+            text = value if isinstance(value, bytes) else value.text
+            text = text if index.keeps_case else lowered(text)
+            if isinstance(value, nodes.Pattern):
+                terms += matching_terms(value, text, index.postings, self._check)
+            elif text or b"INDEXEMPTY" in index.field.flags:
+                terms.append(text)
+            else:
+                raise CommandError(_NEEDS_INDEXEMPTY)
+        return self._any_term(index.postings, list(dict.fromkeys(terms)) if len(terms) > 1 else terms, 0)
+
+    def _range(self, node: nodes.Range) -> Step:
+        index = self._index.numbers.get(node.field)
+        low = math.nextafter(node.low, math.inf) if node.excludes_low else node.low
+        high = math.nextafter(node.high, -math.inf) if node.excludes_high else node.high
+        if node.low == node.high and (node.excludes_low or node.excludes_high):
+            return NOTHING
+        if index is None or low > high or b"NOINDEX" in index.field.flags:
+            return NOTHING
+        return steps.Between(index, low, high, self._scorer.plain)
+
+    def _circle(self, node: nodes.Circle) -> Step:
+        index = self._index.places.get(node.field)
+        if index is None:
+            return NOTHING
+        meters = node.radius * METERS[node.unit]
+        spans = list(index.spans_around(node.center, meters))
+        return steps.Predicate(
+            sum(map(index.pairs.count, spans)),
+            lambda: index.ids_in(spans),
+            lambda ids: index.are_within(ids, node.center, meters),
+            self._scorer.plain,
+        )
+
+    def _missing(self, node: nodes.Missing) -> Step:
+        index = self._index.missing.get(node.field)
+        if index is None:
+            if node.field not in self._index.definition.by_name:
+                raise CommandError(f"Field not found: {shown(node.field)}")
+            raise CommandError(
+                f"'ismissing' requires field '{shown(node.field)}' to be defined with 'INDEXMISSING'"
+            )
+        return steps.Predicate(index.count, lambda: index.is_missing.nonzero()[0], index.is_missing.take, 0.0)
+
+    def _vector_range(self, node: nodes.Similar) -> Step:
+        index = self._index.vectors.get(node.field)
+        if index is None:
+            return NOTHING
+        found = index.within(query_vector(node, index.options), node.radius, self._check)
+        if node.alias is not None:
+            self.distances[node.alias] = found
+        return steps.Given(found[0], 0.0)
+
+
+_PLANS: dict[type[nodes.Node], Callable[[Planner, Any], Step]] = {
+    nodes.Everything: Planner._everything,
+    nodes.And: Planner._and,
+    nodes.Or: Planner._or,
+    nodes.Not: Planner._not,
+    nodes.Maybe: Planner._maybe,
+    nodes.Word: Planner._word,
+    nodes.Pattern: Planner._word,
+    nodes.Phrase: Planner._phrase,
+    nodes.Tags: Planner._tags,
+    nodes.Range: Planner._range,
+    nodes.Circle: Planner._circle,
+    nodes.Missing: Planner._missing,
+    nodes.Similar: Planner._vector_range,
+}

@@ -1,0 +1,163 @@
+"""Cuts a query into tokens, and reads its values: words, numbers and parameters.
+
+A token is the bytes that it has in the query, and its first byte tells its kind. As in Redis, punctuation
+that means nothing only separates words.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Mapping
+
+from shoal.node.modules.search.index.tokens import unescaped
+from shoal.node.modules.search.query.nodes import Fields, Pattern
+from shoal.node.modules.search.words import shown, to_number
+from shoal.plugin import CommandError
+
+MAX_QUERY_BYTES = 1 << 20
+MAX_TOKENS = 50_000
+END = b" "
+
+_TERM = rb"(?:[\w\x80-\xff]++|\\[\s!-/:-@\[-`{-~])++"
+_NUMBER = rb"[+-]?\d*+\.\d++(?:[eE][+-]?\d++)?|[+-]\d++(?:[eE][+-]?\d++)?|\d++[eE][+-]\d++|[+-](?i:inf)\b"
+_DOUBLE_QUOTED = rb'"(?:[^"\\]++|\\.)*+"'
+_SINGLE_QUOTED = rb"'(?:[^'\\]++|\\.)*+'"
+_SYMBOLS = rb"=>|[|(){}\[\]:;~*%\"-]"
+_TOKENS_1 = re.compile(
+    rb"[@$]%s|\*?(?:%s|%s)\*?|%s|%s" % (_TERM, _NUMBER, _TERM, _DOUBLE_QUOTED, _SYMBOLS), re.DOTALL
+)
+_TOKENS_2 = re.compile(
+    rb"@%s|w%s|\*?(?:%s|\$?%s|%s|%s)\*?|%s|[!=]=|[<>]=?"
+    % (_TERM, _SINGLE_QUOTED, _NUMBER, _TERM, _DOUBLE_QUOTED, _SINGLE_QUOTED, _SYMBOLS),
+    re.DOTALL,
+)
+
+COMPARISONS = frozenset((b"==", b"!=", b"<", b"<=", b">", b">="))
+SYMBOLS = frozenset((END, b"=>", *b'| ( ) { } [ ] : ; ~ * % " -'.split())) | COMPARISONS
+AT, DOLLAR, STAR = b"@$*"
+QUOTES = b"\"'"
+
+
+class Scanner:
+    """`token` is the next one."""
+
+    def __init__(self, text: bytes, dialect: int, parameters: Mapping[bytes, bytes]) -> None:
+        if len(text) > MAX_QUERY_BYTES:
+            raise CommandError(f"The query is longer than {MAX_QUERY_BYTES} bytes")
+        self._source, self._parameters = text, parameters
+        self.dialect = dialect
+        self._pattern = _TOKENS_1 if dialect == 1 else _TOKENS_2
+        tokens: list[bytes] = self._pattern.findall(text)
+        if len(tokens) > MAX_TOKENS:
+            raise CommandError(f"The query has more than {MAX_TOKENS} tokens")
+        self._tokens = [*tokens, END, END]
+        self._position = 0
+        self.token = self._tokens[0]
+
+    def take(self) -> bytes:
+        token = self.token
+        if token is END:
+            raise self.error()
+        self._position += 1
+        self.token = self._tokens[self._position]
+        return token
+
+    def skip(self, symbol: bytes) -> bool:
+        if self.token != symbol:
+            return False
+        self._position += 1
+        self.token = self._tokens[self._position]
+        return True
+
+    def expect(self, symbol: bytes) -> None:
+        if self.token != symbol:
+            raise self.error()
+        self._position += 1
+        self.token = self._tokens[self._position]
+
+    def ahead(self, count: int) -> bytes:
+        """Return the token that comes so many after `token`."""
+        return self._tokens[self._position + count]
+
+    def error(self, reason: str = "Syntax error") -> CommandError:
+        """Describe the next token as Redis does: with its offset, and the last word up to there."""
+        offset, near = 0, b""
+        for _, match in zip(range(self._position + 1), self._pattern.finditer(self._source), strict=False):
+            offset = match.start()
+            if match[0] not in SYMBOLS:
+                near = match[0].lstrip(b"@$").strip(b"*\"'")
+        return CommandError(f"{reason} at offset {offset} near {shown(near)}")
+
+    def is_at_word(self) -> bool:
+        """Whether the next token is a plain word, a number or a parameter."""
+        token = self.token
+        return token not in SYMBOLS and token[0] not in b"@*\"'" and not _is_marked(token)
+
+    def word(self) -> bytes:
+        if not self.is_at_word():
+            raise self.error()
+        return self._value(self.take())
+
+    def field(self) -> bytes:
+        if self.token[0] != AT:
+            raise self.error()
+        return unescaped(self.take()[1:])
+
+    def parameter(self) -> tuple[bytes, bytes]:
+        """Read `$name`, and return the name and its value."""
+        if self.token[0] != DOLLAR:
+            raise self.error()
+        return self.token[1:], self.word()
+
+    def number(self, complaint: str = "Invalid numeric value") -> float:
+        sign = 1
+        while self.skip(b"-"):
+            sign = -sign
+        if self.token[0] == DOLLAR:
+            text = self.word()
+            if (number := to_number(text)) is None:
+                raise CommandError(f"{complaint}: {shown(text)}")
+        elif (number := to_number(self.token)) is None:
+            raise self.error()
+        else:
+            self.take()
+        return sign * number
+
+    def quoted(self) -> bytes | None:
+        """Read a quoted string if one is next. The result still has its escapes."""
+        token = self.token
+        return self.take()[1:-1] if len(token) > 1 and token[0] in QUOTES and token[-1] != STAR else None
+
+    def pattern(self, fields: Fields) -> Pattern | None:
+        """Read `a*`, `*a`, `*a*` or `w'a?'` if one is next."""
+        token = self.token
+        if token in SYMBOLS or token[0] == AT:
+            return None
+        if token.startswith(b"w'"):
+            text = self.take()[2:-1]
+            return Pattern("WILDCARD", self._value(text) if text.startswith(b"$") else text, fields)
+        leads, trails = token[0] == STAR, _ends_with_star(token)
+        if not leads and not trails:
+            return None
+        body = self.take()[leads : len(token) - trails]
+        text = unescaped(body[1:-1]) if body[0] in QUOTES else self._value(body)
+        return Pattern("PREFIX" if not leads else "INFIX" if trails else "SUFFIX", text, fields)
+
+    def _value(self, token: bytes) -> bytes:
+        if token[0] != DOLLAR:
+            return unescaped(token)
+        if self.dialect == 1:
+            raise self.error()
+        value = self._parameters.get(token[1:])
+        if value is None:
+            raise CommandError(f"No such parameter `{shown(token[1:])}`")
+        return value
+
+
+def _is_marked(token: bytes) -> bool:
+    return token[-1] in b"*'" and (token.startswith(b"w'") or _ends_with_star(token))
+
+
+def _ends_with_star(token: bytes) -> bool:
+    """The star is part of the word if an odd number of backslashes stands before it."""
+    return token[-1] == STAR and (len(token) - len(token[:-1].rstrip(b"\\"))) % 2 == 1

@@ -1,0 +1,131 @@
+"""The scorers. Each computes the scores of many documents at once."""
+
+from __future__ import annotations
+
+import math
+from typing import Any, TypeAlias
+
+import numpy as np
+
+from shoal.node.modules.search.index.parts import Ids, Numbers
+from shoal.node.modules.search.index.search_index import SearchIndex
+
+Scores: TypeAlias = Numbers | float
+"""One for each id, or one for all."""
+
+_K1 = 1.2
+
+
+class Scorer:
+    """DOCSCORE, which ignores the query. Queries that need no scores use it too."""
+
+    counts_terms = False
+    plain = 0.0
+    """The score of a match that is not a term, such as a range."""
+    add: np.ufunc = np.add
+    """Combines the scores of alternatives."""
+
+    def __init__(self, index: SearchIndex) -> None:
+        self.index = index
+
+    def rarity(self, documents: int) -> float:
+        """Return the IDF of a term that so many documents have."""
+        return 1.0
+
+    def term(self, ids: Ids, frequencies: Any, rarities: Scores) -> Scores:
+        return 0.0
+
+    def everything(self, ids: Ids) -> Scores:
+        return self.term(ids, 1, 1.0)
+
+    def final(self, ids: Ids, scores: Scores) -> Scores:
+        return self.document_scores(ids)
+
+    def document_scores(self, ids: Ids) -> Scores:
+        return self.index.definition.score if self.index.scores is None else self.index.scores.values[ids]
+
+    def average_length(self) -> float:
+        return self.index.text.total_length / max(len(self.index.ids), 1)
+
+
+class Bm25(Scorer):
+    counts_terms = True
+
+    def rarity(self, documents: int) -> float:
+        return math.log(1 + (len(self.index.ids) - documents + 0.5) / (documents + 0.5))
+
+    def term(self, ids: Ids, frequencies: Any, rarities: Scores) -> Scores:
+        average = self.average_length()
+        relative = self.index.text.lengths[ids] * (_K1 * 0.75 / average) if average else _K1 * 0.75
+        scores: Scores = frequencies * (rarities * (_K1 + 1)) / (relative + (frequencies + _K1 * 0.25))
+        return scores
+
+    def final(self, ids: Ids, scores: Scores) -> Scores:
+        factors = self.document_scores(ids)
+        return scores if type(factors) is float and factors == 1 else scores * factors
+
+
+class Bm25Tanh(Bm25):
+    def final(self, ids: Ids, scores: Scores) -> Scores:
+        return np.tanh(super().final(ids, scores) / 4)
+
+
+class TfIdf(Scorer):
+    counts_terms = True
+    plain = 1.0
+
+    def rarity(self, documents: int) -> float:
+        return math.floor(math.log2(1 + len(self.index.ids) / documents))
+
+    def term(self, ids: Ids, frequencies: Any, rarities: Scores) -> Scores:
+        scores: Scores = frequencies * rarities * 1.0
+        return scores
+
+    def final(self, ids: Ids, scores: Scores) -> Scores:
+        divisors = np.maximum(self.divisors()[ids], 1.0) if self.index.text.fields else 1.0
+        return scores * self.document_scores(ids) / divisors
+
+    def divisors(self) -> Any:
+        return self.index.text.top_frequencies
+
+
+class TfIdfByLength(TfIdf):
+    def divisors(self) -> Any:
+        return self.index.text.lengths
+
+
+class FirstBm25(TfIdf):
+    """What Redis calls BM25. It ignores the length of the document."""
+
+    def __init__(self, index: SearchIndex) -> None:
+        super().__init__(index)
+        self._saturation = float(np.float32(_K1)) * (0.5 + 0.5 * self.average_length())
+        self.plain = 1 / (1 + self._saturation)
+
+    def term(self, ids: Ids, frequencies: Any, rarities: Scores) -> Scores:
+        scores: Scores = rarities * frequencies / (frequencies + self._saturation)
+        return scores
+
+    def final(self, ids: Ids, scores: Scores) -> Scores:
+        return scores * self.document_scores(ids)
+
+
+class DisMax(TfIdf):
+    add = np.maximum
+
+    def rarity(self, documents: int) -> float:
+        return 1.0
+
+    def final(self, ids: Ids, scores: Scores) -> Scores:
+        return scores
+
+
+SCORERS: dict[bytes, type[Scorer]] = {
+    b"BM25STD": Bm25,
+    b"BM25STD.TANH": Bm25Tanh,
+    b"BM25": FirstBm25,
+    b"TFIDF": TfIdf,
+    b"TFIDF.DOCNORM": TfIdfByLength,
+    b"DISMAX": DisMax,
+    b"DOCSCORE": Scorer,
+}

@@ -1,0 +1,278 @@
+"""The steps of a plan.
+
+A step can `find` all documents that match it, or `test` given ones. An intersection lets its smallest child
+find, and the others test the result. So a query costs what its most selective part costs, whatever the size
+of the index.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from typing import Any, TypeAlias
+
+import numpy as np
+
+from shoal.node.modules.search.index.numbers import NumericIndex
+from shoal.node.modules.search.index.parts import NO_IDS, Ids, Mask
+from shoal.node.modules.search.index.postings import Postings
+from shoal.node.modules.search.index.search_index import SearchIndex
+from shoal.node.modules.search.index.text import MAX_FREQUENCY
+from shoal.node.modules.search.query.scoring import Scorer, Scores
+
+Found: TypeAlias = tuple[Ids, Scores]
+"""Distinct ids, in any order."""
+Tested: TypeAlias = tuple[Mask, Scores]
+"""Which of the ids match. The scores of the others mean nothing."""
+Check: TypeAlias = Callable[[], None]
+"""Raises an error if the query's time is up."""
+
+_BATCH = 4096
+_MAX_UNMERGED = 4_000_000
+
+
+class Step:
+    """Matches nothing. A subclass overrides `find`, and `test` if it can do better than this."""
+
+    estimate = 0
+    """At least the number of documents that match."""
+
+    def find(self) -> Found:
+        return NO_IDS, 0.0
+
+    def test(self, ids: Ids) -> Tested:
+        found, scores = self.find()
+        mask, places = locate(ids, found)
+        return mask, picked(scores, places) if len(found) else 0.0
+
+
+NOTHING = Step()
+
+
+def picked(scores: Scores, selection: Any) -> Scores:
+    return scores[selection] if isinstance(scores, np.ndarray) else scores
+
+
+def matching_only(scores: Any, mask: Mask) -> Scores:
+    """Give the documents that do not match a score of 0."""
+    return scores * mask if isinstance(scores, np.ndarray) or scores else 0.0
+
+
+def locate(ids: Ids, among: Ids) -> tuple[Mask, Ids]:
+    """Return whether each id is among the others, and if so where."""
+    if not len(among):
+        return np.zeros(len(ids), np.bool_), NO_IDS
+    order = among.argsort()
+    places = order.take(among[order].searchsorted(ids), mode="clip")
+    return among[places] == ids, places
+
+
+def merged(ids: Ids, scores: Scores, add: np.ufunc) -> Found:
+    """Combine the scores of equal ids."""
+    if len(ids) < 2:
+        return ids, scores
+    order = ids.argsort(kind="stable")
+    ids = ids[order]
+    is_first = np.empty(len(ids), np.bool_)
+    is_first[0] = True
+    np.not_equal(ids[1:], ids[:-1], out=is_first[1:])
+    starts = is_first.nonzero()[0]
+    if isinstance(scores, np.ndarray):
+        return ids[starts], add.reduceat(scores[order], starts)
+    return ids[starts], scores and add.reduceat(np.full(len(ids), scores), starts)
+
+
+class Given(Step):
+    """Documents that are known when the plan is made."""
+
+    def __init__(self, ids: Ids, score: float) -> None:
+        self._ids, self._score, self.estimate = ids, score, len(ids)
+
+    def find(self) -> Found:
+        return self._ids, self._score
+
+
+class Term(Step):
+    """A tag, or a word in the fields that have a bit in `field_bits`. With 0, it may be in any."""
+
+    def __init__(self, postings: Postings, term: bytes, field_bits: int, scorer: Scorer) -> None:
+        self._postings, self._term, self._field_bits, self._scorer = postings, term, field_bits, scorer
+        self.estimate = postings.count(term)
+
+    def find(self) -> Found:
+        entries, shift = self._postings.entries(self._term), self._postings.shift
+        if self._field_bits:
+            entries = entries[(entries & self._field_bits).astype(np.bool_)]
+        ids = entries >> shift if shift else entries
+        return ids, self._scores(ids, entries)
+
+    def test(self, ids: Ids) -> Tested:
+        entries, shift = self._postings.entries_at(self._term, ids), self._postings.shift
+        mask = (entries >> shift if shift else entries) == ids
+        if self._field_bits:
+            mask &= (entries & self._field_bits).astype(np.bool_)
+        return mask, self._scores(ids, entries)
+
+    def _scores(self, ids: Ids, entries: Ids) -> Scores:
+        scorer = self._scorer
+        if not scorer.counts_terms:
+            return 0.0
+        frequencies = (entries & MAX_FREQUENCY).astype(np.float64) if self._postings.shift else 1.0
+        return scorer.term(ids, frequencies, scorer.rarity(self.estimate))
+
+
+class Terms(Step):
+    """Any of many terms. It gives the same result as a `Union` of them, in fewer calls."""
+
+    def __init__(self, postings: Postings, terms: Sequence[bytes], field_bits: int, scorer: Scorer) -> None:
+        self._postings, self._terms, self._field_bits, self._scorer = postings, terms, field_bits, scorer
+        self._counts = list(map(postings.count, terms))
+        self.estimate = sum(self._counts)
+
+    def find(self) -> Found:
+        postings, scorer = self._postings, self._scorer
+        entries = np.frombuffer(b"".join(map(postings.packed, self._terms)), np.int64)
+        ids = entries >> postings.shift
+        scores: Scores = 0.0
+        if scorer.counts_terms:
+            rarities = np.fromiter(map(scorer.rarity, self._counts), np.float64).repeat(self._counts)
+            scores = scorer.term(ids, entries & MAX_FREQUENCY if postings.shift else 1.0, rarities)
+        if self._field_bits:
+            mask = (entries & self._field_bits).astype(np.bool_)
+            ids, scores = ids[mask], picked(scores, mask)
+        return merged(ids, scores, scorer.add)
+
+
+class Between(Step):
+    def __init__(self, numbers: NumericIndex, low: float, high: float, score: float) -> None:
+        self._numbers, self._low, self._high, self._score = numbers, low, high, score
+        self._span = numbers.pairs.span(low, high)
+        self.estimate = numbers.pairs.count(self._span)
+
+    def find(self) -> Found:
+        ids = self._numbers.pairs.ids(self._span)
+        return np.unique(ids) if self._numbers.several else ids, self._score
+
+    def test(self, ids: Ids) -> Tested:
+        return self._numbers.have_between(ids, self._low, self._high), self._score
+
+
+class Predicate(Step):
+    """Tests documents with a function. To find, it tests the `candidates`."""
+
+    def __init__(
+        self, estimate: int, candidates: Callable[[], Ids], test: Callable[[Ids], Mask], score: float
+    ) -> None:
+        self.estimate, self._candidates, self._test, self._score = estimate, candidates, test, score
+
+    def find(self) -> Found:
+        ids = self._candidates()
+        return ids[self._test(ids)], self._score
+
+    def test(self, ids: Ids) -> Tested:
+        return self._test(ids), self._score
+
+
+class All(Step):
+    def __init__(self, index: SearchIndex, scores: Callable[[Ids], Scores]) -> None:
+        self._index, self._scores, self.estimate = index, scores, len(index.ids)
+
+    def find(self) -> Found:
+        ids = self._index.all_ids()
+        return ids, self._scores(ids)
+
+    def test(self, ids: Ids) -> Tested:
+        return np.ones(len(ids), np.bool_), self._scores(ids)
+
+
+class Intersection(Step):
+    def __init__(self, children: list[Step], check: Check) -> None:
+        self._children = sorted(children, key=lambda child: child.estimate)
+        self._check, self.estimate = check, self._children[0].estimate
+
+    def find(self) -> Found:
+        ids, scores = self._children[0].find()
+        for child in self._children[1:]:
+            if not len(ids):
+                break
+            self._check()
+            mask, more = child.test(ids)
+            ids, scores = ids[mask], picked(scores + more, mask)
+        return ids, scores
+
+    def test(self, ids: Ids) -> Tested:
+        mask, scores = self._children[0].test(ids)
+        for child in self._children[1:]:
+            self._check()
+            matches, more = child.test(ids)
+            mask, scores = mask & matches, scores + more
+        return mask, scores
+
+
+class Union(Step):
+    def __init__(self, children: list[Step], add: np.ufunc, check: Check) -> None:
+        self._children, self._add, self._check = children, add, check
+        self.estimate = sum([child.estimate for child in children])
+
+    def find(self) -> Found:
+        found, unmerged = [], 0
+        for child in self._children:
+            self._check()
+            found.append(child.find())
+            unmerged += len(found[-1][0])
+            if unmerged > _MAX_UNMERGED:
+                found, unmerged = [self._merged(found)], 0
+        return self._merged(found)
+
+    def _merged(self, found: list[Found]) -> Found:
+        ids = np.concatenate([ids for ids, _ in found])
+        if all(type(scores) is float and not scores for _, scores in found):
+            return merged(ids, 0.0, self._add)
+        spread = [each if isinstance(each, np.ndarray) else np.full(len(ids), each) for ids, each in found]
+        return merged(ids, np.concatenate(spread), self._add)
+
+    def test(self, ids: Ids) -> Tested:
+        mask, scores = self._children[0].test(ids)
+        scores = matching_only(scores, mask)
+        for child in self._children[1:]:
+            self._check()
+            matches, more = child.test(ids)
+            mask, more = mask | matches, matching_only(more, matches)
+            scores = self._add(scores, more) if isinstance(more, np.ndarray) else scores
+        return mask, scores
+
+
+class Weighted(Step):
+    def __init__(self, child: Step, weight: float) -> None:
+        self._child, self._weight, self.estimate = child, weight, child.estimate
+
+    def find(self) -> Found:
+        ids, scores = self._child.find()
+        return ids, scores * self._weight
+
+    def test(self, ids: Ids) -> Tested:
+        mask, scores = self._child.test(ids)
+        return mask, scores * self._weight
+
+
+class Verified(Step):
+    """Keeps those matches of its child that `verify` accepts. That is for checks of the words' order."""
+
+    def __init__(self, child: Step, verify: Callable[[list[int]], list[bool]], check: Check) -> None:
+        self._child, self._verify, self._check, self.estimate = child, verify, check, child.estimate
+
+    def find(self) -> Found:
+        ids, scores = self._child.find()
+        mask = self._verified(ids)
+        return ids[mask], picked(scores, mask)
+
+    def test(self, ids: Ids) -> Tested:
+        mask, scores = self._child.test(ids)
+        mask[mask.nonzero()] = self._verified(ids[mask])
+        return mask, scores
+
+    def _verified(self, ids: Ids) -> Mask:
+        results: list[bool] = []
+        for start in range(0, len(ids), _BATCH):
+            self._check()
+            results += self._verify(ids[start : start + _BATCH].tolist())
+        return np.array(results, np.bool_)

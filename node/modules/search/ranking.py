@@ -1,0 +1,41 @@
+"""Picks the first few of many matches, without sorting them all. Among equals, the older document wins."""
+
+from __future__ import annotations
+
+import heapq
+from collections.abc import Sequence
+from typing import Any
+
+import numpy as np
+
+from shoal.node.modules.search.index.parts import Ids, Numbers
+
+_SORTED_WHOLE = 128
+
+
+def first_by_number(numbers: Numbers | None, ages: Ids, count: int) -> Ids:
+    """Return the positions of the `count` lowest numbers, in order. NaN is last. With None, all are equal."""
+    if len(ages) <= max(count, _SORTED_WHOLE):
+        return (ages.argsort() if numbers is None else np.lexsort((ages, numbers)))[:count]
+    if numbers is None:
+        kept = ages.argpartition(count - 1)[:count]
+        return kept[ages[kept].argsort()]
+    partitioned = numbers.copy()
+    partitioned.partition(count - 1)
+    last = partitioned[count - 1]
+    kept = (numbers <= last).nonzero()[0] if last == last else np.arange(len(ages))
+    if len(kept) > count + _SORTED_WHOLE:
+        is_better = numbers[kept] < last if last == last else ~np.isnan(numbers)
+        better, equal = kept[is_better], kept[~is_better]
+        kept = np.concatenate((better, equal[first_by_number(None, ages[equal], count - len(better))]))
+    return kept[np.lexsort((ages[kept], numbers[kept]))[:count]]
+
+
+def first_by_value(values: Sequence[Any], ages: Ids, count: int, is_descending: bool) -> Ids:
+    """Like `first_by_number`, for strings. None is last in both directions."""
+    by_age = ages.argsort().tolist()
+    present = [position for position in by_age if values[position] is not None]
+    first = (heapq.nlargest if is_descending else heapq.nsmallest)(count, present, key=values.__getitem__)
+    if len(first) < count:
+        first += [position for position in by_age if values[position] is None][: count - len(first)]
+    return np.array(first, np.int64)

@@ -1,0 +1,294 @@
+"""FT.SEARCH. Each shard finds its best rows, and the node that was asked merges them into one page."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Any, TypeAlias
+
+import numpy as np
+
+from shoal.node.modules.search.definition import NUMERIC
+from shoal.node.modules.search.documents import read_document, stored_document
+from shoal.node.modules.search.index.parts import Ids
+from shoal.node.modules.search.matching import Matches, Request, find_matches
+from shoal.node.modules.search.options import (
+    COMMON_READERS,
+    COMMON_SWITCHES,
+    MAX_RESULTS,
+    Options,
+    Readers,
+    read_aliased,
+    read_limit,
+)
+from shoal.node.modules.search.query.nodes import Node, Range
+from shoal.node.modules.search.query.parser import circle
+from shoal.node.modules.search.ranking import first_by_number, first_by_value
+from shoal.node.modules.search.words import Words, exact, rounded, shown, to_number
+from shoal.plugin import Call, CommandError, Reply
+
+Part: TypeAlias = list[Any]
+"""What one shard has found: the number of its matches, and its best rows in order."""
+Row: TypeAlias = Sequence[Any]
+KEY, SCORE, SORT_VALUE, AGE, DISTANCE, PAYLOAD, CONTENT = range(7)
+"""The columns of a row. `CONTENT` has alternating names and values."""
+
+_ROWS_PER_CHECK = 64
+
+
+class SearchOptions(Options):
+    offset, limit = 0, 10
+    sort_by: bytes | None = None
+    is_descending = False
+    returned: list[tuple[bytes, bytes]] | None = None
+    """Each path and its name, or None for the whole document."""
+    filters: tuple[Node, ...] = ()
+    no_content = with_scores = with_payloads = with_sort_keys = with_count = False
+
+    def read_limit(self, words: Words) -> None:
+        self.offset, self.limit = read_limit(words)
+        if max(self.limit, self.offset) > MAX_RESULTS:
+            raise CommandError(
+                f"{'LIMIT' if self.limit > MAX_RESULTS else 'OFFSET'} exceeds maximum of {MAX_RESULTS}"
+            )
+
+    def read_sort(self, words: Words) -> None:
+        if not words:
+            raise CommandError("Bad SORTBY arguments")
+        if self.sort_by is not None:
+            raise CommandError("Multiple SORTBY steps are not allowed")
+        self.sort_by = words.take("SORTBY").removeprefix(b"@")
+        self.is_descending = not words.skip(b"ASC") and words.skip(b"DESC")
+
+    def read_returned(self, words: Words) -> None:
+        self.returned = (self.returned or []) + read_aliased(words, "RETURN")
+        self.no_content |= not self.returned
+
+    def read_filter(self, words: Words) -> None:
+        field, low, high = words.take("FILTER"), words.take("FILTER"), words.take("FILTER")
+        lowest, highest = to_number(low.removeprefix(b"(")), to_number(high.removeprefix(b"("))
+        if lowest is None or highest is None:
+            raise CommandError(
+                f"Bad lower range: {shown(low)}" if lowest is None else f"Bad upper range: {shown(high)}"
+            )
+        self.filters += (Range(field, lowest, highest, low.startswith(b"("), high.startswith(b"(")),)
+
+    def read_geo_filter(self, words: Words) -> None:
+        field, (longitude, latitude, radius) = words.take("GEOFILTER"), map(words.number, ["GEOFILTER"] * 3)
+        self.filters += (circle(field, longitude, latitude, radius, words.take("GEOFILTER")),)
+
+
+_READERS: Readers = {
+    **COMMON_READERS,
+    b"LIMIT": SearchOptions.read_limit,
+    b"SORTBY": SearchOptions.read_sort,
+    b"RETURN": SearchOptions.read_returned,
+    b"FILTER": SearchOptions.read_filter,
+    b"GEOFILTER": SearchOptions.read_geo_filter,
+}
+_SWITCHES = {
+    **COMMON_SWITCHES,
+    b"NOCONTENT": "no_content",
+    b"WITHSCORES": "with_scores",
+    b"WITHPAYLOADS": "with_payloads",
+    b"WITHSORTKEYS": "with_sort_keys",
+    b"WITHCOUNT": "with_count",  # the count is always exact
+    b"WITHOUTCOUNT": "with_count",
+}
+
+
+class Search(Request):
+    def __init__(self, call: Call, name: bytes, words: Sequence[bytes]) -> None:
+        """`words` are the query and the options."""
+        if not words:
+            raise CommandError("No query string provided")
+        options = self.options = SearchOptions()
+        options.read(Words(words[1:]), _READERS, _SWITCHES)
+        super().__init__(call, name, words[0], options)
+        if options.filters:
+            self.add_filters(list(options.filters))
+        sort_by = options.sort_by
+        if (
+            sort_by is not None
+            and sort_by not in self.definition.by_name
+            and sort_by not in self.distance_names
+        ):
+            raise CommandError(f"Property `{shown(sort_by)}` not loaded nor in schema")
+
+    # --- on each shard -----------------------------------------------------------------------------
+
+    def part(self, call: Call) -> Part:
+        options = self.options
+        wanted = options.offset + options.limit if options.limit else 0
+        needs_scores = wanted > 0 and (options.with_scores or options.sort_by is None)
+        matches = find_matches(call, self, options, needs_scores)
+        total, skipped = len(matches.ids), 0 if call.is_clustered else options.offset
+        if self.nearest is not None and call.is_clustered:
+            wanted = total  # only the merge knows which of them are among the nearest
+        if not total or not wanted:
+            return [total, []]
+        ages = matches.index.ages[matches.ids]
+        positions, sort_values = self._first(call, matches, -ages if options.is_descending else ages, wanted)
+        ids, count = matches.ids[positions], len(positions)
+        keys = list(map(matches.index.keys.__getitem__, ids.tolist()))
+        scores = (
+            matches.scores[positions].tolist()
+            if isinstance(matches.scores, np.ndarray)
+            else [float(matches.scores)] * count
+        )
+        distances = {name: matches.distances_of(name, ids) for name in self.distance_names}
+        nearness = distances[self.distance_names[-1]] if self.nearest else [None] * count
+        payloads, contents = self._contents(call, keys, distances, skipped)
+        rows = zip(
+            keys, scores, sort_values, ages[positions].tolist(), nearness, payloads, contents, strict=True
+        )
+        return [total, list(rows)]
+
+    def _first(self, call: Call, matches: Matches, ages: Ids, count: int) -> tuple[Ids, list[Any]]:
+        """Return the positions of the best matches, and the values by which they are sorted."""
+        name, ids, index = self.options.sort_by, matches.ids, matches.index
+        if name is None:
+            scores = matches.scores
+            positions = first_by_number(-scores if isinstance(scores, np.ndarray) else None, ages, count)
+            return positions, [None] * len(positions)
+        if name in index.numbers or name in self.distance_names:
+            is_field = name in index.numbers
+            numbers = (
+                index.numbers[name].firsts[ids]
+                if is_field
+                else np.array(matches.distances_of(name, ids), float)
+            )
+            positions = first_by_number(-numbers if self.options.is_descending else numbers, ages, count)
+            return positions, [number if number == number else None for number in numbers[positions].tolist()]
+        if name in index.sort_values:
+            values: list[Any] = list(map(index.sort_values[name].values.__getitem__, ids.tolist()))
+        else:
+            values = self._stored_values(call, list(map(index.keys.__getitem__, ids.tolist())), name)
+        positions = first_by_value(values, ages, count, self.options.is_descending)
+        return positions, list(map(values.__getitem__, positions.tolist()))
+
+    def _stored_values(self, call: Call, keys: list[bytes], name: bytes) -> list[Any]:
+        field, values = self.definition.by_name[name], list[Any]()
+        for number, key in enumerate(keys):
+            if number % _ROWS_PER_CHECK == 0:
+                self.check()
+            text = stored_document(call.db, key).text(field.path, False)
+            values.append(to_number(text) if text is not None and field.kind == NUMERIC else text)
+        return values
+
+    def _contents(
+        self, call: Call, keys: list[bytes], distances: dict[bytes, list[float | None]], skipped: int
+    ) -> tuple[list[bytes | None], list[list[bytes] | None]]:
+        """Read the payloads and contents of all but the first keys."""
+        options, definition = self.options, self.definition
+        payloads: list[bytes | None] = [None] * len(keys)
+        contents: list[list[bytes] | None] = [None] * len(keys)
+        if options.no_content and not options.with_payloads:
+            return payloads, contents
+        returned, as_array = self._returned(distances), self.dialect >= 3
+        for number in range(skipped, len(keys)):
+            if number % _ROWS_PER_CHECK == _ROWS_PER_CHECK - 1:
+                self.check()
+            content = contents[number] = []
+            for name, column in distances.items():
+                if (distance := column[number]) is not None:
+                    content += name, rounded(distance)
+            document = read_document(call.db, keys[number], definition.is_json)
+            if document is None:
+                continue
+            for path, name, is_numeric in returned:
+                if (text := document.text(path, as_array)) is not None:
+                    content += name, _normalized(text) if is_numeric and not text.isdigit() else text
+            if options.returned is None:
+                content += document.everything(as_array)
+            if definition.payload_field is not None:
+                payloads[number] = document.text(definition.payload_field, False)
+        return payloads, contents
+
+    def _returned(self, distances: dict[bytes, Any]) -> list[tuple[bytes, bytes, bool]]:
+        """Return the path and name of each field to show, and if it is a number. Drops unwanted distances."""
+        options, fields = self.options, self.definition.by_name
+        wanted = options.returned
+        if wanted is None:
+            sort_by = options.sort_by
+            wanted = [(sort_by, sort_by)] if self.definition.is_json and sort_by in fields and sort_by else []
+        else:
+            for name in distances.keys() - {path for path, _ in wanted}:
+                del distances[name]
+        result = {}
+        for path, name in wanted:
+            field = fields.get(path)
+            if path not in distances:
+                result[name] = (
+                    (path, name, False) if field is None else (field.path, name, field.kind == NUMERIC)
+                )
+        return list(result.values())
+
+    # --- on the node that was asked ----------------------------------------------------------------
+
+    def merge(self, call: Call, parts: Sequence[Part]) -> Reply:
+        options = self.options
+        total, rows = parts[0] if len(parts) == 1 else self._merged(parts)
+        page = rows[options.offset : options.offset + options.limit]
+        if call.protocol == 3:
+            return result_map(total, [self._result_map(row) for row in page])
+        reply: list[Reply] = [total]
+        for row in page:
+            reply.append(row[KEY])
+            if options.with_scores:
+                reply.append(row[SCORE])
+            if options.with_payloads:
+                reply.append(row[PAYLOAD])
+            if options.with_sort_keys:
+                reply.append(_sort_key(row[SORT_VALUE]))
+            if not options.no_content:
+                reply.append(row[CONTENT])
+        return reply
+
+    def _merged(self, parts: Sequence[Part]) -> tuple[int, list[Row]]:
+        """The order agrees with that within each part, so that pages neither overlap nor leave gaps."""
+        total, rows = sum(part[0] for part in parts), [row for part in parts for row in part[1]]
+        if self.nearest is not None:
+            rows = sorted(rows, key=lambda row: (row[DISTANCE], row[KEY]))[: self.nearest.count]
+            total = len(rows)
+        is_descending = self.options.is_descending
+        rows.sort(key=lambda row: (row[AGE], row[KEY]), reverse=is_descending)
+        if self.options.sort_by is None:
+            return total, sorted(rows, key=lambda row: -row[SCORE])
+        present = [row for row in rows if row[SORT_VALUE] is not None]
+        present.sort(key=lambda row: row[SORT_VALUE], reverse=is_descending)
+        return total, present + [row for row in rows if row[SORT_VALUE] is None]
+
+    def _result_map(self, row: Row) -> Reply:
+        options = self.options
+        result = {b"id": row[KEY]}
+        if options.with_scores:
+            result[b"score"] = row[SCORE]
+        if options.with_payloads:
+            result[b"payload"] = row[PAYLOAD]
+        if options.with_sort_keys:
+            result[b"sortkey"] = _sort_key(row[SORT_VALUE])
+        if not options.no_content:
+            content = iter(row[CONTENT])
+            result[b"extra_attributes"] = dict(zip(content, content, strict=True))
+        result[b"values"] = []
+        return result
+
+
+def result_map(total: int, results: list[Reply]) -> dict[bytes, Reply]:
+    """Return the reply to a query in RESP3."""
+    return {
+        b"attributes": [],
+        b"total_results": total,
+        b"format": b"STRING",
+        b"results": results,
+        b"warning": [],
+    }
+
+
+def _normalized(text: bytes) -> bytes:
+    number = to_number(text)
+    return text if number is None else exact(number)
+
+
+def _sort_key(value: bytes | float | None) -> bytes | None:
+    return None if value is None else b"$" + value if isinstance(value, bytes) else b"#%.17g" % value

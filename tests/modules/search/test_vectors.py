@@ -1,0 +1,99 @@
+from __future__ import annotations
+
+import json
+
+import numpy as np
+import pytest
+
+from tests.modules.search.support import Searcher, blob
+
+
+def create(node, algorithm, element, dimensions, metric, path="v", more=""):
+    vector = f"VECTOR {algorithm} 6 TYPE {element} DIM {dimensions} DISTANCE_METRIC {metric}"
+    node.run(f"FT.CREATE i {'ON JSON' * path.startswith('$')} SCHEMA {path} AS v {vector} {more}")
+
+
+def nearest(node, query, count, among="*", settings=""):
+    text = f"{among}=>[KNN {count} @v $q {settings} AS d]"
+    reply = node(
+        "FT.SEARCH", "i", text, "PARAMS", 2, "q", query, "DIALECT", 2, "SORTBY", "d", "LIMIT", 0, count
+    )
+    return {int(row[b"id"]): float(row[b"extra_attributes"][b"d"]) for row in reply[b"results"]}
+
+
+def distances(vectors, query, metric):
+    if metric == "L2":
+        return ((vectors - query) ** 2).sum(axis=1)
+    lengths = np.linalg.norm(vectors, axis=1) * np.linalg.norm(query) if metric == "COSINE" else 1
+    return 1 - vectors @ query / lengths
+
+
+ENCODINGS = {
+    "FLOAT32": lambda vector: vector.astype("<f4").tobytes(),
+    "FLOAT64": lambda vector: vector.astype("<f8").tobytes(),
+    "FLOAT16": lambda vector: vector.astype("<f2").tobytes(),
+    "BFLOAT16": lambda vector: vector.astype("<f4").view("<u2")[1::2].tobytes(),
+    "INT8": lambda vector: vector.astype("i1").tobytes(),
+    "UINT8": lambda vector: vector.astype("u1").tobytes(),
+}
+
+
+@pytest.mark.parametrize("metric", ["L2", "IP", "COSINE"])
+@pytest.mark.parametrize("element", ENCODINGS)
+def test_a_small_index_is_exact(element, metric):
+    node, encode = Searcher(), ENCODINGS[element]
+    query, *vectors = np.random.default_rng(1).integers(1, 100, (31, 6)).astype(float)
+    create(node, "HNSW", element, 6, metric)
+    for key, vector in enumerate(vectors):
+        node("HSET", key, "v", encode(vector))
+    expected = distances(np.array(vectors), query, metric)
+    assert nearest(node, encode(query), 5) == pytest.approx(
+        {k: expected[k] for k in expected.argsort()[:5]}, abs=1e-5
+    )
+
+
+def test_long_vectors_that_lie_close_together_are_told_apart():
+    node = Searcher()
+    create(node, "FLAT", "FLOAT32", 2, "L2")
+    for key in range(50):
+        node("HSET", key, "v", blob(100_000 + key / 4, 100_000))
+    assert nearest(node, blob(100_005, 100_000), 1) == {20: 0}
+    within = node.keys("@v:[VECTOR_RANGE 0.1 $q]", "PARAMS", 2, "q", blob(100_005, 100_000))
+    assert within == ["19", "20", "21"]
+
+
+def test_the_graph_finds_the_neighbors_after_updates_and_with_filters(monkeypatch):
+    node, rng = Searcher(), np.random.default_rng(2)
+    create(node, "HNSW", "FLOAT32", 8, "COSINE", more="n NUMERIC")
+    vectors = rng.normal(size=(3000, 8)).astype("f4")
+    for key in [*range(3000), *range(600)]:
+        vectors[key] = rng.normal(size=8)
+        node("HSET", key, "v", vectors[key].tobytes(), "n", key % 10)
+    node("DEL", *range(2700, 3000))
+    vectors, matrix = vectors[:2700], type(node.index().vectors[b"v"]._matrix)
+    with monkeypatch.context() as patch:
+        patch.delattr(matrix, "_bounds")  # so that no scan can answer
+        hits = 0
+        for query in rng.normal(size=(20, 8)).astype("f4"):
+            all_distances = distances(vectors, query, "COSINE")
+            order = all_distances.argsort()
+            hits += len(nearest(node, query.tobytes(), 10, settings="EF_RUNTIME 30").keys() & set(order[:10]))
+            filtered = nearest(node, query.tobytes(), 10, "@n:[1 9]")
+            assert len(filtered) == 10 and all(key % 10 for key in filtered)
+            hits += len(filtered.keys() & set(order[order % 10 > 0][:10]))
+            radius = float(all_distances[order[9:11]].mean())
+            hits += len(node.keys(f"@v:[VECTOR_RANGE {radius} $q]", "PARAMS", 2, "q", query.tobytes()))
+        assert 0.97 * 600 <= hits <= 600
+    assert list(nearest(node, query.tobytes(), 10, "@n:[3 3]")) == list(order[order % 10 == 3][:10])
+    assert len(nearest(node, query.tobytes(), 5000)) == 2700
+
+
+def test_a_document_with_several_vectors_counts_once_with_its_nearest():
+    node = Searcher()
+    create(node, "FLAT", "FLOAT32", 1, "L2", path="$.v[*]", more="$.n AS n NUMERIC")
+    for key, numbers in enumerate([[9, 1, 2, 1.5], [3], [8, 4], []]):
+        node("JSON.SET", key, "$", json.dumps({"v": [[number] for number in numbers], "n": key}))
+    assert nearest(node, blob(0), 3) == {0: 1, 1: 9, 2: 16}
+    assert nearest(node, blob(0), 3, "@n:[2 3]") == {2: 16}
+    node("JSON.DEL", 0, "$.v[1:]")
+    assert nearest(node, blob(0), 3) == {1: 9, 2: 16, 0: 81}
