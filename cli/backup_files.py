@@ -65,7 +65,7 @@ def _listed(directory: Path, nodes: Any) -> list[Snapshot]:
             bits_of(map(_slot, node.get("importing") or ())),
         )
         for node in nodes
-        if not node.get("replicate")
+        if not node.get("replicate") and "witness" not in str(node.get("flags")).split(",")
     ]
     if not snapshots:
         raise ValueError("it lists no primary")

@@ -13,13 +13,15 @@ from shoal.cli.network.addresses import Address
 from shoal.cli.network.client import Client, Credentials, connected
 from shoal.cli.tasks import POLL_SECONDS
 from shoal.cli.topology.agreement import GossipNudger, meet_command
-from shoal.cli.topology.creation import require_empty
-from shoal.cli.topology.discovery import Cluster, expect_ok, open_cluster, read_node
+from shoal.cli.topology.creation import require_empty, wait_for_voters
+from shoal.cli.topology.discovery import Cluster, expect_ok, open_cluster
 from shoal.cli.topology.durability import needed_replicas
 from shoal.cli.topology.health import check
 from shoal.cli.topology.readiness import SERVING_TIMEOUT, accepts_commands, read_state, wait_until
 from shoal.cli.topology.reports import describe, report
+from shoal.cli.topology.single_shard import require_directives, warn_of_growth
 from shoal.cli.topology.views import LiveNode
+from shoal.cli.topology.zones import choose_primary, read_zones, shard_zones
 
 JOIN_TIMEOUT = 30.0
 
@@ -34,7 +36,7 @@ async def run_add_node(
     primary_id: str | None,
     start_in: Path | None = None,
 ) -> int:
-    """Add the node as a replica or as a primary without slots. `start_in` is a local cluster's directory."""
+    """Add the node as a replica, a witness or a primary without slots. `start_in` is a local cluster."""
     if start_in is not None:
         await start_new_node(start_in, new, seed.port, credentials)
     async with open_cluster(seed, credentials) as cluster, connected(new, credentials) as link:
@@ -46,18 +48,17 @@ async def run_add_node(
             raise CliError(
                 "Please fix your cluster problems before adding a node: see the report above, and shoal fix"
             )
+        (node,) = await require_empty([link])
         primary = None
-        if primary_id is not None:
-            primary = view.find_primary(primary_id)
-        elif replica:
-            primary = view.least_replicated_primary()
-            printer.line(f"Automatically selected master {primary.address}")
-        await require_empty([link])
-        node = await read_node(link)
-        if primary is None:
-            await _copy_functions(cluster, link, printer)
-        else:
+        if replica or primary_id is not None:
+            primary = await _find_primary(cluster, link, node, primary_id, printer)
             await _require_same_durability(link, cluster.connection(primary.id))
+        if view.single_shard is not None and (primary is not None or node.is_witness):
+            require_directives([view.single_shard, node])
+        elif view.single_shard is not None:
+            warn_of_growth(view, printer)
+        if primary is None and not node.is_witness:
+            await _copy_functions(cluster, link, printer)
         printer.step(f"Send CLUSTER MEET to node {new} to make it join the cluster.")
         known = primary or view.nodes[0]  # gossip might not name the primary before REPLICATE does
         expect_ok(await link.call(*meet_command(cluster.connection(known.id), known.line)), "meeting")
@@ -69,9 +70,28 @@ async def run_add_node(
         # A node refuses commands for a while after it starts, including keys migrated to it.
         with trio.move_on_after(SERVING_TIMEOUT):
             await wait_until({new: link}, accepts_commands)
+            await wait_for_voters([cluster.connection(each.id) for each in cluster.view.nodes])
         printer.ok("New node added correctly.")
         printer.document({"nodes": describe(cluster.view)})
     return 0
+
+
+async def _find_primary(
+    cluster: Cluster, link: Client, new: LiveNode, primary_id: str | None, printer: Printer
+) -> LiveNode:
+    if new.is_witness:
+        raise CliError(f"{new.address} is a witness, which holds no data; add it without a primary")
+    view = cluster.view
+    zones = await read_zones([link, *(cluster.connection(node.id) for node in view.nodes)])
+    zone = zones.get(new.address)
+    if primary_id is not None:
+        primary = view.find_primary(primary_id)
+    else:
+        primary = choose_primary(view, zone, zones)
+        printer.line(f"Automatically selected master {primary.address}")
+    if zone is not None and zone in shard_zones(view, primary, zones):
+        printer.warning(f"The shard of {primary.address} has a node in zone {zone} already.")
+    return primary
 
 
 async def _require_same_durability(new: Client, primary: Client) -> None:

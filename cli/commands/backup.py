@@ -188,7 +188,7 @@ def _describe(node: LiveNode, problems: int) -> Mapping[str, Json]:
         "replicate": line.primary_id,
         "slots": [[first, last] if first != last else [first] for first, last in line.ranges],
         "slots_count": node.slot_count,
-        "flags": ",".join(sorted(line.flags - {"myself"})),
+        "flags": ",".join(["witness"] if node.is_witness else sorted(line.flags - {"myself"})),
         "current_epoch": line.config_epoch,
     }
     if problems:

@@ -17,6 +17,8 @@ from shoal.cli.topology.key_counts import count_everywhere
 from shoal.cli.topology.migrations import running_migrations
 from shoal.cli.topology.readiness import read_state
 from shoal.cli.topology.reports import describe, describe_health, print_summary, report
+from shoal.cli.topology.single_shard import failover_warnings
+from shoal.cli.topology.zones import read_zones, zone_warnings
 from shoal.cluster.slots import SLOT_COUNT
 
 
@@ -36,6 +38,10 @@ async def run_check(
         for each in advice:
             printer.line(str(each))
         durable = await _check_durable_mode(cluster, printer)
+        zones = await read_zones([cluster.connection(node.id) for node in view.nodes])
+        warnings = [*failover_warnings(view), *zone_warnings(view, zones)]
+        for text in warnings:
+            printer.warning(text)
         is_waiting = any(each.is_outage for each in durable)
         if not sound and not is_waiting:
             search = " --search-multiple-owners" if search_multiple_owners else ""
@@ -55,6 +61,7 @@ async def run_check(
                 "sound": sound,
                 "problems": problems,
                 "durable": findings,
+                "availability": list(warnings),
                 **describe_health(health),
                 "nodes": describe(view),
             }

@@ -8,15 +8,20 @@ from collections.abc import Sequence
 import trio
 
 from shoal.cli.console.output import Printer, confirm
+from shoal.cli.errors import CliError
+from shoal.cli.local.client_settings import print_settings, sentinel_settings
 from shoal.cli.network.addresses import Address
-from shoal.cli.network.client import Credentials, open_links
-from shoal.cli.topology.creation import form_cluster, require_empty
+from shoal.cli.network.client import Credentials, Links, open_links
+from shoal.cli.topology.creation import all_vote, form_cluster, require_empty
 from shoal.cli.topology.discovery import open_cluster
+from shoal.cli.topology.durability import needed_replicas
 from shoal.cli.topology.health import check
-from shoal.cli.topology.readiness import wait_until_ready, why_not_ready
+from shoal.cli.topology.readiness import read_state, wait_until_ready, why_not_ready
 from shoal.cli.topology.rejoin import are_one_cluster, reconnect
 from shoal.cli.topology.reports import describe, describe_health, report
+from shoal.cli.topology.single_shard import DURABLE_WITNESS, TWO_NODES, require_directives
 from shoal.cli.topology.slot_plans import SAFE_PRIMARIES, Shard, plan_cluster
+from shoal.cli.topology.zones import read_zones
 
 REJOIN_TIMEOUT = 30.0
 READY_TIMEOUT = 40.0
@@ -30,9 +35,10 @@ async def run_create(
     replicas: int,
     yes: bool,
     if_needed: bool,
+    single_shard: bool = False,
 ) -> int:
     """Create the cluster. With `if_needed`, accept nodes that already form one."""
-    shards = plan_cluster(addresses, replicas)
+    plan_cluster(addresses, replicas)  # refuse an impossible request before connecting
     started = time.monotonic()
     async with open_links(addresses, credentials) as links:
         if if_needed and await are_one_cluster(links):
@@ -40,8 +46,11 @@ async def run_create(
             with trio.move_on_after(REJOIN_TIMEOUT):
                 await reconnect(links)
         else:
-            await require_empty(list(links.values()))
-            _show_shards(shards, printer)
+            shards = await _plan(
+                {address: links[address] for address in addresses},
+                None if single_shard else replicas,
+                printer,
+            )
             if not confirm(printer, "Can I set the above configuration?", assume_yes=yes):
                 printer.document({"nodes": []})
                 return 1
@@ -56,10 +65,48 @@ async def run_create(
     async with open_cluster(addresses[0], credentials) as cluster:
         health = check(cluster.view)
         report(cluster.view, health, printer)
+        if primary := cluster.view.single_shard:
+            printer.line(f"Every node answers as a Sentinel for the name {primary.sentinel_name}:")
+            secured = credentials.password is not None
+            print_settings(
+                sentinel_settings(addresses, primary.sentinel_name, has_password=secured, tls_files={}),
+                printer,
+            )
         printer.document(
             {"seconds": round(seconds, 3), **describe_health(health), "nodes": describe(cluster.view)}
         )
         return 0 if health.sound and not waiting.cancelled_caught else 1
+
+
+async def _plan(links: Links, replicas: int | None, printer: Printer) -> list[Shard]:
+    """Choose and show the roles. Without a number of replicas, all nodes with data form a single shard."""
+    nodes = await require_empty(list(links.values()))
+    members = [node for node in nodes if not node.is_witness]
+    witnesses = [node for node in nodes if node.is_witness]
+    if not members:
+        raise CliError("all these nodes are witnesses, which hold no data; add nodes without cluster-witness")
+    if replicas is None:
+        require_directives([*members, *witnesses])
+    zones = await read_zones(list(links.values()))
+    addresses = [node.address for node in members]
+    shards = plan_cluster(addresses, len(members) - 1 if replicas is None else replicas, zones)
+    _show_shards(shards, printer)
+    for node in witnesses:
+        printer.line(f"Adding witness {node.address}")
+    for shard in shards:
+        taken = [zones[address] for address in (shard.primary, *shard.replicas) if address in zones]
+        if len(set(taken)) < len(taken):
+            printer.warning(f"Some nodes in the shard of {shard.primary} are in the same zone")
+    if replicas is None and len(nodes) == len(members) == 2:
+        printer.warning(TWO_NODES)
+    elif len(shards) < SAFE_PRIMARIES and not all_vote(nodes):
+        printer.warning(
+            f"{len(shards)} primaries cannot outvote a failed one: there will be no automatic failover "
+            f"with fewer than {SAFE_PRIMARIES}."
+        )
+    if witnesses and len(members) == 2 and needed_replicas(await read_state(links[addresses[0]])):
+        printer.warning(DURABLE_WITNESS)
+    return shards
 
 
 def _show_shards(shards: Sequence[Shard], printer: Printer) -> None:
@@ -72,8 +119,3 @@ def _show_shards(shards: Sequence[Shard], printer: Printer) -> None:
             printer.line(f"Adding replica {replica} to {shard.primary}")
     if any(shard.shared_hosts for shard in shards):
         printer.warning("Some slaves are in the same host as their master")
-    if len(shards) < SAFE_PRIMARIES:
-        printer.warning(
-            f"{len(shards)} primaries cannot outvote a failed one: there will be no automatic failover "
-            f"with fewer than {SAFE_PRIMARIES}."
-        )

@@ -15,6 +15,7 @@ from shoal.cli.network.client import Credentials
 from shoal.cli.tasks import for_each
 from shoal.cli.topology.discovery import Cluster, expect_ok, open_cluster
 from shoal.cli.topology.migrations import running_migrations
+from shoal.cli.topology.single_shard import check_may_split
 from shoal.cli.topology.slot_plans import Move, plan_drain
 from shoal.cli.topology.views import LiveNode, Topology, Unreachable, node_address
 
@@ -42,6 +43,8 @@ async def run_del_node(
             return 0
         node = view.find(node_id)
         moves = await _plan_drain(cluster, node, printer) if node.line.ranges else []
+        if moves:
+            check_may_split(view, printer)
         await warn_if_too_large(cluster, moves, printer)
         if dry_run:
             return report_dry_run(moves, printer)

@@ -17,7 +17,7 @@ from shoal.cli.network.client import CALL_TIMEOUT, Client, Credentials, connecte
 from shoal.cli.network.replies import Reply
 from shoal.cli.topology.discovery import Cluster, expect_list, expect_text, open_cluster
 from shoal.cli.topology.health import check
-from shoal.cli.topology.info_fields import other_databases, parse_info
+from shoal.cli.topology.info_fields import keys_by_database, parse_info
 from shoal.cli.topology.reports import report
 from shoal.cluster.slots import key_slot
 
@@ -35,7 +35,7 @@ async def run_import(
     source_credentials: Credentials,
     copy: bool,
 ) -> int:
-    """Send each key in the source's database 0 to the owner of its slot. Returns 1 if any key conflicts."""
+    """Send each key to the owner of its slot, if the cluster has its database. Returns 1 after a conflict."""
     async with open_cluster(seed, credentials) as cluster, connected(source, source_credentials) as link:
         printer.step(f"Importing data from {source} to cluster {seed}")
         health = check(cluster.view)
@@ -44,13 +44,15 @@ async def run_import(
             raise CliError(
                 "Please fix your cluster problems before importing: see the report above, and shoal fix"
             )
-        others = await _require_standalone(link)
-        size = await _count(link)
-        printer.line(f"*** Importing {size} keys from DB 0")
+        sizes, databases = {0: 0, **await _require_standalone(link)}, cluster.view.databases
+        others = [f"db{index}" for index in sizes if index >= databases]
+        sizes = {index: size for index, size in sizes.items() if index < databases}
+        for index, size in sizes.items():
+            printer.line(f"*** Importing {size} keys from DB {index}")
         with progress_for(printer) as progress:
             importer = Importer(cluster, link, options, progress, copy=copy)
-            await importer.run(size)
-        left = await _count(link)
+            progress.begin(0, sum(sizes.values()))
+            left = sum([await importer.run(index) for index in sizes])
     for key in importer.conflicts[:_KEYS_NAMED]:
         printer.error(f"BUSYKEY: the cluster has {text_of(key)} with another value; it was left as it is")
     if importer.conflicts:
@@ -62,7 +64,8 @@ async def run_import(
     if written:
         printer.warning(f"{written} keys were written to {source} meanwhile; run this again to get them.")
     if others:
-        printer.warning(f"{source} has keys in {', '.join(others)}; a cluster has one database: these stay.")
+        limit = "a cluster has one database" if databases == 1 else f"this shard has {databases} databases"
+        printer.warning(f"{source} has keys in {', '.join(others)}; {limit}: these stay.")
     printer.ok(f"Imported {importer.imported} keys.")
     printer.document(
         {
@@ -79,12 +82,12 @@ async def _count(link: Client) -> int:
     return size if isinstance(size, int) else 0
 
 
-async def _require_standalone(link: Client) -> list[str]:
-    """Return its other databases that hold keys."""
+async def _require_standalone(link: Client) -> dict[int, int]:
+    """Return the number of keys in each database."""
     info = parse_info(expect_text(await link.call("INFO")))
     if info.get("cluster_enabled") == "1":
         raise CliError("The source node should not be a cluster node. Name a standalone server in --from.")
-    return other_databases(info)
+    return keys_by_database(info)
 
 
 class Importer:
@@ -107,12 +110,16 @@ class Importer:
         self._batch = BatchSize(options.batch_keys)
         self._owners = {slot: ids[0] for slot, ids in cluster.view.owners().items()}
         self._addresses = {node.id: node.address for node in cluster.view.primaries}
-        self.imported = 0
+        self._database = self.imported = 0
         self.conflicts: list[bytes] = []
 
-    async def run(self, estimated_keys: int) -> None:
-        """Run one full SCAN. It finds every key that exists from start to end."""
-        self._progress.begin(0, estimated_keys)
+    async def run(self, database: int) -> int:
+        """Run one full SCAN, which finds every key that exists throughout. Returns how many are left."""
+        if database != self._database:
+            self._database = database
+            await self._source.call("SELECT", database)
+            await self._cluster.select(database)
+        known_conflicts = len(self.conflicts)
         cursor = b"0"
         seen_conflicts: set[bytes] = set()
         while True:
@@ -126,9 +133,9 @@ class Importer:
             fresh = dict.fromkeys(key for key in keys if isinstance(key, bytes) and key not in seen_conflicts)
             for owner, names in self._by_owner(fresh):
                 await self._send_all(owner, names)
-            seen_conflicts.update(self.conflicts)
+            seen_conflicts.update(self.conflicts[known_conflicts:])
             if cursor == b"0":
-                return
+                return await _count(self._source)
 
     def _by_owner(self, keys: Iterable[bytes]) -> Iterable[tuple[str, list[bytes]]]:
         groups: dict[str, list[bytes]] = {}
@@ -172,7 +179,9 @@ class Importer:
         flags = (*(("COPY",) if self._copy else ()), *(("REPLACE",) if replace else ()))
         timeout_ms = self._options.timeout_ms
         commands = [
-            migrate_command(self._addresses[owner], keys, timeout_ms, flags, self._cluster.credentials)
+            migrate_command(
+                self._addresses[owner], keys, timeout_ms, flags, self._cluster.credentials, self._database
+            )
             for keys in batches
         ]
         return await self._source.call_many(commands, timeout=CALL_TIMEOUT + len(batches) * timeout_ms / 1000)

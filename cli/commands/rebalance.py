@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from fractions import Fraction
 
-from shoal.cli.console.output import Printer
+from shoal.cli.console.output import Printer, confirm
 from shoal.cli.errors import CliError
 from shoal.cli.migration.capacity import warn_if_too_large
 from shoal.cli.migration.key_mover import MigrateOptions
@@ -17,6 +17,7 @@ from shoal.cli.tasks import for_each
 from shoal.cli.topology.discovery import Cluster, open_cluster
 from shoal.cli.topology.key_counts import count_keys, estimate_bytes
 from shoal.cli.topology.load_plans import plan_by_load
+from shoal.cli.topology.single_shard import check_may_split
 from shoal.cli.topology.slot_plans import Move, plan_rebalance
 from shoal.cli.topology.views import Topology
 
@@ -32,6 +33,7 @@ async def run_rebalance(
     threshold: float,
     by: str,
     simulate: bool,
+    yes: bool = False,
 ) -> int:
     """Move the fewest slots that give every primary its share of the slots, keys or bytes."""
     async with open_cluster(seed, credentials) as cluster:
@@ -57,9 +59,13 @@ async def run_rebalance(
         for move in moves:
             count = len(move.slots)
             printer.line(f"Moving {count} slots from {addresses[move.source]} to {addresses[move.target]}")
+        ends_single_shard = check_may_split(view, printer)
         await warn_if_too_large(cluster, moves, printer)
         if simulate:
             return report_dry_run(moves, printer)
+        if ends_single_shard and not confirm(printer, "Split this shard?", assume_yes=yes):
+            printer.document({"moved_slots": 0, "moved_keys": 0, "moves": []})
+            return 1
         return await run_plan(cluster, moves, printer, options)
 
 

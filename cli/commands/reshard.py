@@ -17,6 +17,7 @@ from shoal.cli.network.client import Credentials
 from shoal.cli.topology.discovery import open_cluster
 from shoal.cli.topology.health import OpenSlot
 from shoal.cli.topology.reports import format_ranges, print_node
+from shoal.cli.topology.single_shard import check_may_split
 from shoal.cli.topology.slot_plans import Move, plan_named_slots, plan_reshard
 from shoal.cli.topology.views import LiveNode, SlotRange, Topology, slots_in
 from shoal.cluster.slots import slot_ranges
@@ -53,6 +54,7 @@ async def run_reshard(
             printer.ok("Nothing to move: the target has these slots already.")
             printer.document({"moved_slots": 0, "moved_keys": 0, "moves": []})
             return 0
+        check_may_split(view, printer)
         await warn_if_too_large(cluster, moves, printer)
         if dry_run:
             return report_dry_run(moves, printer)

@@ -29,7 +29,7 @@ from shoal.cli.network.blocking import BlockingClient
 from shoal.cli.network.client import Client, Command, Credentials, connected
 from shoal.cli.topology.discovery import Cluster, expect_integer, expect_ok, open_cluster
 from shoal.cli.topology.health import check
-from shoal.cli.topology.info_fields import other_databases, parse_info
+from shoal.cli.topology.info_fields import keys_by_database, parse_info
 from shoal.cli.topology.reports import report
 from shoal.cluster.slot_sets import ALL_SLOTS
 from shoal.cluster.slots import SLOT_COUNT, key_slot
@@ -37,6 +37,7 @@ from shoal.cluster.state.handoff_records import HANDOFFS_FIELD, YIELDING, Stage,
 
 _BATCH_KEYS = 200
 _CONFLICTS_NAMED = 10
+_LOADER = {"save": "", "databases": "256"}
 
 
 async def run_restore(
@@ -54,8 +55,7 @@ async def run_restore(
     slots = _owned_by(snapshots).bit_count()
     if 0 < slots < SLOT_COUNT:
         printer.warning(f"This backup lacks {SLOT_COUNT - slots} slots.")
-    for snapshot in snapshots:
-        _check_file(snapshot.path, printer)
+    used = {snapshot.path: _check_file(snapshot.path, printer) for snapshot in snapshots}
     # A script gives --replace on purpose, so only a person is asked.
     asks = options.replace and not (dry_run or yes) and sys.stdin.isatty()
     if asks and not confirm(printer, f"Overwrite the keys of {seed} with {source}?", assume_yes=False):
@@ -66,11 +66,18 @@ async def run_restore(
         report(cluster.view, health, printer, show_nodes=False)
         if not health.sound:
             raise CliError("Please fix your cluster problems first: see the report above, and shoal fix")
+        databases = cluster.view.databases
+        for path, indexes in used.items():
+            if others := ", ".join(f"db{index}" for index in indexes if index >= databases):
+                restored = "database 0 is" if databases == 1 else f"databases 0 to {databases - 1} are"
+                printer.error(f"{path} has keys in {others}. Only {restored} restored.")
         restorer = Restorer(cluster, options, dry_run=dry_run)
         try:
             for part in _plan(snapshots, last_wins=options.replace):
                 printer.step(f"{'Comparing' if dry_run else 'Restoring'} {part.snapshot.path.name}")
-                await restorer.restore(part)
+                await restorer.restore(
+                    part, [index for index in used[part.snapshot.path] if index < databases]
+                )
         except CliError as problem:
             partly = [] if dry_run else ["The backup may be partly restored. Run this again to complete it."]
             raise CliError(str(problem), [*problem.details, *partly]) from problem
@@ -100,7 +107,7 @@ def _loaded(snapshot: Path, password: str) -> Iterator[tuple[Address, BlockingCl
     with TemporaryDirectory(prefix="shoal-") as home:
         Path(home, "dump.rdb").symlink_to(snapshot)
         try:
-            with Server(directory=home, password=password, config={"save": ""}) as server:
+            with Server(directory=home, password=password, config=_LOADER) as server:
                 address = Address(server.host, server.port)
                 with closing(BlockingClient(address)) as client:
                     client.call("AUTH", password)
@@ -109,16 +116,16 @@ def _loaded(snapshot: Path, password: str) -> Iterator[tuple[Address, BlockingCl
             raise CliError(f"cannot load {snapshot}", str(problem).splitlines()[-1:]) from problem
 
 
-def _check_file(snapshot: Path, printer: Printer) -> None:
+def _check_file(snapshot: Path, printer: Printer) -> list[int]:
+    """Return the databases that have keys."""
     printer.step(f"Checking {snapshot.name}")
     try:
         with _loaded(snapshot, secrets.token_hex()) as (_, client):
-            others = other_databases(parse_info(client.call("INFO", "keyspace").text))
+            used = keys_by_database(parse_info(client.call("INFO", "keyspace").text))
         _copied_slots(snapshot, 0)
     except CliError as problem:
         raise CliError(f"{problem}; nothing was restored", problem.details) from problem
-    if others:
-        printer.error(f"{snapshot} has keys in {', '.join(others)}. Only database 0 is restored.")
+    return list(used)
 
 
 class Part(NamedTuple):
@@ -177,16 +184,23 @@ class Restorer:
         self.conflicts: list[bytes] = []
         self.conflicting_libraries: set[str] = set()
 
-    async def restore(self, part: Part) -> None:
+    async def restore(self, part: Part, databases: Sequence[int]) -> None:
         password = secrets.token_hex()  # other users of this machine must not read the backup
         slots = part.slots & ~_copied_slots(part.snapshot.path, part.foreign)
         with _loaded(part.snapshot.path, password) as (address, source):
             await self._copy_libraries(source)
             async with connected(address, Credentials(password=password)) as link:
-                for keys in source.scan("COUNT", self._options.batch_keys or _BATCH_KEYS):
-                    wanted = [key for key in keys if slots >> key_slot(key) & 1]
-                    for owner, commands in self._dump(source, wanted).items():
-                        await self._send(link, self._cluster.connection(owner), commands)
+                for index in databases:
+                    source.call("SELECT", index)
+                    await link.call("SELECT", index)
+                    await self._cluster.select(index)
+                    await self._copy_keys(source, link, slots)
+
+    async def _copy_keys(self, source: BlockingClient, link: Client, slots: int) -> None:
+        for keys in source.scan("COUNT", self._options.batch_keys or _BATCH_KEYS):
+            wanted = [key for key in keys if slots >> key_slot(key) & 1]
+            for owner, commands in self._dump(source, wanted).items():
+                await self._send(link, self._cluster.connection(owner), commands)
 
     def _dump(self, source: BlockingClient, keys: Sequence[bytes]) -> dict[str, dict[bytes, Command]]:
         """Return the RESTORE command of each key, by the id of its primary."""

@@ -31,13 +31,15 @@ class NodeStatus:
 
     @property
     def link(self) -> str:
+        if self.node.is_witness:
+            return "-"
         if self.node.is_primary:
             return f"{self.state.get('connected_slaves', '?')} replicas"
         return self.state.get("master_link_status", "?")
 
     @property
     def offset(self) -> str:
-        return self.state.get("master_repl_offset" if self.node.is_primary else "slave_repl_offset", "?")
+        return self.state.get("master_repl_offset" if self.node.line.is_primary else "slave_repl_offset", "?")
 
 
 @dataclass(frozen=True, slots=True)
@@ -93,8 +95,7 @@ async def run_status(directory: Path, credentials: Credentials, printer: Printer
         if answer.serving != "ok":
             cluster_state = answer.state.get("cluster_state", "?")
             printer.errors.append(f"{address} is not serving: cluster_state {cluster_state}, {answer.link}")
-        role = "primary" if answer.node.is_primary else "replica"
-        owned = slots_or_primary(answer.node, nodes)
+        role, owned = answer.node.role, slots_or_primary(answer.node, nodes)
         rows.append([str(address), role, owned, answer.serving, answer.link, answer.offset, str(pid or "-")])
         facts = {"state": answer.serving, "link": answer.link, "offset": answer.offset}
         described.append({**describe_local(answer.node, pid), **facts})

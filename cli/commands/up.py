@@ -16,6 +16,7 @@ import trio
 from shoal.cli.console.output import Printer
 from shoal.cli.errors import CliError, ConnectionLostError
 from shoal.cli.local.certificates import FOLDER, client_files
+from shoal.cli.local.client_settings import print_settings, sentinel_settings
 from shoal.cli.local.directives import without_secrets
 from shoal.cli.local.folders import require_own, require_unused
 from shoal.cli.local.membership import Membership, read_membership
@@ -30,30 +31,31 @@ from shoal.cli.topology.creation import form_cluster, require_empty
 from shoal.cli.topology.discovery import read_node
 from shoal.cli.topology.readiness import wait_until_loaded, wait_until_ready, why_not_ready
 from shoal.cli.topology.reports import describe_local, slots_or_primary
+from shoal.cli.topology.single_shard import failover_warnings
 from shoal.cli.topology.slot_plans import plan_cluster
-from shoal.cli.topology.views import LiveNode
+from shoal.cli.topology.views import LiveNode, Topology
 
 START_TIMEOUT = 40.0
 _EXIT_WAIT_SECONDS = 1.0
 _REDIS_PY_TLS = ", ssl=True, ssl_ca_certs={cacert!r}, ssl_certfile={cert!r}, ssl_keyfile={key!r}"
 DEFAULT_PRIMARIES = 3
 DEFAULT_REPLICAS = 1
-DURABLE_REPLICAS = 2
-"""The default with --durable. A shard then keeps working when one node is down."""
+REPLICAS_WITH_SPARE = 2
+"""The default with --durable and --single-shard. A shard then keeps working when one node is down."""
 
 
-def _default_replicas(durable: bool) -> int:
-    return DURABLE_REPLICAS if durable else DEFAULT_REPLICAS
+def _default_replicas(has_spare: bool) -> int:
+    return REPLICAS_WITH_SPARE if has_spare else DEFAULT_REPLICAS
 
 
 def choose_port(
-    directory: str | None, host: str | None, primaries: int | None, replicas: int | None, *, durable: bool
+    directory: str | None, host: str | None, primaries: int | None, replicas: int | None, *, has_spare: bool
 ) -> int:
     """The first port for `--port 0`. A cluster that already exists keeps its ports."""
     if directory and (recorded := load_state(Path(directory))):
         return recorded.ports[0]
     count = (primaries or DEFAULT_PRIMARIES) * (
-        (_default_replicas(durable) if replicas is None else replicas) + 1
+        (_default_replicas(has_spare) if replicas is None else replicas) + 1
     )
     while True:
         port = find_free_ports(host or LOCAL_HOST, min(count, BUS_PORT_OFFSET))
@@ -69,7 +71,7 @@ def choose_cluster(
     replicas: int | None,
     *,
     tls: bool,
-    durable: bool,
+    has_spare: bool,
 ) -> LocalCluster:
     """Return the cluster recorded in `directory`, or a new one. Omitted options default to the record."""
     recorded = load_state(directory)
@@ -78,7 +80,7 @@ def choose_cluster(
     if primaries is None:
         primaries = recorded.primaries if recorded else DEFAULT_PRIMARIES
     if replicas is None:
-        replicas = recorded.replicas if recorded else _default_replicas(durable)
+        replicas = recorded.replicas if recorded else _default_replicas(has_spare)
     count = primaries * (replicas + 1)
     if count > BUS_PORT_OFFSET:  # client ports would run into the bus ports
         raise CliError(f"there are no ports for {count} nodes; ask for fewer --primaries or --replicas")
@@ -281,11 +283,12 @@ def _announce(
     pids = {port: process.pid for port, process in zip(cluster.ports, cluster.processes, strict=True)}
     seeds = [str(node.address) for node in nodes]
     rows = [
-        [str(node.address), "primary" if node.is_primary else "replica", slots_or_primary(node, nodes),
+        [str(node.address), node.role, slots_or_primary(node, nodes),
          str(pids[node.address.port])]
         for node in nodes
     ]  # fmt: skip
-    first = nodes[0].address
+    view = Topology(nodes[0].address, tuple(nodes))
+    first = (view.single_shard or nodes[0]).address
     cli_options, py_options = (" --askpass", ', password="..."') if secured else ("", "")
     files = client_files(directory) if cluster.tls else {}
     if files:
@@ -296,12 +299,22 @@ def _announce(
     if not printer.errors:
         printer.ok(f"A cluster of {len(nodes)} nodes is ready after {seconds:.1f} s.")
     printer.table(["node", "role", "slots", "pid"], rows)
+    for text in failover_warnings(view):
+        printer.warning(text)
     printer.line()
     printer.line(f"seeds      {','.join(seeds)}")
     printer.line(f"data       {directory}")
     printer.line(f"redis-cli  redis-cli -c -h {first.host} -p {first.port}{cli_options}")
-    printer.line("redis-py   from redis.cluster import RedisCluster")
-    printer.line(f'           client = RedisCluster(host="{first.host}", port={first.port}{py_options})')
+    settings = {
+        "redis-py": [
+            "from redis.cluster import RedisCluster",
+            f'client = RedisCluster(host="{first.host}", port={first.port}{py_options})',
+        ]
+    }
+    if primary := view.single_shard:
+        addresses = [node.address for node in nodes]
+        settings = sentinel_settings(addresses, primary.sentinel_name, has_password=secured, tls_files=files)
+    print_settings(settings, printer)
     printer.line(f"shoal cli  shoal cli -c -h {first.host} -p {first.port}{cli_options}")
     printer.line(f"stop       Ctrl-C, or shoal down --dir {shlex.quote(str(directory))}")
     printer.document(
@@ -310,6 +323,7 @@ def _announce(
             "directory": str(directory),
             "seeds": list(seeds),
             "directives": list(without_secrets(cluster.directives)),
+            **({"sentinel_name": primary.sentinel_name} if primary else {}),
             **({"tls": {**files}} if files else {}),
             "nodes": [describe_local(node, pids[node.address.port]) for node in nodes],
         }

@@ -27,6 +27,7 @@ class Up(Command):
         "  shoal up -a PASSWORD                   a new cluster with this password\n"
         "  shoal up --tls                         a new cluster with TLS and its own certificates\n"
         "  shoal up --durable                     a new cluster in which failovers lose no writes\n"
+        "  shoal up --single-shard                3 nodes for Celery, rq, Django and other Sentinel clients\n"
         "  shoal up -- --maxmemory 100mb          extra directives for every node"
     )
 
@@ -35,6 +36,9 @@ class Up(Command):
         add_option(parser, "replicas", type=natural, help="replicas of each primary (default 1)")
         parser.add_argument(
             "--durable", action="store_true", help="create the cluster in durable mode (default: 2 replicas)"
+        )
+        parser.add_argument(
+            "--single-shard", action="store_true", help="one primary for plain clients (default: 2 replicas)"
         )
         parser.add_argument("--host", help="address to listen on (default 127.0.0.1)")
         parser.add_argument(
@@ -73,9 +77,13 @@ class Up(Command):
 
         if has_certificate_options(options):
             raise CliError("shoal up creates its own certificates; give --tls and no other TLS option")
+        if options.single_shard and options.primaries not in (None, 1):
+            raise CliError("a single shard has one primary; leave out --primaries")
+        options.primaries = 1 if options.single_shard else options.primaries
+        options.has_spare = options.durable or options.single_shard
         if options.port == 0:
             options.port = choose_port(
-                options.dir, options.host, options.primaries, options.replicas, durable=options.durable
+                options.dir, options.host, options.primaries, options.replicas, has_spare=options.has_spare
             )
         options.dir = _choose_directory(options)
 
@@ -83,7 +91,12 @@ class Up(Command):
         from shoal.cli.commands import up
         from shoal.cli.local.directives import merge, require_names
         from shoal.cli.local.nodes import ServerCommand
-        from shoal.cli.local.settings import durable_settings, initial_settings, refuse_lone_password
+        from shoal.cli.local.settings import (
+            durable_settings,
+            initial_settings,
+            refuse_lone_password,
+            single_shard_settings,
+        )
 
         directory: Path = options.dir
         cluster = up.choose_cluster(
@@ -93,7 +106,7 @@ class Up(Command):
             options.primaries,
             options.replicas,
             tls=options.tls,
-            durable=options.durable,
+            has_spare=options.has_spare,
         )
         require_names(options.directives)
         refuse_lone_password(options.directives, credentials)
@@ -102,6 +115,8 @@ class Up(Command):
         )
         if options.durable:
             settings |= durable_settings(cluster, directory)
+        if options.single_shard:
+            settings |= single_shard_settings(cluster, directory)
         directives = [*options.directives]
         if options.node_timeout is not None:
             directives = ["--cluster-node-timeout", str(options.node_timeout), *directives]

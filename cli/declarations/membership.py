@@ -12,6 +12,7 @@ from shoal.cli.console.argument_values import NodeAction, SeedAction, natural, p
 from shoal.cli.console.output import Printer
 from shoal.cli.declarations.command import Command, Work
 from shoal.cli.declarations.shared_options import add_move_options, add_option, add_seed, migrate_options
+from shoal.cli.errors import CliError
 
 if TYPE_CHECKING:
     from shoal.cli.network.client import Credentials
@@ -22,12 +23,18 @@ class Create(Command):
     summary = "create a cluster from empty nodes"
     examples = (
         "  shoal create 10.0.0.1:7000 10.0.0.2:7000 10.0.0.3:7000 --yes\n"
-        "  shoal create 7000 7001 7002 7003 7004 7005 --replicas 1       ports of this machine"
+        "  shoal create 7000 7001 7002 7003 7004 7005 --replicas 1       ports of this machine\n"
+        "  shoal create 10.0.0.1:7000 10.0.0.2:7000 10.0.0.3:7000 --single-shard"
     )
 
     def add_options(self, parser: ArgumentParser) -> None:
         parser.add_argument("addresses", action=SeedAction, nargs="+", metavar="HOST:PORT")
         add_option(parser, "replicas", type=natural, default=0, help="replicas of each primary (default 0)")
+        parser.add_argument(
+            "--single-shard",
+            action="store_true",
+            help="one primary for plain clients; the others replicate it",
+        )
         add_option(parser, "yes", action="store_true", help="do not ask")
         parser.add_argument(
             "--if-needed",
@@ -38,6 +45,8 @@ class Create(Command):
     def bind(self, options: Namespace, credentials: Credentials, printer: Printer) -> Work:
         from shoal.cli.commands.create import run_create
 
+        if options.single_shard and options.replicas:
+            raise CliError("--single-shard makes every other node with data a replica; leave out --replicas")
         return partial(
             run_create,
             options.addresses,
@@ -46,6 +55,7 @@ class Create(Command):
             replicas=options.replicas,
             yes=options.yes,
             if_needed=options.if_needed,
+            single_shard=options.single_shard,
         )
 
 

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import argparse
 from argparse import ArgumentParser, Namespace
 from functools import partial
 from typing import TYPE_CHECKING
@@ -103,7 +102,7 @@ class Rebalance(Command):
         add_option(
             parser, "simulate", "dry-run", action="store_true", help="show the moves without making them"
         )
-        add_option(parser, "yes", action="store_true", help=argparse.SUPPRESS)
+        add_option(parser, "yes", action="store_true", help="do not ask before splitting a single shard")
         add_move_options(parser)
 
     def bind(self, options: Namespace, credentials: Credentials, printer: Printer) -> Work:
@@ -120,6 +119,7 @@ class Rebalance(Command):
             threshold=options.threshold,
             by=options.by,
             simulate=options.simulate,
+            yes=options.yes,
         )
 
 

@@ -17,7 +17,8 @@ _ELECTION_TIMEOUTS = 5
 
 
 def lost_majority(survey: Survey) -> Iterator[Finding]:
-    voters = survey.owners
+    voters = survey.voters
+    noun = "primaries" if voters == survey.owners else "voters"
     quorum = len(voters) // 2 + 1
     down = [voter for voter in voters if is_down(survey, voter)]
     reached = {
@@ -27,14 +28,14 @@ def lost_majority(survey: Survey) -> Iterator[Finding]:
     minority = [member for member, count in reached.items() if count < quorum]
     if not voters or not minority:
         return
-    rule = f"Serving clients and electing a replica both need {quorum} of the {len(voters)} primaries"
+    rule = f"Serving clients and electing a replica both need {quorum} of the {len(voters)} {noun}"
     nodes = [member.id for member in (*minority, *down)]
     if len(minority) < len(reached):
-        summary = f"The majority of the primaries cannot be reached from {listing(minority)}."
+        summary = f"The majority of the {noun} cannot be reached from {listing(minority)}."
         yield Finding("minority", summary, [rule], "Restore the cluster bus.", nodes, can_stop_cluster=True)
         return
     heirs = [heir for voter in down if (heir := _best_replica(survey, voter))]
-    advice = "Bring the missing primaries back." if down else "Restore the cluster bus."
+    advice = f"Bring the missing {noun} back." if down else "Restore the cluster bus."
     if heirs:
         advice += f" If they are gone for good, send CLUSTER FAILOVER TAKEOVER to {listing(heirs)}."
     evidence = [
@@ -42,7 +43,7 @@ def lost_majority(survey: Survey) -> Iterator[Finding]:
         f"No node reaches more than {max(reached.values())}",
         f"Down: {listing(down)}" if down else "",
     ]
-    summary = "The majority of the primaries is lost, so no replica can take over."
+    summary = f"The majority of the {noun} is lost, so no replica can take over."
     yield Finding("majority-lost", summary, evidence, advice, nodes, can_stop_cluster=True)
 
 
@@ -94,7 +95,7 @@ def _obstacle(survey: Survey, primary: Member, replica: Member, reading: Reading
         advice += " The latter loses the writes that the replica has missed."
     else:
         cause, reason = "election", "it has not won an election yet"
-        advice = "Wait for the next attempt. It needs the votes of a majority of the primaries."
+        advice = "Wait for the next attempt. It needs the votes of a majority."
         for voter in survey.live.values():
             evidence += voter.recent(Kind.VOTE_REFUSED, replica.id, _ELECTION_TIMEOUTS * voter.node_timeout)[
                 -1:

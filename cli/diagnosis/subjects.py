@@ -10,6 +10,7 @@ from shoal.cli.errors import CliError
 from shoal.cli.network.addresses import obvious_address
 from shoal.cli.observe.survey import Member, Survey
 from shoal.cli.observe.wording import listing, slot_names
+from shoal.cli.topology.single_shard import failover_warnings, growth_facts
 from shoal.cluster.slot_sets import ALL_SLOTS
 from shoal.cluster.slots import SLOT_COUNT, key_slot
 from shoal.cluster.state.history import Note
@@ -45,7 +46,7 @@ def find_subject(survey: Survey, text: str, kind: str | None) -> Subject:
     is_slot = text.isascii() and text.isdigit() and len(text) <= 5 and int(text) < SLOT_COUNT
     if kind is None and text == "cluster":
         count = f"{len(survey.live)} of {len(survey.members)} nodes answer."
-        return Subject("cluster", [count], frozenset(survey.members), ALL_SLOTS)
+        return Subject("cluster", [count, *_single_shard_facts(survey)], frozenset(survey.members), ALL_SLOTS)
     matches = [member for member in survey.members.values() if _is_named(member, text)]
     if kind == "node" or (kind is None and (matches or obvious_address(text))):
         if len(matches) != 1:
@@ -65,6 +66,16 @@ def find_subject(survey: Survey, text: str, kind: str | None) -> Subject:
     return _slot_subject(survey, "key", slot, [f'The key "{text}" belongs to slot {slot}.'])
 
 
+def _single_shard_facts(survey: Survey) -> list[str]:
+    view = survey.topology
+    if view.single_shard is None:
+        return []
+    summary = (
+        f"This is a single shard. Sentinel clients know its primary as {view.single_shard.sentinel_name}."
+    )
+    return [summary, *failover_warnings(view), *growth_facts(view)]
+
+
 def _is_named(member: Member, text: str) -> bool:
     addresses = [member.announced, *([member.reading.node.address] if member.reading else [])]
     is_prefix = len(text) >= _MIN_ID_PREFIX and member.id.startswith(text.lower())
@@ -79,6 +90,8 @@ def _shard(survey: Survey, member: Member) -> frozenset[str]:
 def _role(survey: Survey, member: Member) -> str:
     if member.line.primary_id:
         return f"{member} is a replica of {survey.with_names(member.line.primary_id)}."
+    if survey.role_of(member) == "witness":
+        return f"{member} is a witness. It votes, and holds no data."
     if not member.slots:
         return f"{member} is a primary without slots."
     replicas = listing(survey.replicas_of(member))
@@ -90,11 +103,12 @@ def _slot_subject(survey: Survey, kind: str, slot: int, facts: list[str]) -> Sub
     owner = survey.owner_of(slot)
     if owner is None:
         return Subject(kind, [*facts, f"Slot {slot} has no owner."], frozenset(), 1 << slot)
-    facts = [
-        *facts,
-        f"Slot {slot} is owned by {owner}.",
-        f"Other nodes redirect clients with MOVED {slot} {owner.announced}. A cluster client follows that.",
-    ]
+    others = (
+        f"Other nodes redirect clients with MOVED {slot} {owner.announced}. A cluster client follows that."
+    )
+    if survey.topology.single_shard is not None:
+        others = "Its replicas serve reads, and answer writes with READONLY."
+    facts = [*facts, f"Slot {slot} is owned by {owner}.", others]
     if target := dict(owner.line.migrating).get(slot):
         facts.append(survey.with_names(f"The owner redirects with ASK to {target} for keys that it lacks."))
     for job in survey.migrations:

@@ -1,6 +1,6 @@
 """The public API: servers and clusters that run as child processes of a Python program.
 
-- server.py, cluster.py: `shoal.Server` and `shoal.Cluster`. Start here. group.py has what they share.
+- server.py, cluster.py, single_shard.py: the public classes. Start here. group.py has what they share.
 - node.py: `shoal.Node`, the public view of a process.
 - process.py: one process and its control channel. `shoal.node.runtime.embedded` is the other end.
 - directives.py, ports.py: a node's configuration and ports.
@@ -15,5 +15,6 @@ from shoal.cli.embedded.cluster import Cluster
 from shoal.cli.embedded.errors import Error
 from shoal.cli.embedded.node import Node
 from shoal.cli.embedded.server import Server
+from shoal.cli.embedded.single_shard import SingleShard
 
-__all__ = ["Cluster", "Error", "Node", "Server"]
+__all__ = ["Cluster", "Error", "Node", "Server", "SingleShard"]

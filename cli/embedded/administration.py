@@ -20,13 +20,13 @@ from shoal.cli.topology.discovery import open_cluster
 from shoal.cli.topology.slot_plans import plan_cluster, plan_named_slots
 
 
-def form(processes: Sequence[NodeProcess], replicas: int) -> None:
-    """Join empty nodes. The first ones become the primaries."""
+def form(processes: Sequence[NodeProcess], replicas: int, data_nodes: int) -> None:
+    """Join empty nodes. The first ones become the primaries. Witnesses follow the data nodes."""
     addresses = [Address(LOCAL_HOST, process.port) for process in processes]
 
     async def work() -> None:
         async with open_links(addresses, Credentials(password=processes[0].password)) as links:
-            await form_cluster(links, plan_cluster(addresses, replicas))
+            await form_cluster(links, plan_cluster(addresses[:data_nodes], replicas))
 
     _run(work)
 

@@ -35,46 +35,21 @@ _DEFAULTS: Config = {
 }
 
 
-class Cluster(NodeGroup):
-    """A cluster of child processes on free ports. They never outlive the program that started them.
-
-    Use it in a `with` or `async with` statement, or call `start` and `stop`. A fault applies when its method
-    returns. Call `wait_ok` to wait for the cluster's reaction.
-
-    Args:
-        primaries: The number of shards. An automatic failover needs at least three.
-        replicas: The number of replicas of each primary.
-        password: The password that clients need.
-        config: Directives for every node, such as `{"cluster-node-timeout": 500}`.
-    """
+class ClusterNodes(NodeGroup):
+    """The roles and faults that `Cluster` and `SingleShard` share."""
 
     def __init__(
-        self,
-        *,
-        primaries: int = 3,
-        replicas: int = 1,
-        password: str | None = None,
-        config: Config | None = None,
+        self, primaries: int, replicas: int, witnesses: int, password: str | None, config: Config | None
     ) -> None:
         if primaries < 1 or replicas < 0 or primaries * (replicas + 1) > _MAX_NODES:
             raise ValueError(f"a cluster cannot have {primaries} primaries with {replicas} replicas each")
+        if not 0 <= witnesses <= _MAX_NODES:
+            raise ValueError(f"a cluster cannot have {witnesses} witnesses")
         super().__init__(password, config)
         self._primary_count = primaries
         self._replica_count = replicas
-
-    def client(self, **options: Any) -> redis.RedisCluster:
-        """Return a new redis-py cluster client. The options are those of `redis.RedisCluster`."""
-        require_redis_py()
-        import redis
-
-        return redis.RedisCluster(**self._with_address(options))
-
-    def async_client(self, **options: Any) -> redis.asyncio.RedisCluster:
-        """Like `client`, for asyncio."""
-        require_redis_py()
-        import redis.asyncio
-
-        return redis.asyncio.RedisCluster(**self._with_address(options))
+        self._data_node_count = primaries * (replicas + 1)
+        self._witness_count = witnesses
 
     # --- roles -------------------------------------------------------------------------------------
 
@@ -165,22 +140,6 @@ class Cluster(NodeGroup):
         _wait(problem, timeout)
         return node
 
-    def reshard(self, *, to: Node, slots: Iterable[int] = (), keys: Iterable[str | bytes] = ()) -> None:
-        """Move these slots, and the slots of these keys, to a primary. Waits until the cluster is ok."""
-        from shoal.cli.embedded.administration import move_slots
-
-        if isinstance(keys, str | bytes) or isinstance(slots, int):
-            raise TypeError('slots and keys are collections, such as range(100) or ["key"]')
-        wanted = sorted({*slots, *map(_slot_of, keys)})
-        if not wanted or wanted[0] < 0 or wanted[-1] >= SLOT_COUNT:
-            raise ValueError(f"give keys, or slots from 0 to {SLOT_COUNT - 1}")
-        if any(process.is_paused or process.unreachable for process in self._processes):
-            raise Error("cannot reshard during a pause or a partition")
-        target = self._disturb(to)
-        self.wait_ok()
-        move_slots(target, wanted)
-        self.wait_ok()
-
     def wait_ok(self, timeout: float = _TIMEOUT) -> None:
         """Wait until running primaries serve all slots, the nodes agree, and their replicas are connected.
 
@@ -192,11 +151,10 @@ class Cluster(NodeGroup):
 
     # --- internals ---------------------------------------------------------------------------------
 
-    def _with_address(self, options: dict[str, Any]) -> dict[str, Any]:
-        return {"host": self.host, "port": self.port, "password": self.password, **options}
-
     def _own_entries(self) -> dict[Node, NodeEntry]:
-        responsive = (process for process in self._processes if process.is_responsive)
+        responsive = (
+            process for process in self._processes[: self._data_node_count] if process.is_responsive
+        )
         return {self._nodes[process]: own_entry(read_view(process)) for process in responsive}
 
     def _process_of(self, node: Node) -> NodeProcess:
@@ -215,9 +173,11 @@ class Cluster(NodeGroup):
 
     def _create(self, root: Path, cleanup: ExitStack) -> list[NodeProcess]:
         processes = []
-        for _ in range(self._primary_count * (self._replica_count + 1)):
+        for number in range(self._data_node_count + self._witness_count):
             port, bus_port = reserve_port(cleanup), reserve_port(cleanup)
             defaults = {**_DEFAULTS, "cluster-port": bus_port}
+            if number >= self._data_node_count:
+                defaults["cluster-witness"] = True
             processes.append(self._new_process(root / str(port), Address(LOCAL_HOST, port), defaults))
         return processes
 
@@ -227,11 +187,68 @@ class Cluster(NodeGroup):
         for process in self._processes:
             process.wait_ready()
             process.id = process.call("CLUSTER", "MYID").text
-        form(self._processes, self._replica_count)
+        form(self._processes, self._replica_count, self._data_node_count)
         self.wait_ok()
 
     def _flush(self) -> None:
         NodeProcess.call_all(self._processes[: self._primary_count], "FLUSHALL")
+
+
+class Cluster(ClusterNodes):
+    """A cluster of child processes on free ports. They never outlive the program that started them.
+
+    Use it in a `with` or `async with` statement, or call `start` and `stop`. A fault applies when its method
+    returns. Call `wait_ok` to wait for the cluster's reaction.
+
+    Args:
+        primaries: The number of shards. An automatic failover needs at least three.
+        replicas: The number of replicas of each primary.
+        password: The password that clients need.
+        config: Directives for every node, such as `{"cluster-node-timeout": 500}`.
+    """
+
+    def __init__(
+        self,
+        *,
+        primaries: int = 3,
+        replicas: int = 1,
+        password: str | None = None,
+        config: Config | None = None,
+    ) -> None:
+        super().__init__(primaries, replicas, 0, password, config)
+
+    def client(self, **options: Any) -> redis.RedisCluster:
+        """Return a new redis-py cluster client. The options are those of `redis.RedisCluster`."""
+        require_redis_py()
+        import redis
+
+        return redis.RedisCluster(**self._with_address(options))
+
+    def async_client(self, **options: Any) -> redis.asyncio.RedisCluster:
+        """Like `client`, for asyncio."""
+        require_redis_py()
+        import redis.asyncio
+
+        return redis.asyncio.RedisCluster(**self._with_address(options))
+
+    def reshard(self, *, to: Node, slots: Iterable[int] = (), keys: Iterable[str | bytes] = ()) -> None:
+        """Move these slots, and the slots of these keys, to a primary. Waits until the cluster is ok."""
+        from shoal.cli.embedded.administration import move_slots
+
+        if isinstance(keys, str | bytes) or isinstance(slots, int):
+            raise TypeError('slots and keys are collections, such as range(100) or ["key"]')
+        wanted = sorted({*slots, *map(_slot_of, keys)})
+        if not wanted or wanted[0] < 0 or wanted[-1] >= SLOT_COUNT:
+            raise ValueError(f"give keys, or slots from 0 to {SLOT_COUNT - 1}")
+        if any(process.is_paused or process.unreachable for process in self._processes):
+            raise Error("cannot reshard during a pause or a partition")
+        target = self._disturb(to)
+        self.wait_ok()
+        move_slots(target, wanted)
+        self.wait_ok()
+
+    def _with_address(self, options: dict[str, Any]) -> dict[str, Any]:
+        return {"host": self.host, "port": self.port, "password": self.password, **options}
 
 
 def _slot_of(key: str | bytes) -> int:

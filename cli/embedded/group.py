@@ -1,4 +1,4 @@
-"""What `shoal.Server` and `shoal.Cluster` share: the life cycle, the address and the clock."""
+"""What the public classes share: the life cycle, the address and the clock."""
 
 from __future__ import annotations
 

@@ -116,7 +116,7 @@ def _node_state(survey: Survey, member: Member) -> tuple[str, str]:
 
 
 def _node_row(survey: Survey, member: Member, color: int | None) -> NodeRow:
-    role, slots = "primary" if member.line.is_primary else "replica", member.slots
+    role, slots = survey.role_of(member), member.slots
     state, tone = _node_state(survey, member)
     row = NodeRow(member.id, str(member), role, color, state, tone, ranges_of(slots), slots.bit_count())
     details = {

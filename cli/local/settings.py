@@ -14,6 +14,7 @@ from pathlib import Path
 from shoal.cli.errors import CliError
 from shoal.cli.local.state import SETTINGS_FILE, LocalCluster, node_directory
 from shoal.cli.network.client import Credentials
+from shoal.cli.topology.single_shard import DIRECTIVES
 from shoal.text_files import read_text
 
 _DEFAULT_NODE_TIMEOUT_MS = 5000
@@ -40,13 +41,21 @@ def durable_settings(cluster: LocalCluster, directory: Path) -> dict[str, str]:
     """The directives of --durable. Raises CliError if they would not make this cluster durable."""
     if not cluster.replicas:
         raise CliError("durable mode needs replicas; leave out --replicas 0")
+    _require_setting(cluster, directory, rb"cluster-durable-replicas\s+[1-9]", "durable mode")
+    return {"cluster-durable-replicas": "1"} | ({} if cluster.formed else {"appendonly": "yes"})
+
+
+def single_shard_settings(cluster: LocalCluster, directory: Path) -> dict[str, str]:
+    """The directives of --single-shard. Raises CliError if this cluster was created without them."""
+    _require_setting(cluster, directory, rb"cluster-single-shard\s+yes", "--single-shard")
+    return DIRECTIVES
+
+
+def _require_setting(cluster: LocalCluster, directory: Path, pattern: bytes, feature: str) -> None:
     for port in cluster.ports if cluster.formed else ():
         path = node_directory(directory, port) / SETTINGS_FILE
-        if path.exists() and not re.search(rb"(?mi)^cluster-durable-replicas\s+[1-9]", path.read_bytes()):
-            raise CliError(
-                f"{directory} holds a cluster without durable mode; choose another --dir or --port"
-            )
-    return {"cluster-durable-replicas": "1"} | ({} if cluster.formed else {"appendonly": "yes"})
+        if path.exists() and not re.search(rb"(?mi)^" + pattern, path.read_bytes()):
+            raise CliError(f"{directory} holds a cluster without {feature}; choose another --dir or --port")
 
 
 def write_settings(path: Path, settings: Mapping[str, str]) -> None:

@@ -182,11 +182,16 @@ def _conflict_error(route: Route, slot: int, keys: Sequence[bytes]) -> ReplyErro
 
 
 def migrate_command(
-    target: Address, keys: Sequence[bytes], timeout_ms: int, flags: Sequence[str], credentials: Credentials
+    target: Address,
+    keys: Sequence[bytes],
+    timeout_ms: int,
+    flags: Sequence[str],
+    credentials: Credentials,
+    database: int = 0,
 ) -> Command:
-    """Build a MIGRATE of several keys to database 0. `flags` are options such as REPLACE."""
+    """Build a MIGRATE of several keys. `flags` are options such as REPLACE."""
     login = authentication(credentials)
-    return ("MIGRATE", target.host, target.port, "", 0, timeout_ms, *flags, *login, "KEYS", *keys)
+    return ("MIGRATE", target.host, target.port, "", database, timeout_ms, *flags, *login, "KEYS", *keys)
 
 
 class StuckGuard:

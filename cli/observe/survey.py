@@ -76,6 +76,22 @@ class Survey:
                     running[job.name] = job
         return list(running.values())
 
+    @property
+    def voters(self) -> list[Member]:
+        """The primaries with slots, unless a small cluster lets all its nodes vote."""
+        if self.root.fields.get("cluster_voting", "primaries") == "primaries":
+            return self.owners
+        return [
+            member
+            for member in self.members.values()
+            if member.id in self.root.node.listed_ids("cluster_voters")
+        ]
+
+    def role_of(self, member: Member) -> str:
+        if member.id in self.root.node.listed_ids("cluster_witnesses"):
+            return "witness"
+        return "primary" if member.line.is_primary else "replica"
+
     def owner_of(self, slot: int) -> Member | None:
         return next((member for member in self.owners if member.slots >> slot & 1), None)
 

@@ -14,7 +14,9 @@ class Marker:
     """The arguments of the marker. The defaults describe a test that has none."""
 
     primaries: int = 3
-    replicas: int = 1
+    replicas: int | None = None
+    witnesses: int = 0
+    durable: bool = False
     password: str | None = None
     config: Config = field(default_factory=dict, hash=False)
 

@@ -11,7 +11,7 @@ if TYPE_CHECKING:
     import redis
     import redis.asyncio
 
-    from shoal.cli.embedded import Cluster, Server
+    from shoal.cli.embedded import Cluster, Server, SingleShard
     from shoal.cli.pytest_plugin.marker import Marker
     from shoal.cli.pytest_plugin.servers import Servers
 
@@ -55,7 +55,7 @@ def pytest_load_initial_conftests(early_config: pytest.Config) -> None:
 def pytest_configure(config: pytest.Config) -> None:
     config.addinivalue_line(
         "markers",
-        "shoal(primaries=3, replicas=1, password=None, config={}): configure shoal_server and shoal_cluster",
+        "shoal(primaries, replicas, witnesses, durable, password, config): configure Shoal's fixtures",
     )
     if config.getoption("shoal_as_redis"):
         # Of two plugins with the same fixture, the one that was registered last wins.
@@ -112,6 +112,13 @@ def shoal_cluster(pytestconfig: pytest.Config, _shoal_marker: Marker) -> Iterato
         yield cluster
 
 
+@pytest.fixture(scope="session")
+def shoal_single_shard(pytestconfig: pytest.Config, _shoal_marker: Marker) -> Iterator[SingleShard]:
+    """A running `shoal.SingleShard`. Faults and an advanced clock are undone before the next test."""
+    with _servers(pytestconfig).single_shards.use(_shoal_marker) as shard:
+        yield shard
+
+
 @pytest.fixture
 def _shoal_empty_server(pytestconfig: pytest.Config, shoal_server: Server) -> Server:
     _servers(pytestconfig).standalone.clear_once(shoal_server)
@@ -142,3 +149,13 @@ def shoal_redis_cluster(pytestconfig: pytest.Config, shoal_cluster: Cluster) -> 
     servers = _servers(pytestconfig)
     servers.clusters.clear_once(shoal_cluster)
     return servers.cluster_client(shoal_cluster)
+
+
+@pytest.fixture
+def shoal_redis_sentinel(
+    pytestconfig: pytest.Config, shoal_single_shard: SingleShard
+) -> Iterator[redis.Redis]:
+    """A redis-py client that follows the primary of `shoal_single_shard`, which has no keys at the start."""
+    _servers(pytestconfig).single_shards.clear_once(shoal_single_shard)
+    with shoal_single_shard.client() as client:
+        yield client

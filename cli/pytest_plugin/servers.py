@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Generic, TypeVar
 
 import pytest
 
-from shoal.cli.embedded import Cluster, Error, Server
+from shoal.cli.embedded import Cluster, Error, Server, SingleShard
 from shoal.cli.embedded.directives import Config
 from shoal.cli.embedded.group import NodeGroup, is_disturbed, is_started, start_while
 from shoal.cli.pytest_plugin.marker import Marker, read_marker
@@ -84,9 +84,11 @@ class Servers:
         self._client_cleanup = ExitStack()
         self.standalone = Pool(self._new_server)
         self.clusters = Pool(self._new_cluster)
+        self.single_shards = Pool(self._new_single_shard)
         for cleanup in (
             self.standalone.stop,
             self.clusters.stop,
+            self.single_shards.stop,
             self._environment.undo,
             self._client_cleanup.close,
         ):
@@ -118,6 +120,7 @@ class Servers:
         marker, fixtures = read_marker(item), getattr(item, "fixturenames", ())
         self.standalone.begin_test(marker.for_server(), must_be_empty="_shoal_empty_server" in fixtures)
         self.clusters.begin_test(marker, must_be_empty="shoal_redis_cluster" in fixtures)
+        self.single_shards.begin_test(marker, must_be_empty="shoal_redis_sentinel" in fixtures)
 
     @pytest.hookimpl(wrapper=True)
     def pytest_runtest_makereport(
@@ -130,6 +133,8 @@ class Servers:
                 report.sections.append(("Shoal server", text))
             if "shoal_cluster" in fixtures and (text := self.clusters.report()):
                 report.sections.append(("Shoal cluster", text))
+            if "shoal_single_shard" in fixtures and (text := self.single_shards.report()):
+                report.sections.append(("Shoal single shard", text))
         return report
 
     def _new_server(self, marker: Marker) -> Server:
@@ -137,9 +142,20 @@ class Servers:
         return Server(port=port, password=marker.password, config={**self._directives, **marker.config})
 
     def _new_cluster(self, marker: Marker) -> Cluster:
+        if marker.witnesses or marker.durable:
+            pytest.fail("witnesses= and durable= are only for shoal_single_shard", pytrace=False)
         return Cluster(
             primaries=marker.primaries,
-            replicas=marker.replicas,
+            replicas=1 if marker.replicas is None else marker.replicas,
+            password=marker.password,
+            config={**self._directives, **marker.config},
+        )
+
+    def _new_single_shard(self, marker: Marker) -> SingleShard:
+        return SingleShard(
+            replicas=2 if marker.replicas is None else marker.replicas,
+            witnesses=marker.witnesses,
+            durable=marker.durable,
             password=marker.password,
             config={**self._directives, **marker.config},
         )

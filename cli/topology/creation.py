@@ -16,7 +16,7 @@ from shoal.cli.topology.agreement import (
     views_agree,
 )
 from shoal.cli.topology.discovery import expect_ok, expect_text, read_node
-from shoal.cli.topology.slot_plans import Shard
+from shoal.cli.topology.slot_plans import SAFE_PRIMARIES, Shard
 from shoal.cli.topology.views import LiveNode, parse_cluster_nodes
 
 JOIN_TIMEOUT = 30.0
@@ -24,10 +24,10 @@ _FULL_MESH_UP_TO = 32
 _REPEAT_MEET_SECONDS = 1.0
 
 
-async def require_empty(links: Sequence[Client]) -> None:
-    """Raise unless every node is in cluster mode, knows no other node and holds no key."""
+async def require_empty(links: Sequence[Client]) -> list[LiveNode]:
+    """Read the nodes. Raise unless each is in cluster mode, knows no other node and holds no key."""
 
-    async def inspect(link: Client) -> None:
+    async def inspect(link: Client) -> LiveNode:
         node = await read_node(link)
         if len(node.view) > 1 or node.keys or node.line.ranges:
             raise CliError(
@@ -35,13 +35,18 @@ async def require_empty(links: Sequence[Client]) -> None:
                 f"{node.slot_count} slots and holds {node.keys} keys. Give an unused node, or clear this "
                 "one with FLUSHALL and CLUSTER RESET HARD."
             )
+        return node
 
-    await for_each(links, inspect)
+    return await for_each(links, inspect)
 
 
 async def form_cluster(links: Links, shards: Sequence[Shard]) -> None:
-    """Join empty nodes into one cluster. Returns when all nodes agree on slots and roles."""
+    """Join empty nodes into one cluster. Returns when all nodes agree on slots, roles and voters.
+
+    A node that is in no shard, such as a witness, only joins.
+    """
     order = [address for shard in shards for address in (shard.primary, *shard.replicas)]
+    order += [address for address in links if address not in order]
     await _assign_slots_and_epochs(links, shards, order)
     nodes = {address: await read_node(links[address]) for address in order}
     primaries = {replica: nodes[shard.primary].id for shard in shards for replica in shard.replicas}
@@ -49,6 +54,7 @@ async def form_cluster(links: Links, shards: Sequence[Shard]) -> None:
         await for_each(order, lambda address: _introduce(links, nodes, address))
         await for_each(order, lambda address: _join(links, nodes, address, primaries.get(address)))
         await _wait_for_agreement(links, nodes)
+        await wait_for_voters(list(links.values()))
     if deadline.cancelled_caught:
         raise CliError(
             f"the nodes did not join within {JOIN_TIMEOUT:g} seconds; can they reach each other's bus ports?"
@@ -134,6 +140,24 @@ async def _wait_for_agreement(links: Links, nodes: Mapping[Address, LiveNode]) -
         if views_agree(list(views.values()), len(nodes)):
             return
         await nudger.nudge(links, views)
+        await trio.sleep(POLL_SECONDS)
+
+
+def all_vote(nodes: Sequence[LiveNode]) -> bool:
+    """Whether these nodes are a cluster in which replicas and witnesses vote too."""
+    shards = sum(bool(node.line.ranges) for node in nodes)
+    return shards < SAFE_PRIMARIES <= len(nodes) and all("cluster_voting" in node.state for node in nodes)
+
+
+async def wait_for_voters(links: Sequence[Client]) -> None:
+    """Wait until every node has the vote that its directives ask for. The caller sets the timeout."""
+    while all_vote(nodes := await for_each(links, read_node)):
+        ids = {node.id for node in nodes}
+        if all(
+            node.state["cluster_voting"] == "all" and ids <= node.listed_ids("cluster_voters")
+            for node in nodes
+        ):
+            return
         await trio.sleep(POLL_SECONDS)
 
 

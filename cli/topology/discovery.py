@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
+from dataclasses import replace
 
 import trio
 
@@ -13,6 +14,7 @@ from shoal.cli.network.addresses import Address
 from shoal.cli.network.client import CONNECT_TIMEOUT, Client, Credentials, connect
 from shoal.cli.network.replies import Reply
 from shoal.cli.tasks import for_each
+from shoal.cli.topology.info_fields import keys_by_database, parse_info
 from shoal.cli.topology.views import (
     LiveNode,
     NodeEntry,
@@ -73,6 +75,11 @@ class Cluster:
                 return False
             await trio.sleep(min(_AGREEMENT_POLL + waited / 2, timeout - waited))
         return True
+
+    async def select(self, database: int) -> None:
+        """Switch the connection to the primary of a single shard. Other clusters have only database 0."""
+        if (primary := self.view.single_shard) is not None:
+            expect_ok(await self.connection(primary.id).call("SELECT", database), "selecting a database")
 
     async def aclose(self) -> None:
         for connection in self._connections.values():
@@ -142,14 +149,24 @@ async def open_cluster(seed: Address, credentials: Credentials) -> AsyncIterator
 
 async def read_node(connection: Client) -> LiveNode:
     """Read one node's view and key count. Raises CliError if it is not in cluster mode."""
-    nodes, keys = await connection.call_many([("CLUSTER", "NODES"), ("DBSIZE",)])
+    nodes, keys, info = await connection.call_many([("CLUSTER", "NODES"), ("DBSIZE",), ("CLUSTER", "INFO")])
     if isinstance(nodes, ReplyError):
         if "cluster support disabled" in str(nodes):
             raise CliError(f"{connection.address} is not in cluster mode; start it with cluster-enabled yes")
         raise nodes
     view = parse_cluster_nodes(expect_text(nodes))
     myself = next(line for line in view if line.is_myself)
-    return LiveNode(myself, connection.address, keys if isinstance(keys, int) else 0, tuple(view))
+    state = parse_info(text_of(info)) if isinstance(info, bytes) else {}
+    node = LiveNode(myself, connection.address, keys if isinstance(keys, int) else 0, tuple(view), state)
+    return await _count_other_databases(connection, node) if node.databases > 1 else node
+
+
+async def _count_other_databases(connection: Client, node: LiveNode) -> LiveNode:
+    (reply,) = await connection.call_many([("INFO", "keyspace")])
+    counts = keys_by_database(parse_info(text_of(reply))) if isinstance(reply, bytes) else {}
+    counts.pop(0, None)
+    others = tuple(f"db{index}" for index in counts)
+    return replace(node, keys=node.keys + sum(counts.values()), other_databases=others)
 
 
 def expect_text(reply: Reply) -> str:

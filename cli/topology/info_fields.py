@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Mapping
 
 
@@ -11,6 +12,7 @@ def parse_info(text: str) -> dict[str, str]:
     return {name: value for name, colon, value in pairs if colon}
 
 
-def other_databases(info: Mapping[str, str]) -> list[str]:
-    """The databases other than 0 that hold keys, such as `db1`."""
-    return [name for name in info if name.startswith("db") and name[2:].isdigit() and name != "db0"]
+def keys_by_database(info: Mapping[str, str]) -> dict[int, int]:
+    """The number of keys in each database that has any."""
+    lines = (re.match(r"db(\d{1,10}):keys=(\d{1,20})", f"{name}:{value}") for name, value in info.items())
+    return {int(line[1]): int(line[2]) for line in lines if line}

@@ -70,11 +70,13 @@ def _report_owners(health: Health, printer: Printer) -> None:
 
 def print_node(view: Topology, node: LiveNode, printer: Printer, indent: str = "") -> None:
     """Print a node in redis-cli's format."""
-    kind, role = ("M", "master") if node.is_primary else ("S", "slave")
+    kind, role = ("M", "master") if node.line.is_primary else ("S", "slave")
     printer.line(f"{indent}{kind}: {node.id} {node.address}")
     printer.line(f"{indent}   slots:{format_ranges(node.line.ranges)} ({node.slot_count} slots) {role}")
     replicas = len(view.replicas_of(node.id))
-    if not node.is_primary:
+    if node.is_witness:
+        printer.line(f"{indent}   witness")
+    elif not node.is_primary:
         printer.line(f"{indent}   replicates {node.line.primary_id or 'an unknown node'}")
     elif replicas:
         printer.line(f"{indent}   {replicas} additional replica(s)")
@@ -107,7 +109,7 @@ def describe(view: Topology) -> list[Json]:
         {
             "id": node.id,
             "address": str(node.address),
-            "role": "primary" if node.is_primary else "replica",
+            "role": node.role,
             "primary_id": node.line.primary_id,
             "slots": [list(pair) for pair in node.line.ranges],
             "slot_count": node.slot_count,
@@ -135,7 +137,7 @@ def describe_health(health: Health) -> dict[str, Json]:
 
 def slots_or_primary(node: LiveNode, nodes: Sequence[LiveNode]) -> str:
     """Format a primary's slots, or the address of a replica's primary."""
-    if node.is_primary:
+    if node.line.is_primary:
         return format_ranges(node.line.ranges)
     followed = next((other for other in nodes if other.id == node.line.primary_id), None)
     return f"of {followed.address}" if followed else f"of {node.line.primary_id}"
@@ -145,7 +147,7 @@ def describe_local(node: LiveNode, pid: int | None) -> dict[str, Json]:
     return {
         "id": node.id,
         "address": str(node.address),
-        "role": "primary" if node.is_primary else "replica",
+        "role": node.role,
         "primary_id": node.line.primary_id,
         "slots": [list(pair) for pair in node.line.ranges],
         "pid": pid,

@@ -6,7 +6,7 @@ These functions are pure and deterministic, so the plan that is shown is the pla
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from fractions import Fraction
 from itertools import pairwise
@@ -43,11 +43,13 @@ class Move:
     slots: tuple[int, ...]
 
 
-def plan_cluster(addresses: Sequence[Address], replicas_per_primary: int) -> list[Shard]:
+def plan_cluster(
+    addresses: Sequence[Address], replicas_per_primary: int, zones: Mapping[Address, str] | None = None
+) -> list[Shard]:
     """Assign roles and slots to the nodes of a new cluster.
 
-    Primaries are picked round-robin across hosts. Where possible, no two nodes of a shard share a host.
-    Leftover nodes become extra replicas.
+    Primaries are picked round-robin across zones and hosts. Where possible, no two nodes of a shard share a
+    zone, or else a host. Leftover nodes become extra replicas.
     """
     if len(set(addresses)) != len(addresses):
         raise CliError("an address is given twice; name every node once")
@@ -57,9 +59,10 @@ def plan_cluster(addresses: Sequence[Address], replicas_per_primary: int) -> lis
             f"{len(addresses)} nodes are too few for {replicas_per_primary} replicas per primary; "
             f"give at least {replicas_per_primary + 1}"
         )
-    interleaved = _interleave_hosts(addresses)
+    places = {address: (zones or {}).get(address, address.host) for address in addresses}
+    interleaved = _interleave(_interleave(addresses, lambda address: address.host), places.__getitem__)
     primaries, spare = interleaved[:primary_count], interleaved[primary_count:]
-    replicas = _place_replicas(primaries, spare)
+    replicas = _place_replicas(primaries, spare, places)
     return [
         Shard(primary, *bounds, tuple(replicas[index]))
         for index, (primary, bounds) in enumerate(zip(primaries, even_ranges(primary_count), strict=True))
@@ -72,50 +75,54 @@ def even_ranges(count: int) -> list[tuple[int, int]]:
     return [(first, following - 1) for first, following in pairwise(edges)]
 
 
-def _interleave_hosts(addresses: Sequence[Address]) -> list[Address]:
-    """One node of each host, then the next of each, and so on, in the order given."""
-    by_host: dict[str, deque[Address]] = {}
+def _interleave(addresses: Sequence[Address], place_of: Callable[[Address], str]) -> list[Address]:
+    """One node of each place, then the next of each, and so on, in the order given."""
+    by_place: dict[str, deque[Address]] = {}
     for address in addresses:
-        by_host.setdefault(address.host, deque()).append(address)
+        by_place.setdefault(place_of(address), deque()).append(address)
     order: list[Address] = []
     while len(order) < len(addresses):
-        order += [queue.popleft() for queue in by_host.values() if queue]
+        order += [queue.popleft() for queue in by_place.values() if queue]
     return order
 
 
-def _place_replicas(primaries: Sequence[Address], spare: Sequence[Address]) -> list[list[Address]]:
-    """Assign replicas round-robin, then swap pairs to separate nodes on the same host.
+def _place_replicas(
+    primaries: Sequence[Address], spare: Sequence[Address], places: Mapping[Address, str]
+) -> list[list[Address]]:
+    """Assign replicas round-robin, then swap pairs to separate nodes in one zone or on one host.
 
-    This terminates because every swap lowers the number of shared hosts.
+    This terminates because every swap lowers `_sharing`.
     """
     shards: list[list[Address]] = [[primary] for primary in primaries]
     for index, address in enumerate(spare):
         shards[index % len(primaries)].append(address)
-    while _exchange_once(shards):
+    while _exchange_once(shards, places):
         pass
     return [shard[1:] for shard in shards]
 
 
-def _exchange_once(shards: list[list[Address]]) -> bool:
-    """Swap the first pair of replicas whose swap lowers the number of shared hosts."""
+def _exchange_once(shards: list[list[Address]], places: Mapping[Address, str]) -> bool:
+    """Swap the first pair of replicas whose swap lowers the number of shared zones, or else of hosts."""
     for left in shards:
-        if _sharing(left) == 0:
+        if _sharing(left, places) == 0:
             continue
         for right in shards:
             if right is left:
                 continue
-            before = _sharing(left) + _sharing(right)
+            before = _sharing(left, places) + _sharing(right, places)
             for i in range(1, len(left)):
                 for j in range(1, len(right)):
                     left[i], right[j] = right[j], left[i]
-                    if _sharing(left) + _sharing(right) < before:
+                    if _sharing(left, places) + _sharing(right, places) < before:
                         return True
                     left[i], right[j] = right[j], left[i]
     return False
 
 
-def _sharing(shard: Sequence[Address]) -> int:
-    return len(shard) - len({address.host for address in shard})
+def _sharing(shard: Sequence[Address], places: Mapping[Address, str]) -> int:
+    """A shared zone weighs more than any number of shared hosts."""
+    zones, hosts = {places[address] for address in shard}, {address.host for address in shard}
+    return (len(shard) - len(zones)) * len(places) + len(shard) - len(hosts)
 
 
 def apportion(total: int, weights: Sequence[Fraction | int]) -> list[int]:

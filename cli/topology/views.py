@@ -5,7 +5,7 @@ Source: Redis documentation, CLUSTER NODES, "Serialization format".
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass, field
 from itertools import chain
 
@@ -162,12 +162,17 @@ def count_slots(ranges: Iterable[SlotRange]) -> int:
 
 @dataclass(frozen=True, slots=True)
 class LiveNode:
-    """A reachable node: its own line, its address, its key count and its whole view."""
+    """A reachable node: its own line, its address, its key count and its whole view.
+
+    `state` has the fields of CLUSTER INFO. `other_databases` names those with keys, such as `db1`.
+    """
 
     line: NodeEntry
     address: Address
     keys: int
     view: tuple[NodeEntry, ...]
+    state: Mapping[str, str] = field(default_factory=dict, compare=False)
+    other_databases: tuple[str, ...] = ()
 
     @property
     def id(self) -> str:
@@ -175,7 +180,32 @@ class LiveNode:
 
     @property
     def is_primary(self) -> bool:
-        return self.line.is_primary
+        """A witness does not count, although CLUSTER NODES lists it as a primary without slots."""
+        return self.line.is_primary and not self.is_witness
+
+    @property
+    def is_witness(self) -> bool:
+        return self.id in self.listed_ids("cluster_witnesses")
+
+    @property
+    def role(self) -> str:
+        return "witness" if self.is_witness else "primary" if self.is_primary else "replica"
+
+    @property
+    def has_single_shard_directive(self) -> bool:
+        return "cluster_single_shard" in self.state
+
+    @property
+    def sentinel_name(self) -> str:
+        return self.state.get("cluster_sentinel_name", "")
+
+    @property
+    def databases(self) -> int:
+        return _parse_number(self.state.get("cluster_databases", "")) or 1
+
+    def listed_ids(self, name: str) -> frozenset[str]:
+        """The node ids in a field of CLUSTER INFO."""
+        return frozenset(filter(_is_node_id, self.state.get(name, "").split(",")))
 
     @property
     def slots(self) -> list[int]:
@@ -222,7 +252,24 @@ class Topology:
 
     @property
     def replicas(self) -> list[LiveNode]:
-        return [node for node in self.nodes if not node.is_primary]
+        return [node for node in self.nodes if not node.line.is_primary]
+
+    @property
+    def single_shard(self) -> LiveNode | None:
+        """The primary, if it owns all slots and is set up for plain clients."""
+        owners = (node for node in self.primaries if node.slot_count == SLOT_COUNT)
+        return next((node for node in owners if node.has_single_shard_directive), None)
+
+    @property
+    def databases(self) -> int:
+        """How many databases clients can use."""
+        return self.single_shard.databases if self.single_shard is not None else 1
+
+    @property
+    def voter_ids(self) -> frozenset[str]:
+        """The nodes that decide about a failover, including those that are down."""
+        node = max(self.nodes, key=lambda each: each.slot_count)
+        return node.listed_ids("cluster_voters") or frozenset(line.id for line in node.view if line.ranges)
 
     def replicas_of(self, primary_id: str) -> list[LiveNode]:
         return [node for node in self.replicas if node.line.primary_id == primary_id]
@@ -245,6 +292,8 @@ class Topology:
     def find_primary(self, text: str) -> LiveNode:
         """As `find`, but the node must be a primary."""
         node = self.find(text)
+        if node.is_witness:
+            raise CliError(f"{node.address} is a witness, which holds no data; give a primary")
         if not node.is_primary:
             raise CliError(f"{node.address} is a replica; give its primary, {node.line.primary_id}")
         return node

@@ -8,11 +8,11 @@ every node and every run of pytest imports this package. (PYTEST_DONT_REWRITE)
 """
 
 __version__ = "0.2.0"
-__all__ = ["Cluster", "Error", "Node", "Server", "__version__"]
+__all__ = ["Cluster", "Error", "Node", "Server", "SingleShard", "__version__"]
 
 TYPE_CHECKING = False  # type checkers know this name, and importing `typing` takes milliseconds
 if TYPE_CHECKING:
-    from shoal.cli.embedded import Cluster, Error, Node, Server
+    from shoal.cli.embedded import Cluster, Error, Node, Server, SingleShard
 else:
 
     def __getattr__(name: str) -> object:

@@ -117,7 +117,7 @@ def sentinel_myid(session: ServerSession) -> Reply:
 def sentinel_ckquorum(session: ServerSession, name: bytes) -> Reply:
     shard, _ = _named(session, name)
     usable = f"{shard.usable_sentinels} usable Sentinels."
-    if shard.usable_sentinels < shard.quorum or cluster_of(session).view.size <= shard.quorum:
+    if shard.usable_sentinels < shard.quorum or len(cluster_of(session).view.voter_ids) <= shard.quorum:
         raise CommandError(
             f"NOQUORUM {usable} Not enough available Sentinels to reach the majority and authorize a failover"
         )

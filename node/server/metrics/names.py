@@ -7,8 +7,7 @@ _GAUGES_WITH_SAME_NAME = """
     active_defrag_running allocator_frag_bytes allocator_frag_ratio allocator_rss_bytes allocator_rss_ratio
     aof_buffer_length aof_delayed_fsync aof_enabled aof_last_bgrewrite_status aof_last_write_status
     aof_pending_bio_fsync aof_pending_rewrite aof_rewrite_in_progress aof_rewrite_scheduled blocked_clients
-    clients_in_timeout_table cluster_connections cluster_enabled cluster_single_shard connected_clients
-    connected_slaves
+    clients_in_timeout_table cluster_connections cluster_enabled connected_clients connected_slaves
     io_threads_active lazyfree_pending_objects master_repl_offset mem_clients_normal mem_clients_slaves
     mem_fragmentation_bytes mem_fragmentation_ratio module_fork_in_progress module_fork_last_cow_size
     number_of_cached_scripts process_id pubsub_channels pubsub_clients pubsub_patterns pubsubshard_channels
@@ -72,7 +71,6 @@ COUNTERS = {
     "acl_access_denied_key": "acl_access_denied_key_total",
     "client_output_buffer_limit_disconnections": "client_output_buffer_limit_disconnections_total",
     "client_query_buffer_limit_disconnections": "client_query_buffer_limit_disconnections_total",
-    "cluster_cross_slot_commands": "cluster_cross_slot_commands_total",
     "evicted_keys": "evicted_keys_total",
     "expired_keys": "expired_keys_total",
     "expired_subkeys": "expired_subkeys_total",

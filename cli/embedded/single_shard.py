@@ -1,0 +1,94 @@
+"""`shoal.SingleShard`: one primary that plain clients find through Sentinel, with faults on request."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Any
+
+from shoal.cli.embedded.cluster import ClusterNodes
+from shoal.cli.embedded.directives import Config
+from shoal.cli.embedded.errors import require_redis_py
+from shoal.cli.embedded.node import Node
+from shoal.cli.topology.single_shard import DIRECTIVES
+
+if TYPE_CHECKING:
+    import redis
+    import redis.asyncio
+
+_RETRIES = 100
+_RETRY_SECONDS = 0.1
+
+
+class SingleShard(ClusterNodes):
+    """A primary and its replicas, which fail over by themselves. Every node answers as a Sentinel.
+
+    It has the life cycle and the faults of `Cluster`. `host`, `port` and `url` are those of the primary.
+
+    Args:
+        replicas: The number of replicas. An automatic failover needs three nodes in all.
+        witnesses: The number of nodes that only vote. They come last in `nodes`.
+        durable: Whether a write is acknowledged only once a replica has it.
+        password: The password that clients need, also to ask a Sentinel.
+        config: Directives for every node, such as `{"cluster-sentinel-name": "jobs"}`.
+    """
+
+    def __init__(
+        self,
+        *,
+        replicas: int = 2,
+        witnesses: int = 0,
+        durable: bool = False,
+        password: str | None = None,
+        config: Config | None = None,
+    ) -> None:
+        if durable and replicas < 1:
+            raise ValueError("durable mode needs a replica")
+        own: Config = {**DIRECTIVES, "cluster-durable-replicas": int(durable)}
+        super().__init__(1, replicas, witnesses, password, {**own, **(config or {})})
+
+    @property
+    def primary(self) -> Node:
+        """The current primary. One that is down stays the primary until a replica takes over."""
+        return self.primary_of("")
+
+    @property
+    def sentinels(self) -> list[tuple[str, int]]:
+        """The host and port of each node, for the Sentinel settings of a client."""
+        return [(node.host, node.port) for node in self.nodes]
+
+    @property
+    def name(self) -> str:
+        """The name under which the Sentinels know the primary."""
+        return self._process_of(super()._seed).info("CLUSTER", "INFO")["cluster_sentinel_name"]
+
+    def client(self, **options: Any) -> redis.Redis:
+        """Return a redis-py client that follows the primary. It retries for ten seconds during a failover.
+
+        The options are those of `Sentinel.master_for`.
+        """
+        require_redis_py()
+        from redis.retry import Retry
+        from redis.sentinel import Sentinel
+
+        client: redis.Redis = self._connect(Sentinel, Retry, options)
+        return client
+
+    def async_client(self, **options: Any) -> redis.asyncio.Redis:
+        """Like `client`, for asyncio."""
+        require_redis_py()
+        from redis.asyncio.retry import Retry
+        from redis.asyncio.sentinel import Sentinel
+
+        client: redis.asyncio.Redis = self._connect(Sentinel, Retry, options)
+        return client
+
+    def _connect(self, sentinel: Any, retry: Any, options: dict[str, Any]) -> Any:
+        from redis.backoff import ConstantBackoff
+
+        # With a timeout, a paused node does not keep the client from asking the next one.
+        sentinels = sentinel(self.sentinels, sentinel_kwargs={"password": self.password, "socket_timeout": 1})
+        defaults = {"password": self.password, "retry": retry(ConstantBackoff(_RETRY_SECONDS), _RETRIES)}
+        return sentinels.master_for(self.name, **{**defaults, **options})
+
+    @property
+    def _seed(self) -> Node:
+        return self.primary
