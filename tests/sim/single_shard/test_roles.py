@@ -6,6 +6,7 @@ import pytest
 
 from shoal.cluster.slots import key_slot
 from shoal.node.server.metrics.readiness import why_not_primary
+from tests.sim.nodes.cluster import Cluster
 from tests.sim.single_shard.shard import CLOSED, Shard
 
 READONLY = "READONLY You can't write against a read only replica."
@@ -61,3 +62,29 @@ def test_only_the_primary_passes_the_probe(shard) -> None:
     shard.run(200)
     reasons = {node: why_not_primary(node.server) for node in shard.nodes}
     assert reasons == {**dict.fromkeys(shard.nodes, "a replica"), shard.primary: None}
+
+
+def test_a_primary_that_is_cut_off_sends_its_clients_away_and_stops_vouching_for_itself() -> None:
+    shard = Shard(cluster_replicas_vote=True, cluster_durable_replicas=1)
+    former, *others = shard.nodes
+    shard.run_until(lambda: all(len(node.view.voter_ids) == 3 for node in shard.nodes), "all vote")
+    writer, worker, sentinel, listener = *(shard.open(former) for _ in range(3)), shard.open(others[0])
+    assert sentinel("SENTINEL", "CKQUORUM", "mymaster").startswith("OK 3 usable Sentinels")
+    listener("SUBSCRIBE", "+switch-master")
+    worker.send("BRPOP", "a", "b", 0)
+    shard.network.cut([former.host], [node.host for node in others])
+    assert writer("SET", "a", 1) == worker.receive() == CLOSED
+    shard.run(1000)
+    assert shard.open(former)("GET", "a") == shard.open(former)("SET", "a", 1) == CLOSED
+    assert sentinel("SENTINEL", "GET-MASTER-ADDR-BY-NAME", "mymaster") is None
+    assert "s_down,master" in sentinel("SENTINEL", "MASTERS")[0]
+    assert sentinel("SENTINEL", "MASTER", "mymaster").startswith("NOQUORUM")
+    assert sentinel("SENTINEL", "CKQUORUM", "mymaster").startswith("NOQUORUM 1 usable")
+    assert why_not_primary(former.server) is not None
+    assert listener.receive()[2].split()[3] in {node.host for node in others}
+
+
+def test_two_nodes_have_no_quorum_for_a_failover() -> None:
+    pair = Cluster(1, (1,), cluster_single_shard=True, cluster_replicas_vote=True)
+    (reply,) = pair.ask_all(pair.nodes[0], [("SENTINEL", "CKQUORUM", "mymaster")])
+    assert str(reply).startswith("NOQUORUM")

@@ -1,0 +1,26 @@
+"""What the Python applications share."""
+
+import itertools
+import os
+import select
+import sys
+
+ROLE = sys.argv[1]
+SENTINELS = [("127.0.0.1", int(port)) for port in os.environ["SENTINEL_PORTS"].split(",")]
+PASSWORD, DATABASE = os.environ["PASSWORD"], int(os.environ["DATABASE"])
+
+
+def report(event, number):
+    os.write(1, f"{event} {number}\n".encode())
+
+
+def produce(enqueue, errors):
+    """Go on after `errors`. Any other error would also surprise an application on Redis, and ends the run."""
+    for number in itertools.count(1):
+        if select.select([sys.stdin], [], [], float(os.environ["PAUSE_SECONDS"]))[0]:
+            return
+        try:
+            enqueue(number)
+        except errors:
+            continue
+        report("queued", number)

@@ -1,0 +1,20 @@
+"""A short run of the trial. `python -m tests.clients.sentinel` makes ten kills, and includes Sidekiq."""
+
+from __future__ import annotations
+
+import pytest
+
+from tests.clients.packages import needs_javascript_client, python_client
+from tests.clients.sentinel.trial import run_trial
+
+KILLS = 2
+
+
+@pytest.mark.processes
+@needs_javascript_client("bullmq")
+@needs_javascript_client("redis")
+def test_applications_follow_the_primary_and_find_every_acknowledged_job() -> None:
+    for package in ("celery", "rq", "django_redis"):
+        python_client(package)
+    runs = run_trial(["Celery", "rq", "django-redis", "BullMQ", "node-redis"], KILLS, pause_seconds=0.05)
+    assert {run.name: run.missing - run.lost_in_fetch for run in runs} == {run.name: set() for run in runs}
