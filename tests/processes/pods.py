@@ -22,6 +22,7 @@ from tests.processes import namespaces
 from tests.processes.metrics import get
 
 MANIFESTS = Path(__file__).resolve().parents[2] / "deploy" / "kubernetes"
+SINGLE_SHARD = MANIFESTS.with_name("single-shard")
 SUBNET = "192.0.2"
 SECRETS = {
     "password": "a-password-for-tests",
@@ -34,6 +35,24 @@ def resources() -> dict[tuple[str, str], dict[str, Any]]:
     files = yaml.safe_load((MANIFESTS / "kustomization.yaml").read_text())["resources"]
     found = [each for name in files for each in yaml.safe_load_all((MANIFESTS / name).read_text())]
     return {(each["kind"], each["metadata"]["name"]): each for each in found}
+
+
+def single_shard_resources() -> dict[tuple[str, str], dict[str, Any]]:
+    """The objects of the overlay. Its patches only replace values and append to lists."""
+    added = yaml.safe_load_all((SINGLE_SHARD / "primary.yaml").read_text())
+    objects = resources() | {(each["kind"], each["metadata"]["name"]): each for each in added}
+    for patch in yaml.safe_load((SINGLE_SHARD / "kustomization.yaml").read_text())["patches"]:
+        for change in yaml.safe_load(patch["patch"]):
+            parent: Any = objects[patch["target"]["kind"], patch["target"]["name"]]
+            *path, last = change["path"].split("/")[1:]
+            for step in path:
+                parent = parent[int(step) if step.isdigit() else step]
+            if (change["op"], last) == ("add", "-"):
+                parent.append(change["value"])
+            else:
+                assert change["op"] == "replace" and last in parent
+                parent[last] = change["value"]
+    return objects
 
 
 def container_of(workload: dict[str, Any]) -> dict[str, Any]:

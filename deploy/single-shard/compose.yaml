@@ -1,0 +1,81 @@
+# A single shard in durable mode: a primary and two replicas, each of which answers as a Sentinel.
+#
+#     docker compose -f deploy/single-shard/compose.yaml up --detach --wait
+#
+# Applications in this network use node-0:6379, node-1:6379 and node-2:6379 as the Sentinels of `mymaster`.
+# There is no password, so no port is published. See docs/single-shard.md.
+name: shoal-single-shard
+
+x-image: &image
+  image: shoal
+  build:
+    context: ../..
+    dockerfile: deploy/Containerfile
+
+x-health: &health
+  interval: 2s
+  timeout: 3s
+  start_period: 60s
+  retries: 3
+
+x-node: &node
+  <<: *image
+  # A container keeps its name when it restarts, but not its address.
+  entrypoint: >-
+    shoal-server --bind '*' --protected-mode no --cluster-enabled yes --cluster-node-timeout 5000
+    --cluster-single-shard yes --cluster-replicas-vote yes --cluster-databases 16
+    --cluster-durable-replicas 1 --appendonly yes --repl-diskless-sync-delay 0 --metrics-port 9121
+    --cluster-preferred-endpoint-type hostname --cluster-resolve-hostnames yes --shutdown-on-sigterm failover
+  read_only: true
+  cap_drop: [ALL]
+  security_opt: ["no-new-privileges:true"]
+  stop_grace_period: 60s
+  # In durable mode, a node that restarts with less data cannot overwrite the others.
+  restart: unless-stopped
+  healthcheck: {<<: *health, test: [CMD, shoal-health, "127.0.0.1:6379"]}
+
+services:
+  node-0:
+    <<: *node
+    command: [--cluster-announce-hostname, node-0]
+    volumes: ["data-0:/data"]
+
+  node-1:
+    <<: *node
+    command: [--cluster-announce-hostname, node-1]
+    volumes: ["data-1:/data"]
+
+  node-2:
+    <<: *node
+    command: [--cluster-announce-hostname, node-2]
+    volumes: ["data-2:/data"]
+
+  # Runs at every start. Creates the shard, or waits until it serves again.
+  create:
+    <<: *image
+    entrypoint: [shoal, create, --single-shard, --if-needed, "--yes"]
+    command: ["node-0:6379", "node-1:6379", "node-2:6379"]
+    depends_on:
+      node-0: {condition: service_healthy}
+      node-1: {condition: service_healthy}
+      node-2: {condition: service_healthy}
+    healthcheck: {disable: true}
+    tmpfs: [/data]
+    # For engines that ignore the conditions and start everything at once.
+    restart: on-failure:30
+
+  # Applications depend on this service (condition: service_healthy). It can also run `shoal` commands.
+  shard:
+    <<: *image
+    entrypoint: [sleep, infinity]
+    command: []
+    tmpfs: [/data]
+    stop_signal: SIGKILL
+    depends_on:
+      create: {condition: service_completed_successfully}
+    healthcheck: {<<: *health, test: [CMD, shoal-health, --cluster, "node-0:6379", "node-1:6379", "node-2:6379"]}
+
+volumes:
+  data-0:
+  data-1:
+  data-2:

@@ -1,0 +1,44 @@
+"""The compose file and the Kubernetes overlay in deploy/single-shard."""
+
+from __future__ import annotations
+
+import shlex
+
+import kubernetes_validate
+import yaml
+
+from shoal.cli.topology.single_shard import DIRECTIVES
+from shoal.node.server.config.command_line import parse_command_line
+from tests.architecture.test_deployment import config_from
+from tests.processes.pods import SINGLE_SHARD, container_of, single_shard_resources
+
+
+def assert_is_durable_single_shard(arguments: list[str]) -> None:
+    config = config_from("cluster-enabled yes\n" + parse_command_line(arguments).directives)
+    assert config.cluster_single_shard and config.cluster_replicas_vote and config.cluster_durable_replicas
+    assert config.cluster_databases == int(DIRECTIVES["cluster-databases"])
+
+
+def test_compose_joins_three_nodes_under_the_names_that_they_announce() -> None:
+    compose = yaml.safe_load((SINGLE_SHARD / "compose.yaml").read_text())
+    nodes = {name: service for name, service in compose["services"].items() if name.startswith("node-")}
+    for name, node in nodes.items():
+        assert_is_durable_single_shard([*shlex.split(node["entrypoint"])[1:], *node["command"]])
+        assert node["command"] == ["--cluster-announce-hostname", name]
+        assert (SINGLE_SHARD / node["build"]["context"] / node["build"]["dockerfile"]).is_file()
+    assert compose["services"]["create"]["command"] == [f"{name}:6379" for name in nodes]
+    assert {node["volumes"][0].partition(":")[0] for node in nodes.values()} == set(compose["volumes"])
+
+
+def test_the_overlay_is_valid_and_its_job_and_proxy_name_every_pod() -> None:
+    objects = single_shard_resources()
+    for resource in objects.values():
+        kubernetes_validate.validate(resource, "1.33", strict=True)
+    nodes, proxy = objects["StatefulSet", "shoal"], objects["Deployment", "shoal-primary"]
+    assert_is_durable_single_shard([word for word in container_of(nodes)["args"] if " " in word])
+    pods = [f"shoal-{number}.shoal-nodes" for number in range(nodes["spec"]["replicas"])]
+    assert container_of(objects["Job", "shoal-create"])["args"] == [f"{pod}:6379" for pod in pods]
+    assert all(f'"{pod}.' in (SINGLE_SHARD / "haproxy.cfg").read_text() for pod in pods)
+    labels = proxy["spec"]["template"]["metadata"]["labels"]
+    assert objects["Service", "shoal-primary"]["spec"]["selector"] == labels
+    assert labels != objects["Service", "shoal"]["spec"]["selector"]
