@@ -45,12 +45,12 @@ def cut_off(host: str) -> Iterator[None]:
     """Send the packets between this machine and the others to a hardware address that nobody has."""
     pairs = [pair for other in HOSTS if other != host for pair in ((host, other), (other, host))]
     for sender, receiver in pairs:
-        ip(f"neighbour replace {receiver} lladdr 02:00:00:00:00:99 dev eth0", namespace=sender)
+        ip(f"neigh replace {receiver} lladdr 02:00:00:00:00:99 dev eth0", namespace=sender)
     try:
         yield
     finally:
         for sender, receiver in pairs:
-            ip(f"neighbour delete {receiver} dev eth0", namespace=sender)
+            ip(f"neigh delete {receiver} dev eth0", namespace=sender)
 
 
 class Deployment(ABC):
