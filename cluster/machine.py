@@ -64,8 +64,9 @@ from shoal.cluster.slots import SLOT_COUNT
 from shoal.cluster.state.context import Context
 from shoal.cluster.state.history import History
 from shoal.cluster.state.names import safe_zone
+from shoal.cluster.state.restoring import restore_view
 from shoal.cluster.state.term_state import TermState
-from shoal.cluster.state.view import ClusterView, Node, SavedConfig, restore_view
+from shoal.cluster.state.view import ClusterView, Node, SavedConfig
 from shoal.cluster.voters import agreement
 
 CRON_MS = 100

@@ -17,7 +17,6 @@ from shoal.cluster.slot_sets import (
     NO_SLOTS,
     bits_to_bitmap,
     ranges_of,
-    ranges_to_bits,
     slots_of,
     without,
 )
@@ -521,71 +520,3 @@ class ClusterView:
 
 def _slot_of(entry: tuple[int, Node]) -> int:
     return entry[0]
-
-
-def restore_view(saved: SavedConfig, now_ms: int) -> ClusterView:
-    """Build the view of a restarted node. Raises ValueError if the saved state is inconsistent."""
-    loaded = {entry.id: _restore_node(entry, now_ms) for entry in saved.nodes}
-    mine = [node for node in loaded.values() if node.is_myself]
-    if len(mine) != 1:
-        raise ValueError(f"{len(mine)} nodes are marked as myself")
-    view = ClusterView(
-        mine[0],
-        loaded,
-        current_epoch=saved.current_epoch,
-        last_vote_epoch=saved.last_vote_epoch,
-        promised_term=saved.promised_term,
-        saved_position=saved.saved_position,
-        voters=saved.voters,
-        ballot=max(saved.ballot, saved.voters.ballot),
-        forgotten_voters=saved.forgotten_voters,
-    )
-    for entry in saved.nodes:
-        if entry.primary is not None:
-            primary = loaded.get(entry.primary)
-            if primary is None or entry.primary == entry.id:
-                raise ValueError(f"node {entry.id} follows {entry.primary}, which is not among the nodes")
-            view.make_replica(loaded[entry.id], primary)
-        view.assign(ranges_to_bits(entry.slots), loaded[entry.id])
-    for mark, pairs in ((view.mark_migrating, saved.migrating), (view.mark_importing, saved.importing)):
-        for slot, node_id in pairs:
-            if node_id not in loaded:
-                raise ValueError(f"slot {slot} is open towards {node_id}, which is not among the nodes")
-            mark(slot, loaded[node_id])
-    view.changed_marks.clear()
-    view.handoffs = {handoff.name: handoff for handoff in saved.handoffs}
-    # In a file written by hand or by an old server, the current epoch may be below a config epoch.
-    view.current_epoch = max(view.current_epoch, *(node.config_epoch for node in loaded.values()))
-    view.count_voters()
-    return view
-
-
-def _restore_node(entry: SavedNode, now_ms: int) -> Node:
-    flags = entry.flags
-    node = Node(
-        id=entry.id,
-        created_ms=now_ms,
-        ip=entry.ip,
-        tcp_port=entry.tcp_port,
-        tls_port=entry.tls_port,
-        bus_port=entry.bus_port,
-        hostname=entry.hostname,
-        human_name=entry.human_name,
-        shard_id=entry.shard_id,
-        is_myself=bool(flags & NodeFlag.MYSELF),
-        is_primary=bool(flags & NodeFlag.PRIMARY),
-        is_replica=bool(flags & NodeFlag.REPLICA),
-        pfail=bool(flags & NodeFlag.PFAIL),
-        fail=bool(flags & NodeFlag.FAIL),
-        noaddr=bool(flags & NodeFlag.NOADDR),
-        migrate_to=bool(flags & NodeFlag.MIGRATE_TO),
-        nofailover=bool(flags & NodeFlag.NOFAILOVER),
-        config_epoch=entry.config_epoch,
-        pong_received_ms=now_ms if entry.pong_received_ms else 0,  # the wall clock may have changed
-    )
-    node.knows_us = True
-    if node.is_myself:
-        node.pfail = node.fail = False
-    if node.fail:
-        node.failed_at_ms = now_ms
-    return node

@@ -219,3 +219,14 @@ def test_nodes_conf_keeps_the_voters_and_is_refused_if_some_may_be_missing():
     assert (loaded.voters, loaded.ballot) == (saved.voters, saved.ballot)
     with pytest.raises(NodesConfError, match="voters may be missing"):
         parse_config(text[: text.rindex(b"+")])
+
+
+def test_with_a_witness_two_shards_can_lose_both_primaries_at_once():
+    world = ClusterWorld()
+    hosts = small_cluster(world, 2, 1)
+    join(world, hosts[0], witness=True)
+    world.until(lambda: have_voters(world.hosts, world.hosts))
+    world.run(600)
+    for primary in hosts[:2]:
+        world.crash(primary)
+    world.until(lambda: all(map(serves, hosts[2:])), 1000)
