@@ -28,7 +28,7 @@ class CompiledDispatch:
         scripts: NativeScripts,
         transactions: NativeTransactions,
     ) -> None:
-        self._entries = table.entries
+        self._look_up = table.look_up
         self._dispatcher, self._scripts, self._transactions = dispatcher, scripts, transactions
 
     def run_leading(self, session: Session, waiting: deque[Arguments], room: int, began_ns: int) -> bool:
@@ -36,7 +36,7 @@ class CompiledDispatch:
 
         They stop once their replies exceed `room` bytes, or the client's share that began then is over.
         """
-        entry = self._entries.get(waiting[0][0], UNKNOWN)
+        entry = self._look_up(waiting[0]) or UNKNOWN
         if session.only_queues:
             if entry.spec.name == "EXEC" and len(waiting[0]) == 1:
                 return self._exec(session, waiting)

@@ -2,12 +2,15 @@
 
 An event has two messages: its name on `__keyspace@<database>__:<key>`, and the key on
 `__keyevent@<database>__:<name>`. The letters of `notify-keyspace-events` select the messages and the event
-classes. The notifier observes only what these can publish, so other commands keep their speed.
+classes. The notifier observes only the classes that have a subscriber, so other commands keep their speed.
 
 Source: Redis's "Keyspace notifications" page.
 """
 
 from __future__ import annotations
+
+import re
+from collections import Counter
 
 from shoal.node.dataset.observers import Change, KeyEvent, KeyObserver
 from shoal.node.dataset.types.hashes import HashValue
@@ -16,6 +19,7 @@ from shoal.node.dataset.types.sets import SetValue
 from shoal.node.dataset.types.sorted_sets import SortedSet
 from shoal.node.dataset.types.streams import Stream
 from shoal.node.server.clients.pubsub import PubSub
+from shoal.node.server.state.client_state import Kind
 from shoal.node.server.state.context import ServerContext
 
 _EVENTS_BY_CLASS = {
@@ -60,15 +64,39 @@ _CLASSES_BY_CHANGE = {
 }
 
 
+_ALL_CLASSES = "".join(_EVENTS_BY_CLASS) + _PLUG_IN
+_PREFIX = b"__key"
+
+
+def classes_heard(kind: Kind, name: bytes) -> str:
+    """The classes of the events that a subscription may receive. When in doubt, all."""
+    fixed = re.split(rb"[*?[\\]", name, maxsplit=1)[0] if kind is Kind.PATTERN else name
+    if kind is Kind.SHARD or not (fixed.startswith(_PREFIX) or (fixed != name and _PREFIX.startswith(fixed))):
+        return ""
+    if event := re.fullmatch(rb"__keyevent@[0-9*?]+__:([a-z_-]+)", name):
+        return CLASS_OF.get(event[1].decode(), _PLUG_IN)
+    return _ALL_CLASSES
+
+
 class KeyspaceNotifier(KeyObserver):
     """Publishes the events of the configured classes."""
 
     def __init__(self, context: ServerContext, pubsub: PubSub) -> None:
         self._context, self._pubsub = context, pubsub
         self._classes = ""
+        self._audience: Counter[str] = Counter()
+        """For each class, the number of channels and patterns that may receive it."""
+        pubsub.on_audience = self._count_audience
+
+    def _count_audience(self, kind: Kind, name: bytes, change: int) -> None:
+        if classes := classes_heard(kind, name):
+            self._audience.update(dict.fromkeys(classes, change))
+            if any(self._audience[letter] == max(change, 0) for letter in classes):
+                self.apply_config()
 
     def apply_config(self) -> None:
-        self._classes = classes = self._context.config.notify_keyspace_events
+        configured = self._context.config.notify_keyspace_events
+        self._classes = classes = "".join(each for each in configured if each in "KE" or self._audience[each])
         letters = set(classes) if "K" in classes or "E" in classes else set()
         self.changes = [change for change, wanted in _CLASSES_BY_CHANGE.items() if letters & set(wanted)]
         types = tuple(kind for letter in classes for kind in _TYPES_BY_CLASS.get(letter, ()))
@@ -77,11 +105,7 @@ class KeyspaceNotifier(KeyObserver):
 
     def key_changed(self, event: KeyEvent) -> None:
         database, key, name = event.database, event.key, event.name
-        if (
-            name is None
-            or not self._pubsub.has_listeners
-            or CLASS_OF.get(name, _PLUG_IN) not in self._classes
-        ):
+        if name is None or CLASS_OF.get(name, _PLUG_IN) not in self._classes:
             return
         if database.is_hidden(key) and self._context.gates.is_primary:
             return  # an import repeats writes that the source has already published

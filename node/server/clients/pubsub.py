@@ -63,6 +63,8 @@ class PubSub:
         """The compiled form of each subscribed pattern."""
         self._channels_of_slot: dict[int, set[bytes]] = {}
         """The subscribed shard channels, by slot."""
+        self.on_audience: Callable[[Kind, bytes, int], None] = lambda kind, name, change: None
+        """Called with 1 when a name gets its first subscriber, and with -1 when it loses its last."""
         self.running: Session | None = None
         """The client whose command is running. It may be None unless that client has subscribed."""
         self.held: list[tuple[Session, bytes]] = []
@@ -78,6 +80,8 @@ class PubSub:
         replies: list[list[Reply]] = []
         for name in names:
             subscriptions.names[kind][name] = None
+            if name not in self._listeners[kind]:
+                self.on_audience(kind, name, 1)
             self._listeners[kind].setdefault(name, {})[session] = None
             if kind is Kind.SHARD:
                 self._channels_of_slot.setdefault(key_slot(name), set()).add(name)
@@ -134,6 +138,7 @@ class PubSub:
         if listeners[name]:
             return
         del listeners[name]
+        self.on_audience(kind, name, -1)
         if kind is Kind.PATTERN:
             del self._matches[name]
         elif kind is Kind.SHARD:

@@ -7,12 +7,15 @@ from shoal.node.server.native.permissions cimport Permissions
 
 @cython.final
 cdef class Checks:
-    cdef object _gates, _acl
+    cdef object _gates, _acl, _statistics
     cdef Commands _commands
 
     # Set by `begin`
     cdef int open_gates
     cdef bytearray served  # None unless slots are checked
+    cdef bint serves_any_slot
+
+    cdef bint spans_slots  # whether the command does that `check` has last allowed
 
     # Set by `begin_client`
     cdef object _session
@@ -22,6 +25,7 @@ cdef class Checks:
     cdef int begin_client(self, session) except -1
     cdef void end_client(self) noexcept
     cdef int check(self, Command command, const Slice* argv, Py_ssize_t argc) except -2
+    cdef int count_cross_slot(self, Command command) except -1
     cdef bint allows_keys(self, Command command, const Slice* keys, Py_ssize_t count) except -1
 
     cdef int _check_by_declaration(self, Command command, const Slice* argv, Py_ssize_t argc) except -2

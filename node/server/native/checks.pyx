@@ -18,13 +18,14 @@ cdef Attribute RESTRICTED = attribute(Session, "restricted")
 cdef Attribute READONLY = attribute(Session, "_readonly")
 
 cdef char SERVED = command_entry.SERVED, SERVED_IF_READONLY = command_entry.SERVED_IF_READONLY
-cdef int ANY_SLOT = command_entry.ANY_SLOT
+cdef int ANY_SLOT = command_entry.ANY_SLOT, SEVERAL_SLOTS = command_entry.SEVERAL_SLOTS
 
 
 @cython.final
 cdef class Checks:
-    def __cinit__(self, gates, acl, Commands commands not None):
-        self._gates, self._acl, self._commands = gates, acl, commands
+    def __cinit__(self, context, acl, Commands commands not None):
+        self._gates, self._statistics = context.gates, context.statistics
+        self._acl, self._commands = acl, commands
 
     cdef int begin(self, bint is_replay) except -1:
         """Read the gates. Replayed commands have passed them before."""
@@ -32,6 +33,7 @@ cdef class Checks:
         self.open_gates = (READS_OPEN if reads else 0) | (WRITES_OPEN if writes else 0)
         self.open_gates |= REMOVALS_OPEN if removals else 0
         self.served = None if is_replay else self._gates.served
+        self.serves_any_slot = self.served is not None and self._gates.serves_any_slot
 
     cdef int begin_client(self, session) except -1:
         self._session, self._permissions = session, None
@@ -48,6 +50,7 @@ cdef class Checks:
         """Check the gate, the arity, the slot and the ACL rules. Returns the slot, NO_SLOT or REFUSED."""
         cdef int slot = NO_SLOT
         cdef Py_ssize_t position, span = 0
+        self.spans_slots = False
         if not self.open_gates & command.gate or not command.min_args <= argc <= command.max_args:
             return REFUSED
         if command.is_irregular:
@@ -59,13 +62,17 @@ cdef class Checks:
                 if (<char*>self.served)[slot] != SERVED and not self._serves(command, slot):
                     return REFUSED
                 position = command.key_step
-                while 0 < position < span:
-                    if slot_of(argv[position]) != slot:
-                        return REFUSED
+                while 0 < position < span and not self.spans_slots:
+                    self.spans_slots = slot_of(argv[position]) != slot
                     position += command.key_step
+                if self.spans_slots and not self.serves_any_slot:
+                    return REFUSED
         if self._permissions is None or self._permissions.allows(command, argv, span, command.key_step or 1):
             return slot
         return REFUSED
+
+    cdef int count_cross_slot(self, Command command) except -1:
+        self._statistics.cross_slot_calls[command.entry.spec.full_name] += 1
 
     cdef bint allows_keys(self, Command command, const Slice* keys, Py_ssize_t count) except -1:
         """Check the ACL rules for a script's command and its declared keys."""
@@ -82,9 +89,11 @@ cdef class Checks:
                 return REFUSED
         if self.served is None:
             return slot
-        slot = command.entry.slot(arguments)
-        if slot == ANY_SLOT:
+        cdef int common = command.entry.slot(arguments)
+        if common == ANY_SLOT:
             return REFUSED if command.has_keys else NO_SLOT
+        self.spans_slots = self.serves_any_slot and common == SEVERAL_SLOTS
+        slot = slot if self.spans_slots else common
         return slot if self._serves(command, slot) else REFUSED
 
     cdef bint _serves(self, Command command, int slot) except -1:

@@ -81,7 +81,7 @@ cdef class NativeInput:
     cdef int feed(self, session, Slice data) except -1:
         """Run the commands of one read, or keep them for `end`."""
         command = self._first_command(data)
-        if command is None or command.kind == OTHER:
+        if command is None or (command.kind == OTHER and command.subcommands is None):
             return self._pass_on(session, data)
         if self._passed_on:
             self.end()  # clients run in the order of their reads

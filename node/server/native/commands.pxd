@@ -28,6 +28,8 @@ cdef class Command:
     cdef bytes name
     cdef HandlerFunction run  # NULL without a compiled handler
     cdef Kind kind
+    cdef dict subcommands  # of a container: those that are direct, by their names in lower case
+    cdef int first_argument  # of its Python handler
     cdef int index  # in `Commands.all`
     cdef int gate  # the bit that it needs
     cdef Py_ssize_t min_args, max_args
@@ -48,11 +50,13 @@ cdef class Command:
 @cython.final
 cdef class Commands:
     cdef list all
-    cdef dict _entries
+    cdef dict _entries, _subcommands
     cdef list _buckets
     cdef list _counted
 
     cdef Command find(self, Slice name)
+    cdef Command resolve(self, Command command, const Slice* argv, Py_ssize_t argc)
+    cdef Command _create(self, bytes name, entry)
     cdef Command _add(self, bytes name)
     cdef int count(self, Command command, int64_t calls, int64_t nanoseconds) except -1
     cdef int publish(self) except -1

@@ -9,7 +9,7 @@ from shoal.node.commands.native.handlers import HANDLERS
 from shoal.node.commands.spec import Flag
 from shoal.node.server.acl.permissions import needed_access
 from shoal.node.server.acl.selectors import Access
-from shoal.node.server.state.command_entry import NO_SINGLE_KEY, WRITES
+from shoal.node.server.state.command_entry import NO_SINGLE_KEY, UNKNOWN, WRITES
 
 cdef dict KINDS = {
     "EVAL": SCRIPT, "EVALSHA": SCRIPT, "FCALL": SCRIPT,
@@ -32,7 +32,8 @@ cdef class Command:
         spec = entry.spec
         self.name, self.entry, self.index = name, entry, index
         self.kind = KINDS.get(spec.name, HANDLER if entry.is_direct else OTHER)
-        if name != spec.name.lower().encode():  # it has been renamed
+        self.first_argument = entry.skip
+        if name != spec.name.partition("|")[0].lower().encode():  # it has been renamed
             self.kind = OTHER
         self.min_args, self.max_args, self.may_grow = entry.min_args, entry.max_args, entry.may_grow
         self.gate = READS_OPEN if entry.gate != WRITES else WRITES_OPEN if self.may_grow else REMOVALS_OPEN
@@ -71,7 +72,7 @@ cdef class Commands:
     """Finds commands by name, in any case. Those without compiled code are added when they are first used."""
 
     def __cinit__(self, table):
-        self._entries, self._buckets = table.entries, [()] * BUCKETS
+        self._entries, self._subcommands, self._buckets = table.entries, table.subcommands, [()] * BUCKETS
         self._counted, self.all = [], []
         for declared in (*HANDLERS, *KINDS):
             if (command := self._add(declared.lower().encode())) is not None:
@@ -85,14 +86,28 @@ cdef class Commands:
                 return <Command>command
         return self._add(to_bytes(name).lower())
 
+    cdef Command resolve(self, Command command, const Slice* argv, Py_ssize_t argc):
+        """For a container, find the subcommand if it is direct."""
+        if command.subcommands is None or argc < 2 or argv[1].size > MAX_NAME_BYTES:
+            return command
+        return command.subcommands.get(to_bytes(argv[1]).lower(), command)
+
     cdef Command _add(self, bytes name):
-        entry = self._entries.get(name)
-        if entry is None:
+        if name not in self._entries and name not in self._subcommands:
             return None
-        command = Command(name, entry, len(self.all))
-        self.all.append(command)
+        command = self._create(name, self._entries.get(name, UNKNOWN))
+        direct = {
+            child: self._create(name, entry)
+            for child, entry in self._subcommands.get(name, {}).items()
+            if entry.is_direct
+        }
+        command.subcommands = direct or None
         self._buckets[_bucket_of(slice_of(name))] += (command,)
         return command
+
+    cdef Command _create(self, bytes name, entry):
+        self.all.append(Command(name, entry, len(self.all)))
+        return self.all[-1]
 
     cdef int count(self, Command command, int64_t calls, int64_t nanoseconds) except -1:
         """Record calls that were timed together."""

@@ -54,7 +54,7 @@ cdef class NativeDispatcher:
         self._runner, self._propagation = runner, runner.propagation
         self._tracking, self._ready_keys = runner.replies.tracking, runner.ready_keys
         self.commands = Commands(table)
-        self.checks = Checks(context.gates, acl, self.commands)
+        self.checks = Checks(context, acl, self.commands)
         self.timing = Timing(runner.timer, self.commands)
         self._call, self._python = NativeCall(), PythonHandlers(context.keyspace, runner)
         self._writers = []
@@ -138,6 +138,7 @@ cdef class NativeDispatcher:
         cdef const Slice* argv = self.batch.arguments + self.batch.arguments_used
         if self.batch.count == MAX_BATCH_COMMANDS or encoded.size > MAX_REQUEST_BYTES:
             return False
+        command = self.commands.resolve(command, argv, argc) if command.kind != HANDLER else command
         cdef int slot = self.checks.check(command, argv, argc) if command.kind == HANDLER else REFUSED
         if slot == REFUSED:
             return False
@@ -145,7 +146,7 @@ cdef class NativeDispatcher:
             prefetch_memory(self.timing.meter.rows + slot)
         cdef Request* request = &self.batch.requests[self.batch.count]
         request.command, request.argv, request.argc, request.slot = <void*>command, argv, argc, slot
-        request.encoded = encoded
+        request.encoded, request.spans_slots = encoded, self.checks.spans_slots
         self.batch.count += 1
         self.batch.arguments_used += argc
         return True
@@ -164,6 +165,8 @@ cdef class NativeDispatcher:
         while done < count and not self.is_share_over and self._has_room(&requests[done]):
             if self._run(self._session, &requests[done], NULL) == NOT_STARTED:
                 break
+            if requests[done].spans_slots:
+                self.checks.count_cross_slot(<Command>requests[done].command)
             if self._tracker is not None:
                 self._track(&requests[done])
             done += 1

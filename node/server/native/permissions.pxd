@@ -11,4 +11,5 @@ cdef class Permissions:
     cdef Py_ssize_t _known_commands
     cdef tuple _selectors
 
+    cdef object _bit(self, Command command)
     cdef bint allows(self, Command command, const Slice* keys, Py_ssize_t span, int step) except -1

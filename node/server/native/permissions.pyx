@@ -8,6 +8,7 @@ cimport cython
 from libc.string cimport memcmp
 
 from shoal.node.resp.native.buffer cimport equals, slice_of, to_bytes
+from shoal.node.server.native.commands cimport OTHER
 
 from shoal.node.dataset.algorithms.glob import compile_glob
 
@@ -68,11 +69,14 @@ cdef class Permissions:
     def __cinit__(self, user, catalog, list commands not None):
         self._rules, self._catalog, self._commands = tuple(user.selectors), catalog, commands
 
+    cdef object _bit(self, Command command):
+        return 0 if command.kind == OTHER else self._catalog.bit(command.entry.spec)
+
     cdef bint allows(self, Command command, const Slice* keys, Py_ssize_t span, int step) except -1:
         """Whether one selector allows the command, and every `step`th of `span` arguments as its key."""
         cdef Selector selector
         if command.index >= self._known_commands:
-            bits = [self._catalog.bit((<Command?>each).entry.spec) for each in self._commands]
+            bits = [self._bit(each) for each in self._commands]
             self._selectors = tuple([Selector(each, bits) for each in self._rules])
             self._known_commands = len(bits)
         for each in self._selectors:

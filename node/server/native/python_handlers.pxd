@@ -19,5 +19,5 @@ cdef class PythonHandlers:
 
     cdef Writes run(self, NativeCall call, session, const Request* request) except RAISED_ERROR
     cdef Writes _record(
-        self, NativeCall call, session, Command command, tuple argv, bint has_changed
+        self, NativeCall call, session, Command command, list argv, bint has_changed
     ) except RAISED_ERROR

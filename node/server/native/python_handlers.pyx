@@ -11,6 +11,7 @@ from cpython.tuple cimport PyTuple_New, PyTuple_SET_ITEM
 from shoal.node.resp.native.buffer cimport slice_of, to_bytes
 from shoal.node.resp.native.writer cimport write_array, write_bulk
 from shoal.node.server.native.attributes cimport Attribute, attribute, load, store
+from shoal.node.server.native.requests cimport arguments_of
 
 from shoal.node.commands import call as call_module
 from shoal.node.server.state.command_entry import CommandEntry
@@ -46,11 +47,11 @@ cdef class PythonHandlers:
             return NO_WRITES
         has_changed = self._keyspace.changes != changes
         if self._propagation.operations or load(session, PROPAGATED) is not None:
-            return self._record(call, session, command, (to_bytes(request.argv[0]), *args[1:]), has_changed)
+            return self._record(call, session, command, arguments_of(request.argv, request.argc), has_changed)
         return IN_CALL if has_changed else NO_WRITES
 
     cdef Writes _record(
-        self, NativeCall call, session, Command command, tuple argv, bint has_changed
+        self, NativeCall call, session, Command command, list argv, bint has_changed
     ) except RAISED_ERROR:
         """Encode the deletions of expired keys, and what the command propagates in place of itself.
 
@@ -80,11 +81,11 @@ cdef class PythonHandlers:
 
 
 cdef tuple _arguments(session, const Request* request):
-    """`(session, *argv[1:])`"""
-    cdef tuple args = PyTuple_New(request.argc)
-    cdef Py_ssize_t index
-    for index in range(request.argc):
-        value = to_bytes(request.argv[index]) if index else session
+    """`(session, *argv[entry.skip :])`"""
+    cdef Py_ssize_t index, last_name = (<Command>request.command).first_argument - 1
+    cdef tuple args = PyTuple_New(request.argc - last_name)
+    for index in range(len(args)):
+        value = to_bytes(request.argv[last_name + index]) if index else session
         Py_INCREF(value)
         PyTuple_SET_ITEM(args, index, value)
     return args

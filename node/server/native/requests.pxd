@@ -17,7 +17,8 @@ cdef struct Request:
     void* command  # a borrowed `Command`
     const Slice* argv
     int argc
-    int slot
+    int slot  # of the first key
+    bint spans_slots  # only a single shard allows that
     Slice encoded  # the bytes that the client sent, if they are at hand
     Py_ssize_t reply_bytes
     int64_t nanoseconds  # only in a transaction

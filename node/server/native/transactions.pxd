@@ -16,6 +16,7 @@ cdef class NativeTransactions:
     cdef Buffer _requests  # of `Request`; the command is NULL if it is unknown
     cdef Buffer _arguments  # of `Slice`
     cdef Unit _writes
+    cdef bint _spans_slots
     cdef object _late_replies  # of the commands that Python ran in the last replayed transaction
 
     cdef Progress run(self, session, Command command, Pipeline* pipeline) except RAISED

@@ -204,6 +204,8 @@ cdef class NativeTransactions:
         cdef Request* request = <Request*>reserve(&self._requests, sizeof(Request))
         request.argv, request.argc = <Slice*>(self._arguments.data + self._arguments.size), argc
         command = self._dispatcher.commands.find(request.argv[0])
+        if command is not None:
+            command = self._dispatcher.commands.resolve(command, request.argv, argc)
         request.command, request.encoded = NULL if command is None else <void*>command, encoded
         self._requests.size += sizeof(Request)
         self._arguments.size += argc * sizeof(Slice)
@@ -227,6 +229,7 @@ cdef class NativeTransactions:
             request[index].argv, argv = argv, argv + request[index].argc
         if dispatcher.is_over_limit() or dispatcher.checks.check(self._exec, NULL, 1) == REFUSED:
             return False
+        self._spans_slots = False
         for index in range(count):
             request = queued + index
             if request.encoded.size > MAX_REQUEST_BYTES or not _is(request, HANDLER):
@@ -236,9 +239,10 @@ cdef class NativeTransactions:
             if slot == REFUSED:
                 return False
             if slot != NO_SLOT and dispatcher.checks.served is not None:
-                if common_slot != NO_SLOT and common_slot != slot:
-                    return False
+                self._spans_slots |= dispatcher.checks.spans_slots or common_slot not in (NO_SLOT, slot)
                 common_slot = slot
+        if self._spans_slots and not dispatcher.checks.serves_any_slot:
+            return False
         if load(session, WATCHED_CHANGED):
             return False
         for database, key in <dict>load(session, WATCHED):
@@ -276,6 +280,8 @@ cdef class NativeTransactions:
         cdef int done = 0
         if load(session, WATCHED):
             session.unwatch()
+        if self._spans_slots:
+            dispatcher.checks.count_cross_slot(self._exec)
         write_array(replies, count)
         while done < count and progress == FINISHED and replies.size - start <= MAX_REPLY_BYTES:
             if done % MAX_BATCH_COMMANDS == 0 and count - done > 1:
@@ -325,6 +331,8 @@ cdef class NativeTransactions:
         for position in range(1, request.argc):
             if dispatcher.is_due(request.argv[position]):
                 return NOT_STARTED
+        if dispatcher.checks.spans_slots:
+            dispatcher.checks.count_cross_slot(<Command>request.command)
         if _is(request, UNWATCH):
             session.unwatch()
         elif not load(session, WATCHED_CHANGED):

@@ -158,9 +158,11 @@ class CommandEntry:
 def _is_direct(spec: CommandSpec) -> bool:
     if spec.name in _ALSO_DIRECT:
         return True
-    if "|" in spec.name or spec.name == "MIGRATE" or spec.group == "scripting" or Flag.NO_MULTI in spec.flags:
+    if spec.name == "MIGRATE" or spec.group == "scripting" or Flag.NO_MULTI in spec.flags:
         return False
-    return Flag.READONLY in spec.flags or (Flag.WRITE in spec.flags and bool(spec.keys))
+    if spec.keys:
+        return bool(spec.flags & (Flag.READONLY | Flag.WRITE))
+    return Flag.READONLY in spec.flags and "|" not in spec.name
 
 
 def _count_position(spec: CommandSpec) -> int:
