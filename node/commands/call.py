@@ -18,7 +18,7 @@ from shoal.node.resp.replies import NULL_ARRAY, CommandError, Reply
 D = TypeVar("D", bound=ModuleData)
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(slots=True)
 class KeyWait:
     """A command's request to block its client until one of `keys` is ready.
 

@@ -16,7 +16,7 @@ from shoal.node.server.gate_checks import GateChecks
 from shoal.node.server.monitoring.command_timing import SHARE_NS
 from shoal.node.server.runner import CommandRunner
 from shoal.node.server.scripting.suspension import Suspension
-from shoal.node.server.state.command_entry import NO_CALLS, RUN_INSIDE_MULTI, CommandEntry
+from shoal.node.server.state.command_entry import RUN_INSIDE_MULTI, CommandEntry
 from shoal.node.server.state.command_table import CommandTable
 from shoal.node.server.state.context import ServerContext
 from shoal.node.server.state.session import Session
@@ -57,11 +57,6 @@ class Dispatcher:
     @property
     def all_entries(self) -> list[CommandEntry]:
         return self.table.all_entries
-
-    @property
-    def commands_processed(self) -> int:
-        """How many commands ran, for INFO."""
-        return sum(entry.calls for entry in self.all_entries if entry.histogram_ns != NO_CALLS)
 
     def reset_statistics(self) -> None:
         """CONFIG RESETSTAT for every command."""

@@ -183,6 +183,7 @@ class CommandRunner:
         entry.nanoseconds += elapsed_ns
         if not is_resumed:
             entry.histogram_ns[elapsed_ns.bit_length()] += 1
+            self._context.statistics.commands += 1
         if session.is_metered and entry.is_metered and argv:
             self._metered.append((session.db, entry, argv, None, elapsed_ns, 0, is_resumed))
         if elapsed_ns >= timer.slow_after_ns and (argv if is_resumed else session.blocked is None):

@@ -263,7 +263,7 @@ class Server:
 
     def _tick(self) -> None:
         steady_ms = self.keyspace.steady_ms
-        self.statistics.sample(steady_ms, self.dispatcher.commands_processed)
+        self.statistics.sample(steady_ms)
         if steady_ms >= self.client_limits.next_ms:
             self.client_limits.tick(steady_ms)
         self.tracking.limit_table()

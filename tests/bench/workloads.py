@@ -6,6 +6,7 @@ short run, try `--cases session job-queue`.
 
 from __future__ import annotations
 
+import select
 import socket
 import sys
 from argparse import Namespace
@@ -19,9 +20,11 @@ import hiredis
 from tests.bench.load import cpu_seconds
 from tests.bench.report import Table, argument_parser, exit_status, parse_options
 from tests.bench.servers import (
+    CLUSTER_MODE,
     NEWEST_SERVERS,
     Server,
     all_started,
+    attach,
     clusters,
     connected,
     read_reply,
@@ -51,6 +54,10 @@ class Client:
         for _ in range(replies):
             read_reply(self._socket, self._reader)
 
+    def discard_input(self) -> None:
+        while select.select([self._socket], [], [], 0)[0] and self._socket.recv(1 << 20):
+            pass
+
     def close(self) -> None:
         self._socket.close()
 
@@ -65,6 +72,9 @@ class Application:
         self._clients = self._connect(CLIENTS, workload.login)
         self._workers = self._connect(CLIENTS if workload.blocking_command else 0, [("PING",)])
         self._subscribers = self._connect(workload.subscribers, [("SUBSCRIBE", "news")])
+        self._listeners = self._connect(
+            1 if workload.pattern else 0, [("PSUBSCRIBE", workload.pattern or "")]
+        )
 
     def _connect(self, count: int, login: Sequence[Command]) -> list[Client]:
         clients = [self._stack.enter_context(closing(Client(self._server.port))) for _ in range(count)]
@@ -95,6 +105,8 @@ class Application:
             worker.read(1)
         for subscriber in self._subscribers:
             subscriber.read(len(wave))
+        for listener in self._listeners:
+            listener.discard_input()
 
 
 def pack(commands: Sequence[Command]) -> bytes:
@@ -124,7 +136,10 @@ def measure(workload: Workload, options: Namespace) -> dict[str, float]:
     data = list(workload.data(rng))
     start = clusters if workload.is_cluster else all_started
     with start(options.servers, *workload.directives) as servers, ExitStack() as stack:
-        for server in servers.values():
+        for name, server in servers.items():
+            if workload.has_replica:
+                replicas = stack.enter_context(all_started([name], *CLUSTER_MODE, *workload.directives))
+                attach(replicas[name].port, server.port)
             with connected(server.port) as connection:
                 send_all(connection, data)
         applications = {name: Application(server, workload, stack) for name, server in servers.items()}

@@ -13,6 +13,7 @@ VALUE = b"v" * 200
 LARGE_VALUE = b"v" * 100_000
 KEYS = 20_000
 PIPELINE = 16
+EXPIRED_KEYS = "__keyevent@*__:expired"
 UNLOCK = "if redis.call('GET', KEYS[1]) == ARGV[1] then return redis.call('DEL', KEYS[1]) end return 0"
 TOKEN_BUCKET = """
 local time = redis.call('TIME')
@@ -43,6 +44,9 @@ class Workload:
     """Before each step, another client blocks in this command."""
     subscribers: int = 0
     """Of the channel `news`."""
+    pattern: str | None = None
+    """Another client subscribes to this, and reads what it gets."""
+    has_replica: bool = False
 
 
 def key(rng: Random, prefix: str = "k", among: int = KEYS) -> str:
@@ -173,7 +177,9 @@ WORKLOADS = {
     ),
     "cache-with-short-ttls": Workload(writes_and_reads(KEYS, "PX", 20)),
     "acl-user": Workload(mostly_reads, strings_and_user, login=[("AUTH", "app", "pw")]),
-    "expiry-notifications": Workload(mostly_reads, strings(), directives=("--notify-keyspace-events", "Egx")),
+    "expiry-notifications": Workload(
+        mostly_reads, strings(), directives=("--notify-keyspace-events", "Egx"), pattern=EXPIRED_KEYS
+    ),
     "client-side-cache": Workload(reads, strings(), login=[("HELLO", 3), ("CLIENT", "TRACKING", "on")]),
     "maxmemory-clients": Workload(mostly_reads, strings(), directives=("--maxmemory-clients", "200mb")),
     "cluster-readonly": Workload(reads, strings(), login=[("READONLY",)], is_cluster=True),
@@ -197,4 +203,46 @@ WORKLOADS = {
         steps=20,
         reconnects=True,
     ),
+}
+
+
+def production_mix(in_flight: int) -> Step:
+    """Reads, writes with a TTL, hashes, and a transaction in one of ten cases."""
+
+    def step(rng: Random) -> list[Command]:
+        commands: list[Command] = []
+        while len(commands) < in_flight:
+            kind, name = rng.random(), key(rng, among=200_000)
+            if kind < 0.55:
+                commands.append(("GET", name))
+            elif kind < 0.8:
+                commands.append(("SET", name, VALUE, "EX", 600))
+            elif kind < 0.9:
+                commands.append(("HSET", key(rng, "k:h"), "seen", rng.randrange(1000)))
+            else:
+                commands += transaction(("INCR", f"{name}:n"), ("EXPIRE", f"{name}:n", 60))
+        return commands
+
+    return step
+
+
+def all_features(in_flight: int, events: str, pattern: str) -> Workload:
+    return Workload(
+        production_mix(in_flight),
+        lambda rng: [*strings(150_000)(rng), *strings_and_user(rng)[-1:]],
+        directives=(
+            *("--appendonly", "yes", "--maxmemory", "30mb", "--maxmemory-policy", "allkeys-lru"),
+            *("--notify-keyspace-events", events, "--repl-diskless-sync-delay", "0"),
+        ),
+        login=[("AUTH", "app", "pw")],
+        is_cluster=True,
+        has_replica=True,
+        pattern=pattern,
+    )
+
+
+ALL_FEATURES = {
+    "1-in-flight": all_features(1, "Egx", EXPIRED_KEYS),
+    "16-in-flight": all_features(PIPELINE, "Egx", EXPIRED_KEYS),
+    "16-in-flight-all-events": all_features(PIPELINE, "EA", "__keyevent@*"),
 }

@@ -9,7 +9,6 @@ from shoal.node.commands.registry import COMMANDS
 from shoal.node.runtime import node as runtime
 from shoal.node.server.clients import access
 from shoal.node.server.cluster.migration import completion
-from shoal.node.server.dispatch import Dispatcher
 from shoal.node.server.monitoring.traffic import Traffic
 from shoal.node.server.replication import primary_link
 
@@ -26,7 +25,6 @@ def shortcuts(tick_ms: int) -> list[tuple[object, str, object]]:
         (primary_link, "MAX_RETRY_MS", max(tick_ms, primary_link.MAX_RETRY_MS)),
         (completion, "ASK_EVERY_MS", max(tick_ms, completion.ASK_EVERY_MS)),
         # These statistics are half the cost of a tick.
-        (Dispatcher, "commands_processed", 0),
         (Traffic, "tick", lambda traffic: None),
         # All nodes have the same commands.
         (access, "Catalog", lambda commands: catalog),

@@ -33,6 +33,10 @@ from shoal.node.resp.native.writer cimport (
 )
 
 
+cdef enum:
+    MAX_COPIED_BYTES = 16 * 1024  # the Python GET returns the stored object, which is then sent as it is
+
+
 cdef struct SetOptions:
     bint if_missing, if_exists, keeps_expiry
     int64_t expiry_ms
@@ -66,7 +70,7 @@ cdef inline bint _reply_with_string(NativeCall call, int position, Py_ssize_t ro
 
 
 cdef Outcome get(NativeCall call) except FAILED:
-    if not _reply_with_string(call, 1, MAX_REPLY_BYTES):
+    if not _reply_with_string(call, 1, MAX_COPIED_BYTES):
         return DECLINED
     call.count_read()
     return DONE

@@ -15,6 +15,7 @@ from libc.errno cimport EAGAIN, EINTR, errno
 from libc.stdint cimport int64_t
 from posix.time cimport CLOCK_MONOTONIC, CLOCK_REALTIME, clock_gettime, timespec
 from posix.types cimport clockid_t
+from posix.uio cimport iovec, writev
 
 from shoal.node.resp.native.buffer cimport Slice, slice_of, to_bytes
 from shoal.node.runtime.native.poller cimport LINGER_NS, Poller, is_readable
@@ -47,6 +48,9 @@ cdef enum:
     MAX_QUICK_MS = 100
     URGENT_QUICK_MS = 4
     UNKNOWN = -1
+    # A client's output is joined before it is sent, unless it has few pieces and they are long on average.
+    MAX_PIECES = 64
+    MIN_PIECE_BYTES = 2048
 
 
 @cython.final
@@ -270,17 +274,34 @@ cdef class EventLoop:
         if out_bytes > MAX_SEND_BYTES:
             return False
         cdef list out = load(session, OUT)
-        cdef bytes data = out[0] if len(out) == 1 and type(out[0]) is bytes else b"".join(out)
-        cdef Py_ssize_t sent = send(load(connection, FD), <const char*>data, len(data), 0)
+        if len(out) > MAX_PIECES or (len(out) > 1 and out_bytes < MIN_PIECE_BYTES * len(out)):
+            out[:] = [b"".join(out)]
+        cdef Py_ssize_t sent = _send_pieces(load(connection, FD), out)
         if sent < 0:
             return False
         self._writes += 1
         self._output_bytes += sent
         store(session, OUT_BYTES, out_bytes - sent)
-        out.clear()
-        if sent < len(data):
-            out.append(data[sent:])
+        cdef Py_ssize_t whole = 0
+        while whole < len(out) and sent >= len(<bytes>out[whole]):
+            sent -= len(<bytes>out[whole])
+            whole += 1
+        del out[:whole]
+        if out:
+            out[0] = out[0][sent:]
         return not out
+
+
+cdef Py_ssize_t _send_pieces(int fd, list out) except -2:
+    cdef iovec[MAX_PIECES] pieces
+    cdef Py_ssize_t index
+    for index in range(len(out)):
+        if type(out[index]) is not bytes:
+            out[index] = bytes(out[index])
+        pieces[index].iov_base, pieces[index].iov_len = <char*><bytes>out[index], len(<bytes>out[index])
+    if len(out) == 1:
+        return send(fd, pieces[0].iov_base, pieces[0].iov_len, 0)
+    return writev(fd, pieces, len(out))
 
 
 cdef int _max_quick_ms(server) except -1:

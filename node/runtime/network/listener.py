@@ -95,11 +95,11 @@ def accept_some(
     until = perf_counter() + seconds
     for _ in range(limit):
         try:
-            sock, _address = listening.accept()
+            sock, address = listening.accept()
         except OSError as error:
             return error.errno not in _OUT_OF_RESOURCES
         sock.setblocking(False)
-        if sock.family != socket.AF_UNIX:
+        if isinstance(address, tuple):  # not a Unix socket
             with suppress(OSError):  # the peer may have disconnected
                 sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         on_accept(sock)

@@ -38,7 +38,7 @@ from shoal.node.runtime.system import SYSTEM, System
 from shoal.node.server.client_input import LARGE_READ_BYTES
 from shoal.node.server.clients.client_limits import exceeds_unauthenticated_limit
 from shoal.node.server.server import Server
-from shoal.node.server.state.session import UNKNOWN_ADDRESS, Session
+from shoal.node.server.state.session import UNIX_SOCKET_PORT, UNKNOWN_ADDRESS, Session
 
 if IS_COMPILED:
     from shoal.node.runtime.native.event_loop import EventLoop
@@ -377,7 +377,7 @@ class Reactor:
             return None
         if server.effects:  # another client has to make room
             self.finish_turn()
-        if server.config.tcp_keepalive and sock.family != socket.AF_UNIX:
+        if server.config.tcp_keepalive and not address.endswith(UNIX_SOCKET_PORT):
             with suppress(OSError):  # the peer may have disconnected
                 keep_alive(sock, server.config.tcp_keepalive)
         session = server.connect(address, _address_of(sock, peer=False))
@@ -432,7 +432,7 @@ def _address_of(sock: socket.socket, *, peer: bool) -> str:
         name = sock.getpeername() if peer else sock.getsockname()
     except OSError:
         return UNKNOWN_ADDRESS
-    if sock.family == socket.AF_UNIX:
+    if not isinstance(name, tuple):
         path = os.fsencode(name or sock.getsockname()).decode("utf-8", "replace")  # for display only
         return f"{path}:0"
-    return f"[{name[0]}]:{name[1]}" if sock.family == socket.AF_INET6 else f"{name[0]}:{name[1]}"
+    return f"[{name[0]}]:{name[1]}" if ":" in name[0] else f"{name[0]}:{name[1]}"

@@ -14,7 +14,7 @@ A served client's next commands run in the next turn.
 from __future__ import annotations
 
 from collections import OrderedDict
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from functools import partial
 
 from shoal.cluster.routing import Serve, route_blocked
@@ -35,19 +35,6 @@ Queue = OrderedDict[Session, KeyWait]
 
 Retry = Callable[[Session, Callable[[], Reply]], bool]
 """Runs another attempt at a blocked client's command and returns whether it has finished."""
-
-
-def _in_order(queue: Queue) -> Iterator[tuple[Session, KeyWait]]:
-    """Yield each client once while served ones are removed.
-
-    Copies the queue only if its first client stays.
-    """
-    while queue:
-        session, wait = next(iter(queue.items()))
-        yield session, wait
-        if session in queue:
-            yield from list(queue.items())[1:]
-            return
 
 
 class BlockedKey:
@@ -71,7 +58,9 @@ class BlockedKey:
             self.owner.ready.append(self)
 
     def join(self, session: Session, wait: KeyWait) -> None:
-        self.queues.setdefault(wait.kind, OrderedDict())[session] = wait
+        if wait.kind not in self.queues:
+            self.queues[wait.kind] = OrderedDict()
+        self.queues[wait.kind][session] = wait
         if wait.needs_keys or wait.gone is not None:
             self.if_gone[session] = wait
 
@@ -92,7 +81,7 @@ class WaitingForKeys(Blocked):
 
     session: Session
     wait: KeyWait
-    keys: tuple[BlockedKey, ...]
+    keys: list[BlockedKey]
 
     def end(self) -> None:
         for blocked_key in self.keys:
@@ -138,7 +127,7 @@ class BlockedOnKeys:
 
     def block(self, session: Session, wait: KeyWait) -> None:
         """Block a client at the end of the queue of each of its keys."""
-        keys = tuple(self._blocked_key(session.db, key) for key in dict.fromkeys(wait.keys))
+        keys = [self._blocked_key(session.db, key) for key in dict.fromkeys(wait.keys)]
         for blocked_key in keys:
             blocked_key.join(session, wait)
             self._plan_retry(blocked_key, wait)
@@ -216,14 +205,28 @@ class BlockedOnKeys:
             elif session.last_entry is not None:
                 session.last_entry.failed_calls += 1
                 self.clients.fail_wait(session, wait.gone)
-        for session, wait in _in_order(blocked_key.queues.get(type(value), OrderedDict())):
-            if wait.kind is not type(blocked_key.database.peek(blocked_key.key)):
+        if (queue := blocked_key.queues.get(type(value))) is None:
+            return
+        while queue:  # most of the time, served clients leave from its front, so it need not be copied
+            session, wait = next(iter(queue.items()))
+            if not self._offer(session, wait, blocked_key, retry):
                 return
-            if self._is_held(session, wait):
-                blocked_key.is_ready = True
-                self._held.append(blocked_key)
+            if session in queue:
+                break
+        for session, wait in list(queue.items())[1:]:
+            if not self._offer(session, wait, blocked_key, retry):
                 return
-            self._serve_client(session, wait, blocked_key, retry)
+
+    def _offer(self, session: Session, wait: KeyWait, blocked_key: BlockedKey, retry: Retry) -> bool:
+        """Try to serve a client. Returns False if the key can serve no more."""
+        if wait.kind is not type(blocked_key.database.peek(blocked_key.key)):
+            return False
+        if self._is_held(session, wait):
+            blocked_key.is_ready = True
+            self._held.append(blocked_key)
+            return False
+        self._serve_client(session, wait, blocked_key, retry)
+        return True
 
     def _serve_client(self, session: Session, wait: KeyWait, blocked_key: BlockedKey, retry: Retry) -> None:
         if session.closing:  # killed in this turn: an element popped for it would be lost

@@ -305,7 +305,7 @@ def _stats(server: Server) -> Fields:
     statistics, keyspace = server.statistics, server.keyspace
     return [
         ("total_connections_received", statistics.connections_received),
-        ("total_commands_processed", server.dispatcher.commands_processed),
+        ("total_commands_processed", server.statistics.commands),
         ("instantaneous_ops_per_sec", round(statistics.commands_rate.per_second)),
         ("total_net_input_bytes", statistics.input_bytes),
         ("total_net_output_bytes", statistics.output_bytes),

@@ -154,7 +154,7 @@ cdef class NativeInput:
         store(session, LAST_SEEN_MS, self._steady_ms)
         self._reads += 1
         self._input_bytes += data.size
-        if must_wait:
+        if must_wait and (at < end or _needs_attention(session, self._credit_bytes)):
             self.used_python = True
             self._input.postpone(session, to_bytes(Slice(at, end - at)))
 
@@ -202,6 +202,14 @@ cdef class NativeInput:
     cdef int _pass_on(self, session, Slice data) except -1:
         self.used_python = True
         self._passed_on.append((session, to_bytes(data)))
+
+
+cdef bint _needs_attention(session, Py_ssize_t credit_bytes) except -1:
+    """Whether a client that was stopped after its last command has a timeout, or may exceed a limit."""
+    blocked = load(session, BLOCKED)
+    if blocked is not None and blocked.deadline_ms is not None:
+        return True
+    return <Py_ssize_t>load(session, OUT_BYTES) > credit_bytes or load(session, CLOSING)
 
 
 cdef inline const char* _parse_name(Slice data, Slice* name) noexcept:

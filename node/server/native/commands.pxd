@@ -51,6 +51,7 @@ cdef class Command:
 cdef class Commands:
     cdef list all
     cdef dict _entries, _subcommands
+    cdef object _statistics
     cdef list _buckets
     cdef list _counted
 

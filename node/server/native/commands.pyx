@@ -71,9 +71,9 @@ cdef bint _locate_keys(Command command) except -1:
 cdef class Commands:
     """Finds commands by name, in any case. Those without compiled code are added when they are first used."""
 
-    def __cinit__(self, table):
+    def __cinit__(self, table, statistics):
         self._entries, self._subcommands, self._buckets = table.entries, table.subcommands, [()] * BUCKETS
-        self._counted, self.all = [], []
+        self._counted, self.all, self._statistics = [], [], statistics
         for declared in (*HANDLERS, *KINDS):
             if (command := self._add(declared.lower().encode())) is not None:
                 command.entry.is_compiled = command.kind in (HANDLER, SCRIPT, MULTI)
@@ -126,6 +126,7 @@ cdef class Commands:
         """Move the recorded statistics to the command table."""
         cdef Command command
         cdef int bucket
+        cdef int64_t calls = 0
         while self._counted:
             command = self._counted.pop()
             command.entry.nanoseconds += command.nanoseconds
@@ -133,7 +134,10 @@ cdef class Commands:
             for bucket in range(HISTOGRAM_BUCKETS):
                 if command.histogram_ns[bucket]:
                     command.entry.histogram_ns[bucket] += command.histogram_ns[bucket]
+                    calls += command.histogram_ns[bucket]
                     command.histogram_ns[bucket] = 0
+        if calls:
+            self._statistics.commands += calls
 
 
 cdef inline bint _is_name(Slice text, Slice name) noexcept:

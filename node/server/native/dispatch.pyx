@@ -18,9 +18,9 @@ from shoal.node.dataset.native cimport key_entry
 from shoal.node.dataset.native.hash_index cimport prefetch_memory
 from shoal.node.dataset.native.key_table cimport Place, locate
 from shoal.node.dataset.native.slots cimport slot_of
-from shoal.node.resp.native.buffer cimport append, contents, release, slice_of, to_bytes
+from shoal.node.resp.native.buffer cimport append, contents, literal, release, slice_of, to_bytes
 from shoal.node.resp.native.replies cimport write_reply
-from shoal.node.resp.native.writer cimport write_array, write_bulk
+from shoal.node.resp.native.writer cimport write_array, write_bulk, write_header
 from shoal.node.server.native.attributes cimport Attribute, attribute, load, store
 from shoal.node.server.native.commands cimport HANDLER, WRITES_OPEN
 from shoal.node.server.native.meter cimport header_bytes
@@ -53,7 +53,7 @@ cdef class NativeDispatcher:
         self._keyspace, self._outgoing = context.keyspace, context.outgoing
         self._runner, self._propagation = runner, runner.propagation
         self._tracking, self._ready_keys = runner.replies.tracking, runner.ready_keys
-        self.commands = Commands(table)
+        self.commands = Commands(table, context.statistics)
         self.checks = Checks(context, acl, self.commands)
         self.timing = Timing(runner.timer, self.commands)
         self._call, self._python = NativeCall(), PythonHandlers(context.keyspace, runner)
@@ -260,10 +260,16 @@ cdef class NativeDispatcher:
         return FINISHED
 
     cdef int _reply(self, reply, Request* request, bint is_outermost) except -1:
-        """Encode what a Python handler has returned."""
+        """Encode what a Python handler has returned. A long string is sent without a copy."""
         cdef Buffer* replies = &self._call.reply
         cdef Py_ssize_t replied = replies.size
-        if write_reply(replies, reply, self._call.resp):
+        if is_outermost and type(reply) is bytes and len(<bytes>reply) > MAX_COPIED_REPLY_BYTES:
+            write_header(replies, c'$', len(<bytes>reply))
+            request.reply_bytes = replies.size - replied + len(<bytes>reply) + 2
+            self._queue_replies()
+            self._queue(<bytes>reply)
+            append(replies, literal(b"\r\n"))
+        elif write_reply(replies, reply, self._call.resp):
             request.reply_bytes = replies.size - replied
         else:
             replies.size = replied

@@ -38,6 +38,8 @@ class BlockReason(Enum):
     RUNTIME = "runtime"
     KEYS = "keys"
     SCRIPT = "script"
+
+    __hash__ = object.__hash__  # that of `Enum` is written in Python
     SHARDS = "shards"
 
 

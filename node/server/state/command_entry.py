@@ -14,8 +14,6 @@ NO_SINGLE_KEY = -1
 """The `key_position` of a command that has several keys, or whose arguments decide where its key is."""
 
 HISTOGRAM_BUCKETS = 64
-NO_CALLS = [0] * HISTOGRAM_BUCKETS
-"""The histogram of most commands. Comparing with it is much faster than summing."""
 
 NOT_SERVED, SERVED_IF_READONLY, SERVED = range(3)
 """Which commands need no further routing in a slot: none, reads after READONLY on a replica, or all."""

@@ -72,6 +72,7 @@ class Statistics:
         self.snapshots_begun = 0
         self.last_writer_start_us = 0
         """How long it took to start the latest writer process."""
+        self.commands = 0
         self.reads = 0
         self.writes = 0
         self.error_counts: Counter[str] = Counter()
@@ -94,10 +95,10 @@ class Statistics:
                 code = "ERRORSTATS_OVERFLOW"
         counts[code] += 1
 
-    def sample(self, steady_ms: int, commands: int) -> None:
+    def sample(self, steady_ms: int) -> None:
         """Update the rates. Called on every tick."""
         self.next_sample_ms = steady_ms + SAMPLE_INTERVAL_MS
-        self.commands_rate.record(steady_ms, commands)
+        self.commands_rate.record(steady_ms, self.commands)
         self.input_rate.record(steady_ms, self.input_bytes)
         self.output_rate.record(steady_ms, self.output_bytes)
         self.turns_rate.record(steady_ms, self.turns)

@@ -114,11 +114,13 @@ class Propagation(KeyObserver):
 
     def propagate_each(self) -> None:
         """Send the recorded changes as separate commands."""
+        if not self.operations:
+            return
         operations, self.operations = self.operations, []
         if self.on_writes is not None or self.only_for_replicas or self.only_for_aof:
             for operation in operations:
                 self._send([operation])
-        elif operations:
+        else:
             self.flush()
             self._append(operations, operations, render_each)
 

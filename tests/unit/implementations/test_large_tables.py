@@ -39,6 +39,6 @@ def test_replies_propagation_and_counters_are_the_same(size: int, width: int) ->
     members = [b"%0*d" % (width, number) for number in range(size)]
     in_python = World()
     assert in_python.client()("CONFIG", "SET", "notify-keyspace-events", "KEA") == "OK"
-    in_python.client()("SUBSCRIBE", "channel")  # compiled handlers send no events, so they do not run
+    in_python.client()("PSUBSCRIBE", "*")  # compiled handlers send no events, so they do not run
     assert in_python.server.keyspace.observers.writes
     assert outcome(World(), members) == outcome(in_python, members)

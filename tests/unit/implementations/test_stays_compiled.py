@@ -174,3 +174,42 @@ def test_removals_on_a_node_that_is_out_of_memory():
     assert client("SET", "s", "v").startswith("OOM")
     assert run(client, "LPOP list; DEL list") == (["a", 1], [])
     assert client("SET", "s", "v").startswith("OOM")
+
+
+def dispatched_by_python(client: Client, lines: str) -> list[str]:
+    dispatcher, names = client.server.dispatcher, []
+    execute = dispatcher.execute
+    dispatcher.execute = lambda session, argv: names.append(argv[0].decode()) or execute(session, argv)
+    client.send(encoded(lines))
+    del dispatcher.execute
+    return names
+
+
+@pytest.mark.parametrize(
+    "setup", ["PING", "CLIENT TRACKING ON", "CONFIG SET maxmemory-clients 10mb", "ACL SETUSER default -keys"]
+)
+def test_python_dispatches_only_the_commands_that_use_more_than_keys(setup):
+    client = World().client()
+    client(*setup.split())
+    lines = "SORT a; XGROUP CREATE x g $ MKSTREAM; SELECT 1; ZUNION 1 z; PUBLISH c m; INCR x; BLPOP l 1"
+    assert dispatched_by_python(client, lines) == ["SELECT"]
+    assert client.session.blocked.argv == [b"BLPOP", b"l", b"1"]
+
+
+def test_min_replicas_to_write_closes_the_gate_only_while_replicas_are_missing():
+    world = World(min_replicas_to_write=1)
+    world.server.gates.count_good_replicas, client = lambda: 1, world.client()
+    lines = "SET k v; CONFIG SET min-replicas-to-write 2; SET k w"
+    assert dispatched_by_python(client, lines) == ["CONFIG", "SET"]
+    assert client.received() == ["OK", "OK", "NOREPLICAS Not enough good replicas to write."]
+
+
+@pytest.mark.parametrize("lines", ["SET a 1; GET old; SET b 1", "MULTI; SET a 1; GET old; SET b 1; EXEC"])
+def test_the_deletion_of_an_expired_key_keeps_its_place_among_compiled_writes(lines):
+    world = World()
+    world.server.active_expiry.is_on = False
+    world.client()("SET", "old", "v", "PX", 1)
+    world.pass_time(5)
+    world.server.aof.record(AofMode.ON, recording=True)
+    assert dispatched_by_python(world.client(), lines) == []
+    assert world.server.aof.take() == encoded("SELECT 0;" + lines.replace("GET", "DEL"))

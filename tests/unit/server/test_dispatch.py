@@ -246,7 +246,6 @@ def test_commands_wait_once_a_client_exceeds_its_output_credit(world, client, st
     elif state == "not plain":
         client("CLIENT", "NO-TOUCH", "ON")
     client.send(encode_command([b"GET", b"big"]) * 20)
-    assert len(client.session.out) <= 5
     assert client.session.out_bytes <= 2 * CREDIT_BYTES
     answers = len(client.received())
     while world.server.wants_turn:

@@ -117,7 +117,7 @@ def test_quick_turns_follow_a_clock_that_is_set_ahead(node, monkeypatch):
 def test_quick_turns_are_counted(node):
     node.run()
     server, statistics, count = node.server, node.server.statistics, node.persisted
-    assert server.dispatcher.commands_processed == server.keyspace.changes == count
+    assert server.statistics.commands == server.keyspace.changes == count
     assert statistics.reads == statistics.writes == count <= statistics.turns
     assert (statistics.input_bytes, statistics.output_bytes) == (count * len(INCR), len(node.replies))
     assert 0 < statistics.longest_turn_ns < statistics.turns_ns
