@@ -30,6 +30,8 @@ FLUSH_HISTORY = (("4.0.0", "Accepts `ASYNC`."), ("6.2.0", "Accepts `SYNC`."))
 def flushdb(call: Call, *mode: bytes) -> Reply:
     _require_flush_mode(mode)
     _count_flushed(call, mode, call.db.flush(lazily=_is_async(call, mode)))
+    if call.db.index == 0:
+        _tell_plug_ins(call)
     call.propagate(b"FLUSHDB", *mode)
     return OK
 
@@ -51,8 +53,14 @@ def flushall(call: Call, *mode: bytes) -> Reply:
     """Propagated even if the dataset is empty, because a replica's may not be."""
     _require_flush_mode(mode)
     _count_flushed(call, mode, call.keyspace.flush(lazily=_is_async(call, mode), cause="flushall"))
+    _tell_plug_ins(call)
     call.propagate(b"FLUSHALL", *mode)
     return OK
+
+
+def _tell_plug_ins(call: Call) -> None:
+    if sum(data.flushed() for data in call.keyspace.module_data.values()):
+        call.module_data_changed()
 
 
 def _is_async(call: Call, mode: tuple[bytes, ...]) -> bool:

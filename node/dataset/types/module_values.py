@@ -169,6 +169,10 @@ class ModuleData(Saved):
         """
         return ()
 
+    def flushed(self) -> bool:
+        """Called after FLUSHALL, and after FLUSHDB in database 0. Return True if the data has changed."""
+        return False
+
 
 VALUE_CLASSES: dict[str, type[ModuleValue]] = {}
 DATA_CLASSES: dict[tuple[str, bool], type[ModuleData]] = {}

@@ -12,8 +12,7 @@ from shoal.node.modules.search.aggregation.cursors import Cursor
 from shoal.node.modules.search.aggregation.pipeline import Arrange, checked
 from shoal.node.modules.search.aggregation.values import Row, as_reply
 from shoal.node.modules.search.catalog import Catalog
-from shoal.node.modules.search.definition import NUMERIC
-from shoal.node.modules.search.documents import read_document
+from shoal.node.modules.search.documents import read_document, source_of
 from shoal.node.modules.search.index.parts import Ids
 from shoal.node.modules.search.matching import Matches, Request, find_matches
 from shoal.node.modules.search.options import MAX_RESULTS
@@ -89,8 +88,9 @@ class Aggregation(Request):
         documents = [read_document(call.db, key, definition.is_json) for key in reading]
         for name, source in self.options.loads.items():
             if name not in columns:
-                field = definition.by_name.get(source)
-                path, is_numeric = (field.path, field.kind == NUMERIC) if field else (source, False)
+                if (stored := source_of(definition, source)) is None:
+                    continue
+                path, is_numeric = stored
                 found = checked(documents, self.check)
                 values = [
                     each and (each.text(path, True) if as_array else each.first(path)) for each in found

@@ -45,6 +45,13 @@ class Catalog(ModuleData):
             del self.aliases[alias]
         self.cursors.drop_all(name)
 
+    def flushed(self) -> bool:
+        """As in Redis, a flush deletes the indexes. Test suites rely on that."""
+        names = list(self.entries)
+        for name in names:
+            self.drop(name)
+        return bool(names)
+
     def indexes(self) -> Iterable[Entry]:
         return self.entries.values()
 

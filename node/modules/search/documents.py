@@ -7,7 +7,7 @@ from functools import lru_cache
 from typing import Any, Protocol, TypeAlias
 
 from shoal.node.modules.json import api as json
-from shoal.node.modules.search.definition import Field
+from shoal.node.modules.search.definition import NUMERIC, Definition, Field
 from shoal.node.modules.search.words import exact, shown, to_number
 from shoal.plugin import CommandError, Database, HashValue
 
@@ -79,11 +79,18 @@ class HashDocument:
 
 @lru_cache(maxsize=4096)
 def json_path(text: bytes) -> json.Path | None:
-    """Return None for an invalid path. A name without `$`, as in `RETURN 1 title`, is not a path."""
+    """Return None for an invalid path."""
     try:
-        return json.parse_path(text) if text.startswith(b"$") else None
+        return json.parse_path(text)
     except CommandError:
         return None
+
+
+def source_of(definition: Definition, name: bytes) -> tuple[bytes, bool] | None:
+    """Return the path that RETURN or LOAD means by a name, if any, and whether it has a number."""
+    if field := definition.by_name.get(name):
+        return field.path, field.kind == NUMERIC
+    return None if definition.is_json and not name.startswith(b"$") else (name, False)
 
 
 class JsonDocument:

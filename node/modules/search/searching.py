@@ -8,7 +8,7 @@ from typing import Any, TypeAlias
 import numpy as np
 
 from shoal.node.modules.search.definition import NUMERIC
-from shoal.node.modules.search.documents import read_document, stored_document
+from shoal.node.modules.search.documents import read_document, source_of, stored_document
 from shoal.node.modules.search.index.parts import Ids
 from shoal.node.modules.search.matching import Matches, Request, find_matches
 from shoal.node.modules.search.options import (
@@ -195,7 +195,7 @@ class Search(Request):
             document = read_document(call.db, keys[number], definition.is_json)
             if document is None:
                 continue
-            for path, name, is_numeric in returned:
+            for name, path, is_numeric in returned:
                 if (text := document.text(path, as_array)) is not None:
                     content += name, _normalized(text) if is_numeric and not text.isdigit() else text
             if options.returned is None:
@@ -205,7 +205,7 @@ class Search(Request):
         return payloads, contents
 
     def _returned(self, distances: dict[bytes, Any]) -> list[tuple[bytes, bytes, bool]]:
-        """Return the path and name of each field to show, and if it is a number. Drops unwanted distances."""
+        """Return the name and path of each field to show, and if it is a number. Drops unwanted distances."""
         options, fields = self.options, self.definition.by_name
         wanted = options.returned
         if wanted is None:
@@ -216,11 +216,8 @@ class Search(Request):
                 del distances[name]
         result = {}
         for path, name in wanted:
-            field = fields.get(path)
-            if path not in distances:
-                result[name] = (
-                    (path, name, False) if field is None else (field.path, name, field.kind == NUMERIC)
-                )
+            if path not in distances and (source := source_of(self.definition, path)):
+                result[name] = name, *source
         return list(result.values())
 
     # --- on the node that was asked ----------------------------------------------------------------

@@ -206,7 +206,7 @@ def test_a_field_beyond_the_sixteenth_is_not_taken_for_another():
 
 
 def test_damaged_definitions_are_refused_or_usable(node):
-    node("FLUSHALL")
+    node("DEL", *node("KEYS", "*"))
     saved, rng = rest_of(node.start_snapshot())[:-8] + bytes(8), Random(3)
     start = saved.index(b"\xf7") + 12
     for _ in range(100):

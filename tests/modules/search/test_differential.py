@@ -94,7 +94,6 @@ def test_generated_queries_agree(oracle):
     for number in range(QUERIES // BATCH):
         rng, is_json = Random(number), number % 4 > 1
         pair.reset(2 + number % 2)
-        ask(pair.ours, "FT.DROPINDEX", "i")
         batch = [create_command(is_json)]
         for key in range(40):
             batch += write_commands(f"d:{key}", make_document(rng, has_arrays=is_json), is_json)

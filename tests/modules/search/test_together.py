@@ -85,9 +85,22 @@ def test_the_index_follows_whole_databases(node):
     node.run("SELECT 1")
     node.run("MOVE d:0 0")
     assert len(node.keys("tea")) == 4
-    node.run("FLUSHALL")
+    node.run("FLUSHDB")
     fill(node, [7])
     assert node.keys("tea") == ["d:7"]
+
+
+@pytest.mark.parametrize("flush", ["FLUSHALL", "FLUSHDB"])
+def test_a_flush_deletes_the_indexes_also_on_a_replica(node, flush):
+    replica = Searcher(2)
+    catch_up = replica.follow(node)
+    catch_up()
+    node.run("FT.ALIASADD a i")
+    node(flush)
+    catch_up()
+    assert not node("FT._LIST") and not replica("FT._LIST")
+    node.run(f"FT.CREATE i {SCHEMA}")
+    node.run("FT.ALIASADD a i")
 
 
 def test_a_full_node_evicts_documents_with_their_share_of_the_index():
@@ -165,7 +178,7 @@ def test_the_keys_of_a_snapshot_with_newer_definitions_load(node):
 
 def test_a_cursor_returns_each_row_once_and_then_ends(node):
     reply, cursor = node.run("FT.AGGREGATE i * LOAD 1 n WITHCURSOR COUNT 2")
-    node.run("FLUSHALL")
+    node.run("DEL d:4")
     pages = [reply]
     while cursor:
         reply, cursor = node("FT.CURSOR", "READ", "i", last := cursor)
