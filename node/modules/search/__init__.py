@@ -7,4 +7,6 @@ goes through four stages:
 2. Plan: `query/planner.py` looks its terms up, and orders the steps by their cost.
 3. Run: `matching.py` runs the steps on one shard.
 4. Reply: `searching.py` or `aggregating.py` merges the rows of all shards.
+
+`cluster/` takes definitions and queries to the other shards.
 """

@@ -2,35 +2,32 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable, Sequence
+from functools import partial
+
 from shoal.node.modules.search.aggregating import Aggregation
 from shoal.node.modules.search.catalog import Catalog
+from shoal.node.modules.search.cluster.queries import ask_shards, check_caught_up, check_version
 from shoal.node.modules.search.definition import TAG
 from shoal.node.modules.search.info import info_part, merge_info
 from shoal.node.modules.search.matching import key_test
 from shoal.node.modules.search.query.explain import explain
 from shoal.node.modules.search.searching import Search
 from shoal.node.modules.search.words import Words
-from shoal.plugin import Answers, Call, CommandError, Reply, SetReply, ShardQuery
+from shoal.plugin import Answers, Call, CommandError, Reply, SetReply
 
 
 def ft_search(call: Call, name: bytes, *words: bytes) -> Reply:
-    search = Search(call, name, words)
-    return call.ask_shards(
-        ShardQuery(
-            (b"FT.SEARCH", name, *words), lambda: search.part(call), lambda parts: search.merge(call, parts)
-        )
-    )
+    return _ask(call, Search(call, name, words), (b"FT.SEARCH", *words))
 
 
 def ft_aggregate(call: Call, name: bytes, *words: bytes) -> Reply:
-    request = Aggregation(call, name, words)
-    return call.ask_shards(
-        ShardQuery(
-            (b"FT.AGGREGATE", name, *words),
-            lambda: request.part(call),
-            lambda parts: request.merge(call, parts),
-        )
-    )
+    return _ask(call, Aggregation(call, name, words), (b"FT.AGGREGATE", *words))
+
+
+def _ask(call: Call, request: Search | Aggregation, command: Sequence[bytes]) -> Reply:
+    part, merge = partial(request.part, call), partial(request.merge, call)
+    return ask_shards(call, request.entry, command, part, merge, request.options)
 
 
 def ft_profile(call: Call, name: bytes, *arguments: bytes) -> Reply:
@@ -58,7 +55,7 @@ def ft_profile(call: Call, name: bytes, *arguments: bytes) -> Reply:
         profile: Reply = {b"Shards": [times for _, times in answers], b"Coordinator": coordinator}
         return {b"Results": results, b"Profile": profile} if call.protocol == 3 else [results, profile]
 
-    return call.ask_shards(ShardQuery((b"FT.PROFILE", name, *arguments), part, merge))
+    return ask_shards(call, request.entry, (b"FT.PROFILE", *arguments), part, merge, request.options)
 
 
 def ft_explaincli(call: Call, name: bytes, *words: bytes) -> list[bytes]:
@@ -79,14 +76,8 @@ def ft_info(call: Call, name: bytes) -> Reply:
     entry = call.module_data(Catalog).find(name)
     if entry is None:
         raise CommandError("Unknown index name")
-    definition = entry.definition
-    return call.ask_shards(
-        ShardQuery(
-            (b"FT.INFO", name),
-            lambda: info_part(call, entry),
-            lambda parts: merge_info(call, definition, parts),
-        )
-    )
+    part, merge = partial(info_part, call, entry), partial(merge_info, call, entry.definition)
+    return ask_shards(call, entry, (b"FT.INFO",), part, merge)
 
 
 def ft_tagvals(call: Call, name: bytes, field: bytes) -> Reply:
@@ -112,4 +103,28 @@ def ft_tagvals(call: Call, name: bytes, field: bytes) -> Reply:
     def merge(parts: Answers) -> Reply:
         return SetReply(sorted({tag for tags in parts for tag in tags}))
 
-    return call.ask_shards(ShardQuery((b"FT.TAGVALS", name, field), part, merge))
+    return ask_shards(call, entry, (b"FT.TAGVALS", field), part, merge)
+
+
+_ANY = range(1 << 32)
+_FOR_SHARDS: dict[bytes, tuple[Callable[..., Reply], range]] = {
+    b"FT.SEARCH": (ft_search, _ANY),
+    b"FT.AGGREGATE": (ft_aggregate, _ANY),
+    b"FT.PROFILE": (ft_profile, _ANY),
+    b"FT.INFO": (ft_info, range(1)),
+    b"FT.TAGVALS": (ft_tagvals, range(1, 2)),
+}
+"""Each with the numbers of arguments that may follow the index."""
+
+
+def ft_shard(call: Call, *arguments: bytes) -> Reply:
+    """Run one shard's part of a query that another node has taken."""
+    words = Words(arguments)
+    entry = check_version(call, words)
+    name = words.choice("the command", list(_FOR_SHARDS))
+    handler, counts = _FOR_SHARDS[name]
+    if len(words) not in counts:
+        raise CommandError("ERR wrong number of arguments for 'ft._shard' command")
+    if name != b"FT.INFO":
+        check_caught_up(call, entry)
+    return handler(call, entry.definition.name, *arguments[words.position :])

@@ -6,6 +6,8 @@ _PACKAGE = "shoal.node.modules.search"
 
 describe_plug_in(_PACKAGE, name="search", version=21005)
 lazy_type("ft_index0", f"{_PACKAGE}.catalog")
+lazy_type("shoal-ftv", f"{_PACKAGE}.cluster.spreading")
+timer(every_ms=250)(lazy(f"{_PACKAGE}.cluster.spreading", "compare_with_shards"))
 timer(every_ms=5000)(lazy(f"{_PACKAGE}.aggregating", "drop_idle_cursors"))
 
 DEFAULT_DIALECT = directive("search-default-dialect", Integer(1, minimum=1, maximum=4))
@@ -17,24 +19,27 @@ _CONSTANT = "O(1)"
 _BY_MATCHES = "O(N) for N documents that the most selective part of the query matches."
 
 
-def _declare(name: str, arity: int, flags: Flag, function: str, complexity: str, summary: str) -> None:
-    module, _, handler = function.partition(".")
+def _declare(
+    name: str, arity: int, flags: Flag, function: str, complexity: str, summary: str, permission_of: str = ""
+) -> None:
+    module, _, handler = function.rpartition(".")
     command(
         name, arity=arity, flags=flags, group="module", acl={"search"}, since="8.0.0", complexity=complexity,
-        summary=summary,
+        summary=summary, internal=bool(permission_of), permission_of=permission_of,
     )(lazy(f"{_PACKAGE}.{module}", handler))  # fmt: skip
 
 
 # fmt: off
-_declare("FT.CREATE", -4, _GROW, "defining.ft_create", "O(1). Existing keys are indexed in the background.",
-         "Creates an index of hashes or JSON documents.")
-_declare("FT.ALTER", -5, _GROW, "defining.ft_alter", "O(1). Existing keys are indexed in the background.",
-         "Adds fields to an index.")
-_declare("FT.DROPINDEX", -2, _WRITE, "defining.ft_dropindex", "O(1), or with DD O(N) for N documents.",
-         "Deletes an index, and with DD its documents.")
-_declare("FT.ALIASADD", 3, _GROW, "defining.ft_aliasadd", _CONSTANT, "Gives an index another name.")
-_declare("FT.ALIASUPDATE", 3, _GROW, "defining.ft_aliasupdate", _CONSTANT, "Adds an alias, or moves it.")
-_declare("FT.ALIASDEL", 2, _WRITE, "defining.ft_aliasdel", _CONSTANT, "Deletes an alias.")
+_declare("FT.CREATE", -4, _GROW, "cluster.spreading.ft_create",
+         "O(1). Existing keys are indexed in the background.", "Creates an index of hashes or JSON.")
+_declare("FT.ALTER", -5, _GROW, "cluster.spreading.ft_alter",
+         "O(1). Existing keys are indexed in the background.", "Adds fields to an index.")
+_declare("FT.DROPINDEX", -2, _WRITE, "cluster.spreading.ft_dropindex",
+         "O(1), or with DD O(N) for N documents.", "Deletes an index, and with DD its documents.")
+_declare("FT.ALIASADD", 3, _GROW, "cluster.spreading.ft_aliasadd", _CONSTANT, "Gives an index another name.")
+_declare("FT.ALIASUPDATE", 3, _GROW, "cluster.spreading.ft_aliasupdate", _CONSTANT,
+         "Adds an alias, or moves it.")
+_declare("FT.ALIASDEL", 2, _WRITE, "cluster.spreading.ft_aliasdel", _CONSTANT, "Deletes an alias.")
 
 _declare("FT._LIST", 1, _READ, "commands.ft_list", "O(N) for N indexes.", "Returns the names of all indexes.")
 _declare("FT.INFO", 2, _READ, "commands.ft_info", _CONSTANT, "Returns an index's definition and statistics.")
@@ -49,11 +54,23 @@ _declare("FT.EXPLAINCLI", -3, _READ, "commands.ft_explaincli", _CONSTANT, "Retur
 _declare("FT.TAGVALS", 3, _READ, "commands.ft_tagvals", "O(N) for N tags.", "Returns the tags of a field.")
 
 # A Redis primary sends these to its replicas.
-_declare("FT._CREATEIFNX", -4, _GROW, "defining.ft_create_if_new", _CONSTANT, "Creates a missing index.")
-_declare("FT._ALTERIFNX", -5, _GROW, "defining.ft_alter_if_new", _CONSTANT, "Adds fields if they are new.")
-_declare("FT._DROPINDEXIFX", -2, _WRITE, "defining.ft_dropindex_if_present", _CONSTANT,
+_declare("FT._CREATEIFNX", -4, _GROW, "cluster.spreading.ft_create_if_new", _CONSTANT,
+         "Creates a missing index.")
+_declare("FT._ALTERIFNX", -5, _GROW, "cluster.spreading.ft_alter_if_new", _CONSTANT,
+         "Adds fields if they are new.")
+_declare("FT._DROPINDEXIFX", -2, _WRITE, "cluster.spreading.ft_dropindex_if_present", _CONSTANT,
          "Deletes an index if it exists.")
-_declare("FT._ALIASADDIFNX", 3, _GROW, "defining.ft_aliasadd_if_new", _CONSTANT, "Adds a missing alias.")
-_declare("FT._ALIASDELIFX", 2, _WRITE, "defining.ft_aliasdel_if_present", _CONSTANT,
+_declare("FT._ALIASADDIFNX", 3, _GROW, "cluster.spreading.ft_aliasadd_if_new", _CONSTANT,
+         "Adds a missing alias.")
+_declare("FT._ALIASDELIFX", 2, _WRITE, "cluster.spreading.ft_aliasdel_if_present", _CONSTANT,
          "Deletes an alias if it exists.")
+
+# The nodes of a cluster send these to each other.
+_declare("FT._SHARD", -6, _READ, "commands.ft_shard", _BY_MATCHES, "Runs a shard's part of a query.", "psync")
+_declare("FT._DELETEDOCS", 5, _WRITE, "cluster.spreading.ft_deletedocs", "O(N) for N documents.",
+         "Deletes a shard's documents of an index.", "psync")
+_declare("FT._SYNC", -2, _WRITE, "cluster.spreading.ft_sync", "O(N) for N definitions.",
+         "Applies the definitions that are newer than this node's.", "psync")
+_declare("FT._DIGEST", 1, _READ, "cluster.spreading.ft_digest", _CONSTANT,
+         "Returns a hash of all definitions.", "psync")
 # fmt: on

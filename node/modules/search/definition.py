@@ -6,7 +6,7 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 from functools import cached_property
 
-from shoal.node.modules.search.words import exact
+from shoal.node.modules.search.words import digest, exact
 
 TEXT, TAG, NUMERIC, GEO, VECTOR, GEOSHAPE = b"TEXT", b"TAG", b"NUMERIC", b"GEO", b"VECTOR", b"GEOSHAPE"
 
@@ -105,6 +105,11 @@ class Definition:
     @cached_property
     def stop_words(self) -> frozenset[bytes]:
         return DEFAULT_STOP_WORDS if self.own_stop_words is None else self.own_stop_words
+
+    @cached_property
+    def fingerprint(self) -> bytes:
+        """Tells the nodes of a cluster whether their definitions are equal."""
+        return digest(self.arguments())
 
     def arguments(self) -> list[bytes]:
         """Return the words after FT.CREATE that give an equal definition."""

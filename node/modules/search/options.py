@@ -31,6 +31,9 @@ class Options:
     keeps_stop_words = False
     slop = -1
     in_order = False
+    allows_some_shards = False
+    needs_all_shards = False
+    """The default. It can be spelled out."""
     in_fields: frozenset[bytes] | None = None
     in_keys: Sequence[bytes] | None = None
 
@@ -103,7 +106,13 @@ COMMON_READERS: Readers = {
     b"INFIELDS": Options.read_in_fields,
     b"INKEYS": Options.read_in_keys,
 }
-COMMON_SWITCHES = {b"VERBATIM": "is_verbatim", b"NOSTOPWORDS": "keeps_stop_words", b"INORDER": "in_order"}
+COMMON_SWITCHES = {
+    b"VERBATIM": "is_verbatim",
+    b"NOSTOPWORDS": "keeps_stop_words",
+    b"INORDER": "in_order",
+    b"SOMESHARDS": "allows_some_shards",
+    b"ALLSHARDS": "needs_all_shards",
+}
 
 
 def read_limit(words: Words) -> tuple[int, int]:

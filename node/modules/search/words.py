@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
+from hashlib import sha256
 
 from shoal.plugin import CommandError
 
@@ -50,6 +51,10 @@ def rounded(number: float) -> bytes:
 def exact(number: float) -> bytes:
     """Print a stored number without losing digits."""
     return b"%d" % number if number.is_integer() and abs(number) < 2.0**63 else b"%r" % number
+
+
+def digest(words: Iterable[bytes]) -> bytes:
+    return sha256(b"".join(b"%d:%b" % (len(word), word) for word in words)).hexdigest()[:32].encode()
 
 
 class Words:

@@ -1,0 +1,73 @@
+"""Puts a query to all shards, and sees to it that they use the same definition."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from typing import Any
+
+from shoal.node.modules.search.catalog import Catalog, Entry
+from shoal.node.modules.search.cluster.versions import INDEX, Versions
+from shoal.node.modules.search.options import Options
+from shoal.node.modules.search.words import Words, shown
+from shoal.plugin import Answers, Call, CommandError, Reply, ShardQuery
+
+PARTIAL_WARNING = b"Some shards have not answered"
+NETWORK_MS = 500
+"""How much longer than a query's TIMEOUT the shards are waited for."""
+
+_DEFAULTS = Options()
+
+
+def ask_shards(
+    call: Call,
+    entry: Entry,
+    command: Sequence[bytes],
+    part: Callable[[], Any],
+    merge: Callable[[Answers], Reply],
+    options: Options = _DEFAULTS,
+) -> Reply:
+    """`command` lacks the name of the index."""
+    if not call.is_clustered:
+        return merge(Answers([part()]))
+
+    def merge_and_warn(answers: Answers) -> Reply:
+        reply = merge(answers)
+        results = reply[0] if isinstance(reply, list) else reply  # it may come with a cursor
+        if not answers.is_complete and isinstance(results, dict) and b"warning" in results:
+            results[b"warning"] = [PARTIAL_WARNING]
+        return reply
+
+    for_shards = b"FT._SHARD", *version_words(call, entry), *command
+    timeout_ms = options.timeout_ms + NETWORK_MS if options.timeout_ms else 0
+    allows_partial = options.allows_some_shards and not options.needs_all_shards
+    return call.ask_shards(ShardQuery(for_shards, part, merge_and_warn, timeout_ms, allows_partial))
+
+
+def version_words(call: Call, entry: Entry) -> tuple[bytes, ...]:
+    """Name an index for `check_version`. Other shards need not know its aliases."""
+    definition = entry.definition
+    stamp = call.module_data(Versions).stamps.get((INDEX, definition.name), 0)
+    return definition.name, definition.fingerprint, b"%d" % stamp, b"%d" % len(definition.fields)
+
+
+def check_version(call: Call, words: Words) -> Entry:
+    """Return the index that another node names. TRYAGAIN makes that node wait for this one."""
+    name, fingerprint = words.take("the index"), words.take("the fingerprint")
+    stamp, field_count = words.count("the stamp"), words.count("the number of fields")
+    entry = call.module_data(Catalog).entries.get(name)
+    own_stamp = call.module_data(Versions).stamps.get((INDEX, name), 0)
+    if entry is None or entry.definition.fingerprint != fingerprint:
+        if own_stamp > stamp:
+            raise CommandError(f"{shown(name)}: no such index")
+        if entry is None or own_stamp < stamp or len(entry.definition.fields) <= field_count:
+            raise CommandError(f"TRYAGAIN a shard lacks the latest definition of {shown(name)}")
+    return entry
+
+
+def check_caught_up(call: Call, entry: Entry) -> None:
+    """Clients may have seen this index complete, so a shard that got it late must not answer with a part."""
+    late, name = call.module_data(Versions).late, entry.definition.name
+    if name in late:
+        if call.db.index_progress(entry) < 1:
+            raise CommandError(f"TRYAGAIN a shard is still building the index {shown(name)}")
+        late.remove(name)

@@ -1,0 +1,143 @@
+"""Takes definitions to all shards.
+
+A command changes its own node's catalog, and replies once every working primary has the new records.
+Each primary also compares digests with the others, and sends them all of its records if any differs. That
+reaches a shard that was down or has joined since.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from functools import partial
+
+from shoal.node.modules.search import defining
+from shoal.node.modules.search.catalog import Catalog, Entry
+from shoal.node.modules.search.cluster.queries import check_caught_up, check_version, version_words
+from shoal.node.modules.search.cluster.versions import (
+    ALIAS,
+    INDEX,
+    LATE,
+    MODES,
+    NOW,
+    STAMPS,
+    SYNC,
+    Record,
+    Versions,
+    adopt,
+    all_records,
+    contents,
+    digest_of,
+    keep_stamps,
+    next_stamp,
+    read_records,
+    record_of,
+    to_words,
+)
+from shoal.node.modules.search.words import Words
+from shoal.plugin import OK, Answers, Call, CommandError, Execute, Reply, ShardQuery
+
+WAIT_MS = 2000
+"""How long a command waits for a silent shard."""
+COMPARE_EVERY_MS, COMPARE_MS_PER_SHARD = 1000, 100
+"""A large cluster compares less often, so that a node gets at most ten requests a second."""
+
+
+def _define(change: Callable[..., Reply], call: Call, *arguments: bytes) -> Reply:
+    """Run a command of `defining.py`, and spread what it has changed."""
+    if not call.is_clustered or call.obeys_stream:
+        return change(call, *arguments)
+    before = contents(call)
+    change(call, *arguments)
+    after, records = contents(call), []
+    for key in before | after:
+        if before.get(key) is not after.get(key):
+            record = record_of(call, *key)
+            is_altered = record.kind == INDEX and key in before and key in after
+            records.append(record if is_altered else record._replace(stamp=next_stamp(call, *key)))
+    keep_stamps(call, records, NOW)
+    return _send(call, records, NOW, lambda answers: OK)
+
+
+ft_create = partial(_define, defining.ft_create)
+ft_alter = partial(_define, defining.ft_alter)
+ft_aliasadd = partial(_define, defining.ft_aliasadd)
+ft_aliasupdate = partial(_define, defining.ft_aliasupdate)
+ft_aliasdel = partial(_define, defining.ft_aliasdel)
+ft_create_if_new = partial(_define, defining.ft_create_if_new)
+ft_alter_if_new = partial(_define, defining.ft_alter_if_new)
+ft_dropindex_if_present = partial(_define, defining.ft_dropindex_if_present)
+ft_aliasadd_if_new = partial(_define, defining.ft_aliasadd_if_new)
+ft_aliasdel_if_present = partial(_define, defining.ft_aliasdel_if_present)
+
+
+def _send(call: Call, records: Sequence[Record], mode: bytes, merge: Callable[[Answers], Reply]) -> Reply:
+    command = SYNC, mode, *to_words(records)
+    part = partial(adopt, call, records, mode)
+    return call.ask_shards(ShardQuery(command, part, merge, WAIT_MS, allows_partial=True, by_slot=False))
+
+
+def ft_sync(call: Call, *arguments: bytes) -> Reply:
+    words = Words(arguments)
+    mode = words.choice("the mode", MODES)
+    (keep_stamps if mode == STAMPS else adopt)(call, list(read_records(words)), mode)
+    return OK
+
+
+# --- FT.DROPINDEX DD: the documents go first, because the shards find them through the index ---------
+
+
+def ft_dropindex(call: Call, name: bytes, *options: bytes) -> Reply:
+    entry = call.module_data(Catalog).find(name)
+    deletes_documents = [option.upper() for option in options if option] == [b"DD"]
+    if entry is None or not deletes_documents or not call.is_clustered or call.obeys_stream:
+        return _define(defining.ft_dropindex, call, name, *options)
+    return _delete_documents(call, entry, lambda answers: _drop_everywhere(call, entry.definition.name))
+
+
+def ft_deletedocs(call: Call, *version: bytes) -> Reply:
+    return _delete_documents(call, check_version(call, Words(version)), lambda answers: OK)
+
+
+def _delete_documents(call: Call, entry: Entry, merge: Callable[[Answers], Reply]) -> Reply:
+    def part() -> None:
+        check_caught_up(call, entry)
+        defining.delete_documents(call, list(call.db.index_of(entry).ids))
+
+    return call.ask_shards(ShardQuery((b"FT._DELETEDOCS", *version_words(call, entry)), part, merge))
+
+
+def _drop_everywhere(call: Call, name: bytes) -> Reply:
+    """A merge cannot write, so this node gets the records as the others do."""
+
+    def merge(answers: Answers) -> Reply:
+        if not answers:
+            raise CommandError("TRYAGAIN The documents are deleted, but no shard could drop the index")
+        return OK
+
+    keys = [(INDEX, name), *((ALIAS, alias) for alias in call.module_data(Catalog).aliases_of(name))]
+    return _send(call, [Record(*key, next_stamp(call, *key)) for key in keys], NOW, merge)
+
+
+# --- shards that have missed a change ----------------------------------------------------------------
+
+
+def compare_with_shards(call: Call, execute: Execute) -> None:
+    if not call.is_clustered:
+        return
+    versions, now_ms = call.module_data(Versions), call.clock_ns() // 1_000_000
+    if now_ms < versions.next_comparison_ms or (versions.is_empty() and call.module_data(Catalog).is_empty()):
+        return
+
+    def merge(digests: Answers) -> Reply:
+        versions.next_comparison_ms = now_ms + max(COMPARE_EVERY_MS, COMPARE_MS_PER_SHARD * len(digests))
+        if set(digests) - {digest_of(call)}:
+            _send(call, all_records(call), LATE, lambda answers: OK)
+        return None
+
+    versions.next_comparison_ms = now_ms + WAIT_MS
+    part = partial(digest_of, call)
+    call.ask_shards(ShardQuery((b"FT._DIGEST",), part, merge, WAIT_MS, allows_partial=True, by_slot=False))
+
+
+def ft_digest(call: Call) -> Reply:
+    return digest_of(call)

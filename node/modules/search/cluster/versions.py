@@ -1,0 +1,178 @@
+"""The versions of indexes and aliases, by which the shards agree on them.
+
+How it arises: any primary takes FT.CREATE and FT.DROPINDEX, also while other shards are down.
+Why it matters: a shard that returns cannot tell an index that the others lack from one that they dropped.
+The rule: each name has a record, which stays after a drop. Of two records, the one with the later stamp wins.
+FT.ALTER keeps the stamp and wins by its length, so altering an outdated copy does not revive a dropped index.
+Why it ends: all nodes order records alike, and a node only ever replaces one by a greater one.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Sequence
+from dataclasses import replace
+from typing import NamedTuple, Self
+
+from shoal.node.modules.search.catalog import Catalog
+from shoal.node.modules.search.create_arguments import parse_definition
+from shoal.node.modules.search.defining import create_index, extend_index
+from shoal.node.modules.search.definition import Definition
+from shoal.node.modules.search.words import Words, digest
+from shoal.plugin import Call, CommandError, Item, Items, Loading, ModuleData, data_type
+
+SYNC = b"FT._SYNC"
+NOW, LATE, STAMPS = MODES = b"NOW", b"LATE", b"STAMPS"
+"""The records of FT._SYNC are a new change, changes that a shard may have missed, or only stamps."""
+INDEX, ALIAS = KINDS = b"INDEX", b"ALIAS"
+MAX_DROPPED = 10_000
+"""Only the newest records of dropped names are kept."""
+
+Key = tuple[bytes, bytes]
+"""A kind and a name."""
+
+
+class Record(NamedTuple):
+    kind: bytes
+    name: bytes
+    stamp: int
+    """Unix milliseconds, but greater than the name's earlier stamps. 0 if defined outside a cluster."""
+    words: Sequence[bytes] = ()
+    """What follows the name in FT.CREATE or FT.ALIASADD. Nothing if it was dropped."""
+
+    @property
+    def order(self) -> tuple[int, int, list[bytes]]:
+        return self.stamp, len(self.words), list(self.words)
+
+
+def to_words(records: Iterable[Record]) -> Iterator[bytes]:
+    for kind, name, stamp, words in records:
+        yield from (kind, name, b"%d" % stamp, b"%d" % len(words), *words)
+
+
+def read_records(words: Words) -> Iterator[Record]:
+    while words:
+        kind, name, stamp = words.choice("a record", KINDS), words.take("a name"), words.count("a stamp")
+        record = Record(kind, name, stamp, words.counted("a record"))
+        if kind == ALIAS and len(record.words) > 1:
+            raise CommandError("An alias names one index")
+        yield record
+
+
+@data_type("shoal-ftv")
+class Versions(ModuleData):
+    """The stamps. The rest of each record is in the `Catalog`, whose format has no room for them."""
+
+    is_optional = True
+
+    def __init__(self) -> None:
+        self.stamps: dict[Key, int] = {}
+        self.digest: bytes | None = None
+        """Caches `digest_of`."""
+        self.late: set[bytes] = set()
+        """The indexes that came later than on other shards, and may still lack keys that clients expect."""
+        self.next_comparison_ms = 0
+
+    def is_empty(self) -> bool:
+        return not self.stamps
+
+    def commands(self) -> Iterator[tuple[bytes, ...]]:
+        yield SYNC, STAMPS, *to_words(Record(*key, stamp) for key, stamp in self.stamps.items())
+
+    def save(self) -> Iterator[Item]:
+        yield len(self.stamps)
+        for key, stamp in self.stamps.items():
+            yield from (*key, stamp)
+
+    @classmethod
+    def load(cls, items: Items) -> Loading[Self]:
+        versions = cls()
+        for _ in range((yield from items.unsigned())):
+            key = (yield from items.string()), (yield from items.string())
+            versions.stamps[key] = yield from items.unsigned()
+        return versions
+
+
+# --- reading ---------------------------------------------------------------------------------------
+
+
+def contents(call: Call) -> dict[Key, Definition | bytes]:
+    catalog = call.module_data(Catalog)
+    indexes = {(INDEX, name): entry.definition for name, entry in catalog.entries.items()}
+    return {**indexes, **{(ALIAS, alias): name for alias, name in catalog.aliases.items()}}
+
+
+def record_of(call: Call, kind: bytes, name: bytes) -> Record:
+    catalog, stamp = call.module_data(Catalog), call.module_data(Versions).stamps.get((kind, name), 0)
+    if kind == ALIAS:
+        return Record(kind, name, stamp, [catalog.aliases[name]] if name in catalog.aliases else ())
+    entry = catalog.entries.get(name)
+    return Record(kind, name, stamp, () if entry is None else entry.definition.arguments()[1:])
+
+
+def all_records(call: Call) -> list[Record]:
+    return [record_of(call, *key) for key in sorted({*call.module_data(Versions).stamps, *contents(call)})]
+
+
+def digest_of(call: Call) -> bytes:
+    versions = call.module_data(Versions)
+    if versions.digest is None:
+        versions.digest = digest(to_words(all_records(call)))
+    return versions.digest
+
+
+def next_stamp(call: Call, kind: bytes, name: bytes) -> int:
+    return max(call.now_ms, call.module_data(Versions).stamps.get((kind, name), 0) + 1)
+
+
+# --- changing --------------------------------------------------------------------------------------
+
+
+def adopt(call: Call, records: Iterable[Record], mode: bytes) -> None:
+    """Apply the records that are newer than this node's. Indexes come first, because aliases need them."""
+    newer = [record for record in records if record.order > record_of(call, record.kind, record.name).order]
+    newer.sort(key=lambda record: (record.kind == ALIAS, record.order))
+    definitions = [
+        parse_definition([name, *words]) if kind == INDEX and words else None
+        for kind, name, _, words in newer
+    ]
+    catalog = call.module_data(Catalog)
+    for record, definition in zip(newer, definitions, strict=True):
+        if definition is not None:
+            if _define(call, definition) and mode == LATE:
+                call.module_data(Versions).late.add(record.name)
+        elif record.kind == INDEX:
+            if record.name in catalog.entries:
+                catalog.drop(record.name)
+        elif record.words and record.words[0] in catalog.entries:
+            catalog.aliases[record.name] = record.words[0]
+        else:
+            catalog.aliases.pop(record.name, None)
+    if newer:
+        keep_stamps(call, newer, mode)
+
+
+def _define(call: Call, definition: Definition) -> bool:
+    """Keep the present index if it can serve. Returns whether keys have to be read."""
+    entry = call.module_data(Catalog).entries.get(definition.name)
+    kept = 0 if entry is None else len(entry.definition.fields)
+    if entry is None or entry.definition != replace(definition, fields=definition.fields[:kept]):
+        create_index(call, definition)
+    elif entry.definition != definition:
+        extend_index(call, entry, definition)
+    else:
+        return False
+    return True
+
+
+def keep_stamps(call: Call, records: Sequence[Record], mode: bytes) -> None:
+    """Note the stamps of changes that the catalog has, and propagate the changes."""
+    versions = call.module_data(Versions)
+    versions.stamps |= {(record.kind, record.name): record.stamp for record in records}
+    versions.digest, versions.next_comparison_ms = None, 0
+    if len(versions.stamps) > MAX_DROPPED and mode != STAMPS:
+        present = contents(call)
+        dropped = sorted((stamp, key) for key, stamp in versions.stamps.items() if key not in present)
+        for _, key in dropped[:-MAX_DROPPED]:
+            del versions.stamps[key]
+    call.module_data_changed()
+    call.propagate(SYNC, mode, *to_words(records))

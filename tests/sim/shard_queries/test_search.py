@@ -1,0 +1,244 @@
+"""Search in a cluster: definitions reach every shard, and any node answers for all of them."""
+
+from __future__ import annotations
+
+from array import array
+from random import Random
+
+import pytest
+from hiredis import ReplyError
+
+from shoal.cluster.slots import key_slot
+from shoal.node.modules.search.catalog import Catalog
+from shoal.node.modules.search.cluster import versions
+from shoal.node.server import index_filling
+from tests.sim.nodes.cluster import Cluster, tag_of
+from tests.sim.nodes.node import PORT
+from tests.sim.shard_queries.test_queries import error_of, open_slot
+from tests.unit.server.client import World
+
+SCHEMA = "SCHEMA", "color", "TAG", "n", "NUMERIC", "v", "VECTOR", "FLAT", 6, "TYPE", "FLOAT32", "DIM", 2
+CREATE = "FT.CREATE", "docs", *SCHEMA, "DISTANCE_METRIC", "L2"
+COUNT = "FT.SEARCH", "docs", "*", "LIMIT", 0, 0
+
+
+def documents(size, prefix="doc:"):
+    rng = Random(1)
+    for n in range(size):
+        vector = array("f", [rng.randrange(1000), rng.randrange(1000)]).tobytes()
+        yield "HSET", f"{prefix}{n}", "color", ("red", "blue", "green")[n % 3], "n", n, "v", vector
+
+
+def filled(replicas=(0, 0, 0), size=30, **directives):
+    cluster = Cluster(1, replicas, **directives)
+    for node, *_ in cluster.shards:
+        own = [each for each in documents(size) if cluster.owner_of(key_slot(each[1].encode())) is node]
+        cluster.ask_all(node, own)
+    return cluster
+
+
+def definitions(node):
+    catalog = node.server.keyspace.module_data.get(Catalog, Catalog())
+    found = {name.decode(): len(entry.definition.fields) for name, entry in catalog.entries.items()}
+    return found | {alias.decode(): name.decode() for alias, name in catalog.aliases.items()}
+
+
+def wait_for(cluster, expected):
+    cluster.run_until(lambda: all(definitions(node) == expected for node in cluster.alive), "all agree")
+    cluster.run(2500)
+    assert all(definitions(node) == expected for node in cluster.alive)
+
+
+def stop(cluster, node):
+    node.terminate()
+    cluster.run_until(lambda: not node.is_alive, "it stops")
+
+
+def test_any_node_replies_as_a_single_node_with_all_documents_would():
+    cluster, single = filled((1, 0, 0)), World().client()
+    for command in (*documents(30), CREATE):
+        single(*command)
+    cluster.ask(cluster.nodes[2], *CREATE)
+    cluster.run(20)
+    near = "PARAMS", 2, "p", array("f", [500, 500]).tobytes(), "DIALECT", 2
+    groups = "GROUPBY", 1, "@color", "REDUCE", "AVG", 1, "@n", "AS", "mean", "SORTBY", 2, "@mean", "DESC"
+    queries = [
+        COUNT,
+        ("FT.SEARCH", "docs", "@color:{red|blue}", "SORTBY", "n", "DESC", "LIMIT", 7, 5, "RETURN", 1, "n"),
+        ("FT.SEARCH", "docs", "@n:[5 25]=>[KNN 4 @v $p AS d]", "SORTBY", "d", "RETURN", 1, "d", *near),
+        ("FT.SEARCH", "docs", "*=>[KNN 4 @v $p]", "SORTBY", "n", "NOCONTENT", "LIMIT", 1, 2, *near),
+        ("FT.AGGREGATE", "docs", "*", *groups),
+        ("FT.TAGVALS", "docs", "color"),
+        ("FT.SEARCH", "docs", "@color:{"),
+    ]
+    for node in cluster.nodes:
+        assert list(map(str, cluster.ask_all(node, queries))) == [str(single(*each)) for each in queries]
+        info = cluster.ask(node, "FT.INFO", "docs")
+        assert int(info[info.index("num_docs") + 1]) == 30
+
+
+def test_a_cursor_reads_the_rows_of_all_shards():
+    cluster = filled()
+    node = cluster.nodes[1]
+    cluster.ask(node, *CREATE)
+    page, cursor = cluster.ask(node, "FT.AGGREGATE", "docs", "*", "LOAD", 1, "@n", "WITHCURSOR", "COUNT", 7)
+    rows = page[1:]
+    while cursor:
+        page, cursor = cluster.ask(node, "FT.CURSOR", "READ", "docs", cursor)
+        rows += page[1:]
+    assert sorted(int(n) for _, n in rows) == list(range(30))
+
+
+def test_a_definition_is_on_every_primary_when_its_command_returns():
+    cluster = Cluster(1, (1, 0, 0))
+    first, replica, second, third = cluster.nodes
+    for node, command, expected in [
+        (first, CREATE, {"docs": 3}),
+        (second, ("FT.ALIASADD", "other", "docs"), {"docs": 3, "other": "docs"}),
+        (third, ("FT.ALTER", "other", "SCHEMA", "ADD", "text", "TEXT"), {"docs": 4, "other": "docs"}),
+        (first, ("FT.ALIASDEL", "other"), {"docs": 4}),
+        (first, ("FT.ALIASUPDATE", "other", "docs"), {"docs": 4, "other": "docs"}),
+        (second, ("FT.DROPINDEX", "docs"), {}),
+        (third, CREATE, {"docs": 3}),
+    ]:
+        assert cluster.ask(node, *command) == "OK"
+        assert [definitions(each) for each in (first, second, third)] == [expected] * 3
+        cluster.run(20)
+        assert definitions(replica) == expected
+    assert error_of(cluster, second, *CREATE) == "Index already exists"
+
+
+def test_a_definition_in_a_transaction_spreads_afterwards():
+    cluster = filled()
+    assert cluster.ask_all(cluster.nodes[0], [("MULTI",), CREATE, ("EXEC",)])[-1] == ["OK"]
+    assert cluster.ask(cluster.nodes[0], *COUNT) == [30]
+
+
+def test_two_nodes_that_create_one_name_at_once_agree():
+    cluster = Cluster(1)
+    cluster.connect(cluster.nodes[0]).send(CREATE)
+    cluster.connect(cluster.nodes[1]).send(("FT.CREATE", "docs", "SCHEMA", "color", "TAG"))
+    cluster.run(100)
+    wait_for(cluster, definitions(cluster.nodes[2]))
+    assert cluster.ask(cluster.nodes[0], *COUNT) == [0]
+
+
+@pytest.mark.parametrize(
+    "files",
+    [{"save": ((3600, 1),)}, {"appendonly": True}, {"appendonly": True, "aof_use_rdb_preamble": False}],
+    ids=["snapshot", "AOF", "AOF of commands"],
+)
+def test_a_shard_that_was_down_catches_up_and_a_dropped_index_stays_dropped(files):
+    cluster = Cluster(1, **files)
+    first, second, absent = cluster.nodes
+    cluster.ask_all(first, [("FT.CREATE", "old", "SCHEMA", "a", "TAG"), ("FT.ALIASADD", "alias", "old")])
+    stop(cluster, absent)
+    assert cluster.ask_all(first, [("FT.DROPINDEX", "old"), CREATE]) == ["OK", "OK"]
+    for node in (first, second):
+        if node.server.config.appendonly:
+            cluster.ask(node, "BGREWRITEAOF")
+            cluster.run(300)
+        stop(cluster, node)
+    absent.start()
+    cluster.run(100)
+    assert cluster.ask(absent, "FT.ALTER", "alias", "SCHEMA", "ADD", "b", "TAG") == "OK"
+    for node in (first, second):
+        node.start()
+    wait_for(cluster, {"docs": 3})
+
+
+def test_a_drop_wins_although_its_node_has_a_slow_clock():
+    cluster = Cluster(1)
+    cluster.nodes[0].clock_skew_ms = 3_600_000
+    cluster.ask(cluster.nodes[0], *CREATE)
+    cluster.ask(cluster.nodes[1], "FT.DROPINDEX", "docs")
+    wait_for(cluster, {})
+
+
+def test_a_node_that_joins_gets_the_definitions_and_indexes_the_slots_that_it_receives():
+    cluster = filled()
+    first = cluster.nodes[0]
+    cluster.ask(first, *CREATE)
+    new = cluster.add_node("10.0.9.9")
+    cluster.ask(new, "CLUSTER", "MEET", *first.address)
+    cluster.run_until(lambda: all(len(node.view.nodes) == 4 for node in cluster.nodes), "the nodes meet")
+    cluster.run_until(cluster.is_settled, "the cluster is up")
+    cluster.ask(first, "CLUSTER", "MIGRATESLOTS", "SLOTSRANGE", 0, 4000, "NODE", new.id)
+    cluster.run_until(lambda: new.view.myself.slot_count, "the slots move")
+    assert len(new.server.keyspace) > 0
+    assert cluster.ask(first, *COUNT) == cluster.ask(new, *COUNT) == [30]
+
+
+def test_a_shard_that_got_an_index_late_answers_only_once_it_has_built_it(monkeypatch):
+    monkeypatch.setattr(index_filling, "MAX_KEYS_PER_SLICE", 1)
+    cluster = Cluster(1)
+    first, late, _ = cluster.nodes
+    cluster.ask_all(late, list(documents(300, tag_of(6000))))
+    cluster.network.cut([node.host for node in cluster.nodes], [late.host], PORT)
+    cluster.ask(first, *CREATE)
+    for socket in cluster.network.sockets_of(late.host):
+        if socket.port == PORT:
+            socket.reset()
+    cluster.network.heal()
+    assert cluster.ask(first, *COUNT) == [300]
+
+
+def test_only_the_newest_dropped_names_are_remembered(monkeypatch):
+    monkeypatch.setattr(versions, "MAX_DROPPED", 2)
+    cluster = Cluster(1, (0, 0))
+    cluster.ask(cluster.nodes[0], *CREATE)
+    for name in "abcd":
+        cluster.ask_all(cluster.nodes[0], [("FT.CREATE", name, "SCHEMA", "f", "TAG"), ("FT.DROPINDEX", name)])
+    wait_for(cluster, {"docs": 3})
+    for node in cluster.nodes:
+        stamps = node.server.keyspace.module_data[versions.Versions].stamps
+        assert [name for _, name in stamps] == [b"docs", b"c", b"d"]
+
+
+def test_dropindex_dd_deletes_the_documents_that_its_user_may_write_on_all_shards():
+    cluster = filled((1, 0, 0))
+    source, replica, target, third = cluster.nodes
+    cluster.ask_all(source, list(documents(4, f"{tag_of(0)}doc:2")))
+    open_slot(cluster, 0, source, target)
+    cluster.ask(source, "MIGRATE", *target.address, f"{tag_of(0)}doc:20", 0, 1000)
+    cluster.ask_all(third, [CREATE, ("FT.ALIASADD", "alias", "docs")])
+    user = "ACL", "SETUSER", "ada", "on", "nopass", "+@search", "~*doc:2*", "%R~doc:1"
+    replies = cluster.ask_all(third, [user, ("AUTH", "ada", "any"), COUNT, ("FT.DROPINDEX", "alias", "DD")])
+    assert replies[2:] == [[11 + 4 + 1], "OK"]
+    assert sum(len(node.server.keyspace) for node in (source, target, third)) == 30 - 11
+    wait_for(cluster, {})
+    assert len(replica.server.keyspace) == len(source.server.keyspace)
+
+
+def test_one_shard_searches_and_drops_in_a_transaction():
+    cluster = filled((1,))
+    commands = [("MULTI",), CREATE, COUNT, ("FT.DROPINDEX", "docs", "DD"), ("DBSIZE",), ("EXEC",)]
+    assert cluster.ask_all(cluster.nodes[0], commands)[-1] == ["OK", [30], "OK", 0]
+    wait_for(cluster, {})
+    assert len(cluster.nodes[1].server.keyspace) == 0
+
+
+def test_a_dead_shard_fails_a_search_unless_some_shards_are_enough():
+    cluster = filled(cluster_require_full_coverage=False)
+    first, dead, _ = cluster.nodes
+    cluster.ask(first, *CREATE)
+    dead.kill()
+    cluster.run(3000)
+    _, error, partial = cluster.ask_all(first, [("HELLO", 3), COUNT, (*COUNT, "SOMESHARDS")])
+    assert isinstance(error, ReplyError) and str(error) == "CLUSTERDOWN The shard of 10.0.1.0:6379 is down"
+    assert partial["total_results"] == 30 - len(dead.server.keyspace)
+    assert partial["warning"] == ["Some shards have not answered"]
+
+
+def test_malformed_records_change_nothing():
+    cluster = Cluster(1, (0,))
+    (node,) = cluster.nodes
+    good = "INDEX", "good", 1, 3, "SCHEMA", "f", "TAG"
+    for bad in (
+        ("INDEX", "x", 1, 1, "SCHEMA"),
+        ("ALIAS", "x", 1, 2, "a", "b"),
+        ("INDEX", "x", -1, 0),
+        ("x",),
+    ):
+        error_of(cluster, node, "FT._SYNC", "NOW", *good, *bad)
+    assert definitions(node) == {}
