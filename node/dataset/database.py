@@ -283,6 +283,13 @@ class Database(StoredKeys):
         if self.watchers or self.indexes.filters or keyspace.observers.writes:  # `is_observed`, inlined
             self.report(key, Change.WRITTEN, event)
 
+    def changed_in_place(self, key: bytes, event: str | None) -> None:
+        """A quicker `changed` for a value whose memory has stayed the same."""
+        keyspace = self.keyspace
+        keyspace.changes += 1
+        if self.watchers or self.indexes.filters or keyspace.observers.writes:  # `is_observed`, inlined
+            self.report(key, Change.WRITTEN, event)
+
     def changed_unwatched(self, key: bytes, event: str | None = None, elements: int = 1) -> None:
         """Record a change that does not trigger WATCH, such as one to a stream's consumer groups."""
         self.keyspace.changes += elements
