@@ -281,7 +281,7 @@ class ClusterMode:
             gates.cluster_ok = view.state_ok
         if view.handoffs or self.hidden_slots or gates.paused_slots:
             self._apply_handoffs()
-        self._served_slots.update(view, gates.exported_slots | gates.paused_slots)
+        self._served_slots.update(view, gates.paused_slots, gates.exported_slots)
         if self._single_shard is not None:
             self._single_shard.update()
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from shoal.cluster.slot_sets import ranges_of, without
 from shoal.cluster.state.view import ClusterView
-from shoal.node.server.state.command_entry import NOT_SERVED, SERVED, SERVED_IF_READONLY
+from shoal.node.server.state.command_entry import NOT_SERVED, SERVED, SERVED_FOR_READS, SERVED_IF_READONLY
 
 
 class ServedSlots:
@@ -12,17 +12,18 @@ class ServedSlots:
 
     def __init__(self, table: bytearray) -> None:
         self._table = table
-        self._sets = (0, 0)
+        self._sets = (0, 0, 0)
 
-    def update(self, view: ClusterView, busy: int) -> None:
-        """`busy` is the slot set that an atomic migration exports or has paused."""
-        myself, busy = view.myself, busy | view.migrating_bits | view.importing_bits
+    def update(self, view: ClusterView, paused: int, exported: int = 0) -> None:
+        """`paused` and `exported` are the slot sets of atomic migrations."""
+        myself, busy = view.myself, paused | view.migrating_bits | view.importing_bits
         owned = without(myself.slot_bits, busy) if myself.is_primary else 0
         copied = 0 if myself.is_primary or myself.primary is None else without(myself.primary.slot_bits, busy)
-        before, self._sets = self._sets, (owned, copied)
+        leaving = owned & exported
+        before, self._sets = self._sets, (owned, copied, leaving)
         if before == self._sets:
             return
-        changed = (owned ^ before[0]) | (copied ^ before[1])
+        changed = (owned ^ before[0]) | (copied ^ before[1]) | (leaving ^ before[2])
         highest = changed.bit_length() - 1
         is_single = changed == 1 << highest
         # A later level overrides an earlier one.
@@ -30,6 +31,7 @@ class ServedSlots:
             (NOT_SERVED, changed),
             (SERVED_IF_READONLY, changed & copied),
             (SERVED, changed & owned),
+            (SERVED_FOR_READS, changed & leaving),
         ):
             if not is_single:
                 for first, last in ranges_of(slots):

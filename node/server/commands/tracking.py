@@ -112,7 +112,15 @@ def _check(tracker: Tracker | None, requested: _TrackingOptions) -> None:
 
 def _check_prefixes(prefixes: Sequence[bytes], existing: Collection[bytes]) -> None:
     """Reject overlapping prefixes, which would invalidate a key twice."""
+    overlapping, shortest = set[bytes](), None
+    for prefix in sorted([*prefixes, *existing]):  # a prefix comes right before those that extend it
+        if shortest is not None and prefix.startswith(shortest):
+            overlapping |= {shortest, prefix}
+        else:
+            shortest = prefix
     for position, prefix in enumerate(prefixes):
+        if prefix not in overlapping:
+            continue
         others = [(b"an existing", other) for other in sorted(existing)]
         others += [(b"another provided", other) for other in prefixes[position + 1 :]]
         for kind, other in others:

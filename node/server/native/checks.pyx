@@ -18,6 +18,7 @@ cdef Attribute RESTRICTED = attribute(Session, "restricted")
 cdef Attribute READONLY = attribute(Session, "_readonly")
 
 cdef char SERVED = command_entry.SERVED, SERVED_IF_READONLY = command_entry.SERVED_IF_READONLY
+cdef char SERVED_FOR_READS = command_entry.SERVED_FOR_READS
 cdef int ANY_SLOT = command_entry.ANY_SLOT, SEVERAL_SLOTS = command_entry.SEVERAL_SLOTS
 
 
@@ -100,4 +101,4 @@ cdef class Checks:
         cdef char level = (<char*>self.served)[slot]
         if level == SERVED_IF_READONLY:
             return command.gate == READS_OPEN and load(self._session, READONLY)
-        return level == SERVED
+        return level == SERVED or (level == SERVED_FOR_READS and command.gate == READS_OPEN)

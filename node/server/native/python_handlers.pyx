@@ -46,7 +46,8 @@ cdef class PythonHandlers:
             store(session, PROPAGATED, None)
             return NO_WRITES
         has_changed = self._keyspace.changes != changes
-        if self._propagation.operations or load(session, PROPAGATED) is not None:
+        is_exporting = has_changed and self._propagation.on_writes is not None
+        if is_exporting or self._propagation.operations or load(session, PROPAGATED) is not None:
             return self._record(call, session, command, arguments_of(request.argv, request.argc), has_changed)
         return IN_CALL if has_changed else NO_WRITES
 

@@ -15,8 +15,11 @@ NO_SINGLE_KEY = -1
 
 HISTOGRAM_BUCKETS = 64
 
-NOT_SERVED, SERVED_IF_READONLY, SERVED = range(3)
-"""Which commands need no further routing in a slot: none, reads after READONLY on a replica, or all."""
+NOT_SERVED, SERVED_IF_READONLY, SERVED_FOR_READS, SERVED = range(4)
+"""Which commands need no further routing in a slot: none, reads after READONLY, reads, or all.
+
+The writes to a slot that is being exported must also reach the migration's target.
+"""
 
 ANY_SLOT, SEVERAL_SLOTS = SLOT_COUNT, SLOT_COUNT + 1
 """Pseudo-slots for commands without keys (always served) and with keys in several slots (never served)."""
