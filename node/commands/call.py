@@ -72,6 +72,15 @@ class Call:
         return self.keyspace.now_ms
 
     @property
+    def steady_ms(self) -> int:
+        """The turn's time on the monotonic clock, for intervals. See `Keyspace`."""
+        return self.keyspace.steady_ms
+
+    @property
+    def is_primary(self) -> bool:
+        return True
+
+    @property
     def obeys_stream(self) -> bool:
         """Whether the command is replayed from the primary or the AOF, and so was already checked."""
         return self.keyspace.is_replaying

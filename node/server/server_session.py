@@ -67,6 +67,10 @@ class ServerSession(Session):
         self.server.closing.append(self)
 
     @property
+    def is_primary(self) -> bool:
+        return self.server.is_primary
+
+    @property
     def is_clustered(self) -> bool:
         return self.server.cluster is not None
 
@@ -104,8 +108,10 @@ class ServerSession(Session):
 
     def _key_patterns(self, access: Access) -> list[bytes]:
         """The patterns of the keys that the running command may use in this way."""
-        if not self.restricted or self.last_entry is None:
+        if not self.restricted:
             return [EVERY_KEY]
+        if self.last_entry is None:
+            return []
         request = AccessRequest(self.last_entry.spec, (), self.server.acl.catalog)
         return key_patterns(self.user, request, access)
 

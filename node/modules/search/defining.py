@@ -13,6 +13,8 @@ MAX_INDEXES = 1024
 
 def ft_create(call: Call, *arguments: bytes) -> Reply:
     catalog = call.module_data(Catalog)
+    if call.db.index != 0 and not call.obeys_stream:
+        raise CommandError("Cannot create index on db != 0")
     if arguments[0] in catalog.entries:
         raise CommandError("Index already exists")
     if len(catalog.entries) >= MAX_INDEXES and not call.obeys_stream:

@@ -23,6 +23,7 @@ from shoal.node.runtime.disk.slices import Slices, after_loading, bytes_to_load
 from shoal.node.runtime.process.log import Log
 from shoal.node.runtime.system import System
 from shoal.node.server.config.config import Config
+from shoal.node.server.index_filling import fill_indexes
 from shoal.node.server.server import Server
 from shoal.node.server.state.effects import LoadSnapshot
 from shoal.node.server.state.session import Session
@@ -123,6 +124,9 @@ async def _load_in_slices(loading: Slices[object], server: Server, system: Syste
         )
         if not is_early or config.key_load_delay > 0 or server.suspension.is_suspended:
             await after_loading(config, keys, system)
+        while server.keyspace.fills_indexes:  # an index that was complete before the restart is so after it
+            fill_indexes(server.context)
+            await system.checkpoint()
 
 
 async def reload_aof(server: Server, log: Log, aof: AppendOnlyFile, waiting: Session) -> None:

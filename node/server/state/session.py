@@ -291,11 +291,6 @@ class Session(Call, ABC):
 
     # --- time --------------------------------------------------------------------------------------
 
-    @property
-    def steady_ms(self) -> int:
-        """The time on the monotonic clock. See `Keyspace`."""
-        return self.keyspace.steady_ms
-
     def time_of_day_us(self) -> int:
         """The Unix time in microseconds. It is frozen within a transaction or script."""
         caller = self.client

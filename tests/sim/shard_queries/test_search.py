@@ -183,6 +183,33 @@ def test_a_shard_that_got_an_index_late_answers_only_once_it_has_built_it(monkey
     assert cluster.ask(first, *COUNT) == [300]
 
 
+def test_an_index_is_complete_after_a_restart(monkeypatch):
+    monkeypatch.setattr(index_filling, "MAX_KEYS_PER_SLICE", 1)
+    cluster = filled((0,), size=300, appendonly=True)
+    (node,) = cluster.nodes
+    cluster.ask(node, *CREATE)
+    node.kill()
+    indexed = []
+    node.on_start = lambda node: indexed.append(node.server.keyspace.fills_indexes)
+    node.start()
+    cluster.run_until(lambda: indexed, "it has loaded")
+    assert indexed == [False] and definitions(node) == {"docs": 3}
+
+
+@pytest.mark.parametrize("flushed", [2, 3])
+def test_a_flush_drops_the_indexes_only_if_it_reaches_all_shards(flushed):
+    cluster = filled((1, 0, 0))
+    primaries = [primary for primary, *_ in cluster.shards]
+    cluster.ask_all(primaries[0], [CREATE, ("FT.ALIASADD", "alias", "docs")])
+    for node in primaries[:flushed]:
+        cluster.ask(node, "FLUSHALL")
+        cluster.run(1200)
+    wait_for(cluster, {} if flushed == 3 else {"docs": 3, "alias": "docs"})
+    if flushed == 3:
+        cluster.ask(primaries[1], *CREATE)
+    assert cluster.ask(primaries[0], *COUNT) == [len(primaries[2].server.keyspace)]
+
+
 def test_only_the_newest_dropped_names_are_remembered(monkeypatch):
     monkeypatch.setattr(versions, "MAX_DROPPED", 2)
     cluster = Cluster(1, (0, 0))
@@ -216,6 +243,7 @@ def test_one_shard_searches_and_drops_in_a_transaction():
     assert cluster.ask_all(cluster.nodes[0], commands)[-1] == ["OK", [30], "OK", 0]
     wait_for(cluster, {})
     assert len(cluster.nodes[1].server.keyspace) == 0
+    assert not any(node.server.slot_migrations.links.by_id for node in cluster.nodes)
 
 
 def test_a_dead_shard_fails_a_search_unless_some_shards_are_enough():

@@ -79,7 +79,11 @@ def _send(call: Call, records: Sequence[Record], mode: bytes, merge: Callable[[A
 def ft_sync(call: Call, *arguments: bytes) -> Reply:
     words = Words(arguments)
     mode = words.choice("the mode", MODES)
-    (keep_stamps if mode == STAMPS else adopt)(call, list(read_records(words)), mode)
+    records, versions = list(read_records(words)), call.module_data(Versions)
+    if mode == STAMPS:
+        keep_stamps(call, records, mode)
+    elif mode == NOW or call.obeys_stream or not versions.awaits_other_flushes(call.steady_ms):
+        adopt(call, records, mode)
     return OK
 
 
@@ -124,8 +128,10 @@ def _drop_everywhere(call: Call, name: bytes) -> Reply:
 def compare_with_shards(call: Call, execute: Execute) -> None:
     if not call.is_clustered:
         return
-    versions, now_ms = call.module_data(Versions), call.clock_ns() // 1_000_000
-    if now_ms < versions.next_comparison_ms or (versions.is_empty() and call.module_data(Catalog).is_empty()):
+    versions, now_ms = call.module_data(Versions), call.steady_ms
+    if versions.awaits_other_flushes(now_ms) or not call.is_primary or now_ms < versions.next_comparison_ms:
+        return
+    if versions.is_empty() and call.module_data(Catalog).is_empty():
         return
 
     def merge(digests: Answers) -> Reply:

@@ -26,6 +26,8 @@ NOW, LATE, STAMPS = MODES = b"NOW", b"LATE", b"STAMPS"
 INDEX, ALIAS = KINDS = b"INDEX", b"ALIAS"
 MAX_DROPPED = 10_000
 """Only the newest records of dropped names are kept."""
+FLUSH_MS = 3000
+"""How long a client may take to flush all shards."""
 
 Key = tuple[bytes, bytes]
 """A kind and a name."""
@@ -71,6 +73,22 @@ class Versions(ModuleData):
         self.late: set[bytes] = set()
         """The indexes that came later than on other shards, and may still lack keys that clients expect."""
         self.next_comparison_ms = 0
+        self._is_newly_flushed, self._flush_ends_ms = False, 0
+
+    def flushed(self) -> bool:
+        """A flush empties the catalog and keeps the stamps, so its records lose to those of other shards.
+
+        Flushing one shard must not drop the indexes of all. But a client flushes a cluster one shard after
+        another, so the others must not bring the indexes back at once.
+        """
+        self.digest, self._is_newly_flushed = None, True
+        return False
+
+    def awaits_other_flushes(self, now_ms: int) -> bool:
+        """The wait begins with the first call after a flush."""
+        if self._is_newly_flushed:
+            self._is_newly_flushed, self._flush_ends_ms = False, now_ms + FLUSH_MS
+        return now_ms < self._flush_ends_ms
 
     def is_empty(self) -> bool:
         return not self.stamps
@@ -138,7 +156,7 @@ def adopt(call: Call, records: Iterable[Record], mode: bytes) -> None:
     catalog = call.module_data(Catalog)
     for record, definition in zip(newer, definitions, strict=True):
         if definition is not None:
-            if _define(call, definition) and mode == LATE:
+            if _define(call, definition) and (mode == LATE or call.obeys_stream):
                 call.module_data(Versions).late.add(record.name)
         elif record.kind == INDEX:
             if record.name in catalog.entries:

@@ -58,6 +58,8 @@ class ShardQueries:
         blocked = None if session is None else session.blocked  # set if the merge of another query asks
         if blocked is None and self._can_answer_alone(session, query):
             return query.merge(Answers([query.part()]))
+        if session is not None and session.db.index and query.by_slot:
+            raise CommandError("ERR This command needs other nodes, so it works only in database 0")
         if session is not None and session.in_exec:
             if query.by_slot or not query.allows_partial:
                 raise CommandError(CANNOT_WAIT)
@@ -83,7 +85,7 @@ class ShardQueries:
             return False
         if myself.is_primary:
             return not self._context.gates.paused_slots
-        return session is not None and session.readonly and not view.handoffs
+        return session is not None and session.client.readonly and not view.handoffs
 
     def advance(self) -> int | None:
         """Take the replies and go on. Returns the delay before the next call, or None when idle."""
