@@ -7,8 +7,8 @@
 - health.py, administration.py: when a cluster is ok; forming and resharding it.
 - report.py, threads.py, errors.py: diagnostics, support for event loops, and `shoal.Error`.
 
-Only administration.py imports trio at the top, and no module imports redis-py there. A single server needs
-neither in order to start.
+Only administration.py imports trio at the top, and only following_clients.py imports redis-py there. A single
+server needs neither in order to start.
 """
 
 from shoal.cli.embedded.cluster import Cluster

@@ -14,9 +14,6 @@ if TYPE_CHECKING:
     import redis
     import redis.asyncio
 
-_RETRIES = 100
-_RETRY_SECONDS = 0.1
-
 
 class SingleShard(ClusterNodes):
     """A primary and its replicas, which fail over by themselves. Every node answers as a Sentinel.
@@ -61,33 +58,32 @@ class SingleShard(ClusterNodes):
         return self._process_of(super()._seed).info("CLUSTER", "INFO")["cluster_sentinel_name"]
 
     def client(self, **options: Any) -> redis.Redis:
-        """Return a redis-py client that follows the primary. It retries for ten seconds during a failover.
+        """Return a redis-py client that follows the primary. The options are those of `Sentinel.master_for`.
 
-        The options are those of `Sentinel.master_for`.
+        After a lost connection, it repeats a command for ten seconds. A pipeline is not repeated.
         """
         require_redis_py()
-        from redis.retry import Retry
         from redis.sentinel import Sentinel
 
-        client: redis.Redis = self._connect(Sentinel, Retry, options)
+        from shoal.cli.embedded.following_clients import Client
+
+        client: redis.Redis = self._connect(Sentinel, {"redis_class": Client, **options})
         return client
 
     def async_client(self, **options: Any) -> redis.asyncio.Redis:
         """Like `client`, for asyncio."""
         require_redis_py()
-        from redis.asyncio.retry import Retry
         from redis.asyncio.sentinel import Sentinel
 
-        client: redis.asyncio.Redis = self._connect(Sentinel, Retry, options)
+        from shoal.cli.embedded.following_clients import AsyncClient
+
+        client: redis.asyncio.Redis = self._connect(Sentinel, {"redis_class": AsyncClient, **options})
         return client
 
-    def _connect(self, sentinel: Any, retry: Any, options: dict[str, Any]) -> Any:
-        from redis.backoff import ConstantBackoff
-
+    def _connect(self, sentinel: Any, options: dict[str, Any]) -> Any:
         # With a timeout, a paused node does not keep the client from asking the next one.
         sentinels = sentinel(self.sentinels, sentinel_kwargs={"password": self.password, "socket_timeout": 1})
-        defaults = {"password": self.password, "retry": retry(ConstantBackoff(_RETRY_SECONDS), _RETRIES)}
-        return sentinels.master_for(self.name, **{**defaults, **options})
+        return sentinels.master_for(self.name, **{"password": self.password, **options})
 
     @property
     def _seed(self) -> Node:

@@ -41,6 +41,7 @@ DEPLOYMENTS: dict[str, Callable[[Path, ExitStack], Deployment]] = {
 COMMANDS = {
     "GET": ("GET", RANDOM_KEY),
     "SET": ("SET", RANDOM_KEY, VALUE),
+    "PUBLISH": ("PUBLISH", "channel", VALUE),
     "MGET of 3 slots": ("MGET", *[RANDOM_KEY] * 3),
     "MSET of 2 slots": ("MSET", *[RANDOM_KEY, VALUE] * 2),
 }

@@ -15,6 +15,7 @@ from shoal.cli.topology.slot_plans import plan_cluster
 from tests.cli.conftest import SHOAL_SERVER, Nodes, shoal, shoal_process
 from tests.clients.packages import python_client
 from tests.ports import free_ports
+from tests.processes.metrics import get
 from tests.processes.nodes import running_node
 
 SINGLE = tuple(word for name, value in DIRECTIVES.items() for word in (f"--{name}", value))
@@ -50,8 +51,9 @@ def succeeds(*arguments: object) -> str:
 
 @pytest.mark.processes
 def test_a_shard_with_a_witness_is_created_backed_up_filled_and_split(nodes, tmp_path):
-    witness = start(nodes, "c", "--cluster-witness", "yes")
-    primary, replica = start(nodes, "a"), start(nodes, "b")
+    probes = free_ports(2)
+    witness = start(nodes, "c", "--cluster-witness", "yes", "--metrics-port", str(probes[0]))
+    primary, replica = start(nodes, "a", "--metrics-port", str(probes[1])), start(nodes, "b")
     assert f"Adding witness {witness}" in succeeds(
         "create", witness, primary, replica, "--single-shard", "--yes"
     )
@@ -59,6 +61,7 @@ def test_a_shard_with_a_witness_is_created_backed_up_filled_and_split(nodes, tmp
     roles = {node["address"]: node["role"] for node in checked["nodes"]}
     assert roles == {witness: "witness", primary: "primary", replica: "replica"}
     assert (checked["sound"], checked["availability"]) == (True, [])
+    assert [get(port, "/primary") for port in probes] == [(503, "owns no slots\n"), (200, "ok\n")]
     assert "is a witness" in succeeds("why", witness, primary)
     assert "No rebalancing needed" in succeeds("rebalance", primary, "--use-empty-primaries")
 

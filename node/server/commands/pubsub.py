@@ -150,10 +150,21 @@ def spublish(session: ServerSession, channel: bytes, message: bytes) -> Reply:
 def _forward(session: ServerSession, channel: bytes, message: bytes, *, sharded: bool) -> None:
     """Forward a message over the cluster bus or, without a cluster, in the replication stream."""
     cluster = session.server.cluster
-    if cluster is None:
+    if cluster is None or _stream_reaches_all(session):
         session.propagate_as_typed()
     else:
         cluster.publish(channel, message, sharded=sharded)
+
+
+def _stream_reaches_all(session: ServerSession) -> bool:
+    """In a single shard, the stream is much cheaper than the bus. In durable mode, it would need a marker."""
+    server = session.server
+    assert server.cluster is not None
+    if session.is_primary_link:
+        return server.config.cluster_single_shard
+    view = server.cluster.view
+    is_leading = server.gates.serves_any_slot and server.is_primary and server.durable is None
+    return is_leading and len(view.nodes) == 1 + len(view.myself.replicas)
 
 
 # --- PUBSUB --------------------------------------------------------------------------------------------

@@ -31,12 +31,15 @@ def test_a_replica_serves_reads_and_redirects_only_a_client_that_ignores_readonl
 def test_a_demoted_primary_disconnects_those_who_took_it_for_the_primary(shard) -> None:
     former = shard.primary
     writer, reader, worker, subscriber, watcher, operator = (shard.open(former) for _ in range(6))
+    pooled = shard.open(former)
+    pooled("GET", "a")
+    operator("DBSIZE")
     worker.send("BRPOP", "a", "b", 0)
     subscriber("SUBSCRIBE", "results")
     watcher("PSUBSCRIBE", "[-+]sdown")
     shard.fail_over()
     assert worker.receive() == subscriber.receive() == writer("SET", "a", 1) == reader("GET", "a") == CLOSED
-    assert watcher.is_open
+    assert watcher.is_open and not pooled.is_open
     assert operator("ROLE")[0] == "slave"
 
     assert shard.open(former)("GET", "a") is None
@@ -88,3 +91,14 @@ def test_two_nodes_have_no_quorum_for_a_failover() -> None:
     pair = Cluster(1, (1,), cluster_single_shard=True, cluster_replicas_vote=True)
     (reply,) = pair.ask_all(pair.nodes[0], [("SENTINEL", "CKQUORUM", "mymaster")])
     assert str(reply).startswith("NOQUORUM")
+
+
+def test_every_subscriber_gets_a_message_once_wherever_it_is_published(shard) -> None:
+    subscribers = [shard.open(node) for node in shard.nodes]
+    for subscriber in subscribers:
+        subscriber("SUBSCRIBE", "news")
+    for node in shard.nodes:
+        shard.ask(node, "PUBLISH", "news", node.host)
+    shard.run(200)
+    for subscriber in subscribers:
+        assert sorted(message[2] for message in subscriber.drain()) == [node.host for node in shard.nodes]

@@ -29,7 +29,13 @@ READONLY_PATIENCE_MS = 1000
 """Covers the rest of a pipeline."""
 LOG_INTERVAL_MS = 10_000
 
-_READS = int(Flag.READONLY)
+_READS_OR_WRITES = int(Flag.READONLY | Flag.WRITE)
+
+
+def uses_keys(entry: CommandEntry) -> bool:
+    """DBSIZE does not count, because tools read it as a statistic."""
+    is_about_data = entry.names_keys or bool(entry.flag_bits & _READS_OR_WRITES)
+    return is_about_data and not entry.spec.names_shard_channels and entry.spec.name != "DBSIZE"
 
 
 def why_unavailable(context: ServerContext, *, is_write: bool) -> str:
@@ -49,8 +55,7 @@ def why_unavailable(context: ServerContext, *, is_write: bool) -> str:
 def admit(context: ServerContext, session: Session, entry: CommandEntry, *, is_write: bool) -> bool:
     """Returns False if the client is disconnected instead. Raises CommandError for a write on a replica."""
     assert context.cluster is not None
-    is_read = (entry.names_keys or entry.flag_bits & _READS) and not entry.spec.names_shard_channels
-    if not (is_write or is_read) or entry.spec.name == "DBSIZE" or session.id not in context.sessions:
+    if not (is_write or uses_keys(entry)) or session.id not in context.sessions:
         return True
     is_replica = context.cluster.view.myself.is_replica
     if is_replica and _expects_primary(context, session, is_write=is_write):

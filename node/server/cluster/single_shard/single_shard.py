@@ -10,10 +10,12 @@ from shoal.node.resp.replies import CommandError
 from shoal.node.server.clients.blocked_clients import BlockedClients
 from shoal.node.server.clients.blocked_on_keys import WaitingForKeys
 from shoal.node.server.clients.pubsub import PubSub
+from shoal.node.server.cluster.single_shard.command_check import uses_keys
 from shoal.node.server.cluster.single_shard.outside_primary import refuse_durable_mode
 from shoal.node.server.cluster.single_shard.sentinel_events import SentinelEvents, listens_to_events
 from shoal.node.server.state.client_state import BlockReason
 from shoal.node.server.state.context import ServerContext
+from shoal.node.server.state.session import Session
 
 
 def check_slots_may_move(context: ServerContext) -> None:
@@ -64,7 +66,7 @@ class SingleShard:
         if gates.serves_any_slot and self._was_primary and view.myself.is_replica:
             gates.demoted_ms = self._context.keyspace.steady_ms
             self._disconnect_blocked_clients()
-            self._disconnect_subscribers()
+            self._disconnect_applications()
         elif gates.serves_any_slot and not view.state_ok:
             self._disconnect_blocked_clients()
         self._was_primary = view.myself.is_primary and view.myself.slot_count > 0
@@ -88,8 +90,18 @@ class SingleShard:
             self._blocked.forget(session)
             session.close_after_reply()
 
-    def _disconnect_subscribers(self) -> None:
-        """They send no command that could tell them of the failover. Clients of the Sentinel role stay."""
+    def _disconnect_applications(self) -> None:
+        """As Sentinel does. redis-py then asks for the primary before its next command, and sees no error.
+
+        Operators and the clients of the Sentinel role stay, until they use a key (see `command_check`).
+        """
         for session in self._context.sessions.values():
-            if not (session.subscriptions is None or session.closing or listens_to_events(session)):
+            if session.blocked is None and not session.closing and _is_application(session):
                 session.close_after_reply()
+
+
+def _is_application(session: Session) -> bool:
+    if session.subscriptions is not None:
+        return not listens_to_events(session)
+    entry = session.last_entry
+    return entry is not None and not session.is_replica_link and uses_keys(entry)

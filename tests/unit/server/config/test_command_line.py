@@ -164,6 +164,8 @@ def test_a_missing_file_or_conflicting_directives_prevent_startup() -> None:
     assert failure("f") == "Fatal error, can't open config file '/home/f': No such file or directory"
     message = failure("--cluster-enabled", "yes", "--replicaof", "127.0.0.1", "1")
     assert "replicaof directive not allowed in cluster mode" in message
+    assert "needs cluster-enabled yes" in failure("--cluster-single-shard", "yes")
+    assert "only with cluster-single-shard" in failure("--cluster-enabled", "yes", "--cluster-databases", "2")
 
 
 @pytest.mark.parametrize(("arg", "status"), [("-v", 0), ("--version", 0), ("--help", 0), ("-h", 0)])
