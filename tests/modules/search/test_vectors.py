@@ -62,6 +62,16 @@ def test_long_vectors_that_lie_close_together_are_told_apart():
     assert within == ["19", "20", "21"]
 
 
+@pytest.mark.filterwarnings("error")
+@pytest.mark.parametrize("metric", ["L2", "COSINE"])
+def test_huge_vectors_find_themselves(metric):
+    node = Searcher()
+    create(node, "HNSW", "FLOAT32", 2, metric)
+    for key, vector in enumerate([blob(3e38, 0), blob(0, 3e38), blob(-3e38, 1)]):
+        node("HSET", key, "v", vector)
+    assert nearest(node, blob(0, 3e38), 1) == {1: 0}
+
+
 def test_the_graph_finds_the_neighbors_after_updates_and_with_filters(monkeypatch):
     node, rng = Searcher(), np.random.default_rng(2)
     create(node, "HNSW", "FLOAT32", 8, "COSINE", more="n NUMERIC")

@@ -67,19 +67,19 @@ class Matrix:
         """Return at least the `count` nearest of these rows, or of all. `check` may raise a timeout."""
         lowest, highest = self._bounds(query, rows, check)
         limit = np.partition(highest, count - 1)[count - 1] if count < len(highest) else np.inf
-        near = (lowest <= limit).nonzero()[0]
+        near = (~(lowest > limit)).nonzero()[0]  # a bound that has overflowed is NaN
         return self.measured(query, near if rows is None else rows[near], check)
 
     def within(self, query: Vector, radius: float, check: Callable[[], None]) -> Neighbors:
         """Return at least the vectors within the radius."""
         lowest, _ = self._bounds(query, None, check)
-        return self.measured(query, (lowest <= np.float64(radius) + self._rounding).nonzero()[0], check)
+        return self.measured(query, (~(lowest > radius + self._rounding)).nonzero()[0], check)
 
     def measured(self, query: Vector, rows: Ids, check: Callable[[], None]) -> Neighbors:
         if self._is_euclidean:
             distances = self._each(rows, lambda batch: np.square(batch - query).sum(axis=1), check)
         else:
-            distances = 1 - self._each(rows, lambda batch: batch.dot(query), check)
+            distances = np.fmin(1 - self._each(rows, lambda batch: batch.dot(query), check), np.inf)
         order = distances.argsort(kind="stable")
         return self._labels[rows[order]], distances[order]
 

@@ -26,6 +26,7 @@ MAX_FREQUENCY = (1 << FIELD_SHIFT) - 1
 BETWEEN_WORDS = b"\0"
 BETWEEN_VALUES = b"\1"
 """A word of its own, which keeps a phrase within one element of a JSON array."""
+_SLOP_BETWEEN_VALUES = 99
 
 Content = tuple[bytes, list[bytes | None]]
 """A document's language, and the words of each field."""
@@ -64,7 +65,7 @@ class TextIndex:
         self.languages: list[bytes | None] = []
         self.lengths = np.empty(0, np.float64)
         """By id: the sum of the frequencies of its words."""
-        self.top_frequencies = np.empty(0, np.float32)
+        self.top_frequencies = np.empty(0, np.float64)
         self.total_length = 0
         self._word_bytes = 0
         self.memory = 0
@@ -132,18 +133,17 @@ class TextIndex:
             top_frequency = max(top_frequency, field.weight)
         return entries, length, top_frequency
 
-    def terms_by_position(self, id_: int, field: TextField) -> list[list[tuple[bytes, ...]]]:
-        """Return, for each value of a document's field, the terms at each position: a word and its stem."""
-        text, language = field.words[id_], self.languages[id_]
-        if text is None or language is None:
-            return []
-        return [
-            [
-                (word, *stem_terms([word], language)) if field.is_stemmed else (word,)
-                for word in value[1:-1].split(BETWEEN_WORDS)
-            ]
-            for value in text.split(BETWEEN_VALUES)
-        ]
+    def positions(self, id_: int, fields: Iterable[TextField]) -> dict[bytes, list[int]]:
+        """Return where each term stands in these fields. As in Redis, a field goes on where the last ends."""
+        positions: dict[bytes, list[int]] = {}
+        language, position = self.languages[id_] or b"", 0
+        for field in fields:
+            text = field.words[id_]
+            for word in text[1:-1].split(BETWEEN_WORDS) if text else ():
+                position += _SLOP_BETWEEN_VALUES if word == BETWEEN_VALUES else 1
+                for term in (word, *stem_terms([word], language)) if field.is_stemmed else (word,):
+                    positions.setdefault(term, []).append(position)
+        return positions
 
     def grow(self, capacity: int) -> None:
         grow_list(self.languages, capacity)

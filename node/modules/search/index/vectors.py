@@ -11,6 +11,7 @@ from collections.abc import Callable, Sequence
 from typing import Any
 
 import numpy as np
+from xxhash import xxh3_64_intdigest
 
 from shoal.node.modules.search.definition import Field, VectorOptions
 from shoal.node.modules.search.documents import Document, IndexingError
@@ -18,8 +19,8 @@ from shoal.node.modules.search.index.matrix import Matrix, Neighbors, Vector
 from shoal.node.modules.search.index.parts import Ids, Mask, grown
 
 _ELEMENTS = {b"FLOAT32": "<f4", b"FLOAT64": "<f8", b"FLOAT16": "<f2", b"INT8": "i1", b"UINT8": "u1"}
-_MAX_SQUARE = 1e37
-"""Below this squared length, no distance overflows."""
+_MAX_IN_GRAPH = 1e16
+"""The graph sees no larger element, so that none of its distances overflows."""
 
 _ID_BITS = 32
 _ID_MASK = (1 << _ID_BITS) - 1
@@ -33,20 +34,23 @@ _ROW_BYTES = 130
 _NODE_BYTES = 100
 
 
+@np.errstate(all="ignore")
 def to_vector(options: VectorOptions, source: bytes | list[Any]) -> Vector | None:
-    """Convert a blob or JSON array of the right size. Returns None if it has NaN or huge elements."""
+    """Convert a blob or JSON array of the right size. Returns None if an element is infinite or NaN."""
     dtype = np.float64 if options.element == b"FLOAT64" else np.float32
     vector: Vector
-    with np.errstate(all="ignore"):
-        if isinstance(source, list):
-            vector = np.array(source, dtype)
-        elif options.element == b"BFLOAT16":
-            vector = (np.frombuffer(source, "<u2").astype(np.uint32) << 16).view(np.float32)
-        else:
-            vector = np.frombuffer(source, _ELEMENTS[options.element]).astype(dtype)
-        square = float(vector.dot(vector))
-    if not square < _MAX_SQUARE:
-        return None
+    if isinstance(source, list):
+        vector = np.array(source, dtype)
+    elif options.element == b"BFLOAT16":
+        vector = (np.frombuffer(source, "<u2").astype(np.uint32) << 16).view(np.float32)
+    else:
+        vector = np.frombuffer(source, _ELEMENTS[options.element]).astype(dtype)
+    square = float(vector.dot(vector))
+    if not square < math.inf:
+        if not np.isfinite(vector).all():
+            return None
+        if options.metric == b"COSINE":
+            return to_vector(options, (vector / np.abs(vector).max()).tolist())
     if options.metric == b"COSINE" and square:
         vector /= math.sqrt(square)
     return vector
@@ -57,7 +61,7 @@ class Graph:
         from usearch.index import Index
 
         # Vectors of length 1 need no more than half precision to find candidates.
-        is_half = options.metric == b"COSINE"
+        is_half = self._is_half = options.metric == b"COSINE"
         links = max(options.links, 2)
         self.node_bytes = _NODE_BYTES + 8 * links + options.dimensions * (2 if is_half else 4)
         self._index = Index(
@@ -70,17 +74,22 @@ class Graph:
         )
 
     def add(self, label: int, vector: Vector) -> None:
-        self._index.add(label, vector, threads=1)
+        self._index.add(label, self._bounded(vector), threads=1)
 
     def remove(self, label: int) -> None:
         self._index.remove(label, threads=1)
 
     def candidates(self, query: Vector, count: int) -> Ids:
-        labels: Ids = self._index.search(query, count, threads=1).keys.astype(np.int64)
+        labels: Ids = self._index.search(self._bounded(query), count, threads=1).keys.astype(np.int64)
         return labels
+
+    def _bounded(self, vector: Vector) -> Vector:
+        return vector if self._is_half else np.maximum(np.minimum(vector, _MAX_IN_GRAPH), -_MAX_IN_GRAPH)
 
 
 class VectorIndex:
+    """A distance that overflows is infinite, without a warning."""
+
     def __init__(self, field: Field, options: VectorOptions) -> None:
         self._field = field
         self.options = options
@@ -103,13 +112,15 @@ class VectorIndex:
         elif not isinstance(source, list) and len(source) != options.blob_bytes:
             reason = f"Could not add vector with blob size {len(source)} (expected size {options.blob_bytes})"
         elif (vector := to_vector(options, source)) is None:
-            reason = "Invalid vector element: it is not a number, or too large"
+            reason = "Invalid vector element: it is not a finite number"
         else:
             return vector
         raise IndexingError(self._field, reason)
 
+    @np.errstate(all="ignore")
     def put(self, id_: int, content: Sequence[Vector] | None) -> bool:
-        fingerprint = hash(b"".join([vector.tobytes() for vector in content])) | 1 if content else 0
+        packed = b"".join([vector.tobytes() for vector in content or ()])
+        fingerprint = xxh3_64_intdigest(packed) >> 1 | 1 if content else 0
         if self._fingerprints.item(id_) == fingerprint:
             return False
         if self._graph is None and self.options.algorithm == b"HNSW":
@@ -128,6 +139,7 @@ class VectorIndex:
     def grow(self, capacity: int) -> None:
         self._counts, self._fingerprints = grown(self._counts, capacity), grown(self._fingerprints, capacity)
 
+    @np.errstate(all="ignore")
     def nearest(
         self,
         query: Vector,
@@ -165,6 +177,7 @@ class VectorIndex:
             check()
             wanted *= 4
 
+    @np.errstate(all="ignore")
     def within(self, query: Vector, radius: float, check: Callable[[], None]) -> Neighbors:
         """Return the documents within a radius. The graph is asked until half its candidates lie outside."""
         matrix, proposed = self._matrix, max(self.options.ef_runtime, 32)
@@ -177,7 +190,7 @@ class VectorIndex:
         else:
             found = matrix.within(query, radius, check)
         ids, distances = _by_document(found)
-        inside = distances <= distances.dtype.type(min(radius, _MAX_SQUARE * 10))
+        inside = distances <= distances.dtype.type(radius)
         return ids[inside], distances[inside]
 
     def _labels_of(self, ids: Ids) -> Ids:

@@ -44,7 +44,7 @@ def query_vector(node: nodes.Similar, options: VectorOptions) -> Vector:
         size, expected = len(node.blob), options.blob_bytes
         reason = f"query vector blob size ({size}) does not match index's expected size ({expected})."
     elif (vector := to_vector(options, node.blob)) is None:
-        reason = "query vector has an element that is not a number, or too large"
+        reason = "query vector has an element that is not a finite number"
     else:
         return vector
     raise CommandError(f"Error parsing vector similarity query: {reason}")
@@ -210,14 +210,10 @@ class Planner:
         text, check = self._index.text, self._check
 
         def matches(id_: int) -> bool:
-            for value in (value for field in fields for value in text.terms_by_position(id_, field)):
-                positions = []
-                for terms in places:
-                    check()
-                    positions.append([at for at, found in enumerate(value) if not terms.isdisjoint(found)])
-                if are_close(positions, slop, in_order):
-                    return True
-            return False
+            check()
+            found = text.positions(id_, fields)
+            positions = [sorted(at for term in found.keys() & terms for at in found[term]) for terms in places]
+            return are_close(positions, slop, in_order, check)
 
         return steps.Verified(step, lambda ids: list(map(matches, ids)), check)
 
