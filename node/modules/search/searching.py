@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from functools import lru_cache
 from typing import Any, TypeAlias
 
 import numpy as np
@@ -33,6 +34,7 @@ KEY, SCORE, SORT_VALUE, AGE, DISTANCE, PAYLOAD, CONTENT = range(7)
 """The columns of a row. `CONTENT` has alternating names and values."""
 
 _ROWS_PER_CHECK = 64
+_MAX_CACHED_BYTES = 1024
 
 
 class SearchOptions(Options):
@@ -96,13 +98,24 @@ _SWITCHES = {
 }
 
 
+def _parse_options(words: tuple[bytes, ...]) -> SearchOptions:
+    options = SearchOptions()
+    options.read(Words(words), _READERS, _SWITCHES)
+    return options
+
+
+_usual_options = lru_cache(256)(_parse_options)
+"""An application sends many queries with the same few options. Nothing changes them once they are read."""
+
+
 class Search(Request):
     def __init__(self, call: Call, name: bytes, words: Sequence[bytes]) -> None:
         """`words` are the query and the options."""
         if not words:
             raise CommandError("No query string provided")
-        options = self.options = SearchOptions()
-        options.read(Words(words[1:]), _READERS, _SWITCHES)
+        rest = tuple(words[1:])
+        is_usual = b"PARAMS" not in rest and sum(map(len, rest)) <= _MAX_CACHED_BYTES and len(rest) < 100
+        options = self.options = _usual_options(rest) if is_usual else _parse_options(rest)
         super().__init__(call, name, words[0], options)
         if options.filters:
             self.add_filters(list(options.filters))
@@ -120,9 +133,10 @@ class Search(Request):
         options = self.options
         wanted = options.offset + options.limit if options.limit else 0
         needs_scores = wanted > 0 and (options.with_scores or options.sort_by is None)
+        is_clustered = call.is_clustered
         matches = find_matches(call, self, options, needs_scores)
-        total, skipped = len(matches.ids), 0 if call.is_clustered else options.offset
-        if self.nearest is not None and call.is_clustered:
+        total, skipped = len(matches.ids), 0 if is_clustered else options.offset
+        if self.nearest is not None and is_clustered:
             wanted = total  # only the merge knows which of them are among the nearest
         if not total or not wanted:
             return [total, []]
@@ -185,6 +199,7 @@ class Search(Request):
         if options.no_content and not options.with_payloads:
             return payloads, contents
         returned, as_array = self._returned(distances), self.dialect >= 3
+        db, is_json, is_whole = call.db, definition.is_json, options.returned is None
         for number in range(skipped, len(keys)):
             if number % _ROWS_PER_CHECK == _ROWS_PER_CHECK - 1:
                 self.check()
@@ -192,13 +207,13 @@ class Search(Request):
             for name, column in distances.items():
                 if (distance := column[number]) is not None:
                     content += name, rounded(distance)
-            document = read_document(call.db, keys[number], definition.is_json)
+            document = read_document(db, keys[number], is_json)
             if document is None:
                 continue
             for name, path, is_numeric in returned:
                 if (text := document.text(path, as_array)) is not None:
                     content += name, _normalized(text) if is_numeric and not text.isdigit() else text
-            if options.returned is None:
+            if is_whole:
                 content += document.everything(as_array)
             if definition.payload_field is not None:
                 payloads[number] = document.text(definition.payload_field, False)
@@ -227,7 +242,7 @@ class Search(Request):
         total, rows = parts[0] if len(parts) == 1 else self._merged(parts)
         page = rows[options.offset : options.offset + options.limit]
         if call.protocol == 3:
-            return result_map(total, [self._result_map(row) for row in page])
+            return result_map(total, list(map(self._result_map, page)))
         reply: list[Reply] = [total]
         for row in page:
             reply.append(row[KEY])

@@ -90,17 +90,15 @@ class TextIndex:
         old = None if old_language is None else (old_language, [field.words[id_] for field in fields])
         if old == content:
             return False
-        if old is not None:
-            entries, length, _ = self._entries(id_, old)
-            self.postings.remove(id_, entries)
-            self.total_length -= length
-            self._word_bytes -= _size(old[1])
-        length = top_frequency = 0
-        if content is not None:
-            entries, length, top_frequency = self._entries(id_, content)
-            self.postings.add(entries)
-            self.total_length += length
-            self._word_bytes += _size(content[1])
+        removed, old_length, _ = self._entries(id_, old) if old else ({}, 0, 0)
+        added, length, top_frequency = self._entries(id_, content) if content else ({}, 0, 0)
+        for term in removed.keys() & added if removed else ():
+            if removed[term] == added[term]:
+                del removed[term], added[term]
+        self.postings.remove(id_, removed)
+        self.postings.add(added)
+        self.total_length += length - old_length
+        self._word_bytes += (_size(content[1]) if content else 0) - (_size(old[1]) if old else 0)
         self.languages[id_] = content[0] if content else None
         for number, field in enumerate(fields):
             field.words[id_] = content[1][number] if content else None
@@ -119,7 +117,7 @@ class TextIndex:
             if BETWEEN_VALUES[0] in text:
                 words = [word for word in words if word != BETWEEN_VALUES]
             length += len(words) * field.weight
-            stems = stem_terms(words, content[0]) if field.is_stemmed else []
+            stems = stem_terms(words, content[0]) if field.is_stemmed else ()
             for terms, weight in ((words, field.weight), (stems, max(1, field.weight // 5))):
                 first = blank | field.bit | weight
                 for term in terms:

@@ -3,15 +3,15 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Callable
-from functools import cache, lru_cache
+from collections.abc import Iterator
+from functools import cache
 
 MIN_STEMMED_LENGTH = 4
 STEM_MARK = b"\2"
 """Starts a stem in the index. No word has a control character, so a stem is never taken for one."""
 
 _MAX_STEMMED_LENGTH = 64
-_CACHED_STEMS = 16_384
+_CACHED_STEMS = 50_000
 _CONTROLS = bytes([*range(32), 127])
 _SEPARATORS = _CONTROLS + b"!\"#$%&'()*+,-./:;<=>?@[]^`{|}~"
 _TO_SPACES = bytes.maketrans(_SEPARATORS, b" " * len(_SEPARATORS))
@@ -40,30 +40,36 @@ def split_words(text: bytes) -> list[bytes]:
     return [b"".join(_ESCAPE.split(word)) for word in _ESCAPED_WORD.findall(text)]
 
 
-@cache
-def stemmer(language: bytes) -> Callable[[bytes], bytes]:
-    """Return the function that gives a word's stem."""
-    import Stemmer
+class Stems(dict[bytes, bytes]):
+    """For a word, the term of its stem, or nothing if the word is its own stem. Recent words are cached."""
 
-    if language.decode() not in Stemmer.algorithms():
-        return lambda word: word
-    snowball = Stemmer.Stemmer(language.decode(), 0)
+    def __init__(self, language: bytes) -> None:
+        import Stemmer
 
-    def stem(word: bytes) -> bytes:
+        name = language.decode()
+        self._snowball = Stemmer.Stemmer(name, 0) if name in Stemmer.algorithms() else None
+
+    def stem(self, word: bytes) -> bytes:
+        if self._snowball is None or len(word) > _MAX_STEMMED_LENGTH:
+            return word
         try:
-            return snowball.stemWord(word.decode()).encode() or word
+            return self._snowball.stemWord(word.decode()).encode() or word
         except UnicodeError:
             return word
 
-    cached = lru_cache(_CACHED_STEMS)(stem)
-    return lambda word: cached(word) if len(word) <= _MAX_STEMMED_LENGTH else word
+    def __missing__(self, word: bytes) -> bytes:
+        if not MIN_STEMMED_LENGTH <= len(word) <= _MAX_STEMMED_LENGTH:
+            return b""
+        if len(self) >= _CACHED_STEMS:
+            self.clear()
+        stem = self.stem(word)
+        term = self[word] = b"" if stem == word else STEM_MARK + stem
+        return term
 
 
-def stem_terms(words: list[bytes], language: bytes) -> list[bytes]:
-    """Return the further terms under which the words are indexed: the stems that differ from their word."""
-    stem = stemmer(language)
-    return [
-        STEM_MARK + found
-        for word in words
-        if len(word) >= MIN_STEMMED_LENGTH and (found := stem(word)) != word
-    ]
+stems_of = cache(Stems)
+
+
+def stem_terms(words: list[bytes], language: bytes) -> Iterator[bytes]:
+    """Yield the further terms under which the words are indexed."""
+    return filter(None, map(stems_of(language).__getitem__, words))

@@ -13,7 +13,7 @@ from shoal.node.modules.search.index.places import METERS
 from shoal.node.modules.search.index.postings import Postings
 from shoal.node.modules.search.index.search_index import SearchIndex
 from shoal.node.modules.search.index.text import FIELD_BITS, TextField, joined
-from shoal.node.modules.search.index.tokens import STEM_MARK, lowered, stemmer
+from shoal.node.modules.search.index.tokens import STEM_MARK, lowered, stems_of
 from shoal.node.modules.search.index.vectors import to_vector
 from shoal.node.modules.search.options import Options
 from shoal.node.modules.search.query import nodes, steps
@@ -24,13 +24,12 @@ from shoal.node.modules.search.query.steps import NOTHING, Step
 from shoal.node.modules.search.words import shown, to_count, to_number, unsupported
 from shoal.plugin import CommandError
 
-_MAX_SINGLE_TERMS = 4
 _NEEDS_INDEXEMPTY = "Use `INDEXEMPTY` in field creation in order to index and query for empty strings"
 
 
 def expansions(word: bytes, language: bytes) -> list[bytes]:
     """Return the terms that a word finds: itself, the words with its stem, and that stem as a word."""
-    stem = stemmer(language)(word)
+    stem = stems_of(language).stem(word)
     return [word, STEM_MARK + stem] if stem == word else [word, STEM_MARK + stem, stem]
 
 
@@ -98,12 +97,17 @@ class Planner:
         return self._close_together(node, step, slop, in_order) if slop >= 0 or in_order else step
 
     def _or(self, node: nodes.Or) -> Step:
-        return self._union([child for child in self._children(node) if child.estimate])
-
-    def _union(self, children: list[Step]) -> Step:
-        if len(children) > 1:
-            return steps.Union(children, self._scorer.add, self._check)
-        return children[0] if children else NOTHING
+        children = [child for child in self._children(node) if child.estimate]
+        if len(children) < 2:
+            return children[0] if children else NOTHING
+        union = steps.Union(children, self._scorer.add, self._check)
+        lists = [child for child in children if isinstance(child, steps.Terms)]
+        kinds = {(each.postings, each.field_bits) for each in lists}
+        if len(lists) < len(children) or len(kinds) > 1 or union.estimate > steps.MAX_UNMERGED:
+            return union
+        return self._any_term(
+            lists[0].postings, [term for each in lists for term in each.terms], lists[0].field_bits
+        )
 
     def _plan_verbatim(self, node: nodes.Node) -> Step:
         """As in Redis, the words after `-` and `~` are not stemmed."""
@@ -163,10 +167,8 @@ class Planner:
         return self._with_positions(step, [set(terms)], fields, math.inf, in_order=False)
 
     def _any_term(self, postings: Postings, terms: list[bytes], field_bits: int) -> Step:
-        present = [term for term in terms if term in postings.lists]
-        if len(present) > _MAX_SINGLE_TERMS:
-            return steps.Terms(postings, present, field_bits, self._scorer)
-        return self._union([steps.Term(postings, term, field_bits, self._scorer) for term in present])
+        present = list(filter(postings.lists.__contains__, terms))
+        return steps.Terms(postings, present, field_bits, self._scorer) if present else NOTHING
 
     def _phrase(self, node: nodes.Phrase) -> Step:
         fields = self._text_fields(node.fields)
@@ -212,7 +214,9 @@ class Planner:
         def matches(id_: int) -> bool:
             check()
             found = text.positions(id_, fields)
-            positions = [sorted(at for term in found.keys() & terms for at in found[term]) for terms in places]
+            positions = [
+                sorted(at for term in found.keys() & terms for at in found[term]) for terms in places
+            ]
             return are_close(positions, slop, in_order, check)
 
         return steps.Verified(step, lambda ids: list(map(matches, ids)), check)

@@ -44,9 +44,6 @@ class Scorer:
     def document_scores(self, ids: Ids) -> Scores:
         return self.index.definition.score if self.index.scores is None else self.index.scores.values[ids]
 
-    def average_length(self) -> float:
-        return self.index.text.total_length / max(len(self.index.ids), 1)
-
 
 class Bm25(Scorer):
     counts_terms = True
@@ -55,8 +52,10 @@ class Bm25(Scorer):
         return math.log(1 + (len(self.index.ids) - documents + 0.5) / (documents + 0.5))
 
     def term(self, ids: Ids, frequencies: Any, rarities: Scores) -> Scores:
-        average = self.average_length()
-        relative = self.index.text.lengths[ids] * (_K1 * 0.75 / average) if average else _K1 * 0.75
+        text = self.index.text
+        relative: Scores = _K1 * 0.75
+        if text.total_length:
+            relative = text.lengths[ids] * (relative * len(self.index.ids) / text.total_length)
         scores: Scores = frequencies * (rarities * (_K1 + 1)) / (relative + (frequencies + _K1 * 0.25))
         return scores
 
@@ -75,7 +74,7 @@ class TfIdf(Scorer):
     plain = 1.0
 
     def rarity(self, documents: int) -> float:
-        return math.floor(math.log2(1 + len(self.index.ids) / documents))
+        return float(math.floor(math.log2(1 + len(self.index.ids) / documents)))
 
     def term(self, ids: Ids, frequencies: Any, rarities: Scores) -> Scores:
         scores: Scores = frequencies * rarities * 1.0
@@ -99,7 +98,9 @@ class FirstBm25(TfIdf):
 
     def __init__(self, index: SearchIndex) -> None:
         super().__init__(index)
-        self._saturation = float(np.float32(_K1)) * (0.5 + 0.5 * self.average_length())
+        self._saturation = float(np.float32(_K1)) * (
+            0.5 + 0.5 * index.text.total_length / max(len(index.ids), 1)
+        )
         self.plain = 1 / (1 + self._saturation)
 
     def term(self, ids: Ids, frequencies: Any, rarities: Scores) -> Scores:

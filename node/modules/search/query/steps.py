@@ -7,7 +7,7 @@ of the index.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable
 from typing import Any, TypeAlias
 
 import numpy as np
@@ -27,7 +27,9 @@ Check: TypeAlias = Callable[[], None]
 """Raises an error if the query's time is up."""
 
 _BATCH = 4096
-_MAX_UNMERGED = 4_000_000
+MAX_UNMERGED = 4_000_000
+_ENTRIES_PER_CALL = 200
+"""A call of numpy costs as much as handling this many entries."""
 
 
 class Step:
@@ -91,55 +93,49 @@ class Given(Step):
         return self._ids, self._score
 
 
-class Term(Step):
-    """A tag, or a word in the fields that have a bit in `field_bits`. With 0, it may be in any."""
-
-    def __init__(self, postings: Postings, term: bytes, field_bits: int, scorer: Scorer) -> None:
-        self._postings, self._term, self._field_bits, self._scorer = postings, term, field_bits, scorer
-        self.estimate = postings.count(term)
-
-    def find(self) -> Found:
-        entries, shift = self._postings.entries(self._term), self._postings.shift
-        if self._field_bits:
-            entries = entries[(entries & self._field_bits).astype(np.bool_)]
-        ids = entries >> shift if shift else entries
-        return ids, self._scores(ids, entries)
-
-    def test(self, ids: Ids) -> Tested:
-        entries, shift = self._postings.entries_at(self._term, ids), self._postings.shift
-        mask = (entries >> shift if shift else entries) == ids
-        if self._field_bits:
-            mask &= (entries & self._field_bits).astype(np.bool_)
-        return mask, self._scores(ids, entries)
-
-    def _scores(self, ids: Ids, entries: Ids) -> Scores:
-        scorer = self._scorer
-        if not scorer.counts_terms:
-            return 0.0
-        frequencies = (entries & MAX_FREQUENCY).astype(np.float64) if self._postings.shift else 1.0
-        return scorer.term(ids, frequencies, scorer.rarity(self.estimate))
-
-
 class Terms(Step):
-    """Any of many terms. It gives the same result as a `Union` of them, in fewer calls."""
+    """Any of some tags or words. A word must be in a field with a bit in `field_bits`, unless that is 0."""
 
-    def __init__(self, postings: Postings, terms: Sequence[bytes], field_bits: int, scorer: Scorer) -> None:
-        self._postings, self._terms, self._field_bits, self._scorer = postings, terms, field_bits, scorer
+    def __init__(self, postings: Postings, terms: list[bytes], field_bits: int, scorer: Scorer) -> None:
+        self.postings, self.terms, self.field_bits, self._scorer = postings, terms, field_bits, scorer
         self._counts = list(map(postings.count, terms))
         self.estimate = sum(self._counts)
 
     def find(self) -> Found:
-        postings, scorer = self._postings, self._scorer
-        entries = np.frombuffer(b"".join(map(postings.packed, self._terms)), np.int64)
-        ids = entries >> postings.shift
+        postings, scorer, counts = self.postings, self._scorer, self._counts
+        entries = np.frombuffer(b"".join(map(postings.packed, self.terms)), np.int64)
+        ids = entries >> postings.shift if postings.shift else entries
         scores: Scores = 0.0
         if scorer.counts_terms:
-            rarities = np.fromiter(map(scorer.rarity, self._counts), np.float64).repeat(self._counts)
-            scores = scorer.term(ids, entries & MAX_FREQUENCY if postings.shift else 1.0, rarities)
-        if self._field_bits:
-            mask = (entries & self._field_bits).astype(np.bool_)
+            rarities = list(map(scorer.rarity, counts))
+            scores = self._scores(
+                ids, entries, np.array(rarities).repeat(counts) if counts[1:] else rarities[0]
+            )
+        if self.field_bits:
+            mask = (entries & self.field_bits).astype(np.bool_)
             ids, scores = ids[mask], picked(scores, mask)
-        return merged(ids, scores, scorer.add)
+        return merged(ids, scores, scorer.add) if counts[1:] else (ids, scores)
+
+    def test(self, ids: Ids) -> Tested:
+        """Look each id up under each term, unless reading all entries is less work."""
+        postings, scorer, count = self.postings, self._scorer, len(self.terms)
+        if count > 1 and count * (len(ids) + _ENTRIES_PER_CALL) > self.estimate + _ENTRIES_PER_CALL * 3:
+            return super().test(ids)
+        found = [postings.entries_at(term, ids) for term in self.terms]
+        entries = found[0] if count == 1 else np.array(found)  # a row for each term
+        mask = (entries >> postings.shift if postings.shift else entries) == ids
+        if self.field_bits:
+            mask &= (entries & self.field_bits).astype(np.bool_)
+        if not scorer.counts_terms:
+            return mask if count == 1 else np.logical_or.reduce(mask), 0.0
+        if count == 1:
+            return mask, self._scores(ids, entries, scorer.rarity(self.estimate))
+        rarities = np.array([[scorer.rarity(documents)] for documents in self._counts])
+        return np.logical_or.reduce(mask), scorer.add.reduce(self._scores(ids, entries, rarities) * mask)
+
+    def _scores(self, ids: Ids, entries: Ids, rarities: Scores) -> Scores:
+        frequencies = (entries & MAX_FREQUENCY).astype(np.float64) if self.postings.shift else 1.0
+        return self._scorer.term(ids, frequencies, rarities)
 
 
 class Between(Step):
@@ -219,7 +215,7 @@ class Union(Step):
             self._check()
             found.append(child.find())
             unmerged += len(found[-1][0])
-            if unmerged > _MAX_UNMERGED:
+            if unmerged > MAX_UNMERGED:
                 found, unmerged = [self._merged(found)], 0
         return self._merged(found)
 
