@@ -6,7 +6,7 @@ from collections.abc import Container, Sequence
 
 from shoal.node.modules.json.document import Document
 from shoal.node.modules.json.limits import MAX_BYTES, MAX_DEPTH, MAX_STORED_DEPTH, TOO_DEEP, TOO_LARGE
-from shoal.node.modules.json.nodes import Route, kind_of
+from shoal.node.modules.json.nodes import ARRAY, OBJECT, Route, kind_of
 from shoal.node.modules.json.paths import Match, Path
 from shoal.node.modules.json.syntax_errors import NOT_UTF8, JsonError
 from shoal.node.modules.json.text import canonical, text_loops
@@ -80,8 +80,8 @@ def check_growth(
     """Refuse to put a value at these routes if the document would exceed a limit."""
     if not routes:
         return
-    depth = max(map(len, routes)) + text_loops.survey(value)[0]
-    if depth > MAX_DEPTH and (depth > MAX_STORED_DEPTH or not call.obeys_stream):
+    room = (MAX_STORED_DEPTH if call.obeys_stream else MAX_DEPTH) - max(map(len, routes))
+    if value[0] in (OBJECT, ARRAY) and text_loops.survey(value)[0] > room:
         raise CommandError(TOO_DEEP)
     if len(document.node) + len(routes) * len(value) + extra > MAX_BYTES and not call.obeys_stream:
         raise CommandError(TOO_LARGE)

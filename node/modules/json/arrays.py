@@ -18,7 +18,17 @@ from shoal.node.modules.json.arguments import (
     wrong_kind,
 )
 from shoal.node.modules.json.document import Document
-from shoal.node.modules.json.nodes import ARRAY, NUMBERS, OBJECT, Array, Node, are_equal, as_array, kind_of
+from shoal.node.modules.json.nodes import (
+    ARRAY,
+    NUMBERS,
+    OBJECT,
+    Array,
+    Node,
+    are_equal,
+    as_array,
+    follow,
+    kind_of,
+)
 from shoal.node.modules.json.path_parser import path_of
 from shoal.node.modules.json.paths import Match, Path
 from shoal.node.modules.json.reading import (
@@ -116,8 +126,11 @@ def _insert(
     check_growth(call, document, [route for route, _ in targets], b"[%b]" % b",".join(values))
 
     def insert(array: Array) -> int:
-        at = array.count if index is None else index + array.count if index < 0 else index
-        array.splice(at, at, values)
+        if index is None:
+            array.extend(values)
+        else:
+            at = index + array.count if index < 0 else index
+            array.splice(at, at, values)
         return array.count
 
     reply = _change_each(document, path, matches, insert)
@@ -146,7 +159,7 @@ def json_arrpop(call: Call, key: bytes, *arguments: bytes) -> Reply:
 
     def pop(array: Array) -> Reply:
         at = _clamped(index, array)
-        if (element := array.child(at)) is None:
+        if (element := follow(array, (at,))) is None:
             return None
         array.splice(at, at + 1, ())
         return bytes(element) if layout is None else layout.expanded(element)

@@ -10,7 +10,7 @@ from typing import Self
 
 from shoal.node.modules.json import cbor, nodes
 from shoal.node.modules.json.limits import MAX_STORED_DEPTH
-from shoal.node.modules.json.nodes import Array, Change, Node, Object, Route, packed, updated
+from shoal.node.modules.json.nodes import Array, Change, Node, Object, Route, overwritten, packed, updated
 from shoal.node.modules.json.text import canonical
 from shoal.plugin import Item, Items, Loading, ModuleValue, data_type
 
@@ -43,7 +43,8 @@ class Document(ModuleValue):
         self.node = packed(updated(self.node, route, change))
 
     def replace(self, route: Route, text: bytes) -> None:
-        self.update(route, lambda old: text)
+        node = overwritten(self.node, route, text)
+        self.node = packed(updated(self.node, route, lambda old: text)) if node is None else node
 
     def copied(self) -> Self:
         return type(self)(nodes.copied(self.node))

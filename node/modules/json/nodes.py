@@ -15,7 +15,7 @@ from __future__ import annotations
 from bisect import bisect_right
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from itertools import accumulate, chain
-from typing import TypeAlias
+from typing import Any, TypeAlias
 
 from shoal.node.modules.json.text import as_number, text_loops
 
@@ -39,6 +39,9 @@ Route: TypeAlias = tuple[Step, ...]
 Change: TypeAlias = Callable[[Node], Node]
 """Returns a node's replacement, which may be text of any length. It may also modify a branch in place."""
 
+Place: TypeAlias = tuple[Any, Step, int]
+"""Where a branch has a child: its dict or list, the key in that, and how many values of a run come first."""
+
 
 class Branch:
     __slots__ = ("_length", "_size")
@@ -53,6 +56,8 @@ class Branch:
         return max(self._length + 1, 2)
 
     def __bytes__(self) -> bytes:
+        if self._length < 64 * PIECE_BYTES:
+            return self._joined_text()
         parts: list[bytes] = []
         for _ in self.add_text(parts):
             pass
@@ -61,6 +66,14 @@ class Branch:
     def add_text(self, parts: list[bytes]) -> Iterator[None]:
         """Append the text to a list, in steps."""
         raise NotImplementedError
+
+    def _joined_text(self) -> bytes:
+        """This is quicker to begin than `add_text`, but copies the text once for each level."""
+        raise NotImplementedError
+
+    def _grow(self, text_bytes: int) -> None:
+        self._length += text_bytes
+        self._size += text_bytes
 
     def _count(self, node: Node, sign: int) -> None:
         self._length += sign * (len(node) + 1)
@@ -86,8 +99,8 @@ class Object(Branch):
     def __sizeof__(self) -> int:
         return _BRANCH_BYTES + self.members.__sizeof__() + self._size
 
-    def child(self, step: Step) -> Node | None:
-        return self.members.get(step) if type(step) is bytes else None
+    def locate(self, step: Step) -> Place | None:
+        return (self.members, step, 0) if step in self.members else None
 
     def update(self, name: Step, change: Change) -> None:
         assert type(name) is bytes
@@ -117,6 +130,9 @@ class Object(Branch):
             members[name] = copied(members[name])
             size += members[name].__sizeof__()
         return Object(members, self._length, size)
+
+    def _joined_text(self) -> bytes:
+        return b"{%b}" % b",".join(map(b"%b:%b".__mod__, self.members.items()))
 
     def add_text(self, parts: list[bytes]) -> Iterator[None]:
         batch = [b"{"]
@@ -150,10 +166,11 @@ class Array(Branch):
     def count(self) -> int:
         return self._ends[-1] if self._ends else 0
 
-    def child(self, step: Step) -> Node | None:
-        if type(step) is not int or step >= self.count:
+    def locate(self, step: Step) -> Place | None:
+        ends = self._ends
+        if type(step) is not int or (at := bisect_right(ends, step)) == len(ends):
             return None
-        return next(self._cut(step, step + 1))[0]
+        return self.runs, at, step - ends[at - 1] if at else step
 
     def elements(self, start: int, stop: int) -> Iterator[Node]:
         for run, count in self._cut(start, stop):
@@ -183,6 +200,16 @@ class Array(Branch):
             ends[last:] = [each + growth for each in ends[last:]]
         ends[first:last] = list(accumulate(counts, initial=begin))[1:]
 
+    def extend(self, elements: Sequence[bytes]) -> None:
+        """Like `splice` at the end, but quicker if the last run has room."""
+        added, last = b",".join(elements), self.runs[-1] if self.runs else None
+        if isinstance(last, bytes) and len(last) + len(added) + 1 < PIECE_BYTES:
+            self.runs[-1] = b",".join((last, added))
+            self._ends[-1] += len(elements)
+            self._grow(len(added) + 1)
+        else:
+            self.splice(self.count, self.count, elements)
+
     def _start_of(self, run: int) -> int:
         return self._ends[run - 1] if run else 0
 
@@ -201,6 +228,9 @@ class Array(Branch):
 
     def copied(self) -> Array:
         return Array(list(map(copied, self.runs)), self._ends.copy())
+
+    def _joined_text(self) -> bytes:
+        return b"[%b]" % b",".join(map(bytes, self.runs))
 
     def add_text(self, parts: list[bytes]) -> Iterator[None]:
         separator = b"["
@@ -335,16 +365,35 @@ def children_of(node: Node) -> Iterable[tuple[Step, Node]]:
     return enumerate(elements_of(node)) if kind == ARRAY else ()
 
 
-def follow(root: Node, route: Route) -> Node | None:
+def follow(node: Node, route: Route) -> Node | None:
     """Return the node at the end of a route."""
-    node: Node | None = root
-    for at, step in enumerate(route):
-        if isinstance(node, bytes):
-            return text_loops.part(node, route, at)
-        if node is None:
-            break
-        node = node.child(step)
-    return node
+    at = skipped = 0
+    while not isinstance(node, bytes) and at < len(route):
+        if (place := node.locate(route[at])) is None:
+            return None
+        holder, key, skipped = place
+        node, at = holder[key], at + 1
+    return text_loops.part(node, skipped, route, at) if route and isinstance(node, bytes) else node
+
+
+def overwritten(root: Node, route: Route, text: bytes) -> Node | None:
+    """A shortcut for `updated` that replaces an existing value within one piece. Returns None otherwise."""
+    branches, node, skipped = [], root, 0
+    while not isinstance(node, bytes):
+        if len(branches) == len(route) or (place := node.locate(route[len(branches)])) is None:
+            return None
+        branches.append(node)
+        holder, key, skipped = place
+        node = holder[key]
+    piece = text_loops.with_part(node, skipped, route, len(branches), text)
+    if piece is None or len(piece) >= PIECE_BYTES:
+        return None
+    if not branches:
+        return piece
+    holder[key] = piece
+    for branch in branches:
+        branch._grow(len(piece) - len(node))
+    return root
 
 
 def updated(node: Node, route: Route, change: Change, at: int = 0) -> Node:
@@ -354,9 +403,9 @@ def updated(node: Node, route: Route, change: Change, at: int = 0) -> Node:
     if not isinstance(node, bytes):
         node.update(route[at], lambda child: updated(child, route, change, at + 1))
         return node
-    old = text_loops.part(node, route, at)
+    old = text_loops.part(node, 0, route, at)
     assert old is not None
-    text = text_loops.with_part(node, route, at, bytes(change(old)))
+    text = text_loops.with_part(node, 0, route, at, bytes(change(old)))
     assert text is not None
     return text
 

@@ -8,7 +8,6 @@ from typing import Any, TypeAlias
 from shoal.node.modules.json.limits import FREE_STEPS, STEPS_PER_BYTE, TOO_MUCH_WORK
 from shoal.node.modules.json.nodes import (
     ARRAY,
-    OBJECT,
     Node,
     Route,
     as_array,
@@ -64,7 +63,8 @@ class Names:
         self.steps = names
 
     def __call__(self, route: Route, node: Node, search: Search) -> list[Match]:
-        search.spend(len(self.steps) - 1)
+        if len(self.steps) > 1:
+            search.spend(len(self.steps))
         return [((*route, name), child) for name in self.steps if (child := follow(node, (name,)))]
 
 
@@ -80,7 +80,7 @@ class Indexes:
         search.spend(len(self.steps) - 1)
         array = as_array(node)
         indexes = (index if index >= 0 else max(index + array.count, 0) for index in self.steps)
-        return [((*route, index), child) for index in indexes if (child := array.child(index))]
+        return [((*route, index), child) for index in indexes if (child := follow(array, (index,)))]
 
 
 def select_slice(part: slice, route: Route, node: Node, search: Search) -> list[Match]:
@@ -103,13 +103,12 @@ def select_descendants(hint: bytes, route: Route, node: Node, search: Search) ->
     """`..`: a value and all within it, parents first. Text without the `hint` cannot match what follows."""
     found, waiting = [], [(route, node)]
     while waiting:
-        route, node = match = waiting.pop()
-        if isinstance(node, bytes) and hint not in node:
-            search.spend(1)
-            continue
-        found.append(match)
-        if kind_of(node) in (OBJECT, ARRAY):
-            waiting += reversed(select_children(route, node, search))
+        found.append(match := waiting.pop())
+        children = list(children_of(match[1]))
+        search.spend(len(children))
+        for step, child in reversed(children):
+            if not isinstance(child, bytes) or hint in child:
+                waiting.append(((*match[0], step), child))
     return found
 
 

@@ -67,9 +67,10 @@ class Layout(NamedTuple):
 
 
 def json_get(call: Call, key: bytes, written: bytes = b".", *rest: bytes) -> Reply:
-    if rest or written.upper() in _OPTIONS:
+    path = path_of(written)
+    if rest or (path.is_legacy and written.upper() in _OPTIONS):
         return _get_with_options(call, key, (written, *rest))
-    path, document = path_of(written), read(call, key)
+    document = read(call, key)
     return None if document is None else _text_at(path, document.node)
 
 
@@ -159,7 +160,7 @@ def _valid_matches(path: Path, document: Document | None) -> list[Match] | None:
 def type_name(node: Node) -> bytes:
     if name := _TYPE_NAMES.get(kind_of(node)):
         return name
-    return b"integer" if type(as_number(bytes(node))) is int else b"number"
+    return b"integer" if type(decode(bytes(node))) is int else b"number"
 
 
 def json_type(call: Call, key: bytes, written: bytes = b".", *ignored: bytes) -> Reply:

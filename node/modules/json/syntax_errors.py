@@ -78,7 +78,7 @@ class _Reader:
     def value(self, depth_left: int) -> None:
         first = self.peek()
         if first in (b"[", b"{"):
-            if not depth_left:
+            if depth_left <= 0:
                 raise self.error("recursion limit exceeded")
             self.container(first == b"{", depth_left - 1)
         elif first == b'"':

@@ -10,6 +10,18 @@ QUOTE, BACKSLASH, COMMA, COLON, MINUS, DOT, ZERO, NINE, LOWER_E, UPPER_E = b'"\\
 OPEN_ARRAY, CLOSE_ARRAY, OPEN_OBJECT, CLOSE_OBJECT = b"[]{}"
 SAFE_DIGITS = 18
 """An integer with no more digits fits in 64 bits."""
+COMMON = {text: text for text in (b"true", b"false", b"null", *map(b"%d".__mod__, range(1000)))}
+"""Members share these values, as they do in Redis."""
+
+
+def closing_quote(data: bytes, at: int, stop: int) -> int:
+    """Return where the string around `at` ends, or a position from `stop` on."""
+    while True:
+        while at < stop and data[at] not in (QUOTE, BACKSLASH):
+            at += 1
+        if at >= stop or data[at] == QUOTE:
+            return at
+        at += 2
 
 
 def value_end(text: bytes, start: int, limit: int) -> int:
@@ -19,9 +31,7 @@ def value_end(text: bytes, start: int, limit: int) -> int:
     while at < stop:
         byte = data[at]
         if byte == QUOTE:
-            at += 1
-            while at < stop and data[at] != QUOTE:
-                at += 2 if data[at] == BACKSLASH else 1
+            at = closing_quote(data, at + 1, stop)
         elif byte in (OPEN_ARRAY, OPEN_OBJECT):
             depth += 1
         elif byte in (CLOSE_ARRAY, CLOSE_OBJECT):
@@ -60,9 +70,9 @@ def child_start(text: bytes, start: int, step: Any) -> int:
     return at
 
 
-def route_start(text: bytes, route: tuple[bytes | int, ...], first: int) -> int:
-    """Follow `route[first:]`. Return where its value begins, or -1."""
-    start = 0
+def route_start(text: bytes, skipped: int, route: tuple[bytes | int, ...], first: int) -> int:
+    """Skip some values, and follow `route[first:]` from the next. Return where it leads, or -1."""
+    start = skip(text, skipped)
     for at in range(first, len(route)):
         start = child_start(text, start, route[at])
         if start < 0:
@@ -70,15 +80,17 @@ def route_start(text: bytes, route: tuple[bytes | int, ...], first: int) -> int:
     return start
 
 
-def part(text: bytes, route: tuple[bytes | int, ...], first: int) -> bytes | None:
-    """Return the value at `route[first:]`."""
-    start = route_start(text, route, first)
+def part(text: bytes, skipped: int, route: tuple[bytes | int, ...], first: int) -> bytes | None:
+    """Return the value at `route_start`."""
+    start = route_start(text, skipped, route, first)
     return None if start < 0 else text[start : next_value(text, start) - 1]
 
 
-def with_part(text: bytes, route: tuple[bytes | int, ...], first: int, value: bytes) -> bytes | None:
-    """Return the text with another value at `route[first:]`, or None if it has none there."""
-    start = route_start(text, route, first)
+def with_part(
+    text: bytes, skipped: int, route: tuple[bytes | int, ...], first: int, value: bytes
+) -> bytes | None:
+    """Return the text with another value at `route_start`, or None if it has none there."""
+    start = route_start(text, skipped, route, first)
     return None if start < 0 else b"".join((text[:start], value, text[next_value(text, start) - 1 :]))
 
 
@@ -118,7 +130,8 @@ def take_members(text: bytes, start: int, limit: int, members: dict[bytes, Any])
         end = value_end(text, value_start, limit)
         if end < 0:
             return start
-        members[text[start : value_start - 1]] = text[value_start:end]
+        value = text[value_start:end]
+        members[text[start : value_start - 1]] = COMMON.get(value, value) if len(value) <= 5 else value
         if text[end] != COMMA:
             return end
         start = end + 1
@@ -133,9 +146,7 @@ def survey(text: bytes) -> tuple[int, bool]:
         byte = data[at]
         at += 1
         if byte == QUOTE:
-            while at < stop and data[at] != QUOTE:
-                at += 2 if data[at] == BACKSLASH else 1
-            at += 1
+            at = closing_quote(data, at, stop) + 1
         elif byte in (OPEN_ARRAY, OPEN_OBJECT):
             depth += 1
             deepest = max(deepest, depth)

@@ -19,10 +19,12 @@ from shoal.node.modules.json.arguments import (
     wrong_arity,
 )
 from shoal.node.modules.json.document import Document
+from shoal.node.modules.json.limits import MAX_BYTES, MAX_DEPTH
 from shoal.node.modules.json.nodes import (
     ARRAY,
     NUMBERS,
     OBJECT,
+    PIECE_BYTES,
     Node,
     Route,
     Step,
@@ -30,11 +32,13 @@ from shoal.node.modules.json.nodes import (
     as_object,
     kind_of,
     members_of,
+    overwritten,
     packed,
 )
 from shoal.node.modules.json.path_parser import path_of
 from shoal.node.modules.json.paths import Names, Path, Search
-from shoal.node.modules.json.text import decode, encode
+from shoal.node.modules.json.syntax_errors import JsonError
+from shoal.node.modules.json.text import canonical, decode, encode
 from shoal.plugin import OK, Call, CommandError, Reply
 
 NOT_AT_ROOT = "ERR new objects must be created at the root"
@@ -55,6 +59,9 @@ class Places(NamedTuple):
 
 def json_set(call: Call, key: bytes, written: bytes, text: bytes, *options: bytes) -> Reply:
     path = path_of(written)
+    if path.route is not None and not options and _overwrite(call, key, path.route, text):
+        call.db.changed(key, "json.set")
+        return OK
     condition, float_type = _options("json.set", options) if options else (None, None)
     document = _document(call, key, path)
     value = value_of(call, text)
@@ -66,6 +73,24 @@ def json_set(call: Call, key: bytes, written: bytes, text: bytes, *options: byte
         return None
     call.db.changed(key, "json.set")
     return OK
+
+
+def _overwrite(call: Call, key: bytes, route: Route, text: bytes) -> bool:
+    """A shortcut for the usual JSON.SET, which replaces a short value. Otherwise it changes nothing."""
+    if len(text) >= PIECE_BYTES:
+        return False
+    document = for_change(call, key)
+    if document is None or (
+        type(document.node) is not bytes and len(document.node) > MAX_BYTES - PIECE_BYTES
+    ):
+        return False
+    try:
+        node = overwritten(document.node, route, canonical(text, MAX_DEPTH - len(route)))
+    except JsonError:
+        return False
+    if node is not None:
+        document.node = node
+    return node is not None
 
 
 def _options(command: str, options: Sequence[bytes]) -> tuple[bytes | None, str | None]:

@@ -6,6 +6,9 @@ from libc.stdint cimport uint8_t
 cdef uint8_t QUOTE, BACKSLASH, COMMA, COLON, MINUS, DOT, ZERO, NINE, LOWER_E, UPPER_E
 cdef uint8_t OPEN_ARRAY, CLOSE_ARRAY, OPEN_OBJECT, CLOSE_OBJECT
 cdef Py_ssize_t SAFE_DIGITS
+cdef dict COMMON
+
+cdef Py_ssize_t closing_quote(const uint8_t* data, Py_ssize_t at, Py_ssize_t stop) noexcept
 
 
 @cython.locals(data=cython.p_uchar, stop=Py_ssize_t, at=Py_ssize_t, depth=Py_ssize_t, byte=uint8_t)
@@ -19,15 +22,15 @@ cpdef Py_ssize_t child_start(bytes text, Py_ssize_t start, step) except -2
 
 
 @cython.locals(start=Py_ssize_t, at=Py_ssize_t)
-cpdef Py_ssize_t route_start(bytes text, tuple route, Py_ssize_t first) except -2
+cpdef Py_ssize_t route_start(bytes text, Py_ssize_t skipped, tuple route, Py_ssize_t first) except -2
 
 
 @cython.locals(start=Py_ssize_t)
-cpdef bytes part(bytes text, tuple route, Py_ssize_t first)
+cpdef bytes part(bytes text, Py_ssize_t skipped, tuple route, Py_ssize_t first)
 
 
 @cython.locals(start=Py_ssize_t)
-cpdef bytes with_part(bytes text, tuple route, Py_ssize_t first, bytes value)
+cpdef bytes with_part(bytes text, Py_ssize_t skipped, tuple route, Py_ssize_t first, bytes value)
 
 
 @cython.locals(end=Py_ssize_t)
@@ -42,7 +45,7 @@ cpdef Py_ssize_t skip(bytes text, Py_ssize_t count) except -2
 cpdef tuple take_run(bytes text, Py_ssize_t start, Py_ssize_t limit)
 
 
-@cython.locals(value_start=Py_ssize_t, end=Py_ssize_t)
+@cython.locals(value_start=Py_ssize_t, end=Py_ssize_t, value=bytes)
 cpdef Py_ssize_t take_members(bytes text, Py_ssize_t start, Py_ssize_t limit, dict members) except -2
 
 

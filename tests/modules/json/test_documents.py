@@ -1,0 +1,287 @@
+"""How documents are stored, saved and limited."""
+
+from __future__ import annotations
+
+import json
+import struct
+import tracemalloc
+from random import Random
+
+import hiredis
+import pytest
+
+from shoal.node.modules.json import document, nodes
+from shoal.node.modules.json.syntax_errors import JsonError, find_error
+from shoal.node.modules.json.text import canonical
+from shoal.node.persistence.crc64 import crc64
+from shoal.node.persistence.module_encoding import encode_id
+from shoal.node.persistence.rdb_primitives import encode_length
+from shoal.type_kit import check_type
+from shoal.type_kit.nodes import Node, rest_of
+from tests.differential.twin import Ours
+from tests.modules.harness import ask, replies, run_example
+from tests.modules.json import generators
+
+
+def compact(value):
+    return json.dumps(value, separators=(",", ":"), ensure_ascii=False).encode()
+
+
+def payload(version, data, rest=b""):
+    body = (
+        b"\x07"
+        + encode_id("ReJSON-RL", version)
+        + b"\x05"
+        + encode_length(len(data))
+        + data
+        + rest
+        + b"\0\n\0"
+    )
+    return body + crc64(body).to_bytes(8, "little")
+
+
+def test_the_example_in_the_manual():
+    run_example("json.md")
+
+
+def test_the_type_passes_the_kit():
+    check_type(
+        "ReJSON-RL",
+        write=lambda key, n: [
+            "JSON.MERGE",
+            key,
+            "$",
+            json.dumps({"all": {n: [n, None, "x" * 900]}, "last": n}),
+        ],
+        read=lambda key: ["JSON.GET", key],
+        empty=lambda key: [["JSON.SET", key, "$", "{}"]],
+    )
+
+
+@pytest.mark.parametrize("seed", range(3))
+def test_a_long_array_acts_like_a_list(monkeypatch, seed):
+    monkeypatch.setattr(nodes, "PIECE_BYTES", 40)
+    rng, server, model = Random(seed), Ours(), []
+    ask(server, "JSON.SET", "k", "$", "[]")
+    for _ in range(150):
+        index = rng.randrange(len(model) + 1)
+        values = [rng.choice((7, "x" * rng.randrange(50), [0] * rng.randrange(30))) for _ in range(3)]
+        match rng.randrange(7 if index < len(model) else 2):
+            case 0:
+                command, model = ("ARRAPPEND", "$", *map(compact, values * 9)), model + values * 9
+            case 1:
+                command, model[index:index] = ("ARRINSERT", "$", index, *map(compact, values)), values
+            case 2 | 3:
+                command, model[index] = ("SET", f"$[{index}]", compact(values[0])), values[0]
+            case 4:
+                command, _ = ("ARRPOP", "$", index), model.pop(index)
+            case 5:
+                command = ("DEL", f"$[{index}::3]")
+                del model[index::3]
+            case 6:
+                command, model = ("ARRTRIM", "$", 1, -2), model[1:-1]
+        assert not isinstance(ask(server, f"JSON.{command[0]}", "k", *command[1:]), hiredis.ReplyError)
+        assert ask(server, "JSON.GET", "k") == compact(model)
+    assert ask(server, "DEBUG", "CHECK-DATASET") == b"OK"
+
+
+LARGE = {
+    "rows": [{"id": n, "name": f"row {n}"} for n in range(20_000)],
+    "by id": dict.fromkeys(range(9000), 1),
+}
+
+
+@pytest.mark.parametrize(
+    "command",
+    [
+        ("JSON.SET", "k", "$.rows[10000].name", '"new"'),
+        ("JSON.SET", "k", "$.rows[-1].more", "[1]"),
+        ("JSON.NUMINCRBY", "k", "$['by id'].500", 1),
+        ("JSON.DEL", "k", "$['by id'].500"),
+        ("JSON.ARRAPPEND", "k", "$.rows", "{}"),
+        ("JSON.MERGE", "k", "$", '{"by id":{"7":null,"8":2}}'),
+    ],
+)
+def test_a_change_to_one_member_copies_little(command):
+    server = Ours()
+    replies(server, [("JSON.SET", "k", "$", compact({"rows": [{}]})), command])  # imports the code
+    ask(server, "JSON.SET", "k", "$", text := compact(LARGE))
+    tracemalloc.start()
+    try:
+        ask(server, *command)
+        peak = tracemalloc.get_traced_memory()[1]
+    finally:
+        tracemalloc.stop()
+    assert ask(server, "JSON.GET", "k") != text and peak < len(text) // 10
+
+
+def test_a_large_document_is_saved_moved_and_freed_in_steps():
+    source, target = Node(1), Node(2)
+    source("JSON.SET", "k", "$", text := compact({"a": [LARGE, 1], "b": None}))
+    value = source.keyspace.databases[0].stored(b"k")
+    assert list(value.save()).count(None) > 50
+    assert max(sum(map(len, command)) for command in value.commands(b"k")) < 2 * document.COMMAND_BYTES
+    target.load_aof(rest_of(source.start_snapshot(as_commands=True)))
+    assert target("JSON.GET", "k") == text
+    waiting, steps = value.pieces(), 0
+    while waiting:
+        waiting, steps = waiting[:-1] + waiting[-1](), steps + 1
+    assert steps > 10
+
+
+def test_names_that_redis_cannot_find_in_a_path_are_moved_with_their_object():
+    source, target = Node(1), Node(2)
+    source("JSON.SET", "k", "$", text := compact({'"\n': "x" * 70_000, " a": 1}))
+    assert len(list(source.keyspace.databases[0].stored(b"k").commands(b"k"))) == 1
+    target.load_aof(rest_of(source.start_snapshot(as_commands=True)))
+    assert target("JSON.GET", "k") == text
+
+
+def test_the_deepest_document_works_with_every_recursive_command():
+    server, text = Ours(), b'{"a":' * 199 + b'["' + b"x" * 70_000 + b'"]' + b"}" * 199
+    commands = [
+        ("RESTORE", "k", 0, payload(3, text)),
+        ("COPY", "k", "copy"),
+        ("JSON.ARRAPPEND", "k", "$" + ".a" * 199 + "[0]", 1),
+        ("JSON.STRAPPEND", "k", "$..[0]", '"y"'),
+        ("JSON.MERGE", "k", "$", '{"a":' * 127 + '{"b":1}' + "}" * 127),
+        ("JSON.GET", "k", "$[?(@==$.a)].b"),
+        ("JSON.RESP", "k"),
+        ("HELLO", 3),
+        ("JSON.GET", "k", "FORMAT", "EXPAND"),
+        ("DEBUG", "CHECK-DATASET"),
+        ("DUMP", "k"),
+    ]
+    assert [reply for reply in replies(server, commands) if reply[0] == b"-"] == []
+    assert list(server.server.keyspace.databases[0].stored(b"k").commands(b"k"))
+
+
+@pytest.mark.parametrize(
+    ("command", "error"),
+    [
+        (("JSON.SET", "k", "$", "[" * 100_000), "recursion limit exceeded at line 1 column 129"),
+        (("JSON.SET", "k", "$.n", "[" * 128 + "]" * 128), "ERR recursion limit exceeded"),
+        (("JSON.ARRAPPEND", "k", "$.a", "[" * 127 + "]" * 127), "ERR recursion limit exceeded"),
+        (("JSON.SET", "k", "$.a[*]", '"' + "x" * 600_000 + '"'), "larger than 512 MB"),
+        (("JSON.GET", "k", "INDENT", " " * 600_000), "larger than 512 MB"),
+        (("JSON.GET", "k", "$[" + ",".join(["'a'"] * 16_000) + "]"), "too often"),
+        (("JSON.GET", "k", "$" + ".a" * 40_000), "longer than 64 KB"),
+        (("JSON.GET", "k", "$" + "[?@" * 40 + "]" * 40), "32 nested filters"),
+        (("JSON.SET", "k", "$", '{"n":1} 2'), "trailing characters at line 1 column 9"),
+        (("JSON.SET", "k", "$", b'"\xff"'), "UTF-8"),
+        (("JSON.NUMINCRBY", "k", "$..*", (1 << 63) - 500), "ERR numeric overflow"),
+        (("JSON.NUMPOWBY", "k", "$.n", 1 << 62), "ERR numeric overflow"),
+        (("JSON.ARRINSERT", "k", "$.*", 5, 0), "ERR index out of bounds"),
+        (("JSON.MSET", "k", "$.n", 5, "k", "$.a[1000]", 5), "ERR array index out of range"),
+        (("JSON.SET", "k", "$", "[1e30]", "FPHA", "FP16"), "out of range for F16"),
+    ],
+    ids=lambda value: value if isinstance(value, str) else "",
+)
+def test_a_refused_command_changes_nothing(command, error):
+    server, text = Ours(), compact({"n": 2, "a": list(range(1000)), "b": []})
+    ask(server, "JSON.SET", "k", "$", text)
+    assert error in str(ask(server, *command))
+    assert ask(server, "JSON.GET", "k") == text
+
+
+@pytest.mark.parametrize(
+    ("before", "command", "after"),
+    [
+        ('{"a":1,"ab":2}', ("DEL", "$.*"), "{}"),
+        ("[1,2,3]", ("DEL", "$[0,0]"), "[2,3]"),
+        ("[[1,5],5,[5]]", ("DEL", "$..[?(@==5)]"), "[[1],[]]"),
+        ('{"a":1,"b":2}', ("SET", "$[?(@==2)]", "0"), '{"a":1,"b":0}'),
+        ('{"a":[{"n":1},{"n":2}]}', ("SET", "$.a[?(@.n>1)].n", "0"), '{"a":[{"n":1},{"n":0}]}'),
+        ('{"a":{"a":1}}', ("SET", "$..a", '{"a":2}'), '{"a":{"a":2}}'),
+        ("{}", ("SET", '$[" q\\""]', "1"), '{" q\\"":1}'),
+        ("[[[1]]]", ("ARRINSERT", "$..*", 0, 0), "[[0,[0,1]]]"),
+        ("[2]", ("NUMPOWBY", "$[0]", -1), "[0.5]"),
+        (
+            "0",
+            ("SET", "$", '{"v":[1,0.123456789],"w":[1,2]}', "FPHA", "fp16"),
+            '{"v":[1.0,0.1235],"w":[1,2]}',
+        ),
+    ],
+)
+def test_what_the_oracle_cannot_judge(before, command, after):
+    server = Ours()
+    ask(server, "JSON.SET", "k", "$", before)
+    ask(server, f"JSON.{command[0]}", "k", *command[1:])
+    assert ask(server, "JSON.GET", "k") == after.encode()
+
+
+def test_a_pattern_takes_linear_time():
+    server = Ours()
+    ask(server, "JSON.SET", "k", "$", compact(["a" * 5000 + "!", "aa"]))
+    assert ask(server, "JSON.GET", "k", "$[?(@=~'^(a+)+$')]") == b'["aa"]'
+
+
+CBOR = (
+    bytes.fromhex("a9 6161 83 01 20 1bffffffffffffffff 6162 83 f5 f4 f6 6163 62c3a9")
+    + bytes.fromhex("6164 83 f93e00 fa47c35000 fb3ff199999999999a")
+    + bytes.fromhex("6165 d840 42 01ff 6166 d84d 44 feff0300")
+    + bytes.fromhex("6167 d855 48") + struct.pack("<2f", 0.1, -3e10)
+    + bytes.fromhex("6168 d854 42") + struct.pack("<e", 0.1)
+    + bytes.fromhex("6169 da00010000 42 cd3d")
+)  # fmt: skip
+
+
+def test_the_encodings_of_other_versions_load():
+    server = Ours()
+    ask(server, "RESTORE", "cbor", 0, payload(4, CBOR))
+    assert ask(server, "JSON.GET", "cbor").decode() == (
+        '{"a":[1,-1,18446744073709551615],"b":[true,false,null],"c":"é","d":[1.5,100000.0,1.1],"e":[1,255],'
+        '"f":[-2,3],"g":[0.1,-30000000000.0],"h":[0.1],"i":[0.1]}'
+    )
+    ask(server, "RESTORE", "old", 0, payload(2, b'{ "a": 1 }', b"\x02\x01\x05\x01x\x05\x01y"))
+    assert ask(server, "JSON.GET", "old") == b'{"a":1}'
+
+
+def damage(rng, data):
+    damaged = bytearray(data)
+    for _ in range(rng.randint(1, 3)):
+        at = rng.randrange(len(damaged) + 1)
+        added = rng.choice((b"", rng.randbytes(1), bytes([rng.choice(data)]), b"\xff" * 8))
+        damaged[at : at + rng.randrange(2)] = added
+    return bytes(damaged)
+
+
+def test_a_damaged_payload_is_refused_or_valid(monkeypatch, seed=0, count=1500):
+    monkeypatch.setattr(nodes, "PIECE_BYTES", 20)
+    rng, server = Random(seed), Ours()
+    bodies = [(4, b"\x81" * 5000), (4, b"\x9b" + b"\xff" * 8), (3, b"[" * 5000), (3, b""), (0, b"")]
+    for _ in range(count):
+        version, data = rng.choice(((4, CBOR), (3, generators.document(rng).encode())))
+        bodies.append((version, damage(rng, data)))
+    found = replies(server, [("RESTORE", n, 0, payload(*body)) for n, body in enumerate(bodies)])
+    assert set(found[:5]) == {(b"-", b"ERR Bad data format")} and set(found) == {found[0], (b"+", b"OK")}
+    assert ask(server, "DEBUG", "CHECK-DATASET") == b"OK"
+
+
+def test_exactly_the_refused_texts_have_an_error(seed=0, count=5000):
+    rng = Random(seed)
+    for _ in range(count):
+        text = damage(rng, generators.text(rng).encode() or b" ")
+        try:
+            assert json.loads(canonical(text, 128)) == json.loads(text, parse_int=_as_stored)
+            assert find_error(text, 128) is None
+        except JsonError as error:
+            assert str(error) == str(find_error(text, 128))
+
+
+def _as_stored(digits):
+    return int(digits) if -(1 << 63) <= int(digits) < 1 << 64 else float(digits)
+
+
+def test_no_path_breaks_a_write(monkeypatch, seed=0, count=2000):
+    """Unlike the differential test, this has nested and repeated matches."""
+    monkeypatch.setattr(nodes, "PIECE_BYTES", 20)
+    rng, server, commands = Random(seed), Ours(), []
+    for _ in range(count):
+        command = generators.command(rng)
+        if len(command) > 2 and command[2] != "$":
+            path = generators.path(rng).encode() + rng.choice((b"", b"", b"..*", b"[0,0]", b"..[-1,0]"))
+            command[2] = damage(rng, path or b".") if rng.random() < 0.2 else path
+        commands.append(command)
+    assert not [text for kind, text in replies(server, commands) if kind == b"-" and b"internal" in text]
+    assert ask(server, "DEBUG", "CHECK-DATASET") == b"OK"
