@@ -117,7 +117,7 @@ def _insert(
 ) -> Reply:
     values = [value_of(call, text) for text in texts]
     document = existing(for_change(call, key))
-    matches = path.find(document.node)
+    matches = path.find(document.node, call.obeys_stream)
     targets = [(route, node) for route, node in matches if kind_of(node) == ARRAY]
     if path.is_legacy and not targets:
         raise no_such_path(path.written if index is None else path.text, NOT_AN_ARRAY)
@@ -140,21 +140,21 @@ def _insert(
 
 
 def json_arrpop(call: Call, key: bytes, *arguments: bytes) -> Reply:
-    layout = None
+    layout, has_format = None, False
     if len(arguments) > 1 and arguments[0].upper() == b"FORMAT":
         if arguments[1] not in (b"STRINGS", b"EXPAND1", b"EXPAND"):
             raise CommandError(WRONG_FORMAT)
         if call.protocol == 2 and not call.obeys_stream:
             raise CommandError(NO_FORMAT_IN_RESP2)
         layout = None if arguments[1] == b"STRINGS" else Layout(format=arguments[1])
-        arguments = arguments[2:]
+        arguments, has_format = arguments[2:], True
     path, index = path_of(arguments[0] if arguments else b"."), -1
     with suppress(CommandError):  # as in Redis, anything but an integer means the last element
         index = integer_of(arguments[1]) if len(arguments) > 1 else -1
     if path.is_legacy and layout is not None:
         raise CommandError("Legacy paths are supported only with FORMAT STRINGS")
     document = existing(for_change(call, key))
-    matches = path.find(document.node)
+    matches = path.find(document.node, call.obeys_stream)
     has_elements = any(len(node) > 2 for _, node in targets_of(matches, (ARRAY,), path, NOT_AN_ARRAY))
 
     def pop(array: Array) -> Reply:
@@ -167,13 +167,15 @@ def json_arrpop(call: Call, key: bytes, *arguments: bytes) -> Reply:
     reply = _change_each(document, path, matches, pop)
     if has_elements or path.is_legacy:
         call.db.changed(key, "json.arrpop")
+        if has_format:  # a replica of Redis would refuse it
+            call.propagate(b"JSON.ARRPOP", key, *arguments)
     return reply
 
 
 def json_arrtrim(call: Call, key: bytes, written: bytes, first: bytes, last: bytes, *ignored: bytes) -> Reply:
     path, start, stop = path_of(written), integer_of(first), integer_of(last)
     document = existing(for_change(call, key))
-    matches = path.find(document.node)
+    matches = path.find(document.node, call.obeys_stream)
     targets = targets_of(matches, (ARRAY,), path, NOT_AN_ARRAY)
 
     def trim(array: Array) -> int:

@@ -24,6 +24,8 @@ from shoal.node.modules.json.paths import BYTES_PER_STEP, Match, Path, Search, S
 from shoal.node.modules.json.text import as_number, string_of
 
 MAX_PATTERN_BYTES = 4096
+STATES_PER_STEP = 100
+"""At worst, matching takes time in proportion to both the text and the compiled pattern."""
 
 Term: TypeAlias = Callable[[Node, Search], "Node | None"]
 """A literal or a path. The result is None unless it has exactly one value."""
@@ -113,8 +115,9 @@ def _matches(text: Node, pattern: Node, search: Search) -> bool:
     if not (kind_of(text) == kind_of(pattern) == STRING) or len(pattern) > MAX_PATTERN_BYTES:
         search.spend(1)
         return False
-    search.spend(1 + (len(text) + len(pattern)) // BYTES_PER_STEP)
     compiled = _compiled(bytes(pattern))
+    states = 0 if compiled is None else compiled.programsize
+    search.spend(1 + (len(text) + len(pattern)) * (1 + states // STATES_PER_STEP) // BYTES_PER_STEP)
     return compiled is not None and compiled.search(string_of(bytes(text))) is not None
 
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 from collections.abc import Callable, Sequence
 from typing import Any, TypeAlias
 
@@ -31,11 +32,11 @@ class Search:
 
     __slots__ = ("_steps_left", "from_root", "root")
 
-    def __init__(self, root: Node) -> None:
+    def __init__(self, root: Node, is_unlimited: bool = False) -> None:
         self.root = root
         self.from_root: dict[object, Node | None] = {}
         """The results of the filters' paths that begin with `$`."""
-        self._steps_left = FREE_STEPS + STEPS_PER_BYTE * len(root)
+        self._steps_left = math.inf if is_unlimited else FREE_STEPS + STEPS_PER_BYTE * len(root)
 
     def spend(self, steps: int) -> None:
         self._steps_left -= steps
@@ -134,13 +135,14 @@ class Path:
         self.route: Route | None = tuple(steps) if is_fixed else None
         """Where its match is, if that does not depend on the document."""
 
-    def find(self, root: Node) -> list[Match]:
+    def find(self, root: Node, is_unlimited: bool = False) -> list[Match]:
+        """A replica lifts the limit on the work, because its primary has accepted the write."""
         if self.route is not None:
             node = follow(root, self.route)
             return [] if node is None else [(self.route, node)]
         if self.error:
             raise CommandError(self.error)
-        search = Search(root)
+        search = Search(root, is_unlimited)
         matches = search.select(self.selectors, root)
         search.spend(sum(len(node) for _, node in matches) // BYTES_PER_STEP)
         return matches

@@ -140,16 +140,12 @@ def _get_options(call: Call, arguments: Sequence[bytes]) -> tuple[list[Path], La
 
 
 def json_mget(call: Call, *arguments: bytes) -> Reply:
-    path = path_of(arguments[-1])
-    texts: list[bytes | None] = []
-    for key in arguments[:-1]:
-        value = call.db.read(key)
-        matches = _valid_matches(path, value) if isinstance(value, Document) else None
-        if matches is None or (path.is_legacy and not matches):
-            texts.append(None)
-        else:
-            texts.append(bytes(matches[0][1]) if path.is_legacy else _as_list(matches))
-    return texts
+    path, values = path_of(arguments[-1]), map(call.db.read, arguments[:-1])
+    found = [_valid_matches(path, value) if isinstance(value, Document) else None for value in values]
+    _check_size([match for matches in found for match in matches or ()])
+    if path.is_legacy:
+        return [bytes(matches[0][1]) if matches else None for matches in found]
+    return [None if matches is None else _as_list(matches) for matches in found]
 
 
 def _valid_matches(path: Path, document: Document | None) -> list[Match] | None:

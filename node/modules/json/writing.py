@@ -72,6 +72,8 @@ def json_set(call: Call, key: bytes, written: bytes, text: bytes, *options: byte
     if not _set(call, key, document, path, value, condition):
         return None
     call.db.changed(key, "json.set")
+    if float_type is not None:  # which older servers do not know
+        call.propagate(b"JSON.SET", key, written, value)
     return OK
 
 
@@ -140,7 +142,7 @@ def _set(
         return True
     if document is None:
         raise CommandError(NOT_AT_ROOT)
-    places = _places(document, path, condition)
+    places = _places(call, document, path, condition)
     check_growth(call, document, places.routes, value, places.growth)
     for route in places.routes:
         if places.are_new:
@@ -150,8 +152,8 @@ def _set(
     return bool(places.routes)
 
 
-def _places(document: Document, path: Path, condition: bytes | None = None) -> Places:
-    matches = path.find(document.node)
+def _places(call: Call, document: Document, path: Path, condition: bytes | None = None) -> Places:
+    matches = path.find(document.node, call.obeys_stream)
     if matches and condition != b"NX":
         return Places(outermost([route for route, _ in matches]), False, -len(matches[0][1]))
     if condition != b"XX" and not path.is_static:
@@ -184,16 +186,20 @@ def json_mset(call: Call, *arguments: bytes) -> Reply:
         document = _document(call, key, path)
         if document is None and path.route != ():
             raise CommandError(NOT_AT_ROOT)
-        places = None if document is None or path.route == () else _places(document, path)
+        places = None if document is None or path.route == () else _places(call, document, path)
         value = value_of(call, rest[1])
         if document is not None and places is not None:
             check_growth(call, document, places.routes, value, places.growth + growth[key])
         growth[key] += len(value) if places is None else len(places.routes) * len(value) + places.growth
         writes.append((key, path, value))
+    applied: list[bytes] = []
     for key, path, value in writes:
-        with suppress(CommandError):  # an earlier write to the same key has removed the place
+        with suppress(CommandError):  # an earlier write to the same key has changed the place
             if _set(call, key, _document(call, key, path), path, value, None):
                 call.db.changed(key, "json.mset")
+                applied += (key, path.written, value)
+    if 0 < len(applied) < len(arguments):  # a replica has wider limits, and might apply more
+        call.propagate(b"JSON.MSET", *applied)
     return OK
 
 
@@ -201,7 +207,7 @@ def json_merge(call: Call, key: bytes, written: bytes, text: bytes, *options: by
     path = path_of(written)
     _options("json.merge", options)
     document, value = for_change(call, key), value_of(call, text)
-    places = None if document is None else _places(document, path)
+    places = None if document is None else _places(call, document, path)
     if document is None or places is None or places.are_new:
         is_changed = _set(call, key, document, path, value, None)
     else:
@@ -241,7 +247,7 @@ def json_del(call: Call, key: bytes, written: bytes = b".", *ignored: bytes) -> 
         call.db.changed(key, "json.del")
         return 1
     by_parent: dict[Route, list[Step]] = defaultdict(list)
-    for route in outermost([route for route, _ in path.find(document.node) if route]):
+    for route in outermost([route for route, _ in path.find(document.node, call.obeys_stream) if route]):
         by_parent[route[:-1]].append(route[-1])
     # Removing an element moves the later ones, so the routes that lead through arrays come first.
     for parent in sorted(by_parent, key=len, reverse=True):
@@ -270,7 +276,11 @@ def _without(steps: list[Step], node: Node) -> Node:
 
 def json_clear(call: Call, key: bytes, written: bytes = b".", *ignored: bytes) -> Reply:
     path, document = path_of(written), existing(for_change(call, key))
-    cleared = {route: empty for route, node in path.find(document.node) if (empty := _cleared(node))}
+    cleared = {
+        route: empty
+        for route, node in path.find(document.node, call.obeys_stream)
+        if (empty := _cleared(node))
+    }
     routes = outermost(list(cleared))
     for route in routes:
         document.replace(route, cleared[route])
