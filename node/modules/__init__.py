@@ -6,6 +6,7 @@ A node imports just the `declarations.py` of each at startup. The code follows w
 BUILT_IN: tuple[str, ...] = (
     "json",
     "probabilistic",
+    "time_series",
     "search",
 )
 

@@ -1,0 +1,192 @@
+# cython: annotation_typing=False
+"""Aggregates the samples of a time bucket, for ranges, compaction rules and GROUPBY alike."""
+
+from __future__ import annotations
+
+import math
+from array import array
+
+from shoal.node.modules.time_series import sample_casts
+
+AGGREGATORS = (
+    b"", b"min", b"max", b"sum", b"avg", b"count", b"first", b"last", b"range",
+    b"std.p", b"std.s", b"var.p", b"var.s", b"twa",
+)  # fmt: skip
+"""The position of a name is the aggregator's number in a file. They start at 1."""
+_MIN, _MAX, _SUM, _AVG, _COUNT, _FIRST, _LAST, _RANGE, _STD_P, _STD_S, _VAR_P, _VAR_S, _TWA = range(1, 14)
+_LARGEST = 1.7976931348623157e308
+_NAN = float("nan")
+
+
+class Bucket:
+    """The samples from `start` to just before `end`. They may arrive in rising or in falling order.
+
+    The time-weighted average is the area under the line through the samples, divided by its width. The line
+    goes on to the edges of the bucket if there are samples beyond them, but not past `earliest` and `latest`.
+    """
+
+    def __init__(self, kind: int, duration: int, alignment: int) -> None:
+        if duration < 1:
+            raise ValueError("a bucket has no duration")
+        self.kind, self.duration, self.alignment = kind, duration, alignment
+        self.earliest, self.latest = 0, 0xFFFFFFFFFFFFFFFF
+        self.start = self.end = 0
+        self._clear()
+
+    def _clear(self) -> None:
+        self.count = self.total = self.squares = self.first_value = self.last_value = 0.0
+        self.low, self.high = _LARGEST, -_LARGEST
+        self.line_start = self.last_time = 0
+        self.has_previous = self.total_is_mean = False
+
+    def copied(self) -> Bucket:
+        copy = Bucket(self.kind, self.duration, self.alignment)
+        copy.start, copy.end, copy.count = self.start, self.end, self.count
+        copy.total, copy.squares, copy.low, copy.high = self.total, self.squares, self.low, self.high
+        copy.first_value, copy.last_value = self.first_value, self.last_value
+        copy.line_start, copy.last_time = self.line_start, self.last_time
+        copy.has_previous, copy.total_is_mean = self.has_previous, self.total_is_mean
+        return copy
+
+    def start_of(self, time: int) -> int:
+        """Return the start of the bucket that has this timestamp. The first bucket is cut off at 0."""
+        return time - min(self._offset_of(time), time)
+
+    def _offset_of(self, time: int) -> int:
+        return (time + (self.duration - self.alignment % self.duration)) % self.duration
+
+    def move_to(self, time: int) -> None:
+        """Become the empty bucket that has this timestamp."""
+        self.start, self.end = self.start_of(time), time + (self.duration - self._offset_of(time))
+        self._clear()
+
+    def precede(self, time: int, value: float) -> None:
+        """Note the sample that comes before the bucket."""
+        self.last_time, self.last_value, self.has_previous = time, value, True
+
+    def add(self, time: int, value: float) -> None:
+        if math.isnan(value):
+            return
+        if not self.count:
+            self.low = self.high = self.first_value = value
+        elif value < self.low:
+            self.low = value
+        elif value > self.high:
+            self.high = value
+        if self.kind == _TWA:
+            self._draw_to(time, value)
+        elif self.kind == _AVG:
+            self._average(value)
+        else:
+            self.total += value
+            self.squares += value * value
+        self.count += 1
+        self.last_time, self.last_value = time, value
+
+    def _average(self, value: float) -> None:
+        """Keep the mean instead of the sum once the sum is too large for a double."""
+        count = self.count + 1
+        if self.total_is_mean:
+            self.total = self.total / count * self.count + value / count
+        elif math.isinf(self.total + value):
+            self.total, self.total_is_mean = self.total / count + value / count, True
+        else:
+            self.total += value
+
+    def _draw_to(self, time: int, value: float) -> None:
+        if self.count:
+            self.total += (self.last_value + value) * abs(_span(self.last_time, time)) / 2
+        elif self.has_previous:
+            self.line_start = self._edge_toward(self.last_time)
+            self.total += _area(self.line_start, time, value, self.last_time, self.last_value)
+        else:
+            self.line_start = time
+
+    def _edge_toward(self, time: int) -> int:
+        low = max(self.start, self.earliest)
+        return low if time < low else min(self.end, self.latest)
+
+    def result(self) -> float:
+        """Return the aggregate if no sample follows the bucket."""
+        kind = self.kind
+        if not self.count:
+            return _NAN
+        if kind == _AVG:
+            return self.total if self.total_is_mean else self.total / self.count
+        if kind == _TWA:
+            return self._mean_height(self.total, self.last_time)
+        if kind >= _STD_P:
+            return math.sqrt(self._variance()) if kind <= _STD_S else self._variance()
+        if kind == _RANGE:
+            return self.high - self.low
+        if kind <= _MAX:
+            return self.low if kind == _MIN else self.high
+        if kind >= _FIRST:
+            return self.first_value if kind == _FIRST else self.last_value
+        return self.total if kind == _SUM else self.count
+
+    def _variance(self) -> float:
+        total, count = self.total, self.count
+        mean = total / count
+        variance = (self.squares - 2 * total * total / count + mean * mean * count) / count
+        if count == 1 or variance < 0:  # rounding can make it negative
+            return 0.0
+        return variance * count / (count - 1) if self.kind in (_STD_S, _VAR_S) else variance
+
+    def _mean_height(self, area: float, line_end: int) -> float:
+        return (
+            self.last_value if line_end == self.line_start else area / abs(_span(self.line_start, line_end))
+        )
+
+    def close(self, time: int, value: float) -> float:
+        """Return the aggregate, given the sample that follows. Then move to that sample, without adding it."""
+        count, last_time, last_value = self.count, self.last_time, self.last_value
+        if self.kind == _TWA and count:
+            edge = self._edge_toward(time)
+            result = self._mean_height(self.total + _area(edge, last_time, last_value, time, value), edge)
+        else:
+            result = self.result()
+        self.move_to(time)
+        if count:
+            self.precede(last_time, last_value)
+        return result
+
+    def aggregate(
+        self, times: array[int], values: array[float], starts: array[int], results: array[float]
+    ) -> None:
+        """Add samples, and append each bucket that they close to `starts` and `results`."""
+        time_at, value_at = sample_casts.words(times), sample_casts.doubles(values)
+        for index in range(min(len(times), len(values))):
+            time, value = time_at[index], value_at[index]
+            if not self.start <= time < self.end:
+                starts.append(self.start)
+                results.append(self.close(time, value))
+            self.add(time, value)
+
+
+def _span(start: int, end: int) -> float:
+    return float(end - start) if start <= end else -float(start - end)
+
+
+def height_at(at: int, time: int, value: float, other_time: int, other_value: float) -> float:
+    """Return the height of the line through two samples."""
+    if other_time < time:
+        return height_at(at, other_time, other_value, time, value)
+    if time == other_time:
+        return value
+    return value + _span(time, at) * (other_value - value) / _span(time, other_time)
+
+
+def _area(edge: int, time: int, value: float, outer_time: int, outer_value: float) -> float:
+    """Return the area between a sample and the edge of its bucket."""
+    return (height_at(edge, time, value, outer_time, outer_value) + value) * abs(_span(time, edge)) / 2
+
+
+def keep_between(times: array[int], values: array[float], low: float, high: float) -> None:
+    """Remove the samples whose values are out of the range."""
+    time_at, value_at, kept = sample_casts.words(times), sample_casts.doubles(values), 0
+    for index in range(min(len(times), len(values))):
+        if low <= value_at[index] <= high:
+            time_at[kept], value_at[kept] = time_at[index], value_at[index]
+            kept += 1
+    del times[kept:], values[kept:]

@@ -1,0 +1,180 @@
+# cython: annotation_typing=False
+"""A chunk of samples, in the same bits as in RedisTimeSeries.
+
+The bits fill 64-bit words from their low end. An uncompressed chunk has two words per sample. A compressed one
+keeps its first sample apart, and has two fields for each further one.
+
+The timestamp is stored as the change of the step between timestamps:
+
+    0                     none
+    1 to 5 ones and a 0   a signed number of 5, 8, 11, 15 or 32 bits follows
+    6 ones                64 bits follow
+
+The value is stored as its XOR with the previous value, without the zeros at both ends:
+
+    0                     the same value
+    1 0                   the bits follow, at the same place as last time
+    1 1                   the number of leading zeros (5 bits), the length less one (6 bits), and the bits
+
+Source: Pelkonen and others, "Gorilla: A Fast, Scalable, In-Memory Time Series Database", section 4.1.
+"""
+
+from __future__ import annotations
+
+from array import array
+
+from shoal.node.modules.time_series import sample_casts
+
+_ALL = 0xFFFFFFFFFFFFFFFF
+_ONE = 1
+_WIDTHS = b"\x00\x05\x08\x0b\x0f\x20\x40"
+_WIDEST = 6
+_MAX_LEADING = 31
+_PLACE_BITS = 11
+
+
+class Chunk:
+    """`size` is the number of bytes at which it is full. Only the bytes in use are allocated."""
+
+    def __init__(self, size: int, is_compressed: bool) -> None:
+        self.size, self.is_compressed = size, is_compressed
+        self.words = array("Q")
+        self.count = self.bits = 0
+        self.first_time = self.last_time = self.step = 0
+        self.first_value = self.last_value = 0.0
+        self.leading = self.trailing = 32
+
+    def copied(self) -> Chunk:
+        copy = Chunk(self.size, self.is_compressed)
+        copy.words, copy.count, copy.bits = self.words[:], self.count, self.bits
+        copy.first_time, copy.last_time, copy.step = self.first_time, self.last_time, self.step
+        copy.first_value, copy.last_value = self.first_value, self.last_value
+        copy.leading, copy.trailing = self.leading, self.trailing
+        return copy
+
+    def append(self, time: int, value: float) -> bool:
+        """Add a sample that is later than all others. Returns False if there is no room."""
+        if not self.is_compressed:
+            if self.bits + 128 > self.size * 8:
+                return False
+            self._put(time, 64)
+            self._put(sample_casts.bits_of(value), 64)
+        elif self.count and not self._compress(time, value):
+            return False
+        if not self.count:
+            self.first_time, self.first_value = time, value
+        self.last_time, self.last_value = time, value
+        self.count += 1
+        return True
+
+    def _compress(self, time: int, value: float) -> bool:
+        step = time - self.last_time
+        change = (step - self.step) & _ALL
+        ones = _ones_for(change)
+        prefix, width = min(ones + 1, _WIDEST), _WIDTHS[ones]
+        changed = sample_casts.bits_of(value) ^ sample_casts.bits_of(self.last_value)
+        leading, trailing, moves, needed = self.leading, self.trailing, False, prefix + width + 1
+        if changed:
+            before = min(sample_casts.leading_zeros(changed), _MAX_LEADING)
+            after = sample_casts.trailing_zeros(changed)
+            if before < leading or after < trailing or before + after >= leading + trailing + _PLACE_BITS:
+                leading, trailing, moves = before, after, True
+            needed += 1 + _PLACE_BITS * moves + 64 - leading - trailing
+        if self.bits + needed > self.size * 8:
+            return False
+        self._put(_low_bits(_ALL, ones), prefix)
+        self._put(_low_bits(change, width), width)
+        if moves:
+            self._put(3 | leading << 2 | (63 - leading - trailing) << 7, 2 + _PLACE_BITS)
+        else:
+            self._put(1 if changed else 0, 2 if changed else 1)
+        if changed:
+            self._put(changed >> trailing, 64 - leading - trailing)
+        self.step, self.leading, self.trailing = step, leading, trailing
+        return True
+
+    def _put(self, number: int, width: int) -> None:
+        used = self.bits & 63
+        if used and number:
+            sample_casts.words(self.words)[self.bits >> 6] |= number << used & _ALL
+        if width and not used:
+            self.words.append(number)
+        elif used + width > 64:
+            self.words.append(number >> 64 - used)
+        self.bits += width
+
+    def samples(self) -> tuple[array[int], array[float]]:
+        """Return the timestamps and the values."""
+        return unpack(self.words, self.is_compressed, self.count, self.first_time, self.first_value)
+
+
+def _ones_for(change: int) -> int:
+    if not change:
+        return 0
+    for ones in range(1, _WIDEST):
+        width = _WIDTHS[ones]
+        if (change + (_ONE << width - 1)) & _ALL < _ONE << width:
+            return ones
+    return _WIDEST
+
+
+def _low_bits(word: int, width: int) -> int:
+    return word if width == 64 else word & (_ONE << width) - 1
+
+
+def pack(times: array[int], values: array[float], size: int, is_compressed: bool) -> Chunk:
+    """Return one chunk with all the samples, which is larger than `size` if it has to be."""
+    chunk, count = Chunk(size, is_compressed), min(len(times), len(values))
+    time_at, value_at = sample_casts.words(times), sample_casts.doubles(values)
+    for index in range(count):
+        if index and time_at[index] <= chunk.last_time:
+            raise ValueError("the samples are not in order")
+        while not chunk.append(time_at[index], value_at[index]):
+            chunk.size += 32 if is_compressed else 16
+    return chunk
+
+
+def unpack(
+    words: array[int], is_compressed: bool, count: int, time: int, value: float
+) -> tuple[array[int], array[float]]:
+    """Decode `count` samples, of which the first is given. The words may be any, as they come from RESTORE."""
+    data, length = sample_casts.words(words), len(words)
+    if not 0 <= count <= (length * 32 + 1 if is_compressed else length >> 1):
+        raise ValueError("a chunk is too short for its samples")
+    if not is_compressed:
+        return words[: 2 * count : 2], array("d", words[1 : 2 * count : 2].tobytes())
+    times, values = array("Q", [time]) * count, array("d", [value]) * count
+    time_at, value_at = sample_casts.words(times), sample_casts.doubles(values)
+    bits, at, step, block, trailing = sample_casts.bits_of(value), 0, 0, 0, 32
+    for index in range(1, count):
+        head = _peek(data, length, at)
+        ones = sample_casts.trailing_zeros(~head & _ALL | 1 << _WIDEST)
+        at += min(ones + 1, _WIDEST)
+        if ones:
+            width = _WIDTHS[ones]
+            sign = _ONE << width - 1
+            step = (step + (_low_bits(_peek(data, length, at), width) ^ sign) - sign) & _ALL
+            at += width
+        head = _peek(data, length, at)
+        at += 2 if head & 1 else 1
+        if head & 3 == 3:
+            leading, block = head >> 2 & 31, (head >> 7 & 63) + 1
+            trailing = max(64 - leading - block, 0)
+            at += _PLACE_BITS
+        if head & 1:
+            bits ^= _low_bits(_peek(data, length, at), block) << trailing & _ALL
+            at += block
+        time = (time + step) & _ALL
+        time_at[index], value_at[index] = time, sample_casts.double_of(bits)
+    if at > length * 64:
+        raise ValueError("a chunk is too short for its samples")
+    return times, values
+
+
+def _peek(data: array[int], length: int, at: int) -> int:
+    """Return 64 bits from a position. Those beyond the end are 0."""
+    index, skipped = at >> 6, at & 63
+    word = data[index] >> skipped if index < length else 0
+    if skipped and index + 1 < length:
+        word |= data[index + 1] << 64 - skipped & _ALL
+    return word

@@ -1,0 +1,98 @@
+"""Adds the buckets that EMPTY asks for.
+
+Two samples can be 2**63 buckets apart, so the data does not bound such a reply. A gap is measured before it is
+filled, and a command that would pass the limit is refused.
+"""
+
+from __future__ import annotations
+
+from array import array
+from math import nan
+
+from shoal.node.modules.time_series.loops import bucket_loops
+from shoal.node.modules.time_series.range_query import Aggregation, RangeQuery
+from shoal.node.modules.time_series.timeline import MAX_TIME, Reader, Samples, no_samples
+from shoal.plugin import CommandError
+
+MAX_EMPTY_BUCKETS = 2_000_000
+
+
+class EmptyBuckets:
+    """The allowance of one command, for all its series. Here, the buckets of a query are numbered."""
+
+    def __init__(self) -> None:
+        self._left = MAX_EMPTY_BUCKETS
+
+    def fill(self, reader: Reader, query: RangeQuery, buckets: Samples) -> Samples:
+        """Return the buckets with the empty ones in between, up to the query's count."""
+        aggregation = query.aggregation
+        assert aggregation is not None
+        duration, alignment = aggregation.duration, aggregation.alignment
+        numbers = [(start - alignment) // duration for start in buckets[0]]
+        ends = numbers + [
+            (time - alignment) // duration for time in _ends_of_line(reader, query, aggregation)
+        ]
+        filled = starts, results = no_samples()
+        if not ends:
+            return filled
+        step = -1 if query.is_reversed else 1
+        expected, last = (min(ends), max(ends))[::step]
+        for number, start, result in zip(numbers, *buckets, strict=True):
+            if number != expected:
+                self._add_gap(reader, query, aggregation, range(expected, number, step), filled)
+            starts.append(start)
+            results.append(result)
+            expected = number + step
+        self._add_gap(reader, query, aggregation, range(expected, last + step, step), filled)
+        return filled
+
+    def _add_gap(
+        self, reader: Reader, query: RangeQuery, aggregation: Aggregation, gap: range, filled: Samples
+    ) -> None:
+        starts, results = filled
+        if not (gap := gap[: max(query.count - len(starts), 0)]):
+            return
+        if len(gap) > self._left:
+            raise CommandError(
+                f"ERR TSDB: the reply would have more than {MAX_EMPTY_BUCKETS} empty buckets,"
+                " use COUNT or longer buckets"
+            )
+        self._left -= len(gap)
+        duration, alignment = aggregation.duration, aggregation.alignment
+        edges = range(gap.start * duration + alignment, gap.stop * duration + alignment, gap.step * duration)
+        starts.extend(edges if min(edges[0], edges[-1]) >= 0 else (max(edge, 0) for edge in edges))
+        match bucket_loops.AGGREGATORS[aggregation.kind]:
+            case b"twa":
+                results += _interpolated(reader, query, edges)
+            case b"last":
+                results += results[-1:] * len(gap)
+            case name:
+                results += array("d", [0 if name in (b"sum", b"count") else nan]) * len(gap)
+
+
+def _ends_of_line(reader: Reader, query: RangeQuery, aggregation: Aggregation) -> tuple[int, ...]:
+    """A time-weighted average also exists before the range's first sample, if the series has an earlier one."""
+    if bucket_loops.AGGREGATORS[aggregation.kind] != b"twa":
+        return ()
+    first, last = reader.at_or_after(0), reader.before(MAX_TIME + 1)
+    if first is None or last is None:
+        return ()
+    low, high = max(query.low, first[0]), min(query.high, last[0])
+    return (low, high) if low <= high else ()
+
+
+def _interpolated(reader: Reader, query: RangeQuery, edges: range) -> array[float]:
+    """Return the time-weighted averages of a run of empty buckets."""
+    low, high, duration = query.low, query.high, abs(edges.step)
+    before = reader.before(max(min(edges[0], edges[-1]), low))
+    after = reader.at_or_after(min(max(edges[0], edges[-1]) + duration, high + 1))
+    if before is None or after is None:
+        return array("d", [nan]) * len(edges)
+    line, height_at = (*before, *after), bucket_loops.height_at
+    return array(
+        "d",
+        (
+            (height_at(max(edge, low), *line) + height_at(min(edge + duration, high), *line)) / 2
+            for edge in edges
+        ),
+    )

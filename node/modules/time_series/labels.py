@@ -1,0 +1,119 @@
+"""The labels of series: the filters that select them, and the index that answers a filter."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Sequence
+from functools import partial
+from typing import Any, NamedTuple, TypeAlias
+
+from shoal.plugin import CommandError, KeyIndex, Value
+
+Labels: TypeAlias = tuple[tuple[bytes, bytes], ...]
+"""Names with their values, in the order given. A name may repeat."""
+
+_BYTES_PER_KEY, _BYTES_PER_ENTRY, _BYTES_PER_SET = 100, 60, 270
+_BAD_FILTER = "ERR TSDB: failed parsing labels"
+
+
+class Filter(NamedTuple):
+    name: bytes
+    values: frozenset[bytes] | None
+    """None stands for any value."""
+    is_wanted: bool
+    """Whether a series must have the label with one of the values. Otherwise it must not."""
+
+    @property
+    def is_matcher(self) -> bool:
+        return self.is_wanted and self.values is not None
+
+    def allows(self, labels: Labels) -> bool:
+        for name, value in labels:
+            if name == self.name and (self.values is None or value in self.values):
+                return self.is_wanted
+        return not self.is_wanted
+
+
+def parse_filters(texts: Sequence[bytes]) -> list[Filter]:
+    filters = [_parse_filter(text) for text in texts]
+    if not any(each.is_matcher for each in filters):
+        raise CommandError("ERR TSDB: please provide at least one matcher")
+    return filters
+
+
+def _parse_filter(text: bytes) -> Filter:
+    name, operator, value = text.partition(b"=")
+    is_equal = not name.endswith(b"!")
+    name = name.removesuffix(b"!")
+    if not operator or not name:
+        raise CommandError(_BAD_FILTER)
+    if not value:
+        return Filter(name, None, not is_equal)
+    if not value.startswith(b"("):
+        return Filter(name, frozenset([value]), is_equal)
+    values = frozenset(value[1:-1].split(b",") if len(value) > 2 else ())
+    if not value.endswith(b")") or b"" in values:
+        raise CommandError(_BAD_FILTER)
+    return Filter(name, values, is_equal)
+
+
+class LabelIndex(KeyIndex):
+    """The keys that have each label and value."""
+
+    def __init__(self) -> None:
+        self._labels: dict[bytes, Labels] = {}
+        self._keys: dict[tuple[bytes, bytes], set[bytes]] = {}
+        self._bytes = 0
+
+    def put(self, key: bytes, value: Value) -> None:
+        labels: Labels = value.labels  # type: ignore[union-attr]
+        if self._labels.get(key, ()) is labels:
+            return
+        self.remove(key)
+        if labels:
+            self._labels[key] = labels
+            self._bytes += _bytes_of(key, labels)
+        for label in labels:
+            if label not in self._keys:
+                self._keys[label] = set()
+                self._bytes += _BYTES_PER_SET
+            self._keys[label].add(key)
+
+    def remove(self, key: bytes) -> None:
+        labels = self._labels.pop(key, ())
+        if labels:
+            self._bytes -= _bytes_of(key, labels)
+        for label in set(labels):
+            self._keys[label].remove(key)
+            if not self._keys[label]:
+                del self._keys[label]
+                self._bytes -= _BYTES_PER_SET
+
+    def memory_bytes(self) -> int:
+        return self._bytes
+
+    def pieces(self) -> list[object]:
+        return [partial(_take_some, table) for table in (self._labels, self._keys)]
+
+    def matching(self, filters: Sequence[Filter]) -> list[bytes]:
+        """Return the keys that pass all filters. The matcher with the fewest keys gives the candidates."""
+        matchers = [(self._sets_of(each), each) for each in filters if each.is_matcher]
+        sets, narrowest = min(matchers, key=lambda matcher: sum(map(len, matcher[0])))
+        keys: Collection[bytes] = set().union(*sets)
+        for each in filters:
+            if each is not narrowest:
+                keys = [key for key in keys if each.allows(self._labels[key])]
+        return sorted(keys)
+
+    def _sets_of(self, matcher: Filter) -> list[set[bytes]]:
+        labels = ((matcher.name, value) for value in matcher.values or ())
+        return [self._keys[label] for label in labels if label in self._keys]
+
+
+def _bytes_of(key: bytes, labels: Labels) -> int:
+    return _BYTES_PER_KEY + len(key) + _BYTES_PER_ENTRY * len(labels)
+
+
+def _take_some(table: dict[Any, Any]) -> list[object]:
+    for _ in range(min(len(table), 500)):
+        table.popitem()
+    return [partial(_take_some, table)] if table else []

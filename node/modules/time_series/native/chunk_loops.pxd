@@ -1,0 +1,60 @@
+# The C types of `chunk_loops.py`.
+
+cimport cython
+from libc.stdint cimport int64_t, uint64_t
+
+from shoal.node.modules.time_series.native cimport sample_casts
+
+ctypedef uint64_t* Words
+ctypedef double* Doubles
+
+cdef uint64_t _ALL, _ONE
+cdef bytes _WIDTHS
+cdef int _WIDEST, _MAX_LEADING, _PLACE_BITS
+
+
+@cython.final
+@cython.no_gc
+cdef class Chunk:
+    cdef readonly object words
+    cdef public int64_t size
+    cdef readonly int64_t count, bits
+    cdef readonly uint64_t first_time, last_time, step
+    cdef readonly double first_value, last_value
+    cdef readonly int leading, trailing
+    cdef readonly bint is_compressed
+
+    @cython.locals(copy=Chunk)
+    cpdef Chunk copied(self)
+
+    cpdef bint append(self, uint64_t time, double value) except -1
+
+    @cython.locals(
+        step=uint64_t, change=uint64_t, changed=uint64_t, ones=int, prefix=int, width=int, leading=int,
+        trailing=int, moves=int, needed=int, before=int, after=int,
+    )
+    cdef bint _compress(self, uint64_t time, double value) except -1
+
+    @cython.locals(used=int)
+    cdef void _put(self, uint64_t number, int width) except *
+
+
+@cython.locals(ones=int, width=int)
+cdef int _ones_for(uint64_t change) except -1
+
+cdef uint64_t _low_bits(uint64_t word, int width) noexcept
+
+
+@cython.locals(chunk=Chunk, count=Py_ssize_t, index=Py_ssize_t, time_at=Words, value_at=Doubles)
+cpdef Chunk pack(times, values, int64_t size, bint is_compressed)
+
+
+@cython.locals(
+    data=Words, length=int64_t, time_at=Words, value_at=Doubles, bits=uint64_t, at=int64_t, step=uint64_t,
+    block=int, leading=int, trailing=int, index=int64_t, head=uint64_t, ones=int, width=int, sign=uint64_t,
+)
+cpdef tuple unpack(words, bint is_compressed, int64_t count, uint64_t time, double value)
+
+
+@cython.locals(index=int64_t, skipped=int, word=uint64_t)
+cdef uint64_t _peek(Words data, int64_t length, int64_t at) noexcept

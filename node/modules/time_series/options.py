@@ -1,0 +1,75 @@
+"""Finds the options of a command, and parses those that several commands share."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from shoal.node.modules.time_series.loops import bucket_loops, sample_text_loops
+from shoal.node.modules.time_series.series import POLICIES
+from shoal.plugin import CommandError, require_float, require_integer
+
+BAD_AGGREGATION = "ERR TSDB: Couldn't parse AGGREGATION"
+
+
+class Options:
+    """As in RedisTimeSeries, a keyword counts where it first appears, and unknown words are ignored.
+
+    Clients depend on that: redis-py sends IGNORE after the labels.
+    """
+
+    def __init__(self, command: str, words: Sequence[bytes]) -> None:
+        self.command, self.words = command, words
+        self.positions = {words[at].upper(): at for at in reversed(range(len(words)))}
+
+    def __contains__(self, keyword: bytes) -> bool:
+        return keyword in self.positions
+
+    def after(self, keyword: bytes) -> Sequence[bytes]:
+        return self.words[self.positions[keyword] + 1 :]
+
+    def operands(self, keyword: bytes, count: int, error: str | None = None) -> Sequence[bytes]:
+        """Return the words after a keyword. The default error is the one for a wrong number of arguments."""
+        operands = self.after(keyword)[:count]
+        if len(operands) < count:
+            raise wrong_arity(self.command) if error is None else CommandError(error)
+        return operands
+
+    def integer(self, keyword: bytes, error: str) -> int:
+        return require_integer(self.operands(keyword, 1, error)[0], error)
+
+    def policy(self, keyword: bytes) -> bytes | None:
+        if keyword not in self:
+            return None
+        policy = self.operands(keyword, 1, "ERR TSDB: Couldn't parse DUPLICATE_POLICY")[0].lower()
+        if policy not in POLICIES:
+            raise CommandError("ERR TSDB: Unknown DUPLICATE_POLICY")
+        return POLICIES[POLICIES.index(policy)]  # one object for all series
+
+    def ignore(self) -> tuple[int, float]:
+        error = "ERR TSDB: Couldn't parse IGNORE"
+        time, difference = self.operands(b"IGNORE", 2, error)
+        limits = require_integer(time, error), require_float(difference, error)
+        if min(limits) < 0:
+            raise CommandError("ERR TSDB: IGNORE arguments cannot be negative")
+        return limits
+
+    def aggregation(self) -> tuple[int, int]:
+        """Return the number of the aggregator, and the duration of a bucket."""
+        name, text = self.operands(b"AGGREGATION", 2, BAD_AGGREGATION)
+        duration = require_integer(text, BAD_AGGREGATION)
+        if name.lower() not in bucket_loops.AGGREGATORS[1:]:
+            raise CommandError("ERR TSDB: Unknown aggregation type")
+        if duration <= 0:
+            raise CommandError("ERR TSDB: bucketDuration must be greater than zero")
+        return bucket_loops.AGGREGATORS.index(name.lower()), duration
+
+
+def wrong_arity(command: str) -> CommandError:
+    return CommandError(f"ERR wrong number of arguments for '{command}' command")
+
+
+def require_time(text: bytes, error: str) -> int:
+    time = sample_text_loops.parse_timestamp(text)
+    if time < 0:
+        raise CommandError(error)
+    return time

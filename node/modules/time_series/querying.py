@@ -1,0 +1,203 @@
+"""The commands that select series by their labels. Each shard answers for its keys, and one node merges.
+
+An answer is a list of rows. A row begins with a key, and holds samples as the bytes of their arrays.
+"""
+
+from __future__ import annotations
+
+from array import array
+from collections.abc import Iterator, Sequence
+from itertools import chain, takewhile
+from operator import itemgetter
+from typing import Any, NamedTuple
+
+from shoal.node.modules.time_series.empty_buckets import EmptyBuckets
+from shoal.node.modules.time_series.labels import Filter, LabelIndex, Labels, parse_filters
+from shoal.node.modules.time_series.loops import bucket_loops
+from shoal.node.modules.time_series.options import Options, wrong_arity
+from shoal.node.modules.time_series.range_query import RangeQuery, parse_range
+from shoal.node.modules.time_series.ranges import read_for_group, read_range, reduced
+from shoal.node.modules.time_series.reading import last_sample
+from shoal.node.modules.time_series.replies import by_key, labels_reply, sample_reply, samples_reply
+from shoal.node.modules.time_series.series import Series
+from shoal.node.modules.time_series.timeline import Samples
+from shoal.plugin import Answers, Call, CommandError, Reply, SetReply, ShardQuery
+
+MAX_SELECTED_LABELS = 50
+_AFTER_SELECTED_LABELS = frozenset(
+    b"WITHLABELS AGGREGATION LIMIT GROUPBY REDUCE FILTER FILTER_BY_VALUE FILTER_BY_TS COUNT ALIGN LATEST".split()
+)
+
+
+def _matching(call: Call, filters: list[Filter]) -> Iterator[tuple[bytes, Series]]:
+    db, allows = call.db, call.key_filter()
+    for key in db.use_index(LabelIndex).matching(filters):
+        if (allows is None or allows(key)) and type(series := db.touch(key)) is Series:
+            yield key, series
+
+
+def _sorted_rows(answers: Answers) -> list[Any]:
+    return sorted(chain.from_iterable(answers), key=itemgetter(0))
+
+
+def query_index(call: Call, *words: bytes) -> Reply:
+    filters = parse_filters(words)
+    return call.ask_shards(
+        ShardQuery(
+            command=(b"TS.QUERYINDEX", *words),
+            part=lambda: [key for key, _ in _matching(call, filters)],
+            merge=lambda answers: SetReply(sorted(chain.from_iterable(answers))),
+        )
+    )
+
+
+# --- labels in replies ---------------------------------------------------------------------------------
+
+
+class ShownLabels(NamedTuple):
+    has_all: bool
+    names: Sequence[bytes]
+
+    def of(self, labels: Labels) -> Sequence[tuple[bytes, bytes | None]]:
+        if self.has_all:
+            return labels
+        found = {label[0].lower(): label for label in reversed(labels)} if self.names else {}
+        return [found.get(name.lower(), (name, None)) for name in self.names]
+
+
+def _parse_shown_labels(options: Options) -> ShownLabels:
+    if b"SELECTED_LABELS" not in options:
+        return ShownLabels(b"WITHLABELS" in options, ())
+    if b"WITHLABELS" in options:
+        raise CommandError("ERR TSDB: cannot accept WITHLABELS and SELECT_LABELS together")
+    words = options.after(b"SELECTED_LABELS")
+    names = list(takewhile(lambda word: word.upper() not in _AFTER_SELECTED_LABELS, words))
+    if len(names) > MAX_SELECTED_LABELS:
+        raise CommandError("ERR TSDB: reached max size for SELECT_LABELS")
+    if not names:
+        raise CommandError("ERR TSDB: SELECT_LABELS should have at least 1 parameter")
+    return ShownLabels(False, names)
+
+
+# --- TS.MGET -------------------------------------------------------------------------------------------
+
+
+def get_many(call: Call, *words: bytes) -> Reply:
+    options = Options("ts.mget", words)
+    if b"FILTER" not in options:
+        raise wrong_arity(options.command)
+    shown, filters = _parse_shown_labels(options), parse_filters(options.after(b"FILTER"))
+
+    def part() -> list[Any]:
+        return [
+            (key, shown.of(series.labels), last_sample(call.db, series, has_latest=b"LATEST" in options))
+            for key, series in _matching(call, filters)
+        ]
+
+    def merge(answers: Answers) -> Reply:
+        rows = _sorted_rows(answers)
+        return by_key(
+            call, [(key, [labels_reply(call, labels), sample_reply(last)]) for key, labels, last in rows]
+        )
+
+    return call.ask_shards(ShardQuery((b"TS.MGET", *words), part, merge))
+
+
+# --- TS.MRANGE and TS.MREVRANGE ------------------------------------------------------------------------
+
+
+class Grouping(NamedTuple):
+    label: bytes
+    reducer: bytes
+
+
+def range_of_many(call: Call, *words: bytes) -> Reply:
+    return _ranges(call, "ts.mrange", words, is_reversed=False)
+
+
+def reversed_range_of_many(call: Call, *words: bytes) -> Reply:
+    return _ranges(call, "ts.mrevrange", words, is_reversed=True)
+
+
+def _ranges(call: Call, command: str, words: Sequence[bytes], *, is_reversed: bool) -> Reply:
+    everything = Options(command, words[2:])
+    options = Options(command, everything.words[: everything.positions.get(b"GROUPBY")])
+    query = parse_range(words[0], words[1], options, is_reversed)
+    if b"FILTER" not in everything:
+        raise CommandError("ERR TSDB: missing FILTER argument")
+    shown = _parse_shown_labels(options)
+    if b"FILTER" not in options:
+        raise CommandError("ERR TSDB: GROUPBY should always come after filter")
+    if not options.after(b"FILTER"):
+        raise CommandError("ERR TSDB: missing labels for filter argument")
+    filters, grouping = parse_filters(options.after(b"FILTER")), _parse_grouping(everything)
+
+    read = read_range if grouping is None else read_for_group
+
+    def part() -> list[Any]:
+        rows, empty_buckets = [], EmptyBuckets()
+        for key, series in _matching(call, filters):
+            labels = shown.of(series.labels) if grouping is None else _group_of(series, grouping)
+            if labels is not None:
+                times, values = read(call.db, series, query, empty_buckets)
+                rows.append((key, labels, times.tobytes(), values.tobytes()))
+        return rows
+
+    def merge(answers: Answers) -> Reply:
+        if grouping is None:
+            return _by_series(call, _sorted_rows(answers), query)
+        return _by_group(call, _sorted_rows(answers), query, grouping, shown)
+
+    return call.ask_shards(ShardQuery((command.upper().encode(), *words), part, merge))
+
+
+def _parse_grouping(options: Options) -> Grouping | None:
+    if b"GROUPBY" not in options:
+        return None
+    words = options.after(b"GROUPBY")
+    if len(words) != 3 or words[1].upper() != b"REDUCE":
+        raise wrong_arity(options.command)
+    reducer = words[2].lower()
+    if reducer not in bucket_loops.AGGREGATORS[1:] or reducer in (b"first", b"last", b"twa"):
+        raise CommandError("ERR TSDB: Invalid reducer type")
+    return Grouping(words[0], reducer)
+
+
+def _group_of(series: Series, grouping: Grouping) -> bytes | None:
+    return next((value for name, value in series.labels if name == grouping.label), None)
+
+
+def _samples_in(row: Sequence[Any]) -> Samples:
+    return array("Q", row[2]), array("d", row[3])
+
+
+def _by_series(call: Call, rows: list[Any], query: RangeQuery) -> Reply:
+    names = [] if query.aggregation is None else [bucket_loops.AGGREGATORS[query.aggregation.kind]]
+    facts: list[Reply] = [{b"aggregators": names}] if call.protocol == 3 else []
+    return by_key(
+        call,
+        [(row[0], [labels_reply(call, row[1]), *facts, samples_reply(_samples_in(row))]) for row in rows],
+    )
+
+
+def _by_group(
+    call: Call, rows: list[Any], query: RangeQuery, grouping: Grouping, shown: ShownLabels
+) -> Reply:
+    groups: dict[bytes, list[Any]] = {}
+    for row in rows:
+        groups.setdefault(row[1], []).append(row)
+    replies, kind = [], bucket_loops.AGGREGATORS.index(grouping.reducer)
+    for value, members in sorted(groups.items()):
+        keys = [row[0] for row in members]
+        labels: Labels = (
+            (grouping.label, value),
+            (b"__reducer__", grouping.reducer),
+            (b"__source__", b",".join(keys)),
+        )
+        facts: list[Reply] = []
+        if call.protocol == 3:
+            facts = [{b"reducers": [grouping.reducer]}, {b"sources": keys}]
+            labels = labels[:1] if shown.has_all else labels
+        samples = samples_reply(reduced([_samples_in(row) for row in members], kind, query))
+        replies.append((b"%b=%b" % labels[0], [labels_reply(call, shown.of(labels)), *facts, samples]))
+    return by_key(call, replies)

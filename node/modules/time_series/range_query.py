@@ -1,0 +1,116 @@
+"""The arguments that TS.RANGE and its relatives share."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import dataclass
+from itertools import takewhile
+
+from shoal.node.modules.time_series.loops import sample_text_loops
+from shoal.node.modules.time_series.options import Options, require_time
+from shoal.node.modules.time_series.timeline import MAX_TIME
+from shoal.plugin import CommandError, require_float
+
+
+@dataclass(slots=True)
+class Aggregation:
+    kind: int
+    duration: int
+    alignment: int = 0
+    reports_empty: bool = False
+    shift: int = 0
+    """How long after its start a bucket is reported."""
+
+
+@dataclass(slots=True)
+class RangeQuery:
+    low: int
+    high: int
+    is_reversed: bool
+    has_latest: bool
+    count: int = MAX_TIME
+    aggregation: Aggregation | None = None
+    value_range: tuple[float, float] | None = None
+    times: list[int] | None = None
+    """Those of FILTER_BY_TS, in the order of the reply."""
+
+
+def parse_interval(start: bytes, end: bytes) -> tuple[int, int]:
+    low = 0 if start == b"-" else require_time(start, "ERR TSDB: wrong fromTimestamp")
+    return low, MAX_TIME if end == b"+" else require_time(end, "ERR TSDB: wrong toTimestamp")
+
+
+def parse_range(start: bytes, end: bytes, options: Options, is_reversed: bool) -> RangeQuery:
+    query = RangeQuery(*parse_interval(start, end), is_reversed, b"LATEST" in options)
+    query.count = _parse_count(options)
+    if b"AGGREGATION" in options:
+        query.aggregation = _parse_aggregation(options)
+    if b"ALIGN" in options:
+        _parse_alignment(query, options, start, end)
+    if b"FILTER_BY_VALUE" in options:
+        error = "ERR TSDB: FILTER_BY_VALUE one or more arguments are missing"
+        low, high = options.operands(b"FILTER_BY_VALUE", 2, error)
+        query.value_range = (
+            require_float(low, "ERR TSDB: Couldn't parse MIN"),
+            require_float(high, "ERR TSDB: Couldn't parse MAX"),
+        )
+    if b"FILTER_BY_TS" in options:
+        query.times = sorted(_parse_times(options.after(b"FILTER_BY_TS")), reverse=is_reversed)
+    return query
+
+
+def _parse_count(options: Options) -> int:
+    """COUNT is also the name of an aggregator."""
+    if b"COUNT" not in options:
+        return MAX_TIME
+    if options.positions[b"COUNT"] - 1 == options.positions.get(b"AGGREGATION"):
+        return _parse_count(Options(options.command, options.after(b"COUNT")))
+    options.operands(b"COUNT", 1, "ERR TSDB: COUNT argument is missing")
+    count = options.integer(b"COUNT", "ERR TSDB: Couldn't parse COUNT")
+    if count < 1:
+        raise CommandError("ERR TSDB: Invalid COUNT value")
+    return count
+
+
+def _parse_aggregation(options: Options) -> Aggregation:
+    aggregation, at = Aggregation(*options.aggregation()), options.positions[b"AGGREGATION"]
+    if b"EMPTY" in options:
+        if options.positions[b"EMPTY"] - at not in (3, 5):
+            raise CommandError("ERR TSDB: EMPTY flag should be the 3rd or 5th flag after AGGREGATION flag")
+        aggregation.reports_empty = True
+    if b"BUCKETTIMESTAMP" in options:
+        if options.positions[b"BUCKETTIMESTAMP"] - at not in (3, 4):
+            error = "ERR TSDB: BUCKETTIMESTAMP flag should be the 3rd or 4th flag after AGGREGATION flag"
+            raise CommandError(error)
+        match options.operands(b"BUCKETTIMESTAMP", 1)[0].lower():
+            case b"-" | b"start" | b"low":
+                pass
+            case b"~" | b"mid":
+                aggregation.shift = aggregation.duration // 2
+            case b"+" | b"end" | b"high":
+                aggregation.shift = aggregation.duration
+            case _:
+                raise CommandError("ERR TSDB: unknown BUCKETTIMESTAMP parameter")
+    return aggregation
+
+
+def _parse_alignment(query: RangeQuery, options: Options, start: bytes, end: bytes) -> None:
+    match text := options.operands(b"ALIGN", 1)[0].lower():
+        case b"-" | b"start":
+            alignment, vague = query.low, "start" if start == b"-" else None
+        case b"+" | b"end":
+            alignment, vague = query.high, "end" if end == b"+" else None
+        case _:
+            alignment, vague = require_time(text, "ERR TSDB: unknown ALIGN parameter"), None
+    if query.aggregation is None:
+        raise CommandError("ERR TSDB: ALIGN parameter can only be used with AGGREGATION")
+    if vague:
+        raise CommandError(f"ERR TSDB: {vague} alignment can only be used with explicit {vague} timestamp")
+    query.aggregation.alignment = alignment
+
+
+def _parse_times(words: Sequence[bytes]) -> set[int]:
+    times = set(takewhile(lambda time: time >= 0, map(sample_text_loops.parse_timestamp, words)))
+    if not times:
+        raise CommandError("ERR TSDB: FILTER_BY_TS one or more arguments are missing")
+    return times

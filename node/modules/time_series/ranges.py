@@ -1,0 +1,112 @@
+"""Answers a `RangeQuery` for one series. It decodes a chunk at a time, and stops as soon as it has COUNT."""
+
+from __future__ import annotations
+
+from array import array
+from collections.abc import Iterator
+from dataclasses import replace
+from itertools import chain
+
+from shoal.node.modules.time_series.compaction import open_bucket
+from shoal.node.modules.time_series.empty_buckets import EmptyBuckets
+from shoal.node.modules.time_series.loops import bucket_loops
+from shoal.node.modules.time_series.range_query import Aggregation, RangeQuery
+from shoal.node.modules.time_series.series import Series
+from shoal.node.modules.time_series.timeline import MAX_TIME, Reader, Sample, Samples, no_samples
+from shoal.plugin import Database
+
+_TWA = bucket_loops.AGGREGATORS.index(b"twa")
+
+
+def read_range(db: Database, series: Series, query: RangeQuery, empty_buckets: EmptyBuckets) -> Samples:
+    reader, aggregation = series.reader(), query.aggregation
+    batches = _filtered(reader, query, open_bucket(db, series) if query.has_latest else None)
+    if aggregation is None:
+        times, values = no_samples()
+        for more_times, more_values in batches:
+            times += more_times
+            values += more_values
+            if len(times) >= query.count:
+                break
+    else:
+        times, values = _aggregated(reader, query, aggregation, batches)
+        if aggregation.reports_empty:
+            times, values = empty_buckets.fill(reader, query, (times, values))
+        if aggregation.shift:
+            times = array("Q", [time + aggregation.shift for time in times])
+    del times[query.count :], values[query.count :]
+    return times, values
+
+
+def _filtered(reader: Reader, query: RangeQuery, latest: Sample | None) -> Iterator[Samples]:
+    intervals = [(query.low, query.high)]
+    if query.times is not None:
+        intervals = [(time, time) for time in query.times if query.low <= time <= query.high]
+    batches: Iterator[Samples] = chain.from_iterable(
+        reader.batches(low, high, query.is_reversed) for low, high in intervals
+    )
+    if latest is not None and any(low <= latest[0] <= high for low, high in intervals):
+        last = [(array("Q", [latest[0]]), array("d", [latest[1]]))]
+        batches = chain(last, batches) if query.is_reversed else chain(batches, last)
+    for times, values in batches:
+        if query.value_range is not None:
+            bucket_loops.keep_between(times, values, *query.value_range)
+        if times:
+            yield times, values
+
+
+def _aggregated(
+    reader: Reader, query: RangeQuery, aggregation: Aggregation, batches: Iterator[Samples]
+) -> Samples:
+    starts, results = no_samples()
+    if (first := next(batches, None)) is None:
+        return starts, results
+    bucket = bucket_loops.Bucket(aggregation.kind, aggregation.duration, aggregation.alignment)
+    bucket.earliest, bucket.latest = query.low, query.high
+    bucket.move_to(first[0][0])
+    if (previous := _neighbor(reader, bucket, is_later=query.is_reversed)) is not None:
+        bucket.precede(*previous)
+    for times, values in chain([first], batches):
+        bucket.aggregate(times, values, starts, results)
+        if len(starts) >= query.count:
+            return starts, results
+    following = _neighbor(reader, bucket, is_later=not query.is_reversed)
+    starts.append(bucket.start)
+    results.append(bucket.result() if following is None else bucket.close(*following))
+    return starts, results
+
+
+def _neighbor(reader: Reader, bucket: bucket_loops.Bucket, *, is_later: bool) -> Sample | None:
+    """Return the nearest sample beyond an end of the range, if the aggregator has a use for it."""
+    if bucket.kind != _TWA:
+        return None
+    if is_later:
+        return reader.at_or_after(min(bucket.end, bucket.latest + 1))
+    return reader.before(max(bucket.start, bucket.earliest))
+
+
+def read_for_group(db: Database, series: Series, query: RangeQuery, empty_buckets: EmptyBuckets) -> Samples:
+    """Like `read_range`, but buckets get their samples in rising order even for TS.MREVRANGE, as in Redis."""
+    if not query.is_reversed or query.aggregation is None:
+        return read_range(db, series, query, empty_buckets)
+    rising = replace(query, is_reversed=False, count=MAX_TIME, times=query.times and query.times[::-1])
+    times, values = read_range(db, series, rising, empty_buckets)
+    return times[-query.count :], values[-query.count :]
+
+
+def reduced(parts: list[Samples], kind: int, query: RangeQuery) -> Samples:
+    """Combine the values that several series have at each timestamp, for GROUPBY."""
+    times, values = no_samples()
+    for part_times, part_values in parts:
+        times += part_times
+        values += part_values
+    starts, results = no_samples()
+    if times:
+        order = sorted(range(len(times)), key=times.__getitem__, reverse=query.is_reversed)
+        bucket = bucket_loops.Bucket(kind, 1, 0)
+        bucket.move_to(times[order[0]])
+        times, values = array("Q", map(times.__getitem__, order)), array("d", map(values.__getitem__, order))
+        bucket.aggregate(times, values, starts, results)
+        starts.append(bucket.start)
+        results.append(bucket.result())
+    return starts[: query.count], results[: query.count]

@@ -1,0 +1,92 @@
+"""Reads one series."""
+
+from __future__ import annotations
+
+from shoal.node.modules.time_series.compaction import open_bucket
+from shoal.node.modules.time_series.empty_buckets import EmptyBuckets
+from shoal.node.modules.time_series.loops import bucket_loops, chunk_loops
+from shoal.node.modules.time_series.managing import default_policy
+from shoal.node.modules.time_series.options import Options, wrong_arity
+from shoal.node.modules.time_series.range_query import parse_range
+from shoal.node.modules.time_series.ranges import read_range
+from shoal.node.modules.time_series.replies import by_key, labels_reply, sample_reply, samples_reply
+from shoal.node.modules.time_series.series import Series, as_series
+from shoal.node.modules.time_series.timeline import Sample
+from shoal.plugin import Call, CommandError, Database, Pairs, Reply, Status
+
+
+def get(call: Call, key: bytes, *words: bytes) -> Reply:
+    if len(words) > 1:
+        raise wrong_arity("ts.get")
+    series = as_series(call.db.read(key))
+    if words and words[0].upper() != b"LATEST":
+        raise CommandError("ERR TSDB: wrong 3rd argument")
+    return sample_reply(last_sample(call.db, series, has_latest=bool(words)))
+
+
+def last_sample(db: Database, series: Series, *, has_latest: bool) -> Sample | None:
+    if has_latest and (latest := open_bucket(db, series)) is not None:
+        return latest
+    tail = series.timeline.tail
+    return (tail.last_time, tail.last_value) if tail.count else None
+
+
+def range_(call: Call, key: bytes, start: bytes, end: bytes, *words: bytes) -> Reply:
+    return _range(call, key, start, end, Options("ts.range", words), is_reversed=False)
+
+
+def reversed_range(call: Call, key: bytes, start: bytes, end: bytes, *words: bytes) -> Reply:
+    return _range(call, key, start, end, Options("ts.revrange", words), is_reversed=True)
+
+
+def _range(call: Call, key: bytes, start: bytes, end: bytes, options: Options, *, is_reversed: bool) -> Reply:
+    series = as_series(call.db.read(key))
+    query = parse_range(start, end, options, is_reversed)
+    return samples_reply(read_range(call.db, series, query, EmptyBuckets()))
+
+
+def info(call: Call, key: bytes, *words: bytes) -> Reply:
+    if len(words) > 1:
+        raise wrong_arity("ts.info")
+    series = as_series(call.db.read(key))
+    reader, tail, rules = series.reader(), series.timeline.tail, series.rules_in_force(call.db)
+    first = reader.at_or_after(0)
+    fields: dict[bytes, Reply] = {
+        b"totalSamples": reader.count(),
+        b"memoryUsage": series.memory_bytes(),
+        b"firstTimestamp": 0 if first is None else first[0],
+        b"lastTimestamp": tail.last_time,
+        b"retentionTime": series.retention,
+        b"chunkCount": len(series.timeline.chunks),
+        b"chunkSize": series.chunk_size,
+        b"chunkType": Status(b"compressed" if tail.is_compressed else b"uncompressed"),
+        b"duplicatePolicy": Status(series.policy or default_policy(call)),
+        b"labels": labels_reply(call, series.labels),
+        b"sourceKey": None if series.source_series(call.db) is None else series.source,
+        b"rules": by_key(call, [(name, _describe_rule(bucket)) for name, bucket in rules.items()]),
+        b"ignoreMaxTimeDiff": series.ignored_time,
+        b"ignoreMaxValDiff": series.ignored_difference,
+    }
+    if words and words[0].upper() == b"DEBUG":
+        fields[b"keySelfName"] = series.name
+        fields[b"Chunks"] = [_describe_chunk(chunk) for chunk in series.timeline.chunks]
+    return _with_plain_names(fields)
+
+
+def _describe_rule(bucket: bucket_loops.Bucket) -> list[Reply]:
+    return [bucket.duration, Status(bucket_loops.AGGREGATORS[bucket.kind].upper()), bucket.alignment]
+
+
+def _describe_chunk(chunk: chunk_loops.Chunk) -> Reply:
+    fields: dict[bytes, Reply] = {
+        b"startTimestamp": chunk.first_time if chunk.count else -1,
+        b"endTimestamp": chunk.last_time if chunk.count else -1,
+        b"samples": chunk.count,
+        b"size": chunk.size,
+        b"bytesPerSample": chunk.size / chunk.count if chunk.count else 0.0,
+    }
+    return _with_plain_names(fields)
+
+
+def _with_plain_names(fields: dict[bytes, Reply]) -> Reply:
+    return Pairs([(Status(name), value) for name, value in fields.items()])

@@ -1,0 +1,132 @@
+"""The items that RedisTimeSeries saves for chunks and for the open buckets of rules."""
+
+from __future__ import annotations
+
+from array import array
+from collections.abc import Iterator
+
+from shoal.node.modules.time_series.loops import bucket_loops, chunk_loops
+from shoal.node.modules.time_series.sample_casts import bits_of, double_of
+from shoal.node.modules.time_series.timeline import MAX_TIME
+from shoal.plugin import Item, Items, Loading
+
+MAX_CHUNK_BYTES = 4 << 20
+"""CHUNK_SIZE allows 1 MiB. Late samples make a chunk somewhat larger before it is split."""
+_MAX_COUNT = 1 << 53
+_NO_BUCKET = (1 << 64) - 1
+
+
+def require(condition: object, otherwise: str) -> None:
+    if not condition:
+        raise ValueError(otherwise)
+
+
+def load_time(items: Items) -> Loading[int]:
+    time = yield from items.unsigned()
+    require(time <= MAX_TIME, "a time is out of range")
+    return time
+
+
+# --- chunks --------------------------------------------------------------------------------------------
+
+
+def save_chunk(chunk: chunk_loops.Chunk) -> Iterator[Item]:
+    if chunk.is_compressed:
+        yield from (chunk.size, chunk.count, chunk.bits, bits_of(chunk.first_value), chunk.first_time)
+        yield from (chunk.last_time, chunk.step, bits_of(chunk.last_value), chunk.leading, chunk.trailing)
+    else:
+        yield from (chunk.first_time, chunk.count, chunk.size)
+    yield chunk.words.tobytes().ljust(chunk.size, b"\0")
+
+
+def load_chunk(items: Items, is_compressed: bool) -> Loading[chunk_loops.Chunk]:
+    """Decode the samples and encode them again, so that nothing else of the saved state has to be trusted."""
+    numbers = []
+    for _ in range(10 if is_compressed else 3):
+        numbers.append((yield from items.unsigned()))  # noqa: PERF401
+    if is_compressed:
+        size, count, _, first_bits, first_time = numbers[:5]
+    else:
+        (first_time, count, size), first_bits = numbers, 0
+    data = yield from items.string()
+    require(0 < size == len(data) <= MAX_CHUNK_BYTES and size % 8 == 0, "a chunk has a wrong size")
+    require(count <= 4 * size + 1, "a chunk is too short for its samples")
+    times, values = chunk_loops.unpack(
+        array("Q", data), is_compressed, count, first_time, double_of(first_bits)
+    )
+    chunk = chunk_loops.pack(times, values, size, is_compressed)
+    require(chunk.size == size, "a chunk is too short for its samples")
+    require(chunk.last_time <= MAX_TIME, "a time is out of range")
+    return chunk
+
+
+# --- buckets -------------------------------------------------------------------------------------------
+
+
+def save_bucket(bucket: bucket_loops.Bucket) -> Iterator[Item]:
+    if not bucket.count:
+        bucket = bucket_loops.Bucket(bucket.kind, bucket.duration, bucket.alignment)
+    count = int(bucket.count)
+    yield from (bucket.duration, bucket.alignment, bucket.kind, bucket.start if count else _NO_BUCKET)
+    match bucket_loops.AGGREGATORS[bucket.kind]:
+        case b"min" | b"max" | b"range":
+            yield from (bucket.high, bucket.low)
+        case b"sum":
+            yield bucket.total
+        case b"count":
+            yield bucket.count
+        case b"last":
+            yield bucket.last_value
+        case b"first":
+            yield from (bucket.first_value, int(not count))
+        case b"avg":
+            yield from (bucket.total, bucket.count, int(bucket.total_is_mean))
+        case b"twa":
+            yield from (bucket.total, bucket.last_time, bucket.last_value, bucket.start, bucket.end)
+            yield from (bucket.line_start, bucket.last_time, int(not bucket.has_previous), count, 0)
+        case _:
+            yield from (bucket.total, bucket.squares, count)
+
+
+def load_bucket(items: Items) -> Loading[bucket_loops.Bucket]:
+    duration, alignment = (yield from load_time(items)), (yield from load_time(items))
+    kind, start = (yield from items.unsigned()), (yield from items.unsigned())
+    require(0 < kind < len(bucket_loops.AGGREGATORS), "a rule has an unknown aggregator")
+    require(start <= MAX_TIME or start == _NO_BUCKET, "a time is out of range")
+    bucket = bucket_loops.Bucket(kind, duration, alignment)
+    bucket.move_to(min(start, MAX_TIME))
+    count = yield from _load_state(items, bucket)
+    require(0 <= count < _MAX_COUNT and count == int(count), "a rule has a wrong count")
+    bucket.count = 0.0 if start == _NO_BUCKET else float(count)
+    return bucket
+
+
+def _load_state(items: Items, bucket: bucket_loops.Bucket) -> Loading[float]:
+    """Return the number of samples. It is 1 for an aggregator that does not count them."""
+    number = yield from items.double()
+    match name := bucket_loops.AGGREGATORS[bucket.kind]:
+        case b"min" | b"max" | b"range":
+            bucket.high, bucket.low = number, (yield from items.double())
+            return 1
+        case b"sum" | b"count" | b"last":
+            if items.version < 7:
+                yield from items.unsigned()
+            bucket.total = bucket.last_value = number
+            return number if name == b"count" else 1
+        case b"first":
+            bucket.first_value = number
+            return 0 if (yield from items.unsigned()) else 1
+        case b"avg":
+            bucket.total, count = number, (yield from items.double())
+            bucket.total_is_mean = bool((yield from items.unsigned()))
+            return count
+        case b"twa":
+            bucket.total, bucket.last_time = number, (yield from items.unsigned())
+            bucket.last_value, numbers = (yield from items.double()), []
+            for _ in range(7):
+                numbers.append((yield from items.unsigned()))  # noqa: PERF401
+            _, _, bucket.line_start, _, is_first, count, _ = numbers
+            bucket.has_previous = not is_first
+            return count
+    bucket.total, bucket.squares = number, (yield from items.double())
+    return (yield from items.unsigned())

@@ -1,0 +1,174 @@
+"""The samples of a series, as a list of chunks.
+
+Chunks fill, grow and split at the same moments as in RedisTimeSeries. Retention frees whole chunks, so a replica
+of such a server must have the same ones to hold the same samples.
+"""
+
+from __future__ import annotations
+
+from array import array
+from bisect import bisect_left, bisect_right
+from collections.abc import Iterator
+from operator import attrgetter
+from typing import TypeAlias
+
+from shoal.node.modules.time_series.loops import chunk_loops
+
+MAX_TIME = (1 << 63) - 1
+CHUNK_OVERHEAD = 184
+SPLIT_FACTOR = 1.2
+
+Sample: TypeAlias = tuple[int, float]
+Samples: TypeAlias = "tuple[array[int], array[float]]"
+"""Timestamps and their values."""
+
+_first_time, _last_time = attrgetter("first_time"), attrgetter("last_time")
+
+
+def no_samples() -> Samples:
+    return array("Q"), array("d")
+
+
+class Timeline:
+    """Only `tail`, the last chunk, changes in place. So copies share the others. Only a sole chunk is empty."""
+
+    __slots__ = ("chunks", "older_bytes", "tail")
+
+    def __init__(self, chunks: list[chunk_loops.Chunk]) -> None:
+        self.chunks, self.tail = chunks, chunks[-1]
+        self.older_bytes = _bytes_of(chunks[:-1])
+        """The memory of all chunks but the tail."""
+
+    def copied(self) -> Timeline:
+        copy = Timeline([self.tail.copied()])
+        copy.chunks[:0], copy.older_bytes = self.chunks[:-1], self.older_bytes
+        return copy
+
+    def check(self) -> None:
+        assert self.tail is self.chunks[-1] and self.older_bytes == _bytes_of(self.chunks[:-1])
+        assert len(self.chunks) == 1 or all(chunk.count for chunk in self.chunks)
+        assert all(a.last_time < b.first_time for a, b in zip(self.chunks, self.chunks[1:], strict=False))
+
+    def _replace(self, start: int, end: int, chunks: list[chunk_loops.Chunk]) -> None:
+        self.older_bytes += _bytes_of([self.tail, *chunks]) - _bytes_of(self.chunks[start:end])
+        self.chunks[start:end] = chunks
+        if self.chunks[-1] is not self.tail:
+            self.chunks[-1] = self.tail = self.chunks[-1].copied()
+        self.older_bytes -= _bytes_of([self.tail])
+
+    def index_of(self, time: int) -> int:
+        """Return the position of the chunk to which a timestamp belongs."""
+        return max(bisect_right(self.chunks, time, key=_first_time) - 1, 0)
+
+    def start_chunk(self, size: int, earliest: int) -> None:
+        """Follow the full tail with an empty one, and free the chunks that end before `earliest`."""
+        if self.chunks[0].last_time < earliest:
+            self._replace(0, bisect_left(self.chunks, earliest, key=_last_time), [])
+        self.chunks[-1] = self.tail.copied()  # a copy has no spare capacity
+        self.older_bytes += _bytes_of([self.tail])
+        self.tail = chunk_loops.Chunk(size, self.tail.is_compressed)
+        self.chunks.append(self.tail)
+
+    def put(self, time: int, value: float, chunk_size: int) -> None:
+        """Insert or replace a sample, which is not later than the last one."""
+        index = self.index_of(time)
+        chunk = self.chunks[index]
+        if chunk.size > chunk_size * SPLIT_FACTOR and chunk.count > 1:
+            self._replace(index, index + 1, _halves(chunk))
+            index = self.index_of(time)
+            chunk = self.chunks[index]
+        times, values = chunk.samples()
+        at = bisect_left(times, time)
+        if at < len(times) and times[at] == time:
+            values[at] = value
+        else:
+            times.insert(at, time)
+            values.insert(at, value)
+        self._replace(index, index + 1, [chunk_loops.pack(times, values, chunk.size, chunk.is_compressed)])
+
+    def delete(self, low: int, high: int) -> int:
+        """Delete the samples from `low` to `high`, and return their number."""
+        start = bisect_left(self.chunks, low, key=_last_time)
+        end = bisect_right(self.chunks, high, key=_first_time)
+        touched, kept = self.chunks[start:end], []
+        for chunk in touched:
+            if chunk.first_time < low or chunk.last_time > high:
+                times, values = chunk.samples()
+                gone = slice(bisect_left(times, low), bisect_right(times, high))
+                del times[gone], values[gone]
+                kept.append(chunk_loops.pack(times, values, chunk.size, chunk.is_compressed))
+        if not kept and len(touched) == len(self.chunks):
+            kept.append(chunk_loops.Chunk(self.tail.size, self.tail.is_compressed))
+        if touched:
+            self._replace(start, end, kept)
+        return sum(chunk.count for chunk in touched) - sum(chunk.count for chunk in kept)
+
+
+def _bytes_of(chunks: list[chunk_loops.Chunk]) -> int:
+    return sum(CHUNK_OVERHEAD + (chunk.bits >> 3) for chunk in chunks)
+
+
+def _halves(chunk: chunk_loops.Chunk) -> list[chunk_loops.Chunk]:
+    times, values = chunk.samples()
+    middle, halves = (chunk.count + 1) // 2, []
+    for part in (slice(middle), slice(middle, None)):
+        half = chunk_loops.pack(times[part], values[part], chunk.size, chunk.is_compressed)
+        used = (half.bits + 7) // 8
+        if not half.is_compressed:
+            half.size = used
+        elif half.size - used > 1:
+            half.size = (used + 1) // 8 * 8 + 8
+        halves.append(half)
+    return halves
+
+
+class Reader:
+    """Reads the samples from `earliest` on. It keeps the last chunk that it has decoded."""
+
+    __slots__ = ("_chunk", "_samples", "_timeline", "earliest")
+
+    def __init__(self, timeline: Timeline, earliest: int) -> None:
+        self._timeline, self.earliest = timeline, earliest
+        self._chunk: chunk_loops.Chunk | None = None
+
+    def _decoded(self, index: int) -> Samples:
+        chunk = self._timeline.chunks[index]
+        if chunk is not self._chunk:
+            self._chunk, self._samples = chunk, chunk.samples()
+        return self._samples
+
+    def _indexes(self, low: int, high: int) -> range:
+        return range(self._timeline.index_of(low), self._timeline.index_of(high) + 1)
+
+    def batches(self, low: int, high: int, is_reversed: bool = False) -> Iterator[Samples]:
+        """Yield the samples from `low` to `high`, a chunk at a time. The caller may change them."""
+        low = max(low, self.earliest)
+        for index in self._indexes(low, high)[:: -1 if is_reversed else 1]:
+            times, values = self._decoded(index)
+            start, end = bisect_left(times, low), bisect_right(times, high)
+            if start < end:
+                times, values = times[start:end], values[start:end]
+                if is_reversed:
+                    times.reverse()
+                    values.reverse()
+                yield times, values
+
+    def before(self, time: int) -> Sample | None:
+        """Return the last sample that is earlier than `time`."""
+        times, values = self._decoded(self._timeline.index_of(time - 1))
+        at = bisect_left(times, time) - 1
+        return (times[at], values[at]) if at >= 0 and times[at] >= self.earliest else None
+
+    def at_or_after(self, time: int) -> Sample | None:
+        time = max(time, self.earliest)
+        index = bisect_left(self._timeline.chunks, time, key=_last_time)
+        if index == len(self._timeline.chunks) or not self._timeline.tail.count:
+            return None
+        times, values = self._decoded(index)
+        at = bisect_left(times, time)
+        return times[at], values[at]
+
+    def count(self) -> int:
+        index = self._timeline.index_of(self.earliest)
+        expired = bisect_left(self._decoded(index)[0], self.earliest) if self.earliest else 0
+        return sum(chunk.count for chunk in self._timeline.chunks[index:]) - expired
