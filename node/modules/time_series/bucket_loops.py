@@ -139,7 +139,7 @@ class Bucket:
         )
 
     def close(self, time: int, value: float) -> float:
-        """Return the aggregate, given the sample that follows. Then move to that sample, without adding it."""
+        """Return the aggregate, given the sample that follows. Then move there, without adding it."""
         count, last_time, last_value = self.count, self.last_time, self.last_value
         if self.kind == _TWA and count:
             edge = self._edge_toward(time)

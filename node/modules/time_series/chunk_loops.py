@@ -1,8 +1,8 @@
 # cython: annotation_typing=False
 """A chunk of samples, in the same bits as in RedisTimeSeries.
 
-The bits fill 64-bit words from their low end. An uncompressed chunk has two words per sample. A compressed one
-keeps its first sample apart, and has two fields for each further one.
+The bits fill 64-bit words from their low end. An uncompressed chunk has two words per sample. A compressed
+one keeps its first sample apart, and has two fields for each further one.
 
 The timestamp is stored as the change of the step between timestamps:
 
@@ -137,7 +137,7 @@ def pack(times: array[int], values: array[float], size: int, is_compressed: bool
 def unpack(
     words: array[int], is_compressed: bool, count: int, time: int, value: float
 ) -> tuple[array[int], array[float]]:
-    """Decode `count` samples, of which the first is given. The words may be any, as they come from RESTORE."""
+    """Decode `count` samples, of which the first is given. RESTORE lets clients send any words."""
     data, length = sample_casts.words(words), len(words)
     if not 0 <= count <= (length * 32 + 1 if is_compressed else length >> 1):
         raise ValueError("a chunk is too short for its samples")

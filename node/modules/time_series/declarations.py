@@ -91,8 +91,8 @@ _RANGE = (
     block("values", Arg("min", "double"), Arg("max", "double"), token="FILTER_BY_VALUE", optional=True),
     _option("COUNT", "integer"),
     block(
-        "aggregation", _option("ALIGN"), *_AGGREGATION, _option("BUCKETTIMESTAMP"), token("EMPTY", optional=True),
-        optional=True,
+        "aggregation", _option("ALIGN"), *_AGGREGATION, _option("BUCKETTIMESTAMP"), 
+        token("EMPTY", optional=True), optional=True,
     ),
 )  # fmt: skip
 _SELECTION = (
@@ -106,8 +106,11 @@ _GROUPING = block("grouping", Arg("label", token="GROUPBY"), Arg("reducer", toke
 # --- commands ------------------------------------------------------------------------------------------
 
 _CHANGED = KeyUse.RW | KeyUse.ACCESS | KeyUse.UPDATE
+_ADDED_TO = KeyUse.RW | KeyUse.UPDATE
+"""A user that only reports samples needs no permission to read them."""
 _ADDS, _READS = Flag.WRITE | Flag.DENYOOM, Flag.READONLY
 _WRITE = {"flags": _ADDS, "keys": one_key(_CHANGED)}
+_ADD = {"flags": _ADDS, "keys": one_key(_ADDED_TO)}
 _RULE = {"keys": (key_at(1, _CHANGED), key_at(2, _CHANGED))}
 _READ = {"flags": _READS, "keys": one_key(KeyUse.RO | KeyUse.ACCESS)}
 
@@ -139,12 +142,12 @@ _declare(
 )
 _declare(
     "TS.ADD", "writing.add", -4, "Adds a sample, and creates the series if it does not exist.",
-    _KEY, *_SAMPLE, _choice("ON_DUPLICATE", _POLICIES), *_NEW_SETTINGS, complexity=_PER_RULE, **_WRITE,
+    _KEY, *_SAMPLE, _choice("ON_DUPLICATE", _POLICIES), *_NEW_SETTINGS, complexity=_PER_RULE, **_ADD,
 )
 _declare(
     "TS.MADD", "writing.add_many", -4, "Adds samples to existing series.",
     block("samples", _KEY, *_SAMPLE, multiple=True),
-    flags=_ADDS, keys=all_keys(_CHANGED, step=3), complexity="O(N*M) for N samples and M compaction rules.",
+    flags=_ADDS, keys=all_keys(_ADDED_TO, step=3), complexity="O(N*M) for N samples and M compaction rules.",
 )
 _declare(
     "TS.INCRBY", "writing.increase", -3, "Adds a sample whose value is the last one plus an amount.",

@@ -1,7 +1,7 @@
 """Adds the buckets that EMPTY asks for.
 
-Two samples can be 2**63 buckets apart, so the data does not bound such a reply. A gap is measured before it is
-filled, and a command that would pass the limit is refused.
+Two samples can be 2**63 buckets apart, so the data does not bound such a reply. A gap is measured before it
+is filled, and a command that would pass the limit is refused.
 """
 
 from __future__ import annotations
@@ -71,7 +71,7 @@ class EmptyBuckets:
 
 
 def _ends_of_line(reader: Reader, query: RangeQuery, aggregation: Aggregation) -> tuple[int, ...]:
-    """A time-weighted average also exists before the range's first sample, if the series has an earlier one."""
+    """Return the part of the range in which a time-weighted average exists, even between two samples."""
     if bucket_loops.AGGREGATORS[aggregation.kind] != b"twa":
         return ()
     first, last = reader.at_or_after(0), reader.before(MAX_TIME + 1)

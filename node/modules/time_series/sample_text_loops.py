@@ -53,7 +53,7 @@ def _end_of_digits(data: bytes, at: int, size: int) -> int:
 
 
 def frame_samples(times: array[int], values: array[float], numbers: bytes, resp: int) -> bytearray:
-    """Encode each sample as an array of two. `numbers` has the values as a JSON array, in their fewest digits."""
+    """Encode each sample as an array of two. `numbers` has the values in their fewest digits, as JSON."""
     time_at, value_at = sample_casts.words(times), sample_casts.doubles(values)
     count = min(len(times), len(values))
     framed = bytearray(count * _MAX_SAMPLE_BYTES)

@@ -3,8 +3,8 @@
 How it arises: a rule joins two keys, and each of them can be deleted, evicted, copied or moved by itself.
 The rule: each end names the other, and a rule is *in force* only while both keys exist and name each other.
 Nothing is cleaned up when a key goes, so deletions and reads change no other key, and replicas stay equal.
-A rule whose other end is missing rests. It goes on if that key comes back under its name, as when MIGRATE moves
-the two keys one after the other. A copy under another name is no end of any rule.
+A rule whose other end is missing rests. It goes on if that key comes back under its name, as when MIGRATE
+moves the two keys one after the other. A copy under another name is no end of any rule.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
 """The samples of a series, as a list of chunks.
 
-Chunks fill, grow and split at the same moments as in RedisTimeSeries. Retention frees whole chunks, so a replica
-of such a server must have the same ones to hold the same samples.
+Chunks fill, grow and split at the same moments as in RedisTimeSeries. Retention frees whole chunks, so a
+replica of such a server must have the same ones to hold the same samples.
 """
 
 from __future__ import annotations
@@ -30,7 +30,7 @@ def no_samples() -> Samples:
 
 
 class Timeline:
-    """Only `tail`, the last chunk, changes in place. So copies share the others. Only a sole chunk is empty."""
+    """Only `tail`, the last chunk, changes in place, so copies share the others. Only a sole one is empty."""
 
     __slots__ = ("chunks", "older_bytes", "tail")
 

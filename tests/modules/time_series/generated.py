@@ -1,6 +1,6 @@
 """Generates TS commands, and says where Shoal's reply may differ from the oracle's.
 
-The oracle crashes or corrupts its data in some cases, which `docs/time-series.md` lists. They are left out here.
+The oracle crashes or corrupts its data in some cases, which `docs/time-series.md` lists. They are left out.
 """
 
 from __future__ import annotations
@@ -11,13 +11,16 @@ from random import Random
 PLAIN = ("a", "b", "c")
 SOURCES = ("s1", "s2")
 DESTINATIONS = ("d1", "d2", "d3", "d4")
-AGGREGATORS = "min max sum avg count first last range std.p std.s var.p var.s twa".split()
+AGGREGATORS = (
+    "min", "max", "sum", "avg", "count", "first", "last", "range", "std.p", "std.s", "var.p", "var.s", "twa",
+)  # fmt: skip
 POLICIES = ("block", "first", "LAST", "last", "min", "max", "sum")
 MAX_DURATION = 40
 JUNK = ("x", "-1", "", "1.5", "99999999999999999999")
 FILTERS = (
-    "kind=x kind=y kind=(x,y) room=1 room!=1 room= room!= room!=(1,2) kind=z kind=() kind=(x, kind".split()
-)
+    "kind=x", "kind=y", "kind=(x,y)", "room=1", "room!=1", "room=", "room!=", "room!=(1,2)", "kind=z",
+    "kind=()", "kind=(x,", "kind",
+)  # fmt: skip
 
 
 class Script:
@@ -33,8 +36,8 @@ class Script:
 
     def grow_to(self, count: int) -> list:
         makers = {
-            self.add: 25, self.add_late_to_source: 5, self.add_many: 8, self.increase: 5, self.delete: 4, self.create: 2,
-            self.alter: 2, self.rule: 5, self.change_key: 1, self.range: 20,
+            self.add: 25, self.add_late_to_source: 5, self.add_many: 8, self.increase: 5, self.delete: 4,
+            self.create: 2, self.alter: 2, self.rule: 5, self.change_key: 1, self.range: 20,
             self.range_of_many: 8, self.read: 12,
         }  # fmt: skip
         while len(self.commands) < count:

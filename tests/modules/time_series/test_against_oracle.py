@@ -40,8 +40,8 @@ def test_empty_buckets_and_the_open_bucket_where_the_oracle_handles_them(pair):
     ]
     writes += [("TS.ADD", "a", *sample) for sample in ((15, 1), (17, 4), (51, 3), (73, 5), (75, 3))]
     reads = [("TS.REVRANGE", "a", "-", "+", "AGGREGATION", name, 10, "EMPTY") for name in AGGREGATORS[:-1]]
-    for interval in (("-", "+"), (0, 100), (25, 65), (25, 45), (30, 40), (76, 100), (0, 12)):
-        reads.append(("TS.RANGE", "a", *interval, "AGGREGATION", "twa", 10, "EMPTY"))
+    intervals = (("-", "+"), (0, 100), (25, 65), (25, 45), (30, 40), (76, 100), (0, 12))
+    reads += [("TS.RANGE", "a", *interval, "AGGREGATION", "twa", 10, "EMPTY") for interval in intervals]
     pair.check([*writes, *reads, ("TS.REVRANGE", "sums", "-", "+", "LATEST")])
 
 
@@ -66,13 +66,14 @@ def test_payloads_go_both_ways_and_both_servers_go_on_writing_them(pair):
     keys = ("small", "plain", "default")
     for key in keys:
         writes += samples(key, rng, 0, 700) + [("TS.ADD", key, time, 1) for time in range(1, 10)]
-    reads = [command for key in keys for command in samples(key, rng, 1 << 60, 30)]
-    reads += [
+    reads = [
         (name, key, *more)
         for key in (*keys, "empty")
         for name, *more in [("TS.INFO",), ("TS.RANGE", "-", "+")]
     ]
     pair.check_payloads(writes, [*reads, ("TS.QUERYINDEX", "kind=x")])
+    later = [command for key in (*keys, "empty") for command in samples(key, rng, 1 << 60, 30)]
+    assert pair.first_difference(later + reads) is None
 
 
 def test_files_and_a_replica_keep_rules_with_their_open_buckets(tmp_path):

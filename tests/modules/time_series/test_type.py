@@ -1,0 +1,187 @@
+"""The type's contract, its chunks, its limits, and payloads from anyone."""
+
+from __future__ import annotations
+
+import json
+import math
+from array import array
+from random import Random
+from struct import unpack
+
+import pytest
+from hiredis import ReplyError
+
+from shoal.node.dataset.dataset_check import check_dataset
+from shoal.node.modules.time_series import chunk_loops as pure_chunks
+from shoal.node.modules.time_series.empty_buckets import MAX_EMPTY_BUCKETS
+from shoal.node.modules.time_series.loops import chunk_loops, sample_text_loops
+from shoal.node.modules.time_series.timeline import MAX_TIME
+from shoal.node.persistence.dump_payload import seal
+from shoal.type_kit import check_type
+from tests.differential.twin import Ours
+from tests.modules.harness import ask, replies, run_example
+from tests.modules.time_series.generated import AGGREGATORS
+
+
+def test_the_kit():
+    check_type(
+        "TSDB-TYPE",
+        write=lambda key, n: ["TS.ADD", key, n * n, n / 7, "CHUNK_SIZE", 48, "LABELS", "kind", "x"],
+        read=lambda key: ["TS.RANGE", key, "-", "+"],
+        empty=lambda key: [["TS.CREATE", key]],
+    )
+
+
+def test_the_manual():
+    run_example("time-series.md")
+
+
+@pytest.mark.parametrize("is_compressed", [True, False])
+def test_a_chunk_returns_any_samples_and_is_the_same_in_both_implementations(is_compressed):
+    rng = Random(1)
+    for _ in range(40):
+        times = array("Q", sorted({rng.getrandbits(rng.choice((4, 9, 16, 33, 63))) for _ in range(40)}))
+        choices = (0.0, -0.0, 1.0, math.inf, 5e-324, rng.random(), unpack("<d", rng.randbytes(8))[0])
+        values = array("d", [rng.choice(choices) for _ in times])
+        chunk = chunk_loops.pack(times, values, 48, is_compressed)
+        assert chunk.words == pure_chunks.pack(times, values, 48, is_compressed).words
+        assert list(map(bytes, chunk.samples())) == [bytes(times), bytes(values)]
+
+
+def test_a_value_is_a_finite_number_of_json_and_nothing_else():
+    rng = Random(2)
+    for _ in range(5000):
+        text = bytes(rng.choices(b"0012.-+eEx ", k=rng.randrange(7)))
+        try:
+            expected = float(text) if b" " not in text and json.loads(text) is not None else math.nan
+        except ValueError:
+            expected = math.nan
+        value = sample_text_loops.parse_value(text)
+        assert value == expected if math.isfinite(expected) else math.isnan(value), text
+
+
+def test_a_series_equals_a_dictionary_after_any_writes_and_deletions():
+    rng, server, expected = Random(3), Ours(), {}
+    for key, encoding in (("a", "COMPRESSED"), ("b", "UNCOMPRESSED")):
+        ask(server, "TS.CREATE", key, "ENCODING", encoding, "CHUNK_SIZE", 48, "DUPLICATE_POLICY", "SUM")
+    for _ in range(600):
+        time, number = rng.randrange(300), rng.choice((1, 5, 40, 300))
+        if rng.random() < 0.93:
+            expected[time] = expected.get(time, 0) + number
+            ask(server, "TS.MADD", "a", time, number, "b", time, number)
+            continue
+        gone = [expected.pop(each) for each in list(expected) if time <= each <= time + number]
+        for key in "ab":
+            assert ask(server, "TS.DEL", key, time, time + number) == len(gone)
+            samples = ask(server, "TS.RANGE", key, "-", "+")
+            assert [(time, float(value)) for time, value in samples] == sorted(expected.items())
+        check_dataset(server.server.keyspace)
+
+
+def test_retention_bounds_the_memory():
+    server = Ours()
+    ask(server, "TS.CREATE", "a", "RETENTION", 100, "CHUNK_SIZE", 128)
+    ask(server, "TS.MADD", *(word for time in range(5000) for word in ("a", time, time / 7)))
+    assert len(ask(server, "TS.RANGE", "a", "-", "+")) == 101
+    assert ask(server, "MEMORY", "USAGE", "a") < 5000
+
+
+# --- ranges --------------------------------------------------------------------------------------------
+
+
+@pytest.mark.parametrize("name", [name for name in AGGREGATORS if name not in ("first", "last")])
+def test_a_reversed_range_has_the_same_buckets_also_with_empty_and_latest(name):
+    rng, server = Random(name), Ours()
+    replies(server, [("TS.CREATE", "a"), ("TS.CREATE", "b", "CHUNK_SIZE", 48)])
+    ask(server, "TS.CREATERULE", "a", "b", "AGGREGATION", "sum", 3)
+    replies(server, [("TS.ADD", "a", time, rng.randrange(9)) for time in sorted(rng.sample(range(400), 40))])
+    for _ in range(20):
+        words = ("b", rng.randrange(200), rng.randrange(150, 500), "LATEST", "ALIGN", rng.randrange(20))
+        words += ("AGGREGATION", name, rng.choice((4, 15)), "EMPTY")
+        rising, falling = (ask(server, command, *words) for command in ("TS.RANGE", "TS.REVRANGE"))
+        assert [time for time, _ in rising] == [time for time, _ in falling[::-1]]
+        values = [float(value) for _, value in falling[::-1]]
+        assert [float(value) for _, value in rising] == pytest.approx(values, nan_ok=True)
+        assert ask(server, "TS.REVRANGE", *words, "COUNT", 5) == falling[:5]
+
+
+@pytest.mark.parametrize("name", ["sum", "last", "twa"])
+def test_too_many_empty_buckets_are_refused_unless_count_bounds_them(name):
+    server = Ours()
+    replies(server, [("TS.ADD", "a", time, 1) for time in (0, MAX_TIME)])
+    for command, first in (("TS.RANGE", [0, 1, 2]), ("TS.REVRANGE", [MAX_TIME, MAX_TIME - 1, MAX_TIME - 2])):
+        words = (command, "a", "-", "+", "AGGREGATION", name, 1, "EMPTY")
+        assert "empty buckets" in str(ask(server, *words))
+        assert [time for time, _ in ask(server, *words, "COUNT", 3)] == first
+
+
+def test_the_series_of_one_command_share_the_limit_of_empty_buckets():
+    server = Ours()
+    for key, last in (("a", 100), ("b", MAX_EMPTY_BUCKETS)):
+        replies(server, [("TS.ADD", key, time, 1, "LABELS", "kind", "x") for time in (0, last)])
+    assert "empty buckets" in str(
+        ask(server, "TS.MRANGE", "-", "+", "AGGREGATION", "sum", 1, "EMPTY", "FILTER", "kind=x")
+    )
+
+
+def test_the_largest_timestamps_durations_and_values_do_not_overflow():
+    server = Ours()
+    ask(server, "TS.CREATE", "a")
+    for name in AGGREGATORS:
+        replies(server, [("TS.CREATE", name), ("TS.CREATERULE", "a", name, "AGGREGATION", name, MAX_TIME, 5)])
+    for time in (0, 6, MAX_TIME - 1, MAX_TIME, 7):
+        assert ask(server, "TS.ADD", "a", time, "1.5e308") == time
+    assert ask(server, "TS.RANGE", "avg", "-", "+", "LATEST") == [[0, b"1.5E308"], [5, b"1.5E308"]]
+    assert ask(server, "TS.GET", "sum", "LATEST") == [5, b"Infinity"]
+    words = ("AGGREGATION", "count", MAX_TIME, "BUCKETTIMESTAMP", "end")
+    assert ask(server, "TS.RANGE", "a", "-", "+", *words) == [[MAX_TIME, b"4"], [MAX_TIME, b"1"]]
+    assert ask(server, "DEBUG", "DIGEST") and ask(server, "TS.DEL", "a", "-", "+") == 5
+
+
+def test_the_deviation_of_equal_values_is_zero():
+    server = Ours()
+    replies(server, [("TS.ADD", "a", time, 0.1) for time in range(3)])
+    ((_, value),) = ask(server, "TS.RANGE", "a", "-", "+", "AGGREGATION", "std.p", 10)
+    assert 0 <= float(value) < 1e-8
+
+
+# --- payloads ------------------------------------------------------------------------------------------
+
+
+def check_damaged_payloads(rounds, seed=4):
+    """A payload is refused, or gives a series on which all commands work."""
+    rng, server = Random(seed), Ours(rdbcompression=False)
+    replies(
+        server,
+        [
+            ("TS.CREATE", "a", "CHUNK_SIZE", 48, "LABELS", "k", "v"),
+            ("TS.CREATE", "b", "CHUNK_SIZE", 48, "UNCOMPRESSED"),
+        ],
+    )
+    for name in ("twa", "avg", "std.s", "first", "min", "count"):
+        replies(server, [("TS.CREATE", name), ("TS.CREATERULE", "a", name, "AGGREGATION", name, 50)])
+    replies(server, [("TS.MADD", "a", time, time / 7, "b", time, 1) for time in range(0, 130, 9)])
+    bodies, accepted = {key: ask(server, "DUMP", key)[:-10] for key in "ab"}, 0
+    for _ in range(rounds):
+        key = rng.choice("aab")
+        body = bytearray(bodies[key])
+        for _ in range(rng.choice((1, 1, 3))):
+            at = rng.randrange(10, len(body))
+            body[at : at + 1] = rng.choice(
+                (rng.randbytes(1), b"\0", b"\x81" + b"\xff" * 8, b"\x81\x7f" + b"\xff" * 7)
+            )
+        if isinstance(error := ask(server, "RESTORE", key, 0, seal(bytes(body)), "REPLACE"), ReplyError):
+            assert str(error) == "ERR Bad data format"
+            continue
+        accepted += 1
+        commands = [("TS.ADD", key, time, 1, "ON_DUPLICATE", "SUM") for time in (127, 300, 9)]
+        commands += [("TS.INFO", key, "DEBUG"), ("TS.GET", "twa", "LATEST"), ("TS.MGET", "FILTER", "k=v")]
+        commands += [("TS.RANGE", key, "-", "+", "AGGREGATION", "twa", 20), ("TS.DEL", key, 20, "+")]
+        assert b"internal error" not in repr(replies(server, commands)).encode()
+        assert ask(server, "RESTORE", key, 0, ask(server, "DUMP", key), "REPLACE") == b"OK"
+        check_dataset(server.server.keyspace)
+    assert 0 < accepted < rounds
+
+
+def test_damaged_payloads():
+    check_damaged_payloads(400)
