@@ -15,7 +15,7 @@ from statistics import median
 import psutil
 
 from shoal.node.resp.writer import encode_commands
-from tests.bench.load import Case, run
+from tests.bench.load import Case, cpu_seconds, run
 from tests.bench.report import Table, argument_parser, exit_status, parse_options
 from tests.bench.servers import Server, all_started, connected, send_all
 
@@ -77,7 +77,7 @@ def adding(prefix: str) -> Iterator[tuple[bytes, ...]]:
 def write_us(server: Server, pipelines: list[bytes]) -> float:
     with ExitStack() as stack:
         clients = [stack.enter_context(connected(server.port)) for _ in range(CLIENTS)]
-        before = cpu_ns(server)
+        before = cpu_seconds(server.pid)
         for first in range(0, len(pipelines), CLIENTS):
             for client, pipeline in zip(clients, pipelines[first:], strict=False):
                 client.sendall(pipeline)
@@ -86,11 +86,7 @@ def write_us(server: Server, pipelines: list[bytes]) -> float:
                 while replies.count(b"\n") < IN_FLIGHT:
                     replies += client.recv(4096)
                 assert replies.count(b":") == IN_FLIGHT and b"-" not in replies, replies
-        return (cpu_ns(server) - before) / 1000 / len(pipelines) / IN_FLIGHT
-
-
-def cpu_ns(server: Server) -> float:
-    return sum(psutil.Process(server.pid).cpu_times()[:2]) * 1e9
+        return (cpu_seconds(server.pid) - before) * 1e6 / len(pipelines) / IN_FLIGHT
 
 
 def write_costs(

@@ -91,7 +91,7 @@ _RANGE = (
     block("values", Arg("min", "double"), Arg("max", "double"), token="FILTER_BY_VALUE", optional=True),
     _option("COUNT", "integer"),
     block(
-        "aggregation", _option("ALIGN"), *_AGGREGATION, _option("BUCKETTIMESTAMP"), 
+        "aggregation", _option("ALIGN"), *_AGGREGATION, _option("BUCKETTIMESTAMP"),
         token("EMPTY", optional=True), optional=True,
     ),
 )  # fmt: skip

@@ -33,9 +33,9 @@ def test_a_replica_gets_the_clock_and_the_directives_of_its_primary():
     catch_up()
     replica("CONFIG", "SET", "ts-compaction-policy", "min:1h:1d", "ts-duplicate-policy", "min")
     settings = {
-        "ts-compaction-policy": "max:10m:1h;AVG:1M:0m:5s", "ts-duplicate-policy": "sum", "ts-encoding": "uncompressed",
-        "ts-chunk-size-bytes": 64, "ts-retention-policy": 5000, "ts-ignore-max-time-diff": 2,
-        "ts-ignore-max-val-diff": 0.5,
+        "ts-compaction-policy": "max:10m:1h;AVG:1M:0m:5s", "ts-duplicate-policy": "sum",
+        "ts-encoding": "uncompressed", "ts-chunk-size-bytes": 64, "ts-retention-policy": 5000,
+        "ts-ignore-max-time-diff": 2, "ts-ignore-max-val-diff": 0.5,
     }  # fmt: skip
     primary("CONFIG", "SET", *(word for setting in settings.items() for word in setting))
     primary("TS.CREATE", "created")
@@ -267,7 +267,7 @@ def test_a_rule_loses_nothing_when_its_keys_move_one_by_one(first):
 
 
 def test_in_durable_mode_a_failover_keeps_the_open_bucket():
-    cluster = with_rule(durable_cluster())
+    cluster = with_rule(durable_cluster()[0])
     old = cluster.owner_of(0)
     cluster.ask(old, "TS.ADD", RAW, 12, 1)
     old.crash()
