@@ -6,7 +6,7 @@ from collections.abc import Collection, Sequence
 from functools import partial
 from typing import Any, NamedTuple, TypeAlias
 
-from shoal.plugin import CommandError, KeyIndex, Value
+from shoal.plugin import CommandError, KeyIndex
 
 Labels: TypeAlias = tuple[tuple[bytes, bytes], ...]
 """Names with their values, in the order given. A name may repeat."""
@@ -64,8 +64,7 @@ class LabelIndex(KeyIndex):
         self._keys: dict[tuple[bytes, bytes], set[bytes]] = {}
         self._bytes = 0
 
-    def put(self, key: bytes, value: Value) -> None:
-        labels: Labels = value.labels  # type: ignore[union-attr]
+    def set_labels(self, key: bytes, labels: Labels) -> None:
         if self._labels.get(key, ()) is labels:
             return
         self.remove(key)

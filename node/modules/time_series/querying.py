@@ -12,14 +12,14 @@ from operator import itemgetter
 from typing import Any, NamedTuple
 
 from shoal.node.modules.time_series.empty_buckets import EmptyBuckets
-from shoal.node.modules.time_series.labels import Filter, LabelIndex, Labels, parse_filters
+from shoal.node.modules.time_series.labels import Filter, Labels, parse_filters
 from shoal.node.modules.time_series.loops import bucket_loops
 from shoal.node.modules.time_series.options import Options, wrong_arity
 from shoal.node.modules.time_series.range_query import RangeQuery, parse_range
 from shoal.node.modules.time_series.ranges import read_for_group, read_range, reduced
 from shoal.node.modules.time_series.reading import last_sample
 from shoal.node.modules.time_series.replies import by_key, labels_reply, sample_reply, samples_reply
-from shoal.node.modules.time_series.series import Series
+from shoal.node.modules.time_series.series import Series, SeriesIndex
 from shoal.node.modules.time_series.timeline import Samples
 from shoal.plugin import Answers, Call, CommandError, Reply, SetReply, ShardQuery
 
@@ -31,7 +31,7 @@ _AFTER_SELECTED_LABELS = frozenset(
 
 def _matching(call: Call, filters: list[Filter]) -> Iterator[tuple[bytes, Series]]:
     db, allows = call.db, call.key_filter()
-    for key in db.use_index(LabelIndex).matching(filters):
+    for key in db.use_index(SeriesIndex).matching(filters):
         if (allows is None or allows(key)) and type(series := db.touch(key)) is Series:
             yield key, series
 

@@ -91,7 +91,7 @@ class Series(ModuleValue):
         return {name: bucket for name, bucket in self.rules.items() if self.destination(db, name) is not None}
 
     def stored(self, db: Database, key: bytes) -> None:
-        db.use_index(LabelIndex)
+        db.use_index(SeriesIndex)
         if key != self.name:
             self.name, self.source, self.rules = key, None, {}
             self.recount()
@@ -209,6 +209,13 @@ class Series(ModuleValue):
                 chunks.append(last.copied())
         require(chunks or last.size >= 16, "a chunk has no room for a sample")
         self.timeline = Timeline(chunks or [last])
+
+
+class SeriesIndex(LabelIndex):
+    types = (Series,)
+
+    def put(self, key: bytes, value: Value) -> None:
+        self.set_labels(key, as_series(value).labels)
 
 
 def as_series(value: Value | None) -> Series:

@@ -270,7 +270,7 @@ def test_in_durable_mode_a_failover_keeps_the_open_bucket():
     cluster = with_rule(durable_cluster()[0])
     old = cluster.owner_of(0)
     cluster.ask(old, "TS.ADD", RAW, 12, 1)
-    old.crash()
+    old.kill()
     cluster.run_until(lambda: cluster.is_settled() and cluster.owner_of(0) is not old, "a failover")
     cluster.ask(cluster.owner_of(0), "TS.ADD", RAW, 21, 1)
     assert sums_of(cluster) == {0: "1", 10: "2", 20: "1"}

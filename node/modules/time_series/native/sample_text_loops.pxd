@@ -29,7 +29,8 @@ cdef Py_ssize_t _end_of_digits(Input data, Py_ssize_t at, Py_ssize_t size) noexc
 
 @cython.locals(
     time_at=Words, value_at=Doubles, count=Py_ssize_t, framed=bytearray, data=Input, size=Py_ssize_t,
-    start=Py_ssize_t, end=Py_ssize_t, out=Output, at=Py_ssize_t, index=Py_ssize_t, time=uint64_t, value=double,
+    start=Py_ssize_t, end=Py_ssize_t, out=Output, at=Py_ssize_t, index=Py_ssize_t,
+    time=uint64_t, value=double,
 )
 cpdef bytearray frame_samples(times, values, bytes numbers, int resp)
 
