@@ -144,8 +144,9 @@ def run_trial(names: Sequence[str], kills: int, pause_seconds: float) -> list[Ru
         runs = [Run(name, shard, stack, pause_seconds) for name in names]
         for run in runs:
             run.wait_for_progress(0)
-        for _ in range(kills):
+        for number in range(1, kills + 1):
             victim = shard.primary
+            print(f"kill {number} of {kills}: {victim}", file=sys.stderr)
             shard.kill(victim)
             for run, since in [(run, run.latest("queued")) for run in runs]:
                 run.wait_for_progress(since)
