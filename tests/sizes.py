@@ -5,3 +5,4 @@ import os
 REPAIRS = int(os.environ.get("SHOAL_REPAIRS", "20"))
 REAL_REPAIRS = int(os.environ.get("SHOAL_REAL_REPAIRS", "1"))
 MIGRATION_KILLS = int(os.environ.get("SHOAL_MIGRATION_KILLS", "2"))
+SEARCH_SEEDS = int(os.environ.get("SHOAL_SEARCH_SEEDS", "2"))

@@ -5,7 +5,6 @@
 
 from __future__ import annotations
 
-import os
 from collections import Counter
 from contextlib import suppress
 from itertools import count
@@ -17,6 +16,7 @@ from shoal.node.server.cluster.shard_queries.scope import Scope
 from tests.sim.nodes.cluster import Cluster, tag_of
 from tests.sim.nodes.tool import run_tool
 from tests.sim.test_durable import wait_for_members
+from tests.sizes import SEARCH_SEEDS
 
 SLOTS = (0, 1, 2, 6000, 6001, 12000)
 ROUNDS = 4
@@ -122,7 +122,7 @@ class Trial:
         self.outcomes["moves"] += cluster.owner_of(slot).view.myself.shard_id != source.view.myself.shard_id
 
 
-@pytest.mark.parametrize("seed", range(int(os.environ.get("SHOAL_SEARCH_SEEDS", "2"))))
+@pytest.mark.parametrize("seed", range(SEARCH_SEEDS))
 def test_each_search_finds_every_document_once_or_fails(seed):
     trial = Trial(seed)
     for number in range(ROUNDS):
