@@ -280,14 +280,16 @@ class Database(StoredKeys):
         keyspace = self.keyspace
         keyspace.changes += elements
         self.store.recount(key)
-        if self.watchers or self.indexes.filters or keyspace.observers.writes:  # `is_observed`, inlined
+        is_indexed = self.indexes.filters and event not in self.indexes.ignored_events
+        if is_indexed or self.watchers or keyspace.observers.writes:
             self.report(key, Change.WRITTEN, event)
 
     def changed_in_place(self, key: bytes, event: str | None) -> None:
         """A quicker `changed` for a value whose memory has stayed the same."""
         keyspace = self.keyspace
         keyspace.changes += 1
-        if self.watchers or self.indexes.filters or keyspace.observers.writes:  # `is_observed`, inlined
+        is_indexed = self.indexes.filters and event not in self.indexes.ignored_events
+        if is_indexed or self.watchers or keyspace.observers.writes:
             self.report(key, Change.WRITTEN, event)
 
     def changed_unwatched(self, key: bytes, event: str | None = None, elements: int = 1) -> None:

@@ -87,6 +87,15 @@ class Indexes:
         for entry in self._subscribed:
             entry.keys = KeyFilter.of(entry.index.types, entry.index.prefixes)
         self.filters = tuple(entry.keys for entry in self._subscribed)
+        indexes = [entry.index for entry in self._subscribed]
+        self.ignored_events = frozenset(
+            event
+            for index in indexes
+            if index.ignored_events
+            and not any(other is not index and _share_values(index, other) for other in indexes)
+            for event in index.ignored_events
+        )
+        """The events that concern no index."""
 
     # --- whole indexes -----------------------------------------------------------------------------
 
@@ -156,3 +165,9 @@ class Indexes:
     def _count(self, added: int) -> None:
         self.data_bytes += added
         self.account.data_bytes += added
+
+
+def _share_values(one: KeyIndex, other: KeyIndex) -> bool:
+    if one.types is None or other.types is None:
+        return True
+    return any(issubclass(a, b) or issubclass(b, a) for a in one.types for b in other.types)

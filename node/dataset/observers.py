@@ -99,6 +99,8 @@ class KeyIndex:
     """The classes of the values to index, or None for all."""
     reads_existing_keys = True
     """If False, a new index gets only the keys that are written or loaded later."""
+    ignored_events: Collection[str] = ()
+    """Events that need no `put`, such as "ts.add". They must occur only for values of `types`."""
     fills_in_background = False
     """Whether a new index gets the existing keys in short steps. See `Database.index_progress`."""
 

@@ -38,15 +38,16 @@ class Chunk:
 
     def __init__(self, size: int, is_compressed: bool) -> None:
         self.size, self.is_compressed = size, is_compressed
-        self.words = array("Q")
-        self.count = self.bits = 0
+        self.full_words = array("Q")
+        self.count = self.bits = self.last_word = 0
         self.first_time = self.last_time = self.step = 0
         self.first_value = self.last_value = 0.0
         self.leading = self.trailing = 32
 
     def copied(self) -> Chunk:
         copy = Chunk(self.size, self.is_compressed)
-        copy.words, copy.count, copy.bits = self.words[:], self.count, self.bits
+        copy.full_words, copy.last_word = self.full_words[:], self.last_word
+        copy.count, copy.bits = self.count, self.bits
         copy.first_time, copy.last_time, copy.step = self.first_time, self.last_time, self.step
         copy.first_value, copy.last_value = self.first_value, self.last_value
         copy.leading, copy.trailing = self.leading, self.trailing
@@ -95,17 +96,18 @@ class Chunk:
 
     def _put(self, number: int, width: int) -> None:
         used = self.bits & 63
-        if used and number:
-            sample_casts.words(self.words)[self.bits >> 6] |= number << used & _ALL
-        if width and not used:
-            self.words.append(number)
-        elif used + width > 64:
-            self.words.append(number >> 64 - used)
+        self.last_word |= number << used & _ALL
+        if used + width >= 64:
+            self.full_words.append(self.last_word)
+            self.last_word = number >> 64 - used if used else 0
         self.bits += width
+
+    def words(self) -> array[int]:
+        return self.full_words + array("Q", [self.last_word] if self.bits & 63 else [])
 
     def samples(self) -> tuple[array[int], array[float]]:
         """Return the timestamps and the values."""
-        return unpack(self.words, self.is_compressed, self.count, self.first_time, self.first_value)
+        return unpack(self.words(), self.is_compressed, self.count, self.first_time, self.first_value)
 
 
 def _ones_for(change: int) -> int:
@@ -148,14 +150,16 @@ def unpack(
     bits, at, step, block, trailing = sample_casts.bits_of(value), 0, 0, 0, 32
     for index in range(1, count):
         head = _peek(data, length, at)
-        ones = sample_casts.trailing_zeros(~head & _ALL | 1 << _WIDEST)
-        at += min(ones + 1, _WIDEST)
-        if ones:
+        if head & 1:
+            ones = sample_casts.trailing_zeros(~head & _ALL | 1 << _WIDEST)
+            at += min(ones + 1, _WIDEST)
             width = _WIDTHS[ones]
             sign = _ONE << width - 1
             step = (step + (_low_bits(_peek(data, length, at), width) ^ sign) - sign) & _ALL
             at += width
-        head = _peek(data, length, at)
+            head = _peek(data, length, at)
+        else:
+            at, head = at + 1, head >> 1
         at += 2 if head & 1 else 1
         if head & 3 == 3:
             leading, block = head >> 2 & 31, (head >> 7 & 63) + 1
@@ -174,7 +178,6 @@ def unpack(
 def _peek(data: array[int], length: int, at: int) -> int:
     """Return 64 bits from a position. Those beyond the end are 0."""
     index, skipped = at >> 6, at & 63
-    word = data[index] >> skipped if index < length else 0
-    if skipped and index + 1 < length:
-        word |= data[index + 1] << 64 - skipped & _ALL
-    return word
+    if index + 1 < length:
+        return data[index] >> skipped | data[index + 1] << 1 << 63 - skipped & _ALL  # C cannot shift by 64
+    return data[index] >> skipped if index < length else 0

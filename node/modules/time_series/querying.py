@@ -97,7 +97,8 @@ def get_many(call: Call, *words: bytes) -> Reply:
     def merge(answers: Answers) -> Reply:
         rows = _sorted_rows(answers)
         return by_key(
-            call, [(key, [labels_reply(call, labels), sample_reply(last)]) for key, labels, last in rows]
+            call,
+            [(key, [labels_reply(call, labels), sample_reply(call, last)]) for key, labels, last in rows],
         )
 
     return call.ask_shards(ShardQuery((b"TS.MGET", *words), part, merge))

@@ -21,7 +21,7 @@ def get(call: Call, key: bytes, *words: bytes) -> Reply:
     series = as_series(call.db.read(key))
     if words and words[0].upper() != b"LATEST":
         raise CommandError("ERR TSDB: wrong 3rd argument")
-    return sample_reply(last_sample(call.db, series, has_latest=bool(words)))
+    return sample_reply(call, last_sample(call.db, series, has_latest=bool(words)))
 
 
 def last_sample(db: Database, series: Series, *, has_latest: bool) -> Sample | None:

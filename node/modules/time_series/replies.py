@@ -10,21 +10,22 @@ from msgspec import json
 
 from shoal.node.modules.time_series.loops import sample_text_loops
 from shoal.node.modules.time_series.timeline import Sample, Samples
-from shoal.plugin import Call, Encodable, Pairs, Reply
+from shoal.plugin import Call, Encodable, Pairs, Reply, Status
 
-_SAMPLES_AT_ONCE = 2048
+_SAMPLES_AT_ONCE = 1024
 
 
 def samples_reply(samples: Samples) -> Reply:
     return Encodable(partial(_encode_samples, *samples))
 
 
-def sample_reply(sample: Sample | None) -> Reply:
-    return (
-        []
-        if sample is None
-        else Encodable(partial(_framed, array("Q", [sample[0]]), array("d", [sample[1]])))
-    )
+def sample_reply(call: Call, sample: Sample | None) -> Reply:
+    if sample is None or call.protocol == 3:
+        return sample or []
+    time, value = sample
+    if 1 <= abs(value) < 1e16:  # Python prints these in the same way
+        return [time, Status((b"%r" % value).removesuffix(b".0"))]
+    return Encodable(partial(_framed, array("Q", [time]), array("d", [value])))
 
 
 def _encode_samples(times: array[int], values: array[float], resp: int) -> bytes:

@@ -85,6 +85,9 @@ def frame_samples(times: array[int], values: array[float], numbers: bytes, resp:
 
 def _write_number(out: bytearray, at: int, data: bytes, start: int, end: int, value: float, resp: int) -> int:
     """Write a number of JSON as Redis does. RESP2 has `2.5E-1` where RESP3 has `0.25`."""
+    if value < 1e15 and value == math.floor(value):
+        digits = int(value)
+        return _write_digits(out, at, digits, _length_of(digits))
     digits = power = exponent = is_fraction = 0
     while start < end and data[start] != _SMALL_E:
         if data[start] >= _ZERO:
@@ -93,13 +96,11 @@ def _write_number(out: bytearray, at: int, data: bytes, start: int, end: int, va
         elif data[start] == _POINT:
             is_fraction = 1
         start += 1
-    if not digits:
-        return _write(out, at, b"0")
     for index in range(start + 1, end):
         if data[index] >= _ZERO:
             exponent = exponent * 10 + (data[index] - _ZERO)
     power += -exponent if value < 1 else exponent
-    while digits % 10 == 0:
+    while digits and digits % 10 == 0:
         digits //= 10
         power += 1
     length = _length_of(digits)

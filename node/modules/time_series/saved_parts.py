@@ -36,7 +36,7 @@ def save_chunk(chunk: chunk_loops.Chunk) -> Iterator[Item]:
         yield from (chunk.last_time, chunk.step, bits_of(chunk.last_value), chunk.leading, chunk.trailing)
     else:
         yield from (chunk.first_time, chunk.count, chunk.size)
-    yield chunk.words.tobytes().ljust(chunk.size, b"\0")
+    yield chunk.words().tobytes().ljust(chunk.size, b"\0")
 
 
 def load_chunk(items: Items, is_compressed: bool) -> Loading[chunk_loops.Chunk]:

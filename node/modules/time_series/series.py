@@ -31,6 +31,8 @@ from shoal.plugin import CommandError, Database, Item, Items, Loading, ModuleVal
 POLICIES = (None, b"block", b"last", b"first", b"min", b"max", b"sum")
 """The duplicate policies, by their numbers in a file. Files from before Redis 8 have series without one."""
 WRONG_TYPE = "ERR WRONGTYPE Operation against a key holding the wrong kind of value"
+COUNTED_BITS = 512
+"""The memory of the last chunk is counted in steps of this size, so most samples need no new count."""
 
 _UNCOMPRESSED, _COMPRESSED = 1, 2
 _BYTES_PER_SERIES, _BYTES_PER_LABEL, _BYTES_PER_RULE = 650, 150, 260
@@ -129,7 +131,9 @@ class Series(ModuleValue):
 
     def memory_bytes(self) -> int:
         timeline = self.timeline
-        return self.own_bytes + timeline.older_bytes + (timeline.tail.bits >> 3)
+        return (
+            self.own_bytes + timeline.older_bytes + timeline.tail.bits // COUNTED_BITS * (COUNTED_BITS // 8)
+        )
 
     def effort(self) -> int:
         """A chunk is saved at its full size."""
@@ -213,6 +217,7 @@ class Series(ModuleValue):
 
 class SeriesIndex(LabelIndex):
     types = (Series,)
+    ignored_events = ("ts.add", "ts.add:dest", "ts.incrby", "ts.decrby")
 
     def put(self, key: bytes, value: Value) -> None:
         self.set_labels(key, as_series(value).labels)

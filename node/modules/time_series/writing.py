@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from math import isnan
 
 from shoal.node.modules.time_series.compaction import follow_append, follow_change
@@ -9,9 +10,9 @@ from shoal.node.modules.time_series.loops import sample_text_loops
 from shoal.node.modules.time_series.managing import create_for_sample, default_policy
 from shoal.node.modules.time_series.options import Options, wrong_arity
 from shoal.node.modules.time_series.range_query import parse_interval
-from shoal.node.modules.time_series.series import Series, as_series, changed_series
+from shoal.node.modules.time_series.series import COUNTED_BITS, Series, as_series, changed_series
 from shoal.node.modules.time_series.timeline import Sample
-from shoal.plugin import Call, CommandError, Database, Reply, require_float, require_integer
+from shoal.plugin import Call, CommandError, Database, Reply, Value, require_float, require_integer
 
 _NOT_A_SERIES = "ERR TSDB: the key is not a TSDB key"
 _DUPLICATE = "ERR TSDB: Error at upsert, update is not supported when DUPLICATE_POLICY is set to BLOCK mode"
@@ -50,8 +51,7 @@ def _store(db: Database, series: Series, time: int, value: float, policy: bytes)
     ):
         return False
     if time > previous or not tail.count:
-        if not tail.append(time, value):
-            series.put(time, value)
+        series.put(time, value)
         if series.rules:
             follow_append(db, series, previous, time, value)
         return True
@@ -71,9 +71,34 @@ def _merged(policy: bytes, old: float, new: float) -> float:
 
 
 def add(call: Call, key: bytes, timestamp: bytes, text: bytes, *words: bytes) -> Reply:
+    """Handles the usual sample itself: a later one that fits in the last chunk, where no policy matters."""
+    db, value = call.db, parse_value(text)
+    series = db.for_change(key)
+    if type(series) is Series and not (words or series.ignored_time or isnan(value)):
+        tail, is_now = series.timeline.tail, timestamp == b"*"
+        time, previous, bits = (
+            call.now_ms if is_now else parse_timestamp(timestamp),
+            tail.last_time,
+            tail.bits,
+        )
+        if time > previous and tail.append(time, value):
+            if series.rules:
+                follow_append(db, series, previous, time, value)
+            if is_now:
+                call.propagate(b"TS.ADD", key, b"%d" % time, text)
+            if tail.bits ^ bits < COUNTED_BITS:
+                db.changed_in_place(key, "ts.add")
+            else:
+                db.changed(key, "ts.add")
+            return time
+    return _add(call, key, series, timestamp, text, words)
+
+
+def _add(
+    call: Call, key: bytes, series: Value | None, timestamp: bytes, text: bytes, words: Sequence[bytes]
+) -> Reply:
     time, value = _parse_sample(call, timestamp, text)
     db = call.db
-    series = db.for_change(key)
     is_rewritten = series is None or timestamp == b"*"
     if series is None:
         series, words = create_for_sample(call, key, Options("ts.add", words)), ()

@@ -7,6 +7,7 @@ import pytest
 from shoal.cluster.slots import key_slot
 from shoal.node.dataset.dataset_check import check_dataset
 from shoal.node.resp.writer import encode_command
+from shoal.plugin import KeyIndex
 from shoal.type_kit.nodes import Node
 from tests.differential.twin import Ours
 from tests.modules.harness import ask, replies
@@ -111,6 +112,19 @@ def test_the_labels_follow_every_change_of_the_keys():
     ask(server, "FLUSHALL", "ASYNC")
     assert ask(server, "TS.QUERYINDEX", "kind=x") == []
     assert server.server.keyspace.data_bytes == 0
+
+
+def test_an_index_of_all_values_hears_of_samples_although_the_labels_do_not():
+    class Everything(KeyIndex):
+        def put(self, key, value):
+            heard.append(key)
+
+    server, heard = Ours(), []
+    replies(server, [labeled("a")])
+    server.server.keyspace.add_index(Everything)
+    heard.clear()
+    replies(server, [("TS.ADD", "a", 2, 1)])
+    assert heard == [b"a"]
 
 
 def test_a_full_node_evicts_series_with_their_labels_and_rules():

@@ -44,7 +44,7 @@ def test_a_chunk_returns_any_samples_and_is_the_same_in_both_implementations(is_
         choices = (0.0, -0.0, 1.0, math.inf, 5e-324, rng.random(), unpack("<d", rng.randbytes(8))[0])
         values = array("d", [rng.choice(choices) for _ in times])
         chunk = chunk_loops.pack(times, values, 48, is_compressed)
-        assert chunk.words == pure_chunks.pack(times, values, 48, is_compressed).words
+        assert chunk.words() == pure_chunks.pack(times, values, 48, is_compressed).words()
         assert list(map(bytes, chunk.samples())) == [bytes(times), bytes(values)]
 
 

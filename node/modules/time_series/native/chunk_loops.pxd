@@ -16,10 +16,10 @@ cdef int _WIDEST, _MAX_LEADING, _PLACE_BITS
 @cython.final
 @cython.no_gc
 cdef class Chunk:
-    cdef readonly object words
+    cdef readonly object full_words
     cdef public int64_t size
     cdef readonly int64_t count, bits
-    cdef readonly uint64_t first_time, last_time, step
+    cdef readonly uint64_t first_time, last_time, step, last_word
     cdef readonly double first_value, last_value
     cdef readonly int leading, trailing
     cdef readonly bint is_compressed
@@ -56,5 +56,5 @@ cpdef Chunk pack(times, values, int64_t size, bint is_compressed)
 cpdef tuple unpack(words, bint is_compressed, int64_t count, uint64_t time, double value)
 
 
-@cython.locals(index=int64_t, skipped=int, word=uint64_t)
+@cython.locals(index=int64_t, skipped=int)
 cdef uint64_t _peek(Words data, int64_t length, int64_t at) noexcept
