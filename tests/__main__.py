@@ -54,6 +54,7 @@ SAME_IN_PURE_PYTHON = (
 """Slow tests of code that has no compiled version."""
 PURE_TESTS = (
     *("-n", "3", *BY_FILE, "--hypothesis-profile=half", "tests/differential", "tests/unit"),
+    "tests/modules/json/test_documents.py::test_no_path_breaks_a_write",
     *(f"--ignore={path}" for path in SAME_IN_PURE_PYTHON),
 )
 BACKGROUND = ("nice", "-n", "5")
