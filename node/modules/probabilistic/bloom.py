@@ -48,9 +48,8 @@ class Shape(NamedTuple):
 
     @classmethod
     def of(cls, layer: loops.Layer) -> Self:
-        return cls(
-            layer.size, layer.bits, layer.count, layer.error, layer.hashes, layer.capacity, layer.exponent
-        )
+        bits = 8 * layer.size - layer.spare_bits
+        return cls(layer.size, bits, layer.count, layer.error, layer.hashes, layer.capacity, layer.exponent)
 
     @classmethod
     def planned(cls, capacity: int, error: float, options: int) -> Self:
@@ -66,7 +65,7 @@ class Shape(NamedTuple):
     def checked(self) -> Self:
         require(0 < self.error < 1 and 0 < self.hashes < MAX_HALVINGS, "the error rate")
         require(0 < self.capacity <= INT64_MAX, "the capacity")
-        require(self.exponent < 64 and self.bits <= 8 * self.size, "the number of bits")
+        require(self.exponent < 64 and (self.exponent or 8 * self.size - self.bits < 64), "the number of bits")
         require(0 < (1 << self.exponent if self.exponent else self.bits) <= 8 * self.size, "the size")
         require(self.items < MAX_COUNT, "the number of items")
         return self
@@ -98,7 +97,7 @@ class Header(NamedTuple):
         return sum(shape.size for shape in self.shapes)
 
     def build(self) -> BloomFilter:
-        return BloomFilter(tuple(loops.Layer(*shape) for shape in self.shapes), self.options, self.expansion)
+        return BloomFilter([loops.Layer(*shape) for shape in self.shapes], self.options, self.expansion)
 
 
 @data_type("MBbloom--", version=4, also_loads=(2, 3))
@@ -106,6 +105,14 @@ class BloomFilter(loops.Bloom, Filter):
     __slots__ = ()
 
     load_command = b"BF.LOADCHUNK"
+
+    @property
+    def layers(self) -> list[loops.Layer]:
+        """From the oldest on."""
+        layers = [self.newest]
+        while (older := layers[-1].older) is not None:
+            layers.append(older)
+        return layers[::-1]
 
     def blocks(self) -> Sequence[loops.Block]:
         return self.layers
@@ -120,14 +127,13 @@ class BloomFilter(loops.Bloom, Filter):
 
     def next_shape(self) -> Shape | None:
         """Return the layer that a full filter needs, or None if there can be no such layer."""
-        last = self.layers[-1]
-        capacity, error = last.capacity * self.expansion, last.error * TIGHTENING
+        capacity, error = self.newest.capacity * self.expansion, self.newest.error * TIGHTENING
         if not capacity or not error or len(self.layers) + 1 >= MAX_HALVINGS:
             return None
         return Shape.planned(capacity, error, self.options)
 
     def copied(self) -> Self:
-        layers = tuple(filled_from(loops.Layer(*Shape.of(layer)), layer) for layer in self.layers)
+        layers = [filled_from(loops.Layer(*Shape.of(layer)), layer) for layer in self.layers]
         return type(self)(layers, self.options, self.expansion)
 
     def header(self) -> bytes:
@@ -139,7 +145,7 @@ class BloomFilter(loops.Bloom, Filter):
         yield from (self.items, len(self.layers), self.options, self.expansion)
         for layer in self.layers:
             yield from (layer.capacity, layer.error, layer.hashes, _bits_per_item(layer.error))
-            yield from (layer.bits, layer.exponent, as_item(layer), layer.count)
+            yield from (Shape.of(layer).bits, layer.exponent, as_item(layer), layer.count)
 
     @classmethod
     def load(cls, items: Items) -> Loading[Self]:
@@ -152,7 +158,7 @@ class BloomFilter(loops.Bloom, Filter):
         for _ in range(count):
             layers.append((yield from _load_layer(items)))  # noqa: PERF401 (a comprehension cannot yield)
         Header([*map(Shape.of, layers)], options, expansion).checked(total)
-        return cls(tuple(layers), options, expansion)
+        return cls(layers, options, expansion)
 
 
 def _load_layer(items: Items) -> Loading[loops.Layer]:

@@ -101,7 +101,7 @@ def add(call: Call, key: bytes, item: bytes) -> Reply:
             raise reply
         return reply
     if outcome == ADDED:
-        call.db.changed(key, "bf.add")
+        call.db.changed_in_place(key, "bf.add")
         return True
     return False
 
@@ -181,7 +181,7 @@ def _grow(call: Call, key: bytes, bloom: BloomFilter) -> CommandError | None:
         return CommandError(CANNOT_GROW)
     error = refusal(call, shape.size, MAX_FILTER_BYTES, CANNOT_GROW, bloom.size)
     if error is None:
-        bloom.layers += (loops.Layer(*shape),)
+        bloom.append(loops.Layer(*shape))
         call.db.changed(key, None)
     return error
 
@@ -231,9 +231,9 @@ def debug(call: Call, key: bytes) -> Reply:
     bloom = _existing(call, key)
     width = 64 if bloom.options & loops.LONG_HASHES else 32
     lines = (
-        f"bytes:{layer.size} bits:{layer.bits or 1 << layer.exponent} hashes:{layer.hashes} "
-        f"hashwidth:{width} capacity:{layer.capacity} size:{layer.count} ratio:{layer.error:g}"
-        for layer in bloom.layers
+        f"bytes:{layer.size} bits:{layer.bits} hashes:{layer.hashes} "
+        f"hashwidth:{width} capacity:{layer.capacity} size:{layer.items} ratio:{layer.error:g}"
+        for layer in map(Shape.of, bloom.layers)
     )
     return [b"size:%d" % bloom.items, *map(str.encode, lines)]
 

@@ -76,7 +76,7 @@ def incrby(call: Call, key: bytes, *pairs: bytes) -> Reply:
     sketch = _existing(call.db.change_as(key, CountMinSketch))
     amounts = list(map(_amount, pairs[1::2]))
     counts = list(map(sketch.add, pairs[::2], amounts))
-    call.db.changed(key, "cms.incrby", len(counts))
+    call.db.changed_in_place(key, "cms.incrby")
     return [count if count < UINT32_MAX else CommandError("CMS: INCRBY overflow") for count in counts]
 
 

@@ -111,8 +111,8 @@ _declare("BF.ADD", 3, FAST_WRITE, ONE, "Adds an item to a Bloom filter, which it
 _declare("BF.MADD", -3, WRITE, PER_ITEM, "Adds items to a Bloom filter, which it creates if needed.", ITEMS)
 _declare("BF.INSERT", -4, WRITE, PER_ITEM, "Adds items to a Bloom filter, with options for creating it.",
          _option("CAPACITY"), _option("ERROR", "double"), EXPANSION, NOCREATE, NONSCALING, LISTED_ITEMS)
-_declare("BF.EXISTS", 3, FAST_READ, ONE, "Tells whether a Bloom filter may have an item.", ITEM)
-_declare("BF.MEXISTS", -3, FAST_READ, PER_ITEM, "Tells which items a Bloom filter may have.", ITEMS)
+_declare("BF.EXISTS", 3, FAST_READ, ONE, "Returns whether a Bloom filter may have an item.", ITEM)
+_declare("BF.MEXISTS", -3, FAST_READ, PER_ITEM, "Returns which items a Bloom filter may have.", ITEMS)
 _declare("BF.CARD", 2, FAST_READ, ONE, "Returns how many items a Bloom filter has taken as new.")
 _declare("BF.INFO", -2, FAST_READ, ONE, "Describes a Bloom filter.", FIELD)
 _declare("BF.DEBUG", 2, FAST_READ, ONE, "Describes each layer of a Bloom filter.")
@@ -127,8 +127,8 @@ _declare("CF.INSERT", -4, WRITE, PER_ITEM, "Adds items to a cuckoo filter, with 
          _option("CAPACITY"), NOCREATE, LISTED_ITEMS)
 _declare("CF.INSERTNX", -4, WRITE, PER_ITEM, "Adds the items that a cuckoo filter does not have.",
          _option("CAPACITY"), NOCREATE, LISTED_ITEMS)
-_declare("CF.EXISTS", 3, FAST_READ, ONE, "Tells whether a cuckoo filter may have an item.", ITEM)
-_declare("CF.MEXISTS", -3, FAST_READ, PER_ITEM, "Tells which items a cuckoo filter may have.", ITEMS)
+_declare("CF.EXISTS", 3, FAST_READ, ONE, "Returns whether a cuckoo filter may have an item.", ITEM)
+_declare("CF.MEXISTS", -3, FAST_READ, PER_ITEM, "Returns which items a cuckoo filter may have.", ITEMS)
 _declare("CF.COUNT", 3, FAST_READ, ONE, "Estimates how often a cuckoo filter has an item.", ITEM)
 _declare("CF.DEL", 3, Flag.WRITE, "O(1), or O(N) for N buckets if it compacts the filter",
          "Removes one occurrence of an item from a cuckoo filter.", ITEM)
@@ -152,7 +152,7 @@ _declare("TOPK.RESERVE", -3, WRITE, "O(K)", "Creates an empty top-k sketch.",
 _declare("TOPK.ADD", -3, WRITE, "O(N*K) for N items", "Counts items in a top-k sketch.", ITEMS)
 _declare("TOPK.INCRBY", -4, WRITE, "O(N*K) for N items, plus their increments",
          "Raises the counts of items in a top-k sketch.", INCREMENTS)
-_declare("TOPK.QUERY", -3, READ, "O(N*K) for N items", "Tells which items are among the top k.", ITEMS)
+_declare("TOPK.QUERY", -3, READ, "O(N*K) for N items", "Returns which items are among the top k.", ITEMS)
 _declare("TOPK.COUNT", -3, READ, "O(N*K) for N items", "Estimates the counts in a top-k sketch.", ITEMS)
 _declare("TOPK.LIST", -2, READ, "O(K log K)", "Returns the top k items.", token("WITHCOUNT", optional=True))
 _declare("TOPK.INFO", 2, FAST_READ, ONE, "Describes a top-k sketch.")

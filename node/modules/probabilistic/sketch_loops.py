@@ -159,67 +159,88 @@ class Block:
             page[at + place] = word >> 8 * place & 255
 
 
-def _memory_of(blocks: tuple[Block, ...]) -> int:
-    total = _VALUE_OVERHEAD
-    for block in blocks:
-        total += block._memory_bytes()
-    return total
-
-
 # --- Bloom filters -------------------------------------------------------------------------------------
 
 
 class Layer(Block):
-    """A Bloom filter of a fixed size. An old one uses 2 ** `exponent` bits, and may state 0 `bits`."""
+    """A Bloom filter of a fixed size. An old one may leave `spare_bits`, or use only 2 ** `exponent` bits."""
 
-    __slots__ = ("bits", "capacity", "count", "error", "exponent", "hashes")
+    __slots__ = ("capacity", "count", "error", "exponent", "hashes", "older", "spare_bits")
 
     def __init__(
         self, size: int, bits: int, count: int, error: float, hashes: int, capacity: int, exponent: int
     ) -> None:
         Block.__init__(self, size)
-        self.bits, self.count, self.error = bits, count, error
+        self.spare_bits, self.count, self.error = 0 if exponent else 8 * size - bits, count, error
         self.hashes, self.capacity, self.exponent = hashes, capacity, exponent
+        self.older: Layer | None = None
 
-    def _visit(self, hashed: int, step: int, sets: bool) -> bool:
-        """Return whether an item's bits are all set. With `sets`, set them."""
-        bits = 1
-        bits = bits << self.exponent if self.exponent else self.bits
+    def _modulus(self) -> int:
+        one = 1
+        return one << self.exponent if self.exponent else 8 * self.size - self.spare_bits
+
+    def _has(self, hashed: int, step: int, stops_early: bool) -> bool:
+        """Without `stops_early`, the processor fetches all of the item's bytes at once."""
+        modulus, found = self._modulus(), 1
         for _ in range(self.hashes):
-            bit = hashed % bits
-            byte = self._byte(bit >> 3)
-            if sets:
-                self._set_byte(bit >> 3, byte | 1 << (bit & 7))
-            elif not byte >> (bit & 7) & 1:
-                return False
+            bit = hashed % modulus
+            found &= self._byte(bit >> 3) >> (bit & 7)
+            if stops_early and not found:
+                break
             hashed = hashed + step & _UINT64_MAX
-        return True
+        return found == 1
+
+    def _set(self, hashed: int, step: int) -> None:
+        modulus = self._modulus()
+        for _ in range(self.hashes):
+            bit = hashed % modulus
+            self._set_byte(bit >> 3, self._byte(bit >> 3) | 1 << (bit & 7))
+            hashed = hashed + step & _UINT64_MAX
+        self.count += 1
+
+
+def _any_has(layer: Layer | None, hashed: int, step: int) -> bool:
+    while layer is not None and not layer._has(hashed, step, True):
+        layer = layer.older
+    return layer is not None
 
 
 class Bloom:
-    """A scalable Bloom filter (Almeida et al., 2007). New items go to the last layer."""
+    """A scalable Bloom filter (Almeida et al., 2007). New items go to the newest layer.
 
-    __slots__ = ("expansion", "layers", "options")
+    The layers are linked, because a list would make a filter of the default size a tenth larger.
+    """
 
-    def __init__(self, layers: tuple[Layer, ...], options: int, expansion: int) -> None:
-        self.layers, self.options, self.expansion = layers, options, expansion
+    __slots__ = ("expansion", "newest", "options")
+
+    def __init__(self, layers: list[Layer], options: int, expansion: int) -> None:
+        self.newest, self.options, self.expansion = layers[0], options, expansion
+        for layer in layers[1:]:
+            self.append(layer)
+
+    def append(self, layer: Layer) -> None:
+        layer.older, self.newest = self.newest, layer
 
     def memory_bytes(self) -> int:
-        return _memory_of(self.layers)
+        layer = self.newest
+        total = _VALUE_OVERHEAD + layer._memory_bytes()
+        while layer.older is not None:
+            layer = layer.older
+            total += layer._memory_bytes()
+        return total
 
     def contains(self, item: bytes) -> bool:
         hashed = self._hash(item)
-        return self._has(hashed, self._step(item, hashed))
+        return _any_has(self.newest, hashed, self._step(item, hashed))
 
     def add(self, item: bytes) -> int:
         hashed = self._hash(item)
-        step, layer = self._step(item, hashed), self.layers[-1]
-        if self._has(hashed, step):
+        step, layer = self._step(item, hashed), self.newest
+        if layer._has(hashed, step, False) or _any_has(layer.older, hashed, step):
             return _PRESENT
         if layer.count >= layer.capacity:
             return _FULL
-        layer._visit(hashed, step, True)
-        layer.count += 1
+        layer._set(hashed, step)
         return _ADDED
 
     def _hash(self, item: bytes) -> int:
@@ -228,13 +249,6 @@ class Bloom:
 
     def _step(self, item: bytes, hashed: int) -> int:
         return _murmur_64(item, hashed) if self.options & _LONG_HASHES else _murmur_32(item, hashed)
-
-    def _has(self, hashed: int, step: int) -> bool:
-        for index in range(len(self.layers) - 1, -1, -1):
-            layer = self.layers[index]
-            if layer._visit(hashed, step, False):
-                return True
-        return False
 
 
 # --- cuckoo filters ------------------------------------------------------------------------------------
@@ -309,7 +323,10 @@ class Cuckoo:
         self.max_iterations, self.expansion = max_iterations, expansion
 
     def memory_bytes(self) -> int:
-        return _memory_of(self.tables)
+        total = _VALUE_OVERHEAD
+        for table in self.tables:
+            total += table._memory_bytes()
+        return total
 
     def count(self, item: bytes) -> int:
         bucket, count = _murmur_64(item, 0), 0

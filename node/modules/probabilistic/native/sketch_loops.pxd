@@ -50,7 +50,7 @@ cdef class Block:
     cdef inline int _byte(self, Py_ssize_t at) except -1
 
     @cython.final
-    cdef inline void _set_byte(self, Py_ssize_t at, uint8_t byte) except *
+    cdef inline int _set_byte(self, Py_ssize_t at, uint8_t byte) except -1
 
     @cython.locals(page=bytearray, at=Py_ssize_t, word=uint64_t, place=int, byte=uint64_t)
     cpdef uint64_t word(self, Py_ssize_t index) except? 0xFFFFFFFFFF
@@ -59,23 +59,33 @@ cdef class Block:
     cpdef int set_word(self, Py_ssize_t index, uint64_t word) except -1
 
 
-@cython.locals(total=Py_ssize_t, block=Block)
-cdef Py_ssize_t _memory_of(tuple blocks) except -1
-
-
 @cython.final
 cdef class Layer(Block):
-    cdef readonly uint64_t bits, capacity, count
+    cdef readonly uint64_t capacity, count
     cdef readonly double error
-    cdef readonly int hashes, exponent
+    cdef readonly int hashes
+    cdef readonly uint8_t exponent, spare_bits
+    cdef public Layer older
 
-    @cython.locals(bits=uint64_t, bit=uint64_t, byte=int, _=int)
-    cdef bint _visit(self, uint64_t hashed, uint64_t step, bint sets) except -1
+    @cython.locals(one=uint64_t)
+    cdef uint64_t _modulus(self) noexcept
+
+    @cython.locals(modulus=uint64_t, bit=uint64_t, found=int, _=int)
+    cdef bint _has(self, uint64_t hashed, uint64_t step, bint stops_early) except -1
+
+    @cython.locals(modulus=uint64_t, bit=uint64_t, _=int)
+    cdef int _set(self, uint64_t hashed, uint64_t step) except -1
+
+
+cdef bint _any_has(Layer layer, uint64_t hashed, uint64_t step) except -1
 
 
 cdef class Bloom:
-    cdef public tuple layers
+    cdef readonly Layer newest
     cdef readonly uint32_t options, expansion
+
+    @cython.locals(layer=Layer, total=Py_ssize_t)
+    cpdef Py_ssize_t memory_bytes(self) except -1
 
     @cython.locals(hashed=uint64_t)
     cpdef bint contains(self, bytes item) except -1
@@ -86,9 +96,6 @@ cdef class Bloom:
     @cython.locals(is_long=bint)
     cdef uint64_t _hash(self, bytes item) except? 0
     cdef uint64_t _step(self, bytes item, uint64_t hashed) except? 0
-
-    @cython.locals(index=Py_ssize_t, layer=Layer)
-    cdef bint _has(self, uint64_t hashed, uint64_t step) except -1
 
 
 cdef uint64_t _other_bucket(uint64_t bucket, int fingerprint) noexcept
@@ -123,6 +130,9 @@ cdef class Cuckoo:
     cdef public tuple tables
     cdef readonly int64_t items, deletes
     cdef readonly int max_iterations, expansion
+
+    @cython.locals(table=Table, total=Py_ssize_t)
+    cpdef Py_ssize_t memory_bytes(self) except -1
 
     @cython.locals(bucket=uint64_t, fingerprint=int, count=int, table=Table)
     cpdef int count(self, bytes item) except -1
