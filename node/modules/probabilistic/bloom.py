@@ -65,7 +65,9 @@ class Shape(NamedTuple):
     def checked(self) -> Self:
         require(0 < self.error < 1 and 0 < self.hashes < MAX_HALVINGS, "the error rate")
         require(0 < self.capacity <= INT64_MAX, "the capacity")
-        require(self.exponent < 64 and (self.exponent or 8 * self.size - self.bits < 64), "the number of bits")
+        require(
+            self.exponent < 64 and (self.exponent or 8 * self.size - self.bits < 64), "the number of bits"
+        )
         require(0 < (1 << self.exponent if self.exponent else self.bits) <= 8 * self.size, "the size")
         require(self.items < MAX_COUNT, "the number of items")
         return self

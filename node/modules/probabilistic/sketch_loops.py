@@ -3,7 +3,8 @@
 
 Every step matches Redis's, because a sketch that moves between the servers must find its items again.
 
-Only the hashes use C pointers. All other accesses are checked, also in the compiled module.
+In the compiled module, `data` is a C pointer. Only the hashes and `Layer` use one, and a layer checks its size
+when it is created. All other accesses are checked.
 """
 
 import math
@@ -81,14 +82,15 @@ class Block:
         return [*self._pages, self._last]
 
     def take(self, pages: list[bytearray]) -> None:
-        """Replace the contents. All pages but the last must be full."""
-        if sum(map(len, pages)) != self.size:
+        """Replace the contents."""
+        if list(map(len, pages)) != list(map(len, self.pages())):
             raise ValueError("a string has the wrong size")
         self._last = pages[-1]
         if self._pages:
             self._pages, self._owned = pages[:-1], bytearray(b"\1") * len(self._pages)
 
     def copy_from(self, other: "Block") -> None:
+        assert other.size == self.size
         self._last = other._last[:]
         if other._pages:
             self._pages = other._pages[:]
@@ -174,17 +176,22 @@ class Layer(Block):
         self.spare_bits, self.count, self.error = 0 if exponent else 8 * size - bits, count, error
         self.hashes, self.capacity, self.exponent = hashes, capacity, exponent
         self.older: Layer | None = None
+        if not 0 < self._modulus() <= 8 * size:
+            raise ValueError("the number of bits is out of range")
 
     def _modulus(self) -> int:
         one = 1
         return one << self.exponent if self.exponent else 8 * self.size - self.spare_bits
 
     def _has(self, hashed: int, step: int, stops_early: bool) -> bool:
-        """Without `stops_early`, the processor fetches all of the item's bytes at once."""
-        modulus, found = self._modulus(), 1
+        """Without `stops_early`, the processor fetches all bytes at once, if the loop is this short."""
+        modulus, found, pages, last = self._modulus(), 1, self._pages, self._last
         for _ in range(self.hashes):
             bit = hashed % modulus
-            found &= self._byte(bit >> 3) >> (bit & 7)
+            index = bit >> 3 >> _PAGE_SHIFT
+            page = pages[index] if index < len(pages) else last
+            data = page
+            found &= data[bit >> 3 & _IN_PAGE] >> (bit & 7)
             if stops_early and not found:
                 break
             hashed = hashed + step & _UINT64_MAX
@@ -194,7 +201,9 @@ class Layer(Block):
         modulus = self._modulus()
         for _ in range(self.hashes):
             bit = hashed % modulus
-            self._set_byte(bit >> 3, self._byte(bit >> 3) | 1 << (bit & 7))
+            page = self._own_page(bit >> 3)
+            data = page
+            data[bit >> 3 & _IN_PAGE] |= 1 << (bit & 7)
             hashed = hashed + step & _UINT64_MAX
         self.count += 1
 

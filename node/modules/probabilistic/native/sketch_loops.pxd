@@ -5,6 +5,7 @@ from libc cimport math
 from libc.stdint cimport int64_t, uint8_t, uint32_t, uint64_t
 
 ctypedef const uint8_t* Input
+ctypedef uint8_t* Output
 
 cdef Py_ssize_t _PAGE_SHIFT, _IN_PAGE, _BLOCK_OVERHEAD, _VALUE_OVERHEAD, _NAME_OVERHEAD
 cdef bytearray _ZEROS
@@ -70,10 +71,13 @@ cdef class Layer(Block):
     @cython.locals(one=uint64_t)
     cdef uint64_t _modulus(self) noexcept
 
-    @cython.locals(modulus=uint64_t, bit=uint64_t, found=int, _=int)
+    @cython.locals(
+        modulus=uint64_t, bit=uint64_t, found=int, pages=list, last=bytearray, index=Py_ssize_t,
+        page=bytearray, data=Input, _=int,
+    )
     cdef bint _has(self, uint64_t hashed, uint64_t step, bint stops_early) except -1
 
-    @cython.locals(modulus=uint64_t, bit=uint64_t, _=int)
+    @cython.locals(modulus=uint64_t, bit=uint64_t, page=bytearray, data=Output, _=int)
     cdef int _set(self, uint64_t hashed, uint64_t step) except -1
 
 
