@@ -3,8 +3,8 @@
 
 Every step matches Redis's, because a sketch that moves between the servers must find its items again.
 
-In the compiled module, `data` is a C pointer. Only the hashes and `Layer` use one, and a layer checks its size
-when it is created. All other accesses are checked.
+In the compiled module, `data` is a C pointer. Only the hashes and `Layer` use one, and a layer checks its
+size when it is created. All other accesses are checked.
 """
 
 import math

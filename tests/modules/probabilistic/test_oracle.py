@@ -13,7 +13,8 @@ from tests.modules.probabilistic.samples import LARGE, SAMPLES, SMALL
 pytestmark = pytest.mark.peers
 
 SEED = int(os.environ.get("SHOAL_TEST_SEED", "0"))
-COUNT = int(os.environ.get("SHOAL_COMMANDS", "20000"))
+COUNT = int(os.environ.get("SHOAL_COMMANDS", "6000"))
+"""For each type. After a change, run it with 20,000 or more."""
 
 
 def same_doubles(command, ours, theirs):

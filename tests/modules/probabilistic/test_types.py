@@ -22,6 +22,7 @@ from tests.modules.probabilistic.samples import LARGE, SAMPLES, SMALL
 
 SEED = int(os.environ.get("SHOAL_TEST_SEED", "0"))
 MUTATIONS = int(os.environ.get("SHOAL_MUTATIONS", "150"))
+"""After a change to a loader, run it with 3,000 or more."""
 
 CREATE_AND_WRITE = """
 local last = 2 + ARGV[1]
