@@ -16,7 +16,7 @@ import os
 import subprocess
 import sys
 import threading
-from collections import defaultdict
+from collections import Counter, defaultdict
 from collections.abc import Callable, Sequence
 from contextlib import ExitStack
 from dataclasses import dataclass
@@ -101,23 +101,25 @@ class Run:
                 break
         raise AssertionError(f"{self.name}: waited in vain until {what}\n{''.join(self.other_output[-40:])}")
 
-    def wait_for_progress(self, since: int) -> None:
-        """Wait until jobs after number `since` have been acknowledged, run and, in Celery, answered."""
-        self.wait(lambda: self.latest("queued") >= since + JOBS_BETWEEN_KILLS, "jobs are acknowledged")
+    def wait_for_progress(self, before: Counter[str]) -> None:
+        """Wait until more jobs have been acknowledged, run and, in Celery, answered. A worker may lag."""
+        wanted = Counter(queued=JOBS_BETWEEN_KILLS)
         if self._worker is not None:
-            self.wait(lambda: self.latest("done") > since + 1, "the worker runs new jobs")
+            wanted["done"] = JOBS_BETWEEN_KILLS // 2
         if self.name == "Celery":
-            self.wait(lambda: self.latest("result") > since + 1, "a new result arrives")
+            wanted["result"] = 2
+        self.wait(lambda: self.counts - before >= wanted, f"it reports {dict(wanted)}")
 
-    def latest(self, event: str) -> int:
-        return max(self.events[event].copy(), default=0)
+    @property
+    def counts(self) -> Counter[str]:
+        return Counter({event: len(numbers) for event, numbers in self.events.copy().items()})
 
     def stop_producing(self) -> None:
         assert self._producer.stdin is not None
         self._producer.stdin.close()
         assert self._producer.wait(DEADLINE_SECONDS) == 0, "".join(self.other_output[-40:])
         self._readers[self._producer].join()
-        self._environment["LAST_JOB"] = str(self.latest("queued"))
+        self._environment["LAST_JOB"] = str(max(self.events["queued"]))
         self._start("finish")
 
     def wait_until_finished(self) -> None:
@@ -143,13 +145,13 @@ def run_trial(names: Sequence[str], kills: int, pause_seconds: float) -> list[Ru
     with shoal.SingleShard(durable=True, password=PASSWORD, config=config) as shard, ExitStack() as stack:
         runs = [Run(name, shard, stack, pause_seconds) for name in names]
         for run in runs:
-            run.wait_for_progress(0)
+            run.wait_for_progress(Counter())
         for number in range(1, kills + 1):
             victim = shard.primary
             print(f"kill {number} of {kills}: {victim}", file=sys.stderr)
             shard.kill(victim)
-            for run, since in [(run, run.latest("queued")) for run in runs]:
-                run.wait_for_progress(since)
+            for run, before in [(run, run.counts) for run in runs]:
+                run.wait_for_progress(before)
             assert shard.primary is not victim
             shard.restart(victim)
             shard.wait_ok(DEADLINE_SECONDS)
