@@ -63,6 +63,7 @@ class Race:
         seconds, replies = [], []
         for server in self.servers:
             with connected(server.port) as connection:
+                send_all(connection, commands[-1:])  # the first query of a node imports its code
                 reader, before, found = hiredis.Reader(), cpu_seconds(server.pid), []
                 for command in commands:
                     connection.sendall(hiredis.pack_command(tuple(command)))

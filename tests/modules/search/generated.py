@@ -64,22 +64,22 @@ def write_commands(key, document, is_json):
     return [("DEL", key), ("HSET", key, *(word for pair in flat.items() for word in pair))]
 
 
-def make_query(rng, dialect, depth=3, stems=True):
+def make_query(rng, dialect, depth=3):
     """Return the text and the test. The vector of a range is the parameter `q`, at the origin."""
     kind = rng.random() if depth else 1
     if kind < 0.4:
-        parts = [make_query(rng, dialect, depth - 1, stems) for _ in range(rng.randint(2, 3))]
+        parts = [make_query(rng, dialect, depth - 1) for _ in range(rng.randint(2, 3))]
         operator, combine = (" ", all) if kind < 0.2 else ("|", any)
         text = operator.join(f"({text})" for text, _ in parts)
         return text, lambda document: combine(matches(document) for _, matches in parts)
     if kind < 0.5:
-        text, matches = make_query(rng, dialect, depth - 1, stems=False)
+        text, matches = make_query(rng, dialect, depth - 1)
         return f"-({text})", lambda document: not matches(document)
     leaves = [_text, _text, _tags, _range, _circle] + [_special] * (dialect == 2)
-    return rng.choice(leaves)(rng, dialect, stems)
+    return rng.choice(leaves)(rng, dialect)
 
 
-def _text(rng, dialect, stems):
+def _text(rng, dialect):
     scope = rng.choice(["tu", "t", "u"])
     prefix, word, other = "" if scope == "tu" else f"@{scope}:", *rng.sample(WORDS, 2)
 
@@ -90,7 +90,7 @@ def _text(rng, dialect, stems):
         return lambda document: any(accepts(name, each) for name, words in values(document) for each in words)
 
     def is_form(name, each):
-        if not stems or scope == "u":
+        if scope == "u":
             return each == word
         return each in (word, STEMS[word]) or (name == "t" and STEMS[each] == STEMS[word])
 
@@ -127,7 +127,7 @@ def _edits(a, b):
     )
 
 
-def _tags(rng, dialect, stems):
+def _tags(rng, dialect):
     name, patterns = rng.choice("gh"), rng.sample([*TAGS, "re*", "*red", "none"], rng.choice([1, 1, 2, 7]))
     fold = str.lower if name == "g" else str
     text = " | ".join("".join(f"\\{c}" if c in " -." else c for c in pattern) for pattern in patterns)
@@ -138,7 +138,7 @@ def _tags(rng, dialect, stems):
     return f"@{name}:{{{text}}}", matches
 
 
-def _range(rng, dialect, stems):
+def _range(rng, dialect):
     name, (low, high) = rng.choice("nm"), sorted(rng.choices([*NUMBERS, -math.inf, math.inf], k=2))
     open_low, open_high = rng.random() < 0.3, rng.random() < 0.3
 
@@ -151,7 +151,7 @@ def _range(rng, dialect, stems):
     return text, lambda document: any(map(is_inside, document.get(name, ())))
 
 
-def _circle(rng, dialect, stems):
+def _circle(rng, dialect):
     center, kilometers = rng.choice(POINTS), rng.choice([1, 20, 1000, 4000])
 
     def on_sphere(point):
@@ -167,7 +167,7 @@ def _circle(rng, dialect, stems):
     return text, lambda document: any(map(is_inside, document.get("p", ())))
 
 
-def _special(rng, dialect, stems):
+def _special(rng, dialect):
     kind, number = rng.randrange(3), rng.choice(NUMBERS)
     if kind == 0:
         return "ismissing(@g)", lambda document: "g" not in document

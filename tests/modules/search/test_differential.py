@@ -61,6 +61,7 @@ ORACLE_FAULTS = re.compile(
     r"""
     " # A phrase can span two fields.
     | -\(.*@[tuv]: # The negation of a word in one field, or of a vector range, is wrong for some documents.
+    | -\(.*(run|world) # It does not stem after a minus. Redis 8 does.
     | \|.*\|\(\( # Its grammar refuses some unions of words with a group that has fields.
     | \|[^@]*\|\(@
     """,
@@ -193,7 +194,7 @@ FT.SEARCH i * LANGUAGE x
 FT.SEARCH i * SCORER foo
 FT.SEARCH i
 FT.SEARCH zz *
-FT.EXPLAIN i "foo bar|baz qux -x y ~z w"
+FT.EXPLAIN i "foo bar|baz qux -x y ~z w" VERBATIM
 FT.EXPLAIN i '@t:running|%foo% -"x y" @g:{b|c*} @n:[(1 inf] @p:[1 2 3 km]' DIALECT 2
 FT.EXPLAINCLI i "@g:{x}=>[KNN 2 @w $q EF_RUNTIME 5 AS d]" DIALECT 2 PARAMS 2 q v:1,2
 FT.TAGVALS i g

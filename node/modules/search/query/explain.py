@@ -39,9 +39,9 @@ def _lines(node: nodes.Node, language: bytes | None) -> list[bytes]:
             head = b"INTERSECT {" if isinstance(node, nodes.And) else b"UNION {"
             return _block(head, (line for child in children for line in explain(child, language)))
         case nodes.Not(child):
-            return _block(b"NOT{", explain(child, None))
+            return _block(b"NOT{", explain(child, language))
         case nodes.Maybe(child):
-            return _block(b"OPTIONAL{", explain(child, None))
+            return _block(b"OPTIONAL{", explain(child, language))
         case nodes.Word(text, fields):
             if language is None or to_number(text) is not None:
                 return [_scope(fields) + text]

@@ -70,7 +70,6 @@ def _check_setting(node: nodes.Similar, algorithm: bytes, name: bytes, text: byt
 class Planner:
     def __init__(self, index: SearchIndex, options: Options, scorer: Scorer, check: steps.Check) -> None:
         self._index, self._options, self._scorer, self._check = index, options, scorer, check
-        self._is_verbatim = options.is_verbatim
         self.distances: dict[bytes, Neighbors] = {}
         """What each VECTOR_RANGE with an alias has found."""
 
@@ -109,21 +108,14 @@ class Planner:
             lists[0].postings, [term for each in lists for term in each.terms], lists[0].field_bits
         )
 
-    def _plan_verbatim(self, node: nodes.Node) -> Step:
-        """As in Redis, the words after `-` and `~` are not stemmed."""
-        was_verbatim, self._is_verbatim = self._is_verbatim, True
-        step = self.plan(node)
-        self._is_verbatim = was_verbatim
-        return step
-
     def _not(self, node: nodes.Not) -> Step:
-        child = self._plan_verbatim(node.child)
+        child = self.plan(node.child)
         return steps.Predicate(
             len(self._index.ids), self._index.all_ids, lambda ids: ~child.test(ids)[0], 0.0
         )
 
     def _maybe(self, node: nodes.Maybe) -> Step:
-        child = self._plan_verbatim(node.child)
+        child = self.plan(node.child)
 
         def scores(ids: Ids) -> Scores:
             mask, found = child.test(ids)
@@ -143,7 +135,7 @@ class Planner:
     def _terms_of(self, node: nodes.Word | nodes.Pattern, fields: Sequence[TextField]) -> list[bytes]:
         if isinstance(node, nodes.Pattern):
             return matching_terms(node, lowered(node.text), self._index.text.postings, self._check)
-        if self._is_verbatim or not node.text:
+        if self._options.is_verbatim or not node.text:
             return [node.text]
         if not any(field.is_stemmed for field in fields):
             return [node.text]
