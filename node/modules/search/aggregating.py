@@ -49,8 +49,8 @@ class Aggregation(Request):
         ids = matches.ids[positions]
         keys = list(map(index.keys.__getitem__, ids.tolist()))
         rows: list[Row] = [{} for _ in keys]
-        for name in self.distance_names:
-            self._fill(rows, name, matches.distances_of(name, ids))
+        for name, column in matches.distances.items():
+            self._fill(rows, name, column[positions].tolist())
         if self.options.adds_scores:
             self._fill(
                 rows, b"__score", np.broadcast_to(matches.scores, total)[positions].astype(float).tolist()

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from functools import lru_cache
 from typing import Any, Protocol, TypeAlias
 
 from shoal.node.modules.json import api as json
@@ -77,7 +76,6 @@ class HashDocument:
         return list(self._hash.flattened())
 
 
-@lru_cache(maxsize=4096)
 def json_path(text: bytes) -> json.Path | None:
     """Return None for an invalid path."""
     try:

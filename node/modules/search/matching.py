@@ -10,7 +10,7 @@ import numpy as np
 from shoal.node.modules.search.catalog import Catalog
 from shoal.node.modules.search.declarations import DEFAULT_DIALECT, MAX_TIMEOUT, TIMEOUT
 from shoal.node.modules.search.definition import Definition
-from shoal.node.modules.search.index.matrix import Neighbors
+from shoal.node.modules.search.index.matrix import Neighbors, Vector
 from shoal.node.modules.search.index.parts import NO_IDS, Ids, Mask
 from shoal.node.modules.search.index.search_index import SearchIndex
 from shoal.node.modules.search.options import Options
@@ -77,12 +77,8 @@ class Matches:
     index: SearchIndex
     ids: Ids
     scores: Scores
-    distances: dict[bytes, Neighbors]
-    """By the name of each vector search, the documents that it has found."""
-
-    def distances_of(self, name: bytes, ids: Ids) -> list[float | None]:
-        found, distances = self.distances.get(name) or (NO_IDS, NO_IDS)
-        return list(map(dict(zip(found.tolist(), distances.tolist(), strict=True)).get, ids.tolist()))
+    distances: dict[bytes, Vector]
+    """For each vector search, the distance of each match, or NaN if that search has not found it."""
 
 
 def find_matches(call: Call, request: Request, options: Options, needs_scores: bool) -> Matches:
@@ -98,14 +94,25 @@ def find_matches(call: Call, request: Request, options: Options, needs_scores: b
         given = steps.Given(np.fromiter(named, np.int64), 0.0)
         step = given if step is None else steps.Intersection([step, given], request.check)
     if nearest is not None:
-        ids, _ = planner.distances[request.distance_names[-1]] = _nearest(request, index, step, accept)
+        ids, nearness = _nearest(request, index, step, accept)
         scores = step.test(ids)[1] if step is not None and needs_scores else 0.0
     else:
         ids, scores = (step or steps.NOTHING).find()
         if accept is not None:
             mask = accept(ids)
             ids, scores = ids[mask], steps.picked(scores, mask)
-    return Matches(index, ids, scorer.final(ids, scores), planner.distances)
+    distances = {}
+    for name in request.distance_names:
+        is_knn = nearest is not None and name == nearest.alias
+        distances[name] = nearness if is_knn else _distances_of(ids, planner.distances.get(name))
+    return Matches(index, ids, scorer.final(ids, scores), distances)
+
+
+def _distances_of(ids: Ids, found: Neighbors | None) -> Vector:
+    if found is None or not len(found[0]):
+        return np.full(len(ids), np.nan)
+    mask, places = steps.locate(ids, found[0])
+    return np.where(mask, found[1][places], np.nan)
 
 
 def _nearest(

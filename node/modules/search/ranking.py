@@ -7,13 +7,14 @@ from collections.abc import Sequence
 from typing import Any
 
 import numpy as np
+from numpy.typing import NDArray
 
-from shoal.node.modules.search.index.parts import Ids, Numbers
+from shoal.node.modules.search.index.parts import Ids
 
 _SORTED_WHOLE = 128
 
 
-def first_by_number(numbers: Numbers | None, ages: Ids, count: int) -> Ids:
+def first_by_number(numbers: NDArray[np.floating[Any]] | None, ages: Ids, count: int) -> Ids:
     """Return the positions of the `count` lowest numbers, in order. NaN is last. With None, all are equal."""
     if len(ages) <= max(count, _SORTED_WHOLE):
         return (ages.argsort() if numbers is None else np.lexsort((ages, numbers)))[:count]

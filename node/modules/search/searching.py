@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from functools import lru_cache
+from math import isnan
 from typing import Any, TypeAlias
 
 import numpy as np
@@ -149,7 +150,7 @@ class Search(Request):
             if isinstance(matches.scores, np.ndarray)
             else [float(matches.scores)] * count
         )
-        distances = {name: matches.distances_of(name, ids) for name in self.distance_names}
+        distances = {name: column[positions].tolist() for name, column in matches.distances.items()}
         nearness = distances[self.distance_names[-1]] if self.nearest else [None] * count
         payloads, contents = self._contents(call, keys, distances, skipped)
         rows = zip(
@@ -165,12 +166,7 @@ class Search(Request):
             positions = first_by_number(-scores if isinstance(scores, np.ndarray) else None, ages, count)
             return positions, [None] * len(positions)
         if name in index.numbers or name in self.distance_names:
-            is_field = name in index.numbers
-            numbers = (
-                index.numbers[name].firsts[ids]
-                if is_field
-                else np.array(matches.distances_of(name, ids), float)
-            )
+            numbers = index.numbers[name].firsts[ids] if name in index.numbers else matches.distances[name]
             positions = first_by_number(-numbers if self.options.is_descending else numbers, ages, count)
             return positions, [number if number == number else None for number in numbers[positions].tolist()]
         if name in index.sort_values:
@@ -190,7 +186,7 @@ class Search(Request):
         return values
 
     def _contents(
-        self, call: Call, keys: list[bytes], distances: dict[bytes, list[float | None]], skipped: int
+        self, call: Call, keys: list[bytes], distances: dict[bytes, list[float]], skipped: int
     ) -> tuple[list[bytes | None], list[list[bytes] | None]]:
         """Read the payloads and contents of all but the first keys."""
         options, definition = self.options, self.definition
@@ -200,14 +196,15 @@ class Search(Request):
             return payloads, contents
         returned, as_array = self._returned(distances), self.dialect >= 3
         db, is_json, is_whole = call.db, definition.is_json, options.returned is None
+        needs_documents = is_whole or bool(returned) or options.with_payloads
         for number in range(skipped, len(keys)):
             if number % _ROWS_PER_CHECK == _ROWS_PER_CHECK - 1:
                 self.check()
             content = contents[number] = []
             for name, column in distances.items():
-                if (distance := column[number]) is not None:
-                    content += name, rounded(distance)
-            document = read_document(db, keys[number], is_json)
+                if not isnan(column[number]):
+                    content += name, rounded(column[number])
+            document = read_document(db, keys[number], is_json) if needs_documents else None
             if document is None:
                 continue
             for name, path, is_numeric in returned:

@@ -10,6 +10,7 @@ import pytest
 
 from shoal.node.modules.search import ranking
 from shoal.node.modules.search.index import numbers, postings
+from shoal.node.modules.search.query import steps
 from tests.modules.search.generated import create_command, make_document, make_query, write_commands
 from tests.modules.search.support import Searcher, blob
 
@@ -21,6 +22,7 @@ def small_chunks(monkeypatch):
     """So that a hundred documents take the paths of a million."""
     monkeypatch.setattr(postings, "CHUNK_SIZE", 8)
     monkeypatch.setattr(numbers, "CHUNK_SIZE", 8)
+    monkeypatch.setattr(steps, "MAX_UNMERGED", 60)
     monkeypatch.setattr(ranking, "_SORTED_WHOLE", 2)
 
 

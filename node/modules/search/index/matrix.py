@@ -15,6 +15,7 @@ Neighbors: TypeAlias = tuple[Ids, Vector]
 """Labels or ids, and their distances. The nearest comes first."""
 
 _MAX_SPARE_BYTES = 4 << 20
+_FEW_ROWS = 64
 _SCAN_BYTES = 32 << 20
 """How much is scanned between two checks of the timeout."""
 _GATHER_BYTES = 256 << 10
@@ -65,6 +66,8 @@ class Matrix:
 
     def closest(self, query: Vector, count: int, rows: Ids | None, check: Callable[[], None]) -> Neighbors:
         """Return at least the `count` nearest of these rows, or of all. `check` may raise a timeout."""
+        if rows is not None and len(rows) <= _FEW_ROWS:
+            return self.measured(query, rows, check)
         lowest, highest = self._bounds(query, rows, check)
         limit = np.partition(highest, count - 1)[count - 1] if count < len(highest) else np.inf
         near = (~(lowest > limit)).nonzero()[0]  # a bound that has overflowed is NaN
@@ -102,6 +105,8 @@ class Matrix:
     ) -> Vector:
         count = len(self) if rows is None else len(rows)
         step = 1 + (_SCAN_BYTES if rows is None else _GATHER_BYTES) // self.row_bytes
+        if rows is not None and count <= step:
+            return compute(self._vectors.take(rows, 0))
         results = np.empty(count, self._vectors.dtype)
         for start in range(0, count, step):
             if start:

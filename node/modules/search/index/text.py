@@ -152,4 +152,4 @@ class TextIndex:
 
 
 def _size(texts: Sequence[bytes | None]) -> int:
-    return 20 + sum([8 if text is None else 8 + BYTES_OVERHEAD + len(text) for text in texts])
+    return 24 + sum([8 + BYTES_OVERHEAD + len(text) for text in texts if text is not None])

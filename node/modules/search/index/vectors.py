@@ -100,6 +100,8 @@ class VectorIndex:
         """By id: the number of its vectors."""
         self._fingerprints: Ids = np.empty(0, np.int64)
         """By id: a hash of its vectors, so that a write to another field leaves the graph alone."""
+        self._has_several = False
+        """Whether any document has ever had more than one vector."""
         self.memory = 0
 
     def read(self, document: Document) -> list[Vector] | None:
@@ -132,6 +134,7 @@ class VectorIndex:
             for number, vector in enumerate(content or ()):
                 store.add(id_ | number << _ID_BITS, vector)
         self._fingerprints[id_], self._counts[id_] = fingerprint, len(content or ())
+        self._has_several |= len(content or ()) > 1
         node_bytes = 0 if self._graph is None else self._graph.node_bytes
         self.memory = len(self._matrix) * (_ROW_BYTES + self._matrix.row_bytes + node_bytes)
         return True
@@ -161,14 +164,16 @@ class VectorIndex:
             if self._graph is not None and _is_cheaper_in_graph(proposed, eligible):
                 labels = self._graph.candidates(query, proposed)
                 if among is not None:
-                    labels = labels[np.isin(labels & _ID_MASK, among)]
-                found, has_all = matrix.measured(query, matrix.rows_of(labels), check), False
+                    is_eligible = np.zeros(len(self._counts), np.bool_)
+                    is_eligible[among] = True
+                    labels = labels[is_eligible[labels & _ID_MASK]]
+                found, has_all = matrix.measured(query, matrix.rows_of(labels[: 2 * wanted]), check), False
             else:
                 if among is not None and rows is None:
                     rows = matrix.rows_of(self._labels_of(among))
                 found = matrix.closest(query, wanted, rows, check)
                 has_all = len(found[0]) == (len(matrix) if rows is None else len(rows))
-            ids, distances = _by_document(found)
+            ids, distances = _by_document(found) if self._has_several else found
             if accept is not None:
                 mask = accept(ids)
                 ids, distances = ids[mask], distances[mask]
@@ -189,12 +194,14 @@ class VectorIndex:
             proposed *= 4
         else:
             found = matrix.within(query, radius, check)
-        ids, distances = _by_document(found)
+        ids, distances = _by_document(found) if self._has_several else found
         inside = distances <= distances.dtype.type(radius)
         return ids[inside], distances[inside]
 
     def _labels_of(self, ids: Ids) -> Ids:
         counts = self._counts[ids]
+        if not self._has_several:
+            return ids[counts.nonzero()]
         numbers = np.arange(counts.sum()) - (counts.cumsum() - counts).repeat(counts)
         labels: Ids = ids.repeat(counts) | numbers << _ID_BITS
         return labels
@@ -207,8 +214,6 @@ def _is_cheaper_in_graph(candidates: int, rows: int) -> bool:
 def _by_document(found: Neighbors) -> Neighbors:
     """Keep the nearest vector of each document."""
     labels, distances = found
-    if not len(labels) or labels.max() <= _ID_MASK:
-        return found
     ids = labels & _ID_MASK
     firsts = np.sort(np.unique(ids, return_index=True)[1])
     return ids[firsts], distances[firsts]

@@ -24,6 +24,7 @@ from shoal.node.modules.search.query.steps import NOTHING, Step
 from shoal.node.modules.search.words import shown, to_count, to_number, unsupported
 from shoal.plugin import CommandError
 
+_MAX_TERMS_AT_ONCE = 10_000
 _NEEDS_INDEXEMPTY = "Use `INDEXEMPTY` in field creation in order to index and query for empty strings"
 
 
@@ -99,11 +100,10 @@ class Planner:
         children = [child for child in self._children(node) if child.estimate]
         if len(children) < 2:
             return children[0] if children else NOTHING
-        union = steps.Union(children, self._scorer.add, self._check)
         lists = [child for child in children if isinstance(child, steps.Terms)]
         kinds = {(each.postings, each.field_bits) for each in lists}
-        if len(lists) < len(children) or len(kinds) > 1 or union.estimate > steps.MAX_UNMERGED:
-            return union
+        if len(lists) < len(children) or len(kinds) > 1:
+            return steps.Union(children, self._scorer.add, self._check)
         return self._any_term(
             lists[0].postings, [term for each in lists for term in each.terms], lists[0].field_bits
         )
@@ -160,7 +160,15 @@ class Planner:
 
     def _any_term(self, postings: Postings, terms: list[bytes], field_bits: int) -> Step:
         present = list(filter(postings.lists.__contains__, terms))
-        return steps.Terms(postings, present, field_bits, self._scorer) if present else NOTHING
+        if len(present) <= _MAX_TERMS_AT_ONCE:
+            step = steps.Terms(postings, present, field_bits, self._scorer)
+            if step.estimate <= steps.MAX_UNMERGED or len(present) == 1:
+                return step if present else NOTHING
+        self._check()
+        halves = present[: len(present) // 2], present[len(present) // 2 :]
+        return steps.Union(
+            [self._any_term(postings, half, field_bits) for half in halves], self._scorer.add, self._check
+        )
 
     def _phrase(self, node: nodes.Phrase) -> Step:
         fields = self._text_fields(node.fields)

@@ -27,7 +27,8 @@ Check: TypeAlias = Callable[[], None]
 """Raises an error if the query's time is up."""
 
 _BATCH = 4096
-MAX_UNMERGED = 4_000_000
+MAX_UNMERGED = 1_000_000
+"""Merging cannot be interrupted, so more ids than this are merged in several steps."""
 _ENTRIES_PER_CALL = 200
 """A call of numpy costs as much as handling this many entries."""
 
