@@ -185,7 +185,7 @@ def test_the_deepest_query_runs(node, dialect):
 
 
 def test_a_long_query_times_out_whatever_the_client_asks(node):
-    text = "|".join(["tea"] * 300)
+    text = "|".join(["tea"] * 600)
     assert node.keys(text)
     node.tick_ns = 1_000_000
     with pytest.raises(AssertionError, match="Timeout limit was reached"):
