@@ -7,11 +7,9 @@ from collections.abc import Iterator
 
 from shoal.node.modules.time_series.loops import bucket_loops, chunk_loops
 from shoal.node.modules.time_series.sample_casts import bits_of, double_of
-from shoal.node.modules.time_series.timeline import MAX_TIME
+from shoal.node.modules.time_series.timeline import MAX_CHUNK_BYTES, MAX_TIME
 from shoal.plugin import Item, Items, Loading
 
-MAX_CHUNK_BYTES = 4 << 20
-"""CHUNK_SIZE allows 1 MiB. Late samples make a chunk somewhat larger before it is split."""
 _MAX_COUNT = 1 << 53
 _NO_BUCKET = (1 << 64) - 1
 
@@ -49,7 +47,7 @@ def load_chunk(items: Items, is_compressed: bool) -> Loading[chunk_loops.Chunk]:
     else:
         (first_time, count, size), first_bits = numbers, 0
     data = yield from items.string()
-    require(0 < size == len(data) <= MAX_CHUNK_BYTES and size % 8 == 0, "a chunk has a wrong size")
+    require(0 < size == len(data) <= 2 * MAX_CHUNK_BYTES and size % 8 == 0, "a chunk has a wrong size")
     require(count <= 4 * size + 1, "a chunk is too short for its samples")
     times, values = chunk_loops.unpack(
         array("Q", data), is_compressed, count, first_time, double_of(first_bits)

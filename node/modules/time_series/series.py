@@ -14,10 +14,10 @@ from copy import copy
 from itertools import islice
 from typing import Self
 
+from shoal.node.modules.time_series.declarations import MAX_CHUNK_SIZE
 from shoal.node.modules.time_series.labels import LabelIndex, Labels
 from shoal.node.modules.time_series.loops import bucket_loops, chunk_loops
 from shoal.node.modules.time_series.saved_parts import (
-    MAX_CHUNK_BYTES,
     load_bucket,
     load_chunk,
     load_time,
@@ -25,7 +25,7 @@ from shoal.node.modules.time_series.saved_parts import (
     save_bucket,
     save_chunk,
 )
-from shoal.node.modules.time_series.timeline import Reader, Timeline
+from shoal.node.modules.time_series.timeline import MAX_CHUNK_BYTES, Reader, Timeline, bounded
 from shoal.plugin import CommandError, Database, Item, Items, Loading, ModuleValue, Value, data_type
 
 POLICIES = (None, b"block", b"last", b"first", b"min", b"max", b"sum")
@@ -180,7 +180,7 @@ class Series(ModuleValue):
     def load(cls, items: Items) -> Loading[Self]:
         name, retention = (yield from items.string()), (yield from load_time(items))
         chunk_size, encoding = (yield from items.unsigned()), (yield from items.unsigned())
-        require(16 <= chunk_size <= MAX_CHUNK_BYTES and chunk_size % 8 == 0, "the chunk size is wrong")
+        require(16 <= chunk_size <= MAX_CHUNK_SIZE and chunk_size % 8 == 0, "the chunk size is wrong")
         series = cls(name, chunk_size, not encoding & _UNCOMPRESSED)
         for read in (items.unsigned, items.double, items.unsigned):  # the chunks have the same facts
             yield from read()
@@ -210,8 +210,8 @@ class Series(ModuleValue):
             last = yield from load_chunk(items, last.is_compressed)
             if last.count:
                 require(not chunks or chunks[-1].last_time < last.first_time, "the chunks are not in order")
-                chunks.append(last.copied())
-        require(chunks or last.size >= 16, "a chunk has no room for a sample")
+                chunks += bounded(last.copied())
+        require(chunks or 16 <= last.size <= MAX_CHUNK_BYTES, "a chunk has a wrong size")
         self.timeline = Timeline(chunks or [last])
 
 

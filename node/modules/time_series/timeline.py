@@ -17,6 +17,8 @@ from shoal.node.modules.time_series.loops import chunk_loops
 MAX_TIME = (1 << 63) - 1
 CHUNK_OVERHEAD = 184
 SPLIT_FACTOR = 1.2
+MAX_CHUNK_BYTES = 2 << 20
+"""CHUNK_SIZE allows half of it. A chunk can grow when it gains or loses samples."""
 
 Sample: TypeAlias = tuple[int, float]
 Samples: TypeAlias = "tuple[array[int], array[float]]"
@@ -96,7 +98,7 @@ class Timeline:
                 times, values = chunk.samples()
                 gone = slice(bisect_left(times, low), bisect_right(times, high))
                 del times[gone], values[gone]
-                kept.append(chunk_loops.pack(times, values, chunk.size, chunk.is_compressed))
+                kept += bounded(chunk_loops.pack(times, values, chunk.size, chunk.is_compressed))
         if not kept and len(touched) == len(self.chunks):
             kept.append(chunk_loops.Chunk(self.tail.size, self.tail.is_compressed))
         if touched:
@@ -106,6 +108,13 @@ class Timeline:
 
 def _bytes_of(chunks: list[chunk_loops.Chunk]) -> int:
     return sum(CHUNK_OVERHEAD + (chunk.bits >> 3) for chunk in chunks)
+
+
+def bounded(chunk: chunk_loops.Chunk) -> list[chunk_loops.Chunk]:
+    """Return the samples in chunks that a file can hold."""
+    if chunk.size <= MAX_CHUNK_BYTES:
+        return [chunk]
+    return [part for half in _halves(chunk) if half.count for part in bounded(half)]
 
 
 def _halves(chunk: chunk_loops.Chunk) -> list[chunk_loops.Chunk]:

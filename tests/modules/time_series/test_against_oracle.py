@@ -3,11 +3,14 @@
 from __future__ import annotations
 
 from random import Random
-from struct import unpack
+from struct import pack, unpack
 
 import pytest
 
-from tests.modules.harness import Pair, check_files_and_replica
+from shoal.node.persistence.module_encoding import encode_id
+from shoal.node.persistence.rdb_primitives import encode_length, seal
+from tests.differential.twin import Ours
+from tests.modules.harness import Pair, ask, check_files_and_replica
 from tests.modules.time_series.generated import AGGREGATORS, Script, agrees
 
 
@@ -74,6 +77,37 @@ def test_payloads_go_both_ways_and_both_servers_go_on_writing_them(pair):
     pair.check_payloads(writes, [*reads, ("TS.QUERYINDEX", "kind=x")])
     later = [command for key in (*keys, "empty") for command in samples(key, rng, 1 << 60, 30)]
     assert pair.first_difference(later + reads) is None
+
+
+def payload(version, *items):
+    parts = [b"\x07", encode_id("TSDB-TYPE", version)]
+    for item in items:
+        if isinstance(item, bytes):
+            parts += (b"\x05", encode_length(len(item)), item)
+        else:
+            parts.append(pack("<Bd", 4, item) if isinstance(item, float) else b"\x02" + encode_length(item))
+    return seal(b"".join(parts) + b"\0")
+
+
+@pytest.mark.parametrize("version", [6, 7])
+def test_the_series_of_older_versions_are_read_alike(pair, version):
+    """They lack IGNORE. In version 6, the state of a sum has a flag."""
+    rule = (b"sums", 10, 0, 3, 0, 2.5, *([0] if version == 6 else []))
+    chunk = (5, 1, 48, pack("<Qd", 5, 2.5).ljust(48, b"\0"))
+    source = payload(version, b"a", 0, 48, 1, 5, 2.5, 1, 0, 0, 1, b"k", b"v", 1, *rule, 1, *chunk)
+    destination = payload(version, b"sums", 0, 48, 1, 0, 0.0, 0, 0, 1, b"a", 0, 0, 1, 0, 0, 48, bytes(48))
+    commands = [("RESTORE", "a", 0, source), ("RESTORE", "sums", 0, destination)]
+    pair.check([*commands, ("TS.MADD", "a", 6, 1, "a", 10, 1), ("TS.INFO", "a"), ("TS.GET", "sums")])
+    assert ask(pair.ours, "TS.GET", "sums") == [0, b"3.5"]
+
+
+def test_an_oversized_chunk_is_split_so_that_it_cannot_outgrow_the_format():
+    server, size = Ours(), 4 << 20
+    samples = pack("<QdQd", 1, 1, 2, 2).ljust(size, b"\0")
+    huge = payload(8, b"a", 0, 48, 1, 2, 2.0, 2, 0, 0, 0, 0.0, 0, 0, 1, 1, 2, size, samples)
+    assert ask(server, "RESTORE", "a", 0, huge) == b"OK"
+    assert ask(server, "TS.RANGE", "a", "-", "+") == [[1, b"1"], [2, b"2"]]
+    assert len(ask(server, "DUMP", "a")) < 200
 
 
 def test_files_and_a_replica_keep_rules_with_their_open_buckets(tmp_path):
