@@ -27,6 +27,7 @@ COMPILED = {"SHOAL_PURE": "0", "SHOAL_REQUIRE_COMPILED": "1"}
 SHORT = (
     *("-m", "not (hypothesis or exhaustive or peers)"),
     "tests/modules/probabilistic/test_types.py::test_a_damaged_header_is_refused_or_usable",
+    "tests/modules/time_series/test_type.py::test_damaged_payloads",
     "tests/unit/dataset",
     "tests/unit/implementations/test_same_outcome.py",
     "tests/unit/implementations/test_damaged_input.py",
