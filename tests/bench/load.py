@@ -46,6 +46,11 @@ class Result:
     cpu_us: float
 
 
+def own_cpu_seconds(pid: int) -> float:
+    """The CPU time that a process and its threads have used so far."""
+    return time.clock_gettime(~pid << 3 | 2)  # as from clock_getcpuclockid(), for which Python has no wrapper
+
+
 def cpu_seconds(pid: int) -> float:
     """The CPU time that a process, its threads and its children have used so far.
 
@@ -53,8 +58,7 @@ def cpu_seconds(pid: int) -> float:
     """
     process = psutil.Process(pid)
     times = process.cpu_times()
-    clock_id = ~pid << 3 | 2  # what clock_getcpuclockid() returns; Python has no wrapper for it
-    total = time.clock_gettime(clock_id) + times.children_user + times.children_system
+    total = own_cpu_seconds(pid) + times.children_user + times.children_system
     for child in process.children():
         with suppress(OSError, psutil.NoSuchProcess):
             total += cpu_seconds(child.pid)
