@@ -21,11 +21,11 @@ from shoal.node.persistence.rdb_format import SIGNATURES
 from shoal.node.persistence.rdb_reader import (
     Auxiliary,
     EmptyKey,
+    EntryBatch,
     Event,
     FunctionLibrary,
     RdbEntry,
     RdbReader,
-    ShortStrings,
     SkippedKey,
 )
 
@@ -54,7 +54,7 @@ class SnapshotReport:
             if event.expiry_ms is not None:
                 self.expires += 1
                 self.expired += event.expiry_ms < now_ms
-        elif isinstance(event, ShortStrings):
+        elif isinstance(event, EntryBatch):
             for entry in event.entries():
                 self.count(entry, now_ms)
         elif isinstance(event, Auxiliary):

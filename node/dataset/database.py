@@ -187,12 +187,12 @@ class Database(StoredKeys):
         self.indexes.put(key, value)
         self.keyspace.observers.report(self, key, Change.LOADED)
 
-    @property
-    def observes_loaded_strings(self) -> bool:
-        """Whether each string needs a `load`. Otherwise the store may take a whole batch."""
+    def observes_loaded(self, values: Iterable[Value]) -> bool:
+        """Whether each of these values needs a `load`. Otherwise the store may take them as a batch."""
         observers = self.keyspace.observers.of
         filters = *self.indexes.filters, *(observers[Change.LOADED] | observers[Change.CREATED]).values()
-        return any(keys.has_value(b"") for keys in filters)
+        samples = {type(value): value for value in values}.values() if filters else ()
+        return any(keys.has_value(value) for keys in filters for value in samples)
 
     def _put(self, key: bytes, value: Value, expiry_ms: int | None) -> None:
         if (kind := VALUE_TYPES.get(type(value))) is None:

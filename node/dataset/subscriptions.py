@@ -80,6 +80,7 @@ class Observers:
         """For each `Change`, its observers."""
         self.writes = tuple((self.of[Change.WRITTEN] | self.of[Change.CREATED]).values())
         """The keys whose writes must be reported. Cached, like `misses`, because every command checks it."""
+        self.bookkeeping = tuple(self.of[Change.BOOKKEEPING].values())
         self.misses = bool(self.of[Change.MISSED])
 
     def report(

@@ -1,12 +1,15 @@
 """Encodes and decodes runs of short strings, which are most keys of most datasets.
 
-This is two to three times as fast as handling them one by one. `native/rdb_batches.pyx` is the compiled
-version.
+This is two to three times as fast as handling them one by one. The compiled versions are
+`native/rdb_batches.pyx` and `native/rdb_decoding.pyx`.
 """
 
 from __future__ import annotations
 
+from collections.abc import Sequence
+
 from shoal.node.dataset.storage.records import StringBatch
+from shoal.node.dataset.types.values import Value
 from shoal.node.persistence import rdb_format as rdb
 from shoal.node.persistence.rdb_primitives import MIN_COMPRESSED_BYTES, encode_compressed, encode_string
 
@@ -31,8 +34,11 @@ def encode_batch(strings: StringBatch, *, compress: bool) -> bytes:
     return b"".join(entries)
 
 
-def decode_batch(data: bytes, position: int) -> tuple[StringBatch, int]:
-    """Read some of the short strings that start at a position, possibly none. Also returns where they end."""
+def decode_batch(data: bytes, position: int) -> tuple[StringBatch, Sequence[Value | None], int]:
+    """Read some of the keys that start at a position, possibly none. Also returns where they end.
+
+    The compiled version also reads values other than short strings; see `EntryBatch.values`.
+    """
     strings, start = StringBatch(), position
     while position < len(data) - _MAX_ENTRY_BYTES and data[position] == rdb.STRING:
         key_start = position + 2
@@ -42,4 +48,4 @@ def decode_batch(data: bytes, position: int) -> tuple[StringBatch, int]:
         position = key_end + 1 + data[key_end]
         strings.pairs.append((data[key_start:key_end], data[key_end + 1 : position]))
     strings.size = position - start
-    return strings, position
+    return strings, [None] * len(strings), position

@@ -11,7 +11,7 @@ from __future__ import annotations
 from itertools import pairwise
 from struct import unpack_from
 
-from shoal.node.dataset.structures.listpack import COUNT_UNKNOWN, PADDED_BACK_LENGTHS, back_length
+from shoal.node.dataset.structures.listpack import COUNT_UNKNOWN, elements_of
 from shoal.node.persistence.errors import RdbError
 
 _END = 0xFF
@@ -19,58 +19,10 @@ _END = 0xFF
 
 def listpack(blob: bytes) -> list[bytes]:
     """The elements of a listpack: u32 size, u16 count, entries (data, then their length backwards), 0xFF."""
-    if len(blob) < 7 or int.from_bytes(blob[:4], "little") != len(blob) or blob[-1] != _END:
-        raise RdbError("listpack: the size or the end is wrong")
-    count = int.from_bytes(blob[4:6], "little")
-    elements: list[bytes] = []
-    position, end = 6, len(blob) - 1
-    while position < end:
-        if 0x80 <= blob[position] < 0xC0:  # a short string, inlined because it is the most common
-            size = 1 + (blob[position] & 0x3F)
-            if position + size < end and blob[position + size] == size:
-                elements.append(blob[position + 1 : position + size])
-                position += size + 1
-                continue
-        element, size = _listpack_element(blob, position)
-        position += size
-        back = back_length(size)
-        if not blob.startswith(back, position):
-            back = PADDED_BACK_LENGTHS.get(size, back)
-            if not blob.startswith(back, position):
-                raise RdbError("listpack: an entry's two lengths differ")
-        position += len(back)
-        elements.append(element)
-    if position != end:
-        raise RdbError("listpack: the last entry passes the end")
-    if count != COUNT_UNKNOWN and count != len(elements):
-        raise RdbError(f"listpack: holds {len(elements)} entries, not {count}")
-    return elements
-
-
-def _listpack_element(blob: bytes, position: int) -> tuple[bytes, int]:
-    """Return an element and its encoded size, excluding the trailing length."""
-    first = blob[position]
-    if first < 0x80:
-        return b"%d" % first, 1
-    if first < 0xC0:
-        return _piece(blob, position + 1, first & 0x3F), 1 + (first & 0x3F)
-    if first < 0xE0:
-        number = (first & 0x1F) << 8 | _piece(blob, position + 1, 1)[0]
-        return b"%d" % (number - 8192 if number >= 4096 else number), 2
-    if first < 0xF0:
-        size = (first & 0x0F) << 8 | _piece(blob, position + 1, 1)[0]
-        return _piece(blob, position + 2, size), 2 + size
-    if first == 0xF0:
-        size = int.from_bytes(_piece(blob, position + 1, 4), "little")
-        return _piece(blob, position + 5, size), 5 + size
-    if first in _LISTPACK_INTEGERS:
-        size = _LISTPACK_INTEGERS[first]
-        number = int.from_bytes(_piece(blob, position + 1, size), "little", signed=True)
-        return b"%d" % number, 1 + size
-    raise RdbError(f"listpack: unknown entry {first:#x}")
-
-
-_LISTPACK_INTEGERS = {0xF1: 2, 0xF2: 3, 0xF3: 4, 0xF4: 8}
+    try:
+        return elements_of(blob)
+    except ValueError as error:
+        raise RdbError(f"listpack: {error}") from None
 
 
 def ziplist(blob: bytes) -> list[bytes]:

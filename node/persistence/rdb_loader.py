@@ -12,11 +12,11 @@ from shoal.node.persistence.errors import RdbError
 from shoal.node.persistence.rdb_reader import (
     Auxiliary,
     EmptyKey,
+    EntryBatch,
     Event,
     FunctionLibrary,
     RdbEntry,
     RdbReader,
-    ShortStrings,
     SkippedData,
 )
 
@@ -53,8 +53,8 @@ class RdbLoader:
     def apply(self, events: Iterable[Event]) -> None:
         """Apply events in order. Raises RdbError for an unknown database or a duplicate key."""
         for event in events:
-            if type(event) is ShortStrings:
-                self._add_short_strings(event)
+            if type(event) is EntryBatch:
+                self._add_batch(event)
             elif type(event) is RdbEntry:
                 self._add(event)
             elif type(event) is Auxiliary:
@@ -68,13 +68,13 @@ class RdbLoader:
             elif isinstance(event, ModuleData):
                 self._keyspace.set_module_data(self._keyspace.module_data | {type(event): event})
 
-    def _add_short_strings(self, batch: ShortStrings) -> None:
-        index, strings = batch
-        if self._database(index).observes_loaded_strings:
+    def _add_batch(self, batch: EntryBatch) -> None:
+        index, strings, values = batch
+        if self._database(index).observes_loaded(b"" if value is None else value for value in values):
             self.apply(batch.entries())
             return
         try:
-            expired = self._database(index).store.load(strings, keep_expired=self._keep_expired)
+            expired = self._database(index).store.load(strings, values, keep_expired=self._keep_expired)
         except KeyError as error:
             raise RdbError(f"the key {error.args[0]!r} comes twice") from None
         self.expired += [(index, key) for key in expired]

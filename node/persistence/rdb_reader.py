@@ -6,6 +6,7 @@ follow it directly.
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from typing import NamedTuple, TypeAlias
 
 from shoal.lazy_dataclasses import dataclass
@@ -21,7 +22,7 @@ from shoal.node.persistence.rdb_source import RdbSource
 from shoal.node.persistence.rdb_values import ValueReader
 
 if IS_COMPILED:
-    from shoal.node.persistence.native.rdb_batches import decode_batch
+    from shoal.node.persistence.native.rdb_decoding import decode_batch
 else:
     from shoal.node.persistence.rdb_batches import decode_batch
 
@@ -44,17 +45,18 @@ class RdbEntry(NamedTuple):
         return type_name(self.value).decode()
 
 
-class ShortStrings(NamedTuple):
-    """A batch of keys with short string values."""
+class EntryBatch(NamedTuple):
+    """Consecutive keys of one database."""
 
     database: int
     strings: StringBatch
+    values: Sequence[Value | None]
+    """For each key, None if its value is the short string in `strings`, or else the value."""
 
     def entries(self) -> list[RdbEntry]:
-        records = self.strings.records()
         return [
-            RdbEntry(self.database, key, value, expiry_ms, *access)
-            for key, value, expiry_ms, access in records
+            RdbEntry(self.database, key, text if value is None else value, expiry_ms, *access)
+            for (key, text, expiry_ms, access), value in zip(self.strings.records(), self.values, strict=True)
         ]
 
 
@@ -106,7 +108,7 @@ class SkippedData:
 
 
 Event: TypeAlias = (
-    RdbEntry | ShortStrings | Auxiliary | FunctionLibrary | ModuleData | ExpectedSize | EmptyKey | SkippedKey
+    RdbEntry | EntryBatch | Auxiliary | FunctionLibrary | ModuleData | ExpectedSize | EmptyKey | SkippedKey
     | SkippedData
 )  # fmt: skip
 
@@ -194,9 +196,7 @@ class RdbReader:
         key = source.string()
         if kind == rdb.STRING:
             self._add_entry(key, source.string())
-            strings, source.position = decode_batch(source.data, source.position)
-            if strings:
-                self._events.append(ShortStrings(self._database, strings))
+            self._read_batch(source)
             return
         self._key = key
         try:
@@ -221,6 +221,12 @@ class RdbReader:
             self._reset_attributes()
         else:
             self._add_entry(self._key, value)
+            self._read_batch(source)
+
+    def _read_batch(self, source: RdbSource) -> None:
+        strings, values, source.position = decode_batch(source.data, source.position)
+        if strings:
+            self._events.append(EntryBatch(self._database, strings, values))
 
     def _add_entry(self, key: bytes, value: Value) -> None:
         self._events.append(

@@ -12,6 +12,7 @@ There are five versions. Shoal reads all, and writes version 2, which Redis 7.0 
 from __future__ import annotations
 
 from collections.abc import Callable, Generator, Iterator
+from contextlib import suppress
 from typing import Any
 
 from shoal.node.dataset.algorithms.numbers import as_int64
@@ -210,6 +211,8 @@ def _read_released(group: ConsumerGroup, unassigned: Unassigned) -> Generator[Pr
 
 def _node(first_id: int, blob: bytes) -> StreamNode:
     """A node from its listpack: counts, the common fields, a zero, and the entries with their sizes."""
+    with suppress(ValueError):  # the slow way below rewrites an unusual node, or names the damage
+        return StreamNode.of_listpack(first_id, blob)
     try:
         return _node_of_elements(first_id, listpack(blob))
     except (IndexError, ValueError):

@@ -25,7 +25,7 @@ from shoal.node.persistence.rdb_source import RdbSource
 from shoal.node.persistence.rdb_streams import StreamReader
 
 if IS_COMPILED:
-    from shoal.node.persistence.native.rdb_strings import read_short_strings
+    from shoal.node.persistence.native.rdb_decoding import read_elements
 
 
 class ValueReader:
@@ -70,8 +70,8 @@ class ValueReader:
         read_element = _ELEMENTS[kind]
         items = self._items
         while self._remaining:
-            if IS_COMPILED and read_element is _string:
-                self._remaining -= read_short_strings(source, items, self._remaining - 1)
+            if IS_COMPILED and read_element in (_string, _member_and_score):
+                self._remaining -= read_elements(source, items, self._remaining - 1, kind == rdb.SORTED_SET)
             before = source.position
             try:
                 read_element(source, items)

@@ -20,9 +20,9 @@ from struct import unpack_from
 INSTRUCTIONS_MAX = 250
 """A client could just as well send this many commands in one transaction."""
 
-GLOBALS = frozenset(b"KEYS ARGV redis server tonumber tostring type error".split())
-FIELDS = frozenset(b"call pcall error_reply status_reply sha1hex ok err".split())
-"""Fields of `redis` and of replies. Each function runs at most one command."""
+GLOBALS = frozenset(b"KEYS ARGV redis server math tonumber tostring type error".split())
+FIELDS = frozenset(b"call pcall error_reply status_reply sha1hex ok err abs ceil floor max min".split())
+"""Fields of `redis`, of replies and of `math`. Each function runs at most one command."""
 
 _HEADER_BYTES, _BYTES_BEFORE_CODE = 12, 12
 _GET_GLOBAL, _GET_TABLE, _JUMP = 5, 6, 22

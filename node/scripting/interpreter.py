@@ -17,9 +17,11 @@ from hashlib import sha1
 from pkgutil import get_data
 from typing import Any, Literal, NoReturn, Protocol
 
+from lupa import lua51
 from lupa.lua51 import LuaError, LuaMemoryError, LuaRuntime
 
 from shoal.lazy_dataclasses import dataclass
+from shoal.node.implementation import IS_COMPILED
 from shoal.node.resp.floats import format_lua_number
 from shoal.node.resp.inline import quote
 from shoal.node.resp.replies import OK, CommandError, Reply, Status
@@ -27,6 +29,9 @@ from shoal.node.scripting.bounded_scripts import is_bounded
 from shoal.node.scripting.conversion import ARGUMENTS_MAX, boolean, from_lua, script_error, to_integer, to_lua
 from shoal.node.scripting.numbers import numeric_tools
 from shoal.node.scripting.tail_calls import keep_frames
+
+if IS_COMPILED:
+    from shoal.node.scripting.native import library
 
 MEMORY_MAX_BYTES = 512 * 1024 * 1024
 """The limit for all scripts of one interpreter together."""
@@ -98,6 +103,13 @@ class Debugger(Protocol):
         """`redis.breakpoint`"""
 
 
+class Bridge(Protocol):
+    """See `native/bridge.pyx`."""
+
+    @property
+    def address(self) -> bytes: ...
+
+
 class Caller(Protocol):
     """The server's side of the `redis` table. Its methods must not raise."""
 
@@ -112,8 +124,9 @@ class Caller(Protocol):
     def call(self) -> Callable[[tuple[bytes, ...]], Reply]:
         """The function that runs a command. It returns errors instead of raising them."""
 
-    def bridge(self, interpreter: Interpreter) -> Callable[..., object]:
-        """The function behind `redis.call`: `interpreter.call` or a faster equivalent."""
+    @property
+    def bridge(self) -> Bridge | None:
+        """What runs commands without Python objects, on a compiled node."""
 
     def poll(self) -> bytes | None:
         """Called regularly. May suspend the script, or return an error text to kill it."""
@@ -151,7 +164,10 @@ class Interpreter:
         self.new_table = self._lua.table_from
         host = self.new_table(
             {
-                b"call": caller.bridge(self),
+                b"native_path": library.path_for(lua51) if IS_COMPILED else None,
+                b"bridge_address": caller.bridge and caller.bridge.address,
+                b"bridge": caller.bridge,  # it must live as long as the Lua state
+                b"call": self.call,
                 b"call_many": self._call_many,
                 b"prepare": self._prepare,
                 b"poll": caller.poll,
@@ -183,7 +199,8 @@ class Interpreter:
         self._registered: list[RegisteredFunction] = []
         self._accept: Accept = lambda function: None
         files = self.new_table({name.encode(): self._load(name) for name in FILES})
-        self._compile, self._load_library, self._set_debugging = self._load("sandbox")(host, files)
+        *entry_points, self.has_bridge = self._load("sandbox")(host, files)
+        self._compile, self._load_library, self._set_debugging = entry_points
 
     def close(self) -> None:
         """Let the Lua state be freed with its last compiled script. No script may be running.

@@ -1,14 +1,14 @@
 """Bitmaps and HyperLogLogs: strings that change in place. Python creates them and makes them mutable."""
 
-from libc.stdint cimport int64_t, uint8_t, uint64_t
-from libc.string cimport memcpy
+from libc.stdint cimport int64_t, uint8_t
 
 from shoal.node.commands.native.call cimport (
     DECLINED, DONE, FAILED, MAX_ELEMENTS, MAX_REPLY_BYTES, NativeCall, Outcome, handler
 )
+from shoal.node.commands.native.string_views cimport view_string
 from shoal.node.dataset.native cimport hll_loops
-from shoal.node.dataset.native.key_entry cimport Entry, object_of, payload_of, reference_of
-from shoal.node.resp.native.buffer cimport Slice, literal, parse_integer, slice_of, to_bytes
+from shoal.node.dataset.native.key_entry cimport reference_of
+from shoal.node.resp.native.buffer cimport Slice, parse_integer, to_bytes
 from shoal.node.resp.native.writer cimport write_integer
 
 from shoal.node.dataset.types.hyperloglog import CorruptSketchError
@@ -28,21 +28,6 @@ cdef int64_t MAX_BITS = MAX_BULK_BYTES * 8
 cdef inline bytearray _as_mutable(found):
     """Return None if the handler must decline."""
     return <bytearray>found if type(found) is bytearray else None
-
-
-cdef bint _view(const Entry* entry, Slice* text) except -1:
-    """Returns False if the value is not a string. A missing key reads as empty."""
-    if entry is NULL or not entry.has_object:
-        text[0] = literal(b"") if entry is NULL else payload_of(entry)
-        return True
-    value = <object>object_of(entry)
-    if type(value) is bytes:
-        text[0] = slice_of(<bytes>value)
-    elif type(value) is bytearray:
-        text[0] = Slice(<const char*><bytearray>value, len(<bytearray>value))
-    else:
-        return False
-    return True
 
 
 cdef Outcome _finish_write(NativeCall call, bytearray value, bint may_resize, int changes) except FAILED:
@@ -79,37 +64,14 @@ cdef Outcome setbit(NativeCall call) except FAILED:
 cdef Outcome getbit(NativeCall call) except FAILED:
     cdef int64_t offset = 0
     cdef Slice text
-    if not (_parse_offset(call.argv[2], &offset) and call.look_up(1) and _view(call.place.entry, &text)):
+    if not _parse_offset(call.argv[2], &offset):
+        return DECLINED
+    if not call.look_up(1) or not view_string(call.place.entry, &text):
         return DECLINED
     cdef uint8_t byte = text.data[offset >> 3] if offset >> 3 < text.size else 0
     write_integer(&call.reply, byte >> 7 - (offset & 7) & 1)
     call.count_read()
     return DONE
-
-
-cdef Outcome bitcount(NativeCall call) except FAILED:
-    """Handles only the whole string."""
-    cdef Slice text
-    cdef uint64_t word = 0
-    cdef int64_t count = 0
-    cdef Py_ssize_t index
-    if call.argc > 2 or not call.look_up(1) or not _view(call.place.entry, &text):
-        return DECLINED
-    for index in range(text.size >> 3):
-        memcpy(&word, text.data + 8 * index, 8)
-        count += _ones_in(word)
-    for index in range(text.size & ~7, text.size):
-        count += _ones_in(<uint8_t>text.data[index])
-    write_integer(&call.reply, count)
-    call.count_read()
-    return DONE
-
-
-cdef inline int _ones_in(uint64_t word) noexcept:
-    """Adds neighboring groups of bits. The CPU's own instruction is not in the baseline of x86-64."""
-    word -= word >> 1 & 0x5555555555555555ULL
-    word = (word & 0x3333333333333333ULL) + (word >> 2 & 0x3333333333333333ULL)
-    return ((word + (word >> 4)) & 0x0F0F0F0F0F0F0F0FULL) * 0x0101010101010101ULL >> 56
 
 
 # --- HyperLogLogs ------------------------------------------------------------------------------------
@@ -163,7 +125,6 @@ cdef Outcome pfcount(NativeCall call) except FAILED:
 HANDLERS = {
     "SETBIT": handler(setbit),
     "GETBIT": handler(getbit),
-    "BITCOUNT": handler(bitcount),
     "PFADD": handler(pfadd),
     "PFCOUNT": handler(pfcount),
 }

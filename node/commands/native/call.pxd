@@ -80,10 +80,12 @@ cdef class NativeCall:
     # Any key. `count_read`, `touch` and `remove` then apply to it.
     cdef bint look_up(self, int position) noexcept
     cdef bint look_up_for_change(self, int position) except -1
+    cdef bint look_up_for_bookkeeping(self, int position) except -1
     cdef void count_lookup(self) noexcept
     cdef void prefetch_keys(self, int step) noexcept
     cdef int store_string(self, Slice text, int64_t expiry_ms) except -1
     cdef bint _may_change(self, int position, type created) except -1
+    cdef bint _is_unobserved(self, tuple observed, type created) except -1
     cdef int _note_for_indexes(self, type kind) except -1
     cdef int _record_write(self, Entry* entry) except -1
 

@@ -132,6 +132,10 @@ cdef class NativeCall:
         """Like `look_up`, but one change to the key may follow, which may store a string."""
         return self._may_change(position, bytes)
 
+    cdef bint look_up_for_bookkeeping(self, int position) except -1:
+        """Like `look_up`, but a change in place may follow that watchers and blocked clients ignore."""
+        return self.look_up(position) and self._is_unobserved(self.keyspace.observers.bookkeeping, None)
+
     cdef bint _may_change(self, int position, type created) except -1:
         """`created` is the class of a value that may be stored, or None for any container."""
         cdef Place* place = &self.place
@@ -139,10 +143,14 @@ cdef class NativeCall:
             return False
         if self.watchers and to_bytes(place.key) in self.watchers:
             return False
-        if self.observed:
-            if place.entry is not NULL and _matches(self.observed, place.key, _class_of(place.entry)):
+        return self._is_unobserved(self.observed, created)
+
+    cdef bint _is_unobserved(self, tuple observed, type created) except -1:
+        cdef Place* place = &self.place
+        if observed:
+            if place.entry is not NULL and _matches(observed, place.key, _class_of(place.entry)):
                 return False
-            if (place.entry is NULL or created is not None) and _matches(self.observed, place.key, created):
+            if (place.entry is NULL or created is not None) and _matches(observed, place.key, created):
                 return False
         if self.indexed and place.entry is not NULL:
             self._note_for_indexes(_class_of(place.entry))

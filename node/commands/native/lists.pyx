@@ -1,7 +1,8 @@
-"""Pushes, pops, moves, LREM, LTRIM, LLEN, LINDEX and LRANGE."""
+"""Pushes, pops, moves, LREM, LTRIM, LLEN, LINDEX and LRANGE. A command that has to block is declined."""
 
 from libc.stdint cimport INT64_MIN, int64_t
 
+from shoal.node.commands.native.blocking cimport begin_pop, first_container, has_valid_timeout
 from shoal.node.commands.native.call cimport (
     DECLINED, DONE, FAILED, MAX_ELEMENTS, NativeCall, Outcome, handler
 )
@@ -11,8 +12,8 @@ from shoal.node.dataset.native.btree cimport Ranks, between, find, outermost, re
 from shoal.node.dataset.native.btree_items cimport Item, text_of
 from shoal.node.dataset.native.key_entry cimport object_of
 from shoal.node.dataset.native.lists cimport ListValue
-from shoal.node.resp.native.buffer cimport Slice, is_keyword, parse_integer, slice_of
-from shoal.node.resp.native.writer cimport write_array, write_integer, write_null, write_ok
+from shoal.node.resp.native.buffer cimport Slice, is_keyword, literal, parse_integer, slice_of
+from shoal.node.resp.native.writer cimport write_array, write_bulk, write_integer, write_null, write_ok
 
 cdef ListValue MISSING = ListValue()  # stands in for a missing key, and stays empty
 
@@ -85,22 +86,51 @@ cdef Outcome _pop(NativeCall call, bint left) except FAILED:
     return finish_removal(call, ranks.count, value.elements.size)
 
 
+cdef Outcome blpop(NativeCall call) except FAILED:
+    return _pop_first(call, left=True)
+
+
+cdef Outcome brpop(NativeCall call) except FAILED:
+    return _pop_first(call, left=False)
+
+
+cdef Outcome _pop_first(NativeCall call, bint left) except FAILED:
+    cdef ListValue value = first_container(call, ListValue)
+    if value is None:
+        return DECLINED
+    cdef Ranks ranks = outermost(&value.elements, 1, not left)
+    begin_pop(call, b"LPOP" if left else b"RPOP", 1)
+    if not write_items(call, &value.elements, ranks, TEXTS):
+        return DECLINED
+    value.drop(ranks)
+    return finish_removal(call, 1, value.elements.size)
+
+
 cdef Outcome lmove(NativeCall call) except FAILED:
+    """Also runs BLMOVE, which has one more argument."""
     cdef bint from_left = is_keyword(call.argv[3], b"left"), to_left = is_keyword(call.argv[4], b"left")
     if from_left == is_keyword(call.argv[3], b"right") or to_left == is_keyword(call.argv[4], b"right"):
         return DECLINED
-    return _move(call, from_left, to_left)
+    return _move(call, from_left, to_left, call.argc == 6, b"LMOVE")
 
 
 cdef Outcome rpoplpush(NativeCall call) except FAILED:
-    return _move(call, from_left=False, to_left=True)
+    """Also runs BRPOPLPUSH."""
+    return _move(call, False, True, call.argc == 4, b"RPOPLPUSH")
 
 
-cdef Outcome _move(NativeCall call, bint from_left, bint to_left) except FAILED:
-    """Pushes before it pops, so that a failed allocation loses nothing."""
+cdef Outcome _move(
+    NativeCall call, bint from_left, bint to_left, bint blocks, const char* name
+) except FAILED:
+    """Pushes before it pops, so that a failed allocation loses nothing.
+
+    A blocking command is propagated under `name`.
+    """
     cdef ListValue found = _find_destination(call), source = _as_list(call.find_for_change())
     cdef Item item
     if found is None or source is None:
+        return DECLINED
+    if blocks and (source is MISSING or not has_valid_timeout(call)):
         return DECLINED
     if source is MISSING:
         write_null(&call.reply, call.resp)
@@ -113,6 +143,9 @@ cdef Outcome _move(NativeCall call, bint from_left, bint to_left) except FAILED:
     cdef Slice text = slice_of(element)
     cdef ListValue destination = ListValue.__new__(ListValue) if found is MISSING else found
     call.touch()
+    if blocks:
+        call.touch()
+        _propagate_without_timeout(call, name)
     destination.push(&text, 1, to_left)
     call.look_up(2)
     if found is MISSING:
@@ -126,6 +159,14 @@ cdef Outcome _move(NativeCall call, bint from_left, bint to_left) except FAILED:
     if not source.elements.size:
         call.remove()
     return DONE
+
+
+cdef int _propagate_without_timeout(NativeCall call, const char* name) except -1:
+    cdef int position
+    write_array(&call.propagated, call.argc - 1)
+    write_bulk(&call.propagated, literal(name))
+    for position in range(1, call.argc - 1):
+        write_bulk(&call.propagated, call.argv[position])
 
 
 cdef ListValue _find_destination(NativeCall call):
@@ -215,6 +256,10 @@ HANDLERS = {
     "RPOP": handler(rpop),
     "LMOVE": handler(lmove),
     "RPOPLPUSH": handler(rpoplpush),
+    "BLPOP": handler(blpop),
+    "BRPOP": handler(brpop),
+    "BLMOVE": handler(lmove),
+    "BRPOPLPUSH": handler(rpoplpush),
     "LREM": handler(lrem),
     "LTRIM": handler(ltrim),
     "LLEN": handler(llen),

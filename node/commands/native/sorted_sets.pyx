@@ -3,12 +3,15 @@
 from libc.math cimport isnan, signbit
 from libc.stdint cimport int64_t
 
+from shoal.node.commands.native.blocking cimport begin_pop, first_container
 from shoal.node.commands.native.call cimport (
     DECLINED, DONE, FAILED, MAX_ELEMENTS, NativeCall, Outcome, handler
 )
 from shoal.node.commands.native.removal cimport finish_removal
 from shoal.node.commands.native.scores cimport parse_bound, parse_score
-from shoal.node.commands.native.tree_replies cimport FLAT_PAIRS, NESTED_PAIRS, TEXTS, Layout, write_range
+from shoal.node.commands.native.tree_replies cimport (
+    FLAT_PAIRS, NESTED_PAIRS, TEXTS, Layout, write_items, write_range,
+)
 from shoal.node.dataset.native.btree cimport Ranks, between, outermost
 from shoal.node.dataset.native.sorted_sets cimport Lookup, ScoreBound, SortedSet
 from shoal.node.resp.native.buffer cimport Slice, is_keyword, parse_integer
@@ -144,6 +147,18 @@ cdef Outcome zremrangebyscore(NativeCall call) except FAILED:
     cdef Ranks ranks
     if value is None or not _parse_scores(value, call.argv[2], call.argv[3], &ranks):
         return DECLINED
+    return _remove_range(call, value, ranks)
+
+
+cdef Outcome zremrangebyrank(NativeCall call) except FAILED:
+    cdef SortedSet value = _as_sorted_set(call.find_for_change())
+    cdef int64_t first, last
+    if value is None or not (parse_integer(call.argv[2], &first) and parse_integer(call.argv[3], &last)):
+        return DECLINED
+    return _remove_range(call, value, between(&value.ordered, first, last))
+
+
+cdef Outcome _remove_range(NativeCall call, SortedSet value, Ranks ranks) except FAILED:
     if ranks.count > MAX_ELEMENTS:
         return DECLINED
     write_integer(&call.reply, ranks.count)
@@ -170,6 +185,26 @@ cdef Outcome _pop(NativeCall call, bint highest) except FAILED:
         return DECLINED
     value.drop(ranks)
     return finish_removal(call, ranks.count, value.ordered.size)
+
+
+cdef Outcome bzpopmin(NativeCall call) except FAILED:
+    return _pop_first(call, highest=False)
+
+
+cdef Outcome bzpopmax(NativeCall call) except FAILED:
+    return _pop_first(call, highest=True)
+
+
+cdef Outcome _pop_first(NativeCall call, bint highest) except FAILED:
+    cdef SortedSet value = first_container(call, SortedSet)
+    if value is None:
+        return DECLINED
+    cdef Ranks ranks = outermost(&value.ordered, 1, highest)
+    begin_pop(call, b"ZPOPMAX" if highest else b"ZPOPMIN", 2)
+    if not write_items(call, &value.ordered, ranks, FLAT_PAIRS):
+        return DECLINED
+    value.drop(ranks)
+    return finish_removal(call, 1, value.ordered.size)
 
 
 # --- counts, scores and ranks ------------------------------------------------------------------------
@@ -319,6 +354,9 @@ HANDLERS = {
     "ZINCRBY": handler(zincrby),
     "ZREM": handler(zrem),
     "ZREMRANGEBYSCORE": handler(zremrangebyscore),
+    "ZREMRANGEBYRANK": handler(zremrangebyrank),
+    "BZPOPMIN": handler(bzpopmin),
+    "BZPOPMAX": handler(bzpopmax),
     "ZPOPMIN": handler(zpopmin),
     "ZPOPMAX": handler(zpopmax),
     "ZCARD": handler(zcard),

@@ -50,6 +50,8 @@ def propagate_claim(
     call.db.changed_unwatched(key)
     if group.is_read_by_delivery:
         call.wake_waiters(key)  # a client that is blocked with CLAIM may get this entry
+    if not call.keyspace.is_propagating:
+        return
     call.propagate(
         *(b"XCLAIM", key, name, pending.consumer.name, b"0", format_id(entry_id)),
         *(b"TIME", b"%d" % pending.delivered_ms, b"RETRYCOUNT", b"%d" % pending.deliveries),

@@ -64,7 +64,7 @@ class GroupRead:
         stream, group = self._stream, self._group
         if stream.last_id <= group.last_id:
             return []
-        entries = list(islice(stream.entries(group.last_id + 1), count))
+        entries = stream.read(group.last_id + 1, count=count)
         for entry_id, _ in entries:
             stream.deliver(group, entry_id)
             if not self._request.no_ack:

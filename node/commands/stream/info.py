@@ -64,11 +64,11 @@ def xinfo_stream(call: Call, key: bytes, *args: bytes) -> Reply:
     }
     if count is None:
         info[b"groups"] = len(stream.groups)
-        info[b"first-entry"] = next(iter(format_entries(stream.entries(), 1)), None)
-        info[b"last-entry"] = next(iter(format_entries(stream.entries_backwards(), 1)), None)
+        info[b"first-entry"] = next(iter(format_entries(stream.read(0, count=1))), None)
+        info[b"last-entry"] = next(iter(format_entries(stream.read_backwards(0, count=1))), None)
     else:
         limit = count or None
-        info[b"entries"] = format_entries(stream.entries(), limit)
+        info[b"entries"] = format_entries(stream.read(0, count=limit))
         info[b"groups"] = [
             _full_group(stream, name, group, limit) for name, group in sorted(stream.groups.items())
         ]

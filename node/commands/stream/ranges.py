@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Iterable
-from itertools import islice
 
 from shoal.node.commands.call import Call
 from shoal.node.commands.options import SYNTAX_ERROR
@@ -66,10 +65,8 @@ def _range(
         return []
     if count == 0:
         return NULL_ARRAY
-    found = stream.entries_backwards(first, last) if backwards else stream.entries(first, last)
-    return format_entries(found, count)
+    return format_entries((stream.read_backwards if backwards else stream.read)(first, last, count))
 
 
-def format_entries(entries: Iterable[Entry], count: int | None = None) -> list[Reply]:
-    """Format up to `count` entries as a reply."""
-    return [[format_id(entry_id), pairs] for entry_id, pairs in islice(entries, count)]
+def format_entries(entries: Iterable[Entry]) -> list[Reply]:
+    return [[format_id(entry_id), pairs] for entry_id, pairs in entries]

@@ -54,7 +54,7 @@ def _read(call: Call, request: ReadRequest) -> Reply:
             request.ids.append(id_read_last(request.texts[position], stream))
         after = request.ids[position]
         if stream is not None and stream.top_id > after:
-            found.append((key, format_entries(stream.entries(after + 1), request.count)))
+            found.append((key, format_entries(stream.read(after + 1, count=request.count))))
     return ByKey(found) if found else NO_REPLY
 
 

@@ -285,10 +285,10 @@ cdef class KeyStore:
         cdef Place place = _place(self, key)
         return place.entry is not NULL and preserve(place.slot, place.entry, place.key_hash)
 
-    def load(self, StringBatch strings not None, *, bint keep_expired):
+    def load(self, StringBatch strings not None, list values not None, *, bint keep_expired):
         cdef int64_t now_ms = self.keyspace.now_ms, steady_ms = self.keyspace.steady_ms
         cdef bint is_lfu = self.keyspace.lfu_settings is not None
-        cdef Py_ssize_t offset = 0
+        cdef Py_ssize_t offset = 0, done = 0
         cdef StringRecord[MAX_PREFETCHED] records
         cdef int[MAX_PREFETCHED] slots
         cdef int index, count
@@ -299,7 +299,8 @@ cdef class KeyStore:
                 if NO_EXPIRY < records[index].expiry_ms <= now_ms and not keep_expired:
                     expired.append(to_bytes(records[index].key))
                 else:
-                    _load_record(self, &records[index], slots[index], steady_ms, is_lfu)
+                    _load_record(self, &records[index], values[done + index], slots[index], steady_ms, is_lfu)
+            done += count
         self.report_bytes()
         return expired
 
@@ -378,12 +379,16 @@ cdef int _read_records(
 
 
 cdef int _load_record(
-    KeyStore store, const StringRecord* record, int slot, int64_t steady_ms, bint is_lfu
+    KeyStore store, const StringRecord* record, value, int slot, int64_t steady_ms, bint is_lfu
 ) except -1:
     cdef Place place
     if locate(&store.table, record.key, slot, &place) is not NULL:
         raise KeyError(to_bytes(record.key))
-    cdef Entry* entry = key_table.write_string(&store.table, &place, record.value, record.expiry_ms)
+    cdef Entry* entry
+    if value is None:
+        entry = key_table.write_string(&store.table, &place, record.value, record.expiry_ms)
+    else:
+        entry = key_table.write_value(&store.table, &place, value, record.expiry_ms)
     entry.last_access_ms = steady_ms
     if is_lfu and record.frequency != UNKNOWN:
         entry.frequency = record.frequency

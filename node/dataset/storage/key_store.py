@@ -9,7 +9,7 @@ The hot methods compute the slot of an untagged key inline: calling `key_slot` w
 from __future__ import annotations
 
 from binascii import crc_hqx
-from collections.abc import Iterable, Set
+from collections.abc import Iterable, Sequence, Set
 from heapq import nlargest
 from itertools import chain, islice
 from math import inf
@@ -317,9 +317,15 @@ class KeyStore:
             must_write |= cursor.preserve(slot, key)
         return must_write
 
-    def load(self, strings: StringBatch, *, keep_expired: bool) -> list[bytes]:
-        """Add new keys, and return those left out as expired. Raises KeyError for a key that exists."""
-        for key, value in strings.pairs:
+    def load(
+        self, strings: StringBatch, values: Sequence[Value | None], *, keep_expired: bool
+    ) -> list[bytes]:
+        """Add new keys, and return those left out as expired. Raises KeyError for a key that exists.
+
+        Each of `values` that is not None takes the place of its key's string.
+        """
+        for (key, text), other in zip(strings.pairs, values, strict=True):
+            value = text if other is None else other
             slot = crc_hqx(key, 0) & 16383 if BRACE not in key else key_slot(key)
             table = self.tables[slot]
             if key in table:

@@ -10,46 +10,37 @@ from bisect import bisect_left, bisect_right
 from collections.abc import ItemsView, Iterator, MutableMapping, Sequence
 from itertools import chain, pairwise
 from sys import getsizeof
-from typing import Generic, TypeVar
+from typing import TYPE_CHECKING, Generic, TypeVar
 
 from shoal.node.dataset.structures.invariants import ensure
+from shoal.node.implementation import IS_COMPILED
+
+if IS_COMPILED and not TYPE_CHECKING:
+    from shoal.node.dataset.native import chunk_loops
+else:
+    from shoal.node.dataset.algorithms import chunk_loops
 
 K = TypeVar("K", int, bytes, tuple[int, int, int])
 V = TypeVar("V")
 
-MAX_CHUNK_KEYS = 512
 
-
-class ChunkedMap(MutableMapping[K, V], Generic[K, V]):
+class ChunkedMap(chunk_loops.SortedChunks, MutableMapping[K, V], Generic[K, V]):
     """Finds, adds and deletes a key in O(log n). It must not change during an iteration."""
 
-    __slots__ = ("_chunks", "_is_shared", "_last_keys", "_length")
+    __slots__ = ()
 
-    def __init__(self) -> None:
-        self._chunks: list[tuple[list[K], list[V]]] = []
-        """Sorted keys with their values. No chunk is empty."""
-        self._last_keys: list[K] = []
-        self._is_shared: list[bool] = []
-        self._length = 0
+    if TYPE_CHECKING:  # a compiled class cannot be generic
 
-    # --- reading -----------------------------------------------------------------------------------
-
-    def __len__(self) -> int:
-        return self._length
+        def __getitem__(self, key: K) -> V: ...
+        def first(self) -> V | None: ...
+        def last(self) -> V | None: ...
+        def at_or_before(self, key: K) -> V | None: ...
+        def after(self, key: K) -> V | None: ...
 
     def __sizeof__(self) -> int:
         """The lists, without the keys and values in them."""
         lists = (self._chunks, self._last_keys, self._is_shared, *chain.from_iterable(self._chunks))
         return object.__sizeof__(self) + sum(map(getsizeof, lists))
-
-    def __getitem__(self, key: K) -> V:
-        index = bisect_left(self._last_keys, key)
-        if index < len(self._chunks):
-            keys, values = self._chunks[index]
-            position = bisect_left(keys, key)
-            if keys[position] == key:
-                return values[position]
-        raise KeyError(key)
 
     def __iter__(self) -> Iterator[K]:
         return chain.from_iterable(keys for keys, _ in self._chunks)
@@ -69,7 +60,8 @@ class ChunkedMap(MutableMapping[K, V], Generic[K, V]):
     @property
     def last_key(self) -> K:
         """The greatest key. Raises IndexError if there is none."""
-        return self._last_keys[-1]
+        last: K = self._last_keys[-1]
+        return last
 
     def irange(self, minimum: K | None = None, maximum: K | None = None) -> Iterator[K]:
         """The keys from `minimum` to `maximum`, both included."""
@@ -81,65 +73,6 @@ class ChunkedMap(MutableMapping[K, V], Generic[K, V]):
             yield from map(keys.__getitem__, range(start, stop))
             if stop < len(keys):
                 return
-
-    # --- changing ----------------------------------------------------------------------------------
-
-    def __setitem__(self, key: K, value: V) -> None:
-        index = bisect_left(self._last_keys, key)
-        if index == len(self._chunks):
-            self._append(key, value)
-            return
-        keys, values = self._unshared(index)
-        position = bisect_left(keys, key)
-        if keys[position] == key:
-            values[position] = value
-            return
-        keys.insert(position, key)
-        values.insert(position, value)
-        self._length += 1
-        if len(keys) > MAX_CHUNK_KEYS:
-            half = len(keys) // 2
-            self._insert_chunk(index, keys[:half], values[:half])
-            del keys[:half], values[:half]
-
-    def _append(self, key: K, value: V) -> None:
-        if self._chunks and len(self._chunks[-1][0]) < MAX_CHUNK_KEYS:
-            keys, values = self._unshared(-1)
-            keys.append(key)
-            values.append(value)
-            self._last_keys[-1] = key
-        else:
-            self._insert_chunk(len(self._chunks), [key], [value])
-        self._length += 1
-
-    def __delitem__(self, key: K) -> None:
-        index = bisect_left(self._last_keys, key)
-        if index == len(self._chunks):
-            raise KeyError(key)
-        keys, values = self._unshared(index)
-        position = bisect_left(keys, key)
-        if keys[position] != key:
-            raise KeyError(key)
-        del keys[position], values[position]
-        self._length -= 1
-        if keys:
-            self._last_keys[index] = keys[-1]
-        else:
-            del self._chunks[index], self._last_keys[index], self._is_shared[index]
-
-    def clear(self) -> None:
-        self._chunks, self._last_keys, self._is_shared, self._length = [], [], [], 0
-
-    def _insert_chunk(self, index: int, keys: list[K], values: list[V]) -> None:
-        self._chunks.insert(index, (keys, values))
-        self._last_keys.insert(index, keys[-1])
-        self._is_shared.insert(index, False)
-
-    def _unshared(self, index: int) -> tuple[list[K], list[V]]:
-        if self._is_shared[index]:
-            keys, values = self._chunks[index]
-            self._chunks[index], self._is_shared[index] = (keys.copy(), values.copy()), False
-        return self._chunks[index]
 
     def copy(self) -> ChunkedMap[K, V]:
         self._is_shared = [True] * len(self._chunks)

@@ -1,8 +1,7 @@
-"""Encodes listpack elements, and decodes them from trusted bytes.
+"""Encodes listpack elements. `algorithms/listpack_loops.py` decodes them.
 
 An element is an integer or a string, followed by its own length for backward traversal. A string that spells
-a 64-bit integer is stored as that integer. Untrusted bytes are validated first, in
-`persistence/rdb_encodings.py`. Source: Redis's documentation of the listpack format.
+a 64-bit integer is stored as that integer. Source: Redis's documentation of the listpack format.
 
 The trailing length has two forms where it fills two or more bytes exactly, as 16,383 does. Redis up to 8.2
 and Valkey 8 *pad* it with a leading zero. Redis 8.8 and Valkey 9.1 use the *minimal* form. Each server
@@ -12,7 +11,19 @@ the RDB version. Shoal keeps the minimal form in memory, reads both, and pads on
 
 from __future__ import annotations
 
+from typing import TYPE_CHECKING
+
 from shoal.node.dataset.algorithms.numbers import parse_integer
+from shoal.node.implementation import IS_COMPILED
+
+if IS_COMPILED and not TYPE_CHECKING:
+    from shoal.node.dataset.native import listpack_loops
+else:
+    from shoal.node.dataset.algorithms import listpack_loops
+
+integer_at, text_at, elements_of = listpack_loops.integer_at, listpack_loops.text_at, listpack_loops.elements
+id_at, count_before, entries_at = listpack_loops.id_at, listpack_loops.count_before, listpack_loops.entries_at
+index_node = listpack_loops.index_node
 
 HEADER_BYTES = 6
 """Four bytes for the total size and two for the element count."""
@@ -94,36 +105,6 @@ def padded(listpack: bytes) -> bytes:
             elements.append(listpack[position:following])
         position = following
     return assemble(len(elements), b"".join(elements))
-
-
-def text_at(data: bytes | bytearray, position: int) -> tuple[bytes, int]:
-    """The element at `position` as a string, and where the next one begins."""
-    first = data[position]
-    if 0x80 <= first < 0xC0:
-        end = position + 1 + (first & 0x3F)
-        return bytes(data[position + 1 : end]), end + 1
-    if first < 0xE0 or first > 0xF0:
-        number, following = integer_at(data, position)
-        return b"%d" % number, following
-    if first < 0xF0:
-        start = position + 2
-        end = start + ((first & 0x0F) << 8 | data[position + 1])
-    else:
-        start = position + 5
-        end = start + int.from_bytes(data[position + 1 : start], "little")
-    return bytes(data[start:end]), end + len(back_length(end - position))
-
-
-def integer_at(data: bytes | bytearray, position: int) -> tuple[int, int]:
-    """The number at `position`, and where the next element begins."""
-    first = data[position]
-    if first < 0x80:
-        return first, position + 2
-    if first < 0xE0:
-        number = (first & 0x1F) << 8 | data[position + 1]
-        return number - 8192 if number >= 4096 else number, position + 3
-    end = position + 1 + _WIDTHS[first]
-    return int.from_bytes(data[position + 1 : end], "little", signed=True), end + 1
 
 
 def assemble(count: int, elements: bytes) -> bytes:

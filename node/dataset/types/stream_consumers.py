@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator, MutableMapping
 from functools import partial
+from typing import Any
 
 from shoal.node.dataset.algorithms.numbers import INT64_MAX
 from shoal.node.dataset.structures.chunked_map import ChunkedMap
@@ -91,6 +92,12 @@ class Consumers(MutableMapping[bytes, Consumer]):
         if member.owner is not self._token:
             member = self._members[name] = _Membership(member.consumer.copy(), self._token)
         return member.consumer
+
+    def get(self, name: bytes, default: Any = None) -> Any:
+        member = self._members.get(name)
+        if member is None:
+            return default
+        return member.consumer if member.owner is self._token else self[name]
 
     def __setitem__(self, name: bytes, consumer: Consumer) -> None:
         if (old := self._members.get(name)) is None or old.consumer is not consumer:

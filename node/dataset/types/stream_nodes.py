@@ -12,7 +12,6 @@ entries are decoded. A deleted entry stays as a tombstone until its node is drop
 from __future__ import annotations
 
 from array import array
-from bisect import bisect_left
 from collections.abc import Sequence
 from itertools import pairwise
 
@@ -22,12 +21,18 @@ from shoal.node.dataset.structures.listpack import (
     END,
     HEADER_BYTES,
     assemble,
+    count_before,
     encode_integer,
     encode_text,
+    entries_at,
+    id_at,
+    index_node,
     integer_at,
     text_at,
 )
-from shoal.node.dataset.types.stream_ids import SEQUENCE_BITS, make_id
+
+Entry = tuple[int, list[bytes]]
+"""An id with alternating fields and values."""
 
 ENTRY_OVERHEAD = 4
 """The elements of an entry besides its values: flags, two deltas and an element count."""
@@ -74,6 +79,15 @@ class StreamNode:
         self.owner: object = None
         """The token of the one stream that may change this node."""
 
+    @classmethod
+    def of_listpack(cls, first_id: int, blob: bytes) -> StreamNode:
+        """The reverse of `listpack`. Raises ValueError if the bytes are damaged or unusual."""
+        fields, start, offsets, deleted, more_elements, last_id = index_node(blob, first_id)
+        node = cls(first_id, fields)
+        node.packed, node.offsets = bytearray(memoryview(blob)[start:-1]), array("I", offsets)
+        node.deleted, node.more_elements, node.last_id = deleted, more_elements, last_id
+        return node
+
     def __len__(self) -> int:
         """The number of live entries."""
         return len(self.offsets)
@@ -101,29 +115,19 @@ class StreamNode:
 
     def position(self, entry_id: int) -> int:
         """Return the number of live entries with a smaller id."""
-        return bisect_left(self.offsets, entry_id, key=self._id_at)
+        if entry_id <= self.first_id:
+            return 0
+        if entry_id > self.last_id:
+            return len(self.offsets)
+        return count_before(self.packed, self.offsets, self.first_id, entry_id)
 
     def id(self, position: int) -> int:
         """The id of the entry at this position."""
-        return self._id_at(self.offsets[position])
+        return id_at(self.packed, self.offsets[position], self.first_id)
 
-    def entry(self, position: int) -> tuple[int, list[bytes]]:
-        """Return the id and the alternating fields and values of the entry at this position."""
-        packed, offset = self.packed, self.offsets[position]
-        flags = packed[offset]
-        milliseconds, offset = integer_at(packed, offset + 2)
-        sequence, offset = integer_at(packed, offset)
-        pairs: list[bytes] = []
-        if flags & SAME_FIELDS:
-            for name in self.fields:
-                content, offset = text_at(packed, offset)
-                pairs += (name, content)
-        else:
-            count, offset = integer_at(packed, offset)
-            for _ in range(2 * count):
-                text, offset = text_at(packed, offset)
-                pairs.append(text)
-        return self._absolute(milliseconds, sequence), pairs
+    def entries(self, start: int, stop: int) -> list[Entry]:
+        """The entries at these positions."""
+        return entries_at(self.packed, self.offsets[start:stop], self.first_id, self.fields)
 
     def copy(self) -> StreamNode:
         """Return an independent copy."""
@@ -153,7 +157,7 @@ class StreamNode:
         ensure(known == self.offsets.tolist(), "the offsets are those of all entries that are there")
         ensure(entries == len(self) + self.deleted, "the deleted entries are counted")
         ensure(more_elements == self.more_elements, "the elements of entries with other fields are counted")
-        ids = [self._id_at(offset) for offset in known]
+        ids = [self.id(position) for position in range(len(self))]
         ensure(all(one < other for one, other in pairwise(ids)), "each id is greater than the one before")
         if ids:
             is_inside = self.first_id <= ids[0] and ids[-1] <= self.last_id
@@ -174,13 +178,6 @@ class StreamNode:
         declared, at = integer_at(packed, at)
         ensure(declared == elements - 1, f"the entry at {start} says how many elements stand before its end")
         return at, elements - ENTRY_OVERHEAD - len(self.fields)
-
-    def _id_at(self, offset: int) -> int:
-        milliseconds, offset = integer_at(self.packed, offset + 2)
-        return self._absolute(milliseconds, integer_at(self.packed, offset)[0])
-
-    def _absolute(self, milliseconds: int, sequence: int) -> int:
-        return make_id((self.first_id >> SEQUENCE_BITS) + milliseconds, self.first_id + sequence)
 
 
 ZERO = encode_integer(0)

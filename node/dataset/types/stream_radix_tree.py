@@ -7,15 +7,17 @@ its neighbors.
 
 from __future__ import annotations
 
-from typing import Any
-
+from shoal.node.dataset.structures.chunked_map import ChunkedMap
 from shoal.node.dataset.types.stream_ids import ID_BYTES
+from shoal.node.dataset.types.stream_nodes import StreamNode
+
+Nodes = ChunkedMap[int, StreamNode]
 
 EMPTY_TREE_NODES = 1
 """The root."""
 
 
-def nodes_of_key(keys: Any, key: int) -> int:
+def nodes_of_key(keys: Nodes, key: int) -> int:
     """Return how many nodes `key`, one of the sorted `keys`, adds to the tree.
 
     Depths are in bytes from the root. The key diverges from the others at depth `branch`. If only one other
@@ -29,8 +31,8 @@ def nodes_of_key(keys: Any, key: int) -> int:
     rest = 8 * (ID_BYTES - branch)
     low = key >> rest << rest
     high = low + (1 << rest) - 1
-    first = next(keys.irange(low, high)) if before is not None and before >= low else after
-    last = next(keys.irange(low, high, reverse=True)) if after is not None and after <= high else before
+    first = _after(keys, low - 1) if before is not None and before >= low else after
+    last = _before(keys, high + 1) if after is not None and after <= high else before
     joined = _common(first, last) if first != last else ID_BYTES
     if joined <= branch:
         return leaf
@@ -38,12 +40,14 @@ def nodes_of_key(keys: Any, key: int) -> int:
     return leaf + (branch - above > 1) + (joined - branch > 1)
 
 
-def _before(keys: Any, key: int) -> int | None:
-    return next(keys.irange(maximum=key, inclusive=(True, False), reverse=True), None)
+def _before(keys: Nodes, key: int) -> int | None:
+    node = keys.at_or_before(key - 1)
+    return None if node is None else node.first_id
 
 
-def _after(keys: Any, key: int) -> int | None:
-    return next(keys.irange(minimum=key, inclusive=(False, True)), None)
+def _after(keys: Nodes, key: int) -> int | None:
+    node = keys.after(key)
+    return None if node is None else node.first_id
 
 
 def _common(one: int | None, other: int | None) -> int:

@@ -10,23 +10,21 @@ from collections.abc import Iterator
 from itertools import pairwise
 from typing import NamedTuple
 
-from sortedcontainers import SortedDict
-
 from shoal.node.dataset.algorithms.numbers import as_int64
+from shoal.node.dataset.structures.chunked_map import ChunkedMap
 from shoal.node.dataset.structures.invariants import ensure
 from shoal.node.dataset.types.stream_append import NodeFiller, NodeLimits, Pairs
 from shoal.node.dataset.types.stream_groups import ConsumerGroup, Groups
 from shoal.node.dataset.types.stream_ids import MAX_ID, next_id
+from shoal.node.dataset.types.stream_nodes import Entry as Entry
 from shoal.node.dataset.types.stream_nodes import StreamNode
 from shoal.node.dataset.types.stream_radix_tree import EMPTY_TREE_NODES, nodes_of_key
 
 NODES_PER_PIECE = 64
-
-Entry = tuple[int, list[bytes]]
-"""An id with alternating fields and values."""
+_ENTRIES_PER_READ = 16
 
 _EMPTY_BYTES = 2150
-"""A stream with its sorted dict and its filler."""
+"""A stream with its map of nodes and its filler."""
 
 
 class Trim(NamedTuple):
@@ -64,7 +62,7 @@ class Stream:
         self.max_deleted_id = 0
         """The greatest id deleted by XDEL."""
         self.entries_added = 0
-        self.nodes: SortedDict[int, StreamNode] = SortedDict()
+        self.nodes: ChunkedMap[int, StreamNode] = ChunkedMap()
         """All nodes by their first ids."""
         self.radix_nodes = EMPTY_TREE_NODES
         """Nodes of the radix tree that Redis would keep them in, for XINFO."""
@@ -83,7 +81,8 @@ class Stream:
         return _EMPTY_BYTES + self._earlier_bytes + self._last_node_bytes() + self.groups.memory_bytes
 
     def _last_node_bytes(self) -> int:
-        return self.nodes.peekitem()[1].memory_bytes if self.nodes else 0
+        node = self.nodes.last()
+        return 0 if node is None else node.memory_bytes
 
     # --- changing ----------------------------------------------------------------------------------
 
@@ -113,9 +112,9 @@ class Stream:
 
     def _append_slow(self, entry_id: int, pairs: Pairs, limits: NodeLimits) -> None:
         """Append when the filler is missing, has outdated limits, or its node is full."""
-        filler = self.filler
-        if self.nodes and (filler is None or filler.limits is not limits):
-            self.filler = filler = NodeFiller(self._unshared(self.nodes.peekitem()[1]), limits)
+        filler, last = self.filler, self.nodes.last()
+        if last is not None and (filler is None or filler.limits is not limits):
+            self.filler = filler = NodeFiller(self._unshared(last), limits)
             if filler.add(entry_id, pairs):
                 return
         node = StreamNode(entry_id, pairs[::2])
@@ -130,7 +129,7 @@ class Stream:
 
     def delete(self, entry_id: int) -> bool:
         """Delete an entry. Returns False if it does not exist."""
-        node = self._node_of(entry_id)
+        node = self.nodes.at_or_before(entry_id)
         if node is None:
             return False
         position = node.position(entry_id)
@@ -147,9 +146,9 @@ class Stream:
     def trim(self, trim: Trim) -> int:
         """Drop entries from the front and return how many. Takes O(1) per affected node."""
         before = self.length
-        while self.nodes and (trim.max_length is None or self.length > trim.max_length):
-            node = self.nodes.peekitem(0)[1]
-            if trim.limit and before - self.length + len(node) > trim.limit:
+        while trim.max_length is None or self.length > trim.max_length:
+            node = self.nodes.first()
+            if node is None or (trim.limit and before - self.length + len(node) > trim.limit):
                 break
             if self._trims_whole(node, trim):
                 self._drop_node(node)
@@ -172,8 +171,7 @@ class Stream:
         min_length = trim.max_length or 0
         deleted: list[int] = []
         emptied: list[StreamNode] = []
-        for first_id in self.nodes.irange(maximum=last_id):
-            node = self.nodes[first_id]
+        for node in self._nodes_until(last_id):
             if self.length <= min_length or (trim.limit and len(deleted) + len(node) > trim.limit):
                 break
             is_whole = self._trims_whole(node, trim)
@@ -227,59 +225,71 @@ class Stream:
 
     # --- reading -----------------------------------------------------------------------------------
 
-    def entries(self, start: int = 0, end: int = MAX_ID) -> Iterator[Entry]:
-        """Entries with ids from `start` to `end`, both included. O(log n) for the first."""
-        first = next(self.nodes.irange(maximum=start, reverse=True), None)
-        for key in self.nodes.irange(minimum=first):
-            node = self.nodes[key]
-            if key > end:
-                return
-            stop = len(node) if node.last_id <= end else node.position(end + 1)
-            for position in range(0 if key >= start else node.position(start), stop):
-                yield node.entry(position)
+    def read(self, start: int, end: int = MAX_ID, count: int | None = None) -> list[Entry]:
+        """Up to `count` entries with ids from `start` to `end`, both included. O(log n) for the first."""
+        found: list[Entry] = []
+        left, nodes = self.length if count is None else count, self.nodes
+        if (node := nodes.at_or_before(start)) is None:
+            node = nodes.first()
+        while node is not None and left > len(found) and node.first_id <= end:
+            first, stop = node.position(start), node.position(end + 1)
+            found += node.entries(first, min(stop, first + left - len(found)))
+            node = nodes.after(node.first_id)
+        return found
 
-    def entries_backwards(self, start: int = 0, end: int = MAX_ID) -> Iterator[Entry]:
-        """The same entries, the greatest id first."""
-        for key in self.nodes.irange(maximum=end, reverse=True):
-            node = self.nodes[key]
-            if node.last_id < start:
-                return
-            stop = len(node) if node.last_id <= end else node.position(end + 1)
-            first = 0 if key >= start else node.position(start)
-            for position in range(stop - 1, first - 1, -1):
-                yield node.entry(position)
+    def read_backwards(self, start: int, end: int = MAX_ID, count: int | None = None) -> list[Entry]:
+        """Like `read`, but the greatest id first."""
+        found: list[Entry] = []
+        left, node = self.length if count is None else count, self.nodes.at_or_before(end)
+        while node is not None and left > len(found) and node.last_id >= start:
+            first, stop = node.position(start), node.position(end + 1)
+            found += reversed(node.entries(max(first, stop - left + len(found)), stop))
+            node = self.nodes.at_or_before(node.first_id - 1)
+        return found
+
+    def entries(self, start: int = 0, end: int = MAX_ID) -> Iterator[Entry]:
+        """Like `read`, but decodes them as they are needed."""
+        while found := self.read(start, end, _ENTRIES_PER_READ):
+            yield from found
+            start = found[-1][0] + 1
 
     def get(self, entry_id: int) -> Entry | None:
-        return next(self.entries(entry_id, entry_id), None)
+        found = self.read(entry_id, entry_id, 1)
+        return found[0] if found else None
 
     def has(self, entry_id: int) -> bool:
-        node = self._node_of(entry_id)
+        node = self.nodes.at_or_before(entry_id)
         position = 0 if node is None else node.position(entry_id)
         return node is not None and position < len(node) and node.id(position) == entry_id
 
     @property
     def first_id(self) -> int:
         """The id of the first entry; 0 without entries."""
-        return next((node.id(0) for node in self.nodes.values() if len(node)), 0) if self.length else 0
+        node = self.nodes.first() if self.length else None
+        while node is not None and not node.offsets:
+            node = self.nodes.after(node.first_id)
+        return 0 if node is None else node.id(0)
 
     @property
     def trimmed_to(self) -> int:
         """The first id of the first node. Everything below it has been trimmed."""
-        first: int = self.nodes.peekitem(0)[0] if self.nodes else MAX_ID
-        return first
+        node = self.nodes.first()
+        return MAX_ID if node is None else node.first_id
 
     @property
     def top_id(self) -> int:
         """The id of the last live entry, or 0 if the stream is empty."""
-        if not self.length:
-            return 0
-        nodes: Iterator[StreamNode] = (self.nodes[key] for key in reversed(self.nodes))
-        return next(node.id(len(node) - 1) for node in nodes if len(node))
+        node = self.nodes.last() if self.length else None
+        while node is not None and not node.offsets:
+            node = self.nodes.at_or_before(node.first_id - 1)
+        return 0 if node is None else node.id(-1)
 
-    def _node_of(self, entry_id: int) -> StreamNode | None:
-        """The node where an entry of this id would be."""
-        key = next(self.nodes.irange(maximum=entry_id, reverse=True), None)
-        return None if key is None else self.nodes[key]
+    def _nodes_until(self, last_id: int) -> Iterator[StreamNode]:
+        """The nodes that start at or before an id. The stream may change meanwhile."""
+        node = self.nodes.first()
+        while node is not None and node.first_id <= last_id:
+            yield node
+            node = self.nodes.after(node.first_id)
 
     # --- consumer group progress -------------------------------------------------------------------
 
@@ -294,6 +304,14 @@ class Stream:
         elif self.entries_added:
             group.entries_read = self.count_added_until(entry_id)
         group.last_id = entry_id
+
+    def deliver_all(self, group: ConsumerGroup, entries: list[Entry]) -> None:
+        """`deliver` the group's next entries, of which there is at least one."""
+        if group.entries_read is not None and self._has_all_after(group.last_id):
+            group.entries_read, group.last_id = as_int64(group.entries_read + len(entries)), entries[-1][0]
+        else:
+            for entry_id, _ in entries:
+                self.deliver(group, entry_id)
 
     def lag(self, group: ConsumerGroup) -> int | None:
         """Return how many entries the group has yet to read, or None if deletions make that unknown."""
@@ -336,7 +354,8 @@ class Stream:
 
     def check(self) -> None:
         """Raise InvariantError unless nodes, counts and groups are in order."""
-        nodes = list(self.nodes.values())
+        self.nodes.check()
+        nodes = [node for _, node in self.nodes.pairs()]
         ensure([node.first_id for node in nodes] == list(self.nodes), "nodes are known by their first ids")
         in_order = all(one.last_id < other.first_id for one, other in pairwise(nodes))
         ensure(in_order, "each node begins behind the end of the one before")
@@ -352,7 +371,7 @@ class Stream:
 
     def pieces(self) -> list[object]:
         """See `ValueType.pieces`."""
-        nodes = list(dict.values(self.nodes))  # in any order, which is far quicker
+        nodes = [node for _, chunk in self.nodes.chunks for node in chunk]
         batches = (nodes[start : start + NODES_PER_PIECE] for start in range(0, len(nodes), NODES_PER_PIECE))
         return [*batches, *(group.pieces for group in self.groups.values())]
 

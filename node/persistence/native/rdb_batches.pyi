@@ -1,3 +1,3 @@
-from shoal.node.persistence.rdb_batches import decode_batch, encode_batch
+from shoal.node.persistence.rdb_batches import encode_batch
 
-__all__ = ["decode_batch", "encode_batch"]
+__all__ = ["encode_batch"]

@@ -19,9 +19,11 @@ local functions = {}
 -- In C, the number of results overflows if the bounds are far apart.
 function functions.unpack(...)
     local list, first, last = ...
-    first, last = tonumber(first) or 1, tonumber(last) or (type(list) == "table" and #list) or 0
-    if last - first >= RESULTS_MAX then
-        error("too many results to unpack")
+    if first or last then
+        first, last = tonumber(first) or 1, tonumber(last) or (type(list) == "table" and #list) or 0
+        if last - first >= RESULTS_MAX then
+            error("too many results to unpack")
+        end
     end
     return unpack(...)
 end

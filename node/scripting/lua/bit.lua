@@ -66,7 +66,7 @@ local function tohex(value, digits)
     return sub(format(shape, number), -(count < 8 and count or 8), count == 0 and -10 or -1)
 end
 
-return {
+local functions = {
     tobit = function(value)
         return signed(word(value, 1, "tobit"))
     end,
@@ -98,3 +98,7 @@ return {
     end,
     tohex = tohex,
 }
+for name, reference in next, functions do
+    functions[name] = host.with_fast_path(host.native[name], reference)
+end
+return functions

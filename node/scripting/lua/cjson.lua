@@ -12,6 +12,8 @@ local INTEGER_MAX = 2147483647
 -- JSON's null, which a table can hold.
 local null = host.null
 
+local native_encode, native_decode, after_native = host.native.encode_json, host.native.decode_json, host.after_native
+
 -- --- encoding ------------------------------------------------------------------------------------------------
 
 local ESCAPES = {
@@ -370,6 +372,10 @@ local function new()
 
     function module.encode(...)
         one_argument("encode", ...)
+        local text = native_encode and native_encode((...), null, settings.encode_depth, settings.precision)
+        if text then
+            return after_native(text)
+        end
         local out = {}
         encode_value((...), settings, 0, out)
         return concat(out)
@@ -378,7 +384,11 @@ local function new()
     function module.decode(...)
         one_argument("decode", ...)
         local text = ...
-        if type(text) ~= "string" then
+        local decoded = native_decode and native_decode(text, null, settings.decode_depth)
+        if decoded then
+            after_native(text)
+            return decoded
+        elseif type(text) ~= "string" then
             if type(text) ~= "number" then
                 error("bad argument #1 to 'decode' (string expected, got " .. type(text) .. ")")
             end

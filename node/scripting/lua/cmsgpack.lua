@@ -7,6 +7,7 @@ local floor, concat, type, select, error = math.floor, table.concat, type, selec
 local next, pairs, unpack, tostring = next, pairs, unpack, tostring
 local pack_double, unpack_double = host.pack_double, host.unpack_double
 local pack_float, unpack_float = host.pack_float, host.unpack_float
+local native_pack, native_unpack, after_native = host.native.pack_message, host.native.unpack_message, host.after_native
 
 -- Deeper tables become nil, so that packing a cyclic table terminates.
 local DEPTH_MAX = 16
@@ -125,6 +126,10 @@ function pack_value(value, depth, out)
 end
 
 local function pack(...)
+    local packed = native_pack and native_pack(...)
+    if packed then
+        return after_native(packed)
+    end
     local count = select("#", ...)
     if count == 0 then
         error("bad argument #0 to 'pack' (MessagePack pack needs input.)")
@@ -282,6 +287,11 @@ end
 return {
     pack = pack,
     unpack = function(data)
+        local value = native_unpack and native_unpack(data)
+        if value then
+            after_native(data)
+            return value
+        end
         return unpack_many(text_argument(data, "unpack"), 0, 0)
     end,
     unpack_one = function(data, offset)

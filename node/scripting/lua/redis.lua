@@ -1,6 +1,6 @@
 -- The `redis` table: the API through which scripts run commands.
 
-local host, errors, replies = ...
+local host, errors, replies, native = ...
 
 local concat, error, floor, select = table.concat, error, math.floor, select
 local sub, tonumber, tostring, type = string.sub, tonumber, tostring, type
@@ -54,6 +54,10 @@ function redis.call(...)
         return { ok = "OK" }
     end
     return reply
+end
+
+if native.new_call then
+    redis.call, redis.pcall = native.new_call(redis.call, true), native.new_call(redis.pcall, false)
 end
 
 function redis.error_reply(...)

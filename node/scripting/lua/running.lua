@@ -1,10 +1,11 @@
 -- Runs a script or function and passes its result or error to the host.
 
-local shared, errors, replies, begin, run = ...
+local shared, errors, replies, begin, run, native = ...
 
 local concat, rawget, select, tostring = table.concat, rawget, select, tostring
 local type, unpack, xpcall = type, unpack, xpcall
 local describe_error, flatten = errors.describe_error, replies.flatten
+local native_arguments, send_result = native.arguments, native.send_result
 
 local RESULTS_MAX = 1000
 
@@ -15,7 +16,9 @@ local function finished(ok, value)
         ok, value = false, errors.error_table(run.killed)
     end
     if ok then
-        if type(value) ~= "table" then
+        if send_result and send_result(value) then
+            return
+        elseif type(value) ~= "table" then
             return value
         end
         local status = rawget(value, "ok")
@@ -42,9 +45,12 @@ local function finished(ok, value)
         rawget(err, "ignore_error_stats_update") == true
 end
 
--- Splits the arguments into KEYS and ARGV. If there are too many for the stack, they are in `many`.
+-- Splits the arguments into KEYS and ARGV. If there are too many for the stack, they are in `many`. The
+-- compiled dispatcher passes nothing.
 local function split(key_count, many, ...)
-    if key_count == 0 then
+    if not key_count then
+        return native_arguments()
+    elseif key_count == 0 then
         return {}, many or { ... }
     elseif key_count == 1 and not many then
         return { (...) }, { select(2, ...) }
@@ -61,7 +67,9 @@ end
 local function script_runner(script)
     return function(key_count, many, first, ...)
         begin()
-        if key_count == 1 and not many then -- the most common case of `split`, inlined
+        if not key_count then -- the most common cases of `split`, inlined
+            shared.KEYS, shared.ARGV = native_arguments()
+        elseif key_count == 1 and not many then
             shared.KEYS, shared.ARGV = { first }, { ... }
         else
             shared.KEYS, shared.ARGV = split(key_count, many, first, ...)

@@ -12,6 +12,10 @@ local errors = files.errors()
 local tables = files.readonly(errors)
 local watch = files.watch(host, errors)
 
+-- The fast paths of a compiled node. Each returns nothing if the code here has to run; see `native/lua.pxd`.
+local open_native = host.native_path and package.loadlib(host.native_path, "luaopen_shoal")
+local native = open_native and open_native(host.bridge_address) or {}
+
 local function nonexistent(_, name)
     error("Script attempted to access nonexistent global variable '" .. tostring(name) .. "'")
 end
@@ -40,7 +44,16 @@ local tools = {
     bit_xor = host.bit_xor,
     unpack_double = host.unpack_double,
     unpack_float = host.unpack_float,
+    native = native,
+    after_native = watch.after_native,
 }
+
+-- Puts a fast path before a function with one result. A tail call would lose the name that errors show.
+function tools.with_fast_path(fast, reference)
+    return fast and function(...)
+        return fast(...) or reference(...)
+    end or reference
+end
 
 function tools.type_name(value)
     return value == nil and "no value" or type(value)
@@ -56,7 +69,7 @@ end
 
 local replies = files.replies(errors, tables)
 local compiling = files.compiling(host, environment)
-local redis = files.redis(host, errors, replies)
+local redis = files.redis(host, errors, replies, native)
 local set_debugging = files.debugger(host, errors, watch, compiling, redis)
 
 local libraries = {
@@ -91,7 +104,7 @@ if host.deprecated_api then
     end
 end
 
-local running = files.running(shared, errors, replies, watch.begin, watch.run)
+local running = files.running(shared, errors, replies, watch.begin, watch.run, native)
 local load_library = files.functions(host, errors, tables, compiling, shared, redis, watch.begin, nonexistent)
 
 -- Returns a runnable script, or nil and an error text.
@@ -121,4 +134,4 @@ for name in pairs(outside) do
 end
 
 watch.watch()
-return compile, load_functions, set_debugging
+return compile, load_functions, set_debugging, native.new_call ~= nil

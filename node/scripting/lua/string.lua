@@ -11,17 +11,33 @@ local CARET = byte("^")
 -- one uses C stack space.
 local STEPS_MAX, REPETITIONS_MAX = 1e9, 200
 local SHORT = 16
+local REMEMBERED_MAX, REMEMBERED_BYTES_MAX = 256, 256
 
 local functions = pick(string, "byte char format len lower rep reverse sub upper")
 
--- Whether a match could exceed these limits. Each repetition multiplies the ways to split the string.
-local function is_costly(text, pattern)
-    if #text <= SHORT and #pattern <= SHORT then
-        return false
-    end
+-- The greatest length of a text for which a match stays within these limits. Each repetition multiplies the
+-- ways to split the text.
+local function longest_text(pattern)
     local repetitions, options = select(2, gsub(pattern, "[*+-]", "")), select(2, gsub(pattern, "%?", ""))
+    if repetitions + options > REPETITIONS_MAX or 2 ^ options > STEPS_MAX then
+        return -1
+    end
     local exponent = repetitions + (byte(pattern) == CARET and 0 or 1)
-    return (#text) ^ exponent * 2 ^ options > STEPS_MAX or repetitions + options > REPETITIONS_MAX
+    local longest = exponent == 0 and huge or (STEPS_MAX / 2 ^ options) ^ (1 / exponent)
+    return #pattern <= SHORT and longest < SHORT and SHORT or longest
+end
+
+local longest_texts, remembered = {}, 0
+
+local function remember(pattern)
+    local longest = longest_text(pattern)
+    if #pattern <= REMEMBERED_BYTES_MAX then
+        if remembered == REMEMBERED_MAX then
+            longest_texts, remembered = {}, 0
+        end
+        longest_texts[pattern], remembered = longest, remembered + 1
+    end
+    return longest
 end
 
 -- Wraps a library function so that costly calls with valid arguments use `patterns`. `normalize` validates
@@ -30,13 +46,14 @@ local function guarded(name, normalize)
     local f, interruptible = string[name], patterns[name]
     return function(...)
         local text, pattern, third, fourth = ...
-        if (type(text) == "string" or type(text) == "number") and type(pattern) == "string" then
-            text = tostring(text)
-            if is_costly(text, pattern) then
-                local is_valid, a, b = normalize(third, fourth)
-                if is_valid then
-                    return interruptible(text, pattern, a, b)
-                end
+        local longest = longest_texts[pattern] or type(pattern) == "string" and remember(pattern)
+        if type(text) ~= "string" then
+            text = type(text) == "number" and tostring(text)
+        end
+        if longest and text and #text > longest then
+            local is_valid, a, b = normalize(third, fourth)
+            if is_valid then
+                return interruptible(text, pattern, a, b)
             end
         end
         return f(...)

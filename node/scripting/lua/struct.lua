@@ -6,6 +6,8 @@ local byte, char, sub, find, rep, reverse = string.byte, string.char, string.sub
 local floor, concat, type, error, unpack = math.floor, table.concat, type, error, unpack
 local match, tonumber, tostring = string.match, tonumber, tostring
 
+local native_unpack = host.native.unpack_struct
+
 local ALIGNMENT_MAX = 8
 local INTEGER_BYTES_MAX = 32
 local INTEGER_LIMIT = 2147483647
@@ -210,7 +212,10 @@ local function read_integer(bytes, is_signed)
 end
 
 local function unpack_struct(format, data, start)
-    if type(format) ~= "string" and type(format) ~= "number" then
+    local results = native_unpack and native_unpack(format, data, start)
+    if results then
+        return unpack(results)
+    elseif type(format) ~= "string" and type(format) ~= "number" then
         bad_argument(1, "unpack", "string", format)
     elseif type(data) ~= "string" and type(data) ~= "number" then
         bad_argument(2, "unpack", "string", data)
@@ -309,4 +314,4 @@ local function size_of(format)
     return total
 end
 
-return { pack = pack, unpack = unpack_struct, size = size_of }
+return { pack = host.with_fast_path(host.native.pack_struct, pack), unpack = unpack_struct, size = size_of }

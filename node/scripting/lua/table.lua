@@ -3,7 +3,7 @@
 local pick, tables = ...
 
 local error, select, type = error, select, type
-local refuse_if_readonly = tables.refuse_if_readonly
+local contents, refuse_if_readonly = tables.contents, tables.refuse_if_readonly
 
 local SHIFTED_ELEMENTS_MAX = 10000000
 
@@ -13,8 +13,9 @@ local insert = table.insert
 
 function functions.insert(...)
     local list, position = ...
-    refuse_if_readonly(list)
-    if select("#", ...) > 2 and type(position) == "number" and position < -SHIFTED_ELEMENTS_MAX then
+    if contents[list] then
+        refuse_if_readonly(list)
+    elseif type(position) == "number" and position < -SHIFTED_ELEMENTS_MAX and select("#", ...) > 2 then
         error("bad argument #2 to 'insert' (position out of bounds)")
     end
     return insert(...)

@@ -6,6 +6,7 @@ local error, getinfo, sethook = error, debug.getinfo, debug.sethook
 local error_table, is_ours = errors.error_table, errors.is_ours
 
 local INSTRUCTIONS_PER_POLL = 20000
+local LONG_TEXT_BYTES = 4096
 
 local hook
 
@@ -50,4 +51,20 @@ local function is_killed()
     return run.killed
 end
 
-return { watch = watch, unwatch = sethook, poll = poll, begin = begin, is_killed = is_killed, run = run }
+-- Compiled code counts as one instruction, however long the text that it has read or written.
+local function after_native(text)
+    if #text > LONG_TEXT_BYTES then
+        poll()
+    end
+    return text
+end
+
+return {
+    watch = watch,
+    unwatch = sethook,
+    poll = poll,
+    after_native = after_native,
+    begin = begin,
+    is_killed = is_killed,
+    run = run,
+}

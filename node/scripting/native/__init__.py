@@ -1,1 +1,1 @@
-"""The compiled part of the bridge to Lua. `node/server/native/scripts.pyx` uses it."""
+"""A binary Lua module: the fast paths of `redis.call` and the libraries in `lua/`. Start with `lua.pxd`."""

@@ -13,6 +13,7 @@ from shoal.node.server.state.command_entry import NO_SINGLE_KEY, UNKNOWN, WRITES
 
 cdef dict KINDS = {
     "EVAL": SCRIPT, "EVALSHA": SCRIPT, "FCALL": SCRIPT,
+    "EVAL_RO": SCRIPT, "EVALSHA_RO": SCRIPT, "FCALL_RO": SCRIPT,
     "MULTI": MULTI, "EXEC": EXEC, "WATCH": WATCH, "UNWATCH": UNWATCH,
 }
 

@@ -10,29 +10,24 @@ handover ends the dispatcher, and the script never uses it again. So a suspended
 """
 
 cimport cython
-from cpython.ref cimport Py_INCREF
-from cpython.tuple cimport PyTuple_New, PyTuple_SET_ITEM
 from libc.stdint cimport INT64_MAX
 
-from shoal.node.commands.native.call cimport MAX_REPLY_BYTES
 from shoal.node.dataset.native.slots cimport slot_of
 from shoal.node.resp.native.buffer cimport (
-    append, contents, literal, parse_integer, release, slice_of, to_bytes,
+    append, contents, is_keyword, literal, parse_integer, release, slice_of, to_bytes,
 )
 from shoal.node.resp.native.parser cimport take_command
-from shoal.node.scripting.native.conversion cimport encode_arguments, to_lua, write_result
+from shoal.node.resp.native.writer cimport write_array, write_bulk_integer
 from shoal.node.server.native.attributes cimport Attribute, attribute, load
-from shoal.node.server.native.commands cimport READS_OPEN, SCRIPT
+from shoal.node.server.native.commands cimport READS_OPEN, SCRIPT, WRITES_OPEN
 from shoal.node.server.native.dispatch cimport (
-    FINISHED, HANDED_OVER, MAX_BATCH_ARGUMENTS, MAX_REQUEST_BYTES, MUST_HAND_OVER, NOT_STARTED,
+    FINISHED, HANDED_OVER, MAX_BATCH_ARGUMENTS, MAX_REQUEST_BYTES, MUST_HAND_OVER, NOT_STARTED, Batch,
 )
 from shoal.node.server.native.meter cimport Usage, charge, header_bytes, is_sample
-from shoal.node.server.native.requests cimport NO_SLOT, Request, clear_unit, trim, writes_of
+from shoal.node.server.native.requests cimport NO_SLOT, REFUSED, clear_unit, trim, writes_of
 
 from shoal.node.resp.native.parser import parse_leading
-from shoal.node.scripting import conversion
 from shoal.node.scripting.shebang import ScriptFlag
-from shoal.node.server.state import command_entry
 from shoal.node.server.monitoring.command_timing import SHARE_NS
 from shoal.node.server.scripting.runs import Runnable, ScriptRun
 from shoal.node.server.state.session import Session
@@ -42,11 +37,11 @@ cdef Attribute DEBUGS_SCRIPTS = attribute(Session, "debugs_scripts")
 cdef Attribute NAME = attribute(Runnable, "name")
 cdef Attribute FLAGS = attribute(Runnable, "flags")
 cdef Attribute COMPILED = attribute(Runnable, "compiled")
+cdef Attribute INTERPRETER = attribute(Runnable, "interpreter")
 cdef Attribute IS_BOUNDED = attribute(Runnable, "is_bounded")
 
-cdef char SERVED = command_entry.SERVED
-cdef Py_ssize_t ARGUMENTS_MAX = conversion.ARGUMENTS_MAX
 cdef int NO_WRITES = ScriptFlag.NO_WRITES, NO_CLUSTER = ScriptFlag.NO_CLUSTER
+cdef int COMPATIBLE = ScriptFlag.COMPATIBLE
 cdef int MAY_CROSS_SLOTS = ScriptFlag.COMPATIBLE | ScriptFlag.ALLOW_CROSS_SLOT_KEYS
 cdef object ENCODED = object()  # stands for the reply that is in the buffer
 
@@ -55,16 +50,17 @@ cdef enum:
 
 
 @cython.final
-cdef class NativeScripts:
+cdef class NativeScripts(Bridge):
     """The compiled counterpart of `Scripts.run` and `ScriptCalls.call`. It implements `CompiledScripts`."""
 
     def __cinit__(self, context, NativeDispatcher dispatcher not None, runner, scripts):
         self._dispatcher, self._runner, self._meter = dispatcher, runner, <Meter?>runner.timer.meter
         self._scripts, self._script_session = scripts, scripts.calls.session
-        self._served = context.gates.served
+        self._context, self._served = context, context.gates.served
+        self.arguments = self._arguments
 
     def __dealloc__(self):
-        release(&self._reply)
+        release(&self._kept_reply)
         release(&self._writes.encoded)
 
     # --- starting ----------------------------------------------------------------------------------
@@ -121,57 +117,68 @@ cdef class NativeScripts:
         return True
 
     cdef bint _start(self, session, list argv, bint may_be_long) except -1:
+        cdef NativeDispatcher dispatcher = self._dispatcher
         self._request_bytes = _request_bytes(argv)
-        if self._request_bytes > MAX_REQUEST_BYTES or not self._dispatcher.is_fully_open():
+        if self._request_bytes > MAX_REQUEST_BYTES or dispatcher.is_over_limit():
             return False
-        command = self._dispatcher.commands.find(slice_of(argv[0]))
-        if command is None or command.kind != SCRIPT:
+        command = dispatcher.commands.find(slice_of(argv[0]))
+        if command is None or command.kind != SCRIPT or load(session, DEBUGS_SCRIPTS):
             return False
-        if load(session, DEBUGS_SCRIPTS) or not self._check_keys(argv):
+        self._is_read_only = command.gate == READS_OPEN
+        if not dispatcher.checks.open_gates & (READS_OPEN if self._is_read_only else WRITES_OPEN):
             return False
-        if not self._is_permitted(command, argv):
+        if not self._take_arguments(argv) or not self._check_slots(command):
+            return False
+        if not dispatcher.checks.allows_keys(command, self._arguments, self.key_count):
             return False
         script = self._find(command, argv[1])
-        if script is None or not (may_be_long or load(script, IS_BOUNDED)):
+        if script is None or not load(script, INTERPRETER).has_bridge:
+            return False
+        if not (may_be_long or load(script, IS_BOUNDED)):
             return False
         self._flags = load(script, FLAGS)
         if self._flags & NO_CLUSTER and self._served is not None:
             return False
+        if self._is_read_only and not self._flags & (COMPATIBLE | NO_WRITES):
+            return False
+        if self._spans_slots:
+            self._context.statistics.cross_slot_calls[command.entry.spec.full_name] += 1
         self._caller, self._script, self._command, self._argv = session, script, command, argv
+        self.is_open, self.resp = True, load(session, RESP)
         return True
 
-    cdef bint _check_keys(self, list argv) except -1:
-        """Set `_key_count` and `_slot`. Returns whether the keys are in one slot that is served here."""
-        cdef Py_ssize_t position, count = len(argv) - FIRST_KEY
-        if not 0 <= count <= ARGUMENTS_MAX or not parse_integer(slice_of(argv[2]), &self._key_count):
+    cdef bint _take_arguments(self, list argv) except -1:
+        cdef Py_ssize_t index, count = len(argv) - FIRST_KEY
+        cdef int64_t key_count
+        if not 0 <= count <= MAX_BATCH_ARGUMENTS or not parse_integer(slice_of(argv[2]), &key_count):
             return False
-        if not 0 <= self._key_count <= count:
-            return False
-        self._slot = NO_SLOT
-        if self._served is None or not self._key_count:
-            return True
-        self._slot = slot_of(slice_of(argv[FIRST_KEY]))
-        for position in range(FIRST_KEY + 1, FIRST_KEY + self._key_count):
-            if slot_of(slice_of(argv[position])) != self._slot:
-                return False
-        return self._served[self._slot] == SERVED
+        for index in range(count):
+            self._arguments[index] = slice_of(argv[FIRST_KEY + index])
+        self.key_count, self.argument_count = key_count, count
+        return 0 <= key_count <= count
 
-    cdef bint _is_permitted(self, Command command, list argv) except -1:
-        cdef Slice* keys = self._dispatcher.batch.arguments  # the batch is empty
-        cdef Py_ssize_t index
-        if self._key_count > MAX_BATCH_ARGUMENTS:
+    cdef bint _check_slots(self, Command command) except -1:
+        """Set `_slot` and `_spans_slots`. Returns whether the declared keys may be used here."""
+        cdef int index
+        self._slot, self._spans_slots = NO_SLOT, False
+        if self._served is None or not self.key_count:
+            return True
+        self._slot = slot_of(self._arguments[0])
+        for index in range(1, self.key_count):
+            if slot_of(self._arguments[index]) != self._slot:
+                self._spans_slots = True
+                break
+        if self._spans_slots and not self._context.gates.serves_any_slot:
             return False
-        for index in range(self._key_count):
-            keys[index] = slice_of(<bytes?>argv[FIRST_KEY + index])
-        return self._dispatcher.checks.allows_keys(command, keys, self._key_count)
+        return self._dispatcher.checks._serves(command, self._slot)
 
     cdef object _find(self, Command command, bytes name):
         """The script or function, or None if it is unknown or has to be compiled first."""
-        if command.name == b"fcall":
+        if command.name.startswith(b"fcall"):
             functions = self._scripts.functions
             return functions.find(name) if functions.is_current else None
         cache = self._scripts.cache
-        script = cache.of_body(name) if command.name == b"eval" else cache.by_digest.get(name)
+        script = cache.by_digest.get(name) if command.name.startswith(b"evalsha") else cache.of_body(name)
         if script is not None and load(script, NAME) in cache.from_eval:
             cache.use(script)
         return script
@@ -200,13 +207,12 @@ cdef class NativeScripts:
     cdef object _execute(self):
         """Return ENCODED, or hand over and return or raise the reply."""
         script, caller, reply = self._script, self._caller, None
-        cdef int resp = load(caller, RESP)
         try:
             try:
-                result = load(script, COMPILED)(*_lua_arguments(self._key_count, self._argv))
+                result = load(script, COMPILED)()
             except Exception as error:
                 raise script.interpreter.explain(script.name, error) from None
-            if self._caller is caller and write_result(&self._reply, result, resp, MAX_REPLY_BYTES):
+            if self.has_result:
                 reply = ENCODED
             else:
                 self.hand_over()
@@ -217,58 +223,91 @@ cdef class NativeScripts:
                 self.hand_over()
                 self._scripts.leave(caller)
 
-    def bridge(self, interpreter):
-        return Bridge(self, interpreter)
-
-    cdef object call(self, tuple args, interpreter):
-        """Run a command of the script and return its reply for Lua, or None if Python must run it."""
+    cdef bint run_command(self, const Slice* argv, int argc, Slice* reply) except -1:
         cdef NativeDispatcher dispatcher = self._dispatcher
-        if self._caller is None or (argv := encode_arguments(args)) is None:
-            return None
-        cdef Request* request = dispatcher.check_nested(argv)
+        if argc == 1 and is_keyword(argv[0], b"time"):
+            return self._tell_time(argv, reply)
+        cdef Request* request = self._check(argv, argc)
         if request is NULL or not self._may_call(<Command>request.command, request.slot):
-            return None
-        cdef Slice reply
+            return False
         cdef Progress progress = FINISHED
         try:
-            progress = dispatcher.run_nested(self._script_session, request, &reply, &self._writes)
+            progress = dispatcher.run_nested(self._script_session, request, reply, &self._writes)
         except Exception as error:  # the script could catch it, and go on without the write's record
             self._runner.stop((<Command>request.command).entry, error)
         if (<Command>request.command).changes_data:
             self._wrote = True
             self.written_bytes += request.encoded.size
-        result = to_lua(reply, interpreter)
         if progress == MUST_HAND_OVER:
+            self._kept_reply.size = 0
+            append(&self._kept_reply, reply[0])
+            reply[0] = contents(&self._kept_reply)
             self.hand_over()
-        return result
+        return True
 
-    cdef bint _may_call(self, Command command, int slot) noexcept:
+    cdef Request* _check(self, const Slice* argv, int argc) except? NULL:
+        """Check a command like a client's. The result borrows from `argv`, or is NULL."""
+        cdef Batch* batch = &self._dispatcher.batch  # it is empty
+        cdef Py_ssize_t index, size = header_bytes(argc)
+        command = self._dispatcher.commands.find(argv[0])
+        for index in range(argc):
+            batch.arguments[index] = argv[index]
+            size += header_bytes(argv[index].size) + argv[index].size + 2
+        if command is None or not self._dispatcher.add(command, argc, Slice(NULL, size)):
+            return NULL
+        batch.count = batch.arguments_used = 0
+        return batch.requests
+
+    cdef bint _tell_time(self, const Slice* argv, Slice* reply) except -1:
+        """TIME, which stands still during a script."""
+        cdef NativeDispatcher dispatcher = self._dispatcher
+        command = dispatcher.commands.find(argv[0])
+        if command is None or dispatcher.timing.slow_after_ns == 0:  # Python writes the slow log
+            return False
+        if command.entry.spec.name != "TIME" or dispatcher.checks.check(command, argv, 1) == REFUSED:
+            return False
+        self._time_us = self._time_us or self._context.keyspace.unix_us()
+        self._kept_reply.size = 0
+        write_array(&self._kept_reply, 2)
+        write_bulk_integer(&self._kept_reply, self._time_us // 1_000_000)
+        write_bulk_integer(&self._kept_reply, self._time_us % 1_000_000)
+        reply[0] = contents(&self._kept_reply)
+        dispatcher.commands.count(command, 1, 0)
+        return True
+
+    cdef bint _may_call(self, Command command, int slot) except -1:
         """Apply the script's flags. If it declares no keys, the first one that it uses sets its slot."""
-        if not command.runs_in_scripts or (command.gate != READS_OPEN and self._flags & NO_WRITES):
+        if not command.runs_in_scripts:
+            return False
+        if command.gate != READS_OPEN and (self._is_read_only or self._flags & NO_WRITES):
             return False
         if self._served is None or not command.has_keys:
             return True
         if self._slot == NO_SLOT:
             self._slot = slot
-        return self._slot == slot or self._flags & MAY_CROSS_SLOTS != 0
+        if self._spans_slots or (self._slot == slot and not self._dispatcher.checks.spans_slots):
+            return True
+        name = "fcall" if self._script.is_function else "eval"
+        self._spans_slots = self._caller.may_cross_slots(name) or self._flags & MAY_CROSS_SLOTS != 0
+        return self._spans_slots
 
     # --- ending ------------------------------------------------------------------------------------
 
     cdef int _finish(self) except -1:
         """Reply, propagate, count and serve blocked clients."""
         cdef NativeDispatcher dispatcher = self._dispatcher
-        cdef Usage usage = Usage(0, self._request_bytes, self._reply.size, 0)
+        cdef Usage usage = Usage(0, self._request_bytes, self.result.size, 0)
         try:
-            append(dispatcher.replies(), contents(&self._reply))
+            append(dispatcher.replies(), contents(&self.result))
             usage.nanoseconds = dispatcher.finish_unit(self._command, &self._writes)
             if <int64_t>usage.nanoseconds >= dispatcher.timing.slow_after_ns:
                 entry = self._command.entry
                 self._runner.timer.record_slow(self._caller, entry, self._argv, usage.nanoseconds // 1000)
             if self._meter.is_on:
-                if self._key_count and self._slot != NO_SLOT:
+                if self.key_count and self._slot != NO_SLOT:
                     charge(self._meter, self._slot, usage)
                 if is_sample(self._meter):
-                    keys = self._argv[FIRST_KEY : FIRST_KEY + self._key_count]
+                    keys = self._argv[FIRST_KEY : FIRST_KEY + self.key_count]
                     self._meter.add_sample(self._caller.db, keys, usage)
         finally:
             self._forget()
@@ -279,13 +318,16 @@ cdef class NativeScripts:
         return None if self._caller is None else self._started_ns
 
     def hand_over(self):
+        if self.error is not None:
+            error, self.error = self.error, None
+            raise error
         if self._caller is None:
             return
         entry = self._command.entry
         try:
             self._hand_over(self._caller)
-        except Exception as error:  # the script could catch it, and go on without its earlier writes
-            self._runner.stop(entry, error)
+        except Exception as failure:  # the script could catch it, and go on without its earlier writes
+            self._runner.stop(entry, failure)
 
     cdef int _hand_over(self, caller) except -1:
         self._dispatcher.end_client()
@@ -293,45 +335,20 @@ cdef class NativeScripts:
         self._handed_over = self._command.entry, self._argv, self._started_ns
         caller.last_entry = self._command.entry
         arguments = self._argv[FIRST_KEY:]
-        run = ScriptRun(self._script, caller, self._key_count, arguments, False, self._started_ns)
+        run = ScriptRun(self._script, caller, self.key_count, arguments, self._is_read_only, self._started_ns)
         self._scripts.enter(run)
         run.wrote, run.slot = self._wrote, None if self._slot == NO_SLOT else self._slot
+        run.spans_slots, caller.time_us = self._spans_slots, self._time_us or None
         writes, _ = parse_leading(to_bytes(writes_of(&self._writes)))
         self._runner.propagation.operations[:0] = [(caller.db.index, argv) for argv in writes]
         self._forget()
 
     cdef void _forget(self) noexcept:
         self._caller = self._script = self._argv = None
-        self._reply.size = 0
-        self._wrote = False
-        trim(&self._reply)
+        self.result.size = self._time_us = 0
+        self.is_open = self.has_result = self._wrote = False
+        trim(&self.result)
         clear_unit(&self._writes)
-
-
-@cython.final
-cdef class Bridge:
-    """The function behind `redis.call` in one interpreter."""
-
-    cdef NativeScripts _scripts
-    cdef object _interpreter
-
-    def __cinit__(self, NativeScripts scripts not None, interpreter):
-        self._scripts, self._interpreter = scripts, interpreter
-
-    def __call__(self, *args):
-        reply = self._scripts.call(args, self._interpreter)
-        return self._interpreter.call(*args) if reply is None else reply
-
-
-cdef tuple _lua_arguments(key_count, list argv):
-    """`(key_count, None, *argv[FIRST_KEY:])`, as `Interpreter.run` passes them, without temporary lists."""
-    cdef tuple args = PyTuple_New(len(argv) - 1)
-    cdef Py_ssize_t index
-    for index in range(len(args)):
-        value = key_count if index == 0 else None if index == 1 else argv[index + 1]
-        Py_INCREF(value)
-        PyTuple_SET_ITEM(args, index, value)
-    return args
 
 
 cdef Py_ssize_t _request_bytes(list argv) except -1:

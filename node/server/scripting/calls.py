@@ -3,14 +3,14 @@
 from __future__ import annotations
 
 from binascii import crc_hqx
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from typing import Protocol
 
 from shoal.cluster.routing import Refusal, Request, Serve, route, spans_slots
 from shoal.cluster.slots import BRACE, key_slot
 from shoal.node.commands.spec import Flag
 from shoal.node.resp.replies import CommandError, Reply
-from shoal.node.scripting.interpreter import Interpreter
+from shoal.node.scripting.interpreter import Bridge
 from shoal.node.server.clients.access import AccessControl
 from shoal.node.server.clients.tracking import Tracking
 from shoal.node.server.runner import CommandRunner
@@ -26,18 +26,15 @@ _STALE, _DENYOOM = int(Flag.STALE), int(Flag.DENYOOM)
 _WRONG_ARITY = "ERR Wrong number of args calling Redis command from script"
 
 
-class CompiledScripts(Protocol):
+class CompiledScripts(Bridge, Protocol):
     """Runs scripts without a `ScriptRun` until they need Python. See `native/scripts.pyx`."""
 
     @property
     def started_ns(self) -> int | None:
         """When its script started, or None if it runs none."""
 
-    def bridge(self, interpreter: Interpreter) -> Callable[..., object]:
-        """A function that tries the compiled handlers before `interpreter.call`."""
-
     def hand_over(self) -> None:
-        """If it runs a script, make that `ScriptCalls.running`."""
+        """If it runs a script, make that `ScriptCalls.running`. Raises `Bridge.error`."""
 
 
 class ScriptCalls:

@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 
 from shoal.cluster.effects import Level
-from shoal.node.scripting.interpreter import Interpreter
+from shoal.node.scripting.interpreter import Bridge, Interpreter
 from shoal.node.scripting.lrand48 import Lrand48
 from shoal.node.server.monitoring.command_timing import CommandTimer
 from shoal.node.server.scripting.calls import ScriptCalls
@@ -50,9 +50,9 @@ class ScriptApi:
     def debugger(self) -> ScriptDebugger | None:
         return self._calls.debugger
 
-    def bridge(self, interpreter: Interpreter) -> Callable[..., object]:
-        compiled = self._calls.compiled
-        return interpreter.call if compiled is None else compiled.bridge(interpreter)
+    @property
+    def bridge(self) -> Bridge | None:
+        return self._calls.compiled
 
     def may_run(self, args: Sequence[bytes]) -> bool | bytes:
         return self._calls.may_run(args)

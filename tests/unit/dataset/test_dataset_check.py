@@ -69,7 +69,7 @@ def lose_a_member(value: WideSet) -> None:
 
 
 def skip_an_entry(stream: Stream) -> None:
-    del stream.nodes.peekitem(0)[1].offsets[3]
+    del stream.nodes.first().offsets[3]
 
 
 def change_a_score(value: SortedSet) -> None:

@@ -18,6 +18,7 @@ KEYS = {
     "$list": ["{b}l", "{b}l2"],
     "$zset": ["{b}z", "{b}z2"],
     "$stream": ["{b}x"],
+    "$geo": ["{b}g"],
     "$sketch": ["{b}p", "{b}p2"],
 }
 """In cluster mode, the node serves the slot of `b` but not that of `a`."""
@@ -43,6 +44,28 @@ CHOICES = KEYS | {
     "$element": [str(number) for number in range(300)],
     "$run": ["\0", "?", "@", "\x7f", "\x7f\x7f", "\x80"],
     "$float": ["0.1", "-0.1", "1.5", "-0", "3e2", "0x10", "-0." + "0" * 18 + "1", "9" * 47, "1-", "1 "],
+    "$timeout": ["0.004", "0.004", "-1", "x", "inf"],
+    "$entry": [
+        "0",
+        "-",
+        "+",
+        "(0-0",
+        f"{NOW_MS + 1}",
+        f"({NOW_MS + 3}-1",
+        *[f"{NOW_MS + ms}-0" for ms in range(4)],
+    ],
+    "$count": ["1", "1", "2", "100", "0", "-1"],
+    "$consumer": ["ann", "bob"],
+    "$operation": ["AND", "or", "XOR", "NOT", "DIFF", "diff1", "ANDOR", "ONE"],
+    "$unit": ["BIT", "byte", "bits"],
+    "$field": ["u1", "u8", "i5", "i16", "u61", "i61", "i64", "U8"],
+    "$position": ["0", "3", "#1", "#2", "17", "-1"],
+    "$amount": ["1", "-1", "100", "-200", "255", str(2**61 - 1), str(-(2**61)), str(2**63 - 1)],
+    "$overflow": ["WRAP", "sat", "FAIL", "x"],
+    "$degrees": ["10.1", "10.1", "10.11", "10.3", "-0.5", "0", "85.05112878", "86", "1e1"],
+    "$length": ["2", "30", "30", "20000", "0", "-1"],
+    "$meters": ["km", "km", "MI", "m", "ft", "x"],
+    "$geo-option": ["ASC", "desc", "WITHDIST", "WITHCOORD", "WITHHASH", "ANY"],
     "$set-option": ["NX", "xx", "GET", "keepttl"],
 }
 
@@ -61,7 +84,19 @@ BY_TYPE = {
         INCRBYFLOAT $string $float; INCRBYFLOAT $string $decimal"""),
     "bitmap": _patterns("""
         SETBIT $string $offset $bit; SETBIT $string $offset 1; GETBIT $string $offset; BITCOUNT $string;
-        BITCOUNT $string $index $index; SET $string $value; GET $string"""),
+        BITCOUNT $string $index $index; SET $string $value; GET $string;
+        BITCOUNT $string $index $offset $unit; BITPOS $string $bit; BITPOS $string $bit $index;
+        BITPOS $string $bit $index $index $unit; BITOP $operation $string $string;
+        BITOP $operation $string $string $string; BITOP $operation $string $string $string $string;
+        BITFIELD_RO $string GET $field $position; BITFIELD $string GET $field $position SET $field 0 $amount;
+        BITFIELD $string OVERFLOW $overflow INCRBY $field $position $amount SET $field $position $amount"""),
+    "geo": _patterns("""
+        GEOADD $geo $degrees $degrees $member; GEOADD $geo 10.1 10.2 $member $degrees 10.1 $member;
+        GEOPOS $geo $member; GEODIST $geo $member $member $meters; GEODIST $geo a b; ZADD $geo $score c;
+        GEOSEARCH $geo FROMLONLAT $degrees $degrees BYRADIUS $length $meters $geo-option $geo-option;
+        GEOSEARCH $geo FROMMEMBER $member BYBOX $length $length km COUNT $count $geo-option;
+        GEORADIUS $geo 10 10 $length km $geo-option; GEORADIUS_RO $geo 10 10 90 $meters COUNT $count;
+        GEORADIUSBYMEMBER $geo $member $length km; GEORADIUSBYMEMBER_RO $geo a 90 km $geo-option"""),
     "hyperloglog": _patterns("""
         PFADD $sketch $element; PFADD $sketch $element $element $value; PFADD $sketch; PFCOUNT $sketch;
         PFCOUNT $sketch; PFCOUNT $sketch $sketch; PFMERGE $sketch $sketch; GET $sketch;
@@ -79,7 +114,8 @@ BY_TYPE = {
         LPUSH $list $value; RPUSH $list $value $value; LPOP $list; RPOP $list; LPOP $list $index; LLEN $list;
         LINDEX $list $index; LRANGE $list $index $index; LTRIM $list $index $index; BLPOP $list 0.004;
         RPOP $list $integer; LRANGE $list $integer $integer; LINDEX $list $integer; RPOPLPUSH $list $list;
-        LMOVE $list $list $side $side; LREM $list $index $value; LREM $list $integer v; RPUSH $list v 0 v"""),
+        LMOVE $list $list $side $side; LREM $list $index $value; LREM $list $integer v; RPUSH $list v 0 v;
+        BRPOP $list $list $timeout; BLMOVE $list $list $side $side $timeout; BRPOPLPUSH $list $list 0.004"""),
     "zset": _patterns("""
         ZADD $zset $score $member; ZADD $zset $score $member $score $member; ZADD $zset $when $score $member;
         ZSCORE $zset $member; ZINCRBY $zset $score $member; ZREM $zset $member; ZCARD $zset; ZPOPMIN $zset;
@@ -90,12 +126,22 @@ BY_TYPE = {
         ZREMRANGEBYSCORE $zset $bound $bound; ZRANGE $zset $integer $integer $range-option $range-option;
         ZREVRANGE $zset 0 -1 $range-option; ZRANGE $zset +inf $bound byscore REV LIMIT $integer $integer;
         ZADD $zset $when $decimal $member $decimal $member; ZRANGEBYLEX $zset [1 (c; ZADD $zset $when CH;
-        ZADD $zset ch $score $member; ZADD $zset $when CH $score $member $score $member"""),
+        ZADD $zset ch $score $member; ZADD $zset $when CH $score $member $score $member;
+        BZPOPMAX $zset $zset $timeout; ZREMRANGEBYRANK $zset $index $index"""),
     "stream": _patterns("""
         XADD $stream * $member $value; XADD $stream * f $value g $value; XADD $stream $time f v;
         XADD $stream MAXLEN 2 * f v; XLEN $stream; XRANGE $stream - +; XREAD BLOCK 4 STREAMS $stream $;
         XADD $stream maxlen $operator $index $id f $value; XADD $stream $id f $integer; XDEL $stream $id;
-        XSETID $stream $id; DUMP $stream; CONFIG SET stream-node-max-entries 3"""),
+        XSETID $stream $id; DUMP $stream; CONFIG SET stream-node-max-entries 3;
+        XADD $stream NOMKSTREAM MINID $operator $entry * f v; XTRIM $stream MAXLEN $operator $index;
+        XTRIM $stream MINID $entry; XRANGE $stream $entry $entry; XREVRANGE $stream + $entry COUNT $count;
+        XREAD COUNT $count STREAMS $stream $entry"""),
+    "group": _patterns("""
+        XADD $stream * f $value; XADD $stream * f v; XADD $stream MAXLEN 3 * $member v; XDEL $stream $entry;
+        XGROUP CREATE $stream g 0 MKSTREAM; XREADGROUP GROUP g $consumer STREAMS $stream >;
+        XREADGROUP GROUP g $consumer COUNT $count BLOCK 4 STREAMS $stream >; XACK $stream g $entry $entry;
+        XREADGROUP GROUP g $consumer NOACK COUNT 1 STREAMS $stream >; XINFO STREAM $stream FULL;
+        XREADGROUP GROUP g ann STREAMS $stream $entry; XGROUP SETID $stream g $entry"""),
     "generic": _patterns("""
         DEL $key $key; UNLINK $key; EXISTS $key $key; EXPIRE $key $ttl; PEXPIRE $key $ttl; TTL $key;
         PEXPIRE $key $ttl $when; PEXPIREAT $key $time; PTTL $key; PERSIST $key; TYPE $key; RENAME $key $key;

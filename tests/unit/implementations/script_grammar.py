@@ -10,7 +10,7 @@ from shoal.node.resp.writer import encode_command
 from tests.unit.implementations import grammar
 from tests.unit.server.client import Client
 
-COMMANDS = ("EVAL", "EVALSHA", "FCALL")
+COMMANDS = ("EVAL", "EVALSHA", "FCALL") * 3 + ("EVAL_RO", "EVALSHA_RO", "FCALL_RO")
 
 _PROLOGUE = """
 local at = 1
@@ -34,6 +34,7 @@ _RARE = [
     "run() run() error('late')",
     "run() redis.pcall('GET', {}) return coroutine.wrap(run)()",
     "run() return {redis.acl_check_cmd('SET', 'b', 1), redis.call('TIME'), run()}",
+    "return {redis.call('TIME'), run(), redis.pcall('time', 1), redis.call('time')}",
     "run() return redis.call('SET', '{c}elsewhere', 1)",
 ]
 _RESULTS = """
@@ -76,7 +77,8 @@ class ScriptGrammar:
             return grammar.command(rng, patterns)
         name, index = rng.choice(COMMANDS), rng.randrange(len(self.sources))
         source = self.sources[index]
-        script = {"EVAL": source, "EVALSHA": sha1(source).hexdigest().encode(), "FCALL": b"f%d" % index}[name]
+        scripts = {"EVAL": source, "EVALSHA": sha1(source).hexdigest().encode(), "FCALL": b"f%d" % index}
+        script = scripts[name.removesuffix("_RO")]
         keys = [key.encode() for key in rng.sample(grammar.CHOICES["$key"], rng.randint(0, 3))]
         count = rng.choice([b"-1", b"99", b"01", b"x"]) if rng.random() < 0.03 else b"%d" % len(keys)
         argv = [name.encode(), script, count, *keys]

@@ -213,3 +213,26 @@ def test_the_deletion_of_an_expired_key_keeps_its_place_among_compiled_writes(li
     world.server.aof.record(AofMode.ON, recording=True)
     assert dispatched_by_python(world.client(), lines) == []
     assert world.server.aof.take() == encoded("SELECT 0;" + lines.replace("GET", "DEL"))
+
+
+def test_a_consumer_reads_and_acknowledges_while_another_is_blocked():
+    world = World()
+    client, waiting = world.client(), world.client()
+    run(client, "XGROUP CREATE x g $ MKSTREAM; XGROUP CREATECONSUMER x g ann; XADD x 1-1 f v")
+    waiting.send(encoded("XREAD BLOCK 0 STREAMS x $"))
+    replies, in_python = run(client, "XREADGROUP GROUP g ann BLOCK 5 STREAMS x >; XACK x g 1-1")
+    assert (replies, in_python) == ([[["x", [["1-1", ["f", "v"]]]]], 1], [])
+
+
+@pytest.mark.parametrize("command", ["EVALSHA", "EVALSHA_RO"])
+def test_a_script_goes_on_after_time_and_after_a_python_handler(command):
+    client = World().client()
+    source = "redis.call('TIME') redis.call('TYPE', 'k') return redis.call('LLEN', 'k')"
+    assert run(client, f"{command} {client('SCRIPT', 'LOAD', source)} 0") == ([0], ["TYPE"])
+
+
+def test_a_read_only_script_on_a_replica():
+    client = member(D).client()
+    client("READONLY")
+    digest = client("SCRIPT", "LOAD", "return redis.call('LLEN', KEYS[1])")
+    assert run(client, f"EVALSHA_RO {digest} 1 b") == ([0], [])

@@ -1,6 +1,7 @@
-"""Runs of short strings are read and written exactly as single keys are."""
+"""Runs of keys are read and written exactly as single keys are."""
 
 from random import Random
+from struct import pack
 from unittest.mock import patch
 
 import pytest
@@ -8,10 +9,16 @@ import pytest
 from shoal.node.dataset.keyspace import Keyspace
 from shoal.node.dataset.storage.records import NO_ACCESS_INFO, AccessInfo
 from shoal.node.dataset.structures.lfu import LfuSettings
+from shoal.node.dataset.structures.listpack import assemble, encode_text
+from shoal.node.dataset.types.hashes import hash_of
+from shoal.node.dataset.types.lists import ListValue
+from shoal.node.dataset.types.sorted_sets import SortedSet
+from shoal.node.dataset.types.values import SetValue
 from shoal.node.persistence import rdb_reader
 from shoal.node.persistence.errors import RdbError
 from shoal.node.persistence.rdb_loader import RdbLoader
-from shoal.node.persistence.rdb_reader import RdbReader, ShortStrings
+from shoal.node.persistence.rdb_primitives import encode_string
+from shoal.node.persistence.rdb_reader import EntryBatch, RdbReader
 from shoal.node.persistence.rdb_writer import RdbWriter
 from tests.unit.samples import NOW_MS, plain_keyspace
 
@@ -19,7 +26,20 @@ INTEGERS = b"\0\xc0\xff\xc1\x00\x80" + b"\0\xc2\1\2\3\x84\xc0\x07"
 COMPRESSED = b"\0\1z\xc3\x05\x1e\0a\xe0\x14\0"
 
 
-def sample(rng):
+def container(rng):
+    texts = [rng.choice([b"m%d", b"%d", b"-7%d000", b"long" * 40 + b"%d"]) % number for number in range(1, 7)]
+    builders = [ListValue, SetValue.of, hash_of, lambda texts: SortedSet.restored(texts, [0.5, -3] * 3)]
+    return rng.choice(builders)(texts)
+
+
+def compact_keys():
+    """A hash, a sorted set, a set and a list as listpacks, and an intset."""
+    blob = encode_string(assemble(4, b"".join(map(encode_text, [b"a", b"1.5", b"b", b"-300"]))))
+    integers = encode_string(pack("<IIhh", 2, 2, -5, 7))
+    return b"\x10\1h%b\x11\1y%b\x14\1s%b\x12\1l\1\2%b\x0b\1i%b" % (blob, blob, blob, blob, integers)
+
+
+def sample(rng, with_containers=True):
     writer = RdbWriter(compress=True)
     writer.header({})
     for number in range(30):
@@ -28,8 +48,10 @@ def sample(rng):
         access = rng.choice(
             [NO_ACCESS_INFO] * 3 + [AccessInfo(1 << rng.randrange(40)), AccessInfo(None, 200)]
         )
+        if with_containers and rng.random() < 0.4:
+            value = container(rng)
         writer.add(0, b"key:%d" % number * rng.choice([1, 1, 20]), value, expiry_ms, access)
-    return writer.take() + b"\0\1k\0" + INTEGERS + COMPRESSED
+    return writer.take() + b"\0\1k\0" + INTEGERS + COMPRESSED + (compact_keys() if with_containers else b"")
 
 
 def loaded(data, lfu_settings):
@@ -52,7 +74,7 @@ def test_batches_load_the_same_keys_or_give_the_same_error(damaged_bytes):
         data, lfu_settings = bytearray(sample(rng)), rng.choice([None, LfuSettings(rng)])
         for _ in range(damaged_bytes):
             data[rng.randrange(len(data))] = rng.randrange(256)
-        with patch.object(rdb_reader, "decode_batch", lambda data, position: ((), position)):
+        with patch.object(rdb_reader, "decode_batch", lambda data, position: ((), (), position)):
             expected = loaded(bytes(data), lfu_settings)
         assert loaded(bytes(data), lfu_settings) == expected, seed
 
@@ -61,8 +83,8 @@ def test_batches_load_the_same_keys_or_give_the_same_error(damaged_bytes):
 def test_batches_are_encoded_to_the_same_bytes(compress):
     together, one_by_one = RdbWriter(compress=compress), RdbWriter(compress=compress)
     for seed in range(20):
-        for event in RdbReader().feed(sample(Random(seed))):
-            if isinstance(event, ShortStrings):
+        for event in RdbReader().feed(sample(Random(seed), with_containers=False)):
+            if isinstance(event, EntryBatch):
                 together.add_batch(seed, event.strings)
                 for record in event.strings.records():
                     one_by_one.add(seed, *record)

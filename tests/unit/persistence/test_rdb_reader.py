@@ -14,11 +14,11 @@ from shoal.node.persistence.rdb_primitives import encode_string
 from shoal.node.persistence.rdb_reader import (
     Auxiliary,
     EmptyKey,
+    EntryBatch,
     ExpectedSize,
     FunctionLibrary,
     RdbEntry,
     RdbReader,
-    ShortStrings,
     SkippedData,
 )
 from tests.peers import REDIS7_SERVER, REDIS8_SERVER, ROOT, VALKEY8_SERVER, needs
@@ -52,7 +52,7 @@ def events_of(data: bytes) -> list[object]:
     reader = RdbReader()
     events = reader.feed(data)
     assert reader.finished
-    return [one for event in events for one in (event.entries() if type(event) is ShortStrings else [event])]
+    return [one for event in events for one in (event.entries() if type(event) is EntryBatch else [event])]
 
 
 def refusal(data: bytes) -> str:

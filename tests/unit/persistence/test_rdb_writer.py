@@ -17,7 +17,7 @@ from shoal.node.dataset.structures.lfu import LfuSettings
 from shoal.node.dataset.types.lists import ListValue
 from shoal.node.persistence.errors import RdbError
 from shoal.node.persistence.rdb_loader import RdbLoader
-from shoal.node.persistence.rdb_reader import RdbEntry, RdbReader, ShortStrings
+from shoal.node.persistence.rdb_reader import EntryBatch, RdbEntry, RdbReader
 from shoal.node.persistence.rdb_writer import RdbWriter
 from shoal.node.persistence.snapshot_encoder import SnapshotEncoder
 from tests.peers import REDIS7_SERVER, REDIS8_SERVER, VALKEY8_SERVER, needs
@@ -224,12 +224,12 @@ def test_auxiliary_fields_functions_and_idle_times_are_loaded():
     assert keyspace.databases[0].store.last_access(b"k")[0] == NOW_MS - 60_000
 
 
-def batch_of(values: dict[bytes, bytes]) -> ShortStrings:
+def batch_of(values: dict[bytes, bytes]) -> EntryBatch:
     writer = RdbWriter()
     writer.header({})
-    for key, value in {b"the first key is read alone": b"", **values, b"long": bytes(2000)}.items():
+    for key, value in {b"the first key is read alone": b"", **values, b"long" * 500: b""}.items():
         writer.add(0, key, value, None)
-    [batch] = [event for event in RdbReader().feed(writer.take()) if isinstance(event, ShortStrings)]
+    [batch] = [event for event in RdbReader().feed(writer.take()) if isinstance(event, EntryBatch)]
     return batch
 
 

@@ -7,7 +7,7 @@ from collections.abc import Iterable, Iterator
 from shoal.node.persistence.aof_writer import commands_for
 from shoal.node.persistence.errors import RdbError
 from shoal.node.persistence.rdb_loader import RdbLoader
-from shoal.node.persistence.rdb_reader import RdbEntry, ShortStrings
+from shoal.node.persistence.rdb_reader import EntryBatch, RdbEntry
 from shoal.node.resp.parser import Arguments
 from shoal.node.resp.replies import CommandError
 from shoal.node.resp.writer import encode_commands
@@ -47,9 +47,7 @@ class SlotLoader:
         """Load the next part of the snapshot, and return its number of keys."""
         before = self._rdb.loaded
         try:
-            events = [
-                each for each in self._rdb.reader.feed(part) if isinstance(each, RdbEntry | ShortStrings)
-            ]
+            events = [each for each in self._rdb.reader.feed(part) if isinstance(each, RdbEntry | EntryBatch)]
             self._rdb.apply(events)
         except RdbError as error:
             raise MigrationError(f"The snapshot cannot be loaded: {error}") from None
@@ -82,7 +80,7 @@ class SlotLoader:
             raise MigrationError(f"Failed to process {name!r} during slot migration: {error}") from None
 
 
-def _commands(events: Iterable[RdbEntry | ShortStrings]) -> Iterator[tuple[bytes, ...]]:
+def _commands(events: Iterable[RdbEntry | EntryBatch]) -> Iterator[tuple[bytes, ...]]:
     for event in events:
         for entry in (event,) if isinstance(event, RdbEntry) else event.entries():
             yield from commands_for(entry.key, entry.value, entry.expiry_ms)

@@ -10,7 +10,7 @@ from shoal.node.dataset.structures.chunked_map import ChunkedMap
 
 @pytest.mark.parametrize("seed", range(5))
 def test_copies_that_change_at_random_match_their_models(monkeypatch, seed):
-    monkeypatch.setattr(chunked_map, "MAX_CHUNK_KEYS", 4)
+    monkeypatch.setattr(chunked_map.chunk_loops, "MAX_CHUNK_KEYS", 4)
     random = Random(seed)
     maps = [(ChunkedMap(), {})]
     for step in range(600):
@@ -31,4 +31,8 @@ def test_copies_that_change_at_random_match_their_models(monkeypatch, seed):
             assert list(mapping.items()) == sorted(model.items())
             assert mapping.get(low) == model.get(low)
             assert list(mapping.irange(low, high)) == [key for key in sorted(model) if low <= key <= high]
+            values = [None, *(model[key] for key in sorted(model)), None]
+            through_low = sum(key <= low for key in model)
+            assert [mapping.at_or_before(low), mapping.after(low)] == values[through_low : through_low + 2]
+            assert (mapping.first(), mapping.last()) == (values[1], values[-2])
             assert not model or mapping.last_key == max(model)

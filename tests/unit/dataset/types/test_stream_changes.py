@@ -147,7 +147,9 @@ class StreamChanges(RuleBasedStateMachine):
             first = max(self.entries[int(start * (len(self.entries) - 1))][0] + offset, 0)
         found = [entry for entry in self.entries if first <= entry[0] <= last]
         assert list(self.stream.entries(first, last)) == found
-        assert list(self.stream.entries_backwards(first, last)) == found[::-1]
+        assert self.stream.read_backwards(first, last) == found[::-1]
+        assert self.stream.read(first, last, 2) == found[:2]
+        assert self.stream.read_backwards(first, last, 2) == found[::-1][:2]
         assert self.stream.has(first) == any(entry_id == first for entry_id, _ in self.entries)
 
     @invariant()
@@ -156,7 +158,7 @@ class StreamChanges(RuleBasedStateMachine):
             stream.check()
             assert len(stream) == len(entries)
             assert list(stream.entries()) == entries
-            assert list(stream.entries_backwards(0, MAX_ID)) == entries[::-1]
+            assert stream.read_backwards(0, MAX_ID) == entries[::-1]
             assert stream.first_id == (entries[0][0] if entries else 0)
             assert stream.top_id == (entries[-1][0] if entries else 0)
             known = {key: one.consumer.name for key, one in stream.groups[b"group"].pending.items()}
@@ -168,8 +170,8 @@ def radix_nodes(stream: Stream) -> int:
     """Count the nodes from scratch."""
     keys, count = stream.nodes.copy(), EMPTY_TREE_NODES
     while keys:
-        count += nodes_of_key(keys, keys.peekitem()[0])
-        keys.popitem()
+        count += nodes_of_key(keys, keys.last_key)
+        del keys[keys.last_key]
     return count
 
 

@@ -5,8 +5,8 @@ from __future__ import annotations
 import pytest
 from hypothesis import example, given, settings
 from hypothesis import strategies as st
-from sortedcontainers import SortedDict
 
+from shoal.node.dataset.structures.chunked_map import ChunkedMap
 from shoal.node.dataset.structures.listpack import encode_text, text_at
 from shoal.node.dataset.types.stream_append import NodeFiller, NodeLimits, Pairs
 from shoal.node.dataset.types.stream_ids import (
@@ -40,14 +40,14 @@ def radix_nodes(keys: list[bytes]) -> int:
 
 @given(st.lists(IDS, max_size=12, unique=True), st.data())
 def test_the_nodes_of_the_radix_tree_are_counted_key_by_key(ids, data):
-    keys, count = SortedDict(), EMPTY_TREE_NODES
+    keys, count = ChunkedMap(), EMPTY_TREE_NODES
     for step in range(2 * len(ids)):
         key = ids[step] if step < len(ids) else data.draw(st.sampled_from(list(keys)))
         if key in keys:
             count -= nodes_of_key(keys, key)
             del keys[key]
         else:
-            keys[key] = None
+            keys[key] = StreamNode(key, ())
             count += nodes_of_key(keys, key)
         assert count == (radix_nodes([key.to_bytes(16, "big") for key in keys]) if keys else 1)
 
@@ -75,7 +75,7 @@ def test_a_node_keeps_its_entries_and_knows_its_size(entries):
         filler.append(entry_id, tuple(pairs))
         expected.append((entry_id, pairs))
         entry_id += step
-    assert [node.entry(position) for position in range(len(node))] == expected
+    assert node.entries(0, len(node)) == expected
     assert [node.position(entry_id) for entry_id, _ in expected] == list(range(len(expected)))
     assert node.size == len(node.listpack())
     assert listpack(node.listpack())[0] == b"%d" % len(expected)
@@ -265,11 +265,16 @@ def test_an_approximate_trim_drops_whole_nodes_up_to_its_limit():
 
 def test_only_requested_entries_are_decoded(monkeypatch):
     stream, unpacked = filled(100_000, NodeLimits()), []
-    real = StreamNode.entry
-    monkeypatch.setattr(StreamNode, "entry", lambda node, place: unpacked.append(place) or real(node, place))
+    real = StreamNode.entries
+
+    def counted(node, start, stop):
+        unpacked.extend(range(start, stop))
+        return real(node, start, stop)
+
+    monkeypatch.setattr(StreamNode, "entries", counted)
     start = make_id(77_777, 0)
-    assert next(stream.entries(start))[0] == start
-    assert next(stream.entries_backwards(0, start))[0] == start
+    assert stream.read(start, count=1)[0][0] == start
+    assert stream.read_backwards(0, start, 1)[0][0] == start
     assert len(unpacked) == 2
 
 

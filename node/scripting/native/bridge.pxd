@@ -1,0 +1,19 @@
+from shoal.node.resp.native.buffer cimport Buffer, Slice
+from shoal.node.scripting.native.lua cimport State
+
+
+cdef class Bridge:
+    # Set by a subclass before it calls a script
+    cdef bint is_open  # cleared when Python takes over
+    cdef const Slice* arguments  # KEYS, then ARGV
+    cdef int key_count, argument_count, resp
+
+    # Set while the script runs
+    cdef Buffer result
+    cdef bint has_result
+    cdef object error  # from `run_command`. The subclass raises it when the script calls Python instead.
+
+    cdef bint run_command(self, const Slice* argv, int argc, Slice* reply) except -1
+
+
+cdef void add_bridge_functions(State* state, void* bridge) noexcept nogil

@@ -1,0 +1,280 @@
+"""Passes a script's arguments, commands and result without Python objects, as long as it uses RESP2.
+
+`lua/redis.lua`, `lua/replies.lua` and `scripting/conversion.py` are the reference.
+"""
+
+from libc.math cimport fabs
+from libc.stdint cimport int64_t, uint64_t
+from libc.string cimport memchr
+
+from shoal.node.resp.native.buffer cimport (
+    MAX_INTEGER_BYTES, equals, format_integer, literal, release, slice_of,
+)
+from shoal.node.resp.native.writer cimport write_array, write_bulk, write_integer, write_null, write_ok
+from shoal.node.scripting.native.lua cimport (
+    BOOLEAN, DECLINED, MAX_DEPTH, NIL, NUMBER, STRING, TABLE, lua, pop, upvalue,
+)
+
+from shoal.node.resp.floats import format_lua_number
+
+cdef enum:
+    MAX_ARGUMENTS = 1000
+    MAX_RESULT_BYTES = 256 * 1024
+    STACK_PER_LEVEL = 4
+
+cdef enum:
+    # The upvalues of `_call`. Each function has the first one.
+    BRIDGE = 1
+    REFERENCE = 2
+    RAISES_ERRORS = 3
+
+cdef enum:
+    # The upvalues of `_send_result` are the fields that give a table a special meaning.
+    OK_FIELD = 2
+    SPECIAL_FIELDS = 7
+
+ctypedef const char* Name
+cdef Name[SPECIAL_FIELDS] FIELDS = [
+    b"ok", b"err", b"double", b"big_number", b"verbatim_string", b"map", b"set"
+]
+cdef double MAX_EXACT = 2.0**53
+
+
+cdef class Bridge:
+    """What the server shares with the functions here. One object serves all of its interpreters."""
+
+    def __dealloc__(self):
+        release(&self.result)
+
+    @property
+    def address(self):
+        """For `lua/sandbox.lua` to pass to the library. It must also keep a reference to this object."""
+        cdef void* pointer = <void*>self
+        return (<const char*>&pointer)[: sizeof(pointer)]
+
+    cdef bint run_command(self, const Slice* argv, int argc, Slice* reply) except -1:
+        """Run a command and set its reply, in RESP2. If the result is False, Python runs it."""
+        return False
+
+
+cdef void add_bridge_functions(State* state, void* bridge) noexcept nogil:
+    cdef int index
+    lua.pushlightuserdata(state, bridge)
+    lua.pushcclosure(state, _arguments, 1)
+    lua.setfield(state, -2, b"arguments")
+    lua.pushlightuserdata(state, bridge)
+    lua.pushcclosure(state, _new_call, 1)
+    lua.setfield(state, -2, b"new_call")
+    lua.pushlightuserdata(state, bridge)
+    for index in range(SPECIAL_FIELDS):
+        lua.pushstring(state, FIELDS[index])
+    lua.pushcclosure(state, _send_result, 1 + SPECIAL_FIELDS)
+    lua.setfield(state, -2, b"send_result")
+
+
+cdef inline void* _bridge(State* state) noexcept nogil:
+    return lua.touserdata(state, upvalue(BRIDGE))
+
+
+cdef inline Slice _string_at(State* state, int index) noexcept nogil:
+    cdef size_t size = 0
+    cdef const char* data = lua.tolstring(state, index, &size)
+    return Slice(data, size)
+
+
+# --- arguments -------------------------------------------------------------------------------------------
+
+
+cdef int _arguments(State* state) noexcept nogil:
+    """Returns KEYS and ARGV."""
+    cdef void* bridge = _bridge(state)
+    cdef int keys = (<Bridge>bridge).key_count
+    _push_strings(state, (<Bridge>bridge).arguments, keys)
+    _push_strings(state, (<Bridge>bridge).arguments + keys, (<Bridge>bridge).argument_count - keys)
+    return 2
+
+
+cdef void _push_strings(State* state, const Slice* strings, int count) noexcept nogil:
+    cdef int index
+    lua.createtable(state, count, 0)
+    for index in range(count):
+        lua.pushlstring(state, strings[index].data, strings[index].size)
+        lua.rawseti(state, -2, index + 1)
+
+
+# --- commands --------------------------------------------------------------------------------------------
+
+
+cdef int _new_call(State* state) noexcept nogil:
+    """Takes `redis.call` and true, or `redis.pcall` and false. Returns its replacement."""
+    lua.pushvalue(state, upvalue(BRIDGE))
+    lua.insert(state, 1)
+    lua.pushcclosure(state, _call, 3)
+    return 1
+
+
+cdef int _call(State* state) noexcept nogil:
+    cdef void* bridge = _bridge(state)
+    cdef int argc = lua.gettop(state)
+    cdef Slice reply
+    if (<Bridge>bridge).is_open and 0 < argc <= MAX_ARGUMENTS and _run(state, <Bridge>bridge, argc, &reply):
+        _push_reply(state, reply.data, reply.data + reply.size)
+        if reply.data[0] == c'-' and lua.toboolean(state, upvalue(RAISES_ERRORS)):
+            lua.error(state)
+        return 1
+    lua.pushvalue(state, upvalue(REFERENCE))
+    lua.insert(state, 1)
+    lua.call(state, argc, 1)
+    return 1
+
+
+cdef bint _run(State* state, Bridge bridge, int argc, Slice* reply) noexcept with gil:
+    cdef Slice[MAX_ARGUMENTS] argv
+    cdef char[MAX_ARGUMENTS][MAX_INTEGER_BYTES] digits
+    cdef list fractions = None  # keeps their text alive
+    cdef int index, kind
+    cdef double number
+    try:
+        for index in range(argc):
+            kind = lua.type(state, index + 1)
+            if kind == STRING:
+                argv[index] = _string_at(state, index + 1)
+                continue
+            if kind != NUMBER:
+                return False
+            number = lua.tonumber(state, index + 1)
+            if fabs(number) < MAX_EXACT and number == <int64_t>number:
+                argv[index] = format_integer(digits[index], <int64_t>number)
+            else:
+                fractions = fractions or []
+                fractions.append(format_lua_number(number))
+                argv[index] = slice_of(<bytes?>fractions[-1])
+        return bridge.run_command(argv, argc, reply)
+    except BaseException as error:
+        bridge.error = error
+        return False
+
+
+cdef const char* _push_reply(State* state, const char* at, const char* end) noexcept nogil:
+    """Push the reply that starts at `at`, and return where it ends."""
+    cdef char mark = at[0]
+    cdef Slice line = Slice(at + 1, <const char*>memchr(at, c'\r', end - at) - at - 1)
+    cdef int64_t index, number = _number_of(line) if mark in b":$*" else 0
+    at = line.data + line.size + 2
+    if mark == c':':
+        lua.pushnumber(state, number)
+    elif number < 0:
+        lua.pushboolean(state, False)
+    elif mark == c'$':
+        lua.pushlstring(state, at, number)
+        at += number + 2
+    elif mark == c'*':
+        if not lua.checkstack(state, STACK_PER_LEVEL):
+            lua.pushstring(state, b"stack overflow")
+            lua.error(state)
+        lua.createtable(state, number, 0)
+        for index in range(number):
+            at = _push_reply(state, at, end)
+            lua.rawseti(state, -2, index + 1)
+    elif mark == c'+':
+        lua.createtable(state, 0, 1)
+        lua.pushlstring(state, line.data, line.size)
+        lua.setfield(state, -2, b"ok")
+    else:
+        _push_error(state, line)
+    return at
+
+
+cdef inline int64_t _number_of(Slice text) noexcept nogil:
+    cdef bint is_negative = text.data[0] == c'-'
+    cdef uint64_t magnitude = 0
+    cdef Py_ssize_t index
+    for index in range(is_negative, text.size):
+        magnitude = magnitude * 10 + (text.data[index] - c'0')
+    return <int64_t>(-magnitude if is_negative else magnitude)
+
+
+cdef void _push_error(State* state, Slice text) noexcept nogil:
+    lua.createtable(state, 0, 1)
+    lua.pushstring(state, b"ERR " if memchr(text.data, c' ', text.size) is NULL else b"")
+    lua.pushlstring(state, text.data, text.size)
+    lua.concat(state, 2)
+    lua.setfield(state, -2, b"err")
+    lua.pushboolean(state, True)
+    lua.setfield(state, -2, b"ignore_error_stats_update")
+
+
+# --- the result ------------------------------------------------------------------------------------------
+
+
+cdef int _send_result(State* state) noexcept nogil:
+    """Takes what the script has returned. Returns true if that is now in `Bridge.result`."""
+    cdef void* bridge = _bridge(state)
+    if not (<Bridge>bridge).is_open or not lua.checkstack(state, MAX_DEPTH + STACK_PER_LEVEL):
+        return DECLINED
+    lua.pushboolean(state, _keep_result(state, <Bridge>bridge))
+    return 1
+
+
+cdef bint _keep_result(State* state, Bridge bridge) noexcept with gil:
+    try:
+        bridge.has_result = _write_value(state, &bridge.result, bridge.resp, MAX_DEPTH)
+    except MemoryError:
+        bridge.has_result = False
+    return bridge.has_result
+
+
+cdef bint _write_value(State* state, Buffer* out, int resp, int depth_left) except -1:
+    """Encode the value on top, if it is a scalar, OK or an array of these."""
+    cdef int kind = lua.type(state, -1)
+    cdef double number
+    if kind == TABLE:
+        return depth_left and _write_table(state, out, resp, depth_left - 1)
+    if kind == STRING:
+        if _string_at(state, -1).size > MAX_RESULT_BYTES:
+            return False
+        write_bulk(out, _string_at(state, -1))
+    elif kind == NUMBER:
+        number = lua.tonumber(state, -1)
+        if not fabs(number) < MAX_EXACT:
+            return False
+        write_integer(out, <int64_t>number)
+    elif kind == BOOLEAN and lua.toboolean(state, -1):
+        write_integer(out, 1)
+    else:
+        write_null(out, resp)
+    return out.size <= MAX_RESULT_BYTES
+
+
+cdef bint _write_table(State* state, Buffer* out, int resp, int depth_left) except -1:
+    cdef int index, length = 0
+    cdef bint is_ok = False
+    for index in range(OK_FIELD, OK_FIELD + SPECIAL_FIELDS):
+        lua.pushvalue(state, upvalue(index))
+        lua.rawget(state, -2)
+        if index == OK_FIELD and lua.type(state, -1) == STRING:
+            is_ok = equals(_string_at(state, -1), literal(b"OK"))
+            if not is_ok:
+                return False
+        elif lua.type(state, -1) != NIL:
+            return False
+        pop(state, 1)
+    if is_ok:
+        write_ok(out)
+        return True
+    while _has_element(state, length + 1):
+        length += 1
+    write_array(out, length)
+    for index in range(length):
+        lua.rawgeti(state, -1, index + 1)
+        if not _write_value(state, out, resp, depth_left):
+            return False
+        pop(state, 1)
+    return out.size <= MAX_RESULT_BYTES
+
+
+cdef inline bint _has_element(State* state, int position) noexcept:
+    lua.rawgeti(state, -1, position)
+    cdef bint is_there = lua.type(state, -1) != NIL
+    pop(state, 1)
+    return is_there

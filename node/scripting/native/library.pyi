@@ -1,0 +1,3 @@
+from types import ModuleType
+
+def path_for(lua_module: ModuleType) -> bytes | None: ...
