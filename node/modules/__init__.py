@@ -7,6 +7,7 @@ BUILT_IN: tuple[str, ...] = (
     "json",
     "probabilistic",
     "time_series",
+    "vector_sets",
     "search",
 )
 

@@ -37,7 +37,17 @@ from shoal.node.dataset.types.module_values import (
 )
 from shoal.node.dataset.types.values import Value
 from shoal.node.implementation import IS_COMPILED
-from shoal.node.resp.replies import NO_REPLY, OK, CommandError, Encodable, Pairs, Reply, SetReply, Status
+from shoal.node.resp.replies import (
+    NO_REPLY,
+    NULL_ARRAY,
+    OK,
+    CommandError,
+    Encodable,
+    Pairs,
+    Reply,
+    SetReply,
+    Status,
+)
 from shoal.node.server.config.directive_types import Choice, DirectiveError, Integer, Text, YesNo
 from shoal.node.server.extensions import Execute, directive, subscribe, timer
 
@@ -49,7 +59,7 @@ __all__ = [
     # commands for all shards
     "ShardQuery", "Answers",
     # replies
-    "Reply", "CommandError", "OK", "NO_REPLY", "Status", "SetReply", "Pairs", "Encodable",
+    "Reply", "CommandError", "OK", "NO_REPLY", "NULL_ARRAY", "Status", "SetReply", "Pairs", "Encodable",
     # types
     "data_type", "ModuleValue", "ModuleData", "Item", "Items", "Loading", "Float32", "Value", "HashValue",
     # observers

@@ -71,7 +71,8 @@ class Category:
 
 
 _NEWER_COMMANDS = frozenset(
-    b"vadd vcard vdim vemb vgetattr vinfo vismember vlinks vrandmember vrem vsetattr vsim xackdel xdelex"
+    b"vadd vcard vdim vemb vgetattr vinfo vismember vlinks vrandmember vrange vrem vsetattr vsim"
+    b" xackdel xdelex"
     b" delifeq msetex client|capa client|import-source clusterscan cluster|cancelslotmigrations"
     b" cluster|flushslot cluster|getslotmigrations cluster|migrateslots cluster|slot-stats cluster|syncslots"
     b" commandlog commandlog|get commandlog|help commandlog|len commandlog|reset"

@@ -1,0 +1,100 @@
+"""The commands that read a vector set without comparing vectors."""
+
+from __future__ import annotations
+
+from itertools import islice
+
+from shoal.node.modules.vector_sets.arguments import MAX_INTEGER, bounded, wrong_arity
+from shoal.node.modules.vector_sets.records import Quantization
+from shoal.node.modules.vector_sets.vector_set import VectorSet
+from shoal.plugin import NULL_ARRAY, Call, CommandError, Pairs, Reply, Status, require_integer
+
+MAX_REPEATED_MEMBERS = 10_000_000
+
+
+def size(call: Call, key: bytes) -> Reply:
+    return len(call.db.read_as(key, VectorSet) or ())
+
+
+def dimensions(call: Call, key: bytes) -> Reply:
+    vectors = call.db.read_as(key, VectorSet)
+    if vectors is None:
+        raise CommandError("ERR key does not exist")
+    return vectors.layout.dimensions
+
+
+def is_member(call: Call, key: bytes, name: bytes) -> Reply:
+    vectors = call.db.read_as(key, VectorSet)
+    return vectors is not None and name in vectors.rows
+
+
+def attributes(call: Call, key: bytes, name: bytes) -> Reply:
+    vectors = call.db.read_as(key, VectorSet)
+    if vectors is None or name not in vectors.rows:
+        return None
+    return vectors.attributes[vectors.rows[name]] or None
+
+
+def embedding(call: Call, key: bytes, name: bytes, *options: bytes) -> Reply:
+    if any(option.upper() != b"RAW" for option in options):
+        raise CommandError("ERR invalid option")
+    vectors = call.db.read_as(key, VectorSet)
+    if vectors is None or name not in vectors.rows:
+        return None
+    layout, record = vectors.layout, vectors.records[vectors.rows[name]]
+    if not options:
+        values: list[Reply] = layout.decode(record).tolist()
+        return values
+    scales = layout.tail(record)[: 2 if layout.quantization is Quantization.int8 else 1]
+    return [Status(layout.quantization.name.encode()), record[: layout.code_bytes], *scales]
+
+
+def info(call: Call, key: bytes) -> Reply:
+    vectors = call.db.read_as(key, VectorSet)
+    if vectors is None:
+        return NULL_ARRAY
+    fields: dict[bytes, Reply] = {
+        b"quant-type": Status(vectors.layout.quantization.name.encode()),
+        b"hnsw-m": vectors.links,
+        b"vector-dim": vectors.layout.dimensions,
+        b"projection-input-dim": 0 if vectors.projection is None else vectors.projection.shape[1],
+        b"size": len(vectors),
+        b"max-level": 0 if vectors.graph is None else vectors.graph.max_level,
+        b"attributes-count": vectors.attribute_count,
+        b"vset-uid": 0,
+        b"hnsw-max-node-uid": vectors.last_id,
+    }
+    return Pairs([(Status(name), value) for name, value in fields.items()])
+
+
+def random_members(call: Call, key: bytes, *args: bytes) -> Reply:
+    if len(args) > 1:
+        raise wrong_arity("vrandmember")
+    count = require_integer(args[0], "ERR COUNT value is not an integer") if args else 1
+    vectors = call.db.read_as(key, VectorSet) if count else None
+    if vectors is None:
+        return [] if args else None
+    if not args:
+        return call.rng.choice(vectors.names)
+    if count > 0:
+        return [*call.rng.sample(vectors.names, min(count, len(vectors)))]
+    if -count > MAX_REPEATED_MEMBERS:
+        raise CommandError("ERR value is out of range")
+    return [*call.rng.choices(vectors.names, k=-count)] if call.may_answer_with(-count) else []
+
+
+def range_(call: Call, key: bytes, start: bytes, end: bytes, *args: bytes) -> Reply:
+    if len(args) > 1:
+        raise wrong_arity("vrange")
+    count = bounded(args[0], "ERR invalid COUNT value", -MAX_INTEGER - 1) if args else -1
+    for bound, which in (start, "start"), (end, "end"):
+        if bound not in (b"-", b"+") and not (len(bound) > 1 and bound[:1] in b"[("):
+            raise CommandError(f"ERR invalid {which} range format")
+    if start == b"+" or end == b"-":
+        raise CommandError("ERR '-' can only be used as first argument, '+' only as second")
+    vectors = call.db.read_as(key, VectorSet)
+    if vectors is None:
+        return []
+    inclusive = start[:1] != b"(", end[:1] != b"("
+    names = vectors.sorted_names.irange(start[1:] or None, end[1:] or None, inclusive)
+    return list(names if count < 0 else islice(names, count))

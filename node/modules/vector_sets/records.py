@@ -1,0 +1,128 @@
+"""The record of an element: its quantized vector of length 1, and what is needed to restore the original.
+
+A record is immutable, so a snapshot or a copy of a set only copies a list. A scan joins a few hundred records
+at a time, and lets numpy work on them.
+"""
+
+from __future__ import annotations
+
+import math
+import struct
+from collections.abc import Sequence
+from enum import IntEnum
+from functools import lru_cache
+from typing import Any
+
+import numpy as np
+from numpy.typing import NDArray
+
+Vector = NDArray[np.float32]
+
+MAX_DIMENSIONS = 65_536
+LINKS = 16
+"""A record names this many older elements that were nearest when it was added. See `stored_form.py`."""
+TAIL = struct.Struct(f"<ffQ{LINKS}I")
+"""Follows the code: the norm, the range of Q8, the id, and how much smaller the id of each link is, or 0."""
+_SCALE_BYTES = 8
+
+
+class Quantization(IntEnum):
+    """Redis's names and numbers."""
+
+    f32 = 0
+    int8 = 1
+    bin = 2
+
+
+class Layout:
+    """Encodes and compares the records of one dimension and quantization."""
+
+    def __init__(self, dimensions: int, quantization: Quantization) -> None:
+        self.dimensions, self.quantization = dimensions, quantization
+        element, count = [("<f4", dimensions), ("i1", dimensions), ("u1", (dimensions + 63) // 64 * 8)][
+            quantization
+        ]
+        self.code_bytes = np.dtype(element).itemsize * count
+        self._dtype = np.dtype(
+            [("code", element, (count,)), ("norm", "<f4"), ("range", "<f4"), ("rest", f"V{TAIL.size - 8}")]
+        )
+        self.record_bytes = self._dtype.itemsize
+
+    @np.errstate(all="ignore")
+    def encode(self, vector: Vector) -> bytes:
+        """Return a record without an id or links. If the norm is not finite, the code is all zeros."""
+        norm = np.sqrt((vector * vector).cumsum()[-1]) or np.float32(1)  # in this order on every CPU
+        unit = vector / norm if math.isfinite(norm) else np.zeros_like(vector)
+        largest = np.float32(0)
+        if self.quantization is Quantization.bin:
+            code = np.packbits(unit > 0, bitorder="little").tobytes().ljust(self.code_bytes, b"\0")
+        elif self.quantization is Quantization.int8:
+            largest = np.abs(unit).max()
+            scaled = (unit * (np.float32(127) / largest if largest else 0)).astype(np.float64)
+            code = (scaled + np.copysign(0.5, scaled)).astype(np.int8).tobytes()
+        else:
+            code = unit.astype("<f4").tobytes()
+        return code + TAIL.pack(norm, largest, 0, *[0] * LINKS)
+
+    def with_links(self, record: bytes, id_: int, linked_ids: Sequence[int]) -> bytes:
+        gaps = [id_ - other for other in linked_ids if 0 < id_ - other < 1 << 32][:LINKS]
+        tail = TAIL.pack(0, 0, id_, *gaps, *[0] * (LINKS - len(gaps)))
+        return self.contents(record) + tail[_SCALE_BYTES:]
+
+    def contents(self, record: bytes) -> bytes:
+        """The code, the norm and the range. Only these are the same on a primary and its replicas."""
+        return record[: self.code_bytes + _SCALE_BYTES]
+
+    def tail(self, record: bytes) -> tuple[Any, ...]:
+        return TAIL.unpack_from(record, self.code_bytes)
+
+    def code(self, record: bytes) -> NDArray[Any]:
+        code: NDArray[Any] = np.frombuffer(record, self._dtype)["code"][0]
+        return code
+
+    @np.errstate(all="ignore")
+    def decode(self, record: bytes) -> Vector:
+        """Return the vector as well as it is known. Of a binary one, only the signs are."""
+        code, (norm, largest, *_) = self.code(record), self.tail(record)
+        vector: Vector
+        if self.quantization is Quantization.bin:
+            vector = np.unpackbits(code, count=self.dimensions, bitorder="little") * np.float32(2) - 1
+        elif self.quantization is Quantization.int8:
+            vector = code * np.float32(largest) / np.float32(127) * np.float32(norm)
+        else:
+            vector = code * np.float32(norm)
+        return vector
+
+    @np.errstate(all="ignore")
+    def distances(self, query: bytes, records: Sequence[bytes]) -> Vector:
+        """The cosine distance of each record from the query, between 0 and 2."""
+        rows, (wanted,) = np.frombuffer(b"".join(records), self._dtype), np.frombuffer(query, self._dtype)
+        if self.quantization is Quantization.bin:
+            different = np.unpackbits(rows["code"] ^ wanted["code"], axis=1).sum(axis=1, dtype=np.float32)
+            products = 1 - different * np.float32(2 / self.dimensions)
+        else:
+            products = rows["code"].astype(np.float32, copy=False) @ wanted["code"].astype(np.float32)
+            if self.quantization is Quantization.int8:
+                products *= rows["range"] * (wanted["range"] / np.float32(127 * 127))
+        distances: Vector = np.fmax(np.fmin(1 - products, 2), 0)  # a loaded vector may have NaNs
+        return distances
+
+
+layout_of = lru_cache(maxsize=64)(Layout)
+
+
+def hadamard(rows: int, columns: int) -> Vector:
+    """The matrix of REDUCE. An entry is negative if its two indexes share an odd number of bits."""
+    signs = np.ones((1, columns), np.float32)
+    while len(signs) < rows:
+        flips = np.where(np.arange(columns) & len(signs), np.float32(-1), np.float32(1))
+        signs = np.concatenate([signs, signs[: rows - len(signs)] * flips])
+    signs *= np.float32(1 / math.sqrt(columns))
+    return signs
+
+
+@np.errstate(all="ignore")
+def project(matrix: Vector, vector: Vector) -> Vector:
+    """Sums with double precision, so that the order in which a CPU adds does not show."""
+    projected: Vector = np.einsum("ij,j->i", matrix, vector, dtype=np.float64).astype(np.float32)
+    return projected

@@ -1,0 +1,140 @@
+"""Vector sets as values, their graph, and bad input."""
+
+from __future__ import annotations
+
+from random import Random
+
+import numpy as np
+import pytest
+from hypothesis import given
+from hypothesis import strategies as st
+
+from shoal.node.modules.vector_sets.filters import Filter
+from shoal.plugin import CommandError
+from shoal.type_kit import check_type
+from shoal.type_kit.nodes import Node
+from tests.differential.twin import Ours
+from tests.modules.harness import ask, replies, run_example
+
+
+def blob(number, dimensions=12):
+    return np.random.default_rng(number).normal(size=dimensions).astype("<f4").tobytes()
+
+
+def test_the_kit():
+    """It does not see the memory of the graph, so that is kept small."""
+    check_type(
+        "vectorset",
+        write=lambda key, n: ["VADD", key, "FP32", blob(n), f"e{n}", "M", 4, "SETATTR", f"[{n:300}]"],
+        read=lambda key: ["VRANGE", key, "-", "+"],
+    )
+
+
+def test_the_example_of_the_manual():
+    run_example("vector-sets.md")
+
+
+@pytest.mark.parametrize("quantization", ["Q8", "NOQUANT", "BIN"])
+def test_elements_find_themselves_while_a_graph_is_built_and_changed(quantization):
+    node, rng, vectors = Node(1), Random(1), {}
+
+    def put(name):
+        vectors[name] = blob(rng.getrandbits(32), 64)
+        node("VADD", "v", "FP32", vectors[name], name, quantization, "EF", 40)
+
+    for number in range(1300):
+        put(b"%d" % number)
+    node("RESTORE", "v", 0, node("DUMP", "v"), "REPLACE")
+    stored = node.keyspace.databases[0].stored(b"v")
+    assert stored.graph.size < 100
+    for step in range(60):
+        node.turn()
+        put(rng.choice([*vectors]))
+        put(b"new%d" % step)
+        node("VREM", "v", gone := rng.choice([*vectors]))
+        del vectors[gone]
+        for name in rng.sample([*vectors], 3):
+            assert node("VSIM", "v", "FP32", vectors[name], "COUNT", 1) == [name]
+    assert stored.graph.size == len(stored) and stored.is_approximate(100)
+    for name in [*vectors][10:]:
+        node("VREM", "v", name)
+    assert stored.graph is None
+    stored.check()
+
+
+def test_a_filter_on_a_large_set_tests_as_many_elements_as_it_is_allowed():
+    server = Ours()
+    replies(
+        server, [("VADD", "v", "FP32", blob(n), n, "EF", 20, "SETATTR", f'{{"n": {n}}}') for n in range(1500)]
+    )
+    query = "VSIM", "v", "ELE", 0, "FILTER", ".n % 100 == 0"
+    exact = ask(server, *query, "TRUTH")
+    assert len(exact) == 10
+    assert ask(server, *query, "FILTER-EF", 1500) == exact
+    assert len(ask(server, *query, "FILTER-EF", 100)) < 10
+
+
+def test_a_refused_vector_changes_nothing():
+    server = Ours()
+    commands = [("VADD", "v", "VALUES", 2, 1, value, "a") for value in ("inf", "1e30")]
+    commands += [
+        ("VADD", "v", "FP32", bytes(4 * 65_537), "a"),
+        ("VADD", "v", "REDUCE", 9000, "FP32", bytes(36_000), "a"),
+    ]
+    commands += [
+        ("CONFIG", "SET", "maxmemory", "10mb"),
+        ("VADD", "v", "REDUCE", 4000, "FP32", bytes(16_000), "a"),
+    ]
+    assert [kind for kind, _ in replies(server, commands)] == [b"-"] * 4 + [b"+", b"-"]
+    assert ask(server, "DBSIZE") == 0
+
+
+def test_a_user_needs_only_read_access_and_scripts_and_transactions_work():
+    server = Ours()
+    ask(server, "EVAL", "return redis.call('VADD', KEYS[1], 'VALUES', 2, 1, 0, 'a')", 1, "v")
+    replies(
+        server,
+        [("ACL", "SETUSER", "u", "on", "nopass", "%R~v", "+@read", "+@transaction"), ("AUTH", "u", "x")],
+    )
+    replies(server, [("MULTI",), ("VSIM", "v", "ELE", "a")])
+    assert ask(server, "EXEC") == [[b"a"]]
+    assert "NOPERM" in str(ask(server, "VREM", "v", "a"))
+
+
+@pytest.mark.parametrize("options", [("Q8",), ("NOQUANT",), ("BIN",)])
+def test_a_damaged_payload_is_refused_or_gives_a_usable_set(options):
+    server, rng = Ours(), Random(1)
+    server.server.keyspace.trusts_payloads = True
+    replies(
+        server,
+        [("VADD", "v", "REDUCE", 3, "FP32", blob(n, 4), n, "SETATTR", "{}", *options) for n in range(4)],
+    )
+    payload, loaded = ask(server, "DUMP", "v"), 0
+    for _ in range(300):
+        damaged = bytearray(payload)
+        damaged[rng.randrange(10, len(payload) - 10)] = rng.choice([0, 1, 0x7F, 0xFF, rng.randrange(256)])
+        if ask(server, "RESTORE", "d", 0, bytes(damaged), "REPLACE") == b"OK":
+            loaded += 1
+            adding = "VADD", "d", "REDUCE", 3, "FP32", blob(9, 4), "new", *options
+            uses = [("VSIM", "d", "ELE", 1), ("VEMB", "d", 2), adding, ("VREM", "d", 0)]
+            assert "internal error" not in str(replies(server, uses))
+            assert ask(server, "RESTORE", "d", 0, ask(server, "DUMP", "d"), "REPLACE") == b"OK"
+    assert 0 < loaded < 300
+
+
+PIECES = [*"()[]!,'\"\\-.e 01%/", ".a", ".b", "**", " in ", " or ", "==", "null", "9e999"]
+
+
+@given(st.lists(st.sampled_from(PIECES), max_size=10).map("".join))
+def test_any_text_is_a_filter_or_a_syntax_error(text):
+    try:
+        expression = Filter(text.encode())
+    except CommandError as error:
+        assert b"syntax error" in error.text
+    else:
+        for attributes in (b'{"a": [{}, [1]], "b": 1%b}' % (b"0" * 400), b'{"a": "\xff"}', b"[" * 5000):
+            assert expression.accepts(attributes) in (True, False)
+
+
+def test_a_filter_may_be_nested_deeply():
+    assert Filter(b"(" * 9000 + b".a" + b" + 1)" * 9000 + b" == 9001").accepts(b'{"a": 1}')
