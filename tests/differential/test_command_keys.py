@@ -42,7 +42,7 @@ MAX_KEYS = 3
 
 
 def every_command() -> Iterator[CommandSpec]:
-    for spec in COMMANDS.values():
+    for spec in (each for each in COMMANDS.values() if each.group != "module"):
         yield from (*spec.subcommands.values(), spec)
 
 

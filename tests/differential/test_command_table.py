@@ -67,7 +67,7 @@ def parsed(data: bytes) -> Any:
 
 def described(server: RealServer) -> Table:
     """A real server's COMMAND INFO and COMMAND DOCS by command name. RESP2 preserves their order."""
-    names = [name.decode() for name in COMMANDS]
+    names = [name.decode() for name, spec in COMMANDS.items() if spec.group != "module"]
     infos: Any = server.run("COMMAND", "INFO", *names).value
     docs: Any = server.run("COMMAND", "DOCS", *names).value
     by_name = dict(zip(docs[::2], docs[1::2], strict=True))

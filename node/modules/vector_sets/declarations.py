@@ -78,7 +78,7 @@ _declare(
 _declare("VCARD", "reading.size", 2, _LOOK_UP, "O(1)", "Returns the number of elements.")
 _declare("VDIM", "reading.dimensions", 2, _LOOK_UP, "O(1)", "Returns the dimension of the stored vectors.")
 _declare("VINFO", "reading.info", 2, _LOOK_UP, "O(1)", "Returns the settings and the size of a vector set.")
-_declare("VISMEMBER", "reading.is_member", 3, _READ, "O(1)", "Tells whether an element exists.", _ELEMENT)
+_declare("VISMEMBER", "reading.is_member", 3, _READ, "O(1)", "Returns 1 if an element exists.", _ELEMENT)
 _declare(
     "VEMB", "reading.embedding", -3, _LOOK_UP, "O(1)", "Returns the vector of an element.",
     _ELEMENT, *_flags("RAW"),
