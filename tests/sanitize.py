@@ -28,6 +28,8 @@ SHORT = (
     *("-m", "not (hypothesis or exhaustive or peers)"),
     "tests/modules/probabilistic/test_types.py::test_a_damaged_header_is_refused_or_usable",
     "tests/modules/time_series/test_type.py::test_damaged_payloads",
+    "tests/modules/json/test_documents.py::test_a_damaged_payload_is_refused_or_valid",
+    "tests/modules/json/test_documents.py::test_a_long_array_acts_like_a_list",
     "tests/unit/dataset",
     "tests/unit/implementations/test_same_outcome.py",
     "tests/unit/implementations/test_damaged_input.py",

@@ -13,7 +13,7 @@ from tests.bench.load import Case, run
 from tests.bench.report import Table, argument_parser, exit_status, parse_options
 from tests.bench.servers import RANDOM_KEY, Server, all_started, connected, send_all
 
-KEYS = 1000
+KEYS, ROUNDS = 1000, 3
 TARGET = 1.5
 
 
@@ -72,7 +72,7 @@ SHAPES: dict[str, tuple[int, Callable[[Random], object]]] = {
 
 def main() -> int:
     parser = argument_parser(__doc__, servers=("shoal", "stack74"), cases=("cpu", "memory"))
-    parser.add_argument("--requests", type=int, default=50_000)
+    parser.add_argument("--requests", type=int, default=40_000)
     options = parse_options(parser)
     tables = []
     if "cpu" in options.cases:
@@ -94,10 +94,13 @@ def cpu_times(names: list[str], requests: int) -> Table:
         for label, (text, *command) in (COMMANDS | WITHOUT_TARGET).items():
             is_slow = label.endswith(", 9 KB") and "member" not in label
             count = requests // (20 if is_slow else 1 if label in COMMANDS else 4)
-            case, figures = Case(label, 16, count, arguments=("-r", str(KEYS), *command)), {}
-            for name, server in servers.items():
+            case = Case(label, 16, count, arguments=("-r", str(KEYS), *command))
+            for server in servers.values():
                 store(server, [text] * KEYS)
-                figures[name] = run(case, *server).cpu_us
+            rounds = [
+                {name: run(case, *server).cpu_us for name, server in servers.items()} for _ in range(ROUNDS)
+            ]
+            figures = {name: min(each[name] for each in rounds) for name in names}
             table.add(label, figures, at_most=TARGET if label in COMMANDS else None)
     return table
 

@@ -378,7 +378,8 @@ def follow(node: Node, route: Route) -> Node | None:
 
 def overwritten(root: Node, route: Route, text: bytes) -> Node | None:
     """A shortcut for `updated` that replaces an existing value within one piece. Returns None otherwise."""
-    branches, node, skipped = [], root, 0
+    branches: list[Branch] = []
+    node, skipped = root, 0
     while not isinstance(node, bytes):
         if len(branches) == len(route) or (place := node.locate(route[len(branches)])) is None:
             return None

@@ -6,7 +6,7 @@ An error names the farthest position at which something was expected, and all th
 from __future__ import annotations
 
 import re
-from functools import lru_cache, partial
+from functools import partial
 
 from shoal.node.modules.json import filters
 from shoal.node.modules.json.filters import Term, Test
@@ -24,7 +24,7 @@ from shoal.node.modules.json.syntax_errors import NOT_UTF8, is_utf8
 from shoal.node.modules.json.text import INT64, encode
 from shoal.plugin import CommandError
 
-MAX_CACHED_BYTES = 200
+MAX_CACHED_BYTES, MAX_CACHED_PATHS = 200, 1000
 
 _NAME = re.compile(rb"[-\w`~+#%$^/:]+")
 _QUOTED = re.compile(rb""""(?:[^"\\]|\\["\\])*+"|'(?:[^'\\]|\\['\\])*+'""")
@@ -52,9 +52,20 @@ _LISTED = (
 """Redis's words for what it expects, in its order."""
 
 
-def path_of(written: bytes) -> Path:
-    """Return a path. One with a syntax error raises that when it is used."""
-    return _cached(written) if len(written) <= MAX_CACHED_BYTES else _parse(written)
+class _Paths(dict[bytes, Path]):
+    """The short paths that were used lately."""
+
+    def __missing__(self, written: bytes) -> Path:
+        path = _parse(written)
+        if len(written) <= MAX_CACHED_BYTES:
+            if len(self) >= MAX_CACHED_PATHS:
+                self.clear()
+            self[written] = path
+        return path
+
+
+path_of = _Paths().__getitem__
+"""Returns a path. One with a syntax error raises that when it is used."""
 
 
 def _parse(written: bytes) -> Path:
@@ -71,9 +82,6 @@ def _parse(written: bytes) -> Path:
         return Path(written, text, parser.whole_path())
     except _MismatchError:
         return Path(written, text, [], parser.error())
-
-
-_cached = lru_cache(maxsize=1024)(_parse)
 
 
 class _MismatchError(Exception):
