@@ -41,8 +41,9 @@ _ABBREVIATIONS = "AMD API CPU CSV TCP URL DNS HTTP EPYC JSON LFU MIT PGO README 
 _PLACEHOLDERS = "HOST IMAGE OLD PID PORT REDIS SECRET SHOAL"
 _OTHER_PROGRAMS = "--cluster BASE CONT EXIT PYTHONPATH STOP XNACK docker down keysizes pip pytest redis-cli"
 _EXAMPLES = "GREET TAG ADD FIND"
+_MISSING_COMMANDS = "HYBRID"
 FOREIGN = {
-    *f"{_ABBREVIATIONS} {_PLACEHOLDERS} {_OTHER_PROGRAMS} {_EXAMPLES}".split(),
+    *f"{_ABBREVIATIONS} {_PLACEHOLDERS} {_OTHER_PROGRAMS} {_EXAMPLES} {_MISSING_COMMANDS}".split(),
     *("podman-compose", "prometheus-redis-exporter", "valkey-cli", "npm", "REDIS_URL", "Type"),
     *(member.name for member in signal.Signals),
     *keyword.kwlist,
@@ -209,7 +210,7 @@ def _capitalized_names() -> set[str]:
     known = FOREIGN | index.names | index.literals | {name.decode().upper() for name in DEBUG_SUBCOMMANDS}
     for command in COMMANDS.values():
         for spec in (command, *command.subcommands.values()):
-            known.update(spec.name.upper().split("|"), _tokens(spec.arguments))
+            known.update(re.split(r"[|.]", spec.name.upper()), _tokens(spec.arguments))
     return known
 
 

@@ -37,7 +37,9 @@ class SourceIndex:
     def add(self, path: Path) -> None:
         self.names.add(path.stem)
         if path.suffix == ".py":
-            self._visit(ast.parse(path.read_text()), path.stem)
+            self._visit(tree := ast.parse(path.read_text()), path.stem)
+            if "modules" in path.parts:  # they declare no arguments, and have their keywords only as bytes
+                self.literals.update(_words_in_bytes(tree))
         else:
             self._add_cython(path.read_text(), path.stem)
 
@@ -96,3 +98,10 @@ def missing_files(source: str) -> Iterator[str]:
     for name in re.findall(r"\w[\w/-]*\.(?:py|pyx|pxd|pyi|lua|md|toml)\b(?![.(]\w)", source):
         if name not in _path_suffixes():
             yield name
+
+
+def _words_in_bytes(tree: ast.AST) -> list[str]:
+    values = [node.value for node in ast.walk(tree) if isinstance(node, ast.Constant)]
+    return re.findall(
+        r"\w+", " ".join(value.decode("latin-1") for value in values if isinstance(value, bytes))
+    )
