@@ -82,10 +82,13 @@ class Indexes:
 
     def refresh(self) -> None:
         """Call this after the attributes of an index have changed."""
+        for entry in self._entries.values():
+            entry.keys = KeyFilter.of(entry.index.types, entry.index.prefixes)
+        self._list_entries()
+
+    def _list_entries(self) -> None:
         self.by_factory = {factory: entry.index for factory, entry in self._entries.items()}
         self._subscribed = tuple(entry for entry in self._entries.values() if entry.index.types != ())
-        for entry in self._subscribed:
-            entry.keys = KeyFilter.of(entry.index.types, entry.index.prefixes)
         self.filters = tuple(entry.keys for entry in self._subscribed)
         indexes = [entry.index for entry in self._subscribed]
         self.ignored_events = frozenset(
@@ -102,7 +105,7 @@ class Indexes:
     def add(self, factory: IndexFactory) -> KeyIndex:
         index = factory()
         self._entries[factory] = _Entry(index)
-        self.refresh()
+        self._list_entries()
         return index
 
     def begin_filling(self, factory: IndexFactory, key_count: int) -> None:
@@ -113,7 +116,7 @@ class Indexes:
     def drop(self, factory: IndexFactory) -> None:
         self.filling.pop(factory, None)
         self._count(-self._entries.pop(factory).counted_bytes)
-        self.refresh()
+        self._list_entries()
 
     def fill_one(self, store: Store, factory: IndexFactory | None = None) -> bool:
         """Give one key to this index, or to the oldest that needs one. Returns False once it is complete."""
