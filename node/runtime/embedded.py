@@ -29,6 +29,7 @@ from shoal.node.runtime.system import SYSTEM
 from shoal.node.server.server import Server
 
 _CHANNEL = 0
+_WATCH_MS = 500
 
 
 def exit_with_owner() -> None:
@@ -37,7 +38,9 @@ def exit_with_owner() -> None:
     def watch() -> None:
         poller = select.poll()
         poller.register(_CHANNEL, select.POLLHUP)
-        poller.poll()
+        # On macOS, a call that has seen input misses a later hang-up. The next call reports it.
+        while not any(events for _, events in poller.poll(_WATCH_MS)):
+            pass
         os._exit(1)
 
     Thread(target=watch, name="owner", daemon=True).start()

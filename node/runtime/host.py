@@ -45,7 +45,7 @@ class RealHost:
             executable=sys.executable,
             operating_system=self._operating_system,
             python=platform.python_version(),
-            multiplexing="epoll" if HAS_EPOLL else "trio",
+            multiplexing="epoll" if HAS_EPOLL else "kqueue",
             resident_bytes=resident_bytes(),
             peak_resident_bytes=peak_resident_bytes(),
             system_memory_bytes=self._system_memory,

@@ -2,7 +2,7 @@
 
 A task per client would cost a wake-up and a scheduling round per request. Instead, one epoll object holds all
 client sockets. trio waits for it like any other descriptor, so other tasks run between turns.
-`without_epoll.py` is the fallback for other systems. `runtime/native/event_loop.pyx` is the compiled loop.
+`without_epoll.py` stands in for it on other systems. `runtime/native/event_loop.pyx` is the compiled loop.
 
 Back-pressure bounds each client's memory without disconnecting it:
 
@@ -16,7 +16,6 @@ Back-pressure bounds each client's memory without disconnecting it:
 from __future__ import annotations
 
 import os
-import select
 import socket
 from collections.abc import Callable, Iterable
 from contextlib import suppress
@@ -28,10 +27,9 @@ import trio
 
 from shoal.node.implementation import IS_COMPILED
 from shoal.node.runtime.disk.aof_appender import AofAppender
-from shoal.node.runtime.network import without_epoll
 from shoal.node.runtime.network.connection import READ_SIZE, Connection
 from shoal.node.runtime.network.listener import keep_alive
-from shoal.node.runtime.network.without_epoll import HAS_EPOLL, READABLE, WRITABLE
+from shoal.node.runtime.network.without_epoll import HAS_EPOLL, READABLE, WRITABLE, Poller, new_poller
 from shoal.node.runtime.process.garbage_collector import END_OF_TURN_THRESHOLD
 from shoal.node.runtime.process.other_tasks import OtherTasks
 from shoal.node.runtime.system import SYSTEM, System
@@ -81,7 +79,7 @@ class Reactor:
         nursery: trio.Nursery,
         system: System = SYSTEM,
         *,
-        use_epoll: bool = HAS_EPOLL,
+        poller: Poller | None = None,
     ) -> None:
         self.server = server
         self.node = node
@@ -94,22 +92,18 @@ class Reactor:
         """The callbacks of sockets that are not clients, by file descriptor."""
         self.muted: set[Connection] = set()
         """Clients that are not read for now."""
-        self.read_waits: dict[Connection, trio.CancelScope] = {}
-        """Without epoll: the tasks that wait only for input. Another task's turn may leave them output."""
-        self.epoll = select.epoll() if use_epoll else None
+        self.epoll = poller or new_poller()
         self.allows_quick_turns = True
         """If False, every turn of the compiled loop ends with `finish_turn`."""
         self._event_loop: EventLoop | None = None
-        if self.epoll is not None and server.native_input is not None:
+        if HAS_EPOLL and poller is None and server.native_input is not None:
             self._event_loop = EventLoop(self, server.native_input)
 
     async def run(self) -> None:
-        """Serve until cancelled. Without epoll, each connection has its own task instead."""
+        """Serve until cancelled."""
         server, lingers = self.server, False
         others = OtherTasks(server.statistics, trio.lowlevel.current_task())
         trio.lowlevel.add_instrument(others)
-        if self.epoll is None:
-            return
         while True:
             left = perf_counter()
             if server.wants_turn or lingers:
@@ -127,7 +121,6 @@ class Reactor:
 
     def _serve(self, seconds: float, lingers: bool) -> bool:
         """Run turns while there is work, for about `seconds`. Return whether to linger next time."""
-        assert self.epoll is not None
         server = self.server
         until = perf_counter() + seconds
         while perf_counter() < until:
@@ -306,25 +299,16 @@ class Reactor:
     def register(self, sock: socket.socket, on_ready: Callable[[], None]) -> None:
         """Call `on_ready` within a turn whenever the socket is readable or closed."""
         self.callbacks[sock.fileno()] = on_ready
-        if self.epoll is not None:
-            self.epoll.register(sock.fileno(), READABLE)
-        else:
-            self.nursery.start_soon(without_epoll.watch_readable, self, sock)
+        self.epoll.register(sock.fileno(), READABLE)
 
     def watch_writable(self, sock: socket.socket, *, is_wanted: bool) -> None:
         """Set whether a registered socket's callback also runs when the socket is writable."""
-        if self.epoll is not None:
-            self.epoll.modify(sock.fileno(), READABLE | WRITABLE if is_wanted else READABLE)
-        elif is_wanted:
-            self.nursery.start_soon(without_epoll.watch_writable, self, sock)
+        self.epoll.modify(sock.fileno(), READABLE | WRITABLE if is_wanted else READABLE)
 
     def unregister(self, sock: socket.socket) -> None:
         """Stop watching a socket. Call this before closing it."""
         del self.callbacks[sock.fileno()]
-        if self.epoll is not None:
-            self.epoll.unregister(sock.fileno())
-        else:
-            trio.lowlevel.notify_closing(sock)
+        self.epoll.unregister(sock.fileno())
 
     # --- back-pressure -----------------------------------------------------------------------------
 
@@ -385,32 +369,23 @@ class Reactor:
         session.fd = connection.fd
         self.connections[connection.fd] = connection
         self.by_session[session.id] = connection
-        if self.epoll is not None:
-            self.epoll.register(connection.fd, READABLE)
-        else:
-            self.nursery.start_soon(without_epoll.serve, self, connection)
+        self.epoll.register(connection.fd, READABLE)
         return session
 
     def _watch(self, connection: Connection) -> None:
         """Watch for input unless the client is muted, and for writability while it has unsent output."""
         connection.awaits_writable = bool(connection.unsent)
-        if self.epoll is not None:
-            events = ONLY_HANG_UP if connection in self.muted else READABLE
-            if connection.awaits_writable:
-                events |= WRITABLE
-            self.epoll.modify(connection.fd, events)
-        elif connection in self.read_waits:
-            self.read_waits[connection].cancel()
+        events = ONLY_HANG_UP if connection in self.muted else READABLE
+        if connection.awaits_writable:
+            events |= WRITABLE
+        self.epoll.modify(connection.fd, events)
 
     def _close(self, connection: Connection) -> None:
         if self.connections.pop(connection.fd, None) is None:
             return
         self.muted.discard(connection)
         del self.by_session[connection.session.id]
-        if self.epoll is not None:
-            self.epoll.unregister(connection.fd)
-        else:
-            trio.lowlevel.notify_closing(connection.socket)
+        self.epoll.unregister(connection.fd)
         connection.socket.close()
         self.server.disconnect(connection.session)
 

@@ -1,96 +1,62 @@
-"""The reactor's fallback for systems without epoll: a task per socket, which runs turns for that socket."""
+"""What the reactor uses in place of epoll on macOS and BSD: kqueue, behind the same five methods."""
 
 from __future__ import annotations
 
 import select
-import socket
-from collections.abc import Awaitable, Callable, Iterable
-from contextlib import suppress
+from selectors import EVENT_READ, EVENT_WRITE, DefaultSelector
 from typing import Protocol
 
-import trio
-
-from shoal.node.runtime.network.connection import Connection
-from shoal.node.server.server import Server
-
 HAS_EPOLL = hasattr(select, "epoll")
-READABLE = select.EPOLLIN if HAS_EPOLL else 1
-WRITABLE = select.EPOLLOUT if HAS_EPOLL else 4
-"""`Reactor.turn` takes epoll's event bits on every system."""
-
-POLL_MUTED_SECONDS = 0.01
+READABLE = 1
+WRITABLE = 4
+"""The values of EPOLLIN and EPOLLOUT. The reactor uses them on every system."""
 
 
-class TurnRunner(Protocol):
-    """The part of the reactor that these tasks use."""
+class Poller(Protocol):
+    """The part of `select.epoll` that the reactor uses."""
 
-    server: Server
-    connections: dict[int, Connection]
-    callbacks: dict[int, Callable[[], None]]
-    muted: set[Connection]
-    read_waits: dict[Connection, trio.CancelScope]
-
-    def turn(self, ready: Iterable[tuple[int, int]]) -> None: ...
+    def fileno(self) -> int: ...
+    def register(self, fd: int, events: int, /) -> None: ...
+    def modify(self, fd: int, events: int, /) -> None: ...
+    def unregister(self, fd: int, /) -> None: ...
+    def poll(self, seconds: float, /) -> list[tuple[int, int]]: ...
 
 
-async def serve(reactor: TurnRunner, connection: Connection) -> None:
-    """Serve one client until it disconnects."""
-    while connection.fd in reactor.connections:
-        try:
-            if reactor.server.runnable:
-                await trio.lowlevel.checkpoint()
-                reactor.turn([])
-            elif connection in reactor.muted:
-                await trio.sleep(POLL_MUTED_SECONDS)
-                reactor.turn([(connection.fd, WRITABLE)] if connection.unsent else [])
-            elif connection.unsent:
-                reactor.turn([(connection.fd, await _readable_or_writable(connection))])
-            elif await _wait_for_input(reactor, connection):
-                reactor.turn([(connection.fd, READABLE)])
-        except (trio.ClosedResourceError, ValueError):
-            return
+class SelectorPoller:
+    """A `Poller` over the system's best selector.
+
+    A selector cannot watch for a hang-up alone. So the reactor notices that a muted client has gone only when
+    it reads from it or writes to it again.
+    """
+
+    def __init__(self) -> None:
+        self._selector = DefaultSelector()
+
+    def fileno(self) -> int:
+        """A descriptor that is readable while any socket is ready."""
+        return self._selector.fileno()
+
+    def register(self, fd: int, events: int) -> None:
+        wanted = (EVENT_READ if events & READABLE else 0) | (EVENT_WRITE if events & WRITABLE else 0)
+        if wanted:
+            self._selector.register(fd, wanted)
+
+    def modify(self, fd: int, events: int) -> None:
+        self.unregister(fd)
+        self.register(fd, events)
+
+    def unregister(self, fd: int) -> None:
+        if fd in self._selector.get_map():
+            self._selector.unregister(fd)
+
+    def poll(self, seconds: float) -> list[tuple[int, int]]:
+        """List each ready socket once, although kqueue reports reading and writing separately."""
+        ready: dict[int, int] = {}
+        for key, found in self._selector.select(seconds):
+            events = (READABLE if found & EVENT_READ else 0) | (WRITABLE if found & EVENT_WRITE else 0)
+            ready[key.fd] = ready.get(key.fd, 0) | events
+        return list(ready.items())
 
 
-async def watch_readable(reactor: TurnRunner, sock: socket.socket) -> None:
-    """Run a turn whenever a registered socket is readable, until it is unregistered."""
-    fd = sock.fileno()
-    with suppress(trio.ClosedResourceError, ValueError):
-        while fd in reactor.callbacks:
-            await trio.lowlevel.wait_readable(sock)
-            reactor.turn([(fd, READABLE)])
-
-
-async def watch_writable(reactor: TurnRunner, sock: socket.socket) -> None:
-    """Run one turn when a registered socket becomes writable."""
-    fd = sock.fileno()
-    with suppress(trio.ClosedResourceError, ValueError):
-        await trio.lowlevel.wait_writable(sock)
-        reactor.turn([(fd, WRITABLE)])
-
-
-async def _wait_for_input(reactor: TurnRunner, connection: Connection) -> bool:
-    """Returns False if the reactor has interrupted the wait."""
-    with trio.CancelScope() as scope:
-        reactor.read_waits[connection] = scope
-        try:
-            await trio.lowlevel.wait_readable(connection.socket)
-        finally:
-            del reactor.read_waits[connection]
-    return not scope.cancelled_caught
-
-
-async def _readable_or_writable(connection: Connection) -> int:
-    """Wait until the socket is readable or writable, and return the event bits."""
-    events = 0
-
-    async def watch(wait: Callable[[socket.socket], Awaitable[None]], event: int) -> None:
-        nonlocal events
-        with suppress(trio.ClosedResourceError):
-            await wait(connection.socket)
-        events |= event
-        nursery.cancel_scope.cancel()
-
-    async with trio.open_nursery() as nursery:
-        nursery.start_soon(watch, trio.lowlevel.wait_readable, READABLE)
-        nursery.start_soon(watch, trio.lowlevel.wait_writable, WRITABLE)
-    return events
+def new_poller() -> Poller:
+    return select.epoll() if HAS_EPOLL else SelectorPoller()

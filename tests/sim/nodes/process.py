@@ -137,8 +137,8 @@ class _Log(Log):
 
 class _Reactor(Reactor):
     def __init__(self, process: Process, runtime: _Runtime) -> None:
-        super().__init__(process.server, runtime, runtime.nursery, process.system, use_epoll=False)
-        self._process, self.epoll = process, process.poller
+        super().__init__(process.server, runtime, runtime.nursery, process.system, poller=process.poller)
+        self._process = process
 
     def send(self, session: Session) -> bool:
         self._process.step(session)

@@ -1,4 +1,4 @@
-"""Turns on real sockets, with epoll and with a task per client."""
+"""Turns on real sockets, with epoll and with its stand-in."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ import trio
 from shoal.node import builtin_commands
 from shoal.node.runtime.network.connection import READ_SIZE
 from shoal.node.runtime.network.reactor import Reactor
-from shoal.node.runtime.network.without_epoll import HAS_EPOLL, READABLE
+from shoal.node.runtime.network.without_epoll import HAS_EPOLL, READABLE, SelectorPoller
 from shoal.node.runtime.process.garbage_collector import END_OF_TURN_THRESHOLD
 from shoal.node.server.clients.client_limits import MAX_UNSENT_BYTES
 from shoal.node.server.config.config import Config
@@ -48,12 +48,12 @@ def new_server(config: Config | None = None) -> Server:
 WITH_EPOLL = pytest.param(
     True, id="epoll", marks=pytest.mark.skipif(not HAS_EPOLL, reason="this system has no epoll")
 )
-TASK_PER_CLIENT = pytest.param(False, id="task per client")
+WITH_SELECTOR = pytest.param(False, id="selector")
 
 
-@pytest.fixture(params=[WITH_EPOLL, TASK_PER_CLIENT])
+@pytest.fixture(params=[WITH_EPOLL, WITH_SELECTOR])
 async def reactor(request: pytest.FixtureRequest, nursery: trio.Nursery) -> AsyncIterator[Reactor]:
-    reactor = Reactor(new_server(), NoEffects(), nursery, use_epoll=request.param)
+    reactor = Reactor(new_server(), NoEffects(), nursery, poller=None if request.param else SelectorPoller())
     nursery.start_soon(reactor.run)
     yield reactor
     for session in list(reactor.server.sessions.values()):
@@ -135,7 +135,7 @@ async def test_unsent_output_counts_as_used_memory(reactor: Reactor, connect: Co
 
 
 async def test_the_available_part_of_a_large_argument_is_read_in_one_turn(nursery: trio.Nursery) -> None:
-    reactor = Reactor(new_server(), NoEffects(), nursery, use_epoll=HAS_EPOLL)
+    reactor = Reactor(new_server(), NoEffects(), nursery)
     ours, theirs = socket.socketpair()
     for one in (ours, theirs):
         one.setblocking(False)
@@ -150,7 +150,7 @@ async def test_the_available_part_of_a_large_argument_is_read_in_one_turn(nurser
 
 
 async def test_a_long_pipeline_is_read_in_large_chunks(nursery: trio.Nursery) -> None:
-    reactor = Reactor(new_server(), NoEffects(), nursery, use_epoll=HAS_EPOLL)
+    reactor = Reactor(new_server(), NoEffects(), nursery)
     ours, theirs = socket.socketpair()
     for one in (ours, theirs):
         one.setblocking(False)
@@ -235,7 +235,7 @@ async def test_a_client_that_never_reads_is_muted(
 async def test_an_unauthenticated_client_has_a_small_output_limit(nursery: trio.Nursery) -> None:
     """The limit also holds when the unsent output grows by a few bytes at a time."""
     server = new_server(Config(requirepass="secret"))
-    reactor = Reactor(server, NoEffects(), nursery, use_epoll=HAS_EPOLL)
+    reactor = Reactor(server, NoEffects(), nursery)
     ours, theirs = socket.socketpair()
     theirs.setblocking(False)
     reactor.accept(theirs)
