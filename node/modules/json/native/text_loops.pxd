@@ -8,7 +8,7 @@ cdef uint8_t OPEN_ARRAY, CLOSE_ARRAY, OPEN_OBJECT, CLOSE_OBJECT
 cdef Py_ssize_t SAFE_DIGITS
 cdef dict COMMON
 
-cdef inline Py_ssize_t closing_quote(const uint8_t* data, Py_ssize_t at, Py_ssize_t stop) noexcept
+cdef Py_ssize_t closing_quote(const uint8_t* data, Py_ssize_t at, Py_ssize_t stop) noexcept
 
 
 @cython.locals(data=cython.p_uchar, stop=Py_ssize_t, at=Py_ssize_t, depth=Py_ssize_t, byte=uint8_t)
