@@ -38,10 +38,10 @@ class Text(plugin.ModuleValue):
 """
 STACK_FILE = """
 loadmodule /opt/redis-stack/lib/rediscompat.so
-loadmodule /opt/redis-stack/lib/redisearch.so NO_SUCH_OPTION 1
-loadmodule /opt/redis-stack/lib/redistimeseries.so
+loadmodule /opt/redis-stack/lib/redisearch.so NO_SUCH_OPTION 1 DEFAULT_DIALECT 2
+loadmodule /opt/redis-stack/lib/redistimeseries.so RETENTION_POLICY 5000 DUPLICATE_POLICY LAST
 loadmodule /opt/redis-stack/lib/rejson.so
-loadmodule ./modules/redisbloom/redisbloom.so
+loadmodule ./modules/redisbloom/redisbloom.so ERROR_RATE 0.5 CF_MAX_EXPANSIONS 7
 loadmodule /opt/redis-stack/lib/redisgears.so v8-plugin-path /opt/redis-stack/lib/libredisgears_v8_plugin.so
 search-no-such-directive 4
 """
@@ -69,6 +69,8 @@ def test_the_configuration_of_redis_stack_is_accepted():
     builtin_commands.load()
     config = Config()
     ConfigReader(config, lambda pattern: []).read(ConfigText("the file", STACK_FILE))
+    names = "search-default-dialect ts-retention-policy ts-duplicate-policy bf-error-rate cf-max-expansions"
+    assert [config.shown(name) for name in names.split()] == ["2", "5000", "last", "0.5", "7"]
     assert [name for name, _ in config.without_effect()] == [
         "loadmodule redisearch NO_SUCH_OPTION 1",
         "loadmodule redisgears",
