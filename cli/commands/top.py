@@ -13,7 +13,6 @@ from rich.console import Console
 from rich.live import Live
 
 from shoal.cli.console.output import Printer
-from shoal.cli.live.keyboard import Keyboard, unbuffered_keyboard
 from shoal.cli.live.monitor import Monitor
 from shoal.cli.live.screen import Screen
 from shoal.cli.live.selection import Selection
@@ -27,10 +26,11 @@ _REPORT_WIDTH = 120
 
 
 async def run_top(seed: Address, credentials: Credentials, printer: Printer) -> int:
-    """Without a terminal, print the view once."""
+    """Without a terminal, and on Windows, print the view once."""
     async with observing(seed, credentials, with_traffic=True) as observer:
         monitor, console = Monitor(observer), Console(file=printer.out)
-        if printer.is_terminal and sys.stdin.isatty() and not (printer.as_json or console.is_dumb_terminal):
+        is_interactive = printer.is_terminal and sys.stdin.isatty() and sys.platform != "win32"
+        if is_interactive and not (printer.as_json or console.is_dumb_terminal):
             await _interact(monitor, console)
         else:
             await _report(monitor, printer)
@@ -47,6 +47,8 @@ async def _report(monitor: Monitor, printer: Printer) -> None:
 
 
 async def _interact(monitor: Monitor, console: Console) -> None:
+    from shoal.cli.live.keyboard import Keyboard, unbuffered_keyboard  # Windows has no termios
+
     selection, live = Selection(), Live(console=console, screen=True, auto_refresh=False)
 
     def draw() -> None:

@@ -7,9 +7,11 @@ from argparse import ArgumentParser, Namespace
 from collections.abc import Awaitable, Callable
 from typing import TYPE_CHECKING, TypeAlias
 
+from shoal._systems import CAN_RUN_NODES, NEEDS_POSIX
 from shoal.cli.console.output import Printer
 from shoal.cli.console.terminal import ask_password
 from shoal.cli.declarations.shared_options import add_login_options
+from shoal.cli.errors import CliError
 
 if TYPE_CHECKING:
     from shoal.cli.network.client import Credentials
@@ -36,6 +38,7 @@ class Command(Declaration):
     name: str
     summary: str
     examples: str
+    starts_nodes = False
 
     def add_options(self, parser: ArgumentParser) -> None:
         raise NotImplementedError
@@ -61,6 +64,8 @@ class Command(Declaration):
         return parser
 
     def run(self, options: Namespace, printer: Printer) -> int:
+        if self.starts_nodes and not CAN_RUN_NODES:
+            raise CliError(NEEDS_POSIX)
         import trio
 
         from shoal.cli.network.client import Credentials

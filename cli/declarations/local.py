@@ -19,6 +19,7 @@ if TYPE_CHECKING:
 
 class Up(Command):
     name = "up"
+    starts_nodes = True
     summary = "start a cluster on this machine, or restart the one that ran here before"
     examples = (
         "  shoal up                               3 primaries and 3 replicas on ports 7000-7005\n"

@@ -27,4 +27,4 @@ def require_redis_py() -> None:
     try:
         import redis  # noqa: F401
     except ModuleNotFoundError as problem:
-        raise Error("clients need redis-py: pip install 'shoal[pytest]', or pip install redis") from problem
+        raise Error("clients need redis-py: pip install redis") from problem

@@ -13,6 +13,7 @@ from datetime import timedelta
 from pathlib import Path
 from typing import Self
 
+from shoal._systems import CAN_RUN_NODES, NEEDS_POSIX
 from shoal.cli.embedded.directives import Config, check_names, render
 from shoal.cli.embedded.errors import Error, public_errors
 from shoal.cli.embedded.node import Node
@@ -72,6 +73,8 @@ class NodeGroup(ABC):
         return self
 
     def _start(self, meanwhile: Callable[[], None]) -> None:
+        if not CAN_RUN_NODES:
+            raise Error(NEEDS_POSIX)
         if self._nodes:
             raise Error(f"{self} is already running")
         with public_errors(), ExitStack() as cleanup:

@@ -12,6 +12,7 @@ from pathlib import Path
 from threading import RLock
 from weakref import WeakSet
 
+from shoal._systems import CAN_RUN_NODES
 from shoal.cli.embedded.errors import Error, public_errors
 from shoal.cli.errors import CliError, ConnectionLostError
 from shoal.cli.local.processes import Child, Launch, own_server, spawn
@@ -32,7 +33,8 @@ def _close_channels() -> None:
 
 
 # A node exits when its channel closes, so a forked child must not keep the channel open.
-os.register_at_fork(after_in_child=_close_channels)
+if CAN_RUN_NODES:
+    os.register_at_fork(after_in_child=_close_channels)
 
 
 class NodeProcess:

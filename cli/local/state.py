@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import fcntl
 import os
 import signal
 import subprocess
@@ -23,6 +22,7 @@ LOG_FILE = "node.log"
 OUTPUT_FILE = "output.log"
 CONFIG_FILE = "nodes.conf"
 SETTINGS_FILE = "server.conf"
+_UTC = " UTC"
 
 
 @dataclass(frozen=True, slots=True)
@@ -33,10 +33,15 @@ class ProcessIdentity:
     started: str
 
     def is_alive(self) -> bool:
-        return start_of(self.pid) == self.started
+        return start_of(self.pid, self._is_local_time) == self.started
 
     def is_paused(self) -> bool:
-        return _inspect(self.pid) == ("T", self.started)
+        return _inspect(self.pid, self._is_local_time) == ("T", self.started)
+
+    @property
+    def _is_local_time(self) -> bool:
+        """Without /proc, earlier releases recorded the start in the user's time zone and language."""
+        return not self.started.endswith(_UTC)
 
     def terminate(self) -> None:
         """Ask the process to exit, even if it is paused."""
@@ -205,6 +210,8 @@ def save_state(directory: Path, cluster: LocalCluster) -> None:
 @contextmanager
 def locked(directory: Path) -> Iterator[None]:
     """Wait until no other command is replacing a process of this cluster, and keep others from doing so."""
+    import fcntl  # Windows lacks it, and the client commands import this module
+
     with ExitStack() as cleanup:
         with suppress(OSError):  # the directory was deleted, or its file system has no locks
             descriptor = os.open(directory, os.O_RDONLY)
@@ -224,18 +231,18 @@ def writing_to(directory: Path) -> Iterator[None]:
         ) from problem
 
 
-def start_of(pid: int) -> str | None:
+def start_of(pid: int, is_local_time: bool = False) -> str | None:
     """Return the start time of a process, or None if it does not exist or is a zombie."""
-    found = _inspect(pid)
+    found = _inspect(pid, is_local_time)
     return found[1] if found and found[0] not in "ZX" else None
 
 
-def _inspect(pid: int) -> tuple[str, str] | None:
+def _inspect(pid: int, is_local_time: bool) -> tuple[str, str] | None:
     """Return the state letter and the start time of a process."""
     try:
         status = Path(f"/proc/{pid}/stat").read_text(errors="replace")
     except FileNotFoundError:
-        return None if Path("/proc/self/stat").exists() else _inspect_by_ps(pid)
+        return None if Path("/proc/self/stat").exists() else _inspect_by_ps(pid, is_local_time)
     except OSError:
         return None
     # The program's name, in parentheses, may itself hold spaces and parentheses.
@@ -244,11 +251,13 @@ def _inspect(pid: int) -> tuple[str, str] | None:
     return state, f"{Path('/proc/sys/kernel/random/boot_id').read_text().strip()}:{ticks}"
 
 
-def _inspect_by_ps(pid: int) -> tuple[str, str] | None:
+def _inspect_by_ps(pid: int, is_local_time: bool) -> tuple[str, str] | None:
     """`_inspect` for systems without /proc."""
     command = ["ps", "-o", "stat=,lstart=", "-p", str(pid)]
-    answer = subprocess.run(command, capture_output=True, text=True, check=False).stdout.split(maxsplit=1)
-    return (answer[0][0], answer[1].strip()) if len(answer) == 2 else None
+    variables, zone = ({}, "") if is_local_time else ({"TZ": "UTC", "LC_ALL": "C"}, _UTC)
+    done = subprocess.run(command, capture_output=True, text=True, check=False, env=os.environ | variables)
+    answer = done.stdout.split(maxsplit=1)
+    return (answer[0][0], answer[1].strip() + zone) if len(answer) == 2 else None
 
 
 def node_directory(directory: Path, port: int) -> Path:

@@ -39,13 +39,15 @@ def _closing(client: Redis) -> Iterator[Redis]:
         finally:
             await connection.disconnect()
 
-    async def on_connect(connection: AbstractConnection) -> None:
-        guard = disconnect_on_close(connection)
-        guards.append((asyncio.get_running_loop(), guard))
-        await anext(guard)
-        await connection.on_connect()
+    # With `redis_connect_func` instead, redis-py would cause a DeprecationWarning on Python 3.14.
+    class GuardedConnection(client.connection_pool.connection_class):  # type: ignore[name-defined,misc]
+        async def _connect(self) -> None:
+            await super()._connect()
+            guard = disconnect_on_close(self)
+            guards.append((asyncio.get_running_loop(), guard))
+            await anext(guard)
 
-    client.connection_pool.connection_kwargs["redis_connect_func"] = on_connect
+    client.connection_pool.connection_class = GuardedConnection
     yield client
     for loop, guard in guards:
         if not (loop.is_closed() or loop.is_running()):

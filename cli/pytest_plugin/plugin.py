@@ -51,6 +51,13 @@ def pytest_load_initial_conftests(early_config: pytest.Config) -> None:
         _servers(early_config).start_service(options.shoal_port or 0, options.shoal_env or ())
 
 
+@pytest.hookimpl(specname="pytest_load_initial_conftests")
+def pytest_load_initial_conftests_again(early_config: pytest.Config) -> None:
+    """Run after pytest-env and its like, which also ask to be first, and before conftest.py loads."""
+    if early_config.pluginmanager.has_plugin(_SERVERS):
+        _servers(early_config).restore_variables()
+
+
 @pytest.hookimpl(trylast=True)
 def pytest_configure(config: pytest.Config) -> None:
     config.addinivalue_line(

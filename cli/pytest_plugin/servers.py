@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import os
+import re
+import sys
 from collections.abc import Callable, Generator, Iterable, Iterator
 from contextlib import ExitStack, contextmanager, suppress
 from typing import TYPE_CHECKING, Generic, TypeVar
@@ -79,6 +81,7 @@ class Servers:
         self._port = 0
         self._is_service = False
         self._environment = pytest.MonkeyPatch()
+        self._variables: dict[str, str] = {}
         self._client: redis.RedisCluster | None = None
         self._client_pids: list[int | None] = []
         self._client_cleanup = ExitStack()
@@ -101,8 +104,29 @@ class Servers:
             url = self.standalone.get(Marker()).url
             for name in variables:
                 self._environment.setenv(name, url)
+                self._variables[name] = url
         except (Error, OSError, ValueError) as problem:
             raise pytest.UsageError(f"cannot start Shoal: {problem}") from problem
+
+    def restore_variables(self) -> None:
+        """Undo another plugin's changes to the variables of --shoal-env, unless Django has read them."""
+        if (django := sys.modules.get("django.conf")) and django.settings.configured:
+            self._check_variables()
+        for name, url in self._variables.items():
+            self._environment.setenv(name, url)
+
+    @pytest.hookimpl(tryfirst=True)
+    def pytest_collection_finish(self) -> None:
+        self._check_variables()
+
+    def _check_variables(self) -> None:
+        """Stop before a test can flush another server. Another database or scheme is harmless."""
+        for name in self._variables:
+            if not re.search(rf":{self.standalone.get(Marker()).port}\b", os.environ.get(name, "")):
+                raise pytest.UsageError(
+                    f"{name} was changed after --shoal-env set it, so the tests would use another server;"
+                    " remove the other setting from conftest.py, pytest-env or .env"
+                )
 
     def cluster_client(self, cluster: Cluster) -> redis.RedisCluster:
         """Share a client until the nodes are replaced or a test closes it. A new one must run COMMAND."""

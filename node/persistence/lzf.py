@@ -1,6 +1,6 @@
 """LZF, the compression of strings in RDB data.
 
-Decompression always works, and uses liblzf if it is installed (`pip install shoal[compression]`). Compression
+Decompression always works, and uses liblzf if it is installed (`pip install python-lzf`). Compression
 requires liblzf: in pure Python it takes 100 ns per byte, fifty times the cost of writing the byte.
 
 A compressed string is a sequence of instructions, selected by the top three bits of their first byte:

@@ -4,6 +4,8 @@ import gc
 import os
 import sys
 
+from shoal._systems import CAN_RUN_NODES, NEEDS_POSIX
+
 
 def import_node() -> None:
     """Import everything that does not depend on the configuration."""
@@ -21,6 +23,8 @@ def import_node() -> None:
 
 
 def main() -> None:
+    if not CAN_RUN_NODES:
+        sys.exit(f"{NEEDS_POSIX}.")
     import_node()
     from shoal.node.runtime import startup
 

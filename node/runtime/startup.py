@@ -148,6 +148,11 @@ def _log_start(config: Config, log: Log) -> None:
         log.warning(
             f"Running in pure Python, which is slower, because {reason}. Reinstall Shoal to compile it."
         )
+    if "t" in sys.abiflags:
+        log.warning(
+            "This Python is a free-threaded build. Its garbage collector pauses the node for longer as the"
+            " data grows. Use a regular build."
+        )
     if config.always_show_logo:
         mode = "cluster" if config.cluster_enabled else "standalone"
         log.notice(f"Running in {mode} mode, Port: {config.port or config.tls_port}, PID: {os.getpid()}")

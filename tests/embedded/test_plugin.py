@@ -9,7 +9,7 @@ from tempfile import TemporaryDirectory
 
 import pytest
 
-from tests.embedded.projects import run_pytest
+from tests.embedded.projects import run_pytest, run_python
 from tests.ports import free_port
 
 pytestmark = pytest.mark.processes
@@ -83,3 +83,27 @@ def test_it():
 def test_a_project_that_does_not_use_the_plugin_imports_nothing_else(tmp_path: Path) -> None:
     (tmp_path / "test_it.py").write_text(UNRELATED)
     run_pytest(tmp_path)
+
+
+OVERRIDING_PLUGIN = """
+import os, pytest
+
+@pytest.hookimpl(tryfirst=True)
+def pytest_load_initial_conftests():
+    os.environ["URL"] = "redis://elsewhere.invalid"
+"""
+
+
+def test_the_variable_wins_over_a_plugin_that_sets_it_later(tmp_path: Path) -> None:
+    (tmp_path / "overriding.py").write_text(OVERRIDING_PLUGIN)
+    (tmp_path / "conftest.py").write_text("import os\nos.environ['SEEN'] = os.environ['URL']")
+    test = "import os\ndef test_it(shoal_server): assert os.environ['SEEN'] == shoal_server.url"
+    (tmp_path / "test_it.py").write_text(test)
+    run_python(tmp_path, "-m", "pytest", "-p", "overriding", "-p", "shoal", "--shoal-env=URL")
+
+
+def test_no_test_runs_if_the_variable_names_another_server(tmp_path: Path) -> None:
+    (tmp_path / "conftest.py").write_text("import os\nos.environ['URL'] = 'redis://elsewhere.invalid'")
+    (tmp_path / "test_it.py").write_text("def test_it(): open('ran', 'w').close()")
+    assert "URL was changed" in run_pytest(tmp_path, "--shoal-env=URL", status=4)
+    assert not (tmp_path / "ran").exists()

@@ -67,8 +67,9 @@ def listen_unix(path: str, permissions: int, backlog: int, group: str = "") -> s
 def keep_alive(sock: socket.socket, seconds: int) -> None:
     """Probe a peer that has been idle for `seconds`, and drop it after as long again without an answer."""
     sock.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
-    if hasattr(socket, "TCP_KEEPIDLE"):
-        sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPIDLE, min(seconds, MAX_KEEPALIVE_S))
+    # macOS has the same option under another name.
+    if idle := getattr(socket, "TCP_KEEPIDLE", None) or getattr(socket, "TCP_KEEPALIVE", None):
+        sock.setsockopt(socket.IPPROTO_TCP, idle, min(seconds, MAX_KEEPALIVE_S))
         sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPINTVL, max(1, min(seconds, MAX_KEEPALIVE_S) // 3))
         sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPCNT, 3)
 

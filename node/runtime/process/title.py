@@ -4,13 +4,14 @@ from __future__ import annotations
 
 import sys
 
-from setproctitle import setproctitle
-
 from shoal.node.server.config.config import Config
 
 
 def set_title(config: Config) -> None:
     if config.set_proc_title:
+        # On macOS, it crashes a process that was forked after the import.
+        from setproctitle import setproctitle
+
         setproctitle(process_title(config, sys.argv[0]))
 
 
