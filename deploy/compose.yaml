@@ -9,11 +9,10 @@
 # See deploy/README.md for details.
 name: shoal
 
+# Only node-0 builds the image, because parallel builds of one tag can fail.
 x-image: &image
   image: shoal
-  build:
-    context: ..
-    dockerfile: deploy/Containerfile
+  pull_policy: never
 
 x-node: &node
   <<: *image
@@ -38,6 +37,7 @@ x-health: &health
 services:
   node-0:
     <<: *node
+    build: {context: .., dockerfile: deploy/Containerfile}
     command: [--port, "7000"]
     ports: ["${SHOAL_HOST:-127.0.0.1}:7000:7000", "${SHOAL_HOST:-127.0.0.1}:17000:17000"]
     volumes: ["data-0:/data"]

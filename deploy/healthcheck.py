@@ -1,4 +1,4 @@
-#!/usr/bin/env -S python3 -IS
+#!/opt/shoal/bin/python3 -IS
 """Health check for containers. The exit status says whether a node replies or a cluster serves.
 
     shoal-health [HOST:PORT]                 0 if the node replies (default: the container's own)

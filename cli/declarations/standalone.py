@@ -4,10 +4,12 @@ from __future__ import annotations
 
 from argparse import ArgumentParser, Namespace
 
+from shoal._systems import CAN_RUN_NODES, NEEDS_POSIX
 from shoal.cli.console.command_parser import SubcommandParser
 from shoal.cli.console.output import Printer
 from shoal.cli.declarations.command import Declaration, Subparsers
 from shoal.cli.declarations.shared_options import add_login_options
+from shoal.cli.errors import CliError
 from shoal.cli.shell.options import add_shell_command
 from shoal.cli.torture.options import add_torture_command
 
@@ -29,6 +31,8 @@ class Torture(Declaration):
         return add_torture_command(commands)
 
     def run(self, options: Namespace, printer: Printer) -> int:
+        if not CAN_RUN_NODES:
+            raise CliError(NEEDS_POSIX)
         import trio
 
         from shoal.cli.commands.torture import run_torture

@@ -6,11 +6,10 @@
 # There is no password, so no port is published. See docs/single-shard.md.
 name: shoal-single-shard
 
+# Only node-0 builds the image, because parallel builds of one tag can fail.
 x-image: &image
   image: shoal
-  build:
-    context: ../..
-    dockerfile: deploy/Containerfile
+  pull_policy: never
 
 x-health: &health
   interval: 2s
@@ -37,6 +36,7 @@ x-node: &node
 services:
   node-0:
     <<: *node
+    build: {context: ../.., dockerfile: deploy/Containerfile}
     command: [--cluster-announce-hostname, node-0]
     volumes: ["data-0:/data"]
 

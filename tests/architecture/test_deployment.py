@@ -93,11 +93,12 @@ def test_the_last_service_to_start_is_healthy_when_the_cluster_serves(services: 
     assert last["healthcheck"]["test"] == ["CMD", "shoal-health", "--cluster", *ADDRESSES]
 
 
-def test_every_service_can_build_the_image_it_needs(services: dict[str, Any]) -> None:
+def test_one_service_builds_the_image_and_none_pulls_it(services: dict[str, Any]) -> None:
     ours = [service for service in services.values() if service.get("profiles") != ["monitoring"]]
     assert {service["image"] for service in ours} == {"shoal"}
-    for service in ours:
-        assert service["build"] == {"context": "..", "dockerfile": "deploy/Containerfile"}
+    assert {service["pull_policy"] for service in ours} == {"never"}
+    builds = [service["build"] for service in ours if "build" in service]
+    assert builds == [{"context": "..", "dockerfile": "deploy/Containerfile"}]
 
 
 def test_the_monitoring_profile_scrapes_every_node_and_finds_its_files(services: dict[str, Any]) -> None:

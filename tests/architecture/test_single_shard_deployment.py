@@ -25,7 +25,8 @@ def test_compose_joins_three_nodes_under_the_names_that_they_announce() -> None:
     for name, node in nodes.items():
         assert_is_durable_single_shard([*shlex.split(node["entrypoint"])[1:], *node["command"]])
         assert node["command"] == ["--cluster-announce-hostname", name]
-        assert (SINGLE_SHARD / node["build"]["context"] / node["build"]["dockerfile"]).is_file()
+    (build,) = (service["build"] for service in compose["services"].values() if "build" in service)
+    assert (SINGLE_SHARD / build["context"] / build["dockerfile"]).is_file()
     assert compose["services"]["create"]["command"] == [f"{name}:6379" for name in nodes]
     assert {node["volumes"][0].partition(":")[0] for node in nodes.values()} == set(compose["volumes"])
 

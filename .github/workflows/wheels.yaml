@@ -1,0 +1,32 @@
+# Builds and tests the wheels, and keeps them as artifacts. It publishes nothing.
+# The settings of cibuildwheel are in pyproject.toml.
+name: Wheels
+
+on:
+  push:
+    tags: ["v*"]
+  workflow_dispatch:
+
+permissions:
+  contents: read
+
+jobs:
+  wheels:
+    strategy:
+      fail-fast: false
+      matrix:
+        system: [ubuntu-24.04, ubuntu-24.04-arm, macos-15]
+        python: [cp311, cp312, cp313, cp314]
+    runs-on: ${{ matrix.system }}
+    timeout-minutes: 90
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+      - uses: pypa/cibuildwheel@v3.3.0
+        env:
+          CIBW_BUILD: ${{ matrix.python }}-*
+      - uses: actions/upload-artifact@v4
+        with:
+          name: wheels-${{ matrix.system }}-${{ matrix.python }}
+          path: wheelhouse/*.whl
