@@ -124,6 +124,7 @@ def test_struct_pack_matches_redis(both: Both, layout: bytes, given_values: list
 @generated
 @given(layout=formats, data=st.binary(max_size=40), position=st.integers(0, 5))
 @example(layout=b"=", data=b"", position=2)
+@example(layout=b">fc0", data=b"&\x00\x00\x01", position=0)
 def test_struct_unpack_matches_redis(both: Both, layout: bytes, data: bytes, position: int) -> None:
     check(both, b'return all(struct.unpack("%b", ARGV[1]))' % layout, data)
     check(both, b'return all(struct.unpack("%b", ARGV[1], %d))' % (layout, position), data)

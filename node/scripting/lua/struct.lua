@@ -276,9 +276,8 @@ local function unpack_struct(format, data, start)
                 size = found[count]
                 found[count] = nil
                 count = count - 1
-                if size < 0 then
-                    size = size % 18446744073709551616
-                end
+                -- As C converts it to an unsigned integer.
+                size = (size <= -1 or size ~= size) and #data + 1 or (size < 0 or size >= 2 ^ 64) and 0 or floor(size)
                 need(size)
             end
             found_one(sub(data, offset + 1, offset + size))
