@@ -31,9 +31,9 @@ class MemoryUsage:
         """Follow the peak. Clients are left out, because there may be many."""
         self.peak_bytes = max(self.peak_bytes, self.counted_bytes() + self.backlog_bytes)
 
-    def used_bytes(self) -> int:
-        """All accounts together."""
-        used = self.counted_bytes() + self.uncounted_bytes()
+    def used_bytes(self, uncounted: int | None = None) -> int:
+        """All accounts together. A caller that has `uncounted_bytes` may pass them."""
+        used = self.counted_bytes() + (self.uncounted_bytes() if uncounted is None else uncounted)
         self.peak_bytes = max(self.peak_bytes, used)
         return used
 

@@ -113,6 +113,10 @@ RANDOMKEY; SORT numbers; SORT list ALPHA LIMIT 0 10; SORT_RO numbers BY key:* GE
 SORT numbers DESC STORE tmp
 """
 
+MONITORING = """
+INFO; INFO ALL; INFO replication; DBSIZE
+"""
+
 CASES = {
     name: [case.strip() for line in text.strip().splitlines() for case in line.split(";")]
     for name, text in {
@@ -125,5 +129,6 @@ CASES = {
         "places": PLACES,
         "streams": STREAMS,
         "keys": KEYS,
+        "monitoring": MONITORING,
     }.items()
 }

@@ -24,7 +24,7 @@ def find_group(stream: Stream | None, key: bytes, name: bytes, where: str = "") 
 
 def seen_consumer(call: Call, key: bytes, group: ConsumerGroup, name: bytes) -> Consumer:
     """Return a consumer, created if needed, and update its seen time."""
-    consumer = group.consumers.get(name)
+    consumer: Consumer | None = group.consumers.get(name)
     if consumer is None:
         return add_consumer(call, key, group, name)
     consumer.seen_ms = call.now_ms

@@ -65,10 +65,12 @@ class GroupRead:
         if stream.last_id <= group.last_id:
             return []
         entries = stream.read(group.last_id + 1, count=count)
+        if entries and self._request.no_ack:
+            stream.deliver_all(group, entries)
+            return entries
         for entry_id, _ in entries:
             stream.deliver(group, entry_id)
-            if not self._request.no_ack:
-                self._deliver(entry_id, 1)
+            self._deliver(entry_id, 1)
         return entries
 
     def _deliver(self, entry_id: int, deliveries: int) -> None:

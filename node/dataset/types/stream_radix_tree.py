@@ -23,10 +23,10 @@ def nodes_of_key(keys: Nodes, key: int) -> int:
     Depths are in bytes from the root. The key diverges from the others at depth `branch`. If only one other
     child is there, the branch exists only because of this key, and splits one compressed run in two.
     """
+    if len(keys) == 1:
+        return 1
     before, after = _before(keys, key), _after(keys, key)
     branch = max(_common(before, key), _common(after, key))
-    if branch < 0:
-        return 1
     leaf = 1 + (branch < ID_BYTES - 1)
     rest = 8 * (ID_BYTES - branch)
     low = key >> rest << rest

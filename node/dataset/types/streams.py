@@ -231,9 +231,14 @@ class Stream:
         left, nodes = self.length if count is None else count, self.nodes
         if (node := nodes.at_or_before(start)) is None:
             node = nodes.first()
-        while node is not None and left > len(found) and node.first_id <= end:
-            first, stop = node.position(start), node.position(end + 1)
-            found += node.entries(first, min(stop, first + left - len(found)))
+        while node is not None and left > 0 and node.first_id <= end:
+            first = node.position(start)
+            stop = len(node.offsets) if node.last_id <= end else node.position(end + 1)
+            if stop - first >= left:
+                return found + node.entries(first, first + left)
+            if stop > first:
+                found += node.entries(first, stop)
+                left -= stop - first
             node = nodes.after(node.first_id)
         return found
 
@@ -254,8 +259,12 @@ class Stream:
             start = found[-1][0] + 1
 
     def get(self, entry_id: int) -> Entry | None:
-        found = self.read(entry_id, entry_id, 1)
-        return found[0] if found else None
+        node = self.nodes.at_or_before(entry_id)
+        if node is None:
+            return None
+        position = node.position(entry_id)
+        found = node.entries(position, position + 1)
+        return found[0] if found and found[0][0] == entry_id else None
 
     def has(self, entry_id: int) -> bool:
         node = self.nodes.at_or_before(entry_id)
@@ -350,7 +359,11 @@ class Stream:
 
     def _has_all_after(self, entry_id: int) -> bool:
         """Whether no entry from this id on was deleted or trimmed."""
-        return not self._has_gaps_from(entry_id) and entry_id >= self.first_id
+        if self._has_gaps_from(entry_id):
+            return False
+        node = self.nodes.first()
+        is_past_first_node = node is not None and node.last_id <= entry_id and len(node.offsets) > 0
+        return is_past_first_node or entry_id >= self.first_id
 
     def check(self) -> None:
         """Raise InvariantError unless nodes, counts and groups are in order."""

@@ -165,7 +165,9 @@ def _script_memory(server: Server) -> Fields:
 
 def _memory(server: Server) -> Fields:
     facts, config = server.host.facts(), server.config
-    used = server.memory.used_bytes()
+    client_bytes = server.memory.client_bytes()  # once, because it visits every client
+    uncounted = client_bytes + server.memory.job_bytes()
+    used = server.memory.used_bytes(uncounted)
     peak = server.memory.peak_bytes
     dataset = server.keyspace.data_bytes
     overhead = used - dataset
@@ -192,8 +194,8 @@ def _memory(server: Server) -> Fields:
         *_script_memory(server),
         ("mem_fragmentation_ratio", f"{facts.resident_bytes / held if held else 1:.2f}"),
         ("mem_fragmentation_bytes", facts.resident_bytes - held),
-        ("mem_not_counted_for_evict", server.memory.uncounted_bytes()),
-        ("mem_clients_normal", server.memory.client_bytes()),
+        ("mem_not_counted_for_evict", uncounted),
+        ("mem_clients_normal", client_bytes),
         ("mem_clients_slaves", _unsent_to_replicas(server)),
         ("mem_replication_backlog", backlog_bytes),
         ("mem_total_replication_buffers", backlog_bytes + _unsent_to_replicas(server)),
@@ -377,7 +379,7 @@ def _commandstats(server: Server) -> Fields:
             f"rejected_calls={entry.rejected_calls},failed_calls={entry.failed_calls}",
         )
         for entry in server.dispatcher.all_entries
-        if entry.calls or entry.rejected_calls or entry.failed_calls
+        if any(entry.histogram_ns) or entry.rejected_calls or entry.failed_calls
     ]
 
 
@@ -398,7 +400,7 @@ def _latencystats(server: Server) -> Fields:
             ",".join(f"p{at:g}={percentile_us(entry.histogram, at):.3f}" for at in percentiles),
         )
         for entry in server.dispatcher.all_entries
-        if entry.calls
+        if any(entry.histogram_ns)
     ]
 
 
@@ -440,7 +442,11 @@ def average_ttl_ms(database: Database) -> int:
     """Estimate the mean TTL of the keys that have one."""
     sample = database.store.some_expiries(EXPIRIES_SAMPLED)
     now_ms = database.keyspace.now_ms
-    return sum(max(at_ms - now_ms, 0) for at_ms in sample) // len(sample) if sample else 0
+    if not sample:
+        return 0
+    if min(sample) < now_ms:
+        sample = [max(at_ms, now_ms) for at_ms in sample]
+    return sum(sample) // len(sample) - now_ms
 
 
 def human_bytes(size: int) -> str:
