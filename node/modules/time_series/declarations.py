@@ -171,7 +171,7 @@ _declare(
     _KEY, *_RANGE, complexity=_PER_SAMPLE, **_READ,
 )
 _declare(
-    "TS.REVRANGE", "reading.reversed_range", -4, "Like TS.RANGE, from the latest sample to the earliest.",
+    "TS.REVRANGE", "reading.reversed_range", -4, "Returns or aggregates a range, latest sample first.",
     _KEY, *_RANGE, complexity=_PER_SAMPLE, since="1.4.0", **_READ,
 )
 _declare(
@@ -187,7 +187,7 @@ _declare(
     *_RANGE, *_SELECTION, _GROUPING, flags=_READS, complexity=_PER_SAMPLE_OF_ALL,
 )
 _declare(
-    "TS.MREVRANGE", "querying.reversed_range_of_many", -4, "Like TS.MRANGE, from the latest sample on.",
+    "TS.MREVRANGE", "querying.reversed_range_of_many", -4, "Returns ranges by labels, latest first.",
     *_RANGE, *_SELECTION, _GROUPING, flags=_READS, complexity=_PER_SAMPLE_OF_ALL, since="1.4.0",
 )
 # fmt: on
