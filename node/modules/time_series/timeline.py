@@ -13,9 +13,10 @@ from operator import attrgetter
 from typing import TypeAlias
 
 from shoal.node.modules.time_series.loops import chunk_loops
+from shoal.plugin import IS_COMPILED
 
 MAX_TIME = (1 << 63) - 1
-CHUNK_OVERHEAD = 184
+CHUNK_OVERHEAD = 192 if IS_COMPILED else 480
 SPLIT_FACTOR = 1.2
 MAX_CHUNK_BYTES = 2 << 20
 """CHUNK_SIZE allows half of it. A chunk can grow when it gains or loses samples."""
