@@ -15,6 +15,8 @@ from tests.sim.nodes.node import Node
 VALUE_BYTES = 4096
 KEYS = 48
 """About this many fit into a node."""
+OTHER_KEYS_PER_FILLER = 9
+"""So many of the workload's keys take the room of one. That matters when one shard has all of them."""
 MAXMEMORY = (64 << 10) + KEYS * VALUE_BYTES
 SEND_BUFFER_BYTES = 4 * VALUE_BYTES
 """Much less than a full sync, so that a slow receiver holds up its sender."""
@@ -56,7 +58,8 @@ class FullNodes:
         evicted_before, held_before = self._before.get(process, (evicted, held))
         self._before[process] = evicted, held
         if not node.server.is_primary or process not in self._baselines:
-            self._baselines[process] = evicted + max(held - KEYS, 0), received  # its files may hold too much
+            room = KEYS - (len(database_of(node)) - held) // OTHER_KEYS_PER_FILLER
+            self._baselines[process] = evicted + max(held - room, 0), received  # its files may hold too much
         if evicted <= evicted_before:
             return
         self.evicted += evicted - evicted_before
