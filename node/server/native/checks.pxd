@@ -7,7 +7,7 @@ from shoal.node.server.native.permissions cimport Permissions
 
 @cython.final
 cdef class Checks:
-    cdef object _gates, _acl, _statistics
+    cdef object _gates, _acl
     cdef Commands _commands
 
     # Set by `begin`
@@ -25,7 +25,6 @@ cdef class Checks:
     cdef int begin_client(self, session) except -1
     cdef void end_client(self) noexcept
     cdef int check(self, Command command, const Slice* argv, Py_ssize_t argc) except -2
-    cdef int count_cross_slot(self, Command command) except -1
     cdef bint allows_keys(self, Command command, const Slice* keys, Py_ssize_t count) except -1
 
     cdef int _check_by_declaration(self, Command command, const Slice* argv, Py_ssize_t argc) except -2

@@ -24,9 +24,8 @@ cdef int ANY_SLOT = command_entry.ANY_SLOT, SEVERAL_SLOTS = command_entry.SEVERA
 
 @cython.final
 cdef class Checks:
-    def __cinit__(self, context, acl, Commands commands not None):
-        self._gates, self._statistics = context.gates, context.statistics
-        self._acl, self._commands = acl, commands
+    def __cinit__(self, gates, acl, Commands commands not None):
+        self._gates, self._acl, self._commands = gates, acl, commands
 
     cdef int begin(self, bint is_replay) except -1:
         """Read the gates. Replayed commands have passed them before."""
@@ -71,9 +70,6 @@ cdef class Checks:
         if self._permissions is None or self._permissions.allows(command, argv, span, command.key_step or 1):
             return slot
         return REFUSED
-
-    cdef int count_cross_slot(self, Command command) except -1:
-        self._statistics.cross_slot_calls[command.entry.spec.full_name] += 1
 
     cdef bint allows_keys(self, Command command, const Slice* keys, Py_ssize_t count) except -1:
         """Check the ACL rules for a script's command and its declared keys."""

@@ -54,7 +54,7 @@ cdef class NativeDispatcher:
         self._runner, self._propagation = runner, runner.propagation
         self._tracking, self._ready_keys = runner.replies.tracking, runner.ready_keys
         self.commands = Commands(table, context.statistics)
-        self.checks = Checks(context, acl, self.commands)
+        self.checks = Checks(context.gates, acl, self.commands)
         self.timing = Timing(runner.timer, self.commands)
         self._call, self._python = NativeCall(), PythonHandlers(context.keyspace, runner)
         self._writers = []
@@ -165,8 +165,7 @@ cdef class NativeDispatcher:
         while done < count and not self.is_share_over and self._has_room(&requests[done]):
             if self._run(self._session, &requests[done], NULL) == NOT_STARTED:
                 break
-            if requests[done].spans_slots:
-                self.checks.count_cross_slot(<Command>requests[done].command)
+            (<Command>requests[done].command).cross_slot_calls += requests[done].spans_slots
             if self._tracker is not None:
                 self._track(&requests[done])
             done += 1
