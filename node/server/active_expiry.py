@@ -71,7 +71,7 @@ class ActiveExpiry:
         for database in keyspace.databases:
             if count := database.store.expiry_count:
                 self._expire_keys(database, added=count - expiries_left.get(database.index, count))
-            if len(database.store) and database.expiring_hashes.count:
+            if len(database) and database.expiring_hashes.count:
                 # Fields with an expiry are not counted, so every change may have added one.
                 self._expire_fields(database, added=changes if had_fields_left else 0)
         if self._expiries_left or self._has_fields_left:

@@ -43,7 +43,7 @@ cdef class Command:
     cdef bint is_quick  # if so, consecutive calls are timed together
     cdef bint may_grow, is_read, changes_data, runs_in_scripts
     cdef bint is_counted
-    cdef int64_t nanoseconds
+    cdef int64_t nanoseconds, cross_slot_calls
     cdef int64_t[HISTOGRAM_BUCKETS] histogram_ns
 
 

@@ -131,7 +131,9 @@ cdef class Commands:
         while self._counted:
             command = self._counted.pop()
             command.entry.nanoseconds += command.nanoseconds
-            command.is_counted, command.nanoseconds = False, 0
+            if command.cross_slot_calls:
+                self._statistics.cross_slot_calls[command.entry.spec.full_name] += command.cross_slot_calls
+            command.is_counted, command.nanoseconds, command.cross_slot_calls = False, 0, 0
             for bucket in range(HISTOGRAM_BUCKETS):
                 if command.histogram_ns[bucket]:
                     command.entry.histogram_ns[bucket] += command.histogram_ns[bucket]

@@ -280,8 +280,6 @@ cdef class NativeTransactions:
         cdef int done = 0
         if load(session, WATCHED):
             session.unwatch()
-        if self._spans_slots:
-            dispatcher.checks.count_cross_slot(self._exec)
         write_array(replies, count)
         while done < count and progress == FINISHED and replies.size - start <= MAX_REPLY_BYTES:
             if done % MAX_BATCH_COMMANDS == 0 and count - done > 1:
@@ -291,6 +289,7 @@ cdef class NativeTransactions:
         if progress != FINISHED or replies.size - start > MAX_REPLY_BYTES:  # only Python logs a large reply
             self._hand_over(session, queued, count, done, start)
             return HANDED_OVER
+        self._exec.cross_slot_calls += self._spans_slots
         dispatcher.finish_unit(self._exec, &self._writes)
         dispatcher.charge_queued(queued, count, replies.size - start)
         dispatcher.serve_blocked()
@@ -316,6 +315,8 @@ cdef class NativeTransactions:
         self._forget()
         self._dispatcher.end_client()
         self._dispatcher.end()
+        if self._spans_slots:
+            self._context.statistics.cross_slot_calls[self._exec.entry.spec.full_name] += 1
         reply = self._runner.finish_transaction(session, self._exec.entry, begun)
         self._late_replies = None if session.takes_replies else reply
 
@@ -331,8 +332,7 @@ cdef class NativeTransactions:
         for position in range(1, request.argc):
             if dispatcher.is_due(request.argv[position]):
                 return NOT_STARTED
-        if dispatcher.checks.spans_slots:
-            dispatcher.checks.count_cross_slot(<Command>request.command)
+        (<Command>request.command).cross_slot_calls += dispatcher.checks.spans_slots
         if _is(request, UNWATCH):
             session.unwatch()
         elif not load(session, WATCHED_CHANGED):
