@@ -4,7 +4,7 @@ Each program in applications/ takes a role as its argument, and prints one line 
 
 - `produce` enqueues numbered jobs until its input ends, and prints `queued N` after each acknowledgment.
 - `work` runs jobs, and prints `done N`. Like a supervisor, the trial starts it again if it exits.
-- `finish` starts after the last kill, and prints `done N` for each job that it runs or finds stored.
+- `finish` starts after the last kill. It prints `done N` for each stored job, then `finished 0`.
 
 Celery and Sidekiq fetch with BRPOP. With any server, a job is gone if the connection breaks at that moment.
 To tell this from a loss in the server, they put each odd job in a queue that only `finish` reads.
@@ -126,8 +126,7 @@ class Run:
         """The queues keep their order, so a job is lost if it is missing when the last ones are done."""
         last = set(sorted(self.events["queued"])[-2:])
         self.wait(lambda: last <= self.events["done"], "the last jobs are done")
-        if not self.application.pops:
-            self.wait(lambda: self.events["finished"], "all stored jobs are listed")
+        self.wait(lambda: self.events["finished"], "all stored jobs are listed")
 
     @property
     def missing(self) -> set[int]:

@@ -33,9 +33,12 @@ def enqueue(number):
 
 if ROLE == "produce":
     produce(enqueue, ERRORS)
+elif ROLE == "work":
+    app.worker_main(["worker", "--pool=solo", "--without-mingle", "-Q", "now"])
 else:
-    if ROLE == "finish":  # Celery delivers these again after its visibility timeout
-        for entry in app.backend.client.hvals("unacked"):
-            report("done", json.loads(entry)[0]["headers"]["argsrepr"].strip("[](),"))
-    queue_name = "now" if ROLE == "work" else "later"
-    app.worker_main(["worker", "--pool=solo", "--without-mingle", f"--hostname={ROLE}", "-Q", queue_name])
+    stored = app.backend.client
+    # Celery delivers the unacknowledged ones again after its visibility timeout.
+    messages = [json.loads(entry)[0] for entry in stored.hvals("unacked")]
+    for message in [*messages, *map(json.loads, stored.lrange("later", 0, -1))]:
+        report("done", message["headers"]["argsrepr"].strip("[](),"))
+    report("finished", 0)

@@ -24,6 +24,9 @@ elsif ARGV[0] == "produce"
   rescue Redis::BaseConnectionError
     next
   end
+elsif ARGV[0] == "work"
+  exec "sidekiq", "--require", __FILE__, "--concurrency", "1", "--queue", "now"
 else
-  exec "sidekiq", "--require", __FILE__, "--concurrency", "1", "--queue", (ARGV[0] == "work") ? "now" : "later"
+  Sidekiq.redis { |stored| stored.lrange("queue:later", 0, -1) }.each { |job| puts "done #{JSON.parse(job)["args"][0]}" }
+  puts "finished 0"
 end
