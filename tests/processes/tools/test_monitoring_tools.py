@@ -1,7 +1,7 @@
 """What monitoring tools ask a cluster node, compared with the replies of Valkey 9.1 and Redis 8.8.
 
 The lists follow the sources of Valkey Admin and redis_exporter. They leave out the commands for Sentinel, and
-for modules and types that Shoal does not have.
+for modules.
 """
 
 from __future__ import annotations
@@ -28,7 +28,7 @@ VALKEY_ADMIN = r"""
     PING; CLIENT SETNAME admin; CLIENT SETINFO LIB-NAME GlideJS; INFO ~ maxmemory_policy:allkeys-lfu;
     INFO CPU ~ used_cpu_user:\d; INFO MEMORY ~ used_memory:\d; INFO CLUSTER ~ cluster_enabled:1;
     INFO SERVER ~ redis_version:\d; INFO KEYSPACE ~ db0:keys=7; CLUSTER SLOTS ~ \[0, 16383, \[;
-    CLUSTER INFO ~ cluster_state:ok; CONFIG GET databases ~ 'databases', '\d; COMMAND INFO JSON.TYPE;
+    CLUSTER INFO ~ cluster_state:ok; CONFIG GET databases ~ 'databases', '\d; COMMAND INFO JSON.TYPE ~ ^\[;
     MODULE LIST ~ ^\[; MEMORY STATS ~ 'total.allocated', \d; CLUSTER SLOT-STATS SLOTSRANGE 0 0;
     CLUSTER SLOT-STATS ORDERBY KEY-COUNT LIMIT 1; DBSIZE; SCAN 0 MATCH t* COUNT 100; TYPE text; TTL text;
     MEMORY USAGE text ~ ^[1-9]; OBJECT FREQ text ~ ^\d; GET text; STRLEN text; GETRANGE text 0 3; HLEN hash;
