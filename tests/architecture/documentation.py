@@ -37,7 +37,7 @@ from shoal.node.server.config.config import DIRECTIVES
 from shoal.node.server.config.portability import own_names
 from tests.architecture.source_index import DIRECTORIES, ROOT, SourceIndex, files, product_index
 
-_ABBREVIATIONS = "AMD API CPU CSV TCP URL DNS HTTP EPYC JSON LFU MIT PGO README RESP SMB TLS UTF"
+_ABBREVIATIONS = "AMD API BSD CPU CSV TCP URL DNS HTTP EPYC JSON LFU MIT PGO README RESP SMB TLS UTF WSL"
 _PLACEHOLDERS = "HOST IMAGE OLD PID PORT REDIS SECRET SHOAL"
 _OTHER_PROGRAMS = "--cluster BASE CONT EXIT PYTHONPATH STOP XNACK docker down keysizes pip pytest redis-cli"
 _EXAMPLES = "GREET TAG ADD FIND"
@@ -160,6 +160,7 @@ def _tool_sources() -> str:
         *_BENCHMARK_OPTIONS,
         *ROOT.glob("tests/*.py"),
         ROOT / "deploy/compose.yaml",
+        ROOT / "deploy/image/shoal-entrypoint",
     ]
     return "\n".join(path.read_text() for path in paths)
 
