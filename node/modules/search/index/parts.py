@@ -39,6 +39,12 @@ class Part(Protocol):
         """Make room for ids below `capacity`."""
 
 
+def distinct(ids: Ids) -> Ids:
+    """The first call of `np.unique` would import `numpy.ma`, which can take all the time of a query."""
+    ids = np.sort(ids)
+    return np.concatenate((ids[:1], ids[1:][ids[1:] != ids[:-1]]))
+
+
 def grown(column: NDArray[Any], capacity: int, blank: float = 0) -> NDArray[Any]:
     return np.concatenate((column, np.full(capacity - len(column), blank, column.dtype)))
 

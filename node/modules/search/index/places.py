@@ -16,7 +16,7 @@ import numpy as np
 from shoal.node.modules.search.definition import Field
 from shoal.node.modules.search.documents import Document, IndexingError
 from shoal.node.modules.search.index.numbers import SortedPairs, Span
-from shoal.node.modules.search.index.parts import BYTES_OVERHEAD, NO_IDS, Ids, Mask, grow_list
+from shoal.node.modules.search.index.parts import BYTES_OVERHEAD, NO_IDS, Ids, Mask, distinct, grow_list
 from shoal.node.modules.search.words import to_number
 
 EARTH_RADIUS = 6372797.560856
@@ -109,7 +109,7 @@ class PlaceIndex:
                     yield self.pairs.span(band * _BAND_WIDTH + west, band * _BAND_WIDTH + east)
 
     def ids_in(self, spans: list[Span]) -> Ids:
-        return np.unique(np.concatenate([NO_IDS, *map(self.pairs.ids, spans)]))
+        return distinct(np.concatenate([NO_IDS, *map(self.pairs.ids, spans)]))
 
     def are_within(self, ids: Ids, center: Point, meters: float) -> Mask:
         packed = [self._points[id_] or b"" for id_ in ids.tolist()]

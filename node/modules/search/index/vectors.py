@@ -16,7 +16,7 @@ from xxhash import xxh3_64_intdigest
 from shoal.node.modules.search.definition import Field, VectorOptions
 from shoal.node.modules.search.documents import Document, IndexingError
 from shoal.node.modules.search.index.matrix import Matrix, Neighbors, Vector
-from shoal.node.modules.search.index.parts import Ids, Mask, grown
+from shoal.node.modules.search.index.parts import Ids, Mask, distinct, grown
 
 _ELEMENTS = {b"FLOAT32": "<f4", b"FLOAT64": "<f8", b"FLOAT16": "<f2", b"INT8": "i1", b"UINT8": "u1"}
 _MAX_IN_GRAPH = 1e16
@@ -215,5 +215,6 @@ def _by_document(found: Neighbors) -> Neighbors:
     """Keep the nearest vector of each document."""
     labels, distances = found
     ids = labels & _ID_MASK
-    firsts = np.sort(np.unique(ids, return_index=True)[1])
+    order = ids.argsort(kind="stable")
+    firsts = np.sort(order[ids[order].searchsorted(distinct(ids))])
     return ids[firsts], distances[firsts]

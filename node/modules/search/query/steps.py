@@ -13,7 +13,7 @@ from typing import Any, TypeAlias
 import numpy as np
 
 from shoal.node.modules.search.index.numbers import NumericIndex
-from shoal.node.modules.search.index.parts import NO_IDS, Ids, Mask
+from shoal.node.modules.search.index.parts import NO_IDS, Ids, Mask, distinct
 from shoal.node.modules.search.index.postings import Postings
 from shoal.node.modules.search.index.search_index import SearchIndex
 from shoal.node.modules.search.index.text import MAX_FREQUENCY
@@ -147,7 +147,7 @@ class Between(Step):
 
     def find(self) -> Found:
         ids = self._numbers.pairs.ids(self._span)
-        return np.unique(ids) if self._numbers.several else ids, self._score
+        return distinct(ids) if self._numbers.several else ids, self._score
 
     def test(self, ids: Ids) -> Tested:
         return self._numbers.have_between(ids, self._low, self._high), self._score
