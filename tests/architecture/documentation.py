@@ -187,7 +187,7 @@ def _identifier_exists(name: str) -> bool:
             return False
     if member := re.fullmatch(r"([A-Za-z_]\w*)\.(?!rdb$|conf$)(\w+)", name):
         return index.has_member(member[1], member[2])
-    if name.startswith("SHOAL_") and re.search(rf"\b{name}\b", _tool_sources()):
+    if name.startswith(("SHOAL_", "SKIP_")) and re.search(rf"\b{name}\b", _tool_sources()):
         return True
     is_command = name.isalpha() and name.isupper()  # checked by _unknown_commands
     return not name.isidentifier() or is_command or name in index.names or name in index.literals
