@@ -17,12 +17,13 @@ from shoal.cli.errors import CliError
 from shoal.node.persistence.aof_manifest import ManifestError, parse_manifest
 from shoal.node.persistence.aof_reader import AofReader
 from shoal.node.persistence.errors import AofError, RdbError
-from shoal.node.persistence.rdb_format import SIGNATURES
+from shoal.node.persistence.rdb_format import END, SIGNATURES
 from shoal.node.persistence.rdb_reader import (
     Auxiliary,
     EmptyKey,
     EntryBatch,
     Event,
+    ExpectedSize,
     FunctionLibrary,
     RdbEntry,
     RdbReader,
@@ -30,6 +31,7 @@ from shoal.node.persistence.rdb_reader import (
 )
 
 READ_BYTES = 1 << 20
+_NO_CHECKSUM = bytes(8)
 
 
 @dataclass(slots=True)
@@ -103,6 +105,30 @@ def read_header(path: Path) -> dict[bytes, bytes]:
             break
         fields[event.name] = event.value
     return fields
+
+
+class KeylessSnapshot:
+    """The start of a snapshot of Redis, up to the size hint that precedes the first key."""
+
+    def __init__(self) -> None:
+        self._reader = _reader(verify_checksum=False)
+        self._data = bytearray()
+
+    def feed(self, chunk: bytes) -> bool:
+        """Returns True once it is complete. Single bytes are parsed, so that it ends between two items."""
+        for byte in chunk:
+            self._data.append(byte)
+            try:
+                events = self._reader.feed(bytes([byte]))
+            except RdbError as error:
+                raise CliError(f"cannot read the snapshot: {error}") from None
+            if any(isinstance(event, ExpectedSize) for event in events):
+                self._data += bytes([END]) + _NO_CHECKSUM
+                return True
+        return self._reader.finished
+
+    def write(self, path: Path) -> None:
+        path.write_bytes(self._data)
 
 
 def check_snapshot(path: Path, now_ms: int) -> SnapshotReport:

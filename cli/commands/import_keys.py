@@ -15,6 +15,7 @@ from shoal.cli.migration.value_comparison import find_differing
 from shoal.cli.network.addresses import Address
 from shoal.cli.network.client import CALL_TIMEOUT, Client, Credentials, connected
 from shoal.cli.network.replies import Reply
+from shoal.cli.search_indexes import IndexCopier
 from shoal.cli.topology.discovery import Cluster, expect_list, expect_text, open_cluster
 from shoal.cli.topology.health import check
 from shoal.cli.topology.info_fields import keys_by_database, parse_info
@@ -47,6 +48,8 @@ async def run_import(
         sizes, databases = {0: 0, **await _require_standalone(link)}, cluster.view.databases
         others = [f"db{index}" for index in sizes if index >= databases]
         sizes = {index: size for index, size in sizes.items() if index < databases}
+        indexes = IndexCopier(cluster, printer, replace=options.replace)
+        await indexes.copy_from_server(link, source_credentials)
         for index, size in sizes.items():
             printer.line(f"*** Importing {size} keys from DB {index}")
         with progress_for(printer) as progress:
@@ -66,7 +69,7 @@ async def run_import(
     if others:
         limit = "a cluster has one database" if databases == 1 else f"this shard has {databases} databases"
         printer.warning(f"{source} has keys in {', '.join(others)}; {limit}: these stay.")
-    printer.ok(f"Imported {importer.imported} keys.")
+    printer.ok(f"Imported {importer.imported} keys{indexes.report()}.")
     printer.document(
         {
             "imported_keys": importer.imported,
@@ -74,7 +77,7 @@ async def run_import(
             "written_meanwhile": written,
         }
     )
-    return 1 if importer.conflicts else 0
+    return 1 if importer.conflicts or indexes.has_failed else 0
 
 
 async def _count(link: Client) -> int:

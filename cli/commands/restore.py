@@ -9,17 +9,14 @@ from __future__ import annotations
 import secrets
 import sys
 from collections import defaultdict
-from collections.abc import Iterable, Iterator, Sequence
-from contextlib import closing, contextmanager
+from collections.abc import Iterable, Sequence
 from functools import reduce
 from operator import or_
 from pathlib import Path
-from tempfile import TemporaryDirectory
 from typing import NamedTuple
 
 from shoal.cli.backup_files import Snapshot, find_snapshots
 from shoal.cli.console.output import Printer, confirm, text_of
-from shoal.cli.embedded import Error, Server
 from shoal.cli.errors import CliError, ReplyError
 from shoal.cli.file_checks import read_header
 from shoal.cli.migration.key_mover import MigrateOptions
@@ -27,6 +24,8 @@ from shoal.cli.migration.value_comparison import find_differing
 from shoal.cli.network.addresses import Address
 from shoal.cli.network.blocking import BlockingClient
 from shoal.cli.network.client import Client, Command, Credentials, connected
+from shoal.cli.search_indexes import IndexCopier, read_definitions
+from shoal.cli.snapshot_server import loaded
 from shoal.cli.topology.discovery import Cluster, expect_integer, expect_ok, open_cluster
 from shoal.cli.topology.health import check
 from shoal.cli.topology.info_fields import keys_by_database, parse_info
@@ -37,7 +36,6 @@ from shoal.cluster.state.handoff_records import HANDOFFS_FIELD, YIELDING, Stage,
 
 _BATCH_KEYS = 200
 _CONFLICTS_NAMED = 10
-_LOADER = {"save": "", "databases": "256"}
 
 
 async def run_restore(
@@ -50,7 +48,7 @@ async def run_restore(
     dry_run: bool,
     yes: bool,
 ) -> int:
-    """Restore the keys and function libraries. Returns 1 if the cluster has another value for any of them."""
+    """Restore the keys, function libraries and search indexes. Returns 1 if any of them was left out."""
     snapshots = find_snapshots(source)
     slots = _owned_by(snapshots).bit_count()
     if 0 < slots < SLOT_COUNT:
@@ -71,7 +69,7 @@ async def run_restore(
             if others := ", ".join(f"db{index}" for index in indexes if index >= databases):
                 restored = "database 0 is" if databases == 1 else f"databases 0 to {databases - 1} are"
                 printer.error(f"{path} has keys in {others}. Only {restored} restored.")
-        restorer = Restorer(cluster, options, dry_run=dry_run)
+        restorer = Restorer(cluster, printer, options, dry_run=dry_run)
         try:
             for part in _plan(snapshots, last_wins=options.replace):
                 printer.step(f"{'Comparing' if dry_run else 'Restoring'} {part.snapshot.path.name}")
@@ -97,31 +95,17 @@ def _summarize(restorer: Restorer, printer: Printer, *, dry_run: bool, replace: 
                 "run again with --replace to overwrite them"
             )
     count = restorer.restored + (len(keys) if replace else 0)
-    printer.ok(f"Would restore {count} keys. Nothing was changed." if dry_run else f"Restored {count} keys.")
+    what = f"{count} keys{restorer.indexes.report()}"
+    printer.ok(f"Would restore {what}. Nothing was changed." if dry_run else f"Restored {what}.")
     printer.document({"restored_keys": count, "conflicts": keys, "dry_run": dry_run})
-
-
-@contextmanager
-def _loaded(snapshot: Path, password: str) -> Iterator[tuple[Address, BlockingClient]]:
-    """Start a server that holds the snapshot. The blocking client does not limit the size of payloads."""
-    with TemporaryDirectory(prefix="shoal-") as home:
-        Path(home, "dump.rdb").symlink_to(snapshot)
-        try:
-            with Server(directory=home, password=password, config=_LOADER) as server:
-                address = Address(server.host, server.port)
-                with closing(BlockingClient(address)) as client:
-                    client.call("AUTH", password)
-                    yield address, client
-        except Error as problem:
-            raise CliError(f"cannot load {snapshot}", str(problem).splitlines()[-1:]) from problem
 
 
 def _check_file(snapshot: Path, printer: Printer) -> list[int]:
     """Return the databases that have keys."""
     printer.step(f"Checking {snapshot.name}")
     try:
-        with _loaded(snapshot, secrets.token_hex()) as (_, client):
-            used = keys_by_database(parse_info(client.call("INFO", "keyspace").text))
+        with loaded(snapshot, secrets.token_hex()) as server:
+            used = keys_by_database(parse_info(server.client.call("INFO", "keyspace").text))
         _copied_slots(snapshot, 0)
     except CliError as problem:
         raise CliError(f"{problem}; nothing was restored", problem.details) from problem
@@ -174,7 +158,7 @@ def _copied_slots(snapshot: Path, foreign: int) -> int:
 class Restorer:
     """Copies snapshots into the cluster, and records what it could not copy."""
 
-    def __init__(self, cluster: Cluster, options: MigrateOptions, *, dry_run: bool) -> None:
+    def __init__(self, cluster: Cluster, printer: Printer, options: MigrateOptions, *, dry_run: bool) -> None:
         self._dry_run = dry_run
         self._cluster = cluster
         self._options = options
@@ -183,13 +167,20 @@ class Restorer:
         self.restored = 0
         self.conflicts: list[bytes] = []
         self.conflicting_libraries: set[str] = set()
+        self.indexes = IndexCopier(cluster, printer, replace=options.replace, dry_run=dry_run)
 
     async def restore(self, part: Part, databases: Sequence[int]) -> None:
         password = secrets.token_hex()  # other users of this machine must not read the backup
         slots = part.slots & ~_copied_slots(part.snapshot.path, part.foreign)
-        with _loaded(part.snapshot.path, password) as (address, source):
+        with loaded(part.snapshot.path, password) as (address, source, skipped_indexes):
             await self._copy_libraries(source)
             async with connected(address, Credentials(password=password)) as link:
+                await self.indexes.copy(await read_definitions(link))
+                if skipped_indexes:
+                    self.indexes.note_missed(
+                        f"Any search indexes in {part.snapshot.path.name} are left out, because Shoal cannot "
+                        "read their format. Create them with FT.CREATE."
+                    )
                 for index in databases:
                     source.call("SELECT", index)
                     await link.call("SELECT", index)

@@ -11,7 +11,7 @@ from __future__ import annotations
 
 import os
 import re
-from collections.abc import AsyncIterator
+from collections.abc import AsyncGenerator
 from pathlib import Path
 
 import trio
@@ -32,19 +32,14 @@ async def save_snapshot(address: Address, credentials: Credentials, path: Path) 
     partial = path.with_name(path.name + ".partial")
     size = 0
     try:
-        async with connected(address, credentials) as link:
-            # With these options, the server does not buffer a replication stream for us.
-            await link.call_many([("REPLCONF", "capa", "eof"), ("REPLCONF", "rdb-only", "1")])
-            if await _has_valkey_field_expiry(link):
-                await link.call("REPLCONF", "version", "9.0.0")
-            async with await trio.open_file(partial, "wb") as file:
-                async for data in _receive_snapshot(link.raw_stream(), address):
-                    if not size and not data.startswith(_MAGIC):
-                        raise CliError(f"{address} sent something that is no snapshot: {data[:16]!r}")
-                    size += len(data)
-                    await file.write(data)
-                await file.flush()
-                await trio.to_thread.run_sync(os.fsync, file.fileno())
+        async with connected(address, credentials) as link, await trio.open_file(partial, "wb") as file:
+            async for data in receive_snapshot(link):
+                if not size and not data.startswith(_MAGIC):
+                    raise CliError(f"{address} sent something that is no snapshot: {data[:16]!r}")
+                size += len(data)
+                await file.write(data)
+            await file.flush()
+            await trio.to_thread.run_sync(os.fsync, file.fileno())
         partial.replace(path)
     except OSError as problem:
         raise CliError(f"cannot write {path} ({problem.strerror}); name another folder") from problem
@@ -63,8 +58,13 @@ async def _has_valkey_field_expiry(link: Client) -> bool:
     return isinstance(info, bytes) and re.search(rb"keys_with_volatile_items=[1-9]", info) is not None
 
 
-async def _receive_snapshot(stream: trio.abc.Stream, address: Address) -> AsyncIterator[bytes]:
-    """Send SYNC and yield the snapshot in chunks."""
+async def receive_snapshot(link: Client) -> AsyncGenerator[bytes]:
+    """Send SYNC and yield the snapshot in chunks. The connection takes no commands afterward."""
+    # With these options, the server does not buffer a replication stream for us.
+    await link.call_many([("REPLCONF", "capa", "eof"), ("REPLCONF", "rdb-only", "1")])
+    if await _has_valkey_field_expiry(link):
+        await link.call("REPLCONF", "version", "9.0.0")
+    stream, address = link.raw_stream(), link.address
     await stream.send_all(b"SYNC\r\n")
     header, data = await _receive_header(stream, address)
     if header.startswith(b"$EOF:") and len(header) == len(b"$EOF:") + _MARK_LENGTH:

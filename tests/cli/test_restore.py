@@ -84,3 +84,31 @@ def test_one_snapshot_is_restored_and_its_other_databases_are_named(shared, tmp_
         second.set("other", "value")
     done = shoal("restore", shared.url, tmp_path / "dump.rdb")
     assert (done.status, "has keys in db1" in done.out, contents(shared)) == (1, True, DATA)
+
+
+def test_search_indexes_are_imported_and_restored_and_others_of_their_name_are_kept(shared, tmp_path):
+    def ask(command, node=1):
+        with shared.nodes[node].client(protocol=2) as client:
+            return client.execute_command(*command.split())
+
+    shared.reset()
+    with Server() as source, source.client() as client:
+        client.execute_command("FT.CREATE", "teas", "SKIPINITIALSCAN", "SCHEMA", "kind", "TAG")
+        client.execute_command("FT.ALIASADD", "drinks", "teas")
+        for key in DATA:
+            client.hset(key, "kind", "green")
+        assert "Imported 2 keys and 1 search index." in shoal("import", shared.url, "--from", source.url).out
+    assert ask("FT.SEARCH drinks @kind:{green} LIMIT 0 0") == [2]
+    assert shoal("backup", shared.url, tmp_path).status == 0
+    shared.reset()
+    assert "Restored 2 keys and 1 search index." in shoal("restore", shared.url, tmp_path).out
+    assert ask("FT.SEARCH drinks @kind:{green} LIMIT 0 0") == [2]
+
+    shared.reset()
+    ask("FT.CREATE teas SCHEMA price NUMERIC origin TAG year NUMERIC")
+    ask("FT.ALIASADD mine teas")
+    kept = shoal("restore", shared.url, tmp_path)
+    assert (kept.status, "search indexes: teas. They were kept" in kept.out) == (1, True)
+    assert ask("FT.SEARCH teas @price:[0,1] LIMIT 0 0 DIALECT 2") == [0]
+    assert shoal("restore", shared.url, tmp_path, "--replace").status == 0
+    assert [ask("FT.SEARCH mine @kind:{green} LIMIT 0 0", node) for node in (0, 1)] == [[2], [2]]

@@ -72,6 +72,10 @@ def ft_list(call: Call) -> Reply:
     return SetReply(list(call.module_data(Catalog).entries))
 
 
+def ft_definitions(call: Call) -> Reply:
+    return [list(command) for command in call.module_data(Catalog).commands()]
+
+
 def ft_info(call: Call, name: bytes) -> Reply:
     entry = call.module_data(Catalog).find(name)
     if entry is None:

@@ -53,6 +53,12 @@ _declare("FT.EXPLAIN", -3, _READ, "commands.ft_explain", _CONSTANT, "Returns the
 _declare("FT.EXPLAINCLI", -3, _READ, "commands.ft_explaincli", _CONSTANT, "Returns FT.EXPLAIN's lines.")
 _declare("FT.TAGVALS", 3, _READ, "commands.ft_tagvals", "O(N) for N tags.", "Returns the tags of a field.")
 
+# `shoal restore` and `shoal import` send these.
+_declare("FT._DEFINITIONS", 1, _READ, "commands.ft_definitions", "O(N) for N definitions.",
+         "Returns the commands that create all indexes and aliases.")
+_declare("FT._RESTORE", -4, _GROW, "cluster.spreading.ft_restore",
+         "O(1). Existing keys are indexed in the background.", "Creates an index, or replaces it.")
+
 # A Redis primary sends these to its replicas.
 _declare("FT._CREATEIFNX", -4, _GROW, "cluster.spreading.ft_create_if_new", _CONSTANT,
          "Creates a missing index.")

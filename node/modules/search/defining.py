@@ -17,10 +17,23 @@ def ft_create(call: Call, *arguments: bytes) -> Reply:
         raise CommandError("Cannot create index on db != 0")
     if arguments[0] in catalog.entries:
         raise CommandError("Index already exists")
-    if len(catalog.entries) >= MAX_INDEXES and not call.obeys_stream:
-        raise CommandError(f"Maximum number of indexes ({MAX_INDEXES}) reached")
+    _check_room(call)
     create_index(call, parse_definition(arguments, is_strict=not call.obeys_stream))
     return OK
+
+
+def ft_restore(call: Call, *arguments: bytes) -> Reply:
+    """Like FT.CREATE, but takes all that a snapshot may have. An index that it replaces keeps its aliases."""
+    definition, catalog = parse_definition(arguments), call.module_data(Catalog)
+    if definition.name not in catalog.entries:
+        _check_room(call)
+    create_index(call, definition)
+    return OK
+
+
+def _check_room(call: Call) -> None:
+    if len(call.module_data(Catalog).entries) >= MAX_INDEXES and not call.obeys_stream:
+        raise CommandError(f"Maximum number of indexes ({MAX_INDEXES}) reached")
 
 
 def create_index(call: Call, definition: Definition) -> None:

@@ -49,16 +49,18 @@ def _define(change: Callable[..., Reply], call: Call, *arguments: bytes) -> Repl
     before = contents(call)
     change(call, *arguments)
     after, records = contents(call), []
+    replaces = change is defining.ft_restore
     for key in before | after:
         if before.get(key) is not after.get(key):
             record = record_of(call, *key)
-            is_altered = record.kind == INDEX and key in before and key in after
+            is_altered = record.kind == INDEX and key in before and key in after and not replaces
             records.append(record if is_altered else record._replace(stamp=next_stamp(call, *key)))
     keep_stamps(call, records, NOW)
     return _send(call, records, NOW, lambda answers: OK)
 
 
 ft_create = partial(_define, defining.ft_create)
+ft_restore = partial(_define, defining.ft_restore)
 ft_alter = partial(_define, defining.ft_alter)
 ft_aliasadd = partial(_define, defining.ft_aliasadd)
 ft_aliasupdate = partial(_define, defining.ft_aliasupdate)

@@ -1,0 +1,159 @@
+"""Copy the definitions of search indexes, and their aliases, for `shoal restore` and `shoal import`.
+
+They belong to no key, so DUMP and MIGRATE leave them out. Copy them before the keys: an index with
+SKIPINITIALSCAN sees only later writes.
+"""
+
+from __future__ import annotations
+
+import secrets
+from contextlib import aclosing
+from pathlib import Path
+from tempfile import TemporaryDirectory
+from typing import NamedTuple, TypeAlias
+
+from shoal.cli.console.output import Printer, text_of
+from shoal.cli.errors import CliError, ReplyError
+from shoal.cli.file_checks import KeylessSnapshot
+from shoal.cli.network.addresses import Address
+from shoal.cli.network.client import Client, Credentials, connected
+from shoal.cli.network.snapshot_download import receive_snapshot
+from shoal.cli.snapshot_server import loaded
+from shoal.cli.topology.discovery import Cluster, expect_list
+
+_CREATE, _ALIAS = b"FT.CREATE", b"FT.ALIASADD"
+_OVERWRITING = {_CREATE: "FT._RESTORE", _ALIAS: "FT.ALIASUPDATE"}
+_NAMED = 10
+
+
+class Name(NamedTuple):
+    command: bytes
+    name: bytes
+
+    def __str__(self) -> str:
+        return f"{'the alias ' if self.command == _ALIAS else ''}{text_of(self.name)}"
+
+
+Definitions: TypeAlias = dict[Name, list[bytes]]
+"""The further arguments of each command. Indexes precede their aliases."""
+
+
+async def read_definitions(link: Client) -> Definitions:
+    """Raises ReplyError unless the server is Shoal."""
+    definitions = {}
+    for words in expect_list(await link.call("FT._DEFINITIONS"), "reading the search indexes"):
+        match words:
+            case [bytes() as command, bytes() as name, *rest] if command in _OVERWRITING:
+                definitions[Name(command, name)] = [word for word in rest if isinstance(word, bytes)]
+            case _:
+                raise CliError(f"{link.address} answers FT._DEFINITIONS with something else: {words!r:.100}")
+    return definitions
+
+
+class IndexCopier:
+    """Copies definitions into the cluster, and records what it could not copy."""
+
+    def __init__(self, cluster: Cluster, printer: Printer, *, replace: bool, dry_run: bool = False) -> None:
+        self._cluster = cluster
+        self._printer = printer
+        self._replace = replace
+        self._dry_run = dry_run
+        self._seen: set[Name] = set()
+        self._conflicts: set[Name] = set()
+        self._failures: dict[Name, str] = {}
+        self._has_missed_some = False
+
+    async def copy(self, definitions: Definitions) -> None:
+        """One primary takes them to all others."""
+        if not definitions:
+            return
+        self._seen.update(definitions)
+        await self._cluster.select(0)
+        target = self._cluster.connection(self._cluster.view.primaries[0].id)
+        try:
+            present = await read_definitions(target)
+        except ReplyError as error:
+            self._failures |= dict.fromkeys(definitions, str(error))
+            return
+        for name, words in definitions.items():
+            if present.get(name) == words:
+                continue
+            if name in present and (self._dry_run or not self._replace):
+                self._conflicts.add(name)
+            elif not self._dry_run:
+                try:
+                    await target.call(_OVERWRITING[name.command], name.name, *words)
+                except ReplyError as error:
+                    self._failures[name] = str(error)
+
+    async def copy_from_server(self, source: Client, credentials: Credentials) -> None:
+        try:
+            definitions = await read_definitions(source)
+        except ReplyError:
+            definitions = await self._read_from_redis(source, credentials)
+        await self.copy(definitions)
+
+    async def _read_from_redis(self, source: Client, credentials: Credentials) -> Definitions:
+        """Only its snapshot has whole definitions. FT.INFO omits the aliases and some options."""
+        (listed,) = await source.call_many([("FT._LIST",)])
+        if isinstance(listed, ReplyError) and listed.code == "NOPERM":
+            self.note_missed(f"Any search indexes of {source.address} are left out: {listed}")
+        if not isinstance(listed, list) or not listed:
+            return {}
+        self._printer.step(f"Reading the search indexes from a snapshot of {source.address}")
+        reason = "Shoal cannot read this server's format; create them with FT.CREATE"
+        try:
+            definitions = await _read_from_snapshot(source.address, credentials)
+        except CliError as problem:
+            definitions, reason = {}, str(problem)
+        if not definitions:
+            names = [
+                Name(_CREATE, name if isinstance(name, bytes) else str(name).encode()) for name in listed
+            ]
+            self._failures |= dict.fromkeys(names, reason)
+        return definitions
+
+    def note_missed(self, warning: str) -> None:
+        """Report a source whose indexes cannot even be listed."""
+        self._has_missed_some = True
+        self._printer.warning(warning)
+
+    @property
+    def has_failed(self) -> bool:
+        return bool(self._failures or (self._conflicts and not self._replace))
+
+    def report(self) -> str:
+        """Print the problems. Returns the words that follow the number of keys in the last line."""
+        differ = f"The cluster has other definitions of search indexes: {_listed(self._conflicts)}"
+        if self._conflicts and self._replace:  # only a dry run looks for them
+            self._printer.warning(f"{differ}. They would be overwritten.")
+        elif self._conflicts:
+            kept = "would be kept" if self._dry_run else "were kept"
+            self._printer.error(f"{differ}. They {kept}; run again with --replace to overwrite them")
+        if self._failures:
+            reason = next(iter(self._failures.values()))
+            self._printer.error(f"Search indexes are left out: {_listed(set(self._failures))} ({reason})")
+        if self.has_failed or self._has_missed_some:
+            return ", but not all search indexes"
+        count = sum(name.command == _CREATE for name in self._seen)
+        return f" and {count} search {'index' if count == 1 else 'indexes'}" if count else ""
+
+
+def _listed(names: set[Name]) -> str:
+    more = f" and {len(names) - _NAMED} more" if len(names) > _NAMED else ""
+    return ", ".join(sorted(map(str, names))[:_NAMED]) + more
+
+
+async def _read_from_snapshot(source: Address, credentials: Credentials) -> Definitions:
+    """The definitions precede the keys, so the download ends early."""
+    start, password = KeylessSnapshot(), secrets.token_hex()
+    async with connected(source, credentials) as link, aclosing(receive_snapshot(link)) as chunks:
+        async for chunk in chunks:
+            if start.feed(chunk):
+                break
+    with TemporaryDirectory(prefix="shoal-") as folder:
+        path = Path(folder, "start.rdb")
+        start.write(path)
+        with loaded(path, password) as server:
+            async with connected(server.address, Credentials(password=password)) as link:
+                return await read_definitions(link)

@@ -1,0 +1,39 @@
+"""A temporary server that holds a snapshot, so that the tool can read it with commands."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from contextlib import closing, contextmanager
+from pathlib import Path
+from tempfile import TemporaryDirectory
+from typing import NamedTuple
+
+from shoal.cli.embedded import Error, Server
+from shoal.cli.errors import CliError
+from shoal.cli.network.addresses import Address
+from shoal.cli.network.blocking import BlockingClient
+
+_CONFIG = {"save": "", "databases": "256"}
+_SKIPPED_INDEXES = "skipping the data of the module type ft_index0"
+
+
+class Loaded(NamedTuple):
+    address: Address
+    client: BlockingClient
+    """Unlike other clients, it does not limit the size of payloads."""
+    skipped_indexes: bool
+    """Whether the snapshot has search indexes in a format that Shoal cannot read."""
+
+
+@contextmanager
+def loaded(snapshot: Path, password: str) -> Iterator[Loaded]:
+    with TemporaryDirectory(prefix="shoal-") as home:
+        Path(home, "dump.rdb").symlink_to(snapshot)
+        try:
+            with Server(directory=home, password=password, config=_CONFIG) as server:
+                address = Address(server.host, server.port)
+                with closing(BlockingClient(address)) as client:
+                    client.call("AUTH", password)
+                    yield Loaded(address, client, _SKIPPED_INDEXES in server.nodes[0].log())
+        except Error as problem:
+            raise CliError(f"cannot load {snapshot}", str(problem).splitlines()[-1:]) from problem
