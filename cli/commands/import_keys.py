@@ -6,6 +6,7 @@ from collections.abc import Iterable, Sequence
 
 import trio
 
+from shoal.cli.compaction_rules import RuleCopier, read_rules
 from shoal.cli.console.output import Printer, text_of
 from shoal.cli.errors import CliError, ReplyError
 from shoal.cli.migration.batches import BatchSize
@@ -63,6 +64,7 @@ async def run_import(
             f"{len(importer.conflicts)} keys were not imported, for the cluster has keys of that name; "
             "run again with --replace to overwrite them"
         )
+    importer.rules.report(printer)
     written = 0 if copy else max(left - len(importer.conflicts), 0)
     if written:
         printer.warning(f"{written} keys were written to {source} meanwhile; run this again to get them.")
@@ -77,7 +79,7 @@ async def run_import(
             "written_meanwhile": written,
         }
     )
-    return 1 if importer.conflicts or indexes.has_failed else 0
+    return 1 if importer.conflicts or importer.rules.failures or indexes.has_failed else 0
 
 
 async def _count(link: Client) -> int:
@@ -115,13 +117,20 @@ class Importer:
         self._addresses = {node.id: node.address for node in cluster.view.primaries}
         self._database = self.imported = 0
         self.conflicts: list[bytes] = []
+        self.rules = RuleCopier(cluster)
 
     async def run(self, database: int) -> int:
-        """Run one full SCAN, which finds every key that exists throughout. Returns how many are left."""
+        """Import one database. Returns how many keys are left in it."""
         if database != self._database:
             self._database = database
             await self._source.call("SELECT", database)
             await self._cluster.select(database)
+        rules = await read_rules(self._source)
+        await self.rules.copy(rules, await self._send_keys())
+        return await _count(self._source)
+
+    async def _send_keys(self) -> set[bytes]:
+        """Run one full SCAN, which finds every key that exists throughout. Returns the conflicts."""
         known_conflicts = len(self.conflicts)
         cursor = b"0"
         seen_conflicts: set[bytes] = set()
@@ -138,7 +147,7 @@ class Importer:
                 await self._send_all(owner, names)
             seen_conflicts.update(self.conflicts[known_conflicts:])
             if cursor == b"0":
-                return await _count(self._source)
+                return seen_conflicts
 
     def _by_owner(self, keys: Iterable[bytes]) -> Iterable[tuple[str, list[bytes]]]:
         groups: dict[str, list[bytes]] = {}

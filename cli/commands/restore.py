@@ -16,6 +16,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 from shoal.cli.backup_files import Snapshot, find_snapshots
+from shoal.cli.compaction_rules import RuleCopier, read_rules
 from shoal.cli.console.output import Printer, confirm, text_of
 from shoal.cli.errors import CliError, ReplyError
 from shoal.cli.file_checks import read_header
@@ -94,6 +95,7 @@ def _summarize(restorer: Restorer, printer: Printer, *, dry_run: bool, replace: 
                 f"{differ} and {'would be' if dry_run else 'were'} kept, such as {some}; "
                 "run again with --replace to overwrite them"
             )
+    restorer.rules.report(printer)
     count = restorer.restored + (len(keys) if replace else 0)
     what = f"{count} keys{restorer.indexes.report()}"
     printer.ok(f"Would restore {what}. Nothing was changed." if dry_run else f"Restored {what}.")
@@ -167,6 +169,7 @@ class Restorer:
         self.restored = 0
         self.conflicts: list[bytes] = []
         self.conflicting_libraries: set[str] = set()
+        self.rules = RuleCopier(cluster)
         self.indexes = IndexCopier(cluster, printer, replace=options.replace, dry_run=dry_run)
 
     async def restore(self, part: Part, databases: Sequence[int]) -> None:
@@ -186,6 +189,14 @@ class Restorer:
                     await link.call("SELECT", index)
                     await self._cluster.select(index)
                     await self._copy_keys(source, link, slots)
+                    if not self._dry_run:
+                        await self._copy_split_rules(link)
+
+    async def _copy_split_rules(self, source: Client) -> None:
+        """The payloads carry the other compaction rules."""
+        rules = await read_rules(source)
+        split = [rule for rule in rules if key_slot(rule.source) != key_slot(rule.destination)]
+        await self.rules.copy(split, set(self.conflicts))
 
     async def _copy_keys(self, source: BlockingClient, link: Client, slots: int) -> None:
         for keys in source.scan("COUNT", self._options.batch_keys or _BATCH_KEYS):

@@ -1,0 +1,104 @@
+"""Keep the compaction rules of time series through `shoal import` and `shoal restore`.
+
+Redis leaves them out of a DUMP payload. A rule whose keys land on two shards stops.
+So the rules are read before the keys move, and the missing ones are created afterward.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from typing import NamedTuple
+
+from shoal.cli.console.output import Printer, text_of
+from shoal.cli.errors import ReplyError
+from shoal.cli.network.client import Client, Command
+from shoal.cli.network.replies import Reply
+from shoal.cli.topology.discovery import Cluster
+from shoal.cluster.slots import key_slot
+
+_SCAN_COUNT = 1000
+_NAMED = 10
+
+
+class Rule(NamedTuple):
+    source: bytes
+    destination: bytes
+    aggregator: str | bytes
+    duration_ms: int
+    alignment_ms: int
+
+    def __str__(self) -> str:
+        return f"{text_of(self.source)} -> {text_of(self.destination)}"
+
+    def command(self) -> Command:
+        return "TS.CREATERULE", *self[:2], "AGGREGATION", *self[2:]
+
+
+async def read_rules(link: Client) -> list[Rule]:
+    """Return the rules of the selected database."""
+    if await link.call_many([("COMMAND", "INFO", "TS.INFO")]) == [[None]]:
+        return []
+    rules: list[Rule] = []
+    cursor = b"0"
+    while True:
+        match await link.call_many([("SCAN", cursor, "COUNT", _SCAN_COUNT, "TYPE", "TSDB-TYPE")]):
+            case [[bytes() as cursor, list() as found]]:
+                keys = [key for key in found if isinstance(key, bytes)]
+            case _:  # the server has no such type
+                return rules
+        for key, info in zip(keys, await link.call_many([("TS.INFO", key) for key in keys]), strict=True):
+            rules += _rules_in(key, info)
+        if cursor == b"0":
+            return rules
+
+
+class RuleCopier:
+    """Creates the rules that the cluster lacks, and records those that it refuses."""
+
+    def __init__(self, cluster: Cluster) -> None:
+        self._cluster = cluster
+        self._created = 0
+        self.failures: dict[Rule, str] = {}
+
+    async def copy(self, rules: Iterable[Rule], conflicts: set[bytes]) -> None:
+        """Keys in `conflicts` were not copied, so they get no rule."""
+        owners = self._cluster.view.owners()
+        for rule in rules:
+            if rule.source in conflicts or rule.destination in conflicts:
+                continue
+            target = self._cluster.connection(owners[key_slot(rule.source)][0])
+            try:
+                present = _rules_in(rule.source, await target.call("TS.INFO", rule.source))
+                if all(each.destination != rule.destination for each in present):
+                    await target.call(*rule.command())
+                    self._created += 1
+            except ReplyError as error:
+                self.failures[rule] = str(error)
+
+    def report(self, printer: Printer) -> None:
+        if self._created:
+            printer.warning(
+                f"{self._created} compaction rules start anew. Their open buckets count only later samples."
+            )
+        if self.failures:
+            some, reason = (
+                ", ".join(map(str, list(self.failures)[:_NAMED])),
+                next(iter(self.failures.values())),
+            )
+            printer.error(f"{len(self.failures)} compaction rules are left out, such as {some} ({reason})")
+
+
+def _rules_in(key: bytes, info: Reply) -> list[Rule]:
+    fields = zip(info[::2], info[1::2], strict=False) if isinstance(info, list) else ()
+    listed = next((value for name, value in fields if name in ("rules", b"rules")), None)
+    rules = []
+    for words in listed if isinstance(listed, list) else ():
+        match words:
+            case [
+                bytes() as destination,
+                int() as duration,
+                str() | bytes() as aggregator,
+                int() as alignment,
+            ]:
+                rules.append(Rule(key, destination, aggregator, duration, alignment))
+    return rules
