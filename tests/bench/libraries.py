@@ -42,7 +42,7 @@ class Application:
 def main() -> int:
     parser = argument_parser(__doc__, servers=NEWEST_SERVERS, cases=USERS)
     parser.add_argument("--rounds", type=int, default=5)
-    parser.add_argument("--jobs", type=int, default=150, help="in each round")
+    parser.add_argument("--jobs", type=int, default=100, help="in each round")
     options = parse_options(parser)
     if missing := [library for library in options.cases if find_spec(library) is None]:
         parser.error(f"not installed: {', '.join(missing)}")

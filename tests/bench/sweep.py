@@ -8,6 +8,7 @@ from __future__ import annotations
 import sys
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import ExitStack
+from functools import lru_cache
 from random import Random
 from statistics import geometric_mean, median
 from typing import NamedTuple
@@ -71,25 +72,32 @@ class Client:
         send_all(self._socket, dataset(size))
         self._socket.sendall(hiredis.pack_command(("DUMP", "hash")))
         self._payload = read_reply(self._socket, self._reader)
+        self._batches = lru_cache(maxsize=8)(self._pack)
 
     def cpu_us(self, case: str) -> float:
         """The server's CPU time per call of the measured command."""
         case, *undoing = case.split(" <= ")
         *preparing, measured = case.split(" => ")
         for text in preparing:
-            send_all(self._socket, self._calls(text))
-        packed = [*map(hiredis.pack_command, self._calls(measured))]
-        before = own_cpu_seconds(self._pid)
-        for first in range(0, len(packed), IN_FLIGHT):
-            self._socket.sendall(b"".join(packed[first : first + IN_FLIGHT]))
-            for _ in range(IN_FLIGHT):
-                read_reply(self._socket, self._reader)
+            self._run(self._batches(text))
+        batches, before = self._batches(measured), own_cpu_seconds(self._pid)
+        self._run(batches)
         spent = own_cpu_seconds(self._pid) - before
         for text in undoing:
-            send_all(self._socket, self._calls(text))
-        delete = ("DEL", "tmp", *(f"tmp:{number}" for number in range(len(packed))))
+            self._run(self._batches(text))
+        delete = ("DEL", "tmp", *(f"tmp:{number}" for number in range(self._size.calls)))
         send_all(self._socket, [("SELECT", 1), delete, ("SELECT", 0), delete])
-        return spent / len(packed) * 1e6
+        return spent / self._size.calls * 1e6
+
+    def _run(self, batches: Sequence[bytes]) -> None:
+        for batch in batches:
+            self._socket.sendall(batch)
+            for _ in range(IN_FLIGHT):
+                read_reply(self._socket, self._reader)
+
+    def _pack(self, text: str) -> list[bytes]:
+        packed = [*map(hiredis.pack_command, self._calls(text))]
+        return [b"".join(packed[first : first + IN_FLIGHT]) for first in range(0, len(packed), IN_FLIGHT)]
 
     def _calls(self, text: str) -> Iterator[Command]:
         size = self._size
