@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 from collections.abc import Callable, Sequence
 from dataclasses import field
-from functools import cache, partial
+from functools import partial
 
 from shoal.cluster.slots import key_slot
 from shoal.lazy_dataclasses import dataclass
@@ -128,7 +128,13 @@ class _SortOptions:
 def _parse(call: Call, args: tuple[bytes, ...], *, may_store: bool) -> _SortOptions:
     """Read the options of a command line; CommandError for an unknown, unfinished or forbidden one."""
     request = _SortOptions()
-    may_read_every_key = cache(lambda: call.may_read_every_key(*args))  # costs a pass over all arguments
+    verdicts: list[bool] = []
+
+    def may_read_every_key() -> bool:
+        if not verdicts:  # it costs a pass over all arguments
+            verdicts.append(call.may_read_every_key(*args))
+        return verdicts[0]
+
     rest = list(reversed(args[2:]))
     while rest:
         arg = rest.pop().upper()

@@ -21,7 +21,7 @@ def resident_bytes() -> int:
 
         return int(psutil.Process().memory_info().rss)
     try:
-        return int(_STATM.read_text().split()[1]) * resource.getpagesize()
+        return int(_STATM.read_bytes().split()[1]) * resource.getpagesize()
     except OSError:  # /proc is not mounted, or no file descriptor is left
         return peak_resident_bytes()
 

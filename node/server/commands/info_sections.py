@@ -7,6 +7,7 @@ such as jemalloc's arenas, forks and I/O threads, are in `info_constants.py`.
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable
+from functools import cache
 from typing import TYPE_CHECKING
 
 from shoal import __version__
@@ -39,11 +40,21 @@ def info_text(server: Server, wanted: Iterable[str]) -> str:
     names = chosen_sections(wanted)
     parts = [
         f"# {name.capitalize() if name != 'cpu' else 'CPU'}\r\n"
-        + "".join(f"{field}:{value}\r\n" for field, value in fields(server) + constant_fields(name))
+        + _lines(fields(server))
+        + _constant_lines(name)
         for name, fields in SECTIONS.items()
         if name in names and (name != "sentinel" or server.config.cluster_single_shard)
     ]
     return "\r\n".join(parts)
+
+
+def _lines(fields: Fields) -> str:
+    return "".join([f"{field}:{value}\r\n" for field, value in fields])
+
+
+@cache
+def _constant_lines(section: str) -> str:
+    return _lines(constant_fields(section))
 
 
 def chosen_sections(wanted: Iterable[str]) -> set[str]:
