@@ -95,7 +95,7 @@ def _path_suffixes() -> set[str]:
 
 def missing_files(source: str) -> Iterator[str]:
     """The file names in a source text that match no file. Leading directories may be omitted."""
-    for name in re.findall(r"\w[\w/-]*\.(?:py|pyx|pxd|pyi|lua|md|toml)\b(?![.(]\w)", source):
+    for name in re.findall(r"\w[\w/-]*\.(?:py|pyx|pxd|pyi|lua|md|toml)\b(?![.(]\w| c?import )", source):
         if name not in _path_suffixes():
             yield name
 

@@ -27,6 +27,8 @@ FORBIDDEN_CALLS = {"open", "print", "input", "eval", "exec", "__import__", "hash
 SEEDED_ONLY = {"Random"}
 MAY_CALL_HASH = [ROOT / "node/dataset/structures" / name for name in ("extendible_hashing.py", "table.py")]
 """These need the randomized hash(): with a predictable one, a client could put all its keys in one bucket."""
+MAY_LINK = ROOT / "node/scripting/native/lua.pyx"
+"""It looks up Lua's functions in a library that is already imported, which is part of importing it."""
 IMPURE_C = re.compile(
     r"(posix|cpython\.(date)?time|libc\.(time|signal|locale))\b"
     r"|libc\.stdio(?!\.snprintf)|libc\.stdlib\.(s?rand|getenv|system)|random(?!\.Random)"
@@ -87,7 +89,10 @@ def cython_violations(source: str) -> Iterator[str]:
 
 @pytest.mark.parametrize("path", cython_files(PURE_PACKAGES), ids=lambda path: str(path.relative_to(ROOT)))
 def test_a_pure_cython_file_has_no_async_code_io_or_randomness(path: Path) -> None:
-    assert list(cython_violations(path.read_text())) == []
+    found = list(cython_violations(path.read_text()))
+    if path == MAY_LINK:
+        found = [violation for violation in found if not violation.startswith("posix.dlfcn.")]
+    assert found == []
 
 
 def test_the_check_finds_planted_violations_in_cython() -> None:
