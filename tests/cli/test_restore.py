@@ -92,23 +92,20 @@ def test_search_indexes_are_imported_and_restored_and_others_of_their_name_are_k
             return client.execute_command(*command.split())
 
     shared.reset()
+    ask("FT.CREATE teas SCHEMA price NUMERIC origin TAG year NUMERIC")
+    ask("FT.ALIASADD mine teas")
     with Server() as source, source.client() as client:
         client.execute_command("FT.CREATE", "teas", "SKIPINITIALSCAN", "SCHEMA", "kind", "TAG")
         client.execute_command("FT.ALIASADD", "drinks", "teas")
         for key in DATA:
             client.hset(key, "kind", "green")
-        assert "Imported 2 keys and 1 search index." in shoal("import", shared.url, "--from", source.url).out
-    assert ask("FT.SEARCH drinks @kind:{green} LIMIT 0 0") == [2]
+        kept = shoal("import", shared.url, "--from", source.url, "--copy")
+        assert (kept.status, "search indexes: teas. They were kept" in kept.out) == (1, True)
+        assert ask("FT.SEARCH teas @price:[0,1] LIMIT 0 0 DIALECT 2") == [0]
+        assert shoal("import", shared.url, "--from", source.url, "--replace").status == 0
+    assert [ask("FT.SEARCH mine @kind:{green} LIMIT 0 0", node) for node in (0, 1)] == [[2], [2]]
+
     assert shoal("backup", shared.url, tmp_path).status == 0
     shared.reset()
     assert "Restored 2 keys and 1 search index." in shoal("restore", shared.url, tmp_path).out
     assert ask("FT.SEARCH drinks @kind:{green} LIMIT 0 0") == [2]
-
-    shared.reset()
-    ask("FT.CREATE teas SCHEMA price NUMERIC origin TAG year NUMERIC")
-    ask("FT.ALIASADD mine teas")
-    kept = shoal("restore", shared.url, tmp_path)
-    assert (kept.status, "search indexes: teas. They were kept" in kept.out) == (1, True)
-    assert ask("FT.SEARCH teas @price:[0,1] LIMIT 0 0 DIALECT 2") == [0]
-    assert shoal("restore", shared.url, tmp_path, "--replace").status == 0
-    assert [ask("FT.SEARCH mine @kind:{green} LIMIT 0 0", node) for node in (0, 1)] == [[2], [2]]
