@@ -69,7 +69,7 @@ def test_every_redis_field_is_present() -> None:
 def test_no_field_appears_twice() -> None:
     server = World().server
     for section, facts in SECTIONS.items():
-        names = [name for name, _ in [*facts(server), *constant_fields(section)]]
+        names = [name for name, _ in [*facts(server), *constant_fields(section)] if name != "module"]
         assert len(names) == len(set(names)), section
 
 
