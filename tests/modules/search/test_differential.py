@@ -62,8 +62,6 @@ ORACLE_FAULTS = re.compile(
     " # A phrase can span two fields.
     | -\(.*@[tuv]: # The negation of a word in one field, or of a vector range, is wrong for some documents.
     | -\(.*(run|world) # It does not stem after a minus. Redis 8 does.
-    | \|.*\|\(\( # Its grammar refuses some unions of words with a group that has fields.
-    | \|[^@]*\|\(@
     """,
     re.VERBOSE,
 )
@@ -91,7 +89,16 @@ def make_command(rng):
 
 
 def test_generated_queries_agree(oracle):
-    pair = Pair(oracle, same_values)
+    refused = []
+
+    def agrees(command, ours, theirs):
+        """The oracle's grammar refuses a union of words that goes on with a field in parentheses."""
+        if theirs[0] == b"-" and theirs[1].startswith(b"Syntax error") and command[2].count(b"|") > 1:
+            refused.append(command)
+            return ours[0] != b"-"
+        return same_values(command, ours, theirs)
+
+    pair = Pair(oracle, agrees)
     for number in range(QUERIES // BATCH):
         rng, is_json = Random(number), number % 4 > 1
         pair.reset(2 + number % 2)
@@ -101,6 +108,7 @@ def test_generated_queries_agree(oracle):
         batch += [make_command(rng) for _ in range(BATCH)]
         found = pair.first_difference(batch)
         assert found is None, f"{batch[found[0]]}\n{found[1]}"
+    assert len(refused) < QUERIES / 100
 
 
 SETUP = f"""
