@@ -2,16 +2,22 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
+from itertools import islice
 
 from shoal.cluster.slots import key_slot
+from shoal.node.commands.stream.ranges import format_entries
 from shoal.node.compatibility.expiry_mode import ExpiryMode
 from shoal.node.compatibility.listeners import ChangeListener, EventListener
 from shoal.node.compatibility.table_views import AccessView, ExpiryView, ValueView
 from shoal.node.dataset.database import Database
 from shoal.node.dataset.expiry.key_expiry import GROUP_COUNT, GROUP_SHIFT, slots_of_group
 from shoal.node.dataset.keyspace import Keyspace
+from shoal.node.dataset.types.stream_ids import MAX_ID
+from shoal.node.dataset.types.stream_nodes import Entry
+from shoal.node.dataset.types.streams import Stream
 from shoal.node.dataset.types.values import Value
+from shoal.node.resp.replies import Reply
 
 
 class OldDatabase(Database):
@@ -89,4 +95,16 @@ class OldKeyspace(Keyspace):
         return {}
 
 
-OLD_METHODS = (OldDatabase, OldKeyspace)
+class OldStream(Stream):
+    def entries_backwards(self, start: int = 0, end: int = MAX_ID) -> Iterator[Entry]:
+        while found := self.read_backwards(start, end, 100):
+            yield from found
+            end = found[-1][0] - 1
+
+
+def shown(entries: Iterable[Entry], count: int | None = None) -> list[Reply]:
+    return format_entries(islice(entries, count))
+
+
+OLD_METHODS = (OldDatabase, OldKeyspace, OldStream)
+OLD_FUNCTIONS = {"commands.stream.ranges": shown}

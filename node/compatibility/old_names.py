@@ -6,7 +6,7 @@ from functools import cache
 from importlib import import_module
 from operator import attrgetter
 
-from shoal.node.compatibility.old_methods import OLD_METHODS
+from shoal.node.compatibility.old_methods import OLD_FUNCTIONS, OLD_METHODS
 from shoal.node.compatibility.score_order import ScoreOrder
 from shoal.node.dataset.types.sorted_sets import SortedSet
 from shoal.node.implementation import IS_COMPILED
@@ -17,7 +17,6 @@ if IS_COMPILED:
 RENAMED_IN_MODULES = {
     "commands.hash.field_expiry": {"deadline": "field_expiry", "deadlines_changed": "expiries_changed"},
     "commands.hash.options": {"moment": "parse_expiry", "moment_of": "parse_expiry_option"},
-    "commands.stream.ranges": {"shown": "format_entries"},
     "dataset.eviction.last_access": {"note_frequency": "set_frequency", "note_idle": "set_idle_seconds"},
     "dataset.structures.table": {"WALKS_PER_QUESTION": "LOOKUP_COST"},
     "resp.parser": {"CarefulParser": "IncrementalParser", "QuickParser": "FastParser"},
@@ -60,6 +59,8 @@ def install() -> None:
         for name, member in vars(old).items():
             if not name.startswith("__"):
                 setattr(old.__bases__[0], name, member)
+    for place, function in OLD_FUNCTIONS.items():
+        setattr(import_module(f"shoal.node.{place}"), function.__name__, function)
     for place, names in RENAMED_IN_MODULES.items():
         module = import_module(f"shoal.node.{place}")
         vars(module).update({former: getattr(module, current) for former, current in names.items()})

@@ -7,14 +7,18 @@ from shoal.node.scripting.native.binary cimport add_bit_functions, pack_struct, 
 from shoal.node.scripting.native.bridge cimport add_bridge_functions
 from shoal.node.scripting.native.lua cimport State, add_function, lua
 
-from os import fsencode
+import sys
 
 from shoal.node.scripting.native.lua import link
 
 
 def path_for(lua_module):
     """The path of this module, or None if it cannot work with the Lua in that Python module."""
-    return fsencode(__file__) if link(fsencode(lua_module.__file__)) else None
+    return _encoded(__file__) if link(_encoded(lua_module.__file__)) else None
+
+
+cdef bytes _encoded(path):
+    return path.encode(sys.getfilesystemencoding(), "surrogateescape")
 
 
 cdef public int luaopen_shoal(void* lua_state) noexcept nogil:
