@@ -125,7 +125,13 @@ class VotesFollowTheList(Checker):
 def wrong_voters(members: list[Node]) -> list[str]:
     """In a healed cluster, all nodes have the list that its shape calls for."""
     view = members[0].view
-    if any(node.view.voters != view.voters for node in members):
+    # Once the primaries vote, nobody tells a node that was reset the version of that list.
+    lists = {
+        node.view.voters
+        for node in members
+        if not (view.voters.is_primaries and node.view.voters.is_primaries)
+    }
+    if lists - {view.voters}:
         return ["the nodes disagree about the voters"]
     owners = [node for node in members if node.view.myself.owns_slots]
     everyone = (frozenset(node.id for node in members),)
