@@ -34,8 +34,8 @@ class ActiveExpiry:
         self._timer = timer
         self._lazy_free = LazyFree(context.keyspace)
         self.next_ms = 0
-        self.saw_expiries = False
-        """Whether any key or field had an expiry in the last cycle."""
+        self.has_expired_any = False
+        """Whether the last cycle found an expired key or field."""
         self.is_on = True
         """Tests turn it off with DEBUG SET-ACTIVE-EXPIRE."""
         self._changes = 0
@@ -67,26 +67,25 @@ class ActiveExpiry:
         if not keyspace.deletes_expired:
             return
         began_ns = self._timer.clock_ns()
-        self.saw_expiries = False
+        expired = keyspace.expired + keyspace.expired_fields
         for database in keyspace.databases:
             if count := database.store.expiry_count:
                 self._expire_keys(database, added=count - expiries_left.get(database.index, count))
             if len(database) and database.expiring_hashes.count:
                 # Fields with an expiry are not counted, so every change may have added one.
                 self._expire_fields(database, added=changes if had_fields_left else 0)
+        self.has_expired_any = keyspace.expired + keyspace.expired_fields > expired
         if self._expiries_left or self._has_fields_left:
             self.next_ms = steady_ms
         self._propagation.propagate_each()
         self._timer.record_spike("expire-cycle", began_ns)
 
     def _expire_keys(self, database: Database, added: int) -> None:
-        self.saw_expiries = True
         limit = _batch_size(added)
         if database.expire_due(limit) == limit:
             self._expiries_left[database.index] = database.store.expiry_count
 
     def _expire_fields(self, database: Database, added: int) -> None:
-        self.saw_expiries = True
         limit = _batch_size(added)
         self._has_fields_left |= expire_due_fields(database, limit) == limit
 

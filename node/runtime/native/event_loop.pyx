@@ -306,10 +306,12 @@ cdef Py_ssize_t _send_pieces(int fd, list out) except -2:
 
 cdef int _max_quick_ms(server) except -1:
     """How long the server's timers may wait for the next full turn."""
-    has_timeouts = server.blocked.deadlines or server.blocked_on_keys.retries or server.pause.until_ms
-    if has_timeouts:
+    if server.blocked_on_keys.retries or server.pause.until_ms:
         return URGENT_QUICK_MS
-    return EXPIRE_EVERY_MS if server.active_expiry.saw_expiries else MAX_QUICK_MS
+    limit_ms = EXPIRE_EVERY_MS if server.active_expiry.has_expired_any else MAX_QUICK_MS
+    if server.blocked.deadlines:
+        return min(limit_ms, max(server.blocked.deadlines.first_ms - server.keyspace.steady_ms, 1))
+    return limit_ms
 
 
 cdef int64_t _steady_ns() noexcept:

@@ -24,6 +24,11 @@ class BlockTimeouts:
     def __len__(self) -> int:
         return len(self._heap)
 
+    @property
+    def first_ms(self) -> int:
+        """No client times out earlier. The heap must not be empty."""
+        return self._heap[0][0]
+
     def add(self, session: Session, blocked: Blocked) -> None:
         """Add the client's deadline, if it has one."""
         if blocked.deadline_ms is None:

@@ -34,6 +34,7 @@ cdef int COMMANDS_PER_TURN = client_input.COMMANDS_PER_CLIENT_PER_TURN
 cdef enum:
     # A short request can make a script write a lot. After this much, a full turn checks `maxmemory`.
     MAX_SCRIPT_WRITE_BYTES = 128 * 1024
+    SOON_MS = 200  # the runtime has looked at the timeouts again before then
 
 
 @cython.final
@@ -154,7 +155,7 @@ cdef class NativeInput:
         store(session, LAST_SEEN_MS, self._steady_ms)
         self._reads += 1
         self._input_bytes += data.size
-        if must_wait and (at < end or _needs_attention(session, self._credit_bytes)):
+        if must_wait and (at < end or _needs_attention(session, self._credit_bytes, self._steady_ms)):
             self.used_python = True
             self._input.postpone(session, to_bytes(Slice(at, end - at)))
 
@@ -204,10 +205,10 @@ cdef class NativeInput:
         self._passed_on.append((session, to_bytes(data)))
 
 
-cdef bint _needs_attention(session, Py_ssize_t credit_bytes) except -1:
-    """Whether a client that was stopped after its last command has a timeout, or may exceed a limit."""
+cdef bint _needs_attention(session, Py_ssize_t credit_bytes, steady_ms) except -1:
+    """Whether a client that was stopped after its last command times out soon, or may exceed a limit."""
     blocked = load(session, BLOCKED)
-    if blocked is not None and blocked.deadline_ms is not None:
+    if blocked is not None and blocked.deadline_ms is not None and blocked.deadline_ms - steady_ms < SOON_MS:
         return True
     return <Py_ssize_t>load(session, OUT_BYTES) > credit_bytes or load(session, CLOSING)
 
