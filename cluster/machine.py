@@ -291,9 +291,11 @@ class ClusterMachine:
 def _has_keys_of(context: Context, primary: Node) -> bool:
     """Whether the data that a replica has loaded is that of its primary's shard.
 
-    One that changed shards and stopped before its first full sync has the old shard's keys. Some of their
-    slots may have migrated to the new shard, so at least half of the keys must belong there.
+    nodes.conf tells if it has changed shards and stopped before its first full sync. But a snapshot can be
+    older than that sync, and some of its slots may have migrated here. So half of its keys must belong here.
     """
+    if context.view.awaits_copy:
+        return False
     if primary.slot_count == SLOT_COUNT:
         return not context.dataset.is_empty()
     count = context.dataset.count_keys_in_slot
@@ -316,6 +318,9 @@ def _record_progress(context: Context, event: ReplicationProgress) -> None:
     context.has_shard_data = (
         context.has_shard_data or primary is None or event.primary_last_seen_ms is not None
     )
+    if context.has_shard_data and context.view.awaits_copy:
+        context.view.awaits_copy = False
+        context.persist(fsync=True)
     context.offset = event.offset if context.has_shard_data else 0
     # The link may have come up and broken again since the last report.
     was_up = context.primary_link_up or event.primary_last_seen_ms not in (None, context.primary_last_seen_ms)

@@ -63,6 +63,8 @@ _TERM = "durableTerm"
 """A variable that is written only in durable mode. Redis and Valkey skip it."""
 _POSITIONS = {Keeping.AOF: "durableAof", Keeping.SHUTDOWN: "durableShutdown"}
 """One of these may follow it. See completeness.py."""
+_AWAITS_COPY = "awaitsCopy"
+"""Written from a change of shard until the first full sync."""
 _VOTERS, _BALLOT, _FORGOTTEN = "voters", "votersBallot", "votersForgotten"
 """Written only in a cluster that has used `cluster-replicas-vote`. See agreement.py."""
 
@@ -131,6 +133,7 @@ def parse_config(data: bytes, *, tls_cluster: bool = False, warn: Warn = lambda 
         voters=_variable(text, _VOTERS, parse_voter_list) or FIRST_LIST,
         ballot=_variable(text, _BALLOT, parse_term) or NO_TERM,
         forgotten_voters=_variable(text, _FORGOTTEN, parse_ids) or frozenset(),
+        awaits_copy=bool(_variable(text, _AWAITS_COPY, int)),
     )
 
 
@@ -150,6 +153,8 @@ def format_config(saved: SavedConfig, *, tls_cluster: bool = False) -> bytes:
             words += format_open_slots(saved)
         lines.append(" ".join(words))
     variables = f"vars currentEpoch {saved.current_epoch} lastVoteEpoch {saved.last_vote_epoch}"
+    if saved.awaits_copy:
+        variables += f" {_AWAITS_COPY} 1"
     if saved.forgotten_voters:
         variables += f" {_FORGOTTEN} {format_ids(saved.forgotten_voters)}"
     if saved.ballot != NO_TERM:

@@ -340,7 +340,7 @@ def become_replica(context: Context, primary: Node) -> None:
     if not primary.is_in_shard_of(me):
         view.close_all_slots()
         handoffs.drop_all(context)
-        context.has_shard_data = False
+        context.has_shard_data, view.awaits_copy = False, True
         context.offset = 0
         context.persist(fsync=True)  # before we follow: see unsaved.py
     elif view.spares_replicas:
@@ -358,6 +358,7 @@ def become_replica(context: Context, primary: Node) -> None:
 def become_primary(context: Context) -> None:
     """Stop replicating. The caller assigns the slots and the epoch."""
     context.view.make_primary(context.myself)
+    context.view.awaits_copy = False
     context.yields_until_ms = 0
     context.primary_link_up = False
     context.primary_last_seen_ms = None

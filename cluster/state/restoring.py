@@ -23,6 +23,7 @@ def restore_view(saved: SavedConfig, now_ms: int) -> ClusterView:
         voters=saved.voters,
         ballot=max(saved.ballot, saved.voters.ballot),
         forgotten_voters=saved.forgotten_voters,
+        awaits_copy=saved.awaits_copy,
     )
     for entry in saved.nodes:
         if entry.primary is not None:

@@ -247,6 +247,7 @@ class SavedConfig:
     voters: VoterList = FIRST_LIST
     ballot: Ballot = NO_TERM
     forgotten_voters: frozenset[str] = frozenset()
+    awaits_copy: bool = False
 
 
 @dataclass(slots=True, eq=False, repr=False)
@@ -280,6 +281,8 @@ class ClusterView:
     """The greatest known ballot for a change of `voters` (see agreement.py)."""
     forgotten_voters: frozenset[str] = frozenset()
     """The voters that CLUSTER FORGET has removed, as opposed to those that we have yet to meet."""
+    awaits_copy: bool = False
+    """Whether we have changed shards and not synced since. Our files then hold the old shard's data."""
     state_ok: bool = False
     size: int = 0
     """The number of primaries with slots."""
@@ -486,6 +489,7 @@ class ClusterView:
             voters=self.voters,
             ballot=self.ballot,
             forgotten_voters=self.forgotten_voters,
+            awaits_copy=self.awaits_copy,
         )
 
     def _to_save(self, node: Node) -> SavedNode:

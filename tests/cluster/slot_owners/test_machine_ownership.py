@@ -2,11 +2,15 @@
 
 from __future__ import annotations
 
+from random import Random
+
 import pytest
 
 from shoal.cluster import effects as fx
 from shoal.cluster import events as ev
 from shoal.cluster.bus.messages import FailoverAuthRequest, MessageType, Ping, Update
+from shoal.cluster.machine import ClusterMachine
+from shoal.cluster.nodes_conf import config_file
 from tests.cluster.bitmaps import slots_to_bitmap
 from tests.cluster.stage import STANDARD, A, B, C, D, E, F, Stage, member
 from tests.cluster.world import ClusterWorld, Host, has_converged
@@ -326,6 +330,21 @@ def test_a_promoted_replica_inherits_slots_that_its_primary_had_just_imported() 
     assert fx.PersistConfig(fsync=True) in stage.effects
     stage.receive(A, stage.ping(A, config_epoch=20, slots=slots_to_bitmap([7])))
     assert stage.view.slot_owner[7] is stage.view.nodes[A], "it was given this one afterwards"
+
+
+@pytest.mark.parametrize("has_synced", [False, True])
+def test_a_replica_remembers_over_a_restart_that_it_has_changed_shards(has_synced: bool) -> None:
+    """Its keys cannot tell, if their slots have gone to the new shard as well."""
+    stage = Stage(D, keys={16383: 1}, replica_validity_factor=0)
+    stage.receive(C, stage.ping(C, config_epoch=9, slots=slots_to_bitmap([*range(5461), 16383])))
+    assert stage.view.myself.primary.id == C
+    seen_ms = stage.now_ms if has_synced else None
+    stage.step(ev.ReplicationProgress(10, primary=C, primary_last_seen_ms=seen_ms))
+    saved = config_file.parse_config(config_file.format_config(stage.view.saved()))
+    restarted = ClusterMachine(stage.machine._context.settings, Random(1), stage, saved, stage.now_ms)
+    restarted.step(ev.Tick(), stage.now_ms)
+    restarted.step(ev.ReplicationProgress(5000, primary=C), stage.now_ms)
+    assert restarted.view.myself.replication_offset == (5000 if has_synced else 0)
 
 
 def test_a_replica_reports_offset_zero_until_it_has_its_shards_data() -> None:
