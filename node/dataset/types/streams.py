@@ -19,11 +19,12 @@ from shoal.node.dataset.types.stream_ids import MAX_ID, next_id
 from shoal.node.dataset.types.stream_nodes import Entry as Entry
 from shoal.node.dataset.types.stream_nodes import StreamNode
 from shoal.node.dataset.types.stream_radix_tree import EMPTY_TREE_NODES, nodes_of_key
+from shoal.node.implementation import IS_COMPILED
 
 NODES_PER_PIECE = 64
 _ENTRIES_PER_READ = 16
 
-_EMPTY_BYTES = 2150
+_EMPTY_BYTES = 700 if IS_COMPILED else 1150
 """A stream with its map of nodes and its filler."""
 
 
