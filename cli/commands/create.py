@@ -59,7 +59,7 @@ async def run_create(
             await form_cluster(links, shards)
         with trio.move_on_after(READY_TIMEOUT) as waiting:
             await wait_until_ready(links)
-        for reason in await why_not_ready(links) if waiting.cancelled_caught else ():
+        for reason in await why_not_ready(addresses, credentials) if waiting.cancelled_caught else ():
             printer.error(f"The cluster was not ready within {READY_TIMEOUT:g} seconds: {reason}")
         seconds = time.monotonic() - started
     async with open_cluster(addresses[0], credentials) as cluster:

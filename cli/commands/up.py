@@ -226,7 +226,7 @@ async def _make_ready(
         return links
     raise CliError(
         f"the cluster was not ready within {START_TIMEOUT:g} seconds; look into the nodes' logs",
-        await why_not_ready(links) if links else ["not all nodes accept connections"],
+        await why_not_ready(addresses, credentials) if links else ["not all nodes accept connections"],
     )
 
 

@@ -8,7 +8,7 @@ import trio
 
 from shoal.cli.errors import CliError, ReplyError
 from shoal.cli.network.addresses import Address
-from shoal.cli.network.client import Client, Links
+from shoal.cli.network.client import Client, Credentials, Links, connected
 from shoal.cli.tasks import POLL_SECONDS, for_each
 from shoal.cli.topology.agreement import GossipNudger
 from shoal.cli.topology.discovery import expect_list, expect_text, read_node
@@ -116,17 +116,21 @@ async def _find_unlisted(links: Links, nodes: Sequence[LiveNode]) -> list[tuple[
     return pairs
 
 
-async def why_not_ready(links: Links) -> list[str]:
-    """Explain what `wait_until_ready` was waiting for."""
+async def why_not_ready(addresses: Sequence[Address], credentials: Credentials) -> list[str]:
+    """Explain what `wait_until_ready` was waiting for.
 
-    async def explain(link: Client) -> str:
+    It opens new connections, because the timeout may have interrupted a call on the old ones.
+    """
+
+    async def explain(address: Address) -> str:
         try:
-            state = await read_state(link)
+            async with connected(address, credentials) as link:
+                state = await read_state(link)
         except CliError as failure:
             return str(failure)
         names = [name for name in ("cluster_state", "master_link_status", "durable_status") if name in state]
         details = ", ".join(f"{name} {state[name]}" for name in names)
-        return "" if is_serving(state) else f"{link.address}: {details}"
+        return "" if is_serving(state) else f"{address}: {details}"
 
-    reasons = await for_each(list(links.values()), explain)
+    reasons = await for_each(addresses, explain)
     return [text for text in reasons if text] or ["CLUSTER SLOTS does not list every replica on every node"]
