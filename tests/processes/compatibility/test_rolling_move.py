@@ -90,6 +90,8 @@ def move(old: list[Node], new: list[Node], load: ClusterLoad, *, join: Step, lea
         successor, second = new[number], new[number + 3]
         join(successor, primary)
         join(second, primary)
+        for voter in (*new[:number], *new[3 : 3 + number], *old[number:3], *old[3 + number :]):
+            wait_until(partial(knows_as_replica, voter, successor), f"node {voter.port} can vote for it")
         assert successor.ask("CLUSTER", "FAILOVER") == "OK"
         for follower in (primary, replica, second):
             wait_until(partial(follows, follower, successor), f"node {follower.port} follows the new primary")
@@ -98,6 +100,12 @@ def move(old: list[Node], new: list[Node], load: ClusterLoad, *, join: Step, lea
             leave(leaving, successor)
             load.seeds.remove((HOST, leaving.port))
             leaving.stop()
+
+
+def knows_as_replica(voter: Node, node: Node) -> bool:
+    """A primary gives no vote to a node that it takes for a primary, and a manual failover asks only once."""
+    lines = [line.split() for line in voter.ask("CLUSTER", "NODES").splitlines()]
+    return any(line[0] == id_of(node) and "slave" in line[2] for line in lines)
 
 
 def join_by_shoal(node: Node, primary: Node) -> None:
