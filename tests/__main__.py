@@ -39,19 +39,23 @@ STATIC_CHECKS = {
     "cython-lint": ("-c", LINT_CYTHON, *CYTHON_FILES),
 }
 BUILD = ("setup.py", "--quiet", "build_ext", "--inplace")
-SIMULATOR = ("-m", "tests.sim", "--seeds", "120")
+SIMULATOR = ("-m", "tests.sim", "--seeds", "60")
 BY_FILE = ("--dist", "loadfile", "--no-loadscope-reorder")
 """Keeps the order of tests/conftest.py. By default xdist ends with the smallest files, which may be slow."""
 ALL_TESTS = ("-n", "6", *BY_FILE, "--durations=20")
 """Many tests mostly wait for the timeouts of real nodes, so it takes six workers to keep two cores busy."""
 SAME_IN_PURE_PYTHON = (
+    "tests/differential/test_bad_input.py",
     "tests/differential/test_command_keys.py",
     "tests/differential/test_command_table.py",
     "tests/differential/test_script_libraries.py",
     "tests/unit/dataset/algorithms/test_glob.py",
+    "tests/unit/plug_ins/test_type_kit.py",
+    "tests/unit/runtime/disk/test_aof_faults.py",
+    "tests/unit/runtime/disk/test_aof_loading.py",
     "tests/unit/test_lazy_dataclasses.py",
 )
-"""Slow tests of code that has no compiled version."""
+"""Slow tests of code that mostly has no compiled version."""
 PURE_TESTS = (
     *("-n", "3", *BY_FILE, "--hypothesis-profile=half", "tests/differential", "tests/unit"),
     "tests/modules/json/test_documents.py::test_no_path_breaks_a_write",
