@@ -159,6 +159,14 @@ KNOWN = (
         "When `ms-*` has no sequence number left, Redis's error text depends on a stale errno.",
         lambda command, mine, real: command[0] == b"XADD" and {mine[1], real[1]} == {_TOO_SMALL, _TOO_LARGE},
     ),
+    KnownDifference(
+        "An arity error names a command in lower case; Redis makes an exception for vector sets.",
+        lambda command, mine, real: (
+            command[0].startswith(b"V")
+            and mine == (b"-", b"ERR wrong number of arguments for '%b' command" % command[0].lower())
+            and real == (b"-", b"ERR wrong number of arguments for '%b' command" % command[0])
+        ),
+    ),
     KnownDifference("The servers run the command at different times.", _differs_by_delay),
     KnownDifference(
         "GT and LT compare with an earlier TTL, which one server may have set in the same millisecond.",

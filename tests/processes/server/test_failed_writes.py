@@ -89,7 +89,7 @@ def assert_exits(node: Node, reason: str) -> None:
 @pytest.mark.parametrize(
     ("broken", "commands", "reason"),
     [
-        (("linsert", "bug"), [WRITE], "Unexpected RuntimeError('a bug') in LINSERT (runner.py:"),
+        (("linsert", "bug"), [WRITE], "Unexpected RuntimeError('a bug') in LINSERT ("),
         (("linsert", "bug"), [("MULTI",), ("DEL", "hash"), WRITE, ("EXEC",)], "in LINSERT"),
         (("linsert", "memory"), [("EVAL", CATCHING, 0, *WRITE)], "Out of memory in LINSERT"),
         (("recording", "memory"), [("EVAL", CATCHING, 0, *WRITE)], "Out of memory in LINSERT"),

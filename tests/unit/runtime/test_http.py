@@ -57,7 +57,7 @@ async def exchange(port: int, *parts: bytes) -> bytes:
     [
         (b"GET /health?verbose HTTP/1.0\r\n\r\n", 200, b"\r\n\r\nok\n"),
         (b"HEAD /health HTTP/1.0\r\n\r\n", 200, b"\r\n\r\n"),
-        (b"GET /../nodes.conf HTTP/1.0\r\n\r\n", 404, b"/metrics, /health, /ready\n"),
+        (b"GET /../nodes.conf HTTP/1.0\r\n\r\n", 404, b"/metrics, /health, /ready, /primary\n"),
         (b"POST /health HTTP/1.0\r\nContent-Length: 9999999999\r\n\r\n", 405, b"Not Allowed\n"),
         (b"*1\r\n$4\r\nPING\r\n", 400, b"Bad Request\n"),
         (b"", 400, b"Bad Request\n"),
