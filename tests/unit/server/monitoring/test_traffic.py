@@ -119,6 +119,8 @@ def test_the_default_settings_find_the_hottest_key_and_slot_and_follow_a_change(
         client("CONFIG", "RESETSTAT")
         for _ in range(100):  # one second, in which every tenth request is for the hot key
             client.send(b"".join(rng.choice(requests) if n % 10 else requests[hot] for n in range(500)))
+            while world.server.wants_turn:  # pure Python reads the clock more often, and so needs two turns
+                world.pass_time(0)
             assert len(client.received()) == 500
             world.pass_time(10)
         assert next(iter(rates(client).items())) == (keys[hot], pytest.approx(5000, rel=0.4))
