@@ -1,6 +1,6 @@
 """`python -m tests.bench.sweep`: the server's CPU time for every data command, with small and large values.
 
-One client keeps 16 commands in flight. `sweep_cases.py` has the commands.
+One client keeps 16 commands in flight. `sweep_cases.py` has the commands. Valkey lacks some of them.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ import hiredis
 
 from tests.bench.load import own_cpu_seconds
 from tests.bench.report import Table, argument_parser, exit_status, parse_options
-from tests.bench.servers import NEWEST_SERVERS, Server, all_started, connected, read_reply, send_all
+from tests.bench.servers import Server, all_started, connected, read_reply, send_all
 from tests.bench.sweep_cases import CASES
 
 IN_FLIGHT = 16
@@ -116,7 +116,7 @@ class Client:
 
 
 def main() -> int:
-    parser = argument_parser(__doc__, servers=NEWEST_SERVERS, cases=CASES)
+    parser = argument_parser(__doc__, servers=("shoal", REFERENCE), cases=CASES)
     parser.add_argument("--sizes", nargs="+", choices=list(SIZES), default=list(SIZES))
     parser.add_argument("--only", nargs="+", metavar="COMMAND", help="instead of all commands of the cases")
     parser.add_argument("--rounds", type=int, default=3, help="after one that warms up")

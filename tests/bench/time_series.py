@@ -125,7 +125,6 @@ def main() -> int:
     parser.add_argument("--rounds", type=int, default=3)
     options = parse_options(parser)
     cpu = Table("CPU µs per command", options.servers, reference=REFERENCE)
-    memory = Table("Bytes per series", options.servers, ",.0f", reference=REFERENCE)
 
     def report(label: str, costs: list[dict[str, float]], target: float | None) -> None:
         cpu.add(label, {name: median(each[name] for each in costs) for name in costs[0]}, at_most=target)
@@ -137,6 +136,7 @@ def main() -> int:
             report(label, write_costs(servers, prefix, options.requests, options.rounds), target)
         for label, (line, requests, target) in READS.items() if "reads" in options.cases else ():
             report(label, read_costs(servers, line, requests, options.rounds), target)
+    memory = Table("Bytes per series", options.servers, ",.0f", reference=REFERENCE)
     for label, shape in SHAPES.items() if "memory" in options.cases else ():
         with all_started(options.servers) as servers:
             memory.add(
