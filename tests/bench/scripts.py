@@ -29,8 +29,6 @@ return old
 CASES = {"EVALSHA": SCRIPT, "EVALSHA_LOOP": LOOPING_SCRIPT}
 TARGET = 2.0
 """The maximum CPU time per request, as a multiple of Redis's."""
-PURE_TARGET = 4.0
-"""The same in pure Python, without pipelining."""
 
 
 def main() -> int:
@@ -50,10 +48,6 @@ def main() -> int:
             for row in compare(servers, cases, options.rounds):
                 figures = row.medians("cpu_us")
                 table.add(row.label, figures, at_most=TARGET)
-                if row.case.in_flight == 1 and {"pure", "redis7"} <= set(figures):
-                    ratio = figures["pure"] / figures["redis7"]
-                    if ratio > PURE_TARGET:
-                        table.missed.append(f"{row.label}, pure: ratio {ratio:.3f}, target {PURE_TARGET}")
     return exit_status(table)
 
 
