@@ -6,7 +6,7 @@ from collections.abc import Iterable, Sequence
 
 import trio
 
-from shoal.cli.compaction_rules import RuleCopier, read_rules
+from shoal.cli.compaction_rules import RuleCopier, printed_if_interrupted, read_rules
 from shoal.cli.console.output import Printer, text_of
 from shoal.cli.errors import CliError, ReplyError
 from shoal.cli.migration.batches import BatchSize
@@ -56,7 +56,7 @@ async def run_import(
         with progress_for(printer) as progress:
             importer = Importer(cluster, link, options, progress, copy=copy)
             progress.begin(0, sum(sizes.values()))
-            left = sum([await importer.run(index) for index in sizes])
+            left = sum([await importer.run(index, printer) for index in sizes])
     for key in importer.conflicts[:_KEYS_NAMED]:
         printer.error(f"BUSYKEY: the cluster has {text_of(key)} with another value; it was left as it is")
     if importer.conflicts:
@@ -119,14 +119,15 @@ class Importer:
         self.conflicts: list[bytes] = []
         self.rules = RuleCopier(cluster)
 
-    async def run(self, database: int) -> int:
+    async def run(self, database: int, printer: Printer) -> int:
         """Import one database. Returns how many keys are left in it."""
         if database != self._database:
             self._database = database
             await self._source.call("SELECT", database)
             await self._cluster.select(database)
         rules = await read_rules(self._source)
-        await self.rules.copy(rules, await self._send_keys())
+        with printed_if_interrupted(() if self._copy else rules, printer):
+            await self.rules.copy(rules, await self._send_keys())
         return await _count(self._source)
 
     async def _send_keys(self) -> set[bytes]:
