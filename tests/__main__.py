@@ -1,6 +1,7 @@
 """Runs the checks that must pass before a change lands.
 
-    python -m tests              style, types, import contracts, all tests and the simulator
+    python -m tests              style, types, import contracts, the tests and the simulator
+    python -m tests long         the same, with the slowest tests and more generated inputs
     python -m tests quick        style, types, import contracts and the tests that start no server
     python -m tests -k routing   style, types, import contracts, and pytest with these arguments
 
@@ -39,11 +40,20 @@ STATIC_CHECKS = {
     "cython-lint": ("-c", LINT_CYTHON, *CYTHON_FILES),
 }
 BUILD = ("setup.py", "--quiet", "build_ext", "--inplace")
-SIMULATOR = ("-m", "tests.sim", "--seeds", "60")
+SEEDS, LONG_SEEDS = 40, 200
 BY_FILE = ("--dist", "loadfile", "--no-loadscope-reorder")
 """Keeps the order of tests/conftest.py. By default xdist ends with the smallest files, which may be slow."""
 ALL_TESTS = ("-n", "6", *BY_FILE, "--durations=20")
 """Many tests mostly wait for the timeouts of real nodes, so it takes six workers to keep two cores busy."""
+ONLY_IN_THE_LONG_RUN = (
+    "tests/architecture/test_build.py::test_a_wheel_from_a_zip_archive_without_links_is_compiled",
+    "tests/architecture/test_build.py::test_a_changed_header_rebuilds_exactly_the_modules_that_use_it",
+    "tests/cli/test_side_by_side.py",
+    "tests/processes/compatibility/test_rolling_move.py",
+    "tests/sim/test_sim.py::test_a_planted_bug_is_found",
+    "tests/torture/test_planted_bugs.py",
+)
+"""Slow tests of the checkers and the build, and the longest comparisons with real clusters."""
 SAME_IN_PURE_PYTHON = (
     "tests/differential/test_bad_input.py",
     "tests/differential/test_command_keys.py",
@@ -62,6 +72,8 @@ PURE_TESTS = (
     "tests/modules/time_series/test_against_oracle.py::test_doubles_of_every_size_are_printed_alike",
     *(f"--ignore={path}" for path in SAME_IN_PURE_PYTHON),
 )
+WITHOUT_SEARCHES = ("-m", "not (hypothesis or exhaustive)")
+"""For the pure pass. `tests/unit/implementations` has already compared both versions on generated inputs."""
 BACKGROUND = ("nice", "-n", "5")
 """Checks that only compute fill the gaps in which the tests wait, and give way to the tests' nodes."""
 QUICK_TESTS = (
@@ -78,7 +90,10 @@ def main(arguments: list[str]) -> int:
     seed = os.environ.get("SHOAL_TEST_SEED") or str(random.randrange(1, 1 << 32))
     print(f"== SHOAL_TEST_SEED={seed}", flush=True)
     os.environ["PYTHONHASHSEED"] = seed
-    if arguments[:1] == ["quick"]:
+    is_long = arguments == ["long"]
+    if is_long:
+        arguments = []
+    elif arguments[:1] == ["quick"]:
         arguments = [*QUICK_TESTS, *arguments[1:]]
     os.environ["SHOAL_REQUIRE_COMPILED"] = "1"
     if implementation.FALLBACK_REASON and _run("build", BUILD):
@@ -88,14 +103,17 @@ def main(arguments: list[str]) -> int:
     failed = []
     for command in STYLE:
         failed += _run(" ".join(command), ("-m", *command))
-    checks = STATIC_CHECKS if arguments else STATIC_CHECKS | {"simulator": SIMULATOR}
+    simulator = ("-m", "tests.sim", "--seeds", str(LONG_SEEDS if is_long else SEEDS))
+    checks = STATIC_CHECKS if arguments else STATIC_CHECKS | {"simulator": simulator}
+    left_out = () if is_long else [f"--deselect={test}" for test in ONLY_IN_THE_LONG_RUN]
+    pure_tests = PURE_TESTS if is_long else (*PURE_TESTS, *WITHOUT_SEARCHES)
     with ThreadPoolExecutor(1) as background:
         results = [background.submit(_run_buffered, *check) for check in checks.items()]
         if not arguments:
             _compile_tests()
-        failed += _run("pytest", (*pytest, *(arguments or ALL_TESTS)))
+        failed += _run("pytest", (*pytest, *(arguments or (*ALL_TESTS, *left_out))))
         if not arguments and not implementation.WANTS_PURE:
-            failed += _run("pytest in pure Python", (*pytest, *PURE_TESTS), SHOAL_PURE="1")
+            failed += _run("pytest in pure Python", (*pytest, *pure_tests), SHOAL_PURE="1")
         for result in results:
             failed += result.result()
     print(f"FAILED: {', '.join(failed)}" if failed else "all checks passed", flush=True)
