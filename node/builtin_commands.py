@@ -22,6 +22,8 @@ def load() -> None:
         package, known = f"shoal.node.modules.{name}", len(COMMANDS)
         import_module(f"{package}.declarations")
         MODULE_COMMANDS.update(dict.fromkeys(list(COMMANDS)[known:], package))
+        listed = PLUG_IN_NAMES[package]
+        PLUG_INS[listed] = PLUG_INS.pop(listed)  # the order must not depend on what was imported before
 
 
 def yield_to_plug_ins() -> None:
