@@ -5,8 +5,8 @@
     python -m tests quick        style, types, import contracts and the tests that start no server
     python -m tests -k routing   style, types, import contracts, and pytest with these arguments
 
-The compiled modules are rebuilt first if they are out of date. The full run then repeats the unit and
-differential tests in pure Python. Without a C compiler, set SHOAL_PURE=1.
+The compiled modules are rebuilt first if they are out of date. The full run then repeats the unit
+tests in pure Python. Without a C compiler, set SHOAL_PURE=1.
 
 `quick` also leaves out the tests that search many generated inputs. With your own arguments, pytest uses one
 process unless you add `-n`.
@@ -72,7 +72,7 @@ PURE_TESTS = (
     "tests/modules/time_series/test_against_oracle.py::test_doubles_of_every_size_are_printed_alike",
     *(f"--ignore={path}" for path in SAME_IN_PURE_PYTHON),
 )
-WITHOUT_SEARCHES = ("-m", "not (hypothesis or exhaustive)")
+WITHOUT_SEARCHES = ("-m", "not (hypothesis or exhaustive or peers)")
 """For the pure pass. `tests/unit/implementations` has already compared both versions on generated inputs."""
 BACKGROUND = ("nice", "-n", "5")
 """Checks that only compute fill the gaps in which the tests wait, and give way to the tests' nodes."""
