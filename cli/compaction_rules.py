@@ -92,7 +92,7 @@ class RuleCopier:
     def report(self, printer: Printer) -> None:
         if self._created:
             printer.warning(
-                f"{self._created} compaction rules start anew. Their open buckets count only later samples."
+                f"Created {self._created} compaction rules. Their open buckets count only later samples."
             )
         if self.failures:
             some, reason = (

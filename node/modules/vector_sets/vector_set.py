@@ -121,7 +121,7 @@ class VectorSet(ModuleValue):
     # --- searching ---------------------------------------------------------------------------------
 
     def is_approximate(self, count: int) -> bool:
-        """Whether to ask the graph for so many candidates, instead of scanning its rows."""
+        """Whether to ask the graph for this many candidates, instead of scanning its rows."""
         linked = 0 if self.graph is None else self.graph.size
         return count <= MAX_CANDIDATES and linked > max(MIN_APPROXIMATE_ROWS, 4 * count)
 

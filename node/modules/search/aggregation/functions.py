@@ -71,7 +71,7 @@ def _upper(text: Value) -> Value:
 
 
 def _substring(text: Value, start: Value, length: Value) -> Value:
-    """A negative length leaves out so many bytes at the end."""
+    """A negative length leaves out that many bytes at the end."""
     if not (isinstance(text, bytes) and isinstance(start, float) and isinstance(length, float)):
         return None
     if not math.isfinite(start + length):

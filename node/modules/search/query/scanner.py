@@ -76,7 +76,7 @@ class Scanner:
         self.token = self._tokens[self._position]
 
     def ahead(self, count: int) -> bytes:
-        """Return the token that comes so many after `token`."""
+        """Return the token that comes this many places after `token`."""
         return self._tokens[self._position + count]
 
     def error(self, reason: str = "Syntax error") -> CommandError:

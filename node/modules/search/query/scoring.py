@@ -29,7 +29,7 @@ class Scorer:
         self.index = index
 
     def rarity(self, documents: int) -> float:
-        """Return the IDF of a term that so many documents have."""
+        """Return the IDF of a term that occurs in this many documents."""
         return 1.0
 
     def term(self, ids: Ids, frequencies: Any, rarities: Scores) -> Scores:
