@@ -25,7 +25,7 @@ INTERRUPTED = 130
 def main(arguments: Sequence[str] | None = None) -> int:
     """Run one command and return its exit status."""
     prepare_streams()
-    options = _parse(build_parser(), sys.argv[1:] if arguments is None else arguments)
+    options = parse_arguments(build_parser(), sys.argv[1:] if arguments is None else arguments)
     declaration: Declaration = options.declaration
     printer = Printer(as_json=getattr(options, "json", False))
     try:
@@ -34,7 +34,7 @@ def main(arguments: Sequence[str] | None = None) -> int:
         return _report(printer, _find_cause(problem))
 
 
-def _parse(parser: SubcommandParser, arguments: Sequence[str]) -> argparse.Namespace:
+def parse_arguments(parser: SubcommandParser, arguments: Sequence[str]) -> argparse.Namespace:
     if not arguments or arguments[0] != "cli":
         return parser.parse(arguments)
     flags, command = split_arguments(parser.find("cli"), arguments[1:])

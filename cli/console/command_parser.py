@@ -3,15 +3,19 @@
 from __future__ import annotations
 
 import argparse
-import re
 import sys
-from collections.abc import Iterable, Sequence
+from collections.abc import Collection, Sequence
 from difflib import get_close_matches
 from typing import NoReturn
 
-from shoal.cli.console.argument_values import OMITTED_SEED
+from shoal.cli.console.address_spellings import respell_address
 
-_ADDRESS = re.compile(r"\w+://.*|([^/]*[:,])?\d{1,5}")
+_SYNONYMS = {
+    "start": "up", "run": "up", "serve": "up", "shutdown": "down", "ps": "status", "ls": "status",
+    "shell": "cli", "connect": "cli", "dump": "backup", "export": "backup", "load": "restore",
+    "remove-node": "del-node", "monitor": "top", "--force": "--yes", "-y": "--yes", "-d": "--detach",
+}  # fmt: skip
+"""What other tools call a command or an option."""
 
 
 class SubcommandParser(argparse.ArgumentParser):
@@ -36,7 +40,7 @@ class SubcommandParser(argparse.ArgumentParser):
             self.print_help(sys.stderr)
             self.exit(2)
         if not args[0].startswith("-"):
-            args[1:] = _mark_omitted_seed(self.find(args[0]), args[1:])
+            args[1:] = respell_address(self.find(args[0]), args[1:])
         options, unknown = self.parse_known_args(args)
         if unknown:
             self._refuse(self._known[options.command], unknown)
@@ -51,43 +55,19 @@ class SubcommandParser(argparse.ArgumentParser):
 
     @staticmethod
     def _refuse(command: argparse.ArgumentParser, unknown: Sequence[str]) -> NoReturn:
-        options = [name for action in command._actions for name in action.option_strings]
-        suggestion = _suggest(unknown[0].partition("=")[0], options)
+        word = unknown[0].partition("=")[0]
+        suggestion = _suggest(word, command._option_string_actions) if word.startswith("-") else ""
         if not suggestion and any(action.dest == "directives" for action in command._actions):
             suggestion = "; a directive for the nodes goes after --, as in: shoal up -- --maxmemory 100mb"
         command.error(f"unrecognized arguments: {' '.join(unknown)}{suggestion}")
 
 
-def _mark_omitted_seed(command: argparse.ArgumentParser, args: list[str]) -> list[str]:
-    """Insert a placeholder if the seed is one of two positional arguments and was left out.
-
-    An optional positional would not do: argparse skips it if an option stands between the two.
-    """
-    positionals = [action for action in command._actions if not action.option_strings]
-    if len(positionals) != 2 or not (found := _positional_indexes(command, args)):
-        return args
-    first, second = positionals
-    word = args[found[0]]
-    if second.nargs == argparse.REMAINDER:
-        is_omitted = word[:1].isalpha() and ":" not in word  # the name of a command
-    else:
-        is_omitted = len(found) == 1 and not (second.dest == "directory" and _ADDRESS.fullmatch(word))
-    at = found[0] + (first.dest != "seeds")
-    return [*args[:at], OMITTED_SEED, *args[at:]] if is_omitted else args
-
-
-def _positional_indexes(command: argparse.ArgumentParser, args: Sequence[str]) -> list[int]:
-    options = {name: action.nargs != 0 for action in command._actions for name in action.option_strings}
-
-    def takes_value(arg: str) -> bool:
-        abbreviated = (value for name, value in options.items() if len(arg) > 2 and name.startswith(arg))
-        return options.get(arg, any(abbreviated))
-
-    pairs = enumerate(zip(["", *args], args, strict=False))
-    return [index for index, (before, arg) in pairs if not arg.startswith("-") and not takes_value(before)]
-
-
-def _suggest(arg: str, known: Iterable[str]) -> str:
-    """Return a "did you mean" suffix with the closest match, or an empty string."""
-    similar = get_close_matches(arg, list(known), n=1)
-    return f"; did you mean {similar[0]}?" if similar else ""
+def _suggest(word: str, known: Collection[str]) -> str:
+    """Return a "did you mean" suffix, or an empty string if nothing is close enough to be a typing error."""
+    if _SYNONYMS.get(word) in known:
+        return f"; did you mean {_SYNONYMS[word]}?"
+    names = {name.lstrip("-"): name for name in known}  # the dashes would make all options look alike
+    bare = word.lstrip("-")
+    similar = get_close_matches(bare, names, n=1, cutoff=0.75)
+    similar = similar or [name for name in names if len(bare) > 2 and name.startswith(bare)]
+    return f"; did you mean {names[similar[0]]}?" if similar else ""

@@ -46,7 +46,7 @@ def parse_address(text: str) -> Address:
     if not colon and _is_port(port):
         return Address(LOCAL_HOST, int(port))
     host = host.removeprefix("[").removesuffix("]")
-    if not _is_host(host) or not _is_port(port):
+    if not is_host(host) or not _is_port(port):
         raise ValueError(f"{text!r} is not an address: write HOST:PORT, such as 127.0.0.1:7000")
     return Address(host, int(port))
 
@@ -82,7 +82,7 @@ def _parse_url(text: str) -> Seeds:
         port = parts.port or DEFAULT_PORT
     except ValueError:
         raise ValueError(f"{text!r} is not a URL of a server: write redis://HOST:PORT") from None
-    if parts.scheme not in _PLAIN_SCHEMES + _TLS_SCHEMES or not _is_host(parts.hostname or ""):
+    if parts.scheme not in _PLAIN_SCHEMES + _TLS_SCHEMES or not is_host(parts.hostname or ""):
         raise ValueError(f"{text!r} is not a URL of a server: write redis://HOST:PORT")
     user, password = (unquote(part) if part else None for part in (parts.username, parts.password))
     database = int(found[1]) if (found := re.fullmatch(r"/(\d{1,9})/?", parts.path)) else 0
@@ -95,7 +95,7 @@ def _is_port(text: str) -> bool:
     return text.isascii() and text.isdigit() and len(text) < 10 and 0 < int(text) <= MAX_PORT
 
 
-def _is_host(text: str) -> bool:
+def is_host(text: str) -> bool:
     """An IPv6 address, or anything that can be an IPv4 address or a name."""
     if ":" not in text:
         return _NAME.fullmatch(text) is not None

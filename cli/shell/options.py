@@ -6,6 +6,7 @@ import argparse
 from collections.abc import Sequence
 
 from shoal import __version__
+from shoal.cli.console.address_spellings import ADDRESS
 from shoal.cli.console.argument_values import SeedAction, natural, port, positive, seconds
 
 _EXAMPLES = """examples:
@@ -29,8 +30,8 @@ def add_shell_command(
     add = parser.add_argument
     add("--help", action="help", help="show this help")
     add("-v", "--version", action="version", version=f"shoal {__version__}")
-    add("-h", dest="host", help="host of the server (default 127.0.0.1)")
-    add("-p", dest="port", type=port, help="port of the server (default 6379)")
+    add("-h", "--host", dest="host", help="host of the server (default 127.0.0.1)")
+    add("-p", "--port", dest="port", type=port, help="port of the server (default 6379)")
     add("-s", dest="socket", help="path of a Unix socket")
     add("-u", dest="seeds", action=SeedAction, metavar="URL", help="URLs or addresses, separated by commas")
     add("--no-auth-warning", action="store_true", help=argparse.SUPPRESS)
@@ -55,19 +56,30 @@ def add_shell_command(
 
 
 def split_arguments(parser: argparse.ArgumentParser, arguments: Sequence[str]) -> tuple[list[str], list[str]]:
-    """Separate the options from the command, because argparse takes values such as -1 for options."""
+    """Separate the options from the command, because argparse takes values such as -1 for options.
+
+    An address before the command counts as `-u`.
+    """
     with_value = {name for action in parser._actions if action.nargs != 0 for name in action.option_strings}
     options: list[str] = []
     rest = list(arguments)
-    while rest and rest[0].startswith("-"):
+    while rest and (rest[0].startswith("-") or _is_address(rest[0], options)):
         name = rest.pop(0)
-        if name not in with_value or not rest:
+        if not name.startswith("-"):
+            options += ["-u", name]
+        elif name not in with_value or not rest:
             options.append(name)
         elif (value := rest.pop(0)).startswith("-"):
             options.append(f"{name}={value}")
         else:
             options += [name, value]
     return options, rest
+
+
+def _is_address(word: str, options: Sequence[str]) -> bool:
+    """The words after `--eval` and `--cluster` are their arguments."""
+    names = {option.partition("=")[0] for option in options}
+    return ADDRESS.fullmatch(word) is not None and not names & {"--eval", "--cluster"}
 
 
 def cluster_command(arguments: Sequence[str]) -> list[str]:
