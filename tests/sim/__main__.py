@@ -109,4 +109,7 @@ def main() -> int:
 
 
 if __name__ == "__main__":
+    # The order of keys decides where a snapshot is cut into packets, and so when they arrive.
+    if os.environ.get("PYTHONHASHSEED") != "0":
+        os.execve(sys.executable, sys.orig_argv, os.environ | {"PYTHONHASHSEED": "0"})
     sys.exit(main())
