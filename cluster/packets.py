@@ -115,10 +115,11 @@ def _on_ping(
         gossip.record_inbound(context, sender, message.kind)
     if message.kind is MessageType.PING:
         links.learn_address(context, sender, header, link, event.peer_ip)
-    if not ownership.predates_promotion(context, sender, header, link):
-        ownership.receive_role(context, sender, header, message.extensions.shard_id)
-        ownership.receive_claim(context, sender, header, link)
-        epochs.resolve_collision(context, sender, header.config_epoch)
+    if ownership.predates_promotion(context, sender, header, link):
+        return  # its shard id goes with its role: one without the other would move its replicas to that shard
+    ownership.receive_role(context, sender, header, message.extensions.shard_id)
+    ownership.receive_claim(context, sender, header, link)
+    epochs.resolve_collision(context, sender, header.config_epoch)
     failure_detection.receive_reports(context, sender, message.gossip)
     gossip.receive(context, sender, message)
     ownership.recognize_successor(context, sender, message.extensions.shard_id)

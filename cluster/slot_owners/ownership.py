@@ -70,14 +70,23 @@ def _record_dropped_claims(
     Why it matters: if the stale packet counted, the slot's old owner, or a replica elected in its place,
     would get the slot back without its keys.
     The rule: a missing slot counts only on the link where the owner last claimed slots that were new to us.
-    Why it ends: both links carry packets regularly, and the restriction ends when that link closes.
+    Why it ends: both links carry packets regularly, and the restriction ends when that link closes or is
+    replaced.
     """
-    view = context.view
     if claimed & ~owner.slot_bits:
         owner.claimed_on = link.id
-    is_latest = owner.claimed_on == link.id or owner.claimed_on not in view.links
-    if is_latest and config_epoch >= owner.config_epoch:
+    if _follows_claim(context, owner, link) and config_epoch >= owner.config_epoch:
         _mark_unclaimed(context, owner, claimed)
+
+
+def _follows_claim(context: Context, owner: Node, link: Link) -> bool:
+    """Whether the packets on `link` were sent after the latest claim of `owner`.
+
+    A peer has one link to us at a time, so its newer link continues the older one. We may never see the older
+    one close: a machine that loses power sends nothing, and we only reply on inbound links.
+    """
+    is_newer_inbound_link = link.id < owner.claimed_on < 0
+    return link.id == owner.claimed_on or is_newer_inbound_link or owner.claimed_on not in context.view.links
 
 
 def _mark_unclaimed(context: Context, owner: Node, claimed: int) -> None:
@@ -220,14 +229,13 @@ def predates_promotion(context: Context, sender: Node, header: Header, link: Lin
     claim on one link before its older packets on the other.
     Why it matters: the node would demote the primary, unassign its slots and refuse clients.
     The rule: a demotion with an older config epoch counts only on the link that brought the claim.
-    Why it ends: a real demotion arrives on that link too, and the restriction ends when the link closes.
+    Why it ends: a real demotion arrives on that link too, or on the link that replaces it.
     """
     return (
         header.replica_of is not None
         and header.config_epoch < sender.config_epoch
         and bool(sender.slot_bits & bitmap_to_bits(header.slots))
-        and sender.claimed_on != link.id
-        and sender.claimed_on in context.view.links
+        and not _follows_claim(context, sender, link)
     )
 
 

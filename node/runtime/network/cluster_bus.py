@@ -11,6 +11,7 @@ import errno
 import math
 import os
 import socket
+from contextlib import suppress
 from threading import Lock
 from typing import TYPE_CHECKING, Protocol
 
@@ -23,6 +24,7 @@ from shoal.cluster.effects import CloseLink, Connect, Send
 from shoal.cluster.events import Event, LinkClosed, LinkConnected, MessageReceived
 from shoal.cluster.reports import LinkBuffer
 from shoal.node.runtime.network.bus_guard import BusGuard
+from shoal.node.runtime.network.listener import keep_alive
 from shoal.node.runtime.network.unknown_peers import UnknownPeers
 from shoal.node.runtime.system import SYSTEM, System
 
@@ -32,6 +34,8 @@ if TYPE_CHECKING:
 READ_SIZE = 256 * 1024
 FIRST_PACKET_SECONDS = 5
 """A node introduces itself right after connecting. A link without a valid packet by then is closed."""
+INBOUND_KEEPALIVE_SECONDS = 60
+"""We only reply on an inbound link, so nothing else tells us that its peer has lost power."""
 UNKNOWN_PEER_PACKET_BYTES = 64 * 1024
 """The packet size limit for unknown peers. A MEET in a cluster of thousands of nodes fits."""
 MAX_UNKNOWN_PEERS = 1000
@@ -173,6 +177,8 @@ class Bus:
 
     def accept(self, sock: socket.socket) -> None:
         """Adopt a connected, non-blocking socket as an inbound link."""
+        with suppress(OSError):  # the peer may have disconnected
+            keep_alive(sock, INBOUND_KEEPALIVE_SECONDS)
         link = BusLink(self._next_inbound)
         link.cancel_scope.deadline = trio.current_time() + FIRST_PACKET_SECONDS
         self._next_inbound -= 1

@@ -8,7 +8,7 @@ import pytest
 
 from shoal.cluster import effects as fx
 from shoal.cluster import events as ev
-from shoal.cluster.bus.messages import FailoverAuthRequest, MessageType, Ping, Update
+from shoal.cluster.bus.messages import Extensions, FailoverAuthRequest, MessageType, Ping, Update
 from shoal.cluster.machine import ClusterMachine
 from shoal.cluster.nodes_conf import config_file
 from tests.cluster.bitmaps import slots_to_bitmap
@@ -409,6 +409,33 @@ def test_a_packet_from_before_a_promotion_does_not_undo_it() -> None:
     assert stage.view.slot_owner[0] is stage.view.nodes[D]
     stage.receive(D, as_replica)
     assert stage.view.nodes[D].is_replica
+
+
+def drained_primary(stage: Stage) -> Ping:
+    """A takes a slot from C on an inbound link. Returns A's packet after all its slots have moved to B."""
+    all_of_a = [*range(5461), 16383]
+    stage.receive(A, stage.ping(A, config_epoch=9, slots=slots_to_bitmap(all_of_a)), inbound=True)
+    slots = slots_to_bitmap([*all_of_a, *range(5461, 10923)])
+    header = stage.header(A, replica_of=B, flags=stage.members[D].flags, config_epoch=2, slots=slots)
+    return Ping(MessageType.PING, header, (), Extensions(shard_id="2" * 40))
+
+
+def test_a_demotion_counts_on_the_link_that_replaces_the_link_of_the_claim() -> None:
+    """The older link stays open if the peer's machine has lost power."""
+    stage = Stage(C)
+    stage.step(ev.MessageReceived(-7, drained_primary(stage), "10.0.0.1", "10.0.0.9"))
+    assert stage.view.nodes[A].primary is stage.view.nodes[B]
+
+
+def test_a_replica_does_not_take_the_shard_id_from_a_demotion_that_it_ignores() -> None:
+    """It would later follow the new owner as a node of its own shard, and compete with the wrong data."""
+    stage = Stage(D, keys={})
+    demotion = drained_primary(stage)
+    stage.receive(A, demotion)
+    assert stage.view.myself.primary is stage.view.nodes[A]
+    claim = stage.header(B, config_epoch=10, slots=demotion.header.slots)
+    stage.receive(B, Ping(MessageType.PING, claim, (), demotion.extensions))
+    assert stage.view.myself.primary is stage.view.nodes[B] and stage.view.awaits_copy
 
 
 @pytest.mark.parametrize("by_update", [False, True])

@@ -61,6 +61,16 @@ async def until(fact: Callable[[], bool]) -> None:
             await trio.lowlevel.checkpoint()
 
 
+async def test_the_kernel_probes_an_inbound_link() -> None:
+    async with trio.open_nursery() as nursery:
+        bus = Bus(RecordingHandler(), nursery)
+        with accept(bus):
+            (link,) = bus.links.values()
+            await until(lambda: link.socket is not None)
+            assert link.socket.getsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE)
+        await until(lambda: not bus.links)
+
+
 @pytest.mark.parametrize("configured", [LIMIT, 0])
 async def test_a_link_over_the_limit_is_counted_and_closed(configured: int) -> None:
     async with trio.open_nursery() as nursery:
