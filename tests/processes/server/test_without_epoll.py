@@ -4,26 +4,23 @@ from __future__ import annotations
 
 import socket
 import struct
-import sys
+from pathlib import Path
 
 import pytest
 
 from tests.ports import HOST
+from tests.processes.launcher import SHOAL
 from tests.processes.nodes import connect, running_node
 
 pytestmark = pytest.mark.processes
 
-PROGRAM = """
-from shoal.node.runtime.network import without_epoll
-without_epoll.HAS_EPOLL = False
-from shoal.node.runtime.main import main
-main()
-"""
+WITHOUT_LINUX = Path(__file__).parents[2] / "without_linux"
 
 
 @pytest.fixture(scope="module")
 def node(tmp_path_factory):
-    with running_node(tmp_path_factory.mktemp("node"), command=(sys.executable, "-c", PROGRAM)) as node:
+    command = ("env", f"PYTHONPATH={WITHOUT_LINUX}", *SHOAL)
+    with running_node(tmp_path_factory.mktemp("node"), command=command) as node:
         assert node.info("server")["multiplexing_api"] == "kqueue"
         yield node
 
