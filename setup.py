@@ -9,11 +9,13 @@ In that case, the build maps each package to its directory explicitly.
 """
 
 import os
+import platform
 import re
 import runpy
 import shlex
 import shutil
 import sys
+import tomllib
 from concurrent.futures import ProcessPoolExecutor
 from hashlib import sha256
 from pathlib import Path
@@ -156,6 +158,13 @@ def module_sources() -> dict[str, str]:
     return {build_record.module_name(stem): path for stem, path in build_record.module_sources(NODE).items()}
 
 
+def dependencies() -> list[str]:
+    settings = tomllib.loads(Path("pyproject.toml").read_text(encoding="utf-8"))
+    listed = settings["tool"]["shoal"]["dependencies"]
+    is_musl = sys.platform == "linux" and platform.libc_ver()[0] != "glibc"
+    return [requirement for requirement in listed if not (is_musl and requirement.startswith("google-re2"))]
+
+
 def layout() -> dict[str, object]:
     if HAS_LINKS:
         return {"package_dir": {"": "src"}, "packages": find_packages("src")}
@@ -167,4 +176,9 @@ def layout() -> dict[str, object]:
 
 
 if __name__ == "__main__":
-    setup(**layout(), ext_modules=extensions(), cmdclass={"build_ext": BuildAllOrNone})
+    setup(
+        **layout(),
+        install_requires=dependencies(),
+        ext_modules=extensions(),
+        cmdclass={"build_ext": BuildAllOrNone},
+    )

@@ -1,9 +1,12 @@
-"""A build installs the same modules with and without the symbolic links in src/."""
+"""A build installs all files, with and without the symbolic links in src/, and the right dependencies."""
 
 from __future__ import annotations
 
+import platform
 import runpy
 import shutil
+import sys
+import tomllib
 from collections.abc import Mapping, Sequence
 from pathlib import Path
 
@@ -22,17 +25,22 @@ def unpacked(tmp_path: Path) -> Path:
         (tmp_path / "src" / "shoal").mkdir(parents=True, exist_ok=True)
         (tmp_path / "src" / "shoal" / folder).write_text(f"../../{folder}")
     shutil.copytree(ROOT / "src/shoal/type_kit", tmp_path / "src/shoal/type_kit")
-    for path in (ROOT / "setup.py", *ROOT.glob("src/shoal/*.py")):
+    for path in (ROOT / "setup.py", ROOT / "pyproject.toml", *ROOT.glob("src/shoal/*.py")):
         shutil.copy(path, tmp_path / path.relative_to(ROOT))
     return tmp_path
 
 
-def modules(root: Path, monkeypatch: pytest.MonkeyPatch) -> dict[str, bytes]:
-    """Every module that a build would install, by its name."""
+def build_options(root: Path, monkeypatch: pytest.MonkeyPatch) -> dict[str, object]:
     options: dict[str, object] = {}
     monkeypatch.setattr(setuptools, "setup", lambda **settings: options.update(settings))
     monkeypatch.chdir(root)
     runpy.run_path("setup.py", run_name="__main__")
+    return options
+
+
+def modules(root: Path, monkeypatch: pytest.MonkeyPatch) -> dict[str, bytes]:
+    """Every module that a build would install, by its name."""
+    options = build_options(root, monkeypatch)
     packages, folders = options["packages"], options["package_dir"]
     assert isinstance(packages, Sequence) and isinstance(folders, Mapping)
     found: dict[str, bytes] = {}
@@ -53,3 +61,24 @@ def test_a_build_needs_no_symbolic_links(unpacked: Path, monkeypatch: pytest.Mon
         [*ROOT.glob("src/shoal/*.py"), *ROOT.glob("src/shoal/type_kit/*.py")]
     )
     assert modules(unpacked, monkeypatch) == linked
+
+
+def test_every_file_that_is_no_module_is_package_data() -> None:
+    patterns = tomllib.loads((ROOT / "pyproject.toml").read_text())["tool"]["setuptools"]["package-data"]
+    for folder in FOLDERS:
+        files = {path for path in (ROOT / folder).rglob("*.*") if "__pycache__" not in path.parts}
+        for marker in (ROOT / folder).rglob("__init__.py"):
+            package = ".".join(("shoal", *marker.parent.relative_to(ROOT).parts))
+            for pattern in ("*.py", "*.so", "compiled.*.txt", *patterns["*"], *patterns.get(package, ())):
+                files -= set(marker.parent.glob(pattern))
+        assert {path for path in files if not path.name.startswith(".")} == set()
+
+
+@pytest.mark.parametrize(("library", "has_re2"), [("glibc", True), ("musl", False), ("", False)])
+def test_re2_is_required_only_where_it_has_a_wheel(
+    monkeypatch: pytest.MonkeyPatch, library: str, has_re2: bool
+) -> None:
+    monkeypatch.setattr(sys, "platform", "linux")
+    monkeypatch.setattr(platform, "libc_ver", lambda: (library, ""))
+    required = str(build_options(ROOT, monkeypatch)["install_requires"])
+    assert "trio" in required and ("google-re2" in required) == has_re2

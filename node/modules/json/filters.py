@@ -22,7 +22,9 @@ from shoal.node.modules.json.nodes import (
 )
 from shoal.node.modules.json.paths import BYTES_PER_STEP, Match, Path, Search, Selector
 from shoal.node.modules.json.text import as_number, string_of
+from shoal.plugin import CommandError
 
+NEEDS_RE2 = "ERR the operator =~ needs the Python package google-re2 on the server"
 MAX_PATTERN_BYTES = 4096
 STATES_PER_STEP = 100
 """At worst, matching takes time in proportion to both the text and the compiled pattern."""
@@ -115,7 +117,11 @@ def _matches(text: Node, pattern: Node, search: Search) -> bool:
     if not (kind_of(text) == kind_of(pattern) == STRING) or len(pattern) > MAX_PATTERN_BYTES:
         search.spend(1)
         return False
-    compiled = _compiled(bytes(pattern))
+    try:
+        compiled = _compiled(bytes(pattern))
+    except ModuleNotFoundError as error:  # on musl, it is not installed by default
+        # A write from the primary or the AOF must not be skipped, so it stops the node.
+        raise (RuntimeError if search.is_replay else CommandError)(NEEDS_RE2) from error
     states = 0 if compiled is None else compiled.programsize
     search.spend(1 + (len(text) + len(pattern)) * (1 + states // STATES_PER_STEP) // BYTES_PER_STEP)
     return compiled is not None and compiled.search(string_of(bytes(text))) is not None

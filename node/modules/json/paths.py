@@ -30,13 +30,14 @@ Selector: TypeAlias = Callable[[Route, Node, "Search"], list[Match]]
 class Search:
     """One evaluation of a path."""
 
-    __slots__ = ("_steps_left", "from_root", "root")
+    __slots__ = ("_steps_left", "from_root", "is_replay", "root")
 
-    def __init__(self, root: Node, is_unlimited: bool = False) -> None:
+    def __init__(self, root: Node, is_replay: bool = False) -> None:
         self.root = root
+        self.is_replay = is_replay
         self.from_root: dict[object, Node | None] = {}
         """The results of the filters' paths that begin with `$`."""
-        self._steps_left = math.inf if is_unlimited else FREE_STEPS + STEPS_PER_BYTE * len(root)
+        self._steps_left = math.inf if is_replay else FREE_STEPS + STEPS_PER_BYTE * len(root)
 
     def spend(self, steps: int) -> None:
         self._steps_left -= steps
@@ -135,14 +136,14 @@ class Path:
         self.route: Route | None = tuple(steps) if is_fixed else None
         """Where its match is, if that does not depend on the document."""
 
-    def find(self, root: Node, is_unlimited: bool = False) -> list[Match]:
+    def find(self, root: Node, is_replay: bool = False) -> list[Match]:
         """A replica lifts the limit on the work, because its primary has accepted the write."""
         if self.route is not None:
             node = follow(root, self.route)
             return [] if node is None else [(self.route, node)]
         if self.error:
             raise CommandError(self.error)
-        search = Search(root, is_unlimited)
+        search = Search(root, is_replay)
         matches = search.select(self.selectors, root)
         search.spend(sum(len(node) for _, node in matches) // BYTES_PER_STEP)
         return matches

@@ -3,10 +3,13 @@
 from __future__ import annotations
 
 import json
+import sys
 
 import pytest
 
+from shoal.node.modules.json.filters import _compiled
 from shoal.node.resp.writer import encode_command
+from shoal.node.server.state.context import NodeStopped
 from shoal.type_kit.nodes import Node
 from tests.differential.twin import Ours
 from tests.modules.harness import ask, replies
@@ -57,6 +60,22 @@ def test_a_full_node_refuses_growth_until_it_may_evict():
     ask(server, "CONFIG", "SET", "maxmemory-policy", "allkeys-lru")
     assert set(replies(server, [("JSON.SET", key, "$", text) for key in range(60)])) == {(b"+", b"OK")}
     assert 10 < ask(server, "DBSIZE") < 25
+
+
+def test_without_re2_a_pattern_is_refused_and_a_replica_stops(monkeypatch):
+    primary, replica = Node(1), Node(2)
+    catch_up = replica.follow(primary)
+    primary("JSON.SET", "k", "$", '["ab","cd"]')
+    catch_up()
+    assert primary("JSON.DEL", "k", "$[?(@=~'a.')]") == 1
+    _compiled.cache_clear()
+    monkeypatch.setitem(sys.modules, "re2", None)
+    server = Ours()
+    ask(server, "JSON.SET", "k", "$", '["ab"]')
+    assert "google-re2" in str(ask(server, "JSON.DEL", "k", "$[?(@=~'a.')]"))
+    assert ask(server, "JSON.GET", "k") == b'["ab"]'
+    with pytest.raises(NodeStopped, match="google-re2"):
+        catch_up()
 
 
 def test_a_replica_gets_the_effects_of_scripts_transactions_and_newer_options():
