@@ -6,11 +6,12 @@ import os
 from functools import cache
 from importlib import import_module
 
-from shoal.node.commands.registry import COMMANDS, MODULE_COMMANDS, PLUG_IN_NAMES, PLUG_INS
+from shoal.node.commands.registry import COMMANDS, PLUG_IN_NAMES, PLUG_INS, is_from
 from shoal.node.dataset.types.module_values import DATA_CLASSES, LAZY_TYPES, VALUE_CLASSES
 from shoal.node.modules import BUILT_IN, is_built_in
 
 PACKAGES = ("shoal.node.commands", "shoal.node.server.commands")
+MODULES = tuple(f"shoal.node.modules.{name}" for name in BUILT_IN)
 
 
 @cache
@@ -18,10 +19,8 @@ def load() -> None:
     """Register every built-in command. A second call changes nothing."""
     for package in PACKAGES:
         _import_all(package)
-    for name in BUILT_IN:
-        package, known = f"shoal.node.modules.{name}", len(COMMANDS)
+    for package in MODULES:
         import_module(f"{package}.declarations")
-        MODULE_COMMANDS.update(dict.fromkeys(list(COMMANDS)[known:], package))
         listed = PLUG_IN_NAMES[package]
         PLUG_INS[listed] = PLUG_INS.pop(listed)  # the order must not depend on what was imported before
 
@@ -34,12 +33,17 @@ def yield_to_plug_ins() -> None:
     for cls in (*VALUE_CLASSES.values(), *DATA_CLASSES.values()):
         if is_built_in(cls) or (source := LAZY_TYPES.get(cls.type_name)) is None:
             continue
-        for name, package in list(MODULE_COMMANDS.items()):
+        for package in MODULES:
             if source.startswith(f"{package}."):
-                del COMMANDS[name], MODULE_COMMANDS[name]
-                listed = PLUG_IN_NAMES.pop(package, None)
-                if listed is not None and listed not in PLUG_IN_NAMES.values():
-                    del PLUG_INS[listed]
+                _remove(package)
+
+
+def _remove(package: str) -> None:
+    for name in [name for name, spec in COMMANDS.items() if is_from(spec, package)]:
+        del COMMANDS[name]
+    listed = PLUG_IN_NAMES.pop(package, None)
+    if listed is not None and listed not in PLUG_IN_NAMES.values():
+        del PLUG_INS[listed]
 
 
 def _import_all(name: str) -> None:

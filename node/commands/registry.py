@@ -15,8 +15,8 @@ from shoal.node.commands.spec import Arg, ChannelSpec, CommandSpec, Flag, Handle
 COMMANDS: dict[bytes, CommandSpec] = {}
 """Every command by its lower-case name. Subcommands are in their container's `subcommands`."""
 
-MODULE_COMMANDS: dict[bytes, str] = {}
-"""The package of each command of a built-in module. A plug-in may take over these names."""
+_BUILT_IN_MODULES = "shoal.node.modules"
+"""A plug-in may take over the names of this package's commands."""
 
 PLUG_INS: dict[str, str] = {}
 """The plug-ins that have registered commands or described themselves: name -> file."""
@@ -105,7 +105,7 @@ def add(spec: CommandSpec) -> None:
         table, key = COMMANDS[parent].subcommands, child
     else:
         raise ValueError(f"{spec.name}: declare the container {parent.decode()!r} first")
-    if key in table and (child or MODULE_COMMANDS.pop(key, None) is None):
+    if key in table and (child or not is_from(table[key], _BUILT_IN_MODULES)):
         raise ValueError(f"the command {spec.name} is declared twice")
     table[key] = spec
     if spec.plug_in is not None and plug_in_name(spec) == spec.plug_in:
@@ -119,9 +119,13 @@ def describe_plug_in(package: str, *, name: str, version: int) -> None:
 
 def plug_in_name(spec: CommandSpec) -> str | None:
     """The name under which MODULE LIST has the command's plug-in, or None if it has none."""
-    module = f"{getattr(spec.handler, '__module__', '')}."
-    described = (name for package, name in PLUG_IN_NAMES.items() if module.startswith(f"{package}."))
+    described = (name for package, name in PLUG_IN_NAMES.items() if is_from(spec, package))
     return next(described, spec.plug_in)
+
+
+def is_from(spec: CommandSpec, package: str) -> bool:
+    """Whether the command's code is in this package or module."""
+    return f"{getattr(spec.handler, '__module__', '')}.".startswith(f"{package}.")
 
 
 def _file_of(module: str) -> str:

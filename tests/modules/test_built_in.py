@@ -10,7 +10,7 @@ import pytest
 
 from shoal.node import builtin_commands
 from shoal.node.commands.lazy_functions import LazyFunction
-from shoal.node.commands.registry import COMMANDS, MODULE_COMMANDS
+from shoal.node.commands.registry import COMMANDS
 from shoal.node.dataset.types.module_values import DATA_CLASSES, LAZY_TYPES, VALUE_CLASSES, import_type
 from shoal.node.server.config.config import Config
 from shoal.node.server.config.config_file import ConfigReader, ConfigText
@@ -49,8 +49,8 @@ search-no-such-directive 4
 
 def test_every_lazy_function_and_type_exists():
     builtin_commands.load()
-    for name in MODULE_COMMANDS:
-        for spec in (COMMANDS[name], *COMMANDS[name].subcommands.values()):
+    for command in COMMANDS.values():
+        for spec in (command, *command.subcommands.values()):
             assert not isinstance(spec.handler, LazyFunction) or callable(spec.handler.imported())
     for name in LAZY_TYPES:
         import_type(name)
