@@ -37,7 +37,6 @@ CYTHON_FILES = [str(path) for suffix in ("pyx", "pxd") for path in ROOT.glob(f"n
 STATIC_CHECKS = {
     "mypy": ("-m", "mypy"),
     "import contracts": ("-c", LINT_IMPORTS),
-    "cython-lint": ("-c", LINT_CYTHON, *CYTHON_FILES),
 }
 BUILD = ("setup.py", "--quiet", "build_ext", "--inplace")
 SEEDS, LONG_SEEDS = 40, 200
@@ -104,7 +103,8 @@ def main(arguments: list[str]) -> int:
     for command in STYLE:
         failed += _run(" ".join(command), ("-m", *command))
     simulator = ("-m", "tests.sim", "--seeds", str(LONG_SEEDS if is_long else SEEDS))
-    checks = STATIC_CHECKS if arguments else STATIC_CHECKS | {"simulator": simulator}
+    slow_checks = {"cython-lint": ("-c", LINT_CYTHON, *CYTHON_FILES), "simulator": simulator}
+    checks = STATIC_CHECKS if arguments else STATIC_CHECKS | slow_checks
     left_out = () if is_long else [f"--deselect={test}" for test in ONLY_IN_THE_LONG_RUN]
     pure_tests = PURE_TESTS if is_long else (*PURE_TESTS, *WITHOUT_SEARCHES)
     with ThreadPoolExecutor(1) as background:

@@ -57,7 +57,7 @@ def _fork_nodes() -> Iterator[None]:
 
 
 def pytest_configure(config: pytest.Config) -> None:
-    config.addinivalue_line("markers", "exhaustive: tries thousands of inputs; not part of the quick run")
+    config.addinivalue_line("markers", "exhaustive: tries many inputs or seeds; not part of the quick run")
     if implementation.FALLBACK_REASON and not implementation.MAY_FALL_BACK:
         raise pytest.UsageError(f"SHOAL_REQUIRE_COMPILED is set, but {implementation.FALLBACK_REASON}")
 

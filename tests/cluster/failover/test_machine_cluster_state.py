@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from dataclasses import replace
 
+import pytest
+
 from shoal.cluster import effects as fx
 from shoal.cluster import events as ev
 from shoal.cluster.bus.messages import FailoverAuthAck, NodeFlag
@@ -137,6 +139,7 @@ def _promotion() -> tuple[SavedConfig, list[tuple[fx.Effect, SavedConfig]]]:
     return before, trail
 
 
+@pytest.mark.exhaustive
 def test_the_cluster_converges_after_random_crashes() -> None:
     for seed in range(3):
         world = ClusterWorld(seed=seed)
