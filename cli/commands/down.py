@@ -25,11 +25,12 @@ async def run_down(directory: Path, printer: Printer, *, port: int | None, delet
         printer.warning(
             f"{killed} nodes did not stop within {STOP_TIMEOUT:g} s, nor save data, and were killed."
         )
-    printer.ok(f"Stopped {len(alive)} nodes." if alive else "No node was running.")
+    stopped = f"the server on port {cluster.ports[0]}" if cluster.standalone else f"{len(alive)} nodes"
+    printer.ok(f"Stopped {stopped}." if alive else "No node was running.")
     for address in outsiders:
         printer.warning(f"Node {address} was left as it is, because shoal up did not start it.")
     if delete:
-        printer.ok(f"Deleted the cluster in {directory}.")
+        printer.ok(f"Deleted the {cluster.kind} in {directory}.")
     for folder in kept:
         printer.warning(f"Kept {folder}, which holds files that shoal up did not make.")
     printer.document({"stopped": [process.pid for process in alive]})

@@ -7,7 +7,8 @@ from pathlib import Path
 
 from shoal.cli.console.output import Printer
 from shoal.cli.errors import CliError
-from shoal.cli.local.nodes import kill_processes, require_free_ports, stop_processes
+from shoal.cli.local.nodes import kill_processes, stop_processes
+from shoal.cli.local.ports import require_free_ports
 from shoal.cli.local.single_nodes import require_restartable, start_node
 from shoal.cli.local.state import LocalCluster, ProcessIdentity, locked, require_state
 from shoal.cli.network.addresses import LOCAL_HOST, Address
@@ -32,7 +33,7 @@ async def run_on_node(
             await _stop(directory, process, printer)
             process = await start_node(directory, cluster, node.port, credentials)
         elif action == "stop" and not process.is_alive():
-            require_free_ports([address])  # otherwise the user means another server
+            require_free_ports(cluster, [node.port], ())  # otherwise the user means another server
             done = f"Node {address} was not running."
         elif not process.is_alive():
             raise _not_running(address)
@@ -49,7 +50,7 @@ async def run_on_node(
 
 async def _require_node(cluster: LocalCluster, node: Address) -> None:
     if not cluster.formed:
-        raise CliError("the cluster has not finished its first start; run shoal up")
+        raise CliError(f"the {cluster.kind} has not finished its first start; run shoal up")
     own = await resolve(cluster.host) | {LOCAL_HOST}  # a port alone has this host
     if node.port not in cluster.ports or not own & await resolve(node.host):
         raise CliError(f"no node {node} in this cluster; give one of {', '.join(map(str, cluster.ports))}")

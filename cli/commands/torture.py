@@ -13,9 +13,9 @@ from statistics import fmean
 
 import trio
 
-from shoal.cli.commands.up import find_server
 from shoal.cli.console.output import Json, Printer
 from shoal.cli.errors import CliError
+from shoal.cli.local.choice import find_server
 from shoal.cli.tasks import first_of
 from shoal.cli.torture.options import OVERLAPPING_FAULTS, SINGLE_FAULTS, SYNC_FAULTS, FaultKind
 from shoal.cli.torture.plan import Settings

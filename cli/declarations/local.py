@@ -1,8 +1,9 @@
-"""The commands for a cluster on this machine."""
+"""The commands for a cluster or a standalone server on this machine."""
 
 from __future__ import annotations
 
 from argparse import ArgumentParser, Namespace
+from dataclasses import fields
 from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING
@@ -20,9 +21,11 @@ if TYPE_CHECKING:
 class Up(Command):
     name = "up"
     starts_nodes = True
-    summary = "start a cluster on this machine, or restart the one that ran here before"
+    summary = "start a cluster or one plain server on this machine, or restart the one that ran before"
     examples = (
         "  shoal up                               3 primaries and 3 replicas on ports 7000-7005\n"
+        "  shoal up --standalone                  one plain server on port 6379, for any client\n"
+        "  shoal up --ensure                      for scripts: start whatever is not running\n"
         "  shoal up --primaries 5 --replicas 0 --port 7100\n"
         "  shoal up --detach && shoal status && shoal down\n"
         "  shoal up -a PASSWORD                   a new cluster with this password\n"
@@ -41,9 +44,15 @@ class Up(Command):
         parser.add_argument(
             "--single-shard", action="store_true", help="one primary for plain clients (default: 2 replicas)"
         )
+        parser.add_argument(
+            "--standalone", action="store_true", help="one server without cluster mode (default port: 6379)"
+        )
         parser.add_argument("--host", help="address to listen on (default 127.0.0.1)")
         parser.add_argument(
             "--detach", action="store_true", help="return when the cluster is ready, leave it running"
+        )
+        parser.add_argument(
+            "--ensure", action="store_true", help="like --detach, but start only the nodes that are down"
         )
         parser.add_argument(
             "--server",
@@ -67,64 +76,54 @@ class Up(Command):
         parser.add_argument(
             "--port",
             type=port_or_zero,
-            default=7000,
             help="port of the first node (default 7000; 0: free ports)",
         )
         _add_directory(parser)
 
     def prepare(self, options: Namespace) -> None:
-        from shoal.cli.commands.up import choose_port
-        from shoal.cli.tls_choice import has_certificate_options
+        from shoal.cli.local.choice import Request, choose_port
+        from shoal.cli.local.state import default_directory
 
-        if has_certificate_options(options):
-            raise CliError("shoal up creates its own certificates; give --tls and no other TLS option")
-        if options.single_shard and options.primaries not in (None, 1):
-            raise CliError("a single shard has one primary; leave out --primaries")
-        options.primaries = 1 if options.single_shard else options.primaries
-        options.has_spare = options.durable or options.single_shard
-        if options.port == 0:
-            options.port = choose_port(
-                options.dir, options.host, options.primaries, options.replicas, has_spare=options.has_spare
-            )
-        options.dir = _choose_directory(options)
+        _refuse_conflicts(options)
+        options.request = Request(**{field.name: getattr(options, field.name) for field in fields(Request)})
+        options.port = choose_port(options.request, options.port, options.dir)
+        options.dir = Path(options.dir).absolute() if options.dir else default_directory(options.port)
 
     def bind(self, options: Namespace, credentials: Credentials, printer: Printer) -> Work:
-        from shoal.cli.commands import up
-        from shoal.cli.local.directives import merge, require_names
-        from shoal.cli.local.nodes import ServerCommand
-        from shoal.cli.local.settings import (
-            durable_settings,
-            initial_settings,
-            refuse_lone_password,
-            single_shard_settings,
+        from shoal.cli.commands.up import run_up
+
+        return partial(
+            run_up,
+            options.request,
+            options.dir,
+            options.port,
+            credentials,
+            printer,
+            detach=options.detach or options.ensure,
+            ensure=options.ensure,
         )
 
-        directory: Path = options.dir
-        cluster = up.choose_cluster(
-            directory,
-            options.host,
-            options.port,
-            options.primaries,
-            options.replicas,
-            tls=options.tls,
-            has_spare=options.has_spare,
-        )
-        require_names(options.directives)
-        refuse_lone_password(options.directives, credentials)
-        settings = initial_settings(
-            credentials, node_timeout_ms=options.node_timeout, with_password=not cluster.formed
-        )
-        if options.durable:
-            settings |= durable_settings(cluster, directory)
-        if options.single_shard:
-            settings |= single_shard_settings(cluster, directory)
-        directives = [*options.directives]
-        if options.node_timeout is not None:
-            directives = ["--cluster-node-timeout", str(options.node_timeout), *directives]
-        if cluster.formed and not options.forget_directives:
-            directives = merge(cluster.directives, directives)
-        server = ServerCommand(up.find_server(options.server), directives, settings)
-        return partial(up.run_up, cluster, directory, server, credentials, printer, detach=options.detach)
+
+def _refuse_conflicts(options: Namespace) -> None:
+    from shoal.cli.local.directives import values_of
+    from shoal.cli.tls_choice import has_certificate_options
+
+    if has_certificate_options(options):
+        raise CliError("shoal up creates its own certificates; give --tls and no other TLS option")
+    if options.single_shard and options.primaries not in (None, 1):
+        raise CliError("a single shard has one primary; leave out --primaries")
+    if options.ensure and options.port == 0 and not options.dir:
+        raise CliError("--port 0 would start new nodes each time; with --ensure, give a port or a --dir")
+    if not options.standalone:
+        return
+    for name in ("primaries", "replicas", "durable", "single_shard", "node_timeout"):
+        if getattr(options, name):
+            raise CliError(f"--{name.replace('_', '-')} is for a cluster; leave it out with --standalone")
+    values = values_of(options.directives)
+    if values.get("cluster-enabled", "").lower() == "yes":
+        raise CliError("a standalone server has no cluster mode; leave out --cluster-enabled")
+    if "port" in values and not options.tls:
+        raise CliError(f"give the port before the directives: shoal up --standalone --port {values['port']}")
 
 
 class Down(Command):
@@ -140,7 +139,7 @@ class Down(Command):
         _add_directory(parser)
 
     def prepare(self, options: Namespace) -> None:
-        options.dir = _choose_directory(options, may_guess=not options.delete)
+        options.dir = _directory_to_delete(options) if options.delete else _choose_directory(options)
 
     def bind(self, options: Namespace, credentials: Credentials, printer: Printer) -> Work:
         from shoal.cli.commands.down import run_down
@@ -197,7 +196,7 @@ NODE_COMMANDS = (
 
 
 def _add_port(parser: ArgumentParser) -> None:
-    parser.add_argument("--port", type=port, help="port of the first node (default 7000)")
+    parser.add_argument("--port", type=port, help="port of a node (default: 7000, or what is running)")
 
 
 def _add_directory(parser: ArgumentParser) -> None:
@@ -206,12 +205,27 @@ def _add_directory(parser: ArgumentParser) -> None:
     )
 
 
-def _choose_directory(options: Namespace, *, may_guess: bool = True) -> Path:
+def _choose_directory(options: Namespace) -> Path:
     """Return the directory of the local cluster that a command is for."""
-    from shoal.cli.local.state import FIRST_PORT, default_directory, implied_directory
+    from shoal.cli.local.state import directory_at, implied_directory
 
     if options.dir:
         return Path(options.dir).absolute()
-    if options.port or not may_guess:
-        return default_directory(options.port or FIRST_PORT)
-    return implied_directory()
+    return directory_at(options.port) if options.port else implied_directory()
+
+
+def _directory_to_delete(options: Namespace) -> Path:
+    """Unlike `_choose_directory`, this never guesses."""
+    from shoal.cli.local.state import FIRST_PORT, default_directory, load_state
+
+    meant = _choose_directory(options)
+    if (
+        not options.dir
+        and meant != default_directory(options.port or FIRST_PORT)
+        and (found := load_state(meant))
+    ):
+        raise CliError(
+            f"nothing was deleted; to delete the {found.kind} at {found.addresses[0]}, "
+            f"run shoal down --port {found.ports[0]} --delete"
+        )
+    return meant

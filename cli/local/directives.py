@@ -43,6 +43,11 @@ def merge(remembered: Sequence[str], given: Sequence[str]) -> list[str]:
     return [*(word for name, words in _split(remembered) if name not in replaced for word in words), *given]
 
 
+def are_same(first: Sequence[str], second: Sequence[str]) -> bool:
+    """Whether both have the same directives in any order. The node timeout does not count, as in `merge`."""
+    return sorted(_split(merge(first, ()))) == sorted(_split(merge(second, ())))
+
+
 def without_secrets(directives: Sequence[str]) -> list[str]:
     shown: list[str] = []
     for name, words in _split(directives):

@@ -2,11 +2,9 @@
 
 from __future__ import annotations
 
-import errno
-import random
+import os
 import shutil
 import signal
-import socket
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
@@ -17,6 +15,7 @@ import trio
 from shoal.cli.errors import CliError
 from shoal.cli.local.certificates import create_certificates, node_directives
 from shoal.cli.local.directives import NODE_TIMEOUT, values_of
+from shoal.cli.local.ports import metrics_port
 from shoal.cli.local.processes import Child, Launch, spawn
 from shoal.cli.local.settings import change_setting, write_settings
 from shoal.cli.local.state import (
@@ -36,7 +35,6 @@ from shoal.cli.local.state import (
     writing_to,
 )
 from shoal.cli.local.storage import Storage, plan_switch, start_directives
-from shoal.cli.network.addresses import BUS_PORT_OFFSET, MAX_PORT, Address
 from shoal.cli.tasks import POLL_SECONDS, until
 
 STOP_TIMEOUT = 15.0
@@ -45,8 +43,6 @@ EXIT_SECONDS = 3.0
 SAVE_STALLED_SECONDS = 60.0
 _CANNOT_SAVE = "Errors trying to shut down the server"
 _FULL_BYTES = 1 << 20
-_RANDOM_PORTS = range(10_000, 20_000)
-"""These ports and their bus ports are below the range that outgoing connections use."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -56,6 +52,7 @@ class ServerCommand:
     program: Sequence[str]
     directives: Sequence[str]
     settings: Mapping[str, str]
+    python_path: Sequence[str]
 
 
 class LocalNodes:
@@ -73,8 +70,11 @@ class LocalNodes:
         """Start these nodes. Raises CliError if the program cannot run or the directory is not writable."""
         with writing_to(self._directory):
             launches = [self._prepare(port) for port in ports]
+        python_path = os.pathsep.join(self._command.python_path)
         try:
-            children = spawn(self._command.program, launches)
+            children = spawn(
+                self._command.program, launches, {"PYTHONPATH": python_path} if python_path else {}
+            )
         except OSError as problem:
             raise CliError(
                 f"cannot run {self._command.program[0]} ({problem.strerror}); "
@@ -102,14 +102,16 @@ class LocalNodes:
             "bind": self._cluster.host,
             "dir": str(home),
             "logfile": str(home / LOG_FILE),
-            "cluster-enabled": "yes",
-            "cluster-config-file": CONFIG_FILE,
         }
+        if not self._cluster.standalone:
+            place |= {"cluster-enabled": "yes", "cluster-config-file": CONFIG_FILE}
         if self._cluster.tls:
             create_certificates(self._directory, self._cluster.host)
             place |= node_directives(self._directory, port)
         directives = [word for name, value in place.items() for word in (f"--{name}", value)]
         directives += [*self._command.directives, *start_directives(self.switches.get(port))]
+        if metrics := metrics_port(self._cluster, self._command.directives, port):
+            directives += ["--metrics-port", str(metrics)]
         return Launch([str(settings), *directives], home)
 
     def remember_node_timeout(self) -> None:
@@ -218,40 +220,3 @@ async def until_stopped(directory: Path, have_exited: Callable[[], bool]) -> Non
                 await until(have_exited)
             if not is_saving(directory, SAVE_STALLED_SECONDS):
                 return
-
-
-def find_free_ports(host: str, count: int) -> int:
-    """Return the first of `count` consecutive free ports. If there are none, starting will say why."""
-    for first in random.sample(_RANDOM_PORTS, 100):
-        with suppress(CliError):
-            require_free_ports([Address(host, port) for port in range(first, first + count)])
-            break
-    return first
-
-
-def require_free_ports(addresses: Sequence[Address]) -> None:
-    """Raise CliError if a client port or bus port is unavailable."""
-    for address in addresses:
-        if address.port + BUS_PORT_OFFSET > MAX_PORT:
-            raise CliError(
-                f"port {address.port} is too high: its bus port would be {address.port + BUS_PORT_OFFSET}; "
-                f"choose a --port below {MAX_PORT - BUS_PORT_OFFSET}"
-            )
-        for port, use in ((address.port, "port"), (address.port + BUS_PORT_OFFSET, "bus port")):
-            _require_free(address.host, port, use)
-
-
-def _require_free(host: str, port: int, use: str) -> None:
-    family = socket.AF_INET6 if ":" in host else socket.AF_INET
-    with socket.socket(family, socket.SOCK_STREAM) as probe:
-        # Like the server, ignore connections of an earlier run that are in TIME_WAIT.
-        probe.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
-        try:
-            probe.bind((host, port))
-        except (OSError, TypeError) as problem:  # TypeError: a name that cannot be encoded
-            if isinstance(problem, TypeError | socket.gaierror) or problem.errno == errno.EADDRNOTAVAIL:
-                raise CliError(f"{host} is no address of this machine; choose another --host") from problem
-            raise CliError(
-                f"{use} {port} on {host} cannot be used ({problem.strerror}); stop what uses it, or choose "
-                "another --port"
-            ) from problem

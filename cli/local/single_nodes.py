@@ -12,7 +12,9 @@ import trio
 from shoal.cli.errors import CliError, ConnectionLostError, ReplyError
 from shoal.cli.local.directives import merge
 from shoal.cli.local.folders import require_unused
-from shoal.cli.local.nodes import LocalNodes, ServerCommand, require_free_ports
+from shoal.cli.local.nodes import LocalNodes, ServerCommand
+from shoal.cli.local.plug_ins import search_path
+from shoal.cli.local.ports import require_free_ports
 from shoal.cli.local.state import (
     SETTINGS_FILE,
     LocalCluster,
@@ -34,13 +36,22 @@ def require_restartable(cluster: LocalCluster) -> None:
         raise CliError("an older version started this cluster; run shoal down and shoal up once")
 
 
+def require_growable(cluster: LocalCluster) -> None:
+    if cluster.standalone:
+        raise CliError("a standalone server is always one node; start a cluster with shoal up")
+    require_restartable(cluster)
+
+
 async def start_node(
     directory: Path, cluster: LocalCluster, port: int, credentials: Credentials
 ) -> ProcessIdentity:
     """Start a node with the recorded command, and wait until it has loaded. The caller holds the lock."""
     address = Address(cluster.host, port)
-    require_free_ports([address])
-    nodes = LocalNodes(cluster, directory, ServerCommand(cluster.program, merge(cluster.directives, ()), {}))
+    require_free_ports(cluster, [port], cluster.directives)
+    command = ServerCommand(
+        cluster.program, merge(cluster.directives, ()), {}, search_path(cluster.python_path)
+    )
+    nodes = LocalNodes(cluster, directory, command)
     started = nodes.start([port])
     save_state(directory, cluster.with_processes(started))
     await first_of(lambda: _wait_until_loaded(address, credentials), nodes.fail_on_first_exit)
@@ -54,13 +65,13 @@ async def start_new_node(directory: Path, address: Address, seed_port: int, cred
     """Record and start a node that is configured like the seed. A node that was removed is used again."""
     with locked(directory):
         cluster, port = require_state(directory), address.port
-        require_restartable(cluster)
+        require_growable(cluster)
         if not cluster.process_of(seed_port).is_alive():
             raise CliError(f"the cluster in {directory} has no running node on port {seed_port}")
         if address.host != cluster.host:
             raise CliError(f"the nodes of this cluster run on {cluster.host}; give {cluster.host}:{port}")
         if port not in cluster.ports:
-            require_free_ports([address])
+            require_free_ports(cluster, [port], cluster.directives)
             require_unused(directory, [port])
             cluster = replace(cluster, ports=(*cluster.ports, port)).with_processes({})
             save_state(directory, cluster)

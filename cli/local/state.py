@@ -8,13 +8,14 @@ import subprocess
 import time
 from collections.abc import Iterator, Mapping
 from contextlib import ExitStack, contextmanager, suppress
+from contextvars import ContextVar
 from dataclasses import asdict, dataclass, field, replace
 from pathlib import Path
 from typing import Any
 
 from shoal.cli.errors import CliError
 from shoal.cli.json_files import read_json, write_json
-from shoal.cli.network.addresses import Address
+from shoal.cli.network.addresses import DEFAULT_PORT, Address
 
 FIRST_PORT = 7000
 STATE_FILE = "cluster.json"
@@ -23,6 +24,7 @@ OUTPUT_FILE = "output.log"
 CONFIG_FILE = "nodes.conf"
 SETTINGS_FILE = "server.conf"
 _UTC = " UTC"
+_LOCKED: ContextVar[Path | None] = ContextVar("locked", default=None)
 
 
 @dataclass(frozen=True, slots=True)
@@ -62,7 +64,10 @@ NO_PROCESS = ProcessIdentity(0, "")
 
 @dataclass(frozen=True, slots=True)
 class LocalCluster:
-    """The shape of a local cluster. `formed` is set once its nodes have joined for the first time."""
+    """The shape of a local cluster. `formed` is set once its nodes have joined for the first time.
+
+    A standalone server is recorded like a cluster of one node.
+    """
 
     host: str
     ports: tuple[int, ...]
@@ -80,6 +85,13 @@ class LocalCluster:
     """Where the record was saved. This tells a copy of the folder from the original."""
     owns_folders: bool = True
     """False only if an earlier version, which accepted any folder, failed to form the cluster."""
+    standalone: bool = False
+    python_path: tuple[str, ...] = ()
+    """Where the nodes of the last `shoal up` found their plug-ins."""
+
+    @property
+    def kind(self) -> str:
+        return "standalone server" if self.standalone else "cluster"
 
     @property
     def addresses(self) -> list[Address]:
@@ -130,17 +142,38 @@ def only_running_cluster() -> LocalCluster | None:
     clusters = [cluster for cluster in _default_clusters().values() if cluster.alive]
     if len(clusters) > 1:
         seeds = " or ".join(str(cluster.addresses[0]) for cluster in clusters)
-        raise CliError(f"several clusters are running on this machine; add {seeds} to the command")
+        raise CliError(f"several local servers are running; add {seeds} to the command")
     return clusters[0] if clusters else None
 
 
 def implied_directory() -> Path:
-    """The directory of the default port or, if that holds no cluster, of the only running one."""
-    usual = default_directory(FIRST_PORT)
-    if load_state(usual):
-        return usual
-    running = [directory for directory, cluster in _default_clusters().items() if cluster.alive]
-    return running[0] if len(running) == 1 else usual
+    """The directory that a command means if it gets neither a port nor a directory.
+
+    The default cluster and the default standalone server come first: the one that is running, or else the one
+    that was started last. Without them, it is the only one that is running.
+    """
+    cluster, standalone = default_directory(FIRST_PORT), default_directory(DEFAULT_PORT)
+    usual = {
+        path: record
+        for path in (cluster, standalone)
+        if (record := load_state(path)) and (path == cluster or record.standalone)
+    }
+    running = [path for path, record in usual.items() if record.alive]
+    if running:
+        return running[0]
+    if cluster not in usual:
+        running = [path for path, record in _default_clusters().items() if record.alive]
+    if len(running) == 1:
+        return running[0]
+    return max(usual, key=lambda path: (path / STATE_FILE).stat().st_mtime_ns, default=cluster)
+
+
+def directory_at(port: int) -> Path:
+    """The default directory of the cluster that begins at this port, or else of one that has a node there."""
+    first = default_directory(port)
+    if load_state(first) is None and any(port in cluster.ports for cluster in _default_clusters().values()):
+        return directory_of_node(port)
+    return first
 
 
 def directory_of_node(port: int) -> Path:
@@ -187,6 +220,8 @@ def _parse_record(fields: Any) -> LocalCluster:
         tls=bool(fields.get("tls")),
         directory=str(fields.get("directory", "")),
         owns_folders=bool(fields.get("owns_folders", fields["formed"])),
+        standalone=bool(fields.get("standalone")),
+        python_path=tuple(map(str, fields.get("python_path", ()))),
     )
 
 
@@ -209,10 +244,17 @@ def save_state(directory: Path, cluster: LocalCluster) -> None:
 
 @contextmanager
 def locked(directory: Path) -> Iterator[None]:
-    """Wait until no other command is replacing a process of this cluster, and keep others from doing so."""
+    """Wait until no other command is replacing a process of this cluster, and keep others from doing so.
+
+    The holder may take the lock again.
+    """
     import fcntl  # Windows lacks it, and the client commands import this module
 
+    if _LOCKED.get() == directory:
+        yield
+        return
     with ExitStack() as cleanup:
+        cleanup.callback(_LOCKED.reset, _LOCKED.set(directory))
         with suppress(OSError):  # the directory was deleted, or its file system has no locks
             descriptor = os.open(directory, os.O_RDONLY)
             cleanup.callback(os.close, descriptor)

@@ -1,0 +1,168 @@
+"""What `shoal up` prints when the nodes are ready: a table of them, and commands that are ready to paste."""
+
+from __future__ import annotations
+
+import shlex
+from collections.abc import Mapping
+from contextlib import suppress
+from dataclasses import dataclass
+from pathlib import Path
+
+from shoal.cli.console.output import Json, Printer
+from shoal.cli.errors import CliError
+from shoal.cli.local.certificates import client_files
+from shoal.cli.local.client_settings import print_settings, sentinel_settings
+from shoal.cli.local.descriptions import describe_metrics, describe_standalone, read_info, role_of
+from shoal.cli.local.directives import without_secrets
+from shoal.cli.local.ports import metrics_port
+from shoal.cli.local.state import LocalCluster, implied_directory, only_running_cluster
+from shoal.cli.network.addresses import Address
+from shoal.cli.network.client import Credentials, Links
+from shoal.cli.tasks import for_each
+from shoal.cli.topology.discovery import read_node
+from shoal.cli.topology.reports import describe_local, slots_or_primary
+from shoal.cli.topology.single_shard import failover_warnings
+from shoal.cli.topology.views import LiveNode, Topology
+
+_REDIS_PY_TLS = ", ssl=True, ssl_ca_certs={cacert!r}, ssl_certfile={cert!r}, ssl_keyfile={key!r}"
+_CLUSTER_CLIENTS = (
+    "Only cluster clients work here. For redis.Redis(), Celery, rq or Django's cache, run",
+    "shoal up --standalone (one server) or shoal up --single-shard (with failover).",
+)
+_SHARD_CLIENTS = (
+    "Sentinel and cluster clients follow a failover. Other clients must connect to the primary.",
+)
+_STANDALONE_CLIENTS = (
+    "Any client works here, except in cluster mode. For that, run shoal up.",
+    "For failover without cluster clients, run shoal up --single-shard.",
+)
+
+
+@dataclass(frozen=True, slots=True)
+class Banner:
+    info: Mapping[str, str]
+    """The INFO fields of the first node."""
+    view: Topology
+    """It has no nodes for a standalone server."""
+    has_password: bool
+
+    @property
+    def shard(self) -> LiveNode | None:
+        return self.view.single_shard
+
+    def print(
+        self, cluster: LocalCluster, directory: Path, seconds: float, printer: Printer, *, is_detached: bool
+    ) -> None:
+        nodes = self.view.nodes
+        seeds = [node.address for node in nodes] or cluster.addresses
+        files = client_files(directory) if cluster.tls else {}
+        is_implied, is_alone = _find_by_default(directory)
+        where = "" if is_implied else f" --dir {shlex.quote(str(directory))}"
+        if not printer.errors:
+            what = (
+                cluster.kind
+                if cluster.standalone
+                else f"cluster of {len(nodes)} node{'s' * (len(nodes) > 1)}"
+            )
+            printer.ok(f"A {what} is ready after {seconds:.1f} s.")
+        described = self._print_nodes(cluster, printer)
+        for text in failover_warnings(self.view):
+            printer.warning(text)
+        implementation = self.info.get("shoal_implementation")
+        if implementation == "python":
+            printer.line(
+                "Shoal runs without its compiled modules, which is several times slower. "
+                "SHOAL_PURE asks for that, or else the log says why."
+            )
+        printer.line()
+        lines = {} if cluster.standalone else {"seeds": [",".join(map(str, seeds))]}
+        lines |= {"data": [str(directory)], **self._client_lines(seeds, files, is_alone=is_alone)}
+        lines |= {
+            "logs": [f"shoal logs{where}"],
+            "stop": [f"{'Ctrl-C, or ' * (not is_detached)}shoal down{where}"],
+        }
+        print_settings(lines, printer)
+        printer.document(
+            {
+                "seconds": round(seconds, 3),
+                "directory": str(directory),
+                "standalone": cluster.standalone,
+                "implementation": implementation,
+                "seeds": list(map(str, seeds)),
+                "directives": list(without_secrets(cluster.directives)),
+                **({"sentinel_name": self.shard.sentinel_name} if self.shard else {}),
+                **({"tls": {**files}} if files else {}),
+                "nodes": described,
+            }
+        )
+
+    def _print_nodes(self, cluster: LocalCluster, printer: Printer) -> list[Json]:
+        """Print the table, and return the same facts for `--json`."""
+        nodes = self.view.nodes
+        header = ["node", "role", "slots", "pid"]
+        rows = {node.address: [node.role, slots_or_primary(node, nodes)] for node in nodes}
+        described: list[Json] = [
+            describe_local(node, cluster.process_of(port).pid) | describe_metrics(cluster, port)
+            for node in nodes
+            for port in [node.address.port]
+        ]
+        if cluster.standalone:
+            header.remove("slots")
+            rows = {self.view.seed: [role_of(self.info)]}
+            described = [describe_standalone(cluster, self.info)]
+        for address, row in rows.items():
+            row.append(str(cluster.process_of(address.port).pid))
+            if metrics := metrics_port(cluster, cluster.directives, address.port):
+                row.append(f"http://{Address(cluster.host, metrics)}/metrics")
+        if describe_metrics(cluster, cluster.ports[0]):
+            header.append("metrics")
+        printer.table(header, [[str(address), *row] for address, row in rows.items()])
+        return described
+
+    def _client_lines(
+        self, seeds: list[Address], files: Mapping[str, str], *, is_alone: bool
+    ) -> dict[str, list[str]]:
+        first = self.shard.address if self.shard else seeds[0]
+        login = " --askpass" if self.has_password else ""
+        options = f"{' -c' if self.view.nodes else ''} -h {first.host} -p {first.port}{login}"
+        arguments = f'host="{first.host}", port={first.port}' + ', password="..."' * self.has_password
+        if files:
+            options += " --tls" + "".join(f" --{name} {shlex.quote(path)}" for name, path in files.items())
+            arguments += _REDIS_PY_TLS.format(**files)
+        if self.shard:
+            name = self.shard.sentinel_name
+            advice: tuple[str, ...] = _SHARD_CLIENTS
+            settings = sentinel_settings(seeds, name, has_password=self.has_password, tls_files=files)
+        elif self.view.nodes:
+            advice = _CLUSTER_CLIENTS
+            settings = {
+                "redis-py": ["from redis.cluster import RedisCluster", f"client = RedisCluster({arguments})"]
+            }
+        else:
+            advice = _STANDALONE_CLIENTS
+            settings = {"redis-py": ["from redis import Redis", f"client = Redis({arguments})"]}
+        return {
+            "clients": list(advice),
+            "redis-cli": [f"redis-cli{options}"],
+            **settings,
+            # Without an address, it finds a node that is running.
+            "shoal cli": [f"shoal cli{login if is_alone else options}"],
+        }
+
+
+async def read_banner(cluster: LocalCluster, links: Links, credentials: Credentials) -> Banner:
+    first = next(iter(links.values()))
+    nodes = [] if cluster.standalone else await for_each(list(links.values()), read_node)
+    return Banner(
+        await read_info(first), Topology(first.address, tuple(nodes)), credentials.password is not None
+    )
+
+
+def _find_by_default(directory: Path) -> tuple[bool, bool]:
+    """Whether `shoal down` finds this directory without arguments, and whether `shoal cli` does."""
+    is_implied = is_alone = False
+    with suppress(CliError):
+        is_implied = implied_directory() == directory
+        running = only_running_cluster()
+        is_alone = running is not None and Path(running.directory) == directory
+    return is_implied, is_alone

@@ -1,0 +1,175 @@
+"""What `shoal up` starts: its options, completed from the record of earlier starts and from the defaults."""
+
+from __future__ import annotations
+
+import os
+import shutil
+from collections.abc import Sequence
+from dataclasses import dataclass, replace
+from pathlib import Path
+
+from shoal.cli.errors import CliError
+from shoal.cli.local import plug_ins
+from shoal.cli.local.certificates import FOLDER
+from shoal.cli.local.directives import NODE_TIMEOUT, are_same, effective_values, merge, require_names
+from shoal.cli.local.folders import require_own, require_unused
+from shoal.cli.local.nodes import ServerCommand
+from shoal.cli.local.ports import find_free_ports
+from shoal.cli.local.processes import own_server
+from shoal.cli.local.settings import (
+    durable_settings,
+    initial_settings,
+    refuse_lone_password,
+    single_shard_settings,
+)
+from shoal.cli.local.state import FIRST_PORT, LocalCluster, default_directory, load_state, node_directory
+from shoal.cli.network.addresses import BUS_PORT_OFFSET, DEFAULT_PORT, LOCAL_HOST
+from shoal.cli.network.client import Credentials
+
+DEFAULT_PRIMARIES = 3
+DEFAULT_REPLICAS = 1
+REPLICAS_WITH_SPARE = 2
+"""The default with --durable and --single-shard. A shard then keeps working when one node is down."""
+
+
+@dataclass(frozen=True, slots=True)
+class Request:
+    """The options of `shoal up` that describe the nodes. None stands for an option that was left out."""
+
+    host: str | None
+    primaries: int | None
+    replicas: int | None
+    standalone: bool
+    single_shard: bool
+    durable: bool
+    tls: bool
+    server: str | None
+    node_timeout: int | None
+    directives: Sequence[str]
+    forget_directives: bool
+
+    def shape(self, recorded: LocalCluster | None) -> tuple[int, int]:
+        """The number of primaries, and of the replicas of each."""
+        if self.standalone:
+            return 1, 0
+        if recorded is not None:
+            primaries, replicas = recorded.primaries, recorded.replicas
+        else:
+            primaries = DEFAULT_PRIMARIES
+            replicas = REPLICAS_WITH_SPARE if self.durable or self.single_shard else DEFAULT_REPLICAS
+        return (
+            1 if self.single_shard else self.primaries or primaries,
+            replicas if self.replicas is None else self.replicas,
+        )
+
+
+def choose_port(request: Request, given: int | None, directory: str | None) -> int:
+    """The port of the first node. 0 asks for free ports, but a cluster that already exists keeps its own."""
+    if given:
+        return given
+    if directory and (recorded := load_state(Path(directory))):
+        return recorded.ports[0]
+    if given is None:
+        return DEFAULT_PORT if request.standalone else FIRST_PORT
+    primaries, replicas = request.shape(None)
+    while True:
+        port = find_free_ports(request.host or LOCAL_HOST, min(primaries * (replicas + 1), BUS_PORT_OFFSET))
+        if directory or not default_directory(port).exists():
+            return port
+
+
+def choose_cluster(request: Request, directory: Path, port: int) -> LocalCluster:
+    """Return the cluster recorded in `directory`, or a new one. Raises CliError if the request differs."""
+    recorded = load_state(directory)
+    primaries, replicas = request.shape(recorded)
+    count = primaries * (replicas + 1)
+    if count > BUS_PORT_OFFSET:  # client ports would run into the bus ports
+        raise CliError(f"there are no ports for {count} nodes; ask for fewer --primaries or --replicas")
+    wanted = LocalCluster(
+        host=request.host or (recorded.host if recorded else LOCAL_HOST),
+        ports=tuple(range(port, port + count)),
+        primaries=primaries,
+        replicas=replicas,
+        tls=request.tls,
+        standalone=request.standalone,
+    )
+    if recorded is not None:
+        _require_match(request, wanted, recorded)
+        require_own(directory, recorded)
+        return recorded
+    require_unused(directory, wanted.ports)
+    if request.tls and (directory / FOLDER).exists():  # `shoal down --delete` would take it for its own
+        raise CliError(f"{directory / FOLDER} already exists; move it away, or choose another --dir")
+    return wanted
+
+
+def _require_match(request: Request, wanted: LocalCluster, recorded: LocalCluster) -> None:
+    holds, address = f"{recorded.directory} holds", recorded.addresses[0]
+    needs_cluster = request.single_shard or request.durable or request.node_timeout is not None
+    if recorded.standalone and (needs_cluster or not recorded.same_shape(wanted)):
+        raise CliError(f"{holds} a standalone server at {address}; start that, or choose another --dir")
+    if request.standalone and not recorded.standalone:
+        raise CliError(f"{holds} a cluster; choose another --dir or --port for a standalone server")
+    if not recorded.same_shape(wanted):
+        raise CliError(
+            f"{holds} {recorded.primaries} primaries with {recorded.replicas} replicas each at {address}; "
+            "start it with these, change them with shoal scale, or choose another --dir"
+        )
+    if request.tls and not recorded.tls:
+        raise CliError(f"{holds} a {recorded.kind} without TLS; choose another --dir or --port")
+
+
+def choose_command(
+    request: Request, cluster: LocalCluster, directory: Path, credentials: Credentials
+) -> ServerCommand:
+    """How to start each node of `cluster`."""
+    require_names(request.directives)
+    refuse_lone_password(request.directives, credentials)
+    settings = initial_settings(
+        credentials, node_timeout_ms=request.node_timeout, with_password=not cluster.formed
+    )
+    if cluster.standalone:
+        del settings[NODE_TIMEOUT]
+    if request.durable:
+        settings |= durable_settings(cluster, directory)
+    if request.single_shard:
+        settings |= single_shard_settings(cluster, directory)
+    directives = plug_ins.with_absolute_files(request.directives)
+    if request.node_timeout is not None:
+        directives = [f"--{NODE_TIMEOUT}", str(request.node_timeout), *directives]
+    if not cluster.formed or request.forget_directives:
+        cluster = replace(cluster, directives=(), python_path=())
+    directives = merge(cluster.directives, directives)
+    has_plug_ins = plug_ins.DIRECTIVE in effective_values(_first_home(directory, cluster), directives)
+    python_path = plug_ins.search_path(cluster.python_path if has_plug_ins else ())
+    return ServerCommand(find_server(request.server), directives, settings, python_path)
+
+
+def require_in_effect(request: Request, cluster: LocalCluster, command: ServerCommand) -> None:
+    """Raise CliError if the nodes of a running cluster were not started as `request` asks."""
+    values = effective_values(_first_home(Path(cluster.directory), cluster), ())
+    if (
+        not are_same(command.directives, cluster.directives)
+        or (request.node_timeout is not None and values.get(NODE_TIMEOUT) != str(request.node_timeout))
+        or (request.server is not None and tuple(command.program) != cluster.program)
+    ):
+        raise CliError(
+            f"the {cluster.kind} is running with other directives or another --server; "
+            f"to change them, first run shoal down --dir {cluster.directory}"
+        )
+
+
+def _first_home(directory: Path, cluster: LocalCluster) -> Path:
+    return node_directory(directory, cluster.ports[0])
+
+
+def find_server(given: str | None) -> list[str]:
+    """The command that runs a server: as given, from SHOAL_SERVER, or the one installed with this tool."""
+    named = given or os.environ.get("SHOAL_SERVER")
+    if named:
+        # Resolved here because each node runs in a directory of its own.
+        found = shutil.which(named)
+        if found is None:
+            raise CliError(f"there is no program {named}; correct --server or SHOAL_SERVER")
+        return [str(Path(found).absolute())]
+    return own_server()

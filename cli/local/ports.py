@@ -1,0 +1,80 @@
+"""The ports of local nodes, and whether they are free."""
+
+from __future__ import annotations
+
+import errno
+import random
+import socket
+from collections.abc import Iterable, Sequence
+from contextlib import suppress
+
+from shoal.cli.errors import CliError
+from shoal.cli.local.directives import values_of
+from shoal.cli.local.state import LocalCluster
+from shoal.cli.network.addresses import BUS_PORT_OFFSET, DEFAULT_PORT, MAX_PORT
+
+_RANDOM_PORTS = range(10_000, 20_000)
+"""These ports and their bus ports are below the range that outgoing connections use."""
+
+
+def metrics_port(cluster: LocalCluster, directives: Sequence[str], port: int) -> int | None:
+    """The first node gets the `metrics-port` of the directives. The others count on, like their own ports."""
+    first = values_of(directives).get("metrics-port", "")
+    if not (first.isdecimal() and len(first) <= 5 and int(first)):
+        return None  # the node refuses an invalid value
+    return int(first) + port - cluster.ports[0]
+
+
+def find_free_ports(host: str, count: int) -> int:
+    """Return the first of `count` consecutive free ports. If there are none, starting will say why."""
+    for first in random.sample(_RANDOM_PORTS, 100):
+        with suppress(CliError):
+            ports = tuple(range(first, first + count))
+            require_free_ports(LocalCluster(host, ports, count, 0), ports, ())
+            break
+    return first
+
+
+def require_free_ports(cluster: LocalCluster, ports: Iterable[int], directives: Sequence[str]) -> None:
+    """Raise CliError if one of these nodes could not listen for clients, on the bus or for metrics."""
+    host = cluster.host
+    for port in ports:
+        if not cluster.standalone and port + BUS_PORT_OFFSET > MAX_PORT:
+            raise CliError(
+                f"port {port} is too high: its bus port would be {port + BUS_PORT_OFFSET}; "
+                f"choose a --port below {MAX_PORT - BUS_PORT_OFFSET}"
+            )
+        _require_free(host, port, "port", _advice(cluster, port))
+        if not cluster.standalone:
+            _require_free(host, port + BUS_PORT_OFFSET, "bus port", _advice(cluster, port))
+        metrics = metrics_port(cluster, directives, port)
+        if metrics is not None and "metrics-bind" not in values_of(directives):
+            if not 0 < metrics <= MAX_PORT:
+                raise CliError(f"node {port} would get metrics port {metrics}; choose another --metrics-port")
+            _require_free(
+                host, metrics, "metrics port", "stop what uses it, or choose another --metrics-port"
+            )
+
+
+def _advice(cluster: LocalCluster, port: int) -> str:
+    if cluster.standalone and port == DEFAULT_PORT:
+        return (
+            "Redis may be running there. Stop it, or run shoal up --standalone --port 6380 "
+            "and connect with redis.Redis(port=6380)"
+        )
+    return "stop what uses it, or choose another --port"
+
+
+def _require_free(host: str, port: int, use: str, advice: str) -> None:
+    family = socket.AF_INET6 if ":" in host else socket.AF_INET
+    with socket.socket(family, socket.SOCK_STREAM) as probe:
+        # Like the server, ignore connections of an earlier run that are in TIME_WAIT.
+        probe.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+        try:
+            probe.bind((host, port))
+        except (OSError, TypeError) as problem:  # TypeError: a name that cannot be encoded
+            if isinstance(problem, TypeError | socket.gaierror) or problem.errno == errno.EADDRNOTAVAIL:
+                raise CliError(f"{host} is no address of this machine; choose another --host") from problem
+            raise CliError(
+                f"{use} {port} on {host} cannot be used ({problem.strerror}); {advice}"
+            ) from problem

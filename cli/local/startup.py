@@ -1,0 +1,88 @@
+"""Takes nodes that were just started to the point where they serve, and forms them into a new cluster."""
+
+from __future__ import annotations
+
+from contextlib import suppress
+
+import trio
+
+from shoal.cli.console.output import Printer
+from shoal.cli.errors import CliError, ConnectionLostError
+from shoal.cli.local.membership import Membership
+from shoal.cli.local.state import LocalCluster
+from shoal.cli.network.addresses import Address
+from shoal.cli.network.client import Client, Credentials, Links, connect, connected
+from shoal.cli.tasks import POLL_SECONDS, for_each
+from shoal.cli.topology.creation import form_cluster, require_empty
+from shoal.cli.topology.discovery import read_node
+from shoal.cli.topology.readiness import wait_until_loaded, wait_until_ready, why_not_ready
+from shoal.cli.topology.slot_plans import plan_cluster
+
+START_TIMEOUT = 40.0
+
+
+async def make_ready(
+    cluster: LocalCluster, members: Membership, credentials: Credentials, printer: Printer
+) -> Links:
+    """Connect to the nodes and wait until all are ready. If slots are missing, wait until all have loaded."""
+    is_whole = await _check_outsiders(members, credentials, printer)
+    links: Links = {}
+    addresses = [Address(cluster.host, port) for port in members.ports]
+    with trio.move_on_after(START_TIMEOUT):
+        opened = await for_each(addresses, lambda address: _connect_with_retry(address, credentials))
+        links = dict(zip(addresses, opened, strict=True))
+        await wait_until_loaded(links)
+        if cluster.standalone:
+            return links
+        if not cluster.formed:
+            await _form(links, cluster)
+        if is_whole:
+            await wait_until_ready(links)
+        return links
+    if not links:
+        reasons = ["not all nodes accept connections"]
+    else:
+        reasons = (
+            ["it is still loading"] if cluster.standalone else await why_not_ready(addresses, credentials)
+        )
+    raise CliError(
+        f"the {cluster.kind} was not ready within {START_TIMEOUT:g} seconds; see shoal logs", reasons
+    )
+
+
+async def _check_outsiders(members: Membership, credentials: Credentials, printer: Printer) -> bool:
+    """Name the absent members that this tool cannot start. Returns False if one of them owns slots."""
+    is_whole = True
+    for address, line in members.outsiders.items():
+        with suppress(CliError):
+            async with connected(address, credentials) as link:
+                if (await read_node(link)).id == line.id:
+                    continue
+        absent = f"Node {address} does not answer, and shoal up did not make it"
+        if line.ranges:
+            printer.error(f"{absent}. It owns slots, so the cluster is not ready until you start it.")
+            is_whole = False
+        else:
+            printer.warning(f"{absent}. Start it, or remove it with: shoal del-node {line.id}")
+    return is_whole
+
+
+async def _connect_with_retry(address: Address, credentials: Credentials) -> Client:
+    while True:
+        try:
+            return await connect(address, credentials)
+        except ConnectionLostError:
+            await trio.sleep(POLL_SECONDS)
+
+
+async def _form(links: Links, cluster: LocalCluster) -> None:
+    """Form the cluster. First reset the nodes of an interrupted attempt, which have no keys yet."""
+    nodes = await for_each(list(links.values()), read_node)
+    for node in nodes:
+        if node.keys:
+            raise CliError(f"node {node.address} has keys of another cluster; choose another --dir or --port")
+    for node in nodes:
+        if len(node.view) > 1 or node.line.ranges or node.line.config_epoch:
+            await links[node.address].call("CLUSTER", "RESET", "HARD")
+    await require_empty(list(links.values()))
+    await form_cluster(links, plan_cluster(cluster.addresses, cluster.replicas))
