@@ -165,6 +165,36 @@ class Status(Command):
         return partial(run_status, options.dir, credentials, printer)
 
 
+class Logs(Command):
+    name = "logs"
+    summary = "show the logs of local nodes, merged by time"
+    examples = (
+        "  shoal logs                             the last lines of all nodes\n"
+        "  shoal logs 7001 -f                     one node, and wait for more\n"
+        "  shoal logs 7100 --all -n 1000          all nodes of the cluster that has this one"
+    )
+
+    def add_options(self, parser: ArgumentParser) -> None:
+        parser.add_argument("--port", type=port, help="show only this node")
+        parser.add_argument("--all", action="store_true", help="also show the other nodes of its cluster")
+        parser.add_argument(
+            "-n", "--lines", type=natural, default=100, metavar="N", help="how many lines (default 100)"
+        )
+        parser.add_argument("-f", "--follow", action="store_true", help="print new lines until Ctrl-C")
+        _add_directory(parser)
+
+    def prepare(self, options: Namespace) -> None:
+        if options.follow and options.json:
+            raise CliError("--json prints one document; leave out --follow")
+        options.dir = _choose_directory(options)
+
+    def bind(self, options: Namespace, credentials: Credentials, printer: Printer) -> Work:
+        from shoal.cli.commands.logs import run_logs
+
+        node = None if options.all else options.port
+        return partial(run_logs, options.dir, printer, port=node, count=options.lines, follow=options.follow)
+
+
 class OnNode(Command):
     """The commands that act on one node differ only in their names."""
 

@@ -29,9 +29,7 @@ def _split(words: Sequence[str]) -> list[tuple[str, list[str]]]:
 def require_names(words: Sequence[str]) -> None:
     """A value without a name would extend the last directive that the tool itself passes."""
     if words and not words[0].startswith("--"):
-        raise CliError(
-            f"{words[0]} is not a directive; give a port with --port, and directives as: -- --NAME VALUE"
-        )
+        raise CliError(f"{words[0]} is not a directive; give directives as: shoal up -- --NAME VALUE")
 
 
 def merge(remembered: Sequence[str], given: Sequence[str]) -> list[str]:

@@ -118,7 +118,7 @@ def test_a_directive_replaces_all_of_its_name_and_passwords_are_not_shown():
 
 
 def test_a_directive_in_the_wrong_place_is_explained(local):
-    assert "7000 is not a directive" in local.fails("up", 7000)
+    assert "maxmemory is not a directive" in local.fails("up", "--", "maxmemory", "100mb")
     refused = local.run("up", "--maxmemory", "100mb")
     assert refused.status == 2 and "goes after --" in refused.err
 
