@@ -1,8 +1,8 @@
 """Loads plug-ins: Python modules that extend a node, imported before the node accepts clients.
 
-A plug-in declares what it adds with `shoal.plugin`. The directive `load-commands
-package.module` names a module. An installed package can also name its own in the entry-point group
-`shoal.commands`.
+A plug-in declares what it adds with `shoal.plugin`. The directive `load-commands` names a module, as in
+`package.module`, or a file, as in `folder/module.py`. An installed package can also name its own in the
+entry-point group `shoal.commands`.
 """
 
 from __future__ import annotations
@@ -13,6 +13,7 @@ from collections.abc import Callable, Sequence
 from contextlib import suppress
 from functools import partial
 from importlib import import_module
+from importlib.util import find_spec, module_from_spec, spec_from_file_location
 
 ENTRY_POINTS = "shoal.commands"
 
@@ -29,7 +30,26 @@ def load(modules: Sequence[str]) -> None:
         for entry_point in sorted(entry_points(group=ENTRY_POINTS), key=lambda found: found.name):
             _load(f"entry point {entry_point.name} = {entry_point.value}", entry_point.load)
     for name in modules:
-        _load(f"load-commands {name}", partial(import_module, name))
+        _load(f"load-commands {name}", partial(_import_file if _is_path(name) else import_module, name))
+
+
+def _is_path(name: str) -> bool:
+    return os.sep in name or (name.endswith(".py") and os.path.isfile(name))
+
+
+def _import_file(path: str) -> None:
+    """Import a file under its own name. Its folder stays off the search path, where it could hide modules."""
+    name, extension = os.path.splitext(os.path.basename(path))
+    spec = spec_from_file_location(name, os.path.abspath(path))
+    if extension != ".py" or not name.isidentifier() or spec is None or spec.loader is None:
+        raise ImportError("give a file such as folder/my_module.py, or the name of a module on PYTHONPATH")
+    if other := find_spec(name):
+        if not (other.has_location and os.path.samefile(other.origin or "", path)):
+            raise ImportError(f"another module is named {name}; rename the file")
+        import_module(name)
+        return
+    sys.modules[name] = module_from_spec(spec)
+    spec.loader.exec_module(sys.modules[name])
 
 
 def _may_have_entry_points(location: str) -> bool:
