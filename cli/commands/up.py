@@ -129,7 +129,7 @@ async def _start(
             save_state(directory, cluster)
             cluster = cluster.with_processes(nodes.start(members.ports))
             save_state(directory, cluster)
-            banner = await first_of(
+            banner: Banner = await first_of(
                 lambda: _bring_up(cluster, members, credentials, nodes, printer),
                 nodes.fail_on_first_exit,
                 lambda: _fail_on_signal(signals),

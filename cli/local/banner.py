@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import shlex
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
@@ -97,27 +97,10 @@ class Banner:
         )
 
     def _print_nodes(self, cluster: LocalCluster, printer: Printer) -> list[Json]:
-        """Print the table, and return the same facts for `--json`."""
-        nodes = self.view.nodes
-        header = ["node", "role", "slots", "pid"]
-        rows = {node.address: [node.role, slots_or_primary(node, nodes)] for node in nodes}
-        described: list[Json] = [
-            describe_local(node, cluster.process_of(port).pid) | describe_metrics(cluster, port)
-            for node in nodes
-            for port in [node.address.port]
-        ]
-        if cluster.standalone:
-            header.remove("slots")
-            rows = {self.view.seed: [role_of(self.info)]}
-            described = [describe_standalone(cluster, self.info)]
-        for address, row in rows.items():
-            row.append(str(cluster.process_of(address.port).pid))
-            if metrics := metrics_port(cluster, cluster.directives, address.port):
-                row.append(f"http://{Address(cluster.host, metrics)}/metrics")
-        if describe_metrics(cluster, cluster.ports[0]):
-            header.append("metrics")
-        printer.table(header, [[str(address), *row] for address, row in rows.items()])
-        return described
+        if not cluster.standalone:
+            return print_nodes(cluster, self.view.nodes, printer)
+        _print_table(cluster, ["role"], {self.view.seed: [role_of(self.info)]}, printer)
+        return [describe_standalone(cluster, self.info)]
 
     def _client_lines(
         self, seeds: list[Address], files: Mapping[str, str], *, is_alone: bool
@@ -156,6 +139,31 @@ async def read_banner(cluster: LocalCluster, links: Links, credentials: Credenti
     return Banner(
         await read_info(first), Topology(first.address, tuple(nodes)), credentials.password is not None
     )
+
+
+def print_nodes(cluster: LocalCluster, nodes: Sequence[LiveNode], printer: Printer) -> list[Json]:
+    """Print the table of a cluster, and return the same facts for `--json`."""
+    rows = {node.address: [node.role, slots_or_primary(node, nodes)] for node in nodes}
+    _print_table(cluster, ["role", "slots"], rows, printer)
+    return [
+        describe_local(node, cluster.process_of(node.address.port).pid)
+        | describe_metrics(cluster, node.address.port)
+        for node in nodes
+    ]
+
+
+def _print_table(
+    cluster: LocalCluster, columns: Sequence[str], cells: Mapping[Address, Sequence[str]], printer: Printer
+) -> None:
+    header = ["node", *columns, "pid"]
+    if describe_metrics(cluster, cluster.ports[0]):
+        header.append("metrics")
+    rows = []
+    for address, own in cells.items():
+        rows.append([str(address), *own, str(cluster.process_of(address.port).pid)])
+        if metrics := metrics_port(cluster, cluster.directives, address.port):
+            rows[-1].append(f"http://{Address(cluster.host, metrics)}/metrics")
+    printer.table(header, rows)
 
 
 def _find_by_default(directory: Path) -> tuple[bool, bool]:

@@ -9,6 +9,7 @@ from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
+from typing import NoReturn
 
 import trio
 
@@ -128,7 +129,7 @@ class LocalNodes:
         polled = {port: child.poll() for port, child in self._children.items()}
         return {port: status for port, status in polled.items() if status is not None}
 
-    async def fail_on_first_exit(self) -> None:
+    async def fail_on_first_exit(self) -> NoReturn:
         """Wait for the first node to exit, then raise CliError with the tail of its log."""
         await until(lambda: bool(self.exited()))
         port, status = next(iter(self.exited().items()))

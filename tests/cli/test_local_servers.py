@@ -27,7 +27,8 @@ from shoal.cli.local.state import (
 from shoal.node.implementation import IS_COMPILED
 from tests.cli.conftest import HOST, ask, client, eventually, shoal, shoal_command, shoal_process
 from tests.cli.test_local import read_document
-from tests.cli.test_local_safety import AOF, local  # noqa: F401
+from tests.cli.test_local_safety import AOF
+from tests.cli.test_local_safety import local as local
 from tests.patience import DEADLINE_SECONDS
 from tests.ports import free_ports
 
@@ -103,7 +104,7 @@ def test_a_taken_default_port_gets_advice(monkeypatch):
     with socket.create_server((HOST, 0)) as other:
         port = other.getsockname()[1]
         monkeypatch.setattr(ports, "DEFAULT_PORT", port)
-        with pytest.raises(CliError, match="Redis may be running there.*--standalone --port 6380"):
+        with pytest.raises(CliError, match=r"Redis may be running there.*--standalone --port 6380"):
             ports.require_free_ports(LocalCluster(HOST, (port,), 1, 0, standalone=True), [port], ())
 
 
@@ -125,7 +126,9 @@ def test_a_command_without_a_port_prefers_what_runs_but_deletes_nothing_by_guess
 def test_ensure_starts_only_what_is_down_and_each_node_has_its_metrics_port(local):
     metrics = free_ports(2)[0]
     words = ("--ensure", "--json", "--primaries", 2, "--replicas", 0, "--", "--metrics-port", metrics)
-    racing = [subprocess.Popen(shoal_command(*local.argv("up", *words)), stdout=subprocess.PIPE) for _ in "ab"]
+    racing = [
+        subprocess.Popen(shoal_command(*local.argv("up", *words)), stdout=subprocess.PIPE) for _ in "ab"
+    ]
     first, second = (json.loads(each.communicate(timeout=DEADLINE_SECONDS)[0]) for each in racing)
     assert first["nodes"] == second["nodes"] and [each.returncode for each in racing] == [0, 0]
 
@@ -170,5 +173,8 @@ def test_ctrl_c_before_the_nodes_are_ready_is_an_interrupt(local, tmp_path):
     with local.start_in_foreground("--standalone") as process:
         eventually(lambda: bool((state := load_state(local.directory)) and state.alive), "the node starts")
         process.send_signal(signal.SIGINT)
-        assert (process.communicate(timeout=DEADLINE_SECONDS)[1], process.returncode) == ("Interrupted.\n", 130)
+        assert (process.communicate(timeout=DEADLINE_SECONDS)[1], process.returncode) == (
+            "Interrupted.\n",
+            130,
+        )
     assert not require_state(local.directory).alive
