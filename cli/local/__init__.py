@@ -1,14 +1,18 @@
-"""The processes and files of a cluster that `shoal up` runs on this machine.
+"""The processes and files of a cluster or a standalone server that `shoal up` runs on this machine.
 
 - state.py: cluster.json, through which later commands find the cluster. Start here.
+- choice.py, startup.py, banner.py: the steps of `shoal up`. It decides what to start, waits, and reports.
 - nodes.py: starting, watching and stopping the server processes.
-- single_nodes.py: restarting or adding one node.
+- single_nodes.py: restarting, adding or discarding one node.
 - processes.py, forked_nodes.py: creating those processes, one by one or from a launcher.
-- certificates.py: the certificates of `shoal up --tls`.
+- watchdog.py: stopping them when `shoal up` is killed.
+- ports.py, certificates.py, plug_ins.py: a node's ports, the files of `--tls`, and where its plug-ins are.
 - settings.py, directives.py: each node's configuration file, and the directives that override it.
-- storage.py: keeping a node's data when its persistence changes.
+- storage.py, storage_switch.py: keeping a node's data when its persistence changes.
 - membership.py: which nodes belong to the cluster now.
 - folders.py: which files belong to the tool.
+- log_files.py: reading and merging the nodes' logs.
+- descriptions.py, client_settings.py: parts of the banner that other commands print too.
 
 This package may import `network` and `topology`. It runs the server as a program and never imports it.
 """

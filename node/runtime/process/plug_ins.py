@@ -1,8 +1,8 @@
 """Loads plug-ins: Python modules that extend a node, imported before the node accepts clients.
 
 A plug-in declares what it adds with `shoal.plugin`. The directive `load-commands` names a module, as in
-`package.module`, or a file, as in `folder/module.py`. An installed package can also name its own in the
-entry-point group `shoal.commands`.
+`package.module`, or the path of a Python file. An installed package can also name its own in the entry-point
+group `shoal.commands`.
 """
 
 from __future__ import annotations
@@ -42,7 +42,7 @@ def _import_file(path: str) -> None:
     name, extension = os.path.splitext(os.path.basename(path))
     spec = spec_from_file_location(name, os.path.abspath(path))
     if extension != ".py" or not name.isidentifier() or spec is None or spec.loader is None:
-        raise ImportError("give a file such as folder/my_module.py, or the name of a module on PYTHONPATH")
+        raise ImportError("give a module, or a file that is named like a module and ends in .py")
     if other := find_spec(name):
         if not (other.has_location and os.path.samefile(other.origin or "", path)):
             raise ImportError(f"another module is named {name}; rename the file")

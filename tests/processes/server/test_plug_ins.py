@@ -100,7 +100,7 @@ def test_a_module_that_cannot_be_loaded_keeps_the_node_from_starting(python_path
         "Cannot load commands (load-commands taken): ValueError: the command GET is declared twice",
     )
     assert refusal("--load-commands", "broken")[1].endswith("ZeroDivisionError: division by zero")
-    assert "folder/my_module.py" in refusal("--load-commands", "path/greeting")[1]
+    assert "ends in .py" in refusal("--load-commands", "path/greeting")[1]
     assert "No such file" in refusal("--load-commands", "path/missing.py")[1]
     (python_path / "files").mkdir()
     (python_path / "files" / "json.py").touch()
