@@ -1,4 +1,4 @@
-# Builds and tests the wheels, and keeps them as artifacts. It publishes nothing.
+# Builds and tests the wheels and the source archive, and keeps them as artifacts. It publishes nothing.
 # The settings of cibuildwheel are in pyproject.toml.
 name: Wheels
 
@@ -15,7 +15,7 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        system: [ubuntu-24.04, ubuntu-24.04-arm, macos-15]
+        system: [ubuntu-24.04, ubuntu-24.04-arm, macos-15, macos-15-intel]
         python: [cp311, cp312, cp313, cp314]
     runs-on: ${{ matrix.system }}
     timeout-minutes: 90
@@ -30,3 +30,20 @@ jobs:
         with:
           name: wheels-${{ matrix.system }}-${{ matrix.python }}
           path: wheelhouse/*.whl
+
+  source:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 30
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+      - uses: actions/setup-python@v6
+        with:
+          python-version: "3.14"
+      - run: pipx run build --sdist
+      - run: pip install redis dist/*.tar.gz && python -P tests/check_wheel.py
+      - uses: actions/upload-artifact@v4
+        with:
+          name: source
+          path: dist/*.tar.gz
