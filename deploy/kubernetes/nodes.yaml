@@ -66,6 +66,10 @@ spec:
             - {name: redis, containerPort: 6379}
             - {name: bus, containerPort: 16379}
             - {name: metrics, containerPort: 9121}
+          # The service sends new clients to a deleted pod until every machine has learned of the deletion.
+          lifecycle:
+            preStop:
+              exec: {command: [sleep, "5"]}
           readinessProbe:
             httpGet: {path: /ready, port: metrics}
             periodSeconds: 2
