@@ -16,7 +16,7 @@ def build_parser() -> SubcommandParser:
     parser.add_argument("--version", action="version", version=f"shoal {__version__}")
     commands = parser.add_commands()
     for declaration in (
-        *(local.Up(), local.Down(), local.Status(), local.Logs(), *local.NODE_COMMANDS),
+        *(local.Up(), local.Down(), local.Status(), local.Logs(), local.Scale(), *local.NODE_COMMANDS),
         standalone.Shell(),
         *(inspecting.Check(), slots.Fix(), inspecting.Info(), inspecting.Call()),
         *(observing.Dashboard(), observing.Top(), observing.Events(), observing.Why()),

@@ -5,6 +5,7 @@ from __future__ import annotations
 from pathlib import Path
 
 from shoal.cli.console.output import Printer
+from shoal.cli.console.wording import count
 from shoal.cli.errors import CliError
 from shoal.cli.local.folders import delete_cluster
 from shoal.cli.local.membership import read_membership
@@ -23,9 +24,9 @@ async def run_down(directory: Path, printer: Printer, *, port: int | None, delet
         kept = delete_cluster(directory, cluster) if delete else []
     if killed:
         printer.warning(
-            f"{killed} nodes did not stop within {STOP_TIMEOUT:g} s, nor save data, and were killed."
+            f"Killed {count(killed, 'node')} that neither stopped within {STOP_TIMEOUT:g} s nor saved data."
         )
-    stopped = f"the server on port {cluster.ports[0]}" if cluster.standalone else f"{len(alive)} nodes"
+    stopped = f"the server on port {cluster.ports[0]}" if cluster.standalone else count(len(alive), "node")
     printer.ok(f"Stopped {stopped}." if alive else "No node was running.")
     for address in outsiders:
         printer.warning(f"Node {address} was left as it is, because shoal up did not start it.")

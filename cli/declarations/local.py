@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING
 from shoal.cli.console.argument_values import NodeAction, natural, path_name, port, port_or_zero, positive
 from shoal.cli.console.output import Printer
 from shoal.cli.declarations.command import Command, Work
-from shoal.cli.declarations.shared_options import add_option
+from shoal.cli.declarations.shared_options import add_move_options, add_option, migrate_options
 from shoal.cli.errors import CliError
 
 if TYPE_CHECKING:
@@ -163,6 +163,46 @@ class Status(Command):
         from shoal.cli.commands.status import run_status
 
         return partial(run_status, options.dir, credentials, printer)
+
+
+class Scale(Command):
+    name = "scale"
+    starts_nodes = True
+    summary = "add or remove shards and replicas of a local cluster, and keep its data"
+    examples = (
+        "  shoal scale --primaries 4              add shards, and move slots to them\n"
+        "  shoal scale --primaries 3              move the slots off the newest shard, and remove it\n"
+        "  shoal scale --replicas 2"
+    )
+
+    def add_options(self, parser: ArgumentParser) -> None:
+        add_option(parser, "primaries", type=positive, help="how many primaries (default: as many as now)")
+        add_option(
+            parser, "replicas", type=natural, help="replicas of each primary (default: the last value)"
+        )
+        add_option(parser, "yes", action="store_true", help="go on despite a warning")
+        add_move_options(parser)
+        _add_port(parser)
+        _add_directory(parser)
+
+    def prepare(self, options: Namespace) -> None:
+        if options.primaries is None and options.replicas is None:
+            raise CliError("give the new shape with --primaries or --replicas")
+        options.dir = _choose_directory(options)
+
+    def bind(self, options: Namespace, credentials: Credentials, printer: Printer) -> Work:
+        from shoal.cli.commands.scale import run_scale
+
+        return partial(
+            run_scale,
+            options.dir,
+            credentials,
+            printer,
+            migrate_options(options),
+            primaries=options.primaries,
+            replicas=options.replicas,
+            yes=options.yes,
+        )
 
 
 class Logs(Command):

@@ -9,6 +9,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from shoal.cli.console.output import Json, Printer
+from shoal.cli.console.wording import count
 from shoal.cli.errors import CliError
 from shoal.cli.local.certificates import client_files
 from shoal.cli.local.client_settings import print_settings, sentinel_settings
@@ -59,11 +60,7 @@ class Banner:
         is_implied, is_alone = _find_by_default(directory)
         where = "" if is_implied else f" --dir {shlex.quote(str(directory))}"
         if not printer.errors:
-            what = (
-                cluster.kind
-                if cluster.standalone
-                else f"cluster of {len(nodes)} node{'s' * (len(nodes) > 1)}"
-            )
+            what = cluster.kind if cluster.standalone else f"cluster of {count(len(nodes), 'node')}"
             printer.ok(f"A {what} is ready after {seconds:.1f} s.")
         described = self._print_nodes(cluster, printer)
         for text in failover_warnings(self.view):

@@ -49,25 +49,34 @@ def require_own(directory: Path, cluster: LocalCluster) -> None:
 
 def delete_cluster(directory: Path, cluster: LocalCluster) -> list[Path]:
     """Delete the files that the tool and its nodes wrote. Returns the folders that hold other files too."""
-    files, folders = [], []
-    for port in cluster.ports:
-        home = node_directory(directory, port)
-        if cluster.owns_folders:
-            storage = Storage.of(home, cluster.directives)
-            files += [path for path in _node_files(home, storage) if _is_inside(path, home)]
-            folders += [path for path in _aof_folders(storage) if _is_inside(path, home)]
-        files += [home / name for name in _OWN_FILES]
-        folders.append(home)
+    folders = [node_directory(directory, port) for port in cluster.ports]
+    for home in folders:
+        delete_node(home, cluster)
     if cluster.tls:
-        folders.append(directory / certificates.FOLDER)
-        files += [directory / certificates.FOLDER / name for name in certificates.FILES]
-    for path in (*files, directory / STATE_FILE):
+        folder = directory / certificates.FOLDER
+        _delete([folder / name for name in certificates.FILES], [folder])
+        folders.append(folder)
+    _delete([directory / STATE_FILE], [directory])
+    return [folder for folder in folders if folder.exists()]
+
+
+def delete_node(home: Path, cluster: LocalCluster) -> None:
+    """Delete the files of one node, and its folder if that holds no others."""
+    files, folders = [], []
+    if cluster.owns_folders:
+        storage = Storage.of(home, cluster.directives)
+        files = [path for path in _node_files(home, storage) if _is_inside(path, home)]
+        folders = [path for path in _aof_folders(storage) if _is_inside(path, home)]
+    _delete([*files, *(home / name for name in _OWN_FILES)], [*folders, home])
+
+
+def _delete(files: Iterable[Path], folders: Iterable[Path]) -> None:
+    for path in files:
         with suppress(FileNotFoundError, NotADirectoryError):
             path.unlink()
-    for folder in (*folders, directory):
+    for folder in folders:
         with suppress(OSError):
             folder.rmdir()
-    return [folder for folder in folders if folder.parent == directory and folder.exists()]
 
 
 def _is_inside(path: Path, home: Path) -> bool:

@@ -35,13 +35,15 @@ def read_membership(directory: Path, cluster: LocalCluster) -> Membership:
     joined = [port for port in views if len(known[port]) > 1 or own[port].ranges]
 
     def is_removed(port: int) -> bool:
-        """Whether the node was reset, or its peers have forgotten it while it was down."""
+        """Whether the node never joined, was reset, or was forgotten by its peers while it was down."""
+        if port not in views:
+            return bool(joined) and all(line.port != port for view in views.values() for line in view)
         if port not in joined:
             return bool(joined)
         peers = [other for other in joined if other != port and own[other].id in known[port]]
         return 2 * sum(own[port].id not in known[other] for other in peers) > len(peers)
 
-    ports = tuple(port for port in cluster.ports if port not in views or not is_removed(port))
+    ports = tuple(port for port in cluster.ports if not is_removed(port))
     addresses = {Address(cluster.host, port) for port in ports}
     ids = {port: line.id for port, line in own.items()}
     outsiders = {

@@ -1,4 +1,4 @@
-"""Starts one node of a local cluster that exists: again, or as an addition."""
+"""One node of a local cluster that exists: starts it again, adds it, or discards it."""
 
 from __future__ import annotations
 
@@ -11,8 +11,8 @@ import trio
 
 from shoal.cli.errors import CliError, ConnectionLostError, ReplyError
 from shoal.cli.local.directives import merge
-from shoal.cli.local.folders import require_unused
-from shoal.cli.local.nodes import LocalNodes, ServerCommand
+from shoal.cli.local.folders import delete_node, require_unused
+from shoal.cli.local.nodes import LocalNodes, ServerCommand, stop_processes
 from shoal.cli.local.plug_ins import search_path
 from shoal.cli.local.ports import require_free_ports
 from shoal.cli.local.state import (
@@ -26,7 +26,7 @@ from shoal.cli.local.state import (
     writing_to,
 )
 from shoal.cli.local.storage_switch import switch
-from shoal.cli.network.addresses import Address
+from shoal.cli.network.addresses import BUS_PORT_OFFSET, MAX_PORT, Address
 from shoal.cli.network.client import Credentials, connected
 from shoal.cli.tasks import POLL_SECONDS, first_of
 
@@ -81,6 +81,28 @@ async def start_new_node(directory: Path, address: Address, seed_port: int, cred
                 shutil.copy(node_directory(directory, seed_port) / SETTINGS_FILE, home)
         if not cluster.process_of(port).is_alive():
             await start_node(directory, cluster, port, credentials)
+
+
+def unused_port(directory: Path, cluster: LocalCluster) -> int:
+    """The lowest port after the first one that a new node can have."""
+    first = cluster.ports[0]
+    for port in range(first + 1, min(first + BUS_PORT_OFFSET, MAX_PORT)):
+        if port not in cluster.ports:
+            with suppress(CliError):
+                require_free_ports(cluster, [port], cluster.directives)
+                require_unused(directory, [port])
+                return port
+    raise CliError(f"there is no free port after {first} for another node")
+
+
+async def discard_node(directory: Path, port: int) -> None:
+    """Stop a node that was removed from the cluster, and delete its files. The caller holds the lock."""
+    cluster = require_state(directory)
+    await stop_processes(directory, [cluster.process_of(port)], needs_data=False)
+    if port != cluster.ports[0]:  # the first port names the cluster
+        others = {other: cluster.process_of(other) for other in cluster.ports if other != port}
+        save_state(directory, replace(cluster, ports=tuple(others), processes=tuple(others.values())))
+        delete_node(node_directory(directory, port), cluster)
 
 
 async def _wait_until_loaded(address: Address, credentials: Credentials) -> None:

@@ -130,7 +130,7 @@ def test_a_node_that_takes_long_to_save_is_not_killed(
         assert ask(bench.address(0), "SET", f"key:{number}", number)
     ask(bench.address(0), "CONFIG", "SET", "rdb-key-save-delay", 50_000)
     stopped = shoal(*bench.argv("down"))
-    assert (stopped.out, stopped.err) == ("[OK] Stopped 1 nodes.\n", "")
+    assert (stopped.out, stopped.err) == ("[OK] Stopped 1 node.\n", "")
     assert bench.run("up", *options).status == 0
     assert ask(bench.address(0), "DBSIZE") == 30
     assert bench.run("down").status == 0

@@ -184,7 +184,7 @@ def test_a_copy_of_a_folder_does_not_control_the_original_but_a_renamed_one_does
     assert shoal("down", "--dir", copy, "--delete").status == 0
     assert local.ask("PING")
     local.ask("CONFIG", "SET", "save", "")
-    assert "Stopped 1 nodes" in shoal("down", "--dir", local.directory.rename(copy)).out
+    assert "Stopped 1 node" in shoal("down", "--dir", local.directory.rename(copy)).out
 
 
 def test_another_cluster_on_the_same_port_is_not_taken_for_this_one(local, tmp_path):
@@ -269,3 +269,16 @@ def test_the_record_is_read_as_editors_save_it(tmp_path, encoding):
     with pytest.raises(CliError, match="not JSON in line 2"):
         load_state(tmp_path)
     path.unlink()
+
+
+@pytest.mark.parametrize(
+    "later",
+    ["", ', "program": ["/bin/shoal-server"], "directives": [], "run_id": "42acf1476a35e45d", "tls": false'],
+)
+def test_the_record_of_an_earlier_version_describes_a_cluster(tmp_path, later):
+    (tmp_path / "cluster.json").write_text(
+        '{"host": "127.0.0.1", "ports": [6379], "primaries": 1, "replicas": 0, "formed": true, "processes": '
+        f'[{{"pid": 10259, "started": "5a834b3f-32a2-462a-acc4-000000000000:1303238"}}]{later}}}'
+    )
+    cluster = require_state(tmp_path)
+    assert (cluster.kind, cluster.python_path, cluster.process_of(6379).pid) == ("cluster", (), 10259)

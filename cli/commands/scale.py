@@ -1,0 +1,283 @@
+"""`shoal scale`: add or remove shards and replicas of a local cluster.
+
+Each step compares the cluster as it is with the wanted shape, and nothing else records the progress. So the
+same command finishes a run that was interrupted. The steps keep the data safe in this order: a new shard gets
+its replicas before it gets slots, and a shard loses its replicas only after it has lost its slots.
+The oldest nodes stay, because clients know their ports.
+"""
+
+from __future__ import annotations
+
+import io
+import signal
+from collections.abc import Iterator, Sequence
+from contextlib import AbstractAsyncContextManager, AbstractContextManager, contextmanager
+from dataclasses import dataclass, replace
+from fractions import Fraction
+from pathlib import Path
+
+import trio
+
+from shoal.cli.commands.add_node import run_add_node
+from shoal.cli.commands.del_node import run_del_node
+from shoal.cli.console.output import Printer, confirm
+from shoal.cli.console.terminal import print_stderr
+from shoal.cli.console.wording import count
+from shoal.cli.errors import CliError
+from shoal.cli.local.banner import print_nodes
+from shoal.cli.local.membership import read_membership, seed_addresses
+from shoal.cli.local.single_nodes import discard_node, require_growable, unused_port
+from shoal.cli.local.startup import make_ready
+from shoal.cli.local.state import LocalCluster, locked, require_state, save_state
+from shoal.cli.migration.capacity import warn_if_too_large
+from shoal.cli.migration.key_mover import MigrateOptions
+from shoal.cli.migration.plan_runner import move_slots
+from shoal.cli.migration.preparation import require_movable, resumed_moves
+from shoal.cli.network.addresses import Address
+from shoal.cli.network.client import Credentials
+from shoal.cli.tasks import POLL_SECONDS
+from shoal.cli.topology.creation import all_vote
+from shoal.cli.topology.discovery import Cluster, open_cluster
+from shoal.cli.topology.durability import needed_replicas
+from shoal.cli.topology.readiness import SERVING_TIMEOUT, read_state
+from shoal.cli.topology.single_shard import check_may_split, failover_warnings
+from shoal.cli.topology.slot_plans import SAFE_PRIMARIES, Move, plan_rebalance
+from shoal.cli.topology.views import LiveNode, Topology
+
+
+@dataclass(frozen=True, slots=True)
+class Shard:
+    primary: LiveNode
+    replicas: Sequence[LiveNode]
+    """The oldest comes first."""
+
+
+def shards_by_age(view: Topology, ports: Sequence[int]) -> list[Shard]:
+    """The shards in the order in which they stay. `ports` lists the nodes from the oldest to the newest."""
+
+    def age(node: LiveNode) -> int:
+        return ports.index(node.address.port)
+
+    shards = [Shard(node, sorted(view.replicas_of(node.id), key=age)) for node in view.primaries]
+    return sorted(
+        shards,
+        key=lambda shard: (not shard.primary.line.ranges, min(map(age, (shard.primary, *shard.replicas)))),
+    )
+
+
+async def run_scale(
+    directory: Path,
+    credentials: Credentials,
+    printer: Printer,
+    options: MigrateOptions,
+    *,
+    primaries: int | None,
+    replicas: int | None,
+    yes: bool,
+) -> int:
+    """Give the cluster this shape. Slots move only if `primaries` is given."""
+    with locked(directory):
+        local = require_state(directory)
+        _require_scalable(directory, local)
+        scaler = Scaler(directory, credentials, printer, options, yes)
+        replicas = local.replicas if replicas is None else replicas
+        async with scaler.open() as cluster:
+            view = cluster.view
+            wanted = primaries or sum(bool(node.line.ranges) for node in view.primaries)
+            needed = needed_replicas(await read_state(cluster.connection(view.nodes[0].id)))
+        if replicas < needed:
+            raise CliError(
+                f"durable mode needs {count(needed, 'replica')} for each primary; give more --replicas"
+            )
+        if (
+            wanted > 1
+            and check_may_split(view, printer)
+            and not confirm(printer, "Split it?", assume_yes=yes)
+        ):
+            printer.document({})
+            return 1
+        try:
+            await scaler.finish_moves()
+            await scaler.grow(wanted, replicas)
+            if primaries is not None:
+                await scaler.divide_slots(wanted)
+            await scaler.shrink(wanted, replicas)
+        except BaseException:
+            print_stderr("The cluster does not have its new shape yet. To go on, run the same command again.")
+            raise
+        local = replace(require_state(directory), primaries=wanted, replicas=replicas)
+        save_state(directory, local)
+        _report(local, await scaler.read_when_ready(), printer)
+    return 0
+
+
+def _require_scalable(directory: Path, local: LocalCluster) -> None:
+    require_growable(local)
+    members = read_membership(directory, local)
+    if members.outsiders:
+        raise CliError(
+            f"shoal up did not start node {next(iter(members.outsiders))}; "
+            "change this cluster with shoal add-node and shoal del-node"
+        )
+    for port in members.ports:
+        process = local.process_of(port)
+        if not local.formed or not process.is_alive() or process.is_paused():
+            raise CliError(f"node {port} is not running; first run shoal up --ensure --dir {directory}")
+
+
+def _report(local: LocalCluster, view: Topology, printer: Printer) -> None:
+    printer.ok(
+        f"The cluster has {count(local.primaries, 'shard')} with {count(local.replicas, 'replica')} each."
+    )
+    described = print_nodes(local, sorted(view.nodes, key=lambda node: node.address.port), printer)
+    for text in failover_warnings(view):
+        printer.warning(text)
+    if (
+        local.replicas
+        and local.primaries < SAFE_PRIMARIES
+        and not (view.single_shard or all_vote(view.nodes))
+    ):
+        printer.warning(f"Automatic failover needs {SAFE_PRIMARIES} primaries.")
+    printer.document({"primaries": local.primaries, "replicas": local.replicas, "nodes": described})
+
+
+@dataclass(frozen=True, slots=True)
+class Scaler:
+    """The steps of `shoal scale`. Its caller holds the lock of the directory."""
+
+    directory: Path
+    credentials: Credentials
+    printer: Printer
+    options: MigrateOptions
+    yes: bool
+
+    def open(self) -> AbstractAsyncContextManager[Cluster]:
+        return open_cluster(seed_addresses(require_state(self.directory))[0], self.credentials)
+
+    async def read_when_ready(self) -> Topology:
+        """Wait until every replica has its copy."""
+        local = require_state(self.directory)
+        links = await make_ready(
+            local, read_membership(self.directory, local), self.credentials, self.printer
+        )
+        for link in links.values():
+            await link.aclose()
+        async with self.open() as cluster:
+            return cluster.view
+
+    async def finish_moves(self) -> None:
+        """Check the cluster, and close the slots that an interrupted run left open."""
+        async with self.open() as cluster:
+            with self._quietly() as quiet:
+                moves = resumed_moves(await require_movable(cluster, quiet))
+            if moves:
+                await move_slots(cluster, moves, self.printer, self.options)
+
+    async def grow(self, primaries: int, replicas: int) -> None:
+        for _ in range(primaries - len(await self._shards())):
+            await self._add(None)
+        for shard in (await self._shards())[:primaries]:
+            for _ in range(replicas - len(shard.replicas)):
+                await self._add(shard.primary)
+
+    async def divide_slots(self, primaries: int) -> None:
+        """Give equal shares to the first shards, and none to the others."""
+        await self.read_when_ready()
+        async with self.open() as cluster:
+            shards = shards_by_age(cluster.view, require_state(self.directory).ports)
+            leaving = [shard for shard in shards[primaries:] if shard.primary.line.ranges]
+            weights = {shard.primary.id: Fraction(1) for shard in shards[:primaries]}
+            weights |= {shard.primary.id: Fraction(0) for shard in leaving}
+            moves = plan_rebalance({each: cluster.view.find(each).slots for each in weights}, weights, 1)
+            if not moves:
+                return
+            await self._require_room(cluster, moves)
+            for node in (node for shard in leaving for node in (shard.primary, *shard.replicas)):
+                # Otherwise they would follow their last slot, and copy its new owner's data for nothing.
+                await cluster.connection(node.id).call(
+                    "CONFIG", "SET", "cluster-allow-replica-migration", "no"
+                )
+            await move_slots(cluster, moves, self.printer, self.options)
+
+    async def shrink(self, primaries: int, replicas: int) -> None:
+        for shard in (await self._shards())[primaries:]:
+            if shard.primary.line.ranges:
+                raise CliError(f"{shard.primary.address} still has slots; is another tool moving some?")
+            for node in (*shard.replicas, shard.primary):
+                await self._remove(node)
+        if not replicas:
+            await self._promote_oldest()
+        for shard in await self._shards():
+            for node in shard.replicas[replicas:]:
+                await self._remove(node)
+
+    async def _require_room(self, cluster: Cluster, moves: Sequence[Move]) -> None:
+        """A node with `maxmemory` may evict keys to make room for slots."""
+        earlier = len(self.printer.warnings)
+        await warn_if_too_large(cluster, moves, self.printer)
+        if self.printer.warnings[earlier:] and not self.yes:
+            raise CliError("keys could be lost; raise maxmemory, or add --yes to move the slots anyway")
+
+    async def _shards(self) -> list[Shard]:
+        async with self.open() as cluster:
+            if cluster.view.unreachable:
+                raise CliError(cluster.view.unreachable[0].reason)
+            return shards_by_age(cluster.view, require_state(self.directory).ports)
+
+    async def _add(self, primary: LiveNode | None) -> None:
+        local = require_state(self.directory)
+        new = Address(local.host, unused_port(self.directory, local))
+        role = f"a replica of {primary.address}" if primary else "a primary"
+        self.printer.step(f"Adding {new} as {role}")
+        with _uninterrupted(), self._quietly() as quiet:
+            await run_add_node(
+                new,
+                seed_addresses(local)[0],
+                self.credentials,
+                quiet,
+                replica=primary is not None,
+                primary_id=primary.id if primary else None,
+                start_in=self.directory,
+            )
+
+    async def _remove(self, node: LiveNode) -> None:
+        self.printer.step(f"Removing {node.address}")
+        seeds = seed_addresses(require_state(self.directory))
+        seed = next(address for address in seeds if address.port != node.address.port)
+        with _uninterrupted(), self._quietly() as quiet:
+            await run_del_node(
+                seed, self.credentials, quiet, self.options, node_id=node.id, dry_run=False, yes=False
+            )
+            await discard_node(self.directory, node.address.port)
+
+    async def _promote_oldest(self) -> None:
+        """Make the first node of the cluster a primary, so that it stays when all replicas go."""
+        first = require_state(self.directory).ports[0]
+        for node in (await self.read_when_ready()).replicas:
+            if node.address.port != first:
+                continue
+            self.printer.step(f"Making {node.address} the primary of its shard")
+            async with self.open() as cluster:
+                await cluster.connection(node.id).call("CLUSTER", "FAILOVER")
+                deadline = trio.current_time() + SERVING_TIMEOUT
+                while (await cluster.load()).find(node.line.primary_id or "").is_primary:
+                    if trio.current_time() > deadline:
+                        raise CliError(f"{node.address} did not take over; see shoal why {first}")
+                    await trio.sleep(POLL_SECONDS)
+            await self.read_when_ready()
+
+    @contextmanager
+    def _quietly(self) -> Iterator[Printer]:
+        """A printer for another command's report, which is shown only if that command fails."""
+        report = io.StringIO()
+        try:
+            yield Printer(out=report)
+        except CliError:
+            for line in report.getvalue().splitlines():
+                self.printer.line(line)
+            raise
+
+
+def _uninterrupted() -> AbstractContextManager[object]:
+    """Hold back signals until the block ends, so that no node is half added or half removed."""
+    return trio.open_signal_receiver(signal.SIGINT, signal.SIGTERM, signal.SIGHUP)
