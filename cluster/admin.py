@@ -99,7 +99,6 @@ def _meet(context: Context, request: Meet) -> None:
         ip = ""
     if not links.start_handshake(context, ip, request.port, bus_port, meet=True):
         raise AdminError(f"Invalid node address specified: {request.ip}:{request.port}")
-    context.probing = context.view.awaiting_failover
 
 
 def _forget(context: Context, node_id: str) -> None:
@@ -165,7 +164,7 @@ def _reset(context: Context, *, hard: bool) -> None:
     agreement.reset(context)
     view.forgotten_until_ms.clear()
     context.forgotten_sent_to.clear()
-    me.migrate_to = view.awaiting_failover = view.spares_replicas = context.probing = False
+    me.migrate_to = view.awaiting_failover = view.spares_replicas = False
     if hard:
         view.current_epoch = view.last_vote_epoch = me.config_epoch = 0
         view.rename(me, context.random_id())

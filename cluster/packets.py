@@ -107,6 +107,9 @@ def _on_ping(
         link.pongs += 1
         if context.view.awaiting_failover:
             probes.receive_reply(context, link.node, sender, message)
+            if sender is not None and header.replica_of is None:  # it may have replaced us
+                ownership.receive_role(context, sender, header, None)
+                ownership.receive_claim(context, sender, header, link)
             return
         sender = _on_pong(context, link.node, header)
     if sender is None:
@@ -129,7 +132,6 @@ def _on_ping(
 
 def _on_meet(context: Context, header: Header, link: Link, sender: Node | None, peer_ip: str) -> None:
     """Connect back to the address that the sender announces, which may be a host name."""
-    context.probing = context.view.awaiting_failover
     if sender is not None:
         links.learn_address(context, sender, header, link, peer_ip)
     elif not links.start_handshake(context, header.ip or peer_ip, header.port, header.bus_port, meet=False):

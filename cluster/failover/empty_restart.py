@@ -17,8 +17,8 @@ primary gives up. It may have been cut off itself, so it refuses PSYNC until it 
 (`view.spares_replicas`). If a replica with data has turned up by then, the silence starts again.
 
 A replica with data that may not run, as with `cluster-replica-no-failover`, keeps the shard down until an
-operator decides. Only a PONG clears FAIL, so this also works among Redis and Valkey nodes. If the replicas do
-not know the primary's address, it has to find them (see probes.py).
+operator decides. Only a PONG clears FAIL, so this also works among Redis and Valkey nodes. The peers may not
+know the primary's address, so it also asks them (see probes.py).
 """
 
 from __future__ import annotations

@@ -37,13 +37,13 @@ def suspect_at_ms(context: Context, node: Node) -> int | None:
     """When `node` times out if it stays silent. None if no ping is pending or it has timed out already."""
     if not node.ping_sent_ms or node.has_timed_out or node.handshake or node.is_myself:
         return None
+    if context.view.awaiting_failover:  # a probe does not count as a ping
+        return None
     return timeout_at_ms(context, node)
 
 
 def detect(context: Context) -> None:
     """Mark all nodes PFAIL that have timed out. An early flag becomes an ordinary one."""
-    if context.view.awaiting_failover:
-        return
     suspects = [
         node
         for node in context.view.nodes.values()

@@ -99,7 +99,7 @@ def bound_to_sibling_ms(context: Context, candidate: Node) -> int:
 
 
 def _has_failed(context: Context, primary: Node) -> bool:
-    """Silent primaries have no links to each other, and flag no node. They go by what they have not heard."""
+    """Silent primaries do not answer each other, and flag no node. They go by what they have not heard."""
     if primary.fail or not context.view.awaiting_failover:
         return primary.fail
     quiet_ms = context.now_ms - primary.data_received_ms

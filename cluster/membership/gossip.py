@@ -132,7 +132,7 @@ def _last_pong(node: Node) -> int:
 
 def ping_quiet_nodes(context: Context) -> None:
     """Ping nodes whose last PONG is older than half the node timeout, to detect failures in time."""
-    if context.probing:  # each answer has only a few random addresses, so ask often
+    if context.view.awaiting_failover:  # the answer to a probe has only a few random addresses, so ask often
         ping_random_node(context)
     interval = context.settings.ping_interval_ms or context.settings.node_timeout_ms // 2
     for node in context.view.others():

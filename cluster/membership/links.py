@@ -20,8 +20,6 @@ STABLE_LINK_MS = 100
 
 def connect_missing(context: Context) -> None:
     """Open a link to every node that has an address and no link."""
-    if context.view.awaiting_failover and not context.probing:
-        return
     for node in context.view.others():
         if node.link is None and not node.noaddr and node.bus_port:
             connect(context, node)
@@ -100,7 +98,7 @@ def end_silence(context: Context) -> None:
     """
     context.view.spares_replicas = False
     if context.view.awaiting_failover:
-        context.view.awaiting_failover = context.probing = False
+        context.view.awaiting_failover = False
         close_all(context)
 
 

@@ -1,13 +1,12 @@
-"""How a silent primary (see empty_restart.py) finds its replicas when all addresses have changed.
+"""How a silent primary (see empty_restart.py) hears of its peers when they cannot find it.
 
-How it arises: all nodes of a cluster without persistence restart at new addresses, and an operator sends
-CLUSTER MEET. Each primary stays silent until its replicas report that they are empty too.
-Why it matters: the replicas cannot find their primary, so the cluster is down for five node
-timeouts. The primary must not just send or answer the MEET either. Every packet with its id is a sign of
-life, so a script that repeats the MEET would prevent the failover to a replica that does have the data.
-The rule: after a MEET, requested or received, a silent primary sends probes. A probe is a PING under a random
-id. Redis, Valkey and Shoal answer the PING of an unknown node and change nothing. The primary takes only
-addresses and replication offsets from the answers. Its open handshakes start again when the silence ends.
+How it arises: a container without persistence restarts at a new address. Or all nodes do, and an operator
+sends CLUSTER MEET. The primary is silent until a replica has replaced it, or all report that they are empty.
+Why it matters: its peers know only its old address, so it would hear neither for five node timeouts. It must
+not just ping them either. Every packet with its id is a sign of life, and would hold up the failover.
+The rule: a silent primary sends probes. A probe is a PING under a random id. Redis, Valkey and Shoal answer
+the PING of an unknown node and change nothing. The primary takes addresses, replication offsets and the
+claims of primaries from the answers. Its open handshakes start again when the silence ends.
 """
 
 from __future__ import annotations
@@ -24,7 +23,7 @@ _UNREACHABLE = NodeFlag.PFAIL | NodeFlag.FAIL | NodeFlag.NOADDR
 
 def send(context: Context, node: Node) -> None:
     """Send a probe instead of a PING or MEET."""
-    if context.probing and node.link is not None:
+    if node.link is not None:
         header = context.header()._replace(
             sender=context.random_id(), slots=NO_SLOTS, flags=NodeFlag.HANDSHAKE
         )

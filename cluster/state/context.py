@@ -171,8 +171,6 @@ class Context:
         self.awaits_majority = False
         """Whether this primary has restarted or lost its links, and not yet heard from a majority."""
         self.silence = Silence()
-        self.probing = False
-        """Whether this node is silent and a MEET has made it look for its replicas (see probes.py)."""
         self.announced_ip = ""
         """The value of `cluster-announce-ip` that was applied last."""
         self.bus_ip = ""

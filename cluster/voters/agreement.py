@@ -54,7 +54,7 @@ def receive(context: Context, sender: Node, message: Module, arrived_on: Link) -
     if message.kind == QUESTION and not view.awaiting_failover:
         _send(context, sender, REPORT)
     elif message.kind == QUESTION and status.voters.version < view.voters.version:
-        # A silent primary has no links of its own. Its replica needs the list to get its vote.
+        # A silent primary's own links carry only probes. Its replica needs the list to get its vote.
         context.send(arrived_on, _message(context, REPORT), despite_silence=True)
     advance(context)
 

@@ -111,6 +111,7 @@ class Stage:
         while (due_ms := self.machine.next_deadline()) <= end_ms:
             self.now_ms = max(due_ms, self.now_ms)
             seen += self.step(ev.Tick())
+            assert self.machine.next_deadline() > self.now_ms, "the node would spin"
         self.now_ms = end_ms
         self.effects = seen
         return seen
@@ -124,7 +125,7 @@ class Stage:
     def receive(self, node: str, message: Message, *, inbound: bool = False) -> list[fx.Effect]:
         """Deliver a message from `node`, on our link to it or on an inbound link."""
         known = self.view.nodes.get(node)
-        own = known.link.id if known is not None and known.link is not None and not inbound else None
+        own = known.link.id if known is not None and known.connected and not inbound else None
         number = "abcdef".index(node[0]) + 1
         return self.step(ev.MessageReceived(own or -number, message, f"10.0.0.{number}", "10.0.0.9"))
 

@@ -234,7 +234,7 @@ def test_an_epoch_that_cannot_beat_the_failed_primary_is_not_won() -> None:
 
 
 def test_a_primary_that_restarted_empty_does_not_replace_its_successor() -> None:
-    stage = Stage(A, keys={}, replica_validity_factor=0)
+    stage = Stage(A, keys={}, connected=False, replica_validity_factor=0)
     stage.receive(D, stage.ping(D, replica_of=None, config_epoch=6, current_epoch=6))
     assert stage.view.myself.is_replica
     stage.fails(D, by=B)

@@ -87,8 +87,7 @@ def test_repeated_meets_do_not_prevent_the_failover_of_an_empty_primary() -> Non
 
 
 def test_a_probe_stays_anonymous_while_nodes_conf_cannot_be_saved() -> None:
-    stage = Stage(A, keys={})
-    stage.ask(ev.Meet("10.0.1.4", PORT))
+    stage = Stage(A, keys={}, connected=False)
     stage.step(ev.LinkConnected(stage.emitted(fx.Connect)[0].link))
     (probe,) = stage.sent(Ping)
     assert probe.header.sender != A
