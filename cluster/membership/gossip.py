@@ -307,6 +307,8 @@ def _receive_names(context: Context, sender: Node, message: Ping) -> None:
 def _receive_extensions(context: Context, sender: Node, extensions: Extensions) -> None:
     # Redis before 7.2 has no shard ids. We assign a random one to a primary and its replicas, to distinguish
     # a failover from a slot that moved to another shard.
+    if extensions.shard_id or not sender.shard_primary.shard_id:
+        sender.has_made_up_shard = not extensions.shard_id
     shard_id = extensions.shard_id or sender.shard_primary.shard_id or context.random_id()
     if sender.shard_id != shard_id:
         sender.shard_id = shard_id

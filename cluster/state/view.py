@@ -58,7 +58,7 @@ class Node:
     """A cluster member as this node sees it. Times use the machine's `now_ms`, and 0 means never.
 
     - A node in handshake has no role.
-    - `shard_id` is empty until it is known.
+    - `shard_id` is empty until its first packet. If that has none, we pick one and set `has_made_up_shard`.
     - `zone` is its `availability-zone`. It is not saved, because Redis refuses a nodes.conf with that field.
     - `ping_sent_ms` is 0 when no ping is pending.
     - `knows_us` is set once a packet on the node's own link has proved it (see `gossip.repeat_meet`).
@@ -99,6 +99,7 @@ class Node:
     nofailover: bool = False
     extensions_supported: bool = False
     has_our_extensions: bool = False
+    has_made_up_shard: bool = False
     knows_us: bool = False
     light_header_publish: bool = False
     was_connected: bool = False

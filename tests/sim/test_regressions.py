@@ -268,3 +268,15 @@ def test_a_returning_replica_does_not_copy_a_former_primary_that_was_reset():
     assert len(absent.server.keyspace) == 1
     cluster.network.heal()
     cluster.run_until(lambda: absent.view.myself.shard_primary.id == successor.id, "it follows the successor")
+
+
+@pytest.mark.parametrize("seed", range(4))
+def test_a_replica_syncs_at_its_first_attempt_right_after_the_handshake(seed):
+    """It may not have its primary's shard id yet, and must not send one that it has made up."""
+    cluster = Cluster(seed, (0,))
+    primary, replica = cluster.nodes[0], cluster.add_node("10.0.0.1")
+    cluster.ask(replica, "CLUSTER", "MEET", *primary.address)
+    cluster.run_until(lambda: primary.id in replica.view.nodes, "the nodes meet", every_ms=1)
+    cluster.ask(replica, "CLUSTER", "REPLICATE", primary.id)
+    cluster.run_until(lambda: not replica.server.gates.is_primary_link_down, "the replica syncs")
+    assert not [line for line in cluster.log if "PSYNC was refused" in line]

@@ -160,7 +160,7 @@ class PrimaryLink:
                 is_failover=self._failover.state is FailoverState.IN_PROGRESS,
                 node_id=me.id if me is not None else "",
                 primary_id=primary.id if primary is not None else "",
-                shard_id=primary.shard_id if primary is not None else "",
+                shard_id=primary.shard_id if primary is not None and not primary.has_made_up_shard else "",
                 cluster_databases=config.cluster_databases,
                 term=str(self._term or ""),
             )
