@@ -17,6 +17,7 @@ from shoal.cli.network.tls import TlsOptions, describe_failure
 
 _MAX_LINE = 1 << 20
 _MAX_DEPTH = 128
+_MAX_DIGITS = 20
 _READ_BYTES = 1 << 20
 _CONNECT_TIMEOUT = 5.0
 
@@ -34,6 +35,13 @@ class Frame:
     @property
     def text(self) -> str:
         return self.data.decode("utf-8", "backslashreplace")
+
+    @property
+    def integer(self) -> int:
+        """Raises ReplyError unless the reply is a number of things."""
+        if not (self.data.isdigit() and len(self.data) <= _MAX_DIGITS):
+            raise ReplyError(f"the server sent {self.data[:32]!r} instead of a number")
+        return int(self.data)
 
     @property
     def is_error(self) -> bool:
@@ -79,17 +87,21 @@ class BlockingClient:
         self.send(command)
         return self.receive().checked()
 
-    def scan(self, *options: str | int) -> Iterator[list[bytes]]:
+    def scan(self, *options: bytes | str | int) -> Iterator[list[bytes]]:
         """Run one full SCAN, and yield the keys of each step."""
         cursor = b"0"
         while True:
-            match self.call("SCAN", cursor, *options).items:
-                case (Frame(data=cursor), Frame(items=keys)):
-                    yield [key.data for key in keys]
-                case _:
-                    raise ReplyError(f"{self.address} sent an invalid reply to SCAN")
+            cursor, keys = self.scan_step(cursor, *options)
+            yield keys
             if cursor == b"0":
                 return
+
+    def scan_step(self, cursor: bytes, *options: bytes | str | int) -> tuple[bytes, list[bytes]]:
+        """Return the next cursor and some keys."""
+        match self.call("SCAN", cursor, *options).items:
+            case (Frame(data=following), Frame(items=keys)):
+                return following, [key.data for key in keys]
+        raise ReplyError(f"{self.address} sent an invalid reply to SCAN")
 
     def send(self, *commands: Command) -> None:
         self.send_bytes(b"".join(map(encode_command, commands)))

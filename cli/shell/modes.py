@@ -1,4 +1,4 @@
-"""What `shoal cli` does: run one command, read commands line by line, list keys, or load in bulk."""
+"""What `shoal cli` does: run one command, read commands line by line, survey the keys, or load in bulk."""
 
 from __future__ import annotations
 
@@ -15,6 +15,7 @@ from shoal.cli.console.output import escape
 from shoal.cli.console.terminal import print_stderr
 from shoal.cli.errors import CliError, ConnectionLostError, OutputError
 from shoal.cli.network.blocking import Frame
+from shoal.cli.shell.analysis import find_big_keys, watch_statistics
 from shoal.cli.shell.formatting import format_lines, format_raw
 from shoal.cli.shell.session import Session
 from shoal.node.resp.inline import UnbalancedQuotes, split_words
@@ -39,8 +40,8 @@ def run_shell(options: Namespace) -> int:
         session.connection()
         if options.pipe:
             return shell.pipe()
-        if options.scan:
-            shell.scan(options.pattern, options.count)
+        if options.scan or options.bigkeys or options.memkeys or options.stat:
+            shell.survey(options)
         elif command:
             for number in itertools.count() if options.repeat < 0 else range(options.repeat):
                 time.sleep(options.interval if number else 0)
@@ -123,10 +124,21 @@ class Shell:
             except CliError as problem:
                 print_stderr(escape(str(problem)))
 
-    def scan(self, pattern: str, count: int) -> None:
-        for keys in self._session.connection().scan("MATCH", pattern, "COUNT", count):
-            for key in keys:
-                self._print(Frame("$", key))
+    def survey(self, options: Namespace) -> None:
+        """The modes that cover all keys."""
+        scan = ("MATCH", options.pattern, "COUNT", options.count)
+        with self._session.primaries() as clients:
+            if options.scan:
+                found = (Frame("$", key) for each in clients for keys in each.scan(*scan) for key in keys)
+            else:
+                lines = (
+                    watch_statistics(clients, options.interval or 1)
+                    if options.stat
+                    else find_big_keys(clients, scan, by_memory=options.memkeys, pause=options.interval)
+                )
+                found = (Frame("+", line.encode()) for line in lines)
+            for frame in found:
+                self._print(frame)
 
     def pipe(self) -> int:
         """Send standard input, then count the replies up to the echo of a random mark."""

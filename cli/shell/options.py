@@ -12,7 +12,25 @@ from shoal.cli.console.argument_values import SeedAction, natural, port, positiv
 _EXAMPLES = """examples:
   shoal cli                              a prompt for the cluster of shoal up, or else for port 6379
   shoal cli -p 6380 SET greeting hello
-  shoal cli -u redis://:PASSWORD@HOST:6379/1 --scan --pattern 'user:*'"""
+  shoal cli -u redis://:PASSWORD@HOST:6379/1 --scan --pattern 'user:*'
+Without an address, KEYS, SCAN, DBSIZE and FLUSHALL go to all primaries of the cluster of shoal up."""
+_MISSING = {
+    **dict.fromkeys(("--rdb", "--functions-rdb"), "shoal backup"),
+    **dict.fromkeys(("--hotkeys", "--latency", "--latency-history", "--latency-dist"), "shoal top"),
+    **dict.fromkeys(("--keystats", "--keystats-samples", "--memkeys-samples"), "--memkeys"),
+    **dict.fromkeys(("--csv", "--json", "--quoted-json", "-d", "-D"), "--raw"),
+    **dict.fromkeys(("--ldb", "--ldb-sync-mode", "--lru-test", "--intrinsic-latency", "--replica"), ""),
+    **dict.fromkeys(("--quoted-input", "--quoted-pattern", "--show-pushes", "--pipe-timeout", "-X"), ""),
+}
+"""Options of redis-cli that are refused by name, with what comes closest."""
+
+
+class _Refuse(argparse.Action):
+    def __call__(
+        self, parser: argparse.ArgumentParser, namespace: object, values: object, name: str | None = None
+    ) -> None:
+        closest = _MISSING[name or ""]
+        parser.error(f"redis-cli's {name} is not supported{f'; try {closest}' if closest else ''}")
 
 
 def add_shell_command(
@@ -45,12 +63,16 @@ def add_shell_command(
     add("-r", dest="repeat", type=int, default=1, help="how often to run the command; -1 means forever")
     add("-i", dest="interval", type=seconds, default=0.0, help="seconds between repetitions")
     add("--raw", action=argparse.BooleanOptionalAction, help="print bare values (the default in a pipe)")
-    add("--scan", action="store_true", help="list the keys of one node")
-    add("--pattern", default="*", help="which keys --scan lists")
+    add("--scan", action="store_true", help="list the keys")
+    add("--bigkeys", action="store_true", help="find the keys with the most elements")
+    add("--memkeys", action="store_true", help="find the keys that use the most memory")
+    add("--stat", action="store_true", help="print keys, memory, clients and requests every second")
+    add("--pattern", default="*", help="which keys --scan, --bigkeys and --memkeys look at")
     add("--count", type=positive, default=1000, help="the COUNT of each SCAN")
     add("--eval", metavar="FILE", help="run a Lua script; the command is then KEY... , ARG...")
     add("--pipe", action="store_true", help="send standard input as it is, and count the replies")
     add("--cluster", metavar="COMMAND", help="run another command of shoal, such as create or check")
+    add(*_MISSING, action=_Refuse, nargs=0, dest="missing", help=argparse.SUPPRESS)
     add("argv", nargs="*", metavar="COMMAND", help="the command; without one, read commands line by line")
     return parser
 

@@ -3,16 +3,17 @@
 from __future__ import annotations
 
 from argparse import Namespace
-from collections.abc import Sequence
-from contextlib import suppress
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager, suppress
 
 from shoal.cli.console.output import escape
 from shoal.cli.console.terminal import ask_password, print_stderr
-from shoal.cli.errors import CliError, ConnectionLostError
+from shoal.cli.errors import CliError, ConnectionLostError, ReplyError
 from shoal.cli.local.membership import seed_addresses
 from shoal.cli.local.state import only_running_cluster
 from shoal.cli.network.addresses import DEFAULT_PORT, LOCAL_HOST, Address, parse_address
 from shoal.cli.network.blocking import BlockingClient, Command, Frame
+from shoal.cli.shell.shards import is_for_all_shards, open_shards, run_on_shards
 from shoal.cli.tls_choice import choose_tls
 
 _MAX_REDIRECTS = 16
@@ -26,6 +27,7 @@ class Session:
         options.seeds = _given_addresses(options)
         local = None if options.seeds else only_running_cluster()
         self._candidates = seed_addresses(local) if local else options.seeds or [_DEFAULT_ADDRESS]
+        self._cluster_seeds = self._candidates if local and not local.standalone else []
         self._follows = options.follow or local is not None
         self._tls = choose_tls(options)
         self._timeout: float | None = options.timeout
@@ -56,8 +58,23 @@ class Session:
                 return self._connect(address)
         return self._connect(self._candidates[-1])
 
+    @contextmanager
+    def primaries(self) -> Iterator[list[BlockingClient]]:
+        """The connections that together reach all keys: to each local primary, or to the named server."""
+        if self._cluster_seeds:
+            with open_shards(self._cluster_seeds, self._open) as shards:
+                yield [shard.client for shard in shards]
+        else:
+            yield [self.connection()]
+
     def run(self, command: Sequence[bytes]) -> Frame:
         """Send a command and return the first reply. It is never sent again after a lost connection."""
+        if self._cluster_seeds and not self._is_in_transaction and is_for_all_shards(command):
+            try:
+                with open_shards(self._cluster_seeds, self._open) as shards:
+                    return run_on_shards(shards, command)
+            except ReplyError as error:  # such as NOAUTH
+                return Frame("-", str(error).encode())
         client = self.connection()
         for _ in range(_MAX_REDIRECTS):
             client.send(command)
@@ -80,7 +97,11 @@ class Session:
     def _connect(self, address: Address | str) -> BlockingClient:
         self.close()
         self._is_in_transaction = False
-        client = self._client = BlockingClient(address, connect_timeout=self._timeout, tls=self._tls)
+        self._client = self._open(address)
+        return self._client
+
+    def _open(self, address: Address | str, timeout: float | None = None) -> BlockingClient:
+        client = BlockingClient(address, timeout=timeout, connect_timeout=self._timeout, tls=self._tls)
         for name, greeting in sorted(self._greetings.items()):
             client.send(greeting)
             if (reply := client.receive()).is_error:  # as in redis-cli, the command still runs
@@ -88,7 +109,7 @@ class Session:
         if self._database:
             client.send(("SELECT", self._database))
             if (reply := client.receive()).is_error:
-                self.close()
+                client.close()
                 raise CliError(f"cannot select database {self._database}: {reply.text}")
         return client
 
