@@ -1,6 +1,6 @@
 """The `shoal` tool: starts local clusters and manages any Redis-compatible cluster.
 
-Start with main.py. It parses the options with arguments.py, and runs the command's declaration.
+Start with running.py. It parses the options with arguments.py, and runs the command's declaration.
 
 - `declarations`: each command's options and help.
 - `commands`: one module per command.

@@ -12,6 +12,7 @@ from contextlib import contextmanager
 from typing import NamedTuple
 
 from shoal.cli.console.output import Printer, text_of
+from shoal.cli.console.wording import count
 from shoal.cli.errors import ReplyError
 from shoal.cli.network.client import Client, Command
 from shoal.cli.network.replies import Reply
@@ -92,14 +93,15 @@ class RuleCopier:
     def report(self, printer: Printer) -> None:
         if self._created:
             printer.warning(
-                f"Created {self._created} compaction rules. Their open buckets count only later samples."
+                f"Created {count(self._created, 'compaction rule')}. Open buckets count only later samples."
             )
         if self.failures:
             some, reason = (
                 ", ".join(map(str, list(self.failures)[:_NAMED])),
                 next(iter(self.failures.values())),
             )
-            printer.error(f"{len(self.failures)} compaction rules are left out, such as {some} ({reason})")
+            amount = count(len(self.failures), "compaction rule")
+            printer.error(f"Left out {amount}, such as {some} ({reason})")
 
 
 def _rules_in(key: bytes, info: Reply) -> list[Rule]:

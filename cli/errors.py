@@ -24,6 +24,10 @@ class ConnectionLostError(UnavailableError):
     """A server could not be reached, went away, or did not answer in time."""
 
 
+class NotInClusterModeError(CliError):
+    """A command that needs a cluster was given a plain node."""
+
+
 class OutputError(CliError):
     """The report cannot be printed. A broken pipe is normal and is not reported."""
 

@@ -7,16 +7,18 @@ SKIPINITIALSCAN sees only later writes.
 from __future__ import annotations
 
 import secrets
-from contextlib import aclosing
+from contextlib import aclosing, suppress
 from pathlib import Path
 from tempfile import TemporaryDirectory
 from typing import NamedTuple, TypeAlias
 
 from shoal.cli.console.output import Printer, text_of
+from shoal.cli.console.wording import count
 from shoal.cli.errors import CliError, ReplyError
 from shoal.cli.file_checks import KeylessSnapshot
 from shoal.cli.network.addresses import Address
 from shoal.cli.network.client import Client, Credentials, connected
+from shoal.cli.network.replies import Reply
 from shoal.cli.network.snapshot_download import receive_snapshot
 from shoal.cli.snapshot_server import loaded
 from shoal.cli.topology.discovery import Cluster, expect_list
@@ -58,22 +60,26 @@ class IndexCopier:
         self._printer = printer
         self._replace = replace
         self._dry_run = dry_run
-        self._seen: set[Name] = set()
+        self._seen: Definitions = {}
         self._conflicts: set[Name] = set()
         self._failures: dict[Name, str] = {}
         self._has_missed_some = False
 
     async def copy(self, definitions: Definitions) -> None:
         """One primary takes them to all others."""
+        definitions = {name: words for name, words in definitions.items() if self._seen.get(name) != words}
         if not definitions:
             return
-        self._seen.update(definitions)
+        self._seen |= definitions
         await self._cluster.select(0)
         target = self._cluster.connection(self._cluster.view.primaries[0].id)
         try:
             present = await read_definitions(target)
         except ReplyError as error:
-            self._failures |= dict.fromkeys(definitions, str(error))
+            if len(self._cluster.view.primaries) == 1:
+                await self._copy_to_redis(definitions, target)
+            else:
+                self._failures |= dict.fromkeys(definitions, str(error))
             return
         for name, words in definitions.items():
             if present.get(name) == words:
@@ -85,6 +91,27 @@ class IndexCopier:
                     await target.call(_OVERWRITING[name.command], name.name, *words)
                 except ReplyError as error:
                     self._failures[name] = str(error)
+
+    async def _copy_to_redis(self, definitions: Definitions, target: Client) -> None:
+        """No index is overwritten, because FT.DROPINDEX deletes the keys of a temporary one."""
+        try:
+            listed = _index_names(expect_list(await target.call("FT._LIST"), "listing the search indexes"))
+        except ReplyError as error:
+            self._failures |= dict.fromkeys(definitions, str(error))
+            return
+        present: Definitions = {}
+        if definitions.keys() & listed:
+            with suppress(CliError):
+                present = await _read_from_snapshot(target.address, self._cluster.credentials)
+        for name, words in definitions.items():
+            if present.get(name) == words:
+                continue
+            if name in listed or name in present:
+                self._failures[name] = f"{target.address} has one of that name; delete it, and run this again"
+            elif not self._dry_run:
+                (reply,) = await target.call_many([(name.command, name.name, *words)])
+                if isinstance(reply, ReplyError):
+                    self._failures[name] = str(reply)
 
     async def copy_from_server(self, source: Client, credentials: Credentials) -> None:
         try:
@@ -107,10 +134,7 @@ class IndexCopier:
         except CliError as problem:
             definitions, reason = {}, str(problem)
         if not definitions:
-            names = [
-                Name(_CREATE, name if isinstance(name, bytes) else str(name).encode()) for name in listed
-            ]
-            self._failures |= dict.fromkeys(names, reason)
+            self._failures |= dict.fromkeys(_index_names(listed), reason)
         return definitions
 
     def note_missed(self, warning: str) -> None:
@@ -124,7 +148,7 @@ class IndexCopier:
 
     def report(self) -> str:
         """Print the problems. Returns the words that follow the number of keys in the last line."""
-        differ = f"The cluster has other definitions of search indexes: {_listed(self._conflicts)}"
+        differ = f"There are other definitions of search indexes: {_listed(self._conflicts)}"
         if self._conflicts and self._replace:  # only a dry run looks for them
             self._printer.warning(f"{differ}. They would be overwritten.")
         elif self._conflicts:
@@ -135,8 +159,12 @@ class IndexCopier:
             self._printer.error(f"Search indexes are left out: {_listed(set(self._failures))} ({reason})")
         if self.has_failed or self._has_missed_some:
             return ", but not all search indexes"
-        count = sum(name.command == _CREATE for name in self._seen)
-        return f" and {count} search {'index' if count == 1 else 'indexes'}" if count else ""
+        indexes = sum(name.command == _CREATE for name in self._seen)
+        return f" and {count(indexes, 'search index')}" if indexes else ""
+
+
+def _index_names(listed: list[Reply]) -> list[Name]:
+    return [Name(_CREATE, name if isinstance(name, bytes) else str(name).encode()) for name in listed]
 
 
 def _listed(names: set[Name]) -> str:

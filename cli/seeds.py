@@ -28,11 +28,15 @@ async def choose_seed(given: Sequence[Address], credentials: Credentials) -> Add
 
 
 def seeds_for_subject(subject: str) -> Sequence[Address]:
-    """`shoal why ADDRESS` asks that node. In the local cluster any node will do, so that it may be down."""
+    """`shoal why ADDRESS` asks that node. In the local cluster any node will do, so that it may be down.
+
+    A number alone may be a slot of the local cluster. Without one, it can only be a port.
+    """
     address = obvious_address(subject)
     with suppress(CliError):
-        if (cluster := only_running_cluster()) and address in cluster.addresses:
-            return ()
+        if cluster := only_running_cluster():
+            return () if address is None or address in cluster.addresses else (address,)
+    address = address or obvious_address(f"localhost:{subject}")
     return () if address is None else (address,)
 
 
@@ -40,6 +44,4 @@ def _find_local() -> Sequence[Address]:
     """The nodes of the one cluster that `shoal up` has running."""
     if cluster := only_running_cluster():
         return seed_addresses(cluster)
-    raise CliError(
-        "no cluster is running in the default folder of shoal up; add the address of any node, HOST:PORT"
-    )
+    raise CliError("nothing runs in the default folder of shoal up; add the address of any node, HOST:PORT")

@@ -2,25 +2,26 @@
 
 from __future__ import annotations
 
+from contextlib import suppress
 from pathlib import Path
 
 import trio
 
 from shoal.cli.console.output import Printer
-from shoal.cli.errors import CliError, ReplyError
+from shoal.cli.errors import CliError, NotInClusterModeError, ReplyError
 from shoal.cli.local.single_nodes import start_new_node
 from shoal.cli.network.addresses import Address
 from shoal.cli.network.client import Client, Credentials, connected
 from shoal.cli.tasks import POLL_SECONDS
 from shoal.cli.topology.agreement import GossipNudger, meet_command
 from shoal.cli.topology.creation import require_empty, wait_for_voters
-from shoal.cli.topology.discovery import Cluster, expect_ok, open_cluster
+from shoal.cli.topology.discovery import Cluster, expect_ok, open_cluster, read_node
 from shoal.cli.topology.durability import needed_replicas
 from shoal.cli.topology.health import check
 from shoal.cli.topology.readiness import SERVING_TIMEOUT, accepts_commands, read_state, wait_until
 from shoal.cli.topology.reports import describe, report
 from shoal.cli.topology.single_shard import require_directives, warn_of_growth
-from shoal.cli.topology.views import LiveNode
+from shoal.cli.topology.views import LiveNode, Topology
 from shoal.cli.topology.zones import choose_primary, read_zones, shard_zones
 
 JOIN_TIMEOUT = 30.0
@@ -41,6 +42,7 @@ async def run_add_node(
         await start_new_node(start_in, new, seed.port, credentials)
     async with open_cluster(seed, credentials) as cluster, connected(new, credentials) as link:
         view = cluster.view
+        await _refuse_swapped(view, link)
         printer.step(f"Adding node {new} to cluster {seed}")
         health = check(view)
         report(view, health, printer)
@@ -76,6 +78,17 @@ async def run_add_node(
     return 0
 
 
+async def _refuse_swapped(view: Topology, new: Client) -> None:
+    """The check of the "cluster" would advise `shoal fix`, which gives all slots to the empty node."""
+    if len(view.nodes[0].view) == 1 and not view.claimed_bits:
+        with suppress(NotInClusterModeError):
+            if any(line.ranges for line in (await read_node(new)).view):
+                raise CliError(
+                    f"{view.seed} is empty, and {new.address} is in a cluster; "
+                    f"name the new node first: shoal add-node {view.seed} {new.address}"
+                )
+
+
 async def _find_primary(
     cluster: Cluster, link: Client, new: LiveNode, primary_id: str | None, printer: Printer
 ) -> LiveNode:
@@ -88,7 +101,8 @@ async def _find_primary(
         primary = view.find_primary(primary_id)
     else:
         primary = choose_primary(view, zone, zones)
-        printer.line(f"Automatically selected master {primary.address}")
+        role = "master" if printer.mimics_redis_cli else "primary"
+        printer.line(f"Automatically selected {role} {primary.address}")
     if zone is not None and zone in shard_zones(view, primary, zones):
         printer.warning(f"The shard of {primary.address} has a node in zone {zone} already.")
     return primary

@@ -1,7 +1,8 @@
-"""`shoal backup`: save a snapshot of each primary, and the slot map."""
+"""`shoal backup`: save a snapshot of each primary and the slot map, or a snapshot of a plain node."""
 
 from __future__ import annotations
 
+import dataclasses
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from pathlib import Path
@@ -21,6 +22,7 @@ from shoal.cli.topology.discovery import open_cluster
 from shoal.cli.topology.health import Health, check
 from shoal.cli.topology.migrations import wait_for_migrations
 from shoal.cli.topology.placement import Placement, read_placement
+from shoal.cli.topology.plain_nodes import find_plain_node, plain_entry
 from shoal.cli.topology.reports import report
 from shoal.cli.topology.views import LiveNode, Topology
 
@@ -28,6 +30,7 @@ _MIGRATION_TIMEOUT = 5.0
 _ATTEMPTS = 5
 _SETTLE_TIMEOUT = 60.0
 _QUIET_SECONDS = 0.5
+_PLAIN_NODE_ID = "standalone"
 
 
 async def run_backup(
@@ -38,15 +41,13 @@ async def run_backup(
         raise CliError(
             f"{directory} holds a backup; load it with shoal restore, name another folder, or add --replace"
         )
+    if await find_plain_node(seed, credentials):
+        return await _back_up_plain_node(seed, credentials, printer, directory)
     backup = Backup(seed, credentials, printer, directory)
     files = await backup.run()
     view, health = backup.view, check(backup.view)
-    nodes = directory / NODES_FILE
-    printer.line(f"Saving cluster configuration to: {nodes}")
-    try:
-        write_json(nodes, describe_nodes(view, count_problems(view, health)))
-    except OSError as problem:
-        raise CliError(f"cannot write {nodes} ({problem.strerror}); name another folder") from problem
+    printer.line(f"Saving cluster configuration to: {directory / NODES_FILE}")
+    _write_nodes(directory, describe_nodes(view, count_problems(view, health)))
     if not health.sound:
         printer.line(
             "*** Cluster seems to have some problems, please be aware of it if you're going to restore this "
@@ -61,6 +62,38 @@ async def run_backup(
         printer.ok(f"Backup created into: {directory}")
     printer.document({"directory": str(directory), "files": files})
     return 1 if missing else 0
+
+
+async def _back_up_plain_node(
+    address: Address, credentials: Credentials, printer: Printer, directory: Path
+) -> int:
+    """One snapshot has all databases. nodes.json lists it as the only shard, even if a replica gave it."""
+    _make_folder(directory)
+    line = dataclasses.replace(plain_entry(address, None), id=_PLAIN_NODE_ID)
+    name = snapshot_name(address, line.id)
+    printer.step(f"Node {address} -> Saving RDB...")
+    size = await save_snapshot(address, credentials, directory / name)
+    _write_nodes(directory, [_describe(LiveNode(line, address, 0, (line,)), 0)])
+    printer.ok(f"Backup created into: {directory}")
+    printer.document({"directory": str(directory), "files": {name: size}})
+    return 0
+
+
+def _make_folder(directory: Path) -> None:
+    try:
+        directory.mkdir(parents=True, exist_ok=True)
+    except OSError as problem:
+        raise CliError(
+            f"cannot make the folder {directory} ({problem.strerror}); name another one"
+        ) from problem
+
+
+def _write_nodes(directory: Path, nodes: Sequence[Mapping[str, Json]]) -> None:
+    path = directory / NODES_FILE
+    try:
+        write_json(path, nodes)
+    except OSError as problem:
+        raise CliError(f"cannot write {path} ({problem.strerror}); name another folder") from problem
 
 
 class Backup:
@@ -80,12 +113,7 @@ class Backup:
         placement = await self._survey(waits_for_migrations=True)
         missing = _missing_owners(self.view)
         report(self.view, check(self.view), self._printer)
-        try:
-            await trio.Path(self._directory).mkdir(parents=True, exist_ok=True)
-        except OSError as problem:
-            raise CliError(
-                f"cannot make the folder {self._directory} ({problem.strerror}); name another one"
-            ) from problem
+        _make_folder(self._directory)
         for attempt in range(_ATTEMPTS):
             if attempt:
                 self._printer.step("Keys moved or a primary changed meanwhile. Waiting to start again...")

@@ -10,8 +10,8 @@ from shoal.cli.network.addresses import Address
 from shoal.cli.network.client import Credentials
 from shoal.cli.network.replies import Reply
 from shoal.cli.tasks import for_each
-from shoal.cli.topology.discovery import open_cluster
 from shoal.cli.topology.placement import read_placement
+from shoal.cli.topology.plain_nodes import open_any
 from shoal.cli.topology.views import LiveNode
 
 _COVER_ALL_KEYS = frozenset({"BGSAVE", "DBSIZE", "FLUSHALL", "FLUSHDB", "KEYS", "SAVE"})
@@ -26,14 +26,13 @@ async def run_call(
     only_primaries: bool,
     only_replicas: bool,
 ) -> int:
-    """Run the command on the selected nodes. Returns 1 if any node replies with an error."""
-    async with open_cluster(seed, credentials) as cluster:
+    """Run the command on the selected nodes. Returns 1 if it fails on any, or misses a shard's keys."""
+    covers_all_keys = command[0].upper() in _COVER_ALL_KEYS
+    async with open_any(seed, credentials, with_replicas=not only_primaries) as cluster:
         view = cluster.view
-        nodes = list(view.nodes)
-        if only_primaries:
-            nodes = view.primaries
-        if only_replicas:
-            nodes = view.replicas
+        nodes = view.replicas if only_replicas else view.primaries if only_primaries else list(view.nodes)
+        if only_primaries and not nodes:
+            raise CliError(f"{seed} is not a primary, and no primary answers; name one")
 
         async def call(node: LiveNode) -> Reply:
             try:
@@ -42,11 +41,9 @@ async def run_call(
                 return ReplyError(str(failure))
 
         printer.step(f"Calling {' '.join(command)}")
-        placement = await read_placement(cluster) if command[0].upper() in _COVER_ALL_KEYS else None
+        placement = await read_placement(cluster) if covers_all_keys else None
         replies = await for_each(nodes, call)
-        for node, reply in zip(nodes, replies, strict=True):
-            for number, line in enumerate(format_reply(reply)):
-                printer.line(f"{node.address}: {line}" if number == 0 else line)
+        _report(list(zip(nodes, replies, strict=True)), printer)
         if placement is not None:
             await cluster.load()
             if await read_placement(cluster) != placement:
@@ -54,17 +51,29 @@ async def run_call(
                     "Keys moved or a primary changed meanwhile, so the command may have missed keys."
                 )
         for lost in view.unreachable:
-            printer.warning(f"Node {lost.line.host}:{lost.line.port} did not answer: {lost.reason}")
-        printer.errors += [
-            f"{node.address}: {reply}"
-            for node, reply in zip(nodes, replies, strict=True)
-            if isinstance(reply, ReplyError)
-        ]
+            has_missed_keys = covers_all_keys and not only_replicas and lost in view.lost_primaries
+            (printer.error if has_missed_keys else printer.warning)(
+                f"Node {lost.line.host}:{lost.line.port} did not answer: {lost.reason}"
+            )
         answers: dict[str, Json] = {
             str(node.address): reply_as_json(reply) for node, reply in zip(nodes, replies, strict=True)
         }
         printer.document({"replies": answers})
     return 1 if printer.errors else 0
+
+
+def _report(replies: Sequence[tuple[LiveNode, Reply]], printer: Printer) -> None:
+    """A replica refuses a write, but gets it from its primary."""
+    succeeded = {node.id for node, reply in replies if not isinstance(reply, ReplyError)}
+    for node, reply in replies:
+        lines = format_reply(reply)
+        if isinstance(reply, ReplyError):
+            if reply.code == "READONLY" and node.line.primary_id in succeeded:
+                lines = ["(replicated from its primary)"]
+            else:
+                printer.errors.append(f"{node.address}: {reply}")
+        for number, line in enumerate(lines):
+            printer.line(f"{node.address}: {line}" if number == 0 else line)
 
 
 def format_reply(reply: Reply) -> list[str]:

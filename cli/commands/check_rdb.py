@@ -5,6 +5,7 @@ from __future__ import annotations
 from pathlib import Path
 
 from shoal.cli.console.output import Printer
+from shoal.cli.console.wording import count
 from shoal.cli.file_checks import SnapshotReport, check_snapshot, describe_snapshot, unix_ms
 from shoal.cli.tasks import run_file_io
 
@@ -25,10 +26,10 @@ async def run_check_rdb(path: Path, printer: Printer) -> int:
 def _print_report(report: SnapshotReport, printer: Printer) -> None:
     for name, value in report.auxiliary.items():
         printer.line(f"[info] AUX FIELD {name} = '{value}'")
-    types = ", ".join(f"{count} {kind}" for kind, count in sorted(report.types.items()))
+    types = ", ".join(f"{keys} {kind}" for kind, keys in sorted(report.types.items()))
     printer.line(f"[info] RDB version {report.version}")
     printer.line(f"[info] {report.keys} keys read{': ' + types if types else ''}")
     printer.line(f"[info] {report.expires} expires")
     printer.line(f"[info] {report.expired} already expired")
     if report.functions:
-        printer.line(f"[info] {report.functions} function libraries")
+        printer.line(f"[info] {count(report.functions, 'function library')}")

@@ -8,6 +8,7 @@ from collections.abc import Sequence
 import trio
 
 from shoal.cli.console.output import Printer, confirm
+from shoal.cli.console.wording import count
 from shoal.cli.errors import CliError
 from shoal.cli.local.client_settings import print_settings, sentinel_settings
 from shoal.cli.network.addresses import Address
@@ -42,7 +43,7 @@ async def run_create(
     started = time.monotonic()
     async with open_links(addresses, credentials) as links:
         if if_needed and await are_one_cluster(links):
-            printer.step(f"These {len(addresses)} nodes are one cluster already: waiting until it serves...")
+            printer.step("These nodes are one cluster already: waiting until it serves...")
             with trio.move_on_after(REJOIN_TIMEOUT):
                 await reconnect(links)
         else:
@@ -55,7 +56,7 @@ async def run_create(
                 printer.document({"nodes": []})
                 return 1
             started = time.monotonic()
-            printer.step(f"Assigning slots and joining {len(addresses)} nodes...")
+            printer.step(f"Assigning slots and joining {count(len(addresses), 'node')}...")
             await form_cluster(links, shards)
         with trio.move_on_after(READY_TIMEOUT) as waiting:
             await wait_until_ready(links)
@@ -101,8 +102,8 @@ async def _plan(links: Links, replicas: int | None, printer: Printer) -> list[Sh
         printer.warning(TWO_NODES)
     elif len(shards) < SAFE_PRIMARIES and not all_vote(nodes):
         printer.warning(
-            f"{len(shards)} primaries cannot outvote a failed one: there will be no automatic failover "
-            f"with fewer than {SAFE_PRIMARIES}."
+            f"{count(len(shards), 'primary')} cannot outvote a failed one: there will be no automatic "
+            f"failover with fewer than {SAFE_PRIMARIES}."
         )
     if witnesses and len(members) == 2 and needed_replicas(await read_state(links[addresses[0]])):
         printer.warning(DURABLE_WITNESS)
@@ -111,11 +112,13 @@ async def _plan(links: Links, replicas: int | None, printer: Printer) -> list[Sh
 
 def _show_shards(shards: Sequence[Shard], printer: Printer) -> None:
     nodes = sum(1 + len(shard.replicas) for shard in shards)
-    printer.step(f"Performing hash slots allocation on {nodes} nodes...")
+    amount = f"{nodes} nodes" if printer.mimics_redis_cli else count(nodes, "node")
+    primary, replicas = ("master", "slaves") if printer.mimics_redis_cli else ("primary", "replicas")
+    printer.step(f"Performing hash slots allocation on {amount}...")
     for number, shard in enumerate(shards):
-        printer.line(f"Master[{number}] -> Slots {shard.first} - {shard.last}")
+        printer.line(f"{primary.title()}[{number}] -> Slots {shard.first} - {shard.last}")
     for shard in shards:
         for replica in shard.replicas:
             printer.line(f"Adding replica {replica} to {shard.primary}")
     if any(shard.shared_hosts for shard in shards):
-        printer.warning("Some slaves are in the same host as their master")
+        printer.warning(f"Some {replicas} are in the same host as their {primary}")

@@ -5,6 +5,7 @@ from __future__ import annotations
 import sys
 
 from shoal.cli.console.output import Json, Printer, confirm
+from shoal.cli.console.wording import count
 from shoal.cli.errors import CliError, ConnectionLostError, ReplyError
 from shoal.cli.migration.capacity import warn_if_too_large
 from shoal.cli.migration.key_mover import MigrateOptions
@@ -70,6 +71,7 @@ async def run_del_node(
         await _forget(cluster, node.id, printer)
         printer.step("Sending CLUSTER RESET SOFT to the deleted node.")
         expect_ok(await cluster.connection(node.id).call("CLUSTER", "RESET", "SOFT"), "resetting it")
+        printer.ok(f"Removed node {node.address}.")
         printer.document({"removed": node.id, **drained})
     return 0
 
@@ -93,9 +95,8 @@ async def _plan_drain(cluster: Cluster, node: LiveNode, printer: Printer) -> lis
     targets = [other for other in others if other.line.ranges] or others
     moves = plan_drain(node.id, view.find(node.id).slots, [other.id for other in targets]) if targets else []
     for move in moves:
-        printer.line(
-            f"Moving {len(move.slots)} slots from {node.address} to {view.find(move.target).address}"
-        )
+        target = view.find(move.target).address
+        printer.line(f"Moving {count(len(move.slots), 'slot')} from {node.address} to {target}")
     return moves
 
 
@@ -113,6 +114,7 @@ async def _forget_unreachable(cluster: Cluster, lost: Unreachable, printer: Prin
     printer.warning(
         f"Node {lost.line.host}:{lost.line.port} did not answer: reset it before it is used again."
     )
+    printer.ok(f"Removed node {lost.line.host}:{lost.line.port}.")
     printer.document({"removed": lost.line.id})
 
 

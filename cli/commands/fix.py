@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from shoal.cli.console.output import Json, Printer, confirm, text_of
+from shoal.cli.console.wording import count
 from shoal.cli.errors import CliError
 from shoal.cli.migration.conflicts import PREFIX, Conflict
 from shoal.cli.migration.key_mover import MigrateOptions
@@ -112,7 +113,8 @@ async def _diagnose(cluster: Cluster, printer: Printer, *, search_multiple_owner
 def _refuse_with_unreachable(view: Topology, printer: Printer, repairs: Sequence[Repair]) -> None:
     lost = view.lost_primaries
     printer.error(
-        f"{len(lost)} primaries do not answer, and fixing {len(repairs)} slots without them is dangerous: "
+        f"{count(len(lost), 'primary')} {'does' if len(lost) == 1 else 'do'} not answer, and fixing "
+        f"{count(len(repairs), 'slot')} without all primaries is dangerous: "
         "their slots would be given to other nodes, and their keys lost when they come back. "
         "Start them, or wait for their replicas to take over. If they are gone for good, use "
         "--fix-with-unreachable-masters."
@@ -128,7 +130,8 @@ def _report_conflicts(conflicts: Sequence[Conflict], printer: Printer) -> None:
         )
     if conflicts:
         printer.warning(
-            f"{len(conflicts)} keys had two values. Review the keys that match {PREFIX}*, then delete them."
+            f"{count(len(conflicts), 'key')} had two values. "
+            f"Review the keys that match {PREFIX}*, then delete them."
         )
 
 
@@ -217,7 +220,7 @@ async def _repair(
     done, keys = repairer.slots_repaired, repairer.keys_moved
     if repairs:
         (printer.warning if repairer.failures else printer.ok)(
-            f"Repaired {done} of {len(repairs)} slots, moved {keys} keys."
+            f"Repaired {done} of {count(len(repairs), 'slot')}, moved {count(keys, 'key')}."
         )
     return repairer.keys_moved, list(repairer.failures.values())
 

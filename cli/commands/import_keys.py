@@ -8,6 +8,7 @@ import trio
 
 from shoal.cli.compaction_rules import RuleCopier, printed_if_interrupted, read_rules
 from shoal.cli.console.output import Printer, text_of
+from shoal.cli.console.wording import count
 from shoal.cli.errors import CliError, ReplyError
 from shoal.cli.migration.batches import BatchSize
 from shoal.cli.migration.key_mover import MigrateOptions, is_busy, migrate_command
@@ -61,17 +62,17 @@ async def run_import(
         printer.error(f"BUSYKEY: the cluster has {text_of(key)} with another value; it was left as it is")
     if importer.conflicts:
         printer.error(
-            f"{len(importer.conflicts)} keys were not imported, for the cluster has keys of that name; "
+            f"Left out {count(len(importer.conflicts), 'key')} that the cluster has with another value; "
             "run again with --replace to overwrite them"
         )
     importer.rules.report(printer)
     written = 0 if copy else max(left - len(importer.conflicts), 0)
     if written:
-        printer.warning(f"{written} keys were written to {source} meanwhile; run this again to get them.")
+        printer.warning(f"{source} got {count(written, 'key')} meanwhile; run this again to import the rest.")
     if others:
         limit = "a cluster has one database" if databases == 1 else f"this shard has {databases} databases"
         printer.warning(f"{source} has keys in {', '.join(others)}; {limit}: these stay.")
-    printer.ok(f"Imported {importer.imported} keys{indexes.report()}.")
+    printer.ok(f"Imported {count(importer.imported, 'key')}{indexes.report()}.")
     printer.document(
         {
             "imported_keys": importer.imported,

@@ -1,31 +1,72 @@
-"""`shoal info`: show the keys, slots and replicas of each primary."""
+"""`shoal info`: show the keys, slots and replicas of each primary, or the databases of a plain node."""
 
 from __future__ import annotations
 
 from shoal.cli.console.output import Printer
+from shoal.cli.console.wording import count
 from shoal.cli.network.addresses import Address
 from shoal.cli.network.client import Credentials
 from shoal.cli.topology.discovery import open_cluster
 from shoal.cli.topology.health import check
+from shoal.cli.topology.plain_nodes import PlainNode, find_plain_node
 from shoal.cli.topology.reports import describe, format_ranges, print_summary
+from shoal.cli.topology.views import Topology
 
 
 async def run_info(seed: Address, credentials: Credentials, printer: Printer) -> int:
-    """Print the summary. Returns 1 if a node is unreachable or a slot is uncovered."""
-    async with open_cluster(seed, credentials) as cluster:
-        view = cluster.view
-        health = check(view)
-        for lost in health.unreachable:
-            printer.error(f"Node did not answer: {lost}")
-        if health.uncovered:
-            printer.error(f"Slots without an owner that answers: {format_ranges(health.uncovered)}")
-        print_summary(view, printer, whole=not printer.errors)
-        printer.document(
-            {
-                "keys": sum(node.keys for node in view.primaries),
-                "uncovered": [list(pair) for pair in health.uncovered],
-                "unreachable": list(health.unreachable),
-                "nodes": describe(view),
-            }
-        )
+    """Print the summary. Returns 1 if a node is unreachable or lacks its data, or a slot is uncovered."""
+    if node := await find_plain_node(seed, credentials):
+        _report_plain_node(node, printer)
+    else:
+        async with open_cluster(seed, credentials) as cluster:
+            _report_cluster(cluster.view, printer)
     return 1 if printer.errors else 0
+
+
+def _report_cluster(view: Topology, printer: Printer) -> None:
+    health = check(view)
+    for lost in health.unreachable:
+        printer.error(f"Node did not answer: {lost}")
+    if health.uncovered:
+        printer.error(f"Slots without an owner that answers: {format_ranges(health.uncovered)}")
+    print_summary(view, printer, whole=not printer.errors)
+    printer.document(
+        {
+            "mode": "cluster",
+            "keys": sum(node.keys for node in view.primaries),
+            "uncovered": [list(pair) for pair in health.uncovered],
+            "unreachable": list(health.unreachable),
+            "nodes": describe(view),
+        }
+    )
+
+
+def _report_plain_node(node: PlainNode, printer: Printer) -> None:
+    role = f"a replica of {node.primary}" if node.primary else "a primary"
+    printer.line(f"{node.address} is a plain node: {role}, with {count(len(node.replicas), 'replica')}.")
+    for index, keys in node.keys.items():
+        printer.line(f"   db{index}: {count(keys, 'key')}")
+    for replica in node.replicas:
+        printer.line(f"   replica {replica.address}: {replica.state}")
+    for replica in node.replicas:
+        if replica.state != "online":
+            printer.error(f"The replica {replica.address} does not have its copy yet.")
+    if node.primary and node.info.get("master_link_status") != "up":
+        printer.error(f"The link to its primary {node.primary} is down, so its data may be outdated.")
+    if node.info.get("loading") == "1":
+        printer.error("It is still loading its data.")
+    total = sum(node.keys.values())
+    (printer.line if printer.errors else printer.ok)(
+        f"{count(total, 'key')} in {count(len(node.keys), 'database')}." if total else "No keys."
+    )
+    printer.document(
+        {
+            "mode": "standalone",
+            "address": str(node.address),
+            "role": "replica" if node.primary else "primary",
+            "primary": str(node.primary) if node.primary else None,
+            "keys": total,
+            "databases": {str(index): keys for index, keys in node.keys.items()},
+            "replicas": [{"address": str(each.address), "state": each.state} for each in node.replicas],
+        }
+    )

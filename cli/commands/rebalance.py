@@ -6,6 +6,7 @@ from collections.abc import Mapping, Sequence
 from fractions import Fraction
 
 from shoal.cli.console.output import Printer, confirm
+from shoal.cli.console.wording import count
 from shoal.cli.errors import CliError
 from shoal.cli.migration.capacity import warn_if_too_large
 from shoal.cli.migration.key_mover import MigrateOptions
@@ -54,11 +55,11 @@ async def run_rebalance(
             printer.document({"moved_slots": 0, "moved_keys": 0, "moves": []})
             return 0
         total = float(sum(shares.values()))
-        printer.step(f"Rebalancing across {len(shares)} nodes. Total weight = {total:.2f}")
+        printer.step(f"Rebalancing across {count(len(shares), 'node')}. Total weight = {total:.2f}")
         addresses = {node.id: node.address for node in view.nodes}
         for move in moves:
-            count = len(move.slots)
-            printer.line(f"Moving {count} slots from {addresses[move.source]} to {addresses[move.target]}")
+            amount = count(len(move.slots), "slot")
+            printer.line(f"Moving {amount} from {addresses[move.source]} to {addresses[move.target]}")
         ends_single_shard = check_may_split(view, printer)
         await warn_if_too_large(cluster, moves, printer)
         if simulate:
@@ -100,9 +101,9 @@ def _weights(
     shares = {
         node.id: named.get(node.id, Fraction(1)) for node in view.primaries if node.line.ranges or use_empty
     }
-    for node_id in named.keys() - shares.keys():
-        address = view.find(node_id).address
-        printer.warning(f"{address} has no slots, and gets none without --use-empty-primaries.")
+    for node in view.primaries:
+        if node.id not in shares:
+            printer.warning(f"{node.address} has no slots, and gets none without --use-empty-primaries.")
     if not any(shares.values()):
         raise CliError("all weights are zero; give at least one node a weight above 0")
     return shares

@@ -7,6 +7,7 @@ from collections.abc import Sequence
 
 from shoal.cli.console.output import Printer, confirm
 from shoal.cli.console.terminal import print_stderr
+from shoal.cli.console.wording import count
 from shoal.cli.errors import CliError
 from shoal.cli.migration.capacity import warn_if_too_large
 from shoal.cli.migration.key_mover import MigrateOptions
@@ -109,7 +110,7 @@ def _plan(
 def _show_plan(view: Topology, moves: Sequence[Move], destination: LiveNode, printer: Printer) -> None:
     total = sum(len(move.slots) for move in moves)
     printer.line()
-    printer.line(f"Ready to move {total} slots.")
+    printer.line(f"Ready to move {count(total, 'slot')}.")
     printer.line("  Source nodes:")
     for move in moves:
         print_node(view, view.find(move.source), printer, "    ")

@@ -1,4 +1,4 @@
-"""`shoal restore`: load a backup into a cluster, which may have any number of shards.
+"""`shoal restore`: load a backup into a plain node, or into a cluster with any number of shards.
 
 A temporary server reads each snapshot, so this accepts every file that a node accepts. The keys then travel
 through the tool as DUMP payloads. Existing values are kept by default, so a restore can be repeated.
@@ -9,7 +9,7 @@ from __future__ import annotations
 import secrets
 import sys
 from collections import defaultdict
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from functools import reduce
 from operator import or_
 from pathlib import Path
@@ -18,6 +18,7 @@ from typing import NamedTuple
 from shoal.cli.backup_files import Snapshot, find_snapshots
 from shoal.cli.compaction_rules import RuleCopier, read_rules
 from shoal.cli.console.output import Printer, confirm, text_of
+from shoal.cli.console.wording import count
 from shoal.cli.errors import CliError, ReplyError
 from shoal.cli.file_checks import read_header
 from shoal.cli.migration.key_mover import MigrateOptions
@@ -26,10 +27,11 @@ from shoal.cli.network.addresses import Address
 from shoal.cli.network.blocking import BlockingClient
 from shoal.cli.network.client import Client, Command, Credentials, connected
 from shoal.cli.search_indexes import IndexCopier, read_definitions
-from shoal.cli.snapshot_server import loaded
-from shoal.cli.topology.discovery import Cluster, expect_integer, expect_ok, open_cluster
+from shoal.cli.snapshot_server import loaded, read_formats
+from shoal.cli.topology.discovery import Cluster, expect_integer, expect_ok
 from shoal.cli.topology.health import check
 from shoal.cli.topology.info_fields import keys_by_database, parse_info
+from shoal.cli.topology.plain_nodes import PlainGroup, open_any
 from shoal.cli.topology.reports import report
 from shoal.cluster.slot_sets import ALL_SLOTS
 from shoal.cluster.slots import SLOT_COUNT, key_slot
@@ -53,30 +55,21 @@ async def run_restore(
     snapshots = find_snapshots(source)
     slots = _owned_by(snapshots).bit_count()
     if 0 < slots < SLOT_COUNT:
-        printer.warning(f"This backup lacks {SLOT_COUNT - slots} slots.")
-    used = {snapshot.path: _check_file(snapshot.path, printer) for snapshot in snapshots}
+        printer.warning(f"This backup lacks {count(SLOT_COUNT - slots, 'slot')}.")
+    sizes = {snapshot.path: _check_file(snapshot.path, printer) for snapshot in snapshots}
     # A script gives --replace on purpose, so only a person is asked.
     asks = options.replace and not (dry_run or yes) and sys.stdin.isatty()
     if asks and not confirm(printer, f"Overwrite the keys of {seed} with {source}?", assume_yes=False):
         printer.document({})
         return 1
-    async with open_cluster(seed, credentials) as cluster:
-        health = check(cluster.view)
-        report(cluster.view, health, printer, show_nodes=False)
-        if not health.sound:
-            raise CliError("Please fix your cluster problems first: see the report above, and shoal fix")
-        databases = cluster.view.databases
-        for path, indexes in used.items():
-            if others := ", ".join(f"db{index}" for index in indexes if index >= databases):
-                restored = "database 0 is" if databases == 1 else f"databases 0 to {databases - 1} are"
-                printer.error(f"{path} has keys in {others}. Only {restored} restored.")
+    async with open_any(seed, credentials) as cluster:
+        _require_writable(cluster, printer)
+        used = {path: await _fitting(path, keys, cluster, printer) for path, keys in sizes.items()}
         restorer = Restorer(cluster, printer, options, dry_run=dry_run)
         try:
             for part in _plan(snapshots, last_wins=options.replace):
                 printer.step(f"{'Comparing' if dry_run else 'Restoring'} {part.snapshot.path.name}")
-                await restorer.restore(
-                    part, [index for index in used[part.snapshot.path] if index < databases]
-                )
+                await restorer.restore(part, used[part.snapshot.path])
         except CliError as problem:
             partly = [] if dry_run else ["The backup may be partly restored. Run this again to complete it."]
             raise CliError(str(problem), [*problem.details, *partly]) from problem
@@ -84,26 +77,50 @@ async def run_restore(
     return 1 if printer.errors else 0
 
 
+def _require_writable(cluster: Cluster, printer: Printer) -> None:
+    if isinstance(cluster, PlainGroup):
+        if primary := cluster.node.primary:
+            raise CliError(f"{cluster.seed} is a replica; restore into its primary, {primary}")
+        return
+    health = check(cluster.view)
+    report(cluster.view, health, printer, show_nodes=False)
+    if not health.sound:
+        raise CliError("Please fix your cluster problems first: see the report above, and shoal fix")
+
+
+async def _fitting(path: Path, keys: Mapping[int, int], cluster: Cluster, printer: Printer) -> list[int]:
+    """Return the snapshot's databases that the target has, and report the others."""
+    fitting = [index for index in keys if await cluster.has_database(index)]
+    if others := [index for index in keys if index not in fitting]:
+        printer.error(
+            f"{path} has keys in {', '.join(f'db{index}' for index in others)}, which {cluster.seed} lacks. "
+            f"Leaving out {count(sum(keys[index] for index in others), 'key')}; "
+            f"to keep all, restore into a plain node with at least {max(others) + 1} databases."
+        )
+    return fitting
+
+
 def _summarize(restorer: Restorer, printer: Printer, *, dry_run: bool, replace: bool) -> None:
     keys, libraries = list(map(text_of, restorer.conflicts)), sorted(restorer.conflicting_libraries)
-    for kind, names in (("keys", keys), ("function libraries", libraries)):
-        differ, some = f"{len(names)} {kind} differ from the backup", ", ".join(names[:_CONFLICTS_NAMED])
+    for kind, names in (("key", keys), ("function library", libraries)):
+        differing = f"{count(len(names), kind)} with another value than in the backup"
+        some = ", ".join(names[:_CONFLICTS_NAMED])
         if names and replace:  # only a dry run looks for them
-            printer.warning(f"{differ} and would be overwritten, such as {some}")
+            printer.warning(f"Would overwrite {differing}, such as {some}")
         elif names:
             printer.error(
-                f"{differ} and {'would be' if dry_run else 'were'} kept, such as {some}; "
+                f"{'Would keep' if dry_run else 'Kept'} {differing}, such as {some}; "
                 "run again with --replace to overwrite them"
             )
     restorer.rules.report(printer)
-    count = restorer.restored + (len(keys) if replace else 0)
-    what = f"{count} keys{restorer.indexes.report()}"
+    total = restorer.restored + (len(keys) if replace else 0)
+    what = f"{count(total, 'key')}{restorer.indexes.report()}"
     printer.ok(f"Would restore {what}. Nothing was changed." if dry_run else f"Restored {what}.")
-    printer.document({"restored_keys": count, "conflicts": keys, "dry_run": dry_run})
+    printer.document({"restored_keys": total, "conflicts": keys, "dry_run": dry_run})
 
 
-def _check_file(snapshot: Path, printer: Printer) -> list[int]:
-    """Return the databases that have keys."""
+def _check_file(snapshot: Path, printer: Printer) -> dict[int, int]:
+    """Return the number of keys in each database that has any."""
     printer.step(f"Checking {snapshot.name}")
     try:
         with loaded(snapshot, secrets.token_hex()) as server:
@@ -111,7 +128,7 @@ def _check_file(snapshot: Path, printer: Printer) -> list[int]:
         _copied_slots(snapshot, 0)
     except CliError as problem:
         raise CliError(f"{problem}; nothing was restored", problem.details) from problem
-    return list(used)
+    return used
 
 
 class Part(NamedTuple):
@@ -166,6 +183,7 @@ class Restorer:
         self._options = options
         self._replace = ("REPLACE",) if options.replace else ()
         self._owners = cluster.view.owners()
+        self._formats: dict[str, Command] = {}
         self.restored = 0
         self.conflicts: list[bytes] = []
         self.conflicting_libraries: set[str] = set()
@@ -200,19 +218,25 @@ class Restorer:
 
     async def _copy_keys(self, source: BlockingClient, link: Client, slots: int) -> None:
         for keys in source.scan("COUNT", self._options.batch_keys or _BATCH_KEYS):
-            wanted = [key for key in keys if slots >> key_slot(key) & 1]
-            for owner, commands in self._dump(source, wanted).items():
-                await self._send(link, self._cluster.connection(owner), commands)
+            wanted: dict[str, list[bytes]] = defaultdict(list)
+            for key in keys:
+                if slots >> (slot := key_slot(key)) & 1:
+                    wanted[self._owners[slot][0]].append(key)
+            for owner, names in wanted.items():
+                target = self._cluster.connection(owner)
+                if owner not in self._formats:
+                    self._formats[owner] = await read_formats(target)
+                source.call("CONFIG", "SET", *self._formats[owner])
+                await self._send(link, target, self._dump(source, names))
 
-    def _dump(self, source: BlockingClient, keys: Sequence[bytes]) -> dict[str, dict[bytes, Command]]:
-        """Return the RESTORE command of each key, by the id of its primary."""
-        commands: dict[str, dict[bytes, Command]] = defaultdict(dict)
+    def _dump(self, source: BlockingClient, keys: Sequence[bytes]) -> dict[bytes, Command]:
+        """Return the RESTORE command of each key."""
+        commands: dict[bytes, Command] = {}
         source.send(*((name, key) for key in keys for name in ("PEXPIRETIME", "DUMP")))
         for key in keys:
             expiry_ms, payload = int(source.receive().checked().data), source.receive().checked().data
             if payload:  # otherwise it has just expired
-                command: Command = ("RESTORE", key, max(expiry_ms, 0), payload, "ABSTTL", *self._replace)
-                commands[self._owners[key_slot(key)][0]][key] = command
+                commands[key] = ("RESTORE", key, max(expiry_ms, 0), payload, "ABSTTL", *self._replace)
         return commands
 
     async def _send(self, source: Client, target: Client, commands: dict[bytes, Command]) -> None:

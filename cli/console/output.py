@@ -50,12 +50,16 @@ class Printer:
     JSON mode drops the lines, but lists warnings and errors in the document.
     """
 
-    def __init__(self, *, as_json: bool = False, out: TextIO | None = None) -> None:
+    def __init__(
+        self, *, as_json: bool = False, out: TextIO | None = None, as_redis_cli: bool = False
+    ) -> None:
         self.as_json = as_json
         self.out = out or sys.stdout
         self.errors: list[str] = []
         self.warnings: list[str] = []
         self.is_terminal = self.out.isatty()
+        self.mimics_redis_cli = as_redis_cli or not self.is_terminal
+        """Whether lines that redis-cli also prints must have its exact words, which scripts search for."""
         self._colored = self.is_terminal and "NO_COLOR" not in os.environ
 
     def line(self, text: str = "", color: str = "") -> None:

@@ -75,9 +75,10 @@ class Import(Command):
 
 class Backup(Command):
     name = "backup"
-    summary = "save a snapshot of each primary, and the slot map, in a directory"
+    summary = "save a snapshot of each primary, or of a plain node, in a directory"
     examples = (
         "  shoal backup 127.0.0.1:7000 /var/backups/cluster\n"
+        "  shoal backup 6379 /var/backups/cache          a plain node, with all its databases\n"
         "Writes redis-node-HOST-PORT-ID.rdb for each primary, and nodes.json. shoal restore reads them."
     )
 
@@ -101,11 +102,11 @@ class Backup(Command):
 
 class Restore(Command):
     name = "restore"
-    summary = "load a backup into a cluster"
+    summary = "load a backup or a snapshot into a cluster or a plain node"
     examples = (
         "  shoal restore 127.0.0.1:7000 /var/backups/cluster\n"
-        "  shoal restore 127.0.0.1:7000 dump.rdb --dry-run\n"
-        "The cluster may have any number of primaries. A key that it has with another value is reported and\n"
+        "  shoal restore 6379 dump.rdb --dry-run\n"
+        "The backup may come from any kind of server. A key that exists with another value is reported and\n"
         "kept, unless --replace is given."
     )
 

@@ -51,7 +51,7 @@ class Check(Command):
 
 class Info(Command):
     name = "info"
-    summary = "show keys, slots and replicas of each primary"
+    summary = "show keys, slots and replicas of each primary, or the databases of a plain node"
     examples = "  shoal info 127.0.0.1:7000"
 
     def add_options(self, parser: ArgumentParser) -> None:
@@ -65,7 +65,7 @@ class Info(Command):
 
 class Call(Command):
     name = "call"
-    summary = "send one command to every node"
+    summary = "send one command to every node, or to a plain node and its replicas"
     examples = (
         "  shoal call 127.0.0.1:7000 DBSIZE\n"
         "  shoal call --only-primaries 127.0.0.1:7000 CONFIG SET maxmemory 1gb"

@@ -8,6 +8,7 @@ from dataclasses import dataclass, field
 import trio
 
 from shoal.cli.console.output import text_of
+from shoal.cli.console.wording import count
 from shoal.cli.errors import CliError, ReplyError, UnavailableError
 from shoal.cli.migration.batches import BatchSize, take_keys
 from shoal.cli.migration.conflicts import Conflict, set_aside
@@ -89,8 +90,8 @@ class KeyMover:
         replies = await route.source.call_many([item for slot in slots for item in self._list_commands(slot)])
         waiting: dict[int, list[bytes]] = {}
         held: dict[int, int] = {}
-        for slot, names, count in zip(slots, replies[::2], replies[1::2], strict=True):
-            held[slot] = self._record_keys(waiting, slot, names, count)
+        for slot, names, total in zip(slots, replies[::2], replies[1::2], strict=True):
+            held[slot] = self._record_keys(waiting, slot, names, total)
         before, refused = sum(held.values()), dict[int, ReplyError]()
         guard = StuckGuard(route)
         while waiting:
@@ -105,18 +106,18 @@ class KeyMover:
             replies = await route.source.call_many(commands, timeout=self._timeout(len(batch)))
             seconds = trio.current_time() - started
             moved = 0
-            for (slot, keys), sent, names, count in zip(
+            for (slot, keys), sent, names, total in zip(
                 batch, replies[::3], replies[1::3], replies[2::3], strict=True
             ):
                 try:
                     if is_busy(sent):
                         await self._resolve_duplicates(route, slot, keys, target_owns=target_owns)
-                        names, count = await route.source.call_many(self._list_commands(slot))
+                        names, total = await route.source.call_many(self._list_commands(slot))
                     else:
                         raise_migrate_error(sent, slot, route, self._options)
                 except ReplyError as refusal:
                     refused[slot] = refusal
-                left = self._record_keys(waiting, slot, names, count)
+                left = self._record_keys(waiting, slot, names, total)
                 moved += held[slot] - left
                 held[slot] = left
                 if slot in refused:
@@ -156,7 +157,7 @@ class KeyMover:
         """The commands that list some keys of a slot and count all of them."""
         return ("CLUSTER", "GETKEYSINSLOT", slot, self._batch.keys), ("CLUSTER", "COUNTKEYSINSLOT", slot)
 
-    def _record_keys(self, waiting: dict[int, list[bytes]], slot: int, names: Reply, count: Reply) -> int:
+    def _record_keys(self, waiting: dict[int, list[bytes]], slot: int, names: Reply, total: Reply) -> int:
         """Store the replies to `_list_commands` in `waiting`, and return the key count."""
         keys = [
             key for key in expect_list(names, f"listing the keys of slot {slot}") if isinstance(key, bytes)
@@ -164,7 +165,7 @@ class KeyMover:
         waiting.pop(slot, None)
         if keys:
             waiting[slot] = keys
-        return expect_integer(count, f"counting the keys of slot {slot}")
+        return expect_integer(total, f"counting the keys of slot {slot}")
 
     def _migrate(self, route: Route, keys: Sequence[bytes], *, replace: bool) -> Command:
         flags = ("REPLACE",) if replace else ()
@@ -174,8 +175,8 @@ class KeyMover:
 def _conflict_error(route: Route, slot: int, keys: Sequence[bytes]) -> ReplyError:
     more = [f"... and {len(keys) - _KEYS_NAMED} more"] if len(keys) > _KEYS_NAMED else []
     return ReplyError(
-        f"slot {slot}, {route.source.address} to {route.target.address}: BUSYKEY, {len(keys)} keys "
-        "have different values on the two nodes; run again with --replace to overwrite the "
+        f"slot {slot}, {route.source.address} to {route.target.address}: BUSYKEY, {count(len(keys), 'key')} "
+        "with different values on the two nodes; run again with --replace to overwrite the "
         "target's by the source's, or run shoal fix to keep both",
         [*(f"- {text_of(key)}" for key in keys[:_KEYS_NAMED]), *more],
     )

@@ -10,6 +10,7 @@ import trio
 
 from shoal.cli.console.output import Json, Printer
 from shoal.cli.console.terminal import print_stderr
+from shoal.cli.console.wording import count
 from shoal.cli.errors import ReplyError, UnavailableError
 from shoal.cli.migration.key_mover import MigrateOptions
 from shoal.cli.migration.progress import progress_for
@@ -56,7 +57,8 @@ async def move_slots(
     lost = runner.taken_by_others(moves)
     if lost:
         _report_taken(cluster.view, lost, printer)
-    printer.ok(f"Moved {runner.slots_moved} slots with {runner.keys_moved} keys in {seconds:.1f} s.")
+    slots, keys = count(runner.slots_moved, "slot"), count(runner.keys_moved, "key")
+    printer.ok(f"Moved {slots} with {keys} in {seconds:.1f} s.")
     return {
         "moved_slots": runner.slots_moved,
         "moved_keys": runner.keys_moved,
@@ -170,7 +172,8 @@ class PlanRunner:
                 ranges = ",".join(f"{a}-{b}" if a != b else str(a) for a, b in slot_ranges(left))
                 seed = str(self._cluster.seed)
                 command = ["shoal", "reshard", seed, "--to", target, "--ranges", ranges, "--yes"]
-                print_stderr(f"{len(left)} slots are left; to move them: {shlex.join(command)}")
+                rest = "is left; to move it" if len(left) == 1 else "are left; to move them"
+                print_stderr(f"{count(len(left), 'slot')} {rest}: {shlex.join(command)}")
 
 
 def moves_left(

@@ -8,6 +8,7 @@ from types import TracebackType
 from typing import TYPE_CHECKING, Protocol
 
 from shoal.cli.console.output import Printer
+from shoal.cli.console.wording import count
 from shoal.cluster.slots import slot_ranges
 
 if TYPE_CHECKING:
@@ -38,7 +39,8 @@ class PlainProgress:
 
     def begin(self, slots: int, keys: int) -> None:
         self._all_keys += keys
-        self._printer.line(f"Moving {slots} slots with about {keys} keys.")
+        with_slots = f"{count(slots, 'slot')} with " if slots else ""
+        self._printer.line(f"Moving {with_slots}about {count(keys, 'key')}.")
 
     def keys(self, count: int, size: int = 0) -> None:
         self._keys += count
@@ -54,7 +56,7 @@ class PlainProgress:
     def moved(self, slots: Sequence[int], keys: int, source: str, target: str) -> None:
         ranges = ",".join(f"{a}-{b}" if a != b else str(a) for a, b in slot_ranges(slots))
         noun = "slot" if len(slots) == 1 else "slots"
-        self._printer.line(f"Moved {noun} {ranges} from {source} to {target}: {keys} keys")
+        self._printer.line(f"Moved {noun} {ranges} from {source} to {target}: {count(keys, 'key')}")
 
     def warn(self, text: str) -> None:
         self._printer.warning(text)

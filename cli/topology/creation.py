@@ -6,7 +6,8 @@ from collections.abc import Mapping, Sequence
 
 import trio
 
-from shoal.cli.errors import CliError, ReplyError
+from shoal.cli.console.wording import count
+from shoal.cli.errors import CliError, NotInClusterModeError, ReplyError
 from shoal.cli.network.addresses import Address
 from shoal.cli.network.client import Client, Command, Links
 from shoal.cli.tasks import POLL_SECONDS, for_each
@@ -22,18 +23,25 @@ from shoal.cli.topology.views import LiveNode, parse_cluster_nodes
 JOIN_TIMEOUT = 30.0
 _FULL_MESH_UP_TO = 32
 _REPEAT_MEET_SECONDS = 1.0
+_PLAIN_NODE_ADVICE = (
+    "Start a new, empty node with cluster-enabled yes. Leave a node that plain clients use as it is,",
+    "because they would fail in a cluster. shoal import can copy its keys.",
+)
 
 
 async def require_empty(links: Sequence[Client]) -> list[LiveNode]:
     """Read the nodes. Raise unless each is in cluster mode, knows no other node and holds no key."""
 
     async def inspect(link: Client) -> LiveNode:
-        node = await read_node(link)
+        try:
+            node = await read_node(link)
+        except NotInClusterModeError as problem:
+            raise CliError(str(problem), _PLAIN_NODE_ADVICE) from problem
         if len(node.view) > 1 or node.keys or node.line.ranges:
             raise CliError(
-                f"Node {link.address} is not empty: it knows {len(node.view) - 1} other nodes, owns "
-                f"{node.slot_count} slots and holds {node.keys} keys. Give an unused node, or clear this "
-                "one with FLUSHALL and CLUSTER RESET HARD."
+                f"Node {link.address} is not empty: it knows {count(len(node.view) - 1, 'other node')}, owns "
+                f"{count(node.slot_count, 'slot')} and holds {count(node.keys, 'key')}. Give an unused node, "
+                "or clear this one with FLUSHALL and CLUSTER RESET HARD."
             )
         return node
 

@@ -9,7 +9,7 @@ from dataclasses import replace
 import trio
 
 from shoal.cli.console.output import text_of
-from shoal.cli.errors import CliError, ConnectionLostError, ReplyError
+from shoal.cli.errors import CliError, ConnectionLostError, NotInClusterModeError, ReplyError
 from shoal.cli.network.addresses import Address
 from shoal.cli.network.client import CONNECT_TIMEOUT, Client, Credentials, connect
 from shoal.cli.network.replies import Reply
@@ -81,6 +81,9 @@ class Cluster:
         if (primary := self.view.single_shard) is not None:
             expect_ok(await self.connection(primary.id).call("SELECT", database), "selecting a database")
 
+    async def has_database(self, database: int) -> bool:
+        return database < self.view.databases
+
     async def aclose(self) -> None:
         for connection in self._connections.values():
             await connection.aclose()
@@ -148,11 +151,14 @@ async def open_cluster(seed: Address, credentials: Credentials) -> AsyncIterator
 
 
 async def read_node(connection: Client) -> LiveNode:
-    """Read one node's view and key count. Raises CliError if it is not in cluster mode."""
+    """Read one node's view and key count. Raises NotInClusterModeError for a plain node."""
     nodes, keys, info = await connection.call_many([("CLUSTER", "NODES"), ("DBSIZE",), ("CLUSTER", "INFO")])
     if isinstance(nodes, ReplyError):
         if "cluster support disabled" in str(nodes):
-            raise CliError(f"{connection.address} is not in cluster mode; start it with cluster-enabled yes")
+            raise NotInClusterModeError(
+                f"{connection.address} is not in cluster mode, and this command needs a cluster",
+                ["These work on a plain node: shoal info, call, backup, restore, dashboard, top and why."],
+            )
         raise nodes
     view = parse_cluster_nodes(expect_text(nodes))
     myself = next(line for line in view if line.is_myself)

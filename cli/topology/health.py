@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections import Counter
 from dataclasses import dataclass
 
+from shoal.cli.console.wording import count
 from shoal.cli.topology.key_counts import KeyCounts
 from shoal.cli.topology.views import SlotRange, Topology
 from shoal.cluster.slot_sets import ALL_SLOTS, bits_of, ranges_of, ranges_to_bits, slots_of
@@ -96,8 +97,8 @@ def _disagreements(view: Topology) -> list[str]:
             differing |= expected.get(node_id, 0) ^ believed.get(node_id, 0)
         slot = next(slots_of(differing), 0)
         sentences.append(
-            f"{node.address} sees {differing.bit_count()} slots otherwise than most nodes; slot {slot}: "
-            f"{_owner_of(slot, believed)} instead of {_owner_of(slot, expected)}"
+            f"{node.address} sees {count(differing.bit_count(), 'slot')} otherwise than most nodes; "
+            f"slot {slot}: {_owner_of(slot, believed)} instead of {_owner_of(slot, expected)}"
         )
     return sentences
 

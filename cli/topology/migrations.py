@@ -9,6 +9,7 @@ from enum import Enum
 import trio
 
 from shoal.cli.console.output import Printer, text_of
+from shoal.cli.console.wording import count
 from shoal.cli.network.client import Client
 from shoal.cli.network.replies import Reply
 from shoal.cli.tasks import for_each
@@ -104,7 +105,7 @@ async def wait_for_migrations(cluster: Cluster, printer: Printer, timeout: float
     """Wait while migrations make progress, then reload the view. Returns those that stall for `timeout`."""
     running = await running_migrations(cluster)
     if running:
-        printer.step(f"Waiting for {len(running)} slot migrations in progress...")
+        printer.step(f"Waiting for {count(len(running), 'slot migration')} in progress...")
         deadline = trio.current_time() + timeout
         while running and trio.current_time() < deadline:
             await trio.sleep(_POLL_SECONDS)

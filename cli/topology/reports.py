@@ -5,11 +5,13 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from shoal.cli.console.output import Json, Printer
+from shoal.cli.console.wording import count
 from shoal.cli.topology.health import Health
 from shoal.cli.topology.views import LiveNode, SlotRange, Topology
 from shoal.cluster.slots import SLOT_COUNT, slot_ranges
 
 _DETAILS_SHOWN = 5
+_REDIS_CLI_NOUNS = {"primary": "master", "replica": "slave"}
 
 
 def report(
@@ -70,31 +72,39 @@ def _report_owners(health: Health, printer: Printer) -> None:
 
 def print_node(view: Topology, node: LiveNode, printer: Printer, indent: str = "") -> None:
     """Print a node in redis-cli's format."""
-    kind, role = ("M", "master") if node.line.is_primary else ("S", "slave")
+    labels = ("M", "master", "S", "slave") if printer.mimics_redis_cli else ("P", "primary", "R", "replica")
+    kind, role = labels[:2] if node.line.is_primary else labels[2:]
+    slots = _amount(node.slot_count, "slot", printer)
     printer.line(f"{indent}{kind}: {node.id} {node.address}")
-    printer.line(f"{indent}   slots:{format_ranges(node.line.ranges)} ({node.slot_count} slots) {role}")
+    printer.line(f"{indent}   slots:{format_ranges(node.line.ranges)} ({slots}) {role}")
     replicas = len(view.replicas_of(node.id))
     if node.is_witness:
         printer.line(f"{indent}   witness")
     elif not node.is_primary:
         printer.line(f"{indent}   replicates {node.line.primary_id or 'an unknown node'}")
     elif replicas:
-        printer.line(f"{indent}   {replicas} additional replica(s)")
+        text = f"{replicas} additional replica(s)" if printer.mimics_redis_cli else count(replicas, "replica")
+        printer.line(f"{indent}   {text}")
 
 
 def print_summary(view: Topology, printer: Printer, *, whole: bool = True) -> None:
     """Print each primary's keys, slots and replicas, then the totals. [OK] appears only if `whole`."""
     primaries = view.primaries
     for node in primaries:
-        replicas = len(view.replicas_of(node.id))
-        printer.line(
-            f"{node.address} ({node.id[:8]}...) -> {node.keys} keys | "
-            f"{node.slot_count} slots | {replicas} slaves."
-        )
+        amounts = {"key": node.keys, "slot": node.slot_count, "replica": len(view.replicas_of(node.id))}
+        columns = " | ".join(_amount(number, noun, printer) for noun, number in amounts.items())
+        printer.line(f"{node.address} ({node.id[:8]}...) -> {columns}.")
     keys = sum(node.keys for node in primaries)
-    total = f"{keys} keys in {len(primaries)} masters."
+    total = f"{_amount(keys, 'key', printer)} in {_amount(len(primaries), 'primary', printer)}."
     printer.ok(total) if whole else printer.line(total)
     printer.line(f"{keys / SLOT_COUNT:.2f} keys per slot on average.")
+
+
+def _amount(number: int, noun: str, printer: Printer) -> str:
+    """redis-cli has older terms, and always uses the plural."""
+    if printer.mimics_redis_cli:
+        return f"{number} {_REDIS_CLI_NOUNS.get(noun, noun)}s"
+    return count(number, noun)
 
 
 def format_ranges(ranges: tuple[SlotRange, ...]) -> str:

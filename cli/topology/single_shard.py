@@ -6,6 +6,7 @@ from collections import Counter
 from collections.abc import Iterator, Sequence
 
 from shoal.cli.console.output import Printer
+from shoal.cli.console.wording import count
 from shoal.cli.errors import CliError
 from shoal.cli.topology.views import LiveNode, Topology
 
@@ -62,14 +63,14 @@ def growth_facts(view: Topology) -> list[str]:
     calls: Counter[str] = Counter()
     for node in view.nodes:
         for pair in node.state.get("cluster_cross_slot_calls", "").split(","):
-            name, _, count = pair.partition("=")
-            if count.isdecimal() and len(count) <= 20:
-                calls[name.upper()] += int(count)
+            name, _, number = pair.partition("=")
+            if number.isdecimal() and len(number) <= 20:
+                calls[name.upper()] += int(number)
     since = "since the nodes started or reset their statistics"
     if calls:
-        named = ", ".join(f"{name} {count}" for name, count in calls.most_common(_COMMANDS_NAMED))
+        named = ", ".join(f"{name} {number}" for name, number in calls.most_common(_COMMANDS_NAMED))
         facts = [
-            f"{calls.total()} commands have used keys of several slots {since}: {named}. "
+            f"{count(calls.total(), 'command')} used keys of several slots {since}: {named}. "
             "With a second shard, they get CROSSSLOT."
         ]
     else:

@@ -56,8 +56,7 @@ def plan_cluster(
     primary_count = len(addresses) // (replicas_per_primary + 1)
     if primary_count < 1:
         raise CliError(
-            f"{len(addresses)} nodes are too few for {replicas_per_primary} replicas per primary; "
-            f"give at least {replicas_per_primary + 1}"
+            f"too few nodes for --replicas {replicas_per_primary}; give at least {replicas_per_primary + 1}"
         )
     places = {address: (zones or {}).get(address, address.host) for address in addresses}
     interleaved = _interleave(_interleave(addresses, lambda address: address.host), places.__getitem__)

@@ -5,8 +5,8 @@ from __future__ import annotations
 import pytest
 
 from shoal.cli.arguments import build_parser
-from shoal.cli.main import parse_arguments
 from shoal.cli.network.addresses import LOCAL_HOST, Address
+from shoal.cli.running import parse_arguments
 
 PARSER = build_parser()
 WITHOUT_A_NODE = {"check-rdb", "check-aof", "completion", "help", "version", "torture"}

@@ -82,7 +82,7 @@ def test_create_if_needed_makes_a_cluster_once(nodes: Nodes) -> None:
     ids = [node_id(address) for address in addresses]
     again = shoal(*command)
     assert again.status == 0, again
-    assert ">>> These 6 nodes are one cluster already: waiting until it serves..." in again.lines
+    assert ">>> These nodes are one cluster already: waiting until it serves..." in again.lines
     assert [node_id(address) for address in addresses] == ids
 
 

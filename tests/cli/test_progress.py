@@ -60,4 +60,4 @@ def test_on_a_real_terminal_the_bar_ends_with_everything_done(cluster: list[str]
         assert process.wait(DEADLINE_SECONDS) == 0
     os.close(ours)
     assert b"300/300 slots, 1/1 keys" in shown
-    assert b"\x1b[32;1m[OK] Moved 300 slots with 1 keys" in shown
+    assert b"\x1b[32;1m[OK] Moved 300 slots with 1 key in" in shown

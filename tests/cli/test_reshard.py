@@ -111,7 +111,7 @@ def test_a_conflicting_key_stops_a_reshard_unless_replace_is_given(cluster: list
     stopped = shoal(*argv)
     assert stopped.status == 1
     assert "--replace" in stopped.err and "BUSYKEY" in stopped.err
-    assert f"to move them: shoal {argv[0]} {argv[1]} --to {node_id(cluster[1])} --ranges 0" in stopped.err
+    assert f"to move it: shoal {argv[0]} {argv[1]} --to {node_id(cluster[1])} --ranges 0" in stopped.err
     assert shoal(*argv, "--replace").status == 0
     assert ask(cluster[1], "GET", "{06S}") == "from the source"
 

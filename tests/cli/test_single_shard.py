@@ -77,7 +77,7 @@ def test_a_shard_with_a_witness_is_created_backed_up_filled_and_split(nodes, tmp
             source.set("imported", 4)
             succeeds("import", primary, "--from", old.address)
         assert other.get("imported") == "4"
-        assert "1 commands have used keys of several slots" in succeeds("why", "cluster", primary)
+        assert "1 command used keys of several slots" in succeeds("why", "cluster", primary)
 
         second = start(nodes, "a")
         warning = succeeds("add-node", second, primary)

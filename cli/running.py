@@ -1,0 +1,79 @@
+"""Parse the arguments, run the command, and report why it failed."""
+
+from __future__ import annotations
+
+import argparse
+import sys
+from collections.abc import Sequence
+from contextlib import suppress
+
+from shoal.cli.arguments import build_parser
+from shoal.cli.console.command_parser import SubcommandParser
+from shoal.cli.console.output import Printer
+from shoal.cli.console.terminal import discard_output, prepare_streams
+from shoal.cli.declarations.command import Declaration
+from shoal.cli.errors import CliError, OutputError
+from shoal.cli.shell.options import cluster_command, split_arguments
+
+
+def run(arguments: Sequence[str]) -> int:
+    """Run one command and return its exit status."""
+    prepare_streams()
+    options = parse_arguments(build_parser(), arguments)
+    declaration: Declaration = options.declaration
+    as_redis_cli = arguments[0] == "cli"  # with --cluster
+    printer = Printer(as_json=getattr(options, "json", False), as_redis_cli=as_redis_cli)
+    try:
+        return declaration.run(options, printer)
+    except (CliError, OSError, BaseExceptionGroup) as problem:
+        return _report(printer, _find_cause(problem))
+
+
+def parse_arguments(parser: SubcommandParser, arguments: Sequence[str]) -> argparse.Namespace:
+    if not arguments or arguments[0] != "cli":
+        return parser.parse(arguments)
+    flags, command = split_arguments(parser.find("cli"), arguments[1:])
+    if "--cluster" in flags:
+        return parser.parse(cluster_command([*flags, *command]))
+    options = parser.parse(["cli", *flags])
+    options.argv = command
+    return options
+
+
+def _find_cause(problem: BaseException) -> BaseException:
+    """Pick the exception to report from a group: a bug, else an interrupt, else the first error."""
+    if not isinstance(problem, BaseExceptionGroup):
+        return problem
+    expected, unexpected = problem.split((KeyboardInterrupt, CliError, OSError))
+    if unexpected is not None:
+        return unexpected
+    cause: BaseException | None = problem.subgroup(KeyboardInterrupt) or expected
+    while isinstance(cause, BaseExceptionGroup):
+        cause = cause.exceptions[0]
+    return cause or problem
+
+
+def _report(printer: Printer, cause: BaseException) -> int:
+    """Print why the command ended and return the exit status. A bug or an interrupt is raised again."""
+    if isinstance(cause, OSError):
+        # Commands report the OS errors that they expect. This covers the rest, such as too many open files.
+        cause = CliError(f"{cause.strerror or cause}{f': {cause.filename}' if cause.filename else ''}")
+    if isinstance(cause, OutputError):
+        discard_output()
+    if not isinstance(cause, CliError):
+        raise cause
+    with suppress(OutputError):
+        if not (isinstance(cause, OutputError) and cause.is_broken_pipe):
+            _report_failure(printer, cause)
+    return 1
+
+
+def _report_failure(printer: Printer, failure: CliError) -> None:
+    """Print the failure on standard error, and as a document in JSON mode."""
+    stderr = Printer(out=sys.stderr)
+    stderr.error(str(failure))
+    for line in failure.details:
+        stderr.line(f"   {line}")
+    if printer.as_json:
+        printer.error(str(failure))
+        printer.document({})

@@ -1,0 +1,151 @@
+"""Read a plain node, which is not in cluster mode, from its INFO.
+
+Commands that work on both kinds of server see it as a cluster whose one primary owns every slot.
+"""
+
+from __future__ import annotations
+
+from collections.abc import AsyncIterator, Mapping
+from contextlib import aclosing, asynccontextmanager
+from dataclasses import dataclass
+from typing import NamedTuple
+
+from shoal.cli.console.output import text_of
+from shoal.cli.errors import ConnectionLostError, ReplyError
+from shoal.cli.network.addresses import Address
+from shoal.cli.network.client import Client, Credentials, connect, connected
+from shoal.cli.tasks import for_each
+from shoal.cli.topology.discovery import Cluster, expect_ok, open_cluster
+from shoal.cli.topology.info_fields import keys_by_database, parse_info
+from shoal.cli.topology.views import LiveNode, NodeEntry, Topology, Unreachable
+from shoal.cluster.slots import SLOT_COUNT
+
+
+class ListedReplica(NamedTuple):
+    """A replica as its primary lists it. `state` is `online` once it has its copy."""
+
+    address: Address
+    state: str
+
+
+@dataclass(frozen=True, slots=True)
+class PlainNode:
+    address: Address
+    info: Mapping[str, str]
+
+    @property
+    def primary(self) -> Address | None:
+        """The node that it replicates, if it is a replica."""
+        if self.info.get("role") != "slave":
+            return None
+        return Address(self.info.get("master_host", ""), _port(self.info.get("master_port", "")))
+
+    @property
+    def replicas(self) -> list[ListedReplica]:
+        """A client that only downloads a snapshot is listed too, but without a port."""
+        lines = (line for name, line in self.info.items() if name.removeprefix("slave").isdecimal())
+        listed = [dict(field.partition("=")[::2] for field in line.split(",")) for line in lines]
+        return [
+            ListedReplica(Address(fields.get("ip", ""), port), fields.get("state", ""))
+            for fields in listed
+            if (port := _port(fields.get("port", "")))
+        ]
+
+    @property
+    def keys(self) -> dict[int, int]:
+        """The number of keys in each database that has any."""
+        return keys_by_database(self.info)
+
+    def as_live_node(self) -> LiveNode:
+        line = plain_entry(self.address, self.primary)
+        return LiveNode(line, self.address, sum(self.keys.values()), (line,))
+
+
+async def read_plain_node(link: Client) -> PlainNode | None:
+    """Returns None unless the node says that it is not in cluster mode."""
+    (reply,) = await link.call_many([("INFO",)])
+    info = parse_info(text_of(reply)) if isinstance(reply, bytes) else {}
+    return PlainNode(link.address, info) if info.get("cluster_enabled") == "0" else None
+
+
+class PlainGroup(Cluster):
+    """A plain node and, on request, its replicas. A replica's primary is never included: nobody named it."""
+
+    def __init__(self, node: PlainNode, credentials: Credentials, *, with_replicas: bool) -> None:
+        super().__init__(node.address, credentials)
+        self.node = node
+        self._with_replicas = with_replicas
+
+    async def load(self) -> Topology:
+        self.node = await self._read(self.seed)
+        answers = await for_each(self.node.replicas if self._with_replicas else [], self._read_replica)
+        self.view = Topology(
+            self.seed,
+            (self.node.as_live_node(), *(answer for answer in answers if isinstance(answer, LiveNode))),
+            tuple(answer for answer in answers if isinstance(answer, Unreachable)),
+        )
+        return self.view
+
+    async def select(self, database: int) -> None:
+        expect_ok(await self.connection(str(self.seed)).call("SELECT", database), "selecting a database")
+
+    async def has_database(self, database: int) -> bool:
+        """Ask with SELECT, because many hosted servers refuse CONFIG GET."""
+        link = self.connection(str(self.seed))
+        return database == 0 or (await link.call_many([("SELECT", database), ("SELECT", 0)]))[0] == b"OK"
+
+    async def _read(self, address: Address) -> PlainNode:
+        if str(address) not in self._connections:
+            self._connections[str(address)] = await connect(address, self.credentials)
+        if (node := await read_plain_node(self.connection(str(address)))) is None:
+            raise ConnectionLostError(f"{address} does not answer INFO as a plain node")
+        return node
+
+    async def _read_replica(self, listed: ListedReplica) -> LiveNode | Unreachable:
+        """Behind NAT or a tunnel, the listed address may be that of another server."""
+        try:
+            node = await self._read(listed.address)
+            if node.primary and node.info.get("master_replid") == self.node.info.get("master_replid"):
+                return node.as_live_node()
+            reason = f"the server at this address has no copy of {self.seed}"
+        except (ConnectionLostError, ReplyError) as failure:
+            reason = str(failure)
+        return Unreachable(plain_entry(listed.address, self.seed), reason)
+
+
+async def find_plain_node(address: Address, credentials: Credentials) -> PlainNode | None:
+    async with connected(address, credentials) as link:
+        return await read_plain_node(link)
+
+
+@asynccontextmanager
+async def open_any(
+    seed: Address, credentials: Credentials, *, with_replicas: bool = False
+) -> AsyncIterator[Cluster]:
+    """Like `open_cluster`, but a plain node gives a `PlainGroup`."""
+    if (node := await find_plain_node(seed, credentials)) is None:
+        async with open_cluster(seed, credentials) as cluster:
+            yield cluster
+    else:
+        async with aclosing(PlainGroup(node, credentials, with_replicas=with_replicas)) as group:
+            await group.load()
+            yield group
+
+
+def plain_entry(address: Address, primary: Address | None) -> NodeEntry:
+    """A plain node has no lasting id, so its address serves as one."""
+    return NodeEntry(
+        id=str(address),
+        host=address.host,
+        port=address.port,
+        bus_port=0,
+        flags=frozenset({"myself", "slave" if primary else "master"}),
+        primary_id=str(primary) if primary else None,
+        config_epoch=0,
+        connected=True,
+        ranges=() if primary else ((0, SLOT_COUNT - 1),),
+    )
+
+
+def _port(text: str) -> int:
+    return int(text) if text.isascii() and text.isdigit() and len(text) <= 5 and int(text) < 1 << 16 else 0
