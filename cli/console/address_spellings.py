@@ -21,11 +21,20 @@ _GIVEN_TWICE = "the address is given twice; write either HOST:PORT, or -h HOST -
 
 def respell_address(command: ArgumentParser, args: Sequence[str]) -> list[str]:
     """Return a command's arguments, with the address written as the command declares it."""
-    if any(isinstance(action, SeedAction) for action in _positionals(command)):
+    if _has_positional_address(command):
         return _as_positional(command, list(args))
     if "--port" in command._option_string_actions:
         return _as_options(command, list(args))
     return list(args)
+
+
+def option_names(command: ArgumentParser) -> list[str]:
+    """All options that a command takes, including those that are rewritten."""
+    return [*command._option_string_actions, *(_PARTS if _has_positional_address(command) else ())]
+
+
+def _has_positional_address(command: ArgumentParser) -> bool:
+    return any(isinstance(action, SeedAction) for action in _positionals(command))
 
 
 def _as_positional(command: ArgumentParser, args: list[str]) -> list[str]:
@@ -76,6 +85,8 @@ def _take_parts(command: ArgumentParser, args: list[str], names: Sequence[str]) 
         if name in names and _is_value_of(name, value):
             parts[_PARTS[name]] = value
             del args[index : index + (1 if is_joined else 2)]
+        elif name in names and name != "-h":
+            command.error(f"argument {name}: expected one argument")
         else:
             index += 2 if _takes_value(command, args[index]) else 1
     return parts

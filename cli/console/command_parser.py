@@ -8,7 +8,7 @@ from collections.abc import Collection, Sequence
 from difflib import get_close_matches
 from typing import NoReturn
 
-from shoal.cli.console.address_spellings import respell_address
+from shoal.cli.console.address_spellings import option_names, respell_address
 
 _SYNONYMS = {
     "start": "up", "run": "up", "serve": "up", "shutdown": "down", "ps": "status", "ls": "status",
@@ -56,7 +56,8 @@ class SubcommandParser(argparse.ArgumentParser):
     @staticmethod
     def _refuse(command: argparse.ArgumentParser, unknown: Sequence[str]) -> NoReturn:
         word = unknown[0].partition("=")[0]
-        suggestion = _suggest(word, command._option_string_actions) if word.startswith("-") else ""
+        others = [name for name in option_names(command) if name != word]
+        suggestion = _suggest(word, others) if word.startswith("-") else ""
         if not suggestion and any(action.dest == "directives" for action in command._actions):
             suggestion = "; a directive for the nodes goes after --, as in: shoal up -- --maxmemory 100mb"
         command.error(f"unrecognized arguments: {' '.join(unknown)}{suggestion}")

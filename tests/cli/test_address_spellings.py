@@ -79,7 +79,15 @@ def test_an_unclear_address_is_refused(line):
 
 @pytest.mark.parametrize(
     ("line", "meant"),
-    [("start", "up"), ("dash", "dashboard"), ("up -d", "--detach"), ("info --sort", None), ("xyz", None)],
+    [
+        ("start", "up"),
+        ("dash", "dashboard"),
+        ("up -d", "--detach"),
+        ("info --rest", None),
+        ("xyz", None),
+        ("info --prot 1", "--port"),
+        ("info --port", None),
+    ],
 )
 def test_only_a_likely_word_is_suggested(line, meant, capsys):
     with pytest.raises(SystemExit):
