@@ -9,6 +9,7 @@ The oldest nodes stay, because clients know their ports.
 from __future__ import annotations
 
 import io
+import shlex
 import signal
 from collections.abc import Iterator, Sequence
 from contextlib import AbstractAsyncContextManager, AbstractContextManager, contextmanager
@@ -89,11 +90,8 @@ async def run_scale(
             raise CliError(
                 f"durable mode needs {count(needed, 'replica')} for each primary; give more --replicas"
             )
-        if (
-            wanted > 1
-            and check_may_split(view, printer)
-            and not confirm(printer, "Split it?", assume_yes=yes)
-        ):
+        ends_single_shard = wanted > 1 and check_may_split(view, printer)
+        if ends_single_shard and not confirm(printer, "Split this shard?", assume_yes=yes):
             printer.document({})
             return 1
         try:
@@ -122,7 +120,9 @@ def _require_scalable(directory: Path, local: LocalCluster) -> None:
     for port in members.ports:
         process = local.process_of(port)
         if not local.formed or not process.is_alive() or process.is_paused():
-            raise CliError(f"node {port} is not running; first run shoal up --ensure --dir {directory}")
+            raise CliError(
+                f"node {port} is not running; first run shoal up --ensure --dir {shlex.quote(str(directory))}"
+            )
 
 
 def _report(local: LocalCluster, view: Topology, printer: Printer) -> None:
@@ -132,11 +132,8 @@ def _report(local: LocalCluster, view: Topology, printer: Printer) -> None:
     described = print_nodes(local, sorted(view.nodes, key=lambda node: node.address.port), printer)
     for text in failover_warnings(view):
         printer.warning(text)
-    if (
-        local.replicas
-        and local.primaries < SAFE_PRIMARIES
-        and not (view.single_shard or all_vote(view.nodes))
-    ):
+    lacks_voters = local.primaries < SAFE_PRIMARIES and not all_vote(view.nodes)
+    if local.replicas and lacks_voters and view.single_shard is None:
         printer.warning(f"Automatic failover needs {SAFE_PRIMARIES} primaries.")
     printer.document({"primaries": local.primaries, "replicas": local.replicas, "nodes": described})
 

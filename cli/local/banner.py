@@ -28,14 +28,14 @@ from shoal.cli.topology.views import LiveNode, Topology
 _REDIS_PY_TLS = ", ssl=True, ssl_ca_certs={cacert!r}, ssl_certfile={cert!r}, ssl_keyfile={key!r}"
 _CLUSTER_CLIENTS = (
     "Only cluster clients work here. For redis.Redis(), Celery, rq or Django's cache, run",
-    "shoal up --standalone (one server) or shoal up --single-shard (with failover).",
+    "shoal up --standalone (one server) or shoal up --single-shard --port 7100 (with failover).",
 )
 _SHARD_CLIENTS = (
     "Sentinel and cluster clients follow a failover. Other clients must connect to the primary.",
 )
 _STANDALONE_CLIENTS = (
-    "Any client works here, except in cluster mode. For that, run shoal up.",
-    "For failover without cluster clients, run shoal up --single-shard.",
+    "Any plain client works here. For cluster clients, run shoal up.",
+    "For plain clients with failover, run shoal up --single-shard.",
 )
 
 

@@ -113,7 +113,7 @@ def _require_match(request: Request, wanted: LocalCluster, recorded: LocalCluste
     if not recorded.same_shape(wanted):
         raise CliError(
             f"{holds} {recorded.primaries} primaries with {recorded.replicas} replicas each at {address}; "
-            "start it with these, change them with shoal scale, or choose another --dir"
+            "start it with these, change them with shoal scale, or choose another --dir or --port"
         )
     if request.tls and not recorded.tls:
         raise CliError(f"{holds} a {recorded.kind} without TLS; choose another --dir or --port")

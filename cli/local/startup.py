@@ -26,28 +26,23 @@ async def make_ready(
 ) -> Links:
     """Connect to the nodes and wait until all are ready. If slots are missing, wait until all have loaded."""
     is_whole = await _check_outsiders(members, credentials, printer)
-    links: Links = {}
     addresses = [Address(cluster.host, port) for port in members.ports]
-    with trio.move_on_after(START_TIMEOUT):
+    late = f"the {cluster.kind} was not ready within {START_TIMEOUT:g} seconds; see shoal logs"
+    with trio.move_on_after(START_TIMEOUT) as connecting:
         opened = await for_each(addresses, lambda address: _connect_with_retry(address, credentials))
-        links = dict(zip(addresses, opened, strict=True))
-        await wait_until_loaded(links)
-        if cluster.standalone:
-            return links
+    if connecting.cancelled_caught:
+        raise CliError(late, ["not all nodes accept connections"])
+    links = dict(zip(addresses, opened, strict=True))
+    await wait_until_loaded(links)  # without a limit, because large files take long
+    if cluster.standalone:
+        return links
+    with trio.move_on_after(START_TIMEOUT):
         if not cluster.formed:
             await _form(links, cluster)
         if is_whole:
             await wait_until_ready(links)
         return links
-    if not links:
-        reasons = ["not all nodes accept connections"]
-    else:
-        reasons = (
-            ["it is still loading"] if cluster.standalone else await why_not_ready(addresses, credentials)
-        )
-    raise CliError(
-        f"the {cluster.kind} was not ready within {START_TIMEOUT:g} seconds; see shoal logs", reasons
-    )
+    raise CliError(late, await why_not_ready(addresses, credentials))
 
 
 async def _check_outsiders(members: Membership, credentials: Credentials, printer: Printer) -> bool:
