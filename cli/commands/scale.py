@@ -28,7 +28,7 @@ from shoal.cli.errors import CliError
 from shoal.cli.local.banner import print_nodes
 from shoal.cli.local.membership import read_membership, seed_addresses
 from shoal.cli.local.single_nodes import discard_node, require_growable, unused_port
-from shoal.cli.local.startup import make_ready
+from shoal.cli.local.startup import when_ready
 from shoal.cli.local.state import LocalCluster, locked, require_state, save_state
 from shoal.cli.migration.capacity import warn_if_too_large
 from shoal.cli.migration.key_mover import MigrateOptions
@@ -154,12 +154,8 @@ class Scaler:
     async def read_when_ready(self) -> Topology:
         """Wait until every replica has its copy."""
         local = require_state(self.directory)
-        links = await make_ready(
-            local, read_membership(self.directory, local), self.credentials, self.printer
-        )
-        for link in links.values():
-            await link.aclose()
-        async with self.open() as cluster:
+        members = read_membership(self.directory, local)
+        async with when_ready(local, members, self.credentials, self.printer), self.open() as cluster:
             return cluster.view
 
     async def finish_moves(self) -> None:

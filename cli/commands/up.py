@@ -22,7 +22,7 @@ from shoal.cli.local.membership import Membership, read_membership
 from shoal.cli.local.nodes import LocalNodes, ServerCommand, stop_processes
 from shoal.cli.local.ports import require_free_ports
 from shoal.cli.local.single_nodes import require_restartable, start_node
-from shoal.cli.local.startup import make_ready
+from shoal.cli.local.startup import when_ready
 from shoal.cli.local.state import LocalCluster, load_state, locked, require_state, save_state
 from shoal.cli.local.storage_switch import switch
 from shoal.cli.local.watchdog import watching
@@ -92,7 +92,8 @@ async def _complete(
             printer.step(f"Starting node {port}")
             await start_node(directory, cluster, port, credentials)
             cluster = require_state(directory)
-    banner = await read_banner(cluster, await make_ready(cluster, members, credentials, printer), credentials)
+    async with when_ready(cluster, members, credentials, printer) as links:
+        banner = await read_banner(cluster, links, credentials)
     banner.print(cluster, directory, trio.current_time() - began, printer, is_detached=True)
     return int(bool(printer.errors))
 
@@ -160,13 +161,12 @@ async def _bring_up(
 ) -> Banner:
     """If a connection is lost because a node exited, report the exit."""
     try:
-        links = await make_ready(cluster, members, credentials, printer)
-        for port, wanted in nodes.switches.items():
-            printer.step(
-                f"Turning the AOF of node {port} {'on' if wanted.uses_aof else 'off'}, with its data"
-            )
-            await switch(links[Address(cluster.host, port)], wanted)
-        return await read_banner(cluster, links, credentials)
+        async with when_ready(cluster, members, credentials, printer) as links:
+            for port, wanted in nodes.switches.items():
+                state = "on" if wanted.uses_aof else "off"
+                printer.step(f"Turning the AOF of node {port} {state}, with its data")
+                await switch(links[Address(cluster.host, port)], wanted)
+            return await read_banner(cluster, links, credentials)
     except ConnectionLostError:
         with trio.move_on_after(_EXIT_WAIT_SECONDS):
             await nodes.fail_on_first_exit()

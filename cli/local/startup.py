@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from contextlib import suppress
+from collections.abc import AsyncIterator
+from contextlib import AsyncExitStack, asynccontextmanager, suppress
 
 import trio
 
@@ -11,7 +12,7 @@ from shoal.cli.errors import CliError, ConnectionLostError
 from shoal.cli.local.membership import Membership
 from shoal.cli.local.state import LocalCluster
 from shoal.cli.network.addresses import Address
-from shoal.cli.network.client import Client, Credentials, Links, connect, connected
+from shoal.cli.network.client import Client, Credentials, Links, connected
 from shoal.cli.tasks import POLL_SECONDS, for_each
 from shoal.cli.topology.creation import form_cluster, require_empty
 from shoal.cli.topology.discovery import read_node
@@ -21,28 +22,29 @@ from shoal.cli.topology.slot_plans import plan_cluster
 START_TIMEOUT = 40.0
 
 
-async def make_ready(
+@asynccontextmanager
+async def when_ready(
     cluster: LocalCluster, members: Membership, credentials: Credentials, printer: Printer
-) -> Links:
+) -> AsyncIterator[Links]:
     """Connect to the nodes and wait until all are ready. If slots are missing, wait until all have loaded."""
     is_whole = await _check_outsiders(members, credentials, printer)
     addresses = [Address(cluster.host, port) for port in members.ports]
     late = f"the {cluster.kind} was not ready within {START_TIMEOUT:g} seconds; see shoal logs"
-    with trio.move_on_after(START_TIMEOUT) as connecting:
-        opened = await for_each(addresses, lambda address: _connect_with_retry(address, credentials))
-    if connecting.cancelled_caught:
-        raise CliError(late, ["not all nodes accept connections"])
-    links = dict(zip(addresses, opened, strict=True))
-    await wait_until_loaded(links)  # without a limit, because large files take long
-    if cluster.standalone:
-        return links
-    with trio.move_on_after(START_TIMEOUT):
-        if not cluster.formed:
-            await _form(links, cluster)
-        if is_whole:
-            await wait_until_ready(links)
-        return links
-    raise CliError(late, await why_not_ready(addresses, credentials))
+    async with AsyncExitStack() as cleanup:
+        with trio.move_on_after(START_TIMEOUT) as connecting:
+            opened = await for_each(addresses, lambda address: _connect(address, credentials, cleanup))
+        if connecting.cancelled_caught:
+            raise CliError(late, ["not all nodes accept connections"])
+        links = dict(zip(addresses, opened, strict=True))
+        await wait_until_loaded(links)  # without a limit, because large files take long
+        with trio.move_on_after(START_TIMEOUT) as joining:
+            if not (cluster.standalone or cluster.formed):
+                await _form(links, cluster)
+            if is_whole and not cluster.standalone:
+                await wait_until_ready(links)
+        if joining.cancelled_caught:
+            raise CliError(late, await why_not_ready(addresses, credentials))
+        yield links
 
 
 async def _check_outsiders(members: Membership, credentials: Credentials, printer: Printer) -> bool:
@@ -62,10 +64,11 @@ async def _check_outsiders(members: Membership, credentials: Credentials, printe
     return is_whole
 
 
-async def _connect_with_retry(address: Address, credentials: Credentials) -> Client:
+async def _connect(address: Address, credentials: Credentials, cleanup: AsyncExitStack) -> Client:
+    """Try until the node listens."""
     while True:
         try:
-            return await connect(address, credentials)
+            return await cleanup.enter_async_context(connected(address, credentials))
         except ConnectionLostError:
             await trio.sleep(POLL_SECONDS)
 

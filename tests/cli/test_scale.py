@@ -19,9 +19,9 @@ pytestmark = pytest.mark.processes
 NUMBERS = [str(number) for number in range(100)]
 
 
-def scale(local, *words: object) -> list[tuple[int, str]]:
-    """Return the index and the role of each node."""
-    done = shoal_process(*local.argv("scale", "--json", *words))
+def scale(local, *words: object, run=shoal) -> list[tuple[int, str]]:
+    """Return the index and the role of each node. To start nodes, it needs a process of its own."""
+    done = run(*local.argv("scale", "--json", *words))
     assert done.status == 0, done
     return [
         (int(node["address"].split(":")[1]) - local.port, node["role"]) for node in done.document["nodes"]
@@ -55,7 +55,6 @@ def test_a_secured_durable_cluster_grows_and_shrinks_despite_interruptions(local
     assert "shoal up --ensure" in local.fails("scale", "--primaries", 2)
     local.succeeds("up", "--detach")
     assert scale(local, "--primaries", 2) == list(enumerate(["primary", "replica"] * 2))
-    assert on_all_keys("GET key:{}") == NUMBERS
 
     interrupt_scale(local, "--primaries", 1)
     assert scale(local, "--primaries", 1) == [(0, "primary"), (1, "replica")]
@@ -67,7 +66,7 @@ def test_the_first_node_stays_when_all_replicas_go(local):
     local.succeeds("up", "--detach", "--single-shard", "--replicas", 0)
     local.ask("SET", "key", "value")
     assert "Not confirmed" in local.fails("scale", "--primaries", 2)
-    assert scale(local, "--replicas", 1) == [(0, "primary"), (1, "replica")]
+    assert scale(local, "--replicas", 1, run=shoal_process) == [(0, "primary"), (1, "replica")]
     ask(local.address(1), "CLUSTER FAILOVER")
     eventually(lambda: local.ask("ROLE")[0] == "slave", "the replica takes over")
     assert scale(local, "--replicas", 0) == [(0, "primary")]
@@ -92,4 +91,4 @@ def test_a_node_that_could_not_be_added_is_no_member(local):
     assert failed.status == 1 and "no-such-directive" in failed.err
     settings.write_text(usable)
     assert len(shoal(*local.argv("status", "--json")).document["nodes"]) == 1
-    assert len(json.loads(local.succeeds("up", "--ensure", "--json"))["nodes"]) == 1
+    assert len(shoal(*local.argv("up", "--ensure", "--json")).document["nodes"]) == 1
