@@ -23,6 +23,7 @@ from shoal.cli.torture.checkers import Anomaly, FinalLists, Finding, check
 from shoal.cli.torture.history import Operation, Outcome
 from shoal.cluster.events import Reset
 from shoal.cluster.slot_owners.handoffs import hidden_slots
+from shoal.cluster.slots import key_slot
 from tests.sim.checkers import Checker, Step, Violation
 from tests.sim.checkers.datasets import Append, appends_of, database_of, owns
 from tests.sim.nodes.node import Ending, Node
@@ -62,10 +63,11 @@ class WritesSurvive(Checker):
         self._record_drop(node, "restart" if node in self.world.lineages.open_tenures else "")
 
     def promoted(self, node: Node) -> None:
-        """The writes that a new primary has are not lost after all."""
+        """The writes that a new primary has are not lost after all, unless their slot has moved away."""
         excused = self._excused[self.world.lineages.of(node)]
-        for append in appends_of(node) & excused.keys():
-            del excused[append]
+        for key, value in appends_of(node) & excused.keys():
+            if owns(node, key_slot(key)):
+                del excused[key, value]
         for rival in self.world.lineages.rivals_of(node):
             may_continue = rival.is_alive and not rival.server.pause.failover_until_ms
             self._find_reverted_slots(node, {} if may_continue else _open_slots(rival))
