@@ -8,30 +8,37 @@ from ipaddress import ip_address
 
 import trio
 
+from shoal.cli.commands.watching import watching
 from shoal.cli.console.output import Printer
 from shoal.cli.errors import CliError
 from shoal.cli.live.monitor import Monitor
 from shoal.cli.live.web import build_http_server
 from shoal.cli.network.addresses import Address
 from shoal.cli.network.client import Credentials
-from shoal.cli.observe.observer import observing
 
 
 async def run_dashboard(
-    seed: Address, credentials: Credentials, printer: Printer, *, listen: Address, names: Sequence[str]
+    seed: Address,
+    credentials: Credentials,
+    printer: Printer,
+    *,
+    listen: Address,
+    names: Sequence[str],
+    title: str,
 ) -> int:
     """Runs until it is interrupted."""
     with _listen(listen) as listener:
         ip, port, *_ = listener.getsockname()
         async with (
-            observing(seed, credentials, with_traffic=True) as observer,
+            watching(seed, credentials, with_traffic=True) as observer,
             trio.open_nursery() as nursery,
         ):
-            monitor = Monitor(observer)
+            monitor = Monitor(observer, title)
             nursery.start_soon(build_http_server(monitor, [listen.host, *names]).serve, listener)
             if not ip_address(ip).is_loopback:
                 printer.warning(
-                    "The page has no login. Anyone who reaches it sees the nodes and the hot keys."
+                    "The page has no login. Anyone who reaches it sees the nodes, the hot keys and "
+                    "the arguments of slow commands."
                 )
             url = f"http://{Address(listen.host or ip, port)}/"
             printer.line(f"The dashboard is at {url} (Ctrl-C stops it)")

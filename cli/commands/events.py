@@ -5,11 +5,12 @@ from __future__ import annotations
 import json
 from dataclasses import asdict, replace
 
+from shoal.cli.commands.watching import watching
 from shoal.cli.console.output import Printer, escape
 from shoal.cli.console.terminal import print_stderr
 from shoal.cli.network.addresses import Address
 from shoal.cli.network.client import Credentials
-from shoal.cli.observe.observer import Observer, observing
+from shoal.cli.observe.observer import Observer
 from shoal.cli.observe.survey import Survey
 from shoal.cli.observe.timeline import Event
 from shoal.cli.observe.wording import describe_event, listing
@@ -18,7 +19,7 @@ from shoal.cli.observe.wording import describe_event, listing
 async def run_events(
     seed: Address, credentials: Credentials, printer: Printer, *, last: int, follow: bool
 ) -> int:
-    async with observing(seed, credentials) as observer:
+    async with watching(seed, credentials) as observer:
         events = observer.timeline.events
         first = max(len(events) - last, 0)
         if follow:
@@ -55,5 +56,5 @@ async def _follow(observer: Observer, printer: Printer, skipped: list[Event]) ->
 def _gaps(survey: Survey) -> list[str]:
     gaps = [f"{member} does not answer." for member in survey.members.values() if member.reading is None]
     if without := [member for member, reading in survey.live.items() if reading.events is None]:
-        gaps.append(f"No past events from {listing(without)}. --follow shows how their views change.")
+        gaps.append(f"No past events from {listing(without)}. --follow shows what changes.")
     return gaps

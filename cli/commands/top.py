@@ -12,13 +12,13 @@ import trio
 from rich.console import Console
 from rich.live import Live
 
+from shoal.cli.commands.watching import watching
 from shoal.cli.console.output import Printer
 from shoal.cli.live.monitor import Monitor
 from shoal.cli.live.screen import Screen
 from shoal.cli.live.selection import Selection
 from shoal.cli.network.addresses import Address
 from shoal.cli.network.client import Credentials
-from shoal.cli.observe.observer import observing
 from shoal.cli.observe.traffic import ROUNDS_PER_SWEEP
 from shoal.cli.tasks import first_of
 
@@ -27,7 +27,7 @@ _REPORT_WIDTH = 120
 
 async def run_top(seed: Address, credentials: Credentials, printer: Printer) -> int:
     """Without a terminal, and on Windows, print the view once."""
-    async with observing(seed, credentials, with_traffic=True) as observer:
+    async with watching(seed, credentials, with_traffic=True) as observer:
         monitor, console = Monitor(observer), Console(file=printer.out)
         is_interactive = printer.is_terminal and sys.stdin.isatty() and sys.platform != "win32"
         if is_interactive and not (printer.as_json or console.is_dumb_terminal):

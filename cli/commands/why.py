@@ -5,42 +5,51 @@ from __future__ import annotations
 from dataclasses import asdict
 from math import inf
 
-from shoal.cli.console.output import Printer
-from shoal.cli.diagnosis.rules import diagnose, lasting
+from shoal.cli.commands.watching import local_nodes, watching
+from shoal.cli.console.output import Json, Printer
+from shoal.cli.diagnosis.clients import MIN_ROUNDS, may_be_refusing, refused_earlier
+from shoal.cli.diagnosis.finding import Finding
+from shoal.cli.diagnosis.reachability import restart_advice
+from shoal.cli.diagnosis.rules import Diagnosis, with_sentences
 from shoal.cli.diagnosis.subjects import find_subject
+from shoal.cli.errors import ConnectionLostError
 from shoal.cli.network.addresses import Address
 from shoal.cli.network.client import Credentials
-from shoal.cli.observe.observer import observing
-from shoal.cli.observe.wording import describe_event
+from shoal.cli.observe.observer import Observer
+from shoal.cli.observe.wording import describe_event, is_detail
 from shoal.cluster.slot_sets import ranges_of
 
 _EVENTS_SHOWN = 8
+_MAX_ROUNDS = MIN_ROUNDS + 2
 
 
 async def run_why(
     seed: Address, credentials: Credentials, printer: Printer, *, text: str, kind: str | None
 ) -> int:
     """Returns 1 if a problem affects the subject."""
-    async with observing(seed, credentials) as observer:
-        if findings := diagnose(observer.survey):
-            await observer.next_round(inf)
-            findings = lasting(findings, diagnose(observer.survey))
+    observer, findings = await _investigate(seed, credentials)
     survey = observer.survey
     subject = find_subject(survey, text, kind)
     relevant = [finding for finding in findings if subject.is_affected(finding, survey)]
-    events = [event for event in observer.timeline.events if subject.appears_in(event.note)]
+    problems, cautions = (
+        [each for each in relevant if each.is_warning == wanted] for wanted in (False, True)
+    )
+    events = [
+        each for each in observer.timeline.events if subject.appears_in(each.note) and not is_detail(each)
+    ]
     rows = [describe_event(event, survey) for event in events[-_EVENTS_SHOWN:]]
     for fact in subject.facts:
         printer.line(fact)
     for finding in relevant:
         printer.line()
-        printer.error(finding.summary)
+        (printer.warning if finding.is_warning else printer.error)(finding.summary)
         for line in (*finding.evidence, f"What to do: {finding.advice}"):
             printer.line(f"   {line}")
+    whole = "cluster" if survey.is_cluster else "server"
     if not relevant:
-        printer.ok(f"No problem affects this {subject.kind}.")
-    if len(relevant) < len(findings):
-        printer.warning(f"The cluster has other problems: shoal why cluster {seed}")
+        printer.ok(f"No problem affects this {whole if subject.kind == 'cluster' else subject.kind}.")
+    if len(problems) < sum(not finding.is_warning for finding in findings):
+        printer.warning(f"The {whole} has other problems: shoal why cluster {seed}")
     if rows:
         printer.line()
         printer.step("Recent events")
@@ -50,8 +59,35 @@ async def run_why(
         {
             "subject": subject.kind,
             "facts": subject.facts,
-            "findings": [{**asdict(finding), "slots": ranges_of(finding.slots)} for finding in relevant],
+            "findings": list(map(_as_json, problems)),
+            "cautions": list(map(_as_json, cautions)),
             "events": [asdict(row) for row in rows],
         }
     )
-    return 1 if relevant else 0
+    return 1 if problems else 0
+
+
+async def _investigate(seed: Address, credentials: Credentials) -> tuple[Observer, list[Finding]]:
+    """Watch for as few rounds as it takes to tell what lasts."""
+    diagnosis = Diagnosis()
+    try:
+        async with watching(seed, credentials) as observer:
+            diagnosis.update(observer.survey)
+            for _ in range(_MAX_ROUNDS):
+                if diagnosis.is_certain and not may_be_refusing(observer.survey):
+                    break
+                await observer.next_round(inf)
+                diagnosis.update(observer.survey)
+    except* ConnectionLostError as lost:
+        failure = lost.exceptions[0]
+        if local_nodes(seed) and "Connection refused" in str(failure):
+            raise ConnectionLostError(
+                f"{seed} is down: its process is not running.", [restart_advice(seed)]
+            ) from None
+        raise
+    earlier = refused_earlier(observer.survey, diagnosis.lasting)
+    return observer, [*diagnosis.lasting, *(with_sentences(each, observer.survey) for each in earlier)]
+
+
+def _as_json(finding: Finding) -> Json:
+    return {**asdict(finding), "slots": ranges_of(finding.slots)}

@@ -1,4 +1,4 @@
-"""The commands that watch and explain a cluster."""
+"""The commands that watch and explain a cluster or a plain node."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ if TYPE_CHECKING:
 
 class Dashboard(Command):
     name = "dashboard"
-    summary = "serve a live, read-only web page about a cluster"
+    summary = "serve a live, read-only web page about a cluster or a plain node"
     examples = "  shoal dashboard\n  shoal dashboard 10.0.0.1:7000 --port 9000"
 
     def add_options(self, parser: ArgumentParser) -> None:
@@ -32,6 +32,9 @@ class Dashboard(Command):
             metavar="NAME",
             help="another name that browsers may use",
         )
+        parser.add_argument(
+            "--title", default="", help="name to show on the page (default: the node's address)"
+        )
         add_seed(parser)
 
     def bind(self, options: Namespace, credentials: Credentials, printer: Printer) -> Work:
@@ -40,13 +43,19 @@ class Dashboard(Command):
 
         listen = Address(options.host, options.port)
         return partial(
-            run_dashboard, options.seed, credentials, printer, listen=listen, names=options.allow_host
+            run_dashboard,
+            options.seed,
+            credentials,
+            printer,
+            listen=listen,
+            names=options.allow_host,
+            title=options.title,
         )
 
 
 class Top(Command):
     name = "top"
-    summary = "watch a cluster's nodes, hot keys and events in the terminal"
+    summary = "watch nodes, latency, hot keys and events in the terminal"
     examples = "  shoal top\n  shoal top 10.0.0.1:7000 --json        one report"
 
     def add_options(self, parser: ArgumentParser) -> None:

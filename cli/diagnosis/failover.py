@@ -1,11 +1,11 @@
-"""Why no replica takes over."""
+"""Why no replica takes over, or could."""
 
 from __future__ import annotations
 
 from collections.abc import Iterator
 
 from shoal.cli.diagnosis.finding import Finding
-from shoal.cli.diagnosis.reachability import is_down
+from shoal.cli.diagnosis.reachability import best_replica, is_down
 from shoal.cli.observe.reading import Reading
 from shoal.cli.observe.survey import Member, Survey
 from shoal.cli.observe.wording import duration, listing, slot_names
@@ -34,7 +34,7 @@ def lost_majority(survey: Survey) -> Iterator[Finding]:
         summary = f"The majority of the {noun} cannot be reached from {listing(minority)}."
         yield Finding("minority", summary, [rule], "Restore the cluster bus.", nodes, can_stop_cluster=True)
         return
-    heirs = [heir for voter in down if (heir := _best_replica(survey, voter))]
+    heirs = [heir for voter in down if (heir := best_replica(survey, voter))]
     advice = f"Bring the missing {noun} back." if down else "Restore the cluster bus."
     if heirs:
         advice += f" If they are gone for good, send CLUSTER FAILOVER TAKEOVER to {listing(heirs)}."
@@ -47,9 +47,31 @@ def lost_majority(survey: Survey) -> Iterator[Finding]:
     yield Finding("majority-lost", summary, evidence, advice, nodes, can_stop_cluster=True)
 
 
-def _best_replica(survey: Survey, primary: Member) -> Member | None:
-    running = [replica for replica in survey.replicas_of(primary) if replica in survey.live]
-    return max(running, key=lambda replica: survey.live[replica].number("slave_repl_offset"), default=None)
+def lone_primaries(survey: Survey) -> Iterator[Finding]:
+    """Running without any replica is a choice. So this needs a sign that there were some."""
+    members = survey.members.values()
+    if not any(each.line.primary_id or (each.reading is None and not each.slots) for each in members):
+        return
+    usable = {each.shard for each in members if each.line.primary_id and _is_in_sync(survey, each)}
+    if lone := [each for each in survey.primaries if each.reading is not None and each.id not in usable]:
+        slots = sum(each.slots for each in lone)
+        others = [replica for each in lone for replica in survey.replicas_of(each)]
+        way = "shoal add-node" if survey.is_cluster else "REPLICAOF"
+        yield Finding(
+            "last-copy",
+            f"{listing(lone)} {'has' if len(lone) == 1 else 'have'} no working replica.",
+            [
+                f"After one more failure, no node can take over{f' {slot_names(slots)}' if slots else ''}",
+                f"Not in sync: {listing(others)}" if others else "",
+            ],
+            f"Bring the missing nodes back, or add a replica with {way}.",
+            [each.id for each in lone],
+            is_warning=True,
+        )
+
+
+def _is_in_sync(survey: Survey, replica: Member) -> bool:
+    return not is_down(survey, replica) if replica.reading is None else not replica.reading.is_link_down
 
 
 def durable_shards(survey: Survey) -> Iterator[Finding]:

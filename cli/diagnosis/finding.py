@@ -16,3 +16,5 @@ class Finding:
     nodes: Sequence[str] = ()
     slots: int = 0
     can_stop_cluster: bool = False
+    is_warning: bool = False
+    """The nodes work as they should, but a risk or a client needs attention."""

@@ -46,12 +46,17 @@ def full_memory(survey: Survey) -> Iterator[Finding]:
     for member, reading in survey.live.items():
         used = reading.number("used_memory") - reading.number("mem_not_counted_for_evict")
         limit = reading.number("maxmemory")
-        if member.slots and 0 < limit <= used and reading.fields.get("maxmemory_policy") == "noeviction":
+        if (
+            member in survey.primaries
+            and 0 < limit <= used
+            and reading.fields.get("maxmemory_policy") == "noeviction"
+        ):
             yield Finding(
                 "memory-full",
                 f"{member} has reached maxmemory.",
                 [f"It uses {size(used)} of {size(limit)}, and refuses most writes with OOM"],
-                "Raise maxmemory, choose a maxmemory-policy that evicts, or move slots to other nodes.",
+                "Raise maxmemory, choose a maxmemory-policy that evicts, or "
+                + ("move slots to other nodes." if survey.is_cluster else "delete keys."),
                 [member.id],
             )
 

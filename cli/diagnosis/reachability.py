@@ -7,6 +7,7 @@ from collections.abc import Iterator
 
 from shoal.cli.diagnosis.finding import Finding
 from shoal.cli.errors import ConnectionLostError
+from shoal.cli.network.addresses import Address
 from shoal.cli.observe.reading import SILENT_SECONDS, Reading
 from shoal.cli.observe.survey import Member, Survey
 from shoal.cli.observe.wording import duration, listing
@@ -17,9 +18,19 @@ _LOGIN_ERROR = re.compile("NOAUTH|WRONGPASS|NOPERM|Unable to AUTH")
 
 def is_down(survey: Survey, member: Member) -> bool:
     """Whether neither we nor any peer has a sign of life."""
-    if member.reading is not None or _refuses(member):
+    if member.reading is not None or _refuses(member) or member.is_linked:
         return False
     return not any(_hears(peer, member) for peer in survey.peers_of(member).values())
+
+
+def is_gone(survey: Survey, member: Member) -> bool:
+    """Whether its process is not running."""
+    return ("Connection refused" in str(member.failure) or bool(member.stranger)) and is_down(survey, member)
+
+
+def best_replica(survey: Survey, primary: Member) -> Member | None:
+    running = [replica for replica in survey.replicas_of(primary) if replica in survey.live]
+    return max(running, key=lambda replica: survey.live[replica].number("slave_repl_offset"), default=None)
 
 
 def _refuses(member: Member) -> bool:
@@ -48,18 +59,20 @@ def _symptom(member: Member) -> str:
 
 
 def wrong_addresses(survey: Survey) -> Iterator[Finding]:
+    prefix = "cluster" if survey.is_cluster else "replica"
     for member in survey.members.values():
         if _has_wrong_address(survey, member):
+            name = f"Node {member.id[:8]}" if survey.is_cluster else "A node"
             yield Finding(
                 "wrong-address",
-                f"Node {member.id[:8]} announces {member.announced}, but cannot be reached there.",
+                f"{name} announces {member.announced}, but cannot be reached there.",
                 [
                     f"It answers at {member}" if member.reading else "Other nodes still hear from it",
                     _symptom(member),
                     "Clients and replicas are sent to the announced address",
                 ],
-                "Correct its cluster-announce-ip and cluster-announce-port. If they are right, check bind, "
-                "the port mapping and the firewall.",
+                f"Correct its {prefix}-announce-ip and {prefix}-announce-port. If they are right, check "
+                "bind, the port mapping and the firewall.",
                 [member.id],
             )
 
@@ -82,19 +95,28 @@ def unreadable_nodes(survey: Survey) -> Iterator[Finding]:
             )
 
 
+def restart_advice(local: Address) -> str:
+    return f"Read its log with shoal logs {local.port}, and start it again with shoal restart {local.port}."
+
+
 def _node_down(survey: Survey, member: Member) -> Finding:
     peers = survey.peers_of(member)
     flagged = [peer for peer, reading in peers.items() if reading.has_flagged(member.id)]
     silence = max((reading.silence(member.id) for reading in peers.values()), default=0)
-    is_gone = "Connection refused" in str(member.failure) or bool(member.stranger)
-    advice = (
-        "Read its log, and start it again." if is_gone else "Check its process, its host and the network."
-    )
+    has_exited = is_gone(survey, member)
+    if not has_exited:
+        advice = "Check its process, its host and the network."
+    elif member.announced in survey.local:
+        advice = restart_advice(member.announced)
+    else:
+        advice = "Read its log, and start it again."
+    if not survey.is_cluster and member.line.is_primary and (heir := best_replica(survey, member)):
+        advice += f" No replica takes over by itself. To promote one, send REPLICAOF NO ONE to {heir}."
     if peers and not member.slots:
         advice += f" If it is gone for good: shoal call {survey.topology.seed} CLUSTER FORGET {member.id}"
     return Finding(
         "node-down",
-        f"{member} is down: {'its process is not running' if is_gone else 'it hangs or is cut off'}.",
+        f"{member} is down: {'its process is not running' if has_exited else 'it hangs or is cut off'}.",
         [
             _symptom(member),
             f"It has not answered on the cluster bus for {duration(silence)}" if silence > 0 else "",
@@ -153,7 +175,7 @@ def broken_primary_links(survey: Survey) -> Iterator[Finding]:
             continue
         evidence = reading.recent(Kind.REPLICATION, replica.id)[-1:]
         is_refused = any(map(_LOGIN_ERROR.search, evidence))
-        if reading.events is None and primary.reading and primary.reading.new_refused_logins > 0:
+        if reading.events is None and primary.reading and primary.reading.refuses_logins:
             is_refused, evidence = True, [f"The link is down, and {primary} keeps refusing logins"]
         if is_refused:
             cause, summary = "wrong-password", f"{replica} has the wrong password for its primary {primary}."

@@ -1,11 +1,11 @@
-"""Runs all rules."""
+"""Runs all rules, and keeps the findings that last."""
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections import deque
 from dataclasses import replace
 
-from shoal.cli.diagnosis import failover, hosts, reachability, slots
+from shoal.cli.diagnosis import clients, failover, hosts, reachability, slots
 from shoal.cli.diagnosis.finding import Finding
 from shoal.cli.observe.survey import Survey
 
@@ -26,28 +26,52 @@ _RULES = (
     slots.stale_views,
     hosts.full_memory,
     hosts.wrong_clocks,
+    failover.lone_primaries,
+    clients.refused_now,
 )
+_ROUNDS_KEPT = 30
 
 
 def diagnose(survey: Survey) -> list[Finding]:
     findings = [finding for rule in _RULES for finding in rule(survey)]
     if not any(finding.can_stop_cluster for finding in findings):
         findings += failover.not_serving(survey)
-    return [replace(finding, evidence=_sentences(finding.evidence, survey)) for finding in findings]
+    return [with_sentences(finding, survey) for finding in findings]
 
 
-def lasting(earlier: Sequence[Finding], later: Sequence[Finding]) -> list[Finding]:
-    """The problems that two surveys share.
+class Diagnosis:
+    """Reports a finding once two surveys show it that have no result in common.
 
-    Nodes are not read at the same instant, so one survey can show a slot without an owner while it moves. The
-    causes may differ, because the second survey can see more.
+    Nodes are not read at the same instant, so one survey can show a slot without an owner while it moves. A
+    slow node keeps its last result, so the next survey can show the same mistake again.
     """
-    return [
-        new
-        for new in later
-        if any(new.slots & old.slots if new.slots else {*new.nodes} & {*old.nodes} for old in earlier)
-    ]
+
+    def __init__(self) -> None:
+        self.lasting: list[Finding] = []
+        self.is_certain = False
+        """Whether all findings of the last survey have lasted."""
+        self._rounds: deque[list[Finding]] = deque(maxlen=_ROUNDS_KEPT)
+
+    def update(self, survey: Survey) -> None:
+        """Call this once for each round."""
+        findings, back = diagnose(survey), min(survey.age + 1, _ROUNDS_KEPT)
+        earlier = self._rounds[-back] if back <= len(self._rounds) else []
+        self.lasting = [new for new in findings if any(_is_confirmed(new, old) for old in earlier)]
+        self.is_certain = len(self.lasting) == len(findings)
+        self._rounds.append(findings)
 
 
-def _sentences(texts: Sequence[str], survey: Survey) -> list[str]:
-    return list(dict.fromkeys(f"{survey.with_names(text).rstrip('.')}." for text in texts if text))
+def _is_confirmed(new: Finding, old: Finding) -> bool:
+    """A node's trouble may change its cause, because the later survey can see more.
+
+    But a node that dies or starts during a survey seems to have a wrong address.
+    """
+    if new.slots:
+        return new.cause == old.cause and bool(new.slots & old.slots)
+    may_change = new.cause != "wrong-address" and not (old.slots or old.is_warning)
+    return (new.cause == old.cause or may_change) and not {*new.nodes}.isdisjoint(old.nodes)
+
+
+def with_sentences(finding: Finding, survey: Survey) -> Finding:
+    sentences = (f"{survey.with_names(text).rstrip('.')}." for text in finding.evidence if text)
+    return replace(finding, evidence=list(dict.fromkeys(sentences)))

@@ -11,6 +11,14 @@ from shoal.cli.observe.survey import Member, Survey
 from shoal.cli.observe.wording import listing, slot_names
 from shoal.cli.topology.health import find_open_slots
 
+_RESHARD_PAUSE_SECONDS = 10
+
+
+def is_resharding(survey: Survey, node_id: str) -> bool:
+    """Whether a tool is moving slots key by key from or to this node."""
+    reading = survey.members[node_id].reading if node_id in survey.members else None
+    return reading is not None and reading.time - reading.keys_moved_at < _RESHARD_PAUSE_SECONDS
+
 
 def equal_epochs(survey: Survey) -> Iterator[Finding]:
     by_epoch: defaultdict[int, list[Member]] = defaultdict(list)
@@ -55,6 +63,8 @@ def open_routes(survey: Survey) -> dict[tuple[str, str], int]:
 
 def open_slots(survey: Survey) -> Iterator[Finding]:
     for (source, target), slots in open_routes(survey).items():
+        if is_resharding(survey, source) or is_resharding(survey, target):
+            continue
         yield Finding(
             "open-slot",
             survey.with_names(f"The move of {slot_names(slots)} from {source} to {target} is still open."),
@@ -80,11 +90,15 @@ def stalled_migrations(survey: Survey) -> Iterator[Finding]:
 
 
 def stale_views(survey: Survey) -> Iterator[Finding]:
+    """The news of a reshard takes a moment to reach all nodes."""
     stale: defaultdict[int, list[Member]] = defaultdict(list)
+    settled = [owner for owner in survey.owners if not is_resharding(survey, owner.id)]
     for member, reading in survey.live.items():
         wrong = 0
-        for owner in survey.owners:
-            wrong |= owner.slots & ~(reading.lines[owner.id].slot_bits if owner.id in reading.lines else 0)
+        for owner in settled:
+            line = reading.lines.get(owner.id)
+            if line is None or line.ranges != owner.line.ranges:
+                wrong |= owner.slots & ~(line.slot_bits if line else 0)
         if wrong:
             stale[wrong].append(member)
     for slots, members in stale.items():

@@ -16,6 +16,7 @@ from shoal.cluster.slots import SLOT_COUNT, key_slot
 from shoal.cluster.state.history import Note
 
 _MIN_ID_PREFIX = 8
+_PLAIN = "Cluster mode is off, so there are no slots and no automatic failover."
 
 
 @dataclass(frozen=True, slots=True)
@@ -43,10 +44,12 @@ class Subject:
 
 def find_subject(survey: Survey, text: str, kind: str | None) -> Subject:
     """Without a kind, `text` is the first that fits: the cluster, a node, a slot or a key."""
-    is_slot = text.isascii() and text.isdigit() and len(text) <= 5 and int(text) < SLOT_COUNT
+    is_number = text.isascii() and text.isdigit() and len(text) <= 5
+    is_slot = survey.is_cluster and is_number and int(text) < SLOT_COUNT
     if kind is None and text == "cluster":
         count = f"{len(survey.live)} of {len(survey.members)} nodes answer."
-        return Subject("cluster", [count, *_single_shard_facts(survey)], frozenset(survey.members), ALL_SLOTS)
+        facts = _single_shard_facts(survey) if survey.is_cluster else [_PLAIN]
+        return Subject("cluster", [count, *facts], frozenset(survey.members), ALL_SLOTS)
     matches = [member for member in survey.members.values() if _is_named(member, text)]
     if kind == "node" or (kind is None and (matches or obvious_address(text))):
         if len(matches) != 1:
@@ -57,6 +60,12 @@ def find_subject(survey: Survey, text: str, kind: str | None) -> Subject:
         hint = [f"For slot {text}, add --as slot."] if is_slot and kind is None else []
         return Subject(
             "node", [_role(survey, matches[0]), *hint], _shard(survey, matches[0]), matches[0].slots
+        )
+    if not survey.is_cluster:
+        if kind == "slot":
+            raise CliError(f"{survey.topology.seed} is not in cluster mode, so it has no slots")
+        return Subject(
+            "key", [f"All keys belong to {listing(survey.primaries)}."], frozenset(survey.members), 0
         )
     if kind == "slot" and not is_slot:
         raise CliError(f"{text!r} is not a slot; give a number from 0 to {SLOT_COUNT - 1}")
@@ -78,7 +87,7 @@ def _single_shard_facts(survey: Survey) -> list[str]:
 
 def _is_named(member: Member, text: str) -> bool:
     addresses = [member.announced, *([member.reading.node.address] if member.reading else [])]
-    is_prefix = len(text) >= _MIN_ID_PREFIX and member.id.startswith(text.lower())
+    is_prefix = len(text) >= _MIN_ID_PREFIX and text.isalnum() and member.id.startswith(text.lower())
     is_named = any(text in (str(address), str(address.port)) for address in addresses)
     return is_prefix or is_named or obvious_address(text) in addresses
 
@@ -92,11 +101,12 @@ def _role(survey: Survey, member: Member) -> str:
         return f"{member} is a replica of {survey.with_names(member.line.primary_id)}."
     if survey.role_of(member) == "witness":
         return f"{member} is a witness. It votes, and holds no data."
-    if not member.slots:
+    if survey.is_cluster and not member.slots:
         return f"{member} is a primary without slots."
     replicas = listing(survey.replicas_of(member))
     backup = f"It is replicated by {replicas}." if replicas else "It has no replica."
-    return f"{member} is the primary of {slot_names(member.slots)}. {backup}"
+    role = f"the primary of {slot_names(member.slots)}" if survey.is_cluster else "a plain primary"
+    return f"{member} is {role}. {backup}"
 
 
 def _slot_subject(survey: Survey, kind: str, slot: int, facts: list[str]) -> Subject:

@@ -1,5 +1,6 @@
 """The live views. monitor.py turns each survey into an overview.py, which both views show.
 
-- `shoal dashboard`: web.py serves page.html with page.css and page.js inlined.
+- Its parts come from node_rows.py, totals.py, workload.py, heat.py and moves.py.
+- `shoal dashboard`: web.py serves the files in page/, where main.js is the start.
 - `shoal top`: screen.py draws, keyboard.py reads the keys, and selection.py interprets them.
 """

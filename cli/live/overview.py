@@ -8,6 +8,8 @@ from shoal.cli.observe.wording import EventRow
 from shoal.cli.topology.views import SlotRange
 
 SLOTS_PER_CELL = 16
+FAINT_HEAT = 1000
+"""The least value in `heat` that is drawn as the hottest, so that the last traces of traffic stay small."""
 
 
 @dataclass(slots=True)
@@ -28,6 +30,12 @@ class NodeRow:
     memory: float | None = None
     clients: float | None = None
     lag_bytes: float | None = None
+    latency_us: int | None = None
+    """99% of the commands of the last seconds ran within this time."""
+    errors: float | None = None
+    """Error replies per second."""
+    disk: str | None = None
+    is_down: bool = False
     details: dict[str, str] = field(default_factory=dict)
 
 
@@ -57,15 +65,56 @@ class Problem:
 
 
 @dataclass(frozen=True, slots=True)
+class CommandRow:
+    """`rate` is in calls per second, and `share` is the part of the time of all commands."""
+
+    name: str
+    rate: float
+    mean_us: float
+    share: float
+
+
+@dataclass(frozen=True, slots=True)
+class ErrorRow:
+    code: str
+    count: int
+    nodes: str
+
+
+@dataclass(frozen=True, slots=True)
+class SlowRow:
+    time: int
+    node: str
+    microseconds: int
+    command: str
+    client: str
+
+
+@dataclass(frozen=True, slots=True)
 class Overview:
     time: float
+    name: str
+    description: str
+    is_cluster: bool
     state: str
     tone: str
     totals: dict[str, str]
+    gaps: dict[str, str]
+    """For each of the `totals` that is only a part, what it leaves out."""
     ops_history: list[float]
+    serving: int
+    """The number of slots that clients can use."""
     nodes: list[NodeRow]
+    """Those in trouble come first."""
     moves: list[Move]
     problems: list[Problem]
+    cautions: list[Problem]
+    commands: list[CommandRow]
+    error_replies: list[ErrorRow]
+    slow_log: list[SlowRow]
+    """Newest first."""
+    slow_note: str
+    latency_note: str
     heat: list[int]
     """Microseconds of CPU time per second, for each group of `SLOTS_PER_CELL` slots."""
     hot_slots: list[Hot]

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import time
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from itertools import pairwise
 from math import ceil, sqrt
 
@@ -13,9 +13,9 @@ from rich.table import Table
 from rich.text import Text
 
 from shoal.cli.console.output import escape
-from shoal.cli.live.overview import SLOTS_PER_CELL, Hot, NodeRow, Overview
+from shoal.cli.live.overview import FAINT_HEAT, SLOTS_PER_CELL, Hot, NodeRow, Overview, SlowRow
 from shoal.cli.live.selection import COLUMNS, HELP, Selection
-from shoal.cli.observe.wording import EventRow
+from shoal.cli.observe.wording import EventRow, microseconds, rate
 from shoal.cluster.slots import key_slot
 
 _TONES = {"good": "green", "warning": "yellow", "bad": "bold red", "plain": "dim"}
@@ -24,6 +24,10 @@ _LEVELS = " ▁▂▃▄▅▆▇█"
 _LABEL_WIDTH = 6
 _NOTICES_SHOWN = 2
 _EVENTS_IN_REPORT = 10
+_NARROW = 60
+_PORT_WIDTH = 7
+_HEADER = ("Commands/s", "Keys", "Memory", "Nodes up")
+_SECOND_LINE = ("Latency p99", "Errors/s", "Hit rate", "Evictions/s")
 
 
 def _text(text: str, style: str = "") -> Text:
@@ -45,7 +49,8 @@ class Screen:
         self._position = selection.position(self._rows)
 
     def report(self) -> RenderableType:
-        return Group(self._header(), *self._summary(self._rows, None, _EVENTS_IN_REPORT))
+        summary = self._summary(self._rows, None, _EVENTS_IN_REPORT)
+        return Group(self._header(), *summary, *self._workload(self._overview.slow_log[:_EVENTS_IN_REPORT]))
 
     def frame(self, height: int) -> RenderableType:
         layout = Layout()
@@ -61,6 +66,8 @@ class Screen:
                 return self._details(selected, height)
             case "events":
                 return _events(self._overview.events[self._selection.scroll :][:height], wrap=True)
+            case "slow":
+                return self._workload(self._overview.slow_log[self._selection.scroll :][:height])
             case "why":
                 return self._problems()
         room = max(height // 2 - 3, 1)
@@ -69,8 +76,13 @@ class Screen:
 
     def _header(self) -> Text:
         overview = self._overview
-        totals = (_line(_text(f" {name}", "dim"), _text(value)) for name, value in overview.totals.items())
-        return _line(_text(f" {overview.state} ", f"reverse {_TONES[overview.tone]}"), *totals)
+        return _line(_text(f" {overview.state} ", f"reverse {_TONES[overview.tone]}"), self._totals(_HEADER))
+
+    def _totals(self, names: Iterable[str]) -> Text:
+        totals, gaps = self._overview.totals, self._overview.gaps
+        return _line(
+            *(_line(_text(f" {name}", "dim"), _text(totals[name] + "*" * (name in gaps))) for name in names)
+        )
 
     def _footer(self) -> Text:
         key = self._selection.lookup
@@ -79,27 +91,41 @@ class Screen:
         slot = key_slot(key.encode())
         owner = self._overview.owner_of(slot)
         place = f"slot {slot} on {owner.address if owner else 'no node'}"
+        if not self._overview.is_cluster:
+            place = "a plain node has no slots"
         return _line(_text(f"Key: {key}_", "bold"), _text(place if key else ""), _text("(Esc closes)", "dim"))
 
     def _summary(self, rows: list[NodeRow], selected: NodeRow | None, events: int) -> list[RenderableType]:
-        overview, hot = self._overview, Table.grid(expand=True, padding=(0, 3))
-        hot.add_column(ratio=2)
-        hot.add_column(ratio=3)
-        hot.add_row(
-            _hot("Hot slots", overview.hot_slots, overview.slots_note),
-            _hot("Hot keys", overview.hot_keys, overview.keys_note),
-        )
-        shown = None if selected is None else _NOTICES_SHOWN
+        overview, shown = self._overview, None if selected is None else _NOTICES_SHOWN
+        notices = [
+            *(_text(f"! {problem.summary}", "red") for problem in overview.problems),
+            *(_text(f"! {caution.summary}", "yellow") for caution in overview.cautions),
+        ]
         hidden = len(self._rows) - len(rows)
+        remarks = [f"and {hidden} more"] * bool(hidden) + ["* leaves out nodes that gave no figure"] * bool(
+            overview.gaps
+        )
         return [
-            *self._slot_map(),
-            *(_line(_text(f"! {problem.summary}", "red")) for problem in overview.problems[:shown]),
+            self._totals(_SECOND_LINE),
+            *(self._slot_map() if overview.is_cluster else ()),
+            *map(_line, notices[:shown]),
             *(_line(_text(move.text, "cyan")) for move in overview.moves[:shown]),
             self._nodes(rows, selected),
-            _text(f"  and {hidden} more" if hidden else "", "dim"),
-            hot,
-            *_events(overview.events[:events]),
+            _line(*(_text(f"  {remark}", "dim") for remark in remarks)),
+            self._hot_lists(),
+            *_events([event for event in overview.events if not event.is_detail][:events]),
         ]
+
+    def _hot_lists(self) -> RenderableType:
+        overview, has_room = self._overview, self._width >= _NARROW
+        keys = _hot("Hot keys", overview.hot_keys, overview.keys_note, with_nodes=has_room)
+        if not (overview.is_cluster and has_room):
+            return keys
+        both = Table.grid(expand=True, padding=(0, 3))
+        both.add_column(ratio=2)
+        both.add_column(ratio=3)
+        both.add_row(_hot("Hot slots", overview.hot_slots, overview.slots_note, with_nodes=True), keys)
+        return both
 
     def _slot_map(self) -> list[Text]:
         """The ring, unrolled into one line, with the traffic below it."""
@@ -109,26 +135,31 @@ class Screen:
         owners = Text()
         for start, _ in spans:
             if node := self._overview.owner_of(start * SLOTS_PER_CELL):
-                owners.append("x" if node.tone == "bad" else "█▓"[(node.colour or 0) % 2], _color(node))
+                owners.append("x" if node.is_down else "█▓"[(node.colour or 0) % 2], _color(node))
             else:
                 owners.append("·", "red")
-        hottest = max(*heat, 1)
+        hottest = max(*heat, FAINT_HEAT)
         bars = "".join(_LEVELS[ceil(sqrt(max(heat[a:b]) / hottest) * (len(_LEVELS) - 1))] for a, b in spans)
         return [_line(_text("slots", "dim"), owners), _line(_text("heat ", "dim"), _text(bars, "yellow"))]
 
     def _nodes(self, rows: list[NodeRow], selected: NodeRow | None) -> Table:
         order, arrow = self._selection.sorted_by, "▲" if self._selection.is_reversed else "▼"
         columns = [each for each in COLUMNS if self._width >= each.min_screen_width or each is order]
+        has_role = self._width >= _NARROW
         table = Table(box=None, expand=True, padding=(0, 1, 0, 0), pad_edge=False)
-        for title in ("  node", "role", "state"):
+        # Addresses differ at their ends, so they lose their beginnings if there is no room.
+        room = min(max(len(node.address) for node in rows), max(self._width // 2 - 2, _PORT_WIDTH))
+        table.add_column("  node", no_wrap=True, min_width=room + 2)
+        for title in ["role"] * has_role + ["state"]:
             table.add_column(title, no_wrap=True)
         for column in columns:
             table.add_column(column.title + (arrow if column is order else ""), justify="right", no_wrap=True)
         for node in rows:
             figures = ("-" if (value := each.value(node)) is None else each.format(value) for each in columns)
+            address = node.address if len(node.address) <= room else f"…{node.address[1 - room :]}"
             table.add_row(
-                _line(_text(">" if node is selected else "■", _color(node)), _text(node.address)),
-                _text(node.role),
+                _line(_text(">" if node is selected else "■", _color(node)), _text(address)),
+                *[_text(node.role)] * has_role,
                 _text(node.state, _TONES[node.tone]),
                 *map(_text, figures),
                 style="bold" if node is selected else "",
@@ -145,22 +176,56 @@ class Screen:
 
     def _problems(self) -> list[RenderableType]:
         lines: list[RenderableType] = []
-        problems = self._overview.problems
+        problems = [*self._overview.problems, *self._overview.cautions]
         for problem in problems[self._selection.scroll :] or problems:
-            lines += ["", _text(problem.summary, "bold red"), *map(_text, problem.evidence)]
+            style = "bold yellow" if problem in self._overview.cautions else "bold red"
+            lines += ["", _text(problem.summary, style), *map(_text, problem.evidence)]
             lines.append(_text(f"What to do: {problem.advice}", "bold"))
         return lines or ["", _text("No problem found.", "green")]
 
+    def _workload(self, slow_log: list[SlowRow]) -> list[RenderableType]:
+        overview = self._overview
+        commands = [
+            (
+                each.name,
+                f"{rate(each.rate)}/s",
+                f"{microseconds(each.mean_us)} each",
+                f"{each.share:.0%} of the time",
+            )
+            for each in overview.commands
+        ]
+        errors = [(each.code, f"{each.count:,}", f"from {each.nodes}") for each in overview.error_replies]
+        slow = [
+            (_clock(each.time), microseconds(each.microseconds), each.node, each.command) for each in slow_log
+        ]
+        return [
+            *self._list("Commands", commands, overview.latency_note and f"Latency: {overview.latency_note}"),
+            *self._list("Errors", errors, ""),
+            *self._list("Slow log", slow, overview.slow_note),
+        ]
 
-def _hot(title: str, items: list[Hot], note: str) -> Group:
+    def _list(self, title: str, rows: Sequence[Sequence[str]], note: str) -> list[RenderableType]:
+        widths = [max(map(len, column)) for column in zip(*rows, strict=True)]
+        lines = [_line(_text("  ".join(map(str.ljust, row, widths)).rstrip())) for row in rows]
+        return ["", _text(title, "bold"), *lines, *_remark(note, is_empty=not rows)]
+
+
+def _remark(note: str, *, is_empty: bool) -> list[Text]:
+    return [_text(note or "None right now.", "dim")] if note or is_empty else []
+
+
+def _clock(moment: float) -> str:
+    return time.strftime("%H:%M:%S", time.localtime(moment))
+
+
+def _hot(title: str, items: list[Hot], note: str, *, with_nodes: bool) -> Group:
     table = Table.grid(expand=True, padding=(0, 1))
     table.add_column(ratio=1, no_wrap=True)
     table.add_column(justify="right", no_wrap=True)
     table.add_column(no_wrap=True)
     for item in items:
-        table.add_row(_text(item.name), _text(item.label), _text(item.node, "dim"))
-    remarks = [_text(note or "None right now.", "dim")] if note or not items else []
-    return Group(_text(title, "bold"), table, *remarks)
+        table.add_row(_text(item.name), _text(item.label), _text(item.node if with_nodes else "", "dim"))
+    return Group(_text(title, "bold"), table, *_remark(note, is_empty=not items))
 
 
 def _events(events: Iterable[EventRow], *, wrap: bool = False) -> list[RenderableType]:
@@ -169,8 +234,9 @@ def _events(events: Iterable[EventRow], *, wrap: bool = False) -> list[Renderabl
     table.add_column(no_wrap=True)
     table.add_column(ratio=1, no_wrap=not wrap)
     for event in events:
-        moment = time.strftime("%H:%M:%S", time.localtime(event.time))
         table.add_row(
-            _text(moment, "dim"), _text(event.kind, _TONES[event.tone]), _text(f"{event.text} {event.remark}")
+            _text(_clock(event.time), "dim"),
+            _text(event.kind, _TONES[event.tone]),
+            _text(f"{event.text} {event.remark}"),
         )
     return ["", _text("Events", "bold"), table]

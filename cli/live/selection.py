@@ -6,9 +6,9 @@ from collections.abc import Callable
 from dataclasses import dataclass
 
 from shoal.cli.live.overview import NodeRow, Overview
-from shoal.cli.observe.wording import size
+from shoal.cli.observe.wording import microseconds, rate, size
 
-HELP = "q quit  j/k select  Enter details  s sort  r reverse  / key  e events  w why"
+HELP = "q quit  j/k select  Enter details  s/r sort  / key  l slow log  e events  w why"
 
 
 @dataclass(frozen=True, slots=True)
@@ -22,14 +22,16 @@ class Column:
 COLUMNS = (
     Column("slots", lambda node: node.slots or None, min_screen_width=70),
     Column("keys", lambda node: node.keys, min_screen_width=80),
-    Column("ops/s", lambda node: node.ops),
+    Column("ops/s", lambda node: node.ops, rate),
     Column("cpu", lambda node: node.cpu_percent, "{:.0f}%".format, min_screen_width=90),
-    Column("memory", lambda node: node.memory, size),
+    Column("memory", lambda node: node.memory, size, min_screen_width=50),
     Column("clients", lambda node: node.clients, min_screen_width=100),
     Column("lag", lambda node: node.lag_bytes, size, min_screen_width=60),
+    Column("p99", lambda node: node.latency_us, microseconds, min_screen_width=110),
+    Column("errors/s", lambda node: node.errors, rate, min_screen_width=120),
 )
 _ORDERS = (None, *COLUMNS)
-_PAGES = {"enter": "details", "e": "events", "w": "why", "escape": "overview"}
+_PAGES = {"enter": "details", "e": "events", "l": "slow", "w": "why", "escape": "overview"}
 
 
 @dataclass(slots=True)
@@ -37,7 +39,7 @@ class Selection:
     page: str = "overview"
     node_id: str = ""
     scroll: int = 0
-    """How many events or problems are skipped on their page."""
+    """How many events, slow commands or problems are skipped on their page."""
     sorted_by: Column | None = None
     is_reversed: bool = False
     lookup: str | None = None
@@ -72,9 +74,13 @@ class Selection:
             self.has_quit = True
 
     def _move(self, step: int, overview: Overview) -> None:
-        if self.page in ("events", "why"):
-            count = len(overview.events if self.page == "events" else overview.problems)
-            self.scroll = max(0, min(self.scroll + step, count - 1))
+        lengths = {
+            "events": len(overview.events),
+            "slow": len(overview.slow_log),
+            "why": len(overview.problems) + len(overview.cautions),
+        }
+        if self.page in lengths:
+            self.scroll = max(0, min(self.scroll + step, lengths[self.page] - 1))
         else:
             rows = self.rows(overview)
             self.node_id = rows[max(0, min(self.position(rows) + step, len(rows) - 1))].id

@@ -1,46 +1,61 @@
-"""The two pages of `shoal dashboard`. No request causes a command to a node."""
+"""The routes of `shoal dashboard`. No request causes a command to a node.
+
+The page loads /history once, and then extends it with the last few samples, which /state repeats.
+"""
 
 from __future__ import annotations
 
 import json
 import re
-from base64 import b64encode
-from collections.abc import Collection, Sequence
+from collections.abc import Callable, Collection, Sequence
 from dataclasses import asdict
 from functools import partial
-from hashlib import sha256
 from importlib.resources import files
-from string import Template
 
 from shoal.cli.console.terminal import print_stderr
 from shoal.cli.live.monitor import Monitor
+from shoal.cli.live.totals import Sample
 from shoal.cli.network.addresses import is_ip
-from shoal.http_server import HttpServer, Response
+from shoal.http_server import HttpServer, Page, Response
 
 MAX_CONNECTIONS = 64
+SAMPLES_IN_STATE = 15
+_CONTENT_TYPES = {"html": "text/html", "css": "text/css", "js": "text/javascript"}
 
 
 def build_http_server(monitor: Monitor, names: Sequence[str]) -> HttpServer:
     """`names` are the host names under which browsers may ask, besides localhost and IP addresses."""
-    html = Response(_build_page().encode(), content_type="text/html; charset=utf-8")
+
+    def state() -> object:
+        return asdict(monitor.overview) | {"samples": monitor.latest(SAMPLES_IN_STATE)}
+
+    def history() -> object:
+        return {"columns": Sample._fields, "samples": list(monitor.history)}
+
+    routes = {"/state": _json_page(monitor, state), "/history": _json_page(monitor, history)}
+    for file in files("shoal.cli.live").joinpath("page").iterdir():
+        if content_type := _CONTENT_TYPES.get(file.name.rpartition(".")[2]):
+            response = Response(file.read_bytes(), content_type=f"{content_type}; charset=utf-8")
+            routes["/" + file.name.removesuffix("index.html")] = partial(_fixed_page, response)
+    refusal = partial(_refusal, {"localhost", *map(str.lower, names)})
+    return HttpServer(routes, refusal, print_stderr, MAX_CONNECTIONS)
+
+
+async def _fixed_page(response: Response) -> Response:
+    return response
+
+
+def _json_page(monitor: Monitor, document: Callable[[], object]) -> Page:
+    """The document is encoded once for each round, however many browsers ask."""
+    encoded_for, body = None, b""
 
     async def page() -> Response:
-        return html
+        nonlocal encoded_for, body
+        if encoded_for is not monitor.overview:
+            encoded_for, body = monitor.overview, json.dumps(document(), separators=(",", ":")).encode()
+        return Response(body, content_type="application/json")
 
-    async def state() -> Response:
-        return Response(json.dumps(asdict(monitor.overview)).encode(), content_type="application/json")
-
-    refusal = partial(_refusal, {"localhost", *map(str.lower, names)})
-    return HttpServer({"/": page, "/state": state}, refusal, print_stderr, MAX_CONNECTIONS)
-
-
-def _build_page() -> str:
-    """The page's security policy allows only its own script and style, by their hashes."""
-    html, css, js = (
-        files("shoal.cli.live").joinpath(f"page.{kind}").read_text("utf-8") for kind in ("html", "css", "js")
-    )
-    css_hash, js_hash = (b64encode(sha256(text.encode()).digest()).decode() for text in (css, js))
-    return Template(html).substitute(css=css, js=js, css_hash=css_hash, js_hash=js_hash)
+    return page
 
 
 def _refusal(names: Collection[str], _peer: str, host: str) -> str | None:

@@ -3,9 +3,14 @@
 from __future__ import annotations
 
 import re
+from collections.abc import Awaitable, Callable
 
 from shoal.cli.console.output import text_of
+from shoal.cli.network.client import Command
 from shoal.cli.network.replies import Reply
+
+Ask = Callable[[Command], Awaitable[Reply]]
+"""Sends a command to a node. An error yields None."""
 
 MAX_TEXT_BYTES = 1000
 _NUMBER = re.compile(r"-?[0-9]{1,20}(\.[0-9]{1,20})?")

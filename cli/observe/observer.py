@@ -1,11 +1,12 @@
-"""Finds the nodes of a cluster and keeps reading them.
+"""Finds the nodes of a cluster, or the replicas of a plain node, and keeps reading them.
 
 Unlike `topology.discovery.Cluster`, it does not wait for a node that hangs, and it outlives any failure.
 """
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator, Iterable
+import time
+from collections.abc import AsyncIterator, Collection, Iterable
 from contextlib import asynccontextmanager
 from math import inf
 
@@ -15,28 +16,40 @@ from shoal.cli.errors import CliError
 from shoal.cli.network.addresses import Address
 from shoal.cli.network.client import Credentials
 from shoal.cli.observe.events import NodeEvent, derive_notes
+from shoal.cli.observe.plain import PlainNodes, plain_notes
 from shoal.cli.observe.probe import Probe
 from shoal.cli.observe.reading import Reading
-from shoal.cli.observe.survey import Survey
+from shoal.cli.observe.survey import Member, Survey, cluster_members
 from shoal.cli.observe.timeline import Timeline
 from shoal.cluster.state.changes import state_changed
+from shoal.cluster.state.history import Kind, Note
 
 INTERVAL_SECONDS = 1.0
 MAX_NODES = 2000
+_HOPS = 3
+"""How often one round follows new addresses. A replica's siblings are two hops away."""
+_WITNESS = "this tool"
 
 
 class Observer:
     survey: Survey
 
     def __init__(
-        self, seed: Address, credentials: Credentials, nursery: trio.Nursery, with_traffic: bool
+        self,
+        seed: Address,
+        credentials: Credentials,
+        nursery: trio.Nursery,
+        with_traffic: bool,
+        local: Collection[Address],
     ) -> None:
         self.timeline = Timeline()
         self._seed, self._credentials, self._nursery = seed, credentials, nursery
-        self._with_traffic = with_traffic
+        self._with_traffic, self._local = with_traffic, local
+        self._plain = PlainNodes(seed)
         self._probes: dict[Address, Probe] = {}
         self._recorded: dict[str, Reading] = {}
         """By node id, the last reading whose events are in the timeline."""
+        self._last_members: dict[str, Member] = {}
         self._round_started = trio.current_time()
 
     async def start(self) -> None:
@@ -45,7 +58,7 @@ class Observer:
         first = self._probes[self._seed].result
         if not isinstance(first, Reading):
             raise first or CliError(f"{self._seed} did not answer")
-        self.survey = Survey(first, {self._seed: first})
+        self.survey = self._survey(first)
         await self._update(inf)
         self._round_started = trio.current_time()
 
@@ -59,17 +72,37 @@ class Observer:
 
     async def _update(self, patience: float) -> None:
         """Read the addresses that are new, and collect the events."""
-        members, live = self.survey.members.values(), self.survey.live.values()
-        working = [reading.node.address for reading in live] or [self._seed]
-        announced = [member.announced for member in members if member.line.is_addressable]
-        if added := self._probe_only([*working, *announced[:MAX_NODES]]):
+        for _ in range(_HOPS):
+            members, live = self.survey.members.values(), self.survey.live.values()
+            working = [reading.node.address for reading in live] or [self._seed]
+            announced = [member.announced for member in members if member.line.is_addressable]
+            if not (added := self._probe_only([*working, *announced[:MAX_NODES]])):
+                break
             await _read(added, patience)
             self._combine()
+        self._collect_events()
+
+    def _collect_events(self) -> None:
+        for member in self.survey.members.values():
+            if member.reading is not None:
+                self._add_start(member, member.reading)
+            if not self.survey.is_cluster and (before := self._last_members.get(member.id)):
+                for note in plain_notes(before, member):
+                    self.timeline.add(_WITNESS, NodeEvent(note, time.time(), time.time()))
+        self._last_members = self.survey.members
         self._recorded = {key: each for key, each in self._recorded.items() if key in self.survey.members}
         for member, reading in self.survey.live.items():
             for event in _new_events(self._recorded.get(member.id), reading):
                 self.timeline.add(member.id, event)
             self._recorded[member.id] = reading
+
+    def _add_start(self, member: Member, reading: Reading) -> None:
+        """No node records its own start. In a cluster, only a restart is news."""
+        last = self._recorded.get(member.id)
+        is_new = last.fields.get("run_id") != reading.fields.get("run_id") if last else not reading.is_cluster
+        if is_new and (uptime := reading.uptime) is not None and 0 <= uptime < reading.time:
+            note = Note(Kind.MEMBER, member.id, f"{member.id} was started")
+            self.timeline.add(member.id, NodeEvent(note, reading.time - uptime, reading.time))
 
     def _probe_only(self, addresses: list[Address]) -> list[Probe]:
         """Return the probes that are new."""
@@ -90,19 +123,28 @@ class Observer:
 
         If no member answers but the seed's address does, the cluster was replaced with a new one.
         """
-        results = {address: probe.result for address, probe in self._probes.items()}
-        readings = [result for result in results.values() if isinstance(result, Reading)]
+        readings = [probe.result for probe in self._probes.values() if isinstance(probe.result, Reading)]
         members = [reading for reading in readings if reading.node.id in self.survey.members]
         roots = members or [reading for reading in readings if reading.node.address == self._seed]
-        self.survey = Survey(max(roots, key=lambda each: len(each.lines), default=self.survey.root), results)
+        self.survey = self._survey(max(roots, key=lambda each: len(each.lines), default=self.survey.root))
+
+    def _survey(self, root: Reading) -> Survey:
+        results = {address: probe.result for address, probe in self._probes.items()}
+        members = (
+            cluster_members(root, results)
+            if root.is_cluster
+            else self._plain.members(results, trio.current_time())
+        )
+        ages = {address: probe.age for address, probe in self._probes.items() if not probe.hangs}
+        return Survey(root, members, ages, self._local)
 
 
 async def _read(probes: Iterable[Probe], patience: float) -> None:
-    """Start a reading on each probe, and wait for those that did not fail last time."""
-    started = [(probe.result, probe.request()) for probe in probes]
+    """Start a reading on each probe, and wait for those that do not hang."""
+    started = [(probe.hangs, probe.request()) for probe in probes]
     with trio.move_on_after(patience):
-        for last_result, done in started:
-            if not isinstance(last_result, CliError):
+        for hangs, done in started:
+            if not hangs:
                 await done.wait()
 
 
@@ -110,7 +152,7 @@ def _new_events(before: Reading | None, after: Reading) -> list[NodeEvent]:
     if after.events is not None:
         known = {event.id: event for event in before.events or ()} if before is not None else {}
         return [event for event in after.events if known.get(event.id) is not event]
-    if before is None:
+    if before is None or not after.is_cluster:
         return []
     notes = list(derive_notes(before.node.view, after.node.view))
     if before.is_ok != after.is_ok:
@@ -120,10 +162,10 @@ def _new_events(before: Reading | None, after: Reading) -> list[NodeEvent]:
 
 @asynccontextmanager
 async def observing(
-    seed: Address, credentials: Credentials, *, with_traffic: bool = False
+    seed: Address, credentials: Credentials, *, with_traffic: bool = False, local: Collection[Address] = ()
 ) -> AsyncIterator[Observer]:
     async with trio.open_nursery() as nursery:
-        observer = Observer(seed, credentials, nursery, with_traffic)
+        observer = Observer(seed, credentials, nursery, with_traffic, local)
         await observer.start()
         yield observer
         nursery.cancel_scope.cancel()

@@ -3,11 +3,14 @@
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from functools import cached_property
+from math import inf
 
+from shoal.cli.observe.activity import Activity, Counts
 from shoal.cli.observe.events import NodeEvent
 from shoal.cli.observe.fields import as_number
+from shoal.cli.observe.slow_log import SlowCommand, Spike
 from shoal.cli.observe.traffic import HotKey
 from shoal.cli.topology.migrations import Migration
 from shoal.cli.topology.views import LiveNode, NodeEntry
@@ -16,6 +19,8 @@ from shoal.cluster.state.history import Kind
 CURRENT_SECONDS = 3
 """A node repeats the event of a lasting problem more often than this."""
 SILENT_SECONDS = 2
+ACTIVITIES_KEPT = 20
+_MOVING_COMMANDS = ("migrate", "restore-asking", "cluster|setslot")
 
 
 @dataclass
@@ -29,16 +34,56 @@ class Reading:
     round_trip: float
     clock: float | None
     """The node's clock."""
-    cpu_share: float = 0
-    new_refused_logins: float = 0
+    started: float | None = None
+    """When the process started, on the tool's clock."""
+    counts: Counts = field(default_factory=Counts)
+    activities: Sequence[Activity] = ()
+    """Those of the last rounds, oldest first. Empty after a restart, and after CONFIG RESETSTAT."""
+    cpu_share: float | None = None
+    owners_changed_at: float = -inf
+    """When the tool last saw the node's slot map change."""
+    keys_moved_at: float = -inf
+    """When the tool last saw it take part in a move key by key."""
     events: Sequence[NodeEvent] | None = None
     migrations: Sequence[Migration] = ()
     slot_rates: Mapping[int, float] | None = None
     hot_keys: Sequence[HotKey] | None = None
+    slow_commands: Sequence[SlowCommand] | None = None
+    spikes: Sequence[Spike] = ()
+    forbidden: Sequence[str] = ()
+    """The commands that the ACL user may not run, such as SLOWLOG GET."""
+
+    def follow(self, last: Reading, activity: Activity | None) -> None:
+        """Fill in what needs the previous reading of the same process."""
+        has_same_owners = self.node.slot_owners() == last.node.slot_owners()
+        self.owners_changed_at = last.owners_changed_at if has_same_owners else self.time
+        self.keys_moved_at = last.keys_moved_at
+        if activity is not None:
+            self.activities = [*last.activities, activity][-ACTIVITIES_KEPT:]
+            self.cpu_share = max(self.cpu_seconds - last.cpu_seconds, 0) / activity.seconds
+            if any(name in activity.counts.calls for name in _MOVING_COMMANDS):
+                self.keys_moved_at = self.time
+
+    @property
+    def is_cluster(self) -> bool:
+        return self.fields.get("cluster_enabled") != "0"
 
     @cached_property
     def lines(self) -> dict[str, NodeEntry]:
         return {line.id: line for line in self.node.view if line.is_myself or "handshake" not in line.flags}
+
+    @property
+    def has_info(self) -> bool:
+        return "used_memory" in self.fields
+
+    @property
+    def clients(self) -> float:
+        """Without the tool's own connection."""
+        return max(self.number("connected_clients") - 1, 0)
+
+    @property
+    def uptime(self) -> float | None:
+        return None if self.started is None else self.time - self.started
 
     @property
     def is_ok(self) -> bool:
@@ -57,9 +102,10 @@ class Reading:
         return self.number("used_cpu_sys") + self.number("used_cpu_user")
 
     @property
-    def refused_logins(self) -> float:
-        counts = (self.fields.get(f"errorstat_{code}", "") for code in ("WRONGPASS", "NOAUTH"))
-        return sum(as_number(count.removeprefix("count=")) for count in counts)
+    def refuses_logins(self) -> bool:
+        return any(
+            each.counts.errors.keys() & {"WRONGPASS", "NOAUTH"} for each in self.activities[-CURRENT_SECONDS:]
+        )
 
     def number(self, name: str) -> float:
         return as_number(self.fields.get(name))

@@ -1,9 +1,9 @@
-"""The readings of all nodes, combined into one picture of the cluster. No I/O."""
+"""The readings of all nodes, combined into one picture. No I/O."""
 
 from __future__ import annotations
 
 import re
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass
 
 from shoal.cli.errors import CliError
@@ -13,12 +13,13 @@ from shoal.cli.topology.migrations import Migration
 from shoal.cli.topology.views import NodeEntry, Topology, node_address
 from shoal.cluster.slot_sets import ALL_SLOTS
 
+_LATE_ROUNDS = 2
 _NODE_ID = re.compile(r"\b[0-9a-z]{40}\b")
 
 
 @dataclass(eq=False)
 class Member:
-    """A node of the cluster. `line` is its own, or else the newest that another node has."""
+    """A node. `line` is its own, or else the newest that another node has."""
 
     line: NodeEntry
     announced: Address
@@ -28,6 +29,8 @@ class Member:
     stranger: str = ""
     """The id of another node that answers there."""
     slots: int = 0
+    is_linked: bool = False
+    """For a plain node: whether its primary or a replica has a working link to it."""
 
     @property
     def id(self) -> str:
@@ -44,27 +47,41 @@ class Member:
 
 
 class Survey:
-    """The cluster that `root` belongs to. Servers that are not its members are ignored.
+    """The cluster that `root` belongs to, or a plain node with its primary and replicas.
 
-    If no node answers, `root` is an old reading, and supplies the last known members.
+    If no node answers, `root` is an old reading. `ages` says how many rounds late each address is with its
+    result, and `local` has the addresses of the nodes that `shoal up` runs.
     """
 
-    def __init__(self, root: Reading, results: Mapping[Address, Reading | CliError | None]) -> None:
-        self.root = root
-        by_id = {each.node.id: each for each in results.values() if isinstance(each, Reading)}
-        views = [root, *(by_id[node_id] for node_id in root.lines if node_id in by_id)]
-        lines: dict[str, NodeEntry] = {}
-        for line in (line for view in views for line in view.lines.values()):
-            lines[line.id] = max(lines.get(line.id, line), line, key=lambda each: each.config_epoch)
-        members = [_find_member(line, by_id.get(line.id), root, results) for line in lines.values()]
-        self.uncovered = ALL_SLOTS
+    def __init__(
+        self,
+        root: Reading,
+        members: Sequence[Member],
+        ages: Mapping[Address, int],
+        local: Collection[Address],
+    ) -> None:
+        self.root, self.is_cluster, self.ages, self.local = root, root.is_cluster, ages, local
+        self.uncovered = ALL_SLOTS if self.is_cluster else 0
         for member in sorted(members, key=lambda each: (-each.line.config_epoch, each.reading is None)):
             member.slots = member.line.slot_bits & self.uncovered
             self.uncovered &= ~member.slots
         self.members = {member.id: member for member in sorted(members, key=lambda each: each.announced)}
         self.live = {member: member.reading for member in self.members.values() if member.reading is not None}
         self.owners = [member for member in self.members.values() if member.slots]
+        self.primaries = (
+            self.owners if self.is_cluster else [each for each in members if each.line.is_primary]
+        )
+        """The nodes that hold the keys."""
         self.topology = Topology(root.node.address, tuple(reading.node for reading in self.live.values()))
+
+    @property
+    def age(self) -> int:
+        """No result was asked for more than this many rounds ago."""
+        return max(self.ages.values(), default=0)
+
+    def is_late(self, member: Member) -> bool:
+        """Whether its reading is too old to tell what it does now."""
+        return member.reading is not None and self.ages.get(member.reading.node.address, 0) >= _LATE_ROUNDS
 
     @property
     def migrations(self) -> list[Migration]:
@@ -107,6 +124,17 @@ class Survey:
     def with_names(self, text: str) -> str:
         """Replace node ids with addresses."""
         return _NODE_ID.sub(lambda found: str(self.members.get(found[0], found[0][:8])), text)
+
+
+def cluster_members(root: Reading, results: Mapping[Address, Reading | CliError | None]) -> list[Member]:
+    """The nodes that `root` and its peers know. Other servers are ignored."""
+    by_id = {each.node.id: each for each in results.values() if isinstance(each, Reading)}
+    views = [root, *(by_id[node_id] for node_id in root.lines if node_id in by_id)]
+    lines: dict[str, NodeEntry] = {}
+    for line in (line for view in views for line in view.lines.values()):
+        if line.id not in lines or line.config_epoch > lines[line.id].config_epoch:
+            lines[line.id] = line
+    return [_find_member(line, by_id.get(line.id), root, results) for line in lines.values()]
 
 
 def _find_member(

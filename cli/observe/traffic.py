@@ -2,21 +2,23 @@
 
 from __future__ import annotations
 
-from collections import defaultdict
-from collections.abc import Awaitable, Callable, Iterable, Sequence
+from collections import Counter, deque
+from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
 
 import trio
 
-from shoal.cli.network.client import Command
 from shoal.cli.network.replies import Reply
-from shoal.cli.observe.fields import as_list, as_map, as_number
+from shoal.cli.observe.fields import Ask, as_list, as_map, as_number
 from shoal.cluster.slot_sets import ranges_to_bits
 from shoal.cluster.slots import SLOT_COUNT
 
 BUSIEST = 64
 BLOCK_SLOTS = 512
 ROUNDS_PER_SWEEP = 4
+WINDOWS_KEPT = 4
+MIN_SAMPLES = 5
+SAMPLED_UNIT = "ops/s"
 
 
 @dataclass(frozen=True, slots=True)
@@ -34,7 +36,7 @@ def parse_hot_keys(reply: Reply) -> list[HotKey] | None:
     if entries and b"tracking-active" in entries[0]:
         return _parse_session(entries[0])
     return [
-        HotKey(name, as_number(entry.get(b"qps")), "ops/s")
+        HotKey(name, as_number(entry.get(b"qps")), SAMPLED_UNIT)
         for entry in entries
         if isinstance(name := entry.get(b"key"), bytes)
     ]
@@ -49,13 +51,39 @@ def _parse_session(session: dict[bytes, Reply]) -> list[HotKey] | None:
     return [HotKey(name, as_number(total) / seconds, unit) for name, total in totals.items()]
 
 
-def smooth(before: Sequence[HotKey], now: Sequence[HotKey]) -> list[HotKey]:
-    """A moving average. A quiet node takes so few samples that one second alone ranks keys by chance."""
-    rates: defaultdict[tuple[bytes, str], float] = defaultdict(float)
-    for key in (*before, *now):
-        rates[key.name, key.unit] += key.rate / 2
-    keys = [HotKey(name, rate, unit) for (name, unit), rate in rates.items() if rate >= 0.5]
-    return sorted(keys, key=lambda key: -key.rate)[:BUSIEST]
+class KeyMeter:
+    """Averages one node's sampled rates, and drops the keys that were sampled by chance.
+
+    At 1%, a key that is read once can be reported with 100 accesses per second, and under heavy load with
+    many more. So a key needs several samples, from more than one of the node's time windows.
+    """
+
+    def __init__(self) -> None:
+        self._windows: deque[list[HotKey]] = deque(maxlen=WINDOWS_KEPT)
+
+    def measure(self, reply: Reply, settings: Mapping[str, str]) -> list[HotKey] | None:
+        """Take a reply to HOTKEYS GET, and return the hot keys, hottest first."""
+        keys = parse_hot_keys(reply)
+        if keys is None or any(key.unit != SAMPLED_UNIT for key in keys):
+            self._windows.clear()
+            return keys
+        if not (keys and self._windows and keys == self._windows[-1]):  # else the window has not ended yet
+            self._windows.append(keys)
+        percent, seconds = (
+            as_number(settings.get(name)) or 1
+            for name in ("hotkeys-sampling-percentage", "hotkeys-window-seconds")
+        )
+        sums: Counter[bytes] = Counter()
+        seen: Counter[bytes] = Counter()
+        for window in self._windows:
+            seen.update({key.name for key in window})
+            for key in window:
+                sums[key.name] += int(key.rate)
+        return [
+            HotKey(name, total / len(self._windows), SAMPLED_UNIT)
+            for name, total in sums.most_common(BUSIEST)
+            if seen[name] > 1 and round(total * seconds * percent / 100) >= MIN_SAMPLES
+        ]
 
 
 class SlotMeter:
@@ -65,7 +93,7 @@ class SlotMeter:
     that has just become hot. So each round reads the greatest totals and a part of the other slots.
     """
 
-    def __init__(self, ask: Callable[[Command], Awaitable[Reply]]) -> None:
+    def __init__(self, ask: Ask) -> None:
         self._ask = ask
         self._round = 0
         self._totals: dict[int, tuple[float, float]] = {}

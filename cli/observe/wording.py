@@ -19,6 +19,12 @@ _TONES = {
     **dict.fromkeys((Kind.PFAIL, Kind.VOTE_REFUSED, Kind.BUS, Kind.REPLICATION, Kind.CLOCK), "warning"),
     **dict.fromkeys((Kind.RECOVERED, Kind.FAILOVER), "good"),
 }
+_DETAILS = frozenset({Kind.ELECTION, Kind.VOTE, Kind.EPOCH})
+
+
+def is_detail(event: Event) -> bool:
+    """Whether it is one of the many steps of a failover that went well."""
+    return event.note.kind in _DETAILS
 
 
 def listing(items: Iterable[object]) -> str:
@@ -43,6 +49,17 @@ def duration(seconds: float) -> str:
     return f"{seconds:.1f} seconds"
 
 
+def rate(per_second: float) -> str:
+    return f"{per_second:.1f}" if 0 < per_second < 0.95 else f"{per_second:,.0f}"
+
+
+def microseconds(count: float) -> str:
+    for unit, length in (("s", 10**6), ("ms", 10**3)):
+        if count >= length:
+            return f"{count / length:,.1f} {unit}"
+    return f"{count:.0f} µs"
+
+
 def size(count: float) -> str:
     for unit, length in (("GB", 2**30), ("MB", 2**20), ("kB", 2**10)):
         if count >= length:
@@ -63,6 +80,7 @@ class EventRow:
     seen_by: list[str]
     remark: str
     """Names the witnesses if they are few. A node that was away learns old news late."""
+    is_detail: bool
 
     def __str__(self) -> str:
         moment = (
@@ -84,4 +102,5 @@ def describe_event(event: Event, survey: Survey) -> EventRow:
         slots=ranges_of(note.slots),
         seen_by=seen_by,
         remark="" if is_own or is_common else f"(seen by {listing(seen_by)})",
+        is_detail=is_detail(event),
     )

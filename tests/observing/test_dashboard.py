@@ -15,6 +15,7 @@ from selenium.webdriver import ActionChains, Keys
 from shoal import Cluster
 from shoal.cluster.slots import key_slot
 from tests.cli.conftest import shoal
+from tests.observing.staged import Stage, serving
 from tests.observing.tools import CHROMEDRIVER, CHROMIUM, PATIENT, chromium, dashboard, emulate, skewed_load
 from tests.peers import needs
 from tests.ports import HOST
@@ -35,6 +36,9 @@ class Page:
 
     def wait_for(self, selector: str, text: str) -> None:
         wait_until(lambda: text in self.text(selector), f"{selector} shows {text}")
+
+    def requests(self) -> list[str]:
+        return self.evaluate("performance.getEntriesByType('resource').map(each => each.name)")
 
     def press(self, *keys: str) -> None:
         ActionChains(self.browser).send_keys(*keys).perform()
@@ -71,9 +75,7 @@ def page(browser, url):
     loaded_at = page.evaluate("performance.timeOrigin")
     yield page
     assert page.evaluate("performance.timeOrigin") == loaded_at, "the page was reloaded"
-    assert set(page.evaluate("performance.getEntriesByType('resource').map(each => each.name)")) == {
-        f"{url}state"
-    }
+    assert all(name.startswith(url) for name in page.requests())
     assert browser.get_log("browser") == []
 
 
@@ -85,6 +87,8 @@ def call(node, *command):
 def test_traffic_shows_at_both_widths_and_in_both_schemes(cluster, page, tmp_path):
     key = "<img src=x onerror=alert(1)>" + "long" * 50
     with skewed_load(cluster, key):
+        call(cluster.primary_of(key), "EVAL", "for i = 1, 3e7 do end", 0, key)
+        page.wait_for("#slow-log", key[:100])
         page.wait_for("#hot-keys code", key)
         page.wait_for("#hot-slots code", str(key_slot(key.encode())))
         cell = f"#heat i[data-slot='{key_slot(key.encode()) // 16 * 16}'][style*='--hot']"
@@ -115,7 +119,7 @@ def test_the_keyboard_finds_keys_sorts_and_opens_details(cluster, page, tmp_path
         assert page.text("#route").endswith(
             f" {key_slot(key.encode())} → {HOST}:{cluster.primary_of(key).port}"
         )
-    page.press(Keys.TAB, Keys.ENTER, Keys.ENTER)
+    page.press(Keys.TAB, Keys.TAB, Keys.ENTER, Keys.ENTER)
     order = sorted(cluster.nodes, key=lambda node: -node.port)
     assert page.evaluate("[...nodes.rows].map(row => row.dataset.node)") == [node.id for node in order]
     page.press(Keys.TAB * page.evaluate("columns.cells.length"), Keys.ENTER)
@@ -125,6 +129,35 @@ def test_the_keyboard_finds_keys_sorts_and_opens_details(cluster, page, tmp_path
     updated = page.text("#updated")
     wait_until(lambda: page.text("#updated") != updated, "the next update")
     assert page.evaluate("document.activeElement.textContent") == f"{HOST}:{order[0].port}"
+
+
+def test_a_lost_shard_stands_out_among_100_nodes(browser, tmp_path):
+    stage, page = Stage(shards=50), Page(browser)
+    stage.play()
+    stage.fail(33)
+    stage.fail(83)
+    stage.fields["cluster_state"] = "fail"
+    with serving(stage.monitor) as url:
+        emulate(browser, 1280)
+        browser.get(url)
+        page.wait_for("#state", "healthy")
+        stage.play(2)
+        page.wait_for("#state", "down")
+        page.save(tmp_path / "100-nodes.png")
+        addresses = "[...nodes.querySelectorAll('button')].map(button => button.textContent)"
+        assert page.evaluate(addresses)[:2] == [str(stage.address(33)), str(stage.address(83))]
+        assert page.evaluate("[...arcs.children].findIndex(arc => arc.matches('.lost'))") == 33
+        assert (
+            page.evaluate("new Set([...arcs.children].map(arc => getComputedStyle(arc).stroke)).size") == 50
+        )
+        assert f"49,000** without {stage.address(33)}" in page.text("#totals")
+        assert page.text("[data-chart='Commands/s'] .values") == "60k30k0"
+        assert page.evaluate("document.querySelector('.line').getAttribute('d').split('L').length") == 3
+        assert page.requests().count(f"{url}history") == 1
+        browser.find_element("id", "node-filter").send_keys("replica :707")
+        assert page.evaluate(addresses) == [str(stage.address(index)) for index in range(70, 80)]
+        browser.get("about:blank")
+    assert browser.get_log("browser") == []
 
 
 @pytest.mark.parametrize(
@@ -175,6 +208,10 @@ def test_a_migration_and_a_failover_of_the_seed_appear_live(cluster, page, tmp_p
     page.wait_for(f"tr[data-node='{heir.id}']", "primaryok3,461")
     page.wait_for(f"tr[data-node='{source.id}']", "failed")
     page.wait_for("#problems", f"{source.port} is down")
+    page.wait_for("#cautions", f"{heir.port} has no working replica")
+    assert "vote" not in page.text("#events")
+    page.evaluate("votes.click()")
+    assert "vote" in page.text("#events")
     wait_until(lambda: page.evaluate("arcs.firstChild.outerHTML") == ring, "the shard keeps its color")
     page.press(Keys.TAB, Keys.TAB, Keys.ENTER)
     page.save(tmp_path / "failover.png")

@@ -67,6 +67,9 @@ def test_a_session(terminal):
     ):
         first, second, busy = cluster.nodes
         terminal.expect(rf"(?s)healthy.*> \S+:{first.port} +primary +ok +5,461.*q quit")
+        terminal.resize(40, 24)
+        top.send_signal(signal.SIGWINCH)
+        terminal.expect(rf"> \S+:{first.port} +ok .*\n. \S+:{second.port} +ok")
         terminal.resize(120, 30)
         top.send_signal(signal.SIGWINCH)
         with skewed_load(cluster, key):
@@ -76,7 +79,8 @@ def test_a_session(terminal):
         assert terminal.screen.title == ""
         terminal.expect(rf"Id +{second.id}", after="r\x1b[D\x1b[D\x1b[D\x1b[B\r")
         terminal.expect(rf"Key: a_ slot {key_slot(b'a')} on \S+:{busy.port}", after="/aq\x7f")
-        terminal.expect(r"of 3 *\n *\nEvents", after="\re")
+        terminal.expect(r"(?s)Commands *\n.*INCRBY.*Slow log", after="\rl")
+        terminal.expect(r"of 3 *\n *\nEvents", after="e")
         top.send_signal(signal.SIGTSTP)
         assert any(terminal.is_restored for _ in attempts())
         os.waitpid(top.pid, os.WUNTRACED)
@@ -99,4 +103,4 @@ def test_a_user_with_few_rights_gets_a_report_over_tls(tmp_path):
         node.ask("ACL", "SETUSER", "viewer", "on", ">secret", "+cluster|nodes", "+dbsize", "+info")
         outcome = shoal("top", node.address, *authority.options, "--user", "viewer", "-a", "secret")
     assert re.search(rf"{node.address} +primary +ok +16,384", outcome.out), outcome
-    assert outcome.out.count(f"No data from {node.address}") == 2
+    assert outcome.out.count(f"No data from {node.address}") == 4

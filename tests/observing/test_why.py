@@ -137,6 +137,23 @@ def test_equal_epochs_in_a_partition():
         assert "had the same config epoch" in shoal("events", cluster.url).out
 
 
+def test_a_client_without_cluster_support(tmp_path):
+    def cautions() -> list[str]:
+        outcome = shoal("why", "cluster", first.address, "--json")
+        assert outcome.status == 0
+        return [each["cause"] for each in outcome.document["cautions"]]
+
+    with running_cluster(tmp_path, 2) as (first, second):
+        for command in [("GET", "a"), ("MGET", "b", "c")] * 10:
+            with pytest.raises(hiredis.ReplyError):
+                first.ask(*command)
+        assert cautions() == ["client-moved", "client-crossslot"]
+        for node in (second, first):
+            node.ask("CLUSTER", "SETSLOT", 1, "NODE", second.ask("CLUSTER", "MYID"))
+        second.ask("CLUSTER", "BUMPEPOCH")
+        assert cautions() == ["client-crossslot"], "after a move, any client can get MOVED"
+
+
 def test_clock_set_back():
     with Cluster(primaries=1, replicas=0, config=PATIENT) as cluster:
         cluster.advance(3600)

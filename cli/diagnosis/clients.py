@@ -1,0 +1,115 @@
+"""Clients that do not know that they talk to a cluster.
+
+A cluster client gets MOVED too, but only after slots have changed their owner, and then it loads the slot map
+again. So MOVED counts only while the slots stay where they are.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Iterator, Sequence
+from itertools import zip_longest
+from math import inf
+
+from shoal.cli.diagnosis.finding import Finding
+from shoal.cli.diagnosis.slots import open_routes
+from shoal.cli.observe.activity import Counts
+from shoal.cli.observe.reading import Reading
+from shoal.cli.observe.survey import Survey
+from shoal.cluster.state.history import CAPACITY, Kind, Note
+
+SETTLED_SECONDS = 60
+MIN_ROUNDS = 3
+"""A cluster client that was idle during a reshard gets one burst of MOVED, for one pipeline."""
+_MOVED_PER_RELOAD = 10
+_RELOADS = ("cluster|slots", "cluster|shards", "cluster|nodes")
+_MIN_IN_THE_PAST = {"MOVED": 10, "CROSSSLOT": 3}
+_MIN_SHARE = 0.001
+"""Each command of `redis-cli -c` can cause a MOVED. On a busy cluster, those are not worth a warning."""
+
+_ONE_SHARD = "run shoal up --single-shard, which keeps failover, or shoal up --standalone."
+_EXPLANATIONS = {
+    "MOVED": (
+        "A client without cluster support does not follow MOVED, so only some of its keys work",
+        "Use a cluster client, such as redis.RedisCluster. For one that needs a single server, as Celery and "
+        f"Django's cache do, {_ONE_SHARD}",
+    ),
+    "CROSSSLOT": (
+        "In a cluster, the keys of one command, transaction or script must be in the same slot",
+        f"Give such keys a common hash tag, as in {{user:1}}:name. If you cannot change them, {_ONE_SHARD}",
+    ),
+}
+
+
+def refused_now(survey: Survey) -> Iterator[Finding]:
+    by_node = [[each.counts for each in reversed(reading.activities)] for reading in survey.live.values()]
+    rounds = list(zip_longest(*by_node, fillvalue=Counts()))
+    for code in _EXPLANATIONS:
+        errors = [sum(counts.errors[code] for counts in each) for each in rounds]
+        if sum(map(bool, errors)) < MIN_ROUNDS:
+            continue
+        if code == "MOVED":
+            reloads = sum(counts.calls[name] for each in by_node for counts in each for name in _RELOADS)
+            if sum(errors) < _MOVED_PER_RELOAD * reloads or not _is_settled(survey, SETTLED_SECONDS):
+                continue
+        evidence = f"The nodes sent it {sum(errors):,} times in the last {len(rounds)} seconds"
+        yield _finding(survey, code, f"A client keeps getting {code}.", evidence)
+
+
+def may_be_refusing(survey: Survey) -> bool:
+    """Whether it takes more rounds to tell if `refused_now` has a finding."""
+    for reading in survey.live.values():
+        counts = reading.activities[-1].counts if reading.activities else reading.counts
+        if counts.errors.keys() & _EXPLANATIONS.keys() and len(reading.activities) < MIN_ROUNDS:
+            return True
+    return False
+
+
+def refused_earlier(survey: Survey, known: Sequence[Finding]) -> Iterator[Finding]:
+    """For a client that has given up by now. Only Shoal's events can show that no slot has ever moved."""
+    readings = survey.live.values()
+    errors = sum((reading.counts.errors for reading in readings), Counter[str]())
+    commands = sum(reading.counts.calls.total() for reading in readings)
+    has_all_events = all(each.events is not None and len(each.events) < CAPACITY for each in readings)
+    for code, least in _MIN_IN_THE_PAST.items():
+        if errors[code] < max(least, _MIN_SHARE * commands) or any(
+            each.cause == _cause(code) for each in known
+        ):
+            continue
+        evidence = f"The nodes have sent it {errors[code]:,} times"
+        if code == "MOVED":
+            if not (has_all_events and _is_settled(survey, inf)):
+                continue
+            evidence += ", although no slot has moved. Commands of shoal cli and redis-cli -c count too"
+        yield _finding(
+            survey,
+            code,
+            f"Clients have been getting {code}.",
+            f"{evidence}. CONFIG RESETSTAT clears the count",
+        )
+
+
+def _finding(survey: Survey, code: str, summary: str, evidence: str) -> Finding:
+    reason, advice = _EXPLANATIONS[code]
+    return Finding(_cause(code), summary, [evidence, reason], advice, list(survey.members), is_warning=True)
+
+
+def _cause(code: str) -> str:
+    return f"client-{code.lower()}"
+
+
+def _is_settled(survey: Survey, seconds: float) -> bool:
+    """Whether every slot has been served by the same node for this long."""
+    if survey.migrations or open_routes(survey) or any(owner.reading is None for owner in survey.owners):
+        return False
+    return all(each.is_ok and each.time - _last_change(each) >= seconds for each in survey.live.values())
+
+
+def _last_change(reading: Reading) -> float:
+    recorded = (event.last for event in reading.events or () if _is_change_of_owner(event.note))
+    return max(reading.owners_changed_at, reading.keys_moved_at, *recorded)
+
+
+def _is_change_of_owner(note: Note) -> bool:
+    """Slots are claimed when a cluster is formed. That redirects no client."""
+    return note.kind is Kind.FAILOVER or (note.kind is Kind.SLOTS and not note.text.endswith("claimed slots"))

@@ -1,0 +1,70 @@
+"""The heat map, the hot slots and the hot keys."""
+
+from __future__ import annotations
+
+from heapq import nlargest
+
+from shoal.cli.console.output import escape
+from shoal.cli.live.overview import SLOTS_PER_CELL, Hot
+from shoal.cli.live.workload import missing_data
+from shoal.cli.observe.fields import as_text
+from shoal.cli.observe.reading import Reading
+from shoal.cli.observe.survey import Member, Survey
+from shoal.cluster.slots import SLOT_COUNT, key_slot
+
+HOT_SHOWN = 6
+
+
+def _primaries(survey: Survey) -> dict[Member, Reading]:
+    return {each: each.reading for each in survey.primaries if each.reading and not survey.is_late(each)}
+
+
+def slot_rates(survey: Survey) -> dict[int, float]:
+    return {
+        slot: rate for each in _primaries(survey).values() for slot, rate in (each.slot_rates or {}).items()
+    }
+
+
+def cells(rates: dict[int, float]) -> list[int]:
+    sums = [0.0] * (SLOT_COUNT // SLOTS_PER_CELL)
+    for slot, rate in rates.items():
+        sums[slot // SLOTS_PER_CELL] += rate
+    return list(map(round, sums))
+
+
+def hot_slots(survey: Survey, rates: dict[int, float]) -> list[Hot]:
+    total = sum(rates.values())
+    return [
+        Hot(str(slot), slot, str(survey.owner_of(slot) or ""), rates[slot], f"{rates[slot] / total:.1%}")
+        for slot in nlargest(HOT_SHOWN, rates, key=rates.__getitem__)
+    ]
+
+
+def hot_keys(survey: Survey) -> list[Hot]:
+    keys = [
+        Hot(
+            escape(as_text(key.name)),
+            key_slot(key.name),
+            str(member),
+            key.rate,
+            f"{key.rate:,.0f} {key.unit}",
+        )
+        for member, reading in _primaries(survey).items()
+        for key in (reading.hot_keys or ())[:HOT_SHOWN]
+    ]
+    return nlargest(HOT_SHOWN, keys, key=lambda key: key.value)
+
+
+def slots_note(survey: Survey) -> str:
+    lacking = [
+        member
+        for member, reading in _primaries(survey).items()
+        if member.slots and reading.slot_rates is None
+    ]
+    remedy = "This needs cluster-slot-stats-enabled, on Shoal, Valkey 8 or Redis 8.2."
+    return missing_data(lacking, "CLUSTER SLOT-STATS", remedy)
+
+
+def keys_note(survey: Survey) -> str:
+    lacking = [member for member, reading in _primaries(survey).items() if reading.hot_keys is None]
+    return missing_data(lacking, "HOTKEYS GET", "This needs HOTKEYS. On Redis 8.6, run HOTKEYS START.")

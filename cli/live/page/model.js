@@ -1,0 +1,39 @@
+// What the page knows: the Overview of overview.py, and the Samples of totals.py.
+
+import { element } from "./elements.js";
+
+const TIMEOUT_MS = 10000;
+const HOUR = 3600;
+const COLORS = ["#3b82f6", "#14b8a6", "#a06cf0", "#ec6aa8", "#84b821", "#22b8e6", "#d9a514", "#6366f1"];
+const GOLDEN_ANGLE = 137.5;
+
+export let overview;
+export let samples = [];
+let columns;
+
+export const load = (name) =>
+  fetch(name, { signal: AbortSignal.timeout(TIMEOUT_MS) }).then((response) => response.json());
+
+const toSample = (row) => Object.fromEntries(columns.map((name, index) => [name, row[index]]));
+
+// A state repeats the last few samples. The whole hour is needed only if they do not join those that we have.
+export async function accept(state) {
+  const known = state.samples.findIndex(([time]) => time === samples.at(-1)?.time);
+  if (known < 0) {
+    const history = await load("history");
+    columns = history.columns;
+    samples = history.samples.map(toSample);
+  } else samples = [...samples, ...state.samples.slice(known + 1).map(toSample)].slice(-HOUR);
+  overview = state;
+}
+
+export const nodeOf = (id) => overview.nodes.find((node) => node.id === id);
+export const nodeAt = (address) => overview.nodes.find((node) => node.address === address);
+export const ownerOf = (slot) => overview.nodes.find((node) => node.ranges.some(([a, b]) => a <= slot && slot <= b));
+
+export function colorOf(node) {
+  const shard = node?.colour;
+  return { "--color": shard == null ? "var(--muted)" : COLORS[shard] ?? `hsl(${(shard * GOLDEN_ANGLE) % 360} 60% 55%)` };
+}
+
+export const dot = (node) => element("i", { class: `dot ${node?.role ?? ""}`, style: colorOf(node) });

@@ -1,0 +1,121 @@
+"""The figures of all nodes together, in one round."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Callable, Iterable
+from typing import NamedTuple
+
+from shoal.cli.diagnosis.reachability import is_gone
+from shoal.cli.live.workload import command_title
+from shoal.cli.observe.activity import Activity, percentile
+from shoal.cli.observe.survey import Member, Survey
+from shoal.cli.observe.wording import listing, microseconds, rate, size
+
+UNKNOWN = "unknown"
+
+
+class Sample(NamedTuple):
+    """Rates are per second. A figure is None if no node has given it.
+
+    Commands, keys, evictions and expiries leave out the replicas, which repeat them.
+    """
+
+    time: float
+    is_partial: bool
+    """Whether a primary is missing from the figures."""
+    commands: float | None
+    median_us: int | None
+    latency_us: int | None
+    """99% of the commands ran within this time."""
+    errors: float | None
+    hit_percent: float | None
+    evictions: float | None
+    expiries: float | None
+    memory: float | None
+    keys: float | None
+    clients: float | None
+    costliest_command: str
+    commonest_error: str
+    slowest_node: str
+
+
+def current_activities(survey: Survey) -> dict[Member, Activity]:
+    return {
+        member: reading.activities[-1]
+        for member, reading in survey.live.items()
+        if reading.activities and not survey.is_late(member)
+    }
+
+
+def take_sample(survey: Survey, now: float) -> Sample:
+    active = current_activities(survey)
+    everywhere, primaries = active.values(), [active[each] for each in survey.primaries if each in active]
+    hits, misses = (
+        sum(each.rate(name) for each in everywhere) for name in ("keyspace_hits", "keyspace_misses")
+    )
+    latencies = Counter({str(member): percentile([each], 0.99) or 0 for member, each in active.items()})
+    known = {member: reading for member, reading in survey.live.items() if reading.has_info}
+    return Sample(
+        time=round(now, 3),
+        is_partial=any(each not in (active or survey.live) for each in survey.primaries),
+        commands=_total(each.command_rate for each in primaries),
+        median_us=percentile(everywhere, 0.5),
+        latency_us=percentile(everywhere, 0.99),
+        errors=_total(each.error_rate for each in everywhere),
+        hit_percent=round(100 * hits / (hits + misses), 1) if hits + misses else None,
+        evictions=_total(each.rate("evicted_keys") for each in primaries),
+        expiries=_total(each.rate("expired_keys") for each in primaries),
+        memory=_total(each.number("used_memory") for each in known.values()),
+        keys=_total(known[each].node.keys for each in survey.primaries if each in known),
+        clients=_total(each.clients for each in known.values()),
+        costliest_command=command_title(_greatest(each.counts.microseconds for each in primaries)),
+        commonest_error=_greatest(each.counts.errors for each in everywhere),
+        slowest_node=_greatest([latencies]) if len(active) > 1 else "",
+    )
+
+
+def _total(values: Iterable[float]) -> float | None:
+    known = list(values)
+    return round(sum(known), 1) if known else None
+
+
+def _greatest(counters: Iterable[Counter[str]]) -> str:
+    total: Counter[str] = Counter()
+    for counter in counters:
+        total.update(counter)
+    return max(+total, key=total.__getitem__, default="")
+
+
+def totals_of(survey: Survey, sample: Sample) -> tuple[dict[str, str], dict[str, str]]:
+    """The totals as text, and what each of the partial ones leaves out."""
+    active = current_activities(survey)
+    everyone = [each for each in survey.members.values() if not is_gone(survey, each)]  # those use nothing
+    known = {member for member, reading in survey.live.items() if reading.has_info}
+    totals, gaps = {}, {}
+
+    def add(
+        name: str,
+        value: float | None,
+        text: Callable[[float], str],
+        missing: Iterable[Member],
+        absent: str = UNKNOWN,
+    ) -> None:
+        totals[name] = absent if value is None else text(value)
+        if value is not None and (names := listing(missing)):
+            gaps[name] = f"without {names}"
+
+    silent, silent_primaries = (
+        [each for each in nodes if each not in active] for nodes in (everyone, survey.primaries)
+    )
+    is_timed = any(each.counts.durations is not None for each in active.values())
+    add("Commands/s", sample.commands, rate, silent_primaries)
+    add("Keys", sample.keys, "{:,.0f}".format, (each for each in survey.primaries if each not in known))
+    add("Memory", sample.memory, size, (each for each in everyone if each not in known))
+    totals["Nodes up"] = f"{len(survey.live)} of {len(survey.members)}"
+    add("Clients", sample.clients, "{:,.0f}".format, (each for each in everyone if each not in known))
+    add("Latency p99", sample.latency_us, microseconds, silent, "idle" if is_timed else UNKNOWN)
+    add("Errors/s", sample.errors, rate, silent)
+    add("Hit rate", sample.hit_percent, "{:.1f}%".format, silent, "no reads" if active else UNKNOWN)
+    add("Evictions/s", sample.evictions, rate, silent_primaries)
+    return totals, gaps

@@ -1,0 +1,89 @@
+"""What the nodes spend their time on: commands, errors and the slow log."""
+
+from __future__ import annotations
+
+from collections import Counter, defaultdict
+from collections.abc import Sequence
+from heapq import nlargest
+
+from shoal.cli.console.output import escape
+from shoal.cli.live.overview import CommandRow, ErrorRow, SlowRow
+from shoal.cli.observe.survey import Member, Survey
+from shoal.cli.observe.wording import listing
+
+ROWS_SHOWN = 8
+SLOW_COMMANDS_KEPT = 100
+
+
+def command_rows(survey: Survey) -> list[CommandRow]:
+    """The commands that took the most time on the primaries in the last rounds."""
+    calls: Counter[str] = Counter()
+    times: Counter[str] = Counter()
+    rates: defaultdict[str, float] = defaultdict(float)
+    for member in survey.primaries:
+        activities = member.reading.activities if member.reading else ()
+        seconds = sum(each.seconds for each in activities)
+        for activity in activities:
+            times.update(activity.counts.microseconds)
+            for name, count in activity.counts.calls.items():
+                calls[name] += count
+                rates[name] += count / seconds
+    return [
+        CommandRow(command_title(name), rates[name], time / calls[name], time / (times.total() or 1))
+        for name, time in times.most_common(ROWS_SHOWN)
+    ]
+
+
+def command_title(name: str) -> str:
+    return escape(name.upper().replace("|", " "))
+
+
+def error_rows(survey: Survey) -> list[ErrorRow]:
+    by_code: defaultdict[str, Counter[Member]] = defaultdict(Counter)
+    for member, reading in survey.live.items():
+        for activity in reading.activities:
+            for code, count in activity.counts.errors.items():
+                by_code[code][member] += count
+    rows = (
+        ErrorRow(code, nodes.total(), listing(member for member, _ in nodes.most_common()))
+        for code, nodes in by_code.items()
+    )
+    return nlargest(ROWS_SHOWN, rows, key=lambda row: row.count)
+
+
+class MergedSlowLog:
+    """The newest slow commands of all nodes. They outlive a node, whose last ones may explain its end."""
+
+    def __init__(self) -> None:
+        self._rows: dict[tuple[int, str, int], SlowRow] = {}
+
+    def update(self, survey: Survey) -> list[SlowRow]:
+        oldest = min(self._rows) if len(self._rows) == SLOW_COMMANDS_KEPT else ()
+        for member, reading in survey.live.items():
+            for each in reading.slow_commands or ():
+                if (key := (each.time, member.id, each.id)) > oldest and key not in self._rows:
+                    command, client = escape(each.command), escape(each.client)
+                    self._rows[key] = SlowRow(each.time, str(member), each.microseconds, command, client)
+        self._rows = {key: self._rows[key] for key in nlargest(SLOW_COMMANDS_KEPT, self._rows)}
+        return list(self._rows.values())
+
+
+def slow_note(survey: Survey) -> str:
+    lacking = [member for member, reading in survey.live.items() if reading.slow_commands is None]
+    return missing_data(lacking, "SLOWLOG GET", "This needs SLOWLOG GET.")
+
+
+def latency_note(survey: Survey) -> str:
+    lacking = [member for member, reading in survey.live.items() if reading.counts.durations is None]
+    return missing_data(
+        lacking, "LATENCY HISTOGRAM", "This needs latency-tracking, on Shoal, Valkey or Redis 7."
+    )
+
+
+def missing_data(lacking: Sequence[Member], command: str, remedy: str) -> str:
+    """Say why these nodes do not answer a command. `remedy` is for causes other than the user's rights."""
+    if not lacking:
+        return ""
+    if any(member.reading and command in member.reading.forbidden for member in lacking):
+        remedy = f"The user may not run {command}."
+    return f"No data from {lacking[0] if len(lacking) == 1 else f'{len(lacking)} nodes'}. {remedy}"

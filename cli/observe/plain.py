@@ -1,0 +1,108 @@
+"""Finds the primary and the replicas of a plain node, from INFO replication. No I/O.
+
+A plain node has no id, so its address stands for it. A node that dies vanishes from the INFO of its primary,
+so the nodes are remembered.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping
+
+from shoal.cli.errors import CliError
+from shoal.cli.network.addresses import Address
+from shoal.cli.observe.reading import Reading
+from shoal.cli.observe.survey import Member
+from shoal.cli.topology.plain_nodes import PlainNode
+from shoal.cli.topology.views import NodeEntry
+from shoal.cluster.state.changes import recovered
+from shoal.cluster.state.history import Kind, Note
+
+FORGET_SECONDS = 600
+
+
+def plain_line(address: Address, primary: Address | None) -> NodeEntry:
+    flags, primary_id = frozenset({"slave" if primary else "master"}), str(primary) if primary else None
+    return NodeEntry(str(address), address.host, address.port, 0, flags, primary_id, 0, connected=True)
+
+
+def plain_notes(before: Member, after: Member) -> Iterator[Note]:
+    """What has changed for a plain node from one round to the next."""
+    node, primary = after.id, after.line.primary_id
+    if before.reading is not None and after.reading is None:
+        yield Note(Kind.FAIL, node, f"{node} stopped answering")
+    elif before.failure is not None and after.reading is not None:
+        yield recovered(node)
+    if before.line.primary_id != primary:
+        yield Note(Kind.ROLE, node, f"{node} became a {f'replica of {primary}' if primary else 'primary'}")
+    if primary and before.reading and after.reading:
+        match before.reading.is_link_down, after.reading.is_link_down:
+            case False, True:
+                yield Note(Kind.REPLICATION, node, f"{node} has no link to its primary")
+            case True, False:
+                yield Note(Kind.RECOVERED, node, f"{node} is in sync with its primary")
+
+
+class PlainNodes:
+    def __init__(self, seed: Address) -> None:
+        self._seed = seed
+        self._lines = {seed: plain_line(seed, None)}
+        self._named_at: dict[Address, float] = {}
+        """When each node last answered, or was named by one that did."""
+        self._run_ids: dict[Address, str] = {}
+        """Addresses with the same run id, such as localhost and 127.0.0.1, are one node. The first counts."""
+
+    def members(self, results: Mapping[Address, Reading | CliError | None], now: float) -> list[Member]:
+        readings = {
+            address: result
+            for address, result in results.items()
+            if isinstance(result, Reading) and self._belongs(address, result)
+        }
+        self._run_ids |= {
+            address: each.fields.get("run_id", str(address)) for address, each in readings.items()
+        }
+        linked = set()
+        for address, reading in readings.items():
+            if self._usual(address) == address:
+                linked |= self._learn(address, reading, now)
+        self._forget(now)
+        members = []
+        for address, line in self._lines.items():
+            member, result = Member(line, address, readings.get(address)), results.get(address)
+            member.is_linked = address in linked
+            if member.reading is None:
+                member.failure = (
+                    CliError("an unrelated server answers") if isinstance(result, Reading) else result
+                )
+            members.append(member)
+        return members
+
+    def _belongs(self, address: Address, reading: Reading) -> bool:
+        """Behind NAT or a tunnel, another server may answer at the address of a replica."""
+        if reading.is_cluster or address not in self._lines:
+            return False
+        return address in self._run_ids or self._lines[address].is_primary or not reading.node.is_primary
+
+    def _learn(self, address: Address, reading: Reading, now: float) -> set[Address]:
+        """Record a node and those that it names. Returns those to which it has a working link."""
+        node = PlainNode(address, reading.fields)
+        primary = self._usual(node.primary) if node.primary else None
+        self._lines[address] = plain_line(address, primary)
+        links = {self._usual(replica.address): replica.state == "online" for replica in node.replicas}
+        if primary:
+            links[primary] = not reading.is_link_down
+        for other in links:
+            self._lines.setdefault(other, plain_line(other, None if other == primary else address))
+        self._named_at |= dict.fromkeys((address, *links), now)
+        return {other for other, is_up in links.items() if is_up}
+
+    def _usual(self, address: Address) -> Address:
+        run_id = self._run_ids.get(address)
+        return next((first for first, each in self._run_ids.items() if each == run_id), address)
+
+    def _forget(self, now: float) -> None:
+        for address in self._lines.keys() - {self._seed}:
+            if now - self._named_at[address] > FORGET_SECONDS:
+                self._run_ids.pop(address, None)
+            elif self._usual(address) == address:
+                continue
+            del self._lines[address], self._named_at[address]

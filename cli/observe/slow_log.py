@@ -1,0 +1,80 @@
+"""A node's slow commands, from SLOWLOG GET, and its latency spikes, from LATENCY LATEST."""
+
+from __future__ import annotations
+
+from collections.abc import Collection
+from dataclasses import dataclass
+
+from shoal.cli.network.replies import Reply
+from shoal.cli.observe.fields import Ask, as_list, as_text
+
+MAX_ENTRIES = 128
+_COMMAND_LENGTH = 200
+
+
+@dataclass(frozen=True, slots=True)
+class SlowCommand:
+    """`time` is in Unix seconds on the node's clock."""
+
+    id: int
+    time: int
+    microseconds: int
+    command: str
+    client: str
+
+
+@dataclass(frozen=True, slots=True)
+class Spike:
+    event: str
+    time: int
+    milliseconds: int
+
+
+class SlowLog:
+    """Entries can be large, so it asks for the newest, whose id tells how many more are new."""
+
+    def __init__(self, ask: Ask) -> None:
+        self._ask = ask
+        self._last_id = -1
+        self._entries: list[SlowCommand] = []
+
+    async def read(self, own: Collection[str]) -> list[SlowCommand] | None:
+        """Newest first, without those whose first two words are in `own`. None if the node refuses."""
+        reply = await self._ask(("SLOWLOG", "GET", 1))
+        if reply is None:
+            return None
+        entries = parse_slow_log(reply)
+        if entries and (missing := entries[0].id - self._last_id) > 1:
+            entries = parse_slow_log(await self._ask(("SLOWLOG", "GET", min(missing + 1, MAX_ENTRIES))))
+        if new := [entry for entry in entries if entry.id > self._last_id]:
+            foreign = [entry for entry in new if " ".join(entry.command.split()[:2]) not in own]
+            self._last_id, self._entries = new[0].id, [*foreign, *self._entries][:MAX_ENTRIES]
+        return self._entries
+
+
+def parse_slow_log(reply: Reply) -> list[SlowCommand]:
+    entries = []
+    for entry in as_list(reply)[:MAX_ENTRIES]:
+        match entry:
+            case [int(number), int(time), int(microseconds), list(arguments), *client] if _is_time(time):
+                command = " ".join(map(as_text, arguments[:_COMMAND_LENGTH]))
+                if len(command) > _COMMAND_LENGTH:
+                    command = f"{command[:_COMMAND_LENGTH]}..."
+                sender = " ".join(map(as_text, client[:2])).strip()
+                entries.append(SlowCommand(number, time, microseconds, command, sender))
+    return entries
+
+
+def parse_spikes(reply: Reply) -> list[Spike]:
+    """The last spike of each kind, newest first."""
+    spikes = []
+    for entry in as_list(reply):
+        match entry:
+            case [bytes(event), int(time), int(milliseconds), *_] if _is_time(time):
+                spikes.append(Spike(as_text(event), time, milliseconds))
+    return sorted(spikes, key=lambda spike: -spike.time)
+
+
+def _is_time(seconds: int) -> bool:
+    """Whether every platform can format it as a date."""
+    return 0 <= seconds < 2**33

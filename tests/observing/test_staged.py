@@ -1,0 +1,176 @@
+"""What the live views and the diagnosis make of staged readings."""
+
+from __future__ import annotations
+
+import json
+from collections import Counter
+from urllib.request import ProxyHandler, build_opener
+
+import pytest
+
+from shoal.cli.live.monitor import HISTORY_ROUNDS
+from shoal.cli.observe.activity import Activity, Counts, difference, parse_counts, percentile
+from shoal.cli.observe.events import NodeEvent
+from shoal.cli.observe.traffic import KeyMeter
+from shoal.cluster.state.history import Kind, Note
+from tests.observing.staged import Stage, serving
+
+
+@pytest.fixture
+def stage():
+    return Stage(shards=2)
+
+
+def summaries(items) -> list[str]:
+    return [item.summary for item in items]
+
+
+def hand_over(stage: Stage, count: int) -> None:
+    """The second primary gets the last slots of the first."""
+    stage.change(0, ranges=((0, 8191 - count),))
+    stage.change(1, ranges=((8192 - count, 16383),))
+
+
+def test_a_slow_target_does_not_make_moved_slots_look_ownerless(stage):
+    stage.play()
+    stage.late = {1}
+    hand_over(stage, 100)
+    for _ in range(4):
+        overview = stage.play()
+        assert stage.survey.uncovered
+        assert (overview.state, overview.problems, overview.serving) == ("healthy", [], 16384)
+    assert (overview.nodes[0].state, overview.nodes[0].ops) == ("slow to answer", None)
+
+
+def test_slots_that_stay_ownerless_are_reported(stage):
+    stage.change(0, ranges=((0, 8000),))
+    overview = stage.play(2)
+    assert (summaries(overview.problems), overview.serving) == (["No node owns slots 8001-8191."], 16193)
+
+
+def test_a_peer_that_is_slow_to_see_a_death_does_not_make_it_a_wrong_address(stage):
+    stage.play()
+    stage.late = {1}
+    stage.fail(2)
+    assert stage.play(3).problems == []
+    stage.late = set()
+    assert summaries(stage.play().problems) == [f"{stage.address(2)} is down: its process is not running."]
+
+
+def test_an_open_slot_is_a_problem_only_once_the_reshard_has_stopped(stage):
+    stage.calls["migrate"] = 5
+    stage.change(0, migrating=((5, stage.lines[1].id),))
+    stage.play()
+    hand_over(stage, 300)
+    overview = stage.play(15)
+    assert overview.problems == []
+    assert "(key by key). 300 slots done in" in overview.moves[0].text
+    del stage.calls["migrate"]
+    assert "is still open" in stage.play(12).problems[0].summary
+
+
+@pytest.mark.parametrize("code", ["MOVED", "CROSSSLOT"])
+def test_a_client_that_keeps_being_refused_gets_advice(stage, code):
+    stage.errors[code] = 4
+    overview = stage.play(4)
+    assert (overview.state, summaries(overview.cautions)) == ("healthy", [f"A client keeps getting {code}."])
+    assert "--single-shard" in overview.cautions[0].advice
+    assert [(each.code, each.count) for each in overview.error_replies] == [(code, 32)]
+    stage.errors.clear()
+    assert stage.play(20).cautions == []
+
+
+@pytest.mark.parametrize("excuse", ["one burst", "reloads", "reshard", "failover", "dead owner"])
+def test_a_cluster_client_may_get_moved(stage, excuse):
+    stage.errors["MOVED"] = 50
+    if excuse == "one burst":
+        stage.play()
+        stage.errors.clear()
+    elif excuse == "reloads":
+        stage.calls["cluster|slots"] = 10
+    elif excuse == "reshard":
+        hand_over(stage, 1)
+    elif excuse == "failover":
+        old, new = stage.lines[0], stage.lines[2]
+        stage.change(0, flags=new.flags, primary_id=new.id, ranges=())
+        stage.change(2, flags=old.flags, primary_id=None, ranges=old.ranges, config_epoch=9)
+    else:
+        stage.down.add(0)
+    assert [each for _ in range(70 if excuse == "one burst" else 30) for each in stage.play().cautions] == []
+
+
+def test_a_shard_that_has_lost_its_replica_gets_a_warning(stage):
+    assert stage.play(2).cautions == []
+    stage.fail(3)
+    overview = stage.play(2)
+    assert summaries(overview.cautions) == [f"{stage.address(1)} has no working replica."]
+    assert "slots 8192-16383" in overview.cautions[0].evidence[0]
+    assert overview.nodes[0].address == str(stage.address(3))
+
+
+def test_a_total_is_whole_or_marked_or_unknown(stage):
+    assert stage.monitor.overview.totals["Commands/s"] == "unknown"
+    overview = stage.play()
+    assert (overview.totals["Keys"], overview.totals["Commands/s"], overview.gaps) == ("2,000", "2,000", {})
+    stage.fail(0)
+    overview = stage.play()
+    assert (overview.totals["Keys"], overview.gaps["Keys"]) == ("1,000", f"without {stage.address(0)}")
+    assert stage.monitor.history[-1].is_partial
+    stage.down = {0, 1, 2, 3}
+    totals = stage.play().totals
+    assert totals.pop("Nodes up") == "0 of 4"
+    assert set(totals.values()) == {"unknown"}
+
+
+def test_votes_do_not_push_out_their_failover(stage):
+    notes = [
+        Note(Kind.FAILOVER, "a", "a took over"),
+        *(Note(Kind.VOTE, "a", f"vote {n}") for n in range(300)),
+    ]
+    for moment, note in enumerate(notes):
+        stage.timeline.add("b", NodeEvent(note, moment, moment))
+    assert [event.text for event in stage.play().events if not event.is_detail] == ["a took over"]
+
+
+def test_the_history_is_bounded_and_the_state_does_not_grow_with_it(stage):
+    def fetch(path: str):
+        with build_opener(ProxyHandler({})).open(url + path) as response:
+            return json.load(response)
+
+    stage.monitor.history.extend([stage.monitor.history[0]] * 2 * HISTORY_ROUNDS)
+    stage.play()
+    with serving(stage.monitor) as url:
+        state, history = fetch("state"), fetch("history")
+    assert len(history["samples"]) == 3600
+    assert state["samples"] == history["samples"][-15:]
+    assert dict(zip(history["columns"], state["samples"][-1], strict=True))["commands"] == 2000
+
+
+def test_a_key_is_hot_only_with_several_samples_in_several_windows():
+    def measure(**rates: int) -> dict[bytes, float]:
+        reply = [[b"key", key.encode(), b"db", 0, b"qps", rate] for key, rate in rates.items()]
+        return {key.name: key.rate for key in meter.measure(reply, {})}
+
+    meter = KeyMeter()
+    assert measure(hot=400, once=1600, rare=100) == {}
+    assert measure(hot=400, once=1600, rare=100) == {}, "the same window was read twice"
+    assert measure(hot=600, rare=100) == {b"hot": 500}
+    assert [measure() for _ in range(3)][-1] == {}
+
+
+def test_counters_lose_the_tools_own_share_and_survive_a_reset():
+    def counts(info: int, get: int, errors: int) -> Counts:
+        fields = {
+            "cmdstat_info": f"calls={info},usec={100 * info}",
+            "cmdstat_cluster": f"calls={info},usec={info}",  # Redis 6 does not count subcommands
+            "cmdstat_get": f"calls={get},usec={2 * get}",
+            "errorstat_NOPERM": f"count={errors}",
+        }
+        return parse_counts(fields, [b"get", [b"histogram_usec", [2, get - get // 50, 512, get]]])
+
+    own = Counts(Counter({"info": 1, "cluster|nodes": 4}), errors=Counter(NOPERM=2))
+    new = difference(counts(1, 100, 0), counts(5, 300, 3), own)
+    assert (new.calls, new.microseconds) == ({"info": 3, "get": 200}, {"info": 300, "get": 400})
+    assert new.errors == {"NOPERM": 1}
+    assert [percentile([Activity(1, new)], share) for share in (0.5, 0.99)] == [2, 512]
+    assert difference(counts(5, 300, 3), counts(1, 900, 0), own) is None
