@@ -22,7 +22,8 @@ SETTLED_SECONDS = 60
 MIN_ROUNDS = 3
 """A cluster client that was idle during a reshard gets one burst of MOVED, for one pipeline."""
 _MOVED_PER_RELOAD = 10
-_RELOADS = ("cluster|slots", "cluster|shards", "cluster|nodes")
+_RELOADS = ("cluster|slots", "cluster|shards")
+"""A few clients use CLUSTER NODES, but so does every monitor."""
 _MIN_IN_THE_PAST = {"MOVED": 10, "CROSSSLOT": 3}
 _MIN_SHARE = 0.001
 """Each command of `redis-cli -c` can cause a MOVED. On a busy cluster, those are not worth a warning."""

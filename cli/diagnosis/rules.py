@@ -30,6 +30,7 @@ _RULES = (
     clients.refused_now,
 )
 _ROUNDS_KEPT = 30
+_AROUND_A_RESTART = ("wrong-address", "bus-blocked")
 
 
 def diagnose(survey: Survey) -> list[Finding]:
@@ -64,11 +65,11 @@ class Diagnosis:
 def _is_confirmed(new: Finding, old: Finding) -> bool:
     """A node's trouble may change its cause, because the later survey can see more.
 
-    But a node that dies or starts during a survey seems to have a wrong address.
+    But a node that dies or starts during a survey seems to have a wrong address or a blocked port.
     """
     if new.slots:
         return new.cause == old.cause and bool(new.slots & old.slots)
-    may_change = new.cause != "wrong-address" and not (old.slots or old.is_warning)
+    may_change = new.cause not in _AROUND_A_RESTART and not (old.slots or old.is_warning)
     return (new.cause == old.cause or may_change) and not {*new.nodes}.isdisjoint(old.nodes)
 
 

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Callable, Iterable
+from collections.abc import Iterable
 from typing import NamedTuple
 
 from shoal.cli.diagnosis.reachability import is_gone
@@ -25,9 +25,10 @@ class Sample(NamedTuple):
     is_partial: bool
     """Whether a primary is missing from the figures."""
     commands: float | None
-    median_us: int | None
     latency_us: int | None
     """99% of the commands ran within this time."""
+    slowest_us: int | None
+    """All of them did. One long command can stall a node without changing the percentile."""
     errors: float | None
     hit_percent: float | None
     evictions: float | None
@@ -54,14 +55,14 @@ def take_sample(survey: Survey, now: float) -> Sample:
     hits, misses = (
         sum(each.rate(name) for each in everywhere) for name in ("keyspace_hits", "keyspace_misses")
     )
-    latencies = Counter({str(member): percentile([each], 0.99) or 0 for member, each in active.items()})
+    latencies = Counter({str(member): percentile([each], 1) or 0 for member, each in active.items()})
     known = {member: reading for member, reading in survey.live.items() if reading.has_info}
     return Sample(
         time=round(now, 3),
         is_partial=any(each not in (active or survey.live) for each in survey.primaries),
         commands=_total(each.command_rate for each in primaries),
-        median_us=percentile(everywhere, 0.5),
         latency_us=percentile(everywhere, 0.99),
+        slowest_us=percentile(everywhere, 1),
         errors=_total(each.error_rate for each in everywhere),
         hit_percent=round(100 * hits / (hits + misses), 1) if hits + misses else None,
         evictions=_total(each.rate("evicted_keys") for each in primaries),
@@ -89,33 +90,25 @@ def _greatest(counters: Iterable[Counter[str]]) -> str:
 
 def totals_of(survey: Survey, sample: Sample) -> tuple[dict[str, str], dict[str, str]]:
     """The totals as text, and what each of the partial ones leaves out."""
-    active = current_activities(survey)
-    everyone = [each for each in survey.members.values() if not is_gone(survey, each)]  # those use nothing
+    active, primaries = current_activities(survey), survey.primaries
     known = {member for member, reading in survey.live.items() if reading.has_info}
-    totals, gaps = {}, {}
-
-    def add(
-        name: str,
-        value: float | None,
-        text: Callable[[float], str],
-        missing: Iterable[Member],
-        absent: str = UNKNOWN,
-    ) -> None:
-        totals[name] = absent if value is None else text(value)
-        if value is not None and (names := listing(missing)):
-            gaps[name] = f"without {names}"
-
-    silent, silent_primaries = (
-        [each for each in nodes if each not in active] for nodes in (everyone, survey.primaries)
-    )
-    is_timed = any(each.counts.durations is not None for each in active.values())
-    add("Commands/s", sample.commands, rate, silent_primaries)
-    add("Keys", sample.keys, "{:,.0f}".format, (each for each in survey.primaries if each not in known))
-    add("Memory", sample.memory, size, (each for each in everyone if each not in known))
-    totals["Nodes up"] = f"{len(survey.live)} of {len(survey.members)}"
-    add("Clients", sample.clients, "{:,.0f}".format, (each for each in everyone if each not in known))
-    add("Latency p99", sample.latency_us, microseconds, silent, "idle" if is_timed else UNKNOWN)
-    add("Errors/s", sample.errors, rate, silent)
-    add("Hit rate", sample.hit_percent, "{:.1f}%".format, silent, "no reads" if active else UNKNOWN)
-    add("Evictions/s", sample.evictions, rate, silent_primaries)
+    running = [each for each in survey.members.values() if not is_gone(survey, each)]
+    totals, gaps = {"Nodes up": f"{len(survey.live)} of {len(survey.members)}"}, {}
+    for name, value, text, wanted, counted in (
+        ("Commands/s", sample.commands, rate, primaries, active),
+        ("Keys", sample.keys, rate, primaries, known),
+        ("Memory", sample.memory, size, running, known),
+        ("Clients", sample.clients, rate, running, known),
+        ("Latency p99", sample.latency_us, microseconds, running, active),
+        ("Errors/s", sample.errors, rate, running, active),
+        ("Hit rate", sample.hit_percent, "{:.1f}%".format, running, active),
+        ("Evictions/s", sample.evictions, rate, primaries, active),
+    ):
+        totals[name] = UNKNOWN if value is None else text(value)
+        if value is not None and (missing := [each for each in wanted if each not in counted]):
+            gaps[name] = f"without {listing(missing)}"
+    if sample.latency_us is None and any(each.counts.durations is not None for each in active.values()):
+        totals["Latency p99"] = "idle"
+    if sample.hit_percent is None and active:
+        totals["Hit rate"] = "no reads"
     return totals, gaps

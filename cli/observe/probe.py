@@ -7,8 +7,9 @@ import trio
 from shoal.cli.errors import CliError
 from shoal.cli.network.addresses import Address
 from shoal.cli.network.client import Credentials, connect
-from shoal.cli.observe.reader import TIMEOUT, Reader
+from shoal.cli.observe.reader import Reader
 from shoal.cli.observe.reading import Reading
+from shoal.cli.observe.requests import TIMEOUT
 
 _HANG_SECONDS = 2
 

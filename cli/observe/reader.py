@@ -11,11 +11,12 @@ from shoal.cli.console.output import text_of
 from shoal.cli.errors import CliError, ReplyError
 from shoal.cli.network.client import Client, Command
 from shoal.cli.network.replies import Reply
-from shoal.cli.observe.activity import Activity, Counts, difference, parse_counts
+from shoal.cli.observe.activity import Activity, difference, parse_counts
 from shoal.cli.observe.events import NodeEvent, parse_events
 from shoal.cli.observe.fields import as_list, as_map, as_number, as_text
 from shoal.cli.observe.plain import plain_line
 from shoal.cli.observe.reading import Reading
+from shoal.cli.observe.requests import Requests
 from shoal.cli.observe.slow_log import SlowLog, parse_spikes
 from shoal.cli.observe.traffic import KeyMeter, SlotMeter
 from shoal.cli.topology.info_fields import keys_by_database, parse_info
@@ -25,8 +26,6 @@ from shoal.cli.topology.views import LiveNode, parse_cluster_nodes
 from shoal.cluster.slots import key_slot
 from shoal.cluster.state.history import CAPACITY
 
-TIMEOUT = 5.0
-RETRY_REFUSED_SECONDS = 30
 SETTINGS_SECONDS = 10
 _SECTIONS = "clients memory persistence stats replication cpu commandstats errorstats keyspace"
 _DIRECTIVES = (
@@ -42,18 +41,10 @@ class Reader:
     """The state that is valid for one connection. The next one may reach another process."""
 
     def __init__(self, link: Client, with_traffic: bool) -> None:
-        self._link, self._with_traffic = link, with_traffic
-        self._slot_meter, self._key_meter, self._slow_log = (
-            SlotMeter(self._ask),
-            KeyMeter(),
-            SlowLog(self._ask),
-        )
-        self._refusals: dict[str, tuple[float, ReplyError]] = {}
-        """By command, when it was refused, and how."""
-        self._titles = set[str]()
-        """The first two words of each command that it has sent."""
-        self._own = Counts()
-        """What this connection has added to the node's counters since it last read them."""
+        self._address, self._with_traffic = link.address, with_traffic
+        self._requests = Requests(link)
+        self._ask = self._requests.ask
+        self._slots, self._keys, self._slow_log = SlotMeter(self._ask), KeyMeter(), SlowLog(self._ask)
         self._settings: dict[str, str] = {}
         self._settings_read_at = -inf
         self._started: float | None = None
@@ -64,7 +55,7 @@ class Reader:
     async def read(self) -> Reading:
         if trio.current_time() - self._settings_read_at >= SETTINGS_SECONDS:
             await self._read_settings()
-        own, self._own = self._own, Counts()
+        own = self._requests.take_counts()  # INFO comes next, so its counters include exactly these
         reading, last = await self._read_state(), self._last
         self._last = reading
         if last is not None:
@@ -75,15 +66,16 @@ class Reader:
             await self._read_cluster(reading)
         if self._with_traffic:
             await self._read_traffic(reading)
-        denied = (name for name, (_, error) in self._refusals.items() if error.code == "NOPERM")
-        reading.forbidden = sorted({"INFO" if name.startswith("INFO") else name for name in denied})
+        reading.forbidden = self._requests.forbidden
         return reading
 
     async def _read_settings(self) -> None:
         """Read what rarely changes."""
         self._settings_read_at = trio.current_time()
         directives = (("CONFIG", "GET", name) for name in _DIRECTIVES)
-        fields = _parse_fields(await self._ask_many(("INFO", "server"), ("INFO", "cluster"), *directives))
+        fields = _parse_fields(
+            await self._requests.send(("INFO", "server"), ("INFO", "cluster"), *directives)
+        )
         self._settings |= fields
         if self._started is None and "uptime_in_seconds" in fields:
             self._started = time.time() - as_number(fields["uptime_in_seconds"])
@@ -96,40 +88,27 @@ class Reader:
         if self._with_traffic:
             commands.append(("LATENCY", "HISTOGRAM"))
         started = time.time()
-        info, clock, *others = await self._send(commands)
+        info, clock, *others = await self._requests.send(*commands)
         round_trip = time.time() - started
         if isinstance(info, ReplyError) and info.code == "ERR":  # before Redis 7, INFO takes one section
-            info = await self._ask(("INFO", "all"))
+            (info,) = await self._requests.send(("INFO", "all"))
+        if not isinstance(needed := others[0] if is_cluster else info, bytes):
+            # A plain node that refuses INFO was taken for a cluster node, so that error comes first.
+            errors = (each for each in (info, needed) if isinstance(each, ReplyError))
+            raise next(errors, CliError(f"{self._address} answered with something other than text"))
         fields = self._settings | _parse_fields([info])
         keys = sum(keys_by_database(fields).values())
         if is_cluster:
-            view = parse_cluster_nodes(self._required(others[0], info))
-            state = _parse_fields([others[1]])
-            node = LiveNode(
-                next(line for line in view if line.is_myself), self._link.address, keys, tuple(view), state
-            )
-            fields |= state
+            view, state = tuple(parse_cluster_nodes(text_of(needed))), _parse_fields([others[1]])
+            node = LiveNode(next(line for line in view if line.is_myself), self._address, keys, view, state)
         else:
-            self._required(info, info)
-            line = plain_line(self._link.address, PlainNode(self._link.address, fields).primary)
-            node = LiveNode(line, self._link.address, keys, (line,))
-        counts = parse_counts(fields, others[-1] if self._with_traffic else None)
-        return Reading(
-            node,
-            fields,
-            started + round_trip / 2,
-            round_trip,
-            _parse_time(clock) or None,
-            self._started,
-            counts,
-        )
-
-    def _required(self, reply: Reply, info: Reply) -> str:
-        """Without INFO, a plain node was taken for a cluster node. Then the error of INFO is the cause."""
-        if isinstance(reply, bytes):
-            return text_of(reply)
-        errors = (each for each in (info, reply) if isinstance(each, ReplyError))
-        raise next(errors, CliError(f"{self._link.address} answered with something other than text"))
+            line = plain_line(self._address, PlainNode(self._address, fields).primary)
+            node = LiveNode(line, self._address, keys, (line,))
+        fields |= node.state
+        reading = Reading(node, fields, started + round_trip / 2, round_trip, _parse_time(clock) or None)
+        reading.counts = parse_counts(fields, others[-1] if self._with_traffic else None)
+        reading.started = self._started
+        return reading
 
     async def _read_cluster(self, reading: Reading) -> None:
         if "shoal_version" in reading.fields:
@@ -141,8 +120,8 @@ class Reader:
 
     async def _read_events(self) -> list[NodeEvent] | None:
         sent = time.time()
-        clock, reply = await self._ask_many(("TIME",), ("CLUSTER", "EVENTS", self._cursor))
-        if reply is None:
+        clock, reply = await self._requests.send(("TIME",), ("CLUSTER", "EVENTS", self._cursor))
+        if isinstance(reply, ReplyError):
             return None
         # An election takes less time than a slow reply. A plausible clock orders its events more exactly.
         for event in parse_events(reply, min(max(_parse_time(clock), sent), time.time())):
@@ -155,45 +134,11 @@ class Reader:
         reading.spikes = parse_spikes(await self._ask(("LATENCY", "LATEST")))
         owned = reading.node.line.slot_bits
         if owned or (reading.node.is_primary and not reading.is_cluster):
-            reading.hot_keys = self._key_meter.measure(await self._ask(("HOTKEYS", "GET")), reading.fields)
+            reading.hot_keys = self._keys.measure(await self._ask(("HOTKEYS", "GET")), reading.fields)
         if owned:
             suspects = [key_slot(key.name) for key in (reading.hot_keys or [])[:_SUSPECTED_KEYS]]
-            reading.slot_rates = await self._slot_meter.measure(owned, suspects)
-        reading.slow_commands = await self._slow_log.read(self._titles)
-
-    async def _ask(self, command: Command) -> Reply:
-        (reply,) = await self._ask_many(command)
-        return reply
-
-    async def _ask_many(self, *commands: Command) -> list[Reply]:
-        """An error yields None."""
-        return [
-            None if isinstance(reply, ReplyError) else reply for reply in await self._send(list(commands))
-        ]
-
-    async def _send(self, commands: list[Command]) -> list[Reply]:
-        """A refused command is rarely retried, to spare error counters and the ACL log. Its error stays."""
-        now = trio.current_time()
-        replies: dict[Command, Reply] = {}
-        for command in commands:
-            refused_at, error = self._refusals.get(_title(command), (-inf, None))
-            if now - refused_at < RETRY_REFUSED_SECONDS:
-                replies[command] = error
-        due = [command for command in commands if command not in replies]
-        for command, reply in zip(due, await self._link.call_many(due, timeout=TIMEOUT), strict=True):
-            replies[command], title = reply, _title(command)
-            self._own.calls[title.lower().replace(" ", "|")] += 1
-            self._titles.add(title)
-            self._refusals.pop(title, None)
-            if isinstance(reply, ReplyError):
-                self._own.errors[reply.code] += 1
-                if reply.code in ("ERR", "NOPERM"):
-                    self._refusals[title] = now, reply
-        return [replies[command] for command in commands]
-
-
-def _title(command: Command) -> str:
-    return " ".join(map(str, command[:2]))
+            reading.slot_rates = await self._slots.measure(owned, suspects)
+        reading.slow_commands = await self._slow_log.read(self._requests.titles)
 
 
 def _parse_fields(replies: list[Reply]) -> dict[str, str]:

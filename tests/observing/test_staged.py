@@ -57,6 +57,14 @@ def test_a_peer_that_is_slow_to_see_a_death_does_not_make_it_a_wrong_address(sta
     assert summaries(stage.play().problems) == [f"{stage.address(2)} is down: its process is not running."]
 
 
+def test_a_node_that_has_just_returned_is_not_said_to_be_blocked(stage):
+    stage.fail(2)
+    stage.play(2)
+    stage.down.clear()  # its peers still wait for the answer to an old ping
+    assert stage.play().problems == []
+    assert "is blocked" in stage.play().problems[0].summary
+
+
 def test_an_open_slot_is_a_problem_only_once_the_reshard_has_stopped(stage):
     stage.calls["migrate"] = 5
     stage.change(0, migrating=((5, stage.lines[1].id),))
@@ -71,7 +79,7 @@ def test_an_open_slot_is_a_problem_only_once_the_reshard_has_stopped(stage):
 
 @pytest.mark.parametrize("code", ["MOVED", "CROSSSLOT"])
 def test_a_client_that_keeps_being_refused_gets_advice(stage, code):
-    stage.errors[code] = 4
+    stage.errors[code], stage.calls["cluster|nodes"] = 4, 1  # another monitor is no cluster client
     overview = stage.play(4)
     assert (overview.state, summaries(overview.cautions)) == ("healthy", [f"A client keeps getting {code}."])
     assert "--single-shard" in overview.cautions[0].advice

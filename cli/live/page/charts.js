@@ -12,16 +12,25 @@ const named = (label, value, format = String) => (value === null || value === ""
 
 // `total` is the key in the overview's totals. `lines` are fields of a sample, and the first is the main one.
 const CHARTS = [
-  { total: "Commands/s", lines: ["commands"], format: rate, axis: short, remark: (at) => named("most time in", at.costliest_command) },
   {
-    total: "Latency p99", lines: ["latency_us", "median_us"], format: microseconds,
-    remark: (at) => [named("median", at.median_us, microseconds), named("worst on", at.slowest_node)].filter(Boolean).join(", "),
+    total: "Commands/s", lines: ["commands"], format: rate, axis: short,
+    remark: (at) => named("most time in", at.costliest_command),
+  },
+  {
+    total: "Latency p99", lines: ["latency_us", "slowest_us"], format: microseconds, isLogarithmic: true,
+    remark: (at) => `${named("slowest", at.slowest_us, microseconds)} ${named("on", at.slowest_node)}`,
     note: () => overview.latency_note,
   },
-  { total: "Errors/s", lines: ["errors"], format: rate, axis: short, remark: (at) => named("mostly", at.commonest_error) },
+  {
+    total: "Errors/s", lines: ["errors"], format: rate, axis: short,
+    remark: (at) => named("mostly", at.commonest_error),
+  },
   { total: "Hit rate", lines: ["hit_percent"], format: percent, top: 100, remark: () => "" },
   { total: "Memory", lines: ["memory"], format: size, step: 1024, remark: (at) => named("keys:", at.keys, count) },
-  { total: "Evictions/s", lines: ["evictions", "expiries"], format: rate, axis: short, remark: (at) => named("expiries/s:", at.expiries, rate) },
+  {
+    total: "Evictions/s", lines: ["evictions", "expiries"], format: rate, axis: short,
+    remark: (at) => named("expiries/s:", at.expiries, rate),
+  },
 ];
 
 let chosenSpan = null;
@@ -30,13 +39,24 @@ let pointed = null; // from 0 at the left to 1 at the right
 // Until the user chooses, the span grows with the history.
 function currentSpan() {
   const known = samples.at(-1).time - samples[0].time;
-  return chosenSpan ?? Object.values(SPANS).find((span) => known <= 2 * span);
+  return chosenSpan ?? Object.values(SPANS).find((span) => known <= 2 * span) ?? SPANS["1 hour"];
 }
 
 // A round number that is not below `peak`, and whose half is round too.
 function roundTop(peak, step = 1000) {
   const unit = step ** Math.floor(Math.log(Math.max(peak, 1)) / Math.log(step));
   return unit * [2, 4, 6, 10, 20, 40, 60, 100, 200, 400, 600, step].find((each) => each * unit >= peak);
+}
+
+// The labels of the vertical axis, and how high a value is, from 0 to 1.
+function scaleOf(chart, shown) {
+  const peak = Math.max(...chart.lines.flatMap((field) => shown.map((sample) => sample[field])));
+  if (chart.isLogarithmic) {
+    const top = 100 ** Math.ceil(Math.log10(Math.max(peak, 100)) / 2);
+    return { ticks: [top, Math.sqrt(top), 1], height: (value) => Math.log(Math.max(value, 1)) / Math.log(top) };
+  }
+  const top = chart.top ?? roundTop(peak, chart.step);
+  return { ticks: [top, top / 2, 0], height: (value) => value / top };
 }
 
 // Splits the samples where they fail the test, or where time is missing. A line must not bridge either.
@@ -51,8 +71,8 @@ function runs(shown, test) {
   return found;
 }
 
-function plot(chart, { shown, x, at }, top) {
-  const point = (sample, field) => `${x(sample.time)} ${(100 - (100 * sample[field]) / top).toFixed(1)}`;
+function plot(chart, { shown, x, at }, height) {
+  const point = (sample, field) => `${x(sample.time)} ${(100 - 100 * height(sample[field])).toFixed(1)}`;
   const traces = (field) => runs(shown, (sample) => sample[field] !== null).map((run) =>
     ({ run, d: `M${run.map((sample) => point(sample, field)).join("L")}h0` }));
   const [main, second = []] = chart.lines.map(traces);
@@ -74,7 +94,7 @@ function plot(chart, { shown, x, at }, top) {
 
 function figure(chart, frame) {
   const { shown, at, start, span } = frame;
-  const top = chart.top ?? roundTop(Math.max(...chart.lines.flatMap((field) => shown.map((each) => each[field]))), chart.step);
+  const { ticks, height } = scaleOf(chart, shown);
   const past = at?.[chart.lines[0]];
   const value = at ? (past === null ? "–" : chart.format(past)) : overview.totals[chart.total];
   const gap = at ? at.is_partial && "without some nodes" : overview.gaps[chart.total];
@@ -90,14 +110,14 @@ function figure(chart, frame) {
       element("b", {}, gap ? `${value}*` : value),
       element("small", { title: remark }, gap ? `* ${remark}` : remark),
     ),
-    labels("values", [top, top / 2, 0].map((each) => (each ? (chart.axis ?? chart.format)(each).replace(".0", "") : "0"))),
-    plot(chart, frame, top),
+    labels("values", ticks.map((each) => (each ? (chart.axis ?? chart.format)(each).replace(".0", "") : "0"))),
+    plot(chart, frame, height),
     labels("times", [0, 0.5, 1].map((part) => clock(start + part * span).slice(0, span > 60 ? 5 : 8))),
   );
 }
 
 export function drawCharts() {
-  const span = currentSpan() ?? SPANS["1 hour"];
+  const span = currentSpan();
   const start = samples.at(-1).time - span;
   const shown = samples.filter(({ time }) => start <= time && time <= start + span);
   const distance = ({ time }) => Math.abs(time - start - pointed * span);
