@@ -106,7 +106,7 @@ def _node_down(survey: Survey, member: Member) -> Finding:
     has_exited = is_gone(survey, member)
     if not has_exited:
         advice = "Check its process, its host and the network."
-    elif member.announced in survey.local:
+    elif member.is_local:
         advice = restart_advice(member.announced)
     else:
         advice = "Read its log, and start it again."

@@ -16,7 +16,7 @@ HOT_SHOWN = 6
 
 
 def _primaries(survey: Survey) -> dict[Member, Reading]:
-    return {each: each.reading for each in survey.primaries if each.reading and not survey.is_late(each)}
+    return {each: each.reading for each in survey.primaries if each.reading and not each.is_late}
 
 
 def slot_rates(survey: Survey) -> dict[int, float]:

@@ -51,7 +51,7 @@ def _state(survey: Survey, member: Member) -> tuple[str, str]:
         return "not serving", "bad"
     if "fail?" in flags:
         return "suspected", "warning"
-    if survey.is_late(member):
+    if member.is_late:
         return "slow to answer", "warning"
     if reading.is_link_down:
         return "syncing" if reading.number("master_sync_in_progress") else "link down", "warning"
@@ -75,7 +75,7 @@ def _row(survey: Survey, member: Member, color: int | None) -> NodeRow:
     if (reading := member.reading) and reading.has_info:
         row.keys, row.memory, row.clients = reading.node.keys, reading.number("used_memory"), reading.clients
         row.disk = _disk(reading)
-        if not survey.is_late(member):
+        if not member.is_late:
             _add_rates(row, reading)
             row.lag_bytes = _lag(survey, member, reading)
         details |= _server_details(reading) | _disk_details(reading)
@@ -98,7 +98,7 @@ def _add_rates(row: NodeRow, reading: Reading) -> None:
 def _lag(survey: Survey, replica: Member, reading: Reading) -> float | None:
     """Offsets can be compared only within one history."""
     primary = survey.members.get(replica.line.primary_id or "")
-    source = primary.reading if primary is not None and not survey.is_late(primary) else None
+    source = primary.reading if primary is not None and not primary.is_late else None
     if source is None or source.fields.get("master_replid") != reading.fields.get("master_replid"):
         return None
     return max(source.number("master_repl_offset") - reading.number("slave_repl_offset"), 0)
@@ -156,7 +156,7 @@ def _disk(reading: Reading) -> str:
 def _disk_details(reading: Reading) -> dict[str, str]:
     save = [
         _last_save(reading) or "none since the start",
-        f"{reading.number('rdb_changes_since_last_save'):,.0f} changes are not in it",
+        f"{reading.number('rdb_changes_since_last_save'):,.0f} changes since then",
         "the last attempt failed" if _has_failed(reading) else "",
         "a snapshot is being written" if reading.number("rdb_bgsave_in_progress") else "",
     ]

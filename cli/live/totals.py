@@ -45,7 +45,7 @@ def current_activities(survey: Survey) -> dict[Member, Activity]:
     return {
         member: reading.activities[-1]
         for member, reading in survey.live.items()
-        if reading.activities and not survey.is_late(member)
+        if reading.activities and not member.is_late
     }
 
 

@@ -135,8 +135,12 @@ class Observer:
             if root.is_cluster
             else self._plain.members(results, trio.current_time())
         )
-        ages = {address: probe.age for address, probe in self._probes.items() if not probe.hangs}
-        return Survey(root, members, ages, self._local)
+        for member in members:
+            member.is_late = member.reading is not None and self._probes[member.reading.node.address].is_late
+            member.is_local = member.announced in self._local
+        return Survey(
+            root, members, max((each.age for each in self._probes.values() if not each.hangs), default=0)
+        )
 
 
 async def _read(probes: Iterable[Probe], patience: float) -> None:

@@ -12,6 +12,7 @@ from shoal.cli.observe.reading import Reading
 from shoal.cli.observe.requests import TIMEOUT
 
 _HANG_SECONDS = 2
+_LATE_ROUNDS = 3
 
 
 class Probe:
@@ -27,6 +28,11 @@ class Probe:
         self._address, self._credentials, self._with_traffic = address, credentials, with_traffic
         self._requested, self._done = trio.Event(), trio.Event()
         self._requested_at, self._rounds_missed = 0.0, 0
+
+    @property
+    def is_late(self) -> bool:
+        """Whether a reading takes so long that `result` no longer tells what the node does."""
+        return self._requested.is_set() and self._rounds_missed + 1 >= _LATE_ROUNDS
 
     def request(self) -> trio.Event:
         """Begin a round: start a reading, unless one is in progress. The event is set when it ends."""

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 
 from shoal.cli.errors import CliError
@@ -13,7 +13,6 @@ from shoal.cli.topology.migrations import Migration
 from shoal.cli.topology.views import NodeEntry, Topology, node_address
 from shoal.cluster.slot_sets import ALL_SLOTS
 
-_LATE_ROUNDS = 2
 _NODE_ID = re.compile(r"\b[0-9a-z]{40}\b")
 
 
@@ -31,6 +30,10 @@ class Member:
     slots: int = 0
     is_linked: bool = False
     """For a plain node: whether its primary or a replica has a working link to it."""
+    is_late: bool = False
+    """Whether its reading is too old to tell what it does now."""
+    is_local: bool = False
+    """Whether `shoal up` runs it."""
 
     @property
     def id(self) -> str:
@@ -49,18 +52,11 @@ class Member:
 class Survey:
     """The cluster that `root` belongs to, or a plain node with its primary and replicas.
 
-    If no node answers, `root` is an old reading. `ages` says how many rounds late each address is with its
-    result, and `local` has the addresses of the nodes that `shoal up` runs.
+    If no node answers, `root` is an old reading. No result was asked for more than `age` rounds ago.
     """
 
-    def __init__(
-        self,
-        root: Reading,
-        members: Sequence[Member],
-        ages: Mapping[Address, int],
-        local: Collection[Address],
-    ) -> None:
-        self.root, self.is_cluster, self.ages, self.local = root, root.is_cluster, ages, local
+    def __init__(self, root: Reading, members: Sequence[Member], age: int) -> None:
+        self.root, self.is_cluster, self.age = root, root.is_cluster, age
         self.uncovered = ALL_SLOTS if self.is_cluster else 0
         for member in sorted(members, key=lambda each: (-each.line.config_epoch, each.reading is None)):
             member.slots = member.line.slot_bits & self.uncovered
@@ -73,15 +69,6 @@ class Survey:
         )
         """The nodes that hold the keys."""
         self.topology = Topology(root.node.address, tuple(reading.node for reading in self.live.values()))
-
-    @property
-    def age(self) -> int:
-        """No result was asked for more than this many rounds ago."""
-        return max(self.ages.values(), default=0)
-
-    def is_late(self, member: Member) -> bool:
-        """Whether its reading is too old to tell what it does now."""
-        return member.reading is not None and self.ages.get(member.reading.node.address, 0) >= _LATE_ROUNDS
 
     @property
     def migrations(self) -> list[Migration]:

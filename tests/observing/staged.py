@@ -83,7 +83,10 @@ class Stage:
             self._results[address] = refusal if index in self.down else self._reading(index)
         readings = (each for each in self._results.values() if isinstance(each, Reading))
         root = next(readings, None) or self.survey.root
-        self.survey = Survey(root, cluster_members(root, self._results), dict(self._ages), ())
+        members = cluster_members(root, self._results)
+        for member in members:
+            member.is_late = self._ages[member.announced] > 2
+        self.survey = Survey(root, members, max(self._ages.values()))
 
     def _reading(self, index: int) -> Reading:
         line, address = self.lines[index], self.address(index)

@@ -154,6 +154,9 @@ def test_a_lost_shard_stands_out_among_100_nodes(browser, tmp_path):
         assert page.text("[data-chart='Commands/s'] .values") == "60k30k0"
         assert page.evaluate("document.querySelector('.line').getAttribute('d').split('L').length") == 3
         assert page.requests().count(f"{url}history") == 1
+        ActionChains(browser).move_to_element(browser.find_element("css selector", "figure svg")).perform()
+        page.wait_for("[data-chart='Memory'] b", "4.5 GB")  # the oldest sample is the nearest
+        assert page.text("#moment").startswith("at ")
         browser.find_element("id", "node-filter").send_keys("replica :707")
         assert page.evaluate(addresses) == [str(stage.address(index)) for index in range(70, 80)]
         browser.get("about:blank")

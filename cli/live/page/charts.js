@@ -1,6 +1,6 @@
 // The history. All charts share one time axis, and the pointer picks the same moment in each.
 
-import { byId, element, shape, show } from "./elements.js";
+import { byId, element, fill, shape, show } from "./elements.js";
 import { overview, samples } from "./model.js";
 import { clock, count, microseconds, percent, rate, short, size } from "./units.js";
 
@@ -19,7 +19,6 @@ const CHARTS = [
   {
     total: "Latency p99", lines: ["latency_us", "slowest_us"], format: microseconds, isLogarithmic: true,
     remark: (at) => `${named("slowest", at.slowest_us, microseconds)} ${named("on", at.slowest_node)}`,
-    note: () => overview.latency_note,
   },
   {
     total: "Errors/s", lines: ["errors"], format: rate, axis: short,
@@ -34,7 +33,8 @@ const CHARTS = [
 ];
 
 let chosenSpan = null;
-let pointed = null; // from 0 at the left to 1 at the right
+let frame; // what is drawn, so that a move of the pointer need not plot the whole hour again
+let pointed = null;
 
 // Until the user chooses, the span grows with the history.
 function currentSpan() {
@@ -71,7 +71,7 @@ function runs(shown, test) {
   return found;
 }
 
-function plot(chart, { shown, x, at }, height) {
+function plot(chart, { shown, x }, height) {
   const point = (sample, field) => `${x(sample.time)} ${(100 - 100 * height(sample[field])).toFixed(1)}`;
   const traces = (field) => runs(shown, (sample) => sample[field] !== null).map((run) =>
     ({ run, d: `M${run.map((sample) => point(sample, field)).join("L")}h0` }));
@@ -88,17 +88,27 @@ function plot(chart, { shown, x, at }, height) {
     path("second", second.map(({ d }) => d)),
     path("line", main.map(({ d }) => d)),
     path("marks", marks.map((event) => `M${x(event.time)} 0V100`)),
-    path("cursor", at ? [`M${x(at.time)} 0V100`] : []),
   );
 }
 
-function figure(chart, frame) {
-  const { shown, at, start, span } = frame;
-  const { ticks, height } = scaleOf(chart, shown);
+// A pixel can cover many seconds. The peak among them is what the user points at.
+function pointedSample() {
+  if (!pointed) return null;
+  const { shown, start, span } = frame;
+  const distance = ({ time }) => Math.abs(time - start - pointed.part * span);
+  const best = (list, score) => list.reduce((a, b) => (score(b) > score(a) ? b : a));
+  const near = shown.filter((sample) => distance(sample) < span / 200);
+  if (!near.length) return best(shown, (sample) => -distance(sample));
+  return best(near, (sample) => Math.max(...pointed.chart.lines.map((field) => sample[field])));
+}
+
+function figure({ chart, ticks, picture }, at) {
+  const { shown, start, span, x } = frame;
+  const cursor = shape("path", { class: "cursor", d: at ? `M${x(at.time)} 0V100` : "" });
   const past = at?.[chart.lines[0]];
   const value = at ? (past === null ? "–" : chart.format(past)) : overview.totals[chart.total];
   const gap = at ? at.is_partial && "without some nodes" : overview.gaps[chart.total];
-  const remark = gap || chart.note?.() || chart.remark(at ?? shown.at(-1));
+  const remark = gap || chart.remark(at ?? shown.at(-1));
   const labels = (kind, texts) => element("div", { class: kind }, ...texts.map((text) => element("small", {}, text)));
   return element(
     "figure",
@@ -111,29 +121,38 @@ function figure(chart, frame) {
       element("small", { title: remark }, gap ? `* ${remark}` : remark),
     ),
     labels("values", ticks.map((each) => (each ? (chart.axis ?? chart.format)(each).replace(".0", "") : "0"))),
-    plot(chart, frame, height),
+    fill(picture.cloneNode(true), {}, [cursor]),
     labels("times", [0, 0.5, 1].map((part) => clock(start + part * span).slice(0, span > 60 ? 5 : 8))),
   );
+}
+
+function drawFigures() {
+  const at = pointedSample();
+  show("charts", frame.plots.map((each) => figure(each, at)));
+  show("moment", at ? `at ${clock(at.time)}` : []);
 }
 
 export function drawCharts() {
   const span = currentSpan();
   const start = samples.at(-1).time - span;
-  const shown = samples.filter(({ time }) => start <= time && time <= start + span);
-  const distance = ({ time }) => Math.abs(time - start - pointed * span);
-  const at = pointed === null ? null : shown.reduce((best, each) => (distance(each) < distance(best) ? each : best));
-  const x = (time) => ((1000 * (time - start)) / span).toFixed(1);
-  show("charts", CHARTS.map((chart) => figure(chart, { shown, at, start, span, x })));
-  show("moment", at ? `at ${clock(at.time)}` : []);
+  const shown = samples.filter(({ time }) => start <= time && time <= samples.at(-1).time);
+  frame = { shown, start, span, x: (time) => ((1000 * (time - start)) / span).toFixed(1) };
+  frame.plots = CHARTS.map((chart) => {
+    const { ticks, height } = scaleOf(chart, shown);
+    return { chart, ticks, picture: plot(chart, frame, height) };
+  });
+  drawFigures();
+  show("latency-note", overview.latency_note && `Latency: ${overview.latency_note}`);
   show("spans", Object.entries(SPANS).map(([title, seconds]) =>
     element("button", { "data-span": seconds, "aria-pressed": seconds === span }, title)));
 }
 
 export function listenToCharts() {
   function onPointer(event) {
-    const box = event.type === "pointerleave" ? null : event.target.closest("svg")?.getBoundingClientRect();
-    pointed = box ? (event.clientX - box.x) / box.width : null;
-    drawCharts();
+    const box = event.target.closest("svg")?.getBoundingClientRect();
+    const chart = CHARTS.find(({ total }) => total === event.target.closest("figure")?.dataset.chart);
+    pointed = box ? { chart, part: (event.clientX - box.x) / box.width } : null;
+    drawFigures();
   }
   for (const type of ["pointermove", "pointerleave"]) byId("charts").addEventListener(type, onPointer);
   byId("spans").addEventListener("click", ({ target }) => {
