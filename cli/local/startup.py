@@ -2,24 +2,28 @@
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator
+from collections import Counter
+from collections.abc import AsyncIterator, Sequence
 from contextlib import AsyncExitStack, asynccontextmanager, suppress
 
 import trio
 
 from shoal.cli.console.output import Printer
 from shoal.cli.errors import CliError, ConnectionLostError
+from shoal.cli.local.descriptions import read_info
 from shoal.cli.local.membership import Membership
 from shoal.cli.local.state import LocalCluster
 from shoal.cli.network.addresses import Address
 from shoal.cli.network.client import Client, Credentials, Links, connected
-from shoal.cli.tasks import POLL_SECONDS, for_each
+from shoal.cli.tasks import POLL_SECONDS, first_of, for_each
 from shoal.cli.topology.creation import form_cluster, require_empty
 from shoal.cli.topology.discovery import read_node
 from shoal.cli.topology.readiness import wait_until_loaded, wait_until_ready, why_not_ready
 from shoal.cli.topology.slot_plans import plan_cluster
 
 START_TIMEOUT = 40.0
+_PROGRESS_CHECKS = 8
+_SYNC_COUNTERS = ("master_sync_read_bytes", "current_save_keys_processed")
 
 
 @asynccontextmanager
@@ -29,22 +33,52 @@ async def when_ready(
     """Connect to the nodes and wait until all are ready. If slots are missing, wait until all have loaded."""
     is_whole = await _check_outsiders(members, credentials, printer)
     addresses = [Address(cluster.host, port) for port in members.ports]
-    late = f"the {cluster.kind} was not ready within {START_TIMEOUT:g} seconds; see shoal logs"
+    links: dict[Address, Client] = {}
+
+    async def prepare() -> None:
+        opened = await for_each(addresses, lambda address: _connect(address, credentials, cleanup))
+        links.update(zip(addresses, opened, strict=True))
+        await wait_until_loaded(links)
+        if not (cluster.standalone or cluster.formed):
+            await _form(links, cluster)
+        if is_whole and not cluster.standalone:
+            await wait_until_ready(links)
+
+    async def give_up() -> None:
+        await _until_stalled(addresses, credentials, printer)
+        raise CliError(
+            f"the {cluster.kind} made no progress for {START_TIMEOUT:g} seconds; see shoal logs",
+            await why_not_ready(addresses, credentials) if links else ["not all nodes accept connections"],
+        )
+
     async with AsyncExitStack() as cleanup:
-        with trio.move_on_after(START_TIMEOUT) as connecting:
-            opened = await for_each(addresses, lambda address: _connect(address, credentials, cleanup))
-        if connecting.cancelled_caught:
-            raise CliError(late, ["not all nodes accept connections"])
-        links = dict(zip(addresses, opened, strict=True))
-        await wait_until_loaded(links)  # without a limit, because large files take long
-        with trio.move_on_after(START_TIMEOUT) as joining:
-            if not (cluster.standalone or cluster.formed):
-                await _form(links, cluster)
-            if is_whole and not cluster.standalone:
-                await wait_until_ready(links)
-        if joining.cancelled_caught:
-            raise CliError(late, await why_not_ready(addresses, credentials))
+        await first_of(prepare, give_up)
         yield links
+
+
+async def _until_stalled(addresses: Sequence[Address], credentials: Credentials, printer: Printer) -> None:
+    """Return when no node has loaded or copied data for `START_TIMEOUT`. Large datasets take longer."""
+    furthest: Counter[tuple[Address, str]] = Counter()  # so a sync that keeps starting over is no progress
+
+    async def has_advanced(address: Address) -> bool:
+        try:
+            async with connected(address, credentials) as link:
+                info = await read_info(link)
+        except CliError:
+            return False
+        before = furthest.total()
+        for name in _SYNC_COUNTERS:
+            if info.get(name, "").isdecimal():
+                furthest[address, name] = max(furthest[address, name], int(info[name][:20]))
+        return info.get("loading") == "1" or furthest.total() > before
+
+    has_said, deadline = False, trio.current_time() + START_TIMEOUT
+    while trio.current_time() < deadline:
+        await trio.sleep(START_TIMEOUT / _PROGRESS_CHECKS)
+        if any(await for_each(addresses, has_advanced)):
+            if not has_said:
+                printer.step("Waiting for the nodes to load or copy their data")
+            has_said, deadline = True, trio.current_time() + START_TIMEOUT
 
 
 async def _check_outsiders(members: Membership, credentials: Credentials, printer: Printer) -> bool:

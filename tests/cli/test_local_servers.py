@@ -2,18 +2,22 @@
 
 from __future__ import annotations
 
+import io
 import json
 import os
 import signal
 import socket
 import subprocess
+from contextlib import nullcontext
 from pathlib import Path
 from urllib.request import urlopen
 
 import pytest
+import trio
 
+from shoal.cli.console.output import Printer
 from shoal.cli.errors import CliError
-from shoal.cli.local import ports
+from shoal.cli.local import ports, startup
 from shoal.cli.local.state import (
     LocalCluster,
     ProcessIdentity,
@@ -24,6 +28,8 @@ from shoal.cli.local.state import (
     save_state,
     start_of,
 )
+from shoal.cli.network.addresses import Address
+from shoal.cli.network.client import Credentials
 from shoal.node.implementation import IS_COMPILED
 from tests.cli.conftest import HOST, ask, client, eventually, shoal, shoal_command, shoal_process
 from tests.cli.test_local import read_document
@@ -178,3 +184,26 @@ def test_ctrl_c_before_the_nodes_are_ready_is_an_interrupt(local, tmp_path):
             130,
         )
     assert not require_state(local.directory).alive
+
+
+@pytest.mark.parametrize(
+    ("field", "values", "seconds"),
+    [
+        ("loading", [1] * 20, 140),
+        ("master_sync_read_bytes", range(1, 21), 140),
+        ("master_sync_read_bytes", [1, 2] * 10, 50),
+        ("loading", [], 40),
+    ],
+)
+async def test_a_start_waits_as_long_as_data_arrives(field, values, seconds, autojump_clock, monkeypatch):
+    readings = iter(values)
+
+    async def read_info(link):
+        return {field: str(next(readings, 0))}
+
+    monkeypatch.setattr(startup, "connected", lambda *arguments: nullcontext())
+    monkeypatch.setattr(startup, "read_info", read_info)
+    printer = Printer(out=io.StringIO())
+    await startup._until_stalled([Address(HOST, 1)], Credentials(), printer)
+    assert trio.current_time() == seconds
+    assert printer.out.getvalue().count("Waiting") == bool(values)
