@@ -2,7 +2,8 @@
 
     PYTHONPATH=$PWD/tests/without_linux pytest tests/processes
 
-Only Shoal's own imports change, because trio and the standard library must still run on Linux.
+Only Shoal's own imports change, because trio and the standard library must still run on Linux. The tests
+see the platform darwin too, so those that need Linux are skipped.
 """
 
 import builtins
@@ -50,11 +51,10 @@ def without_proc(method):
 
 def import_for_shoal(name, globals=None, locals=None, fromlist=(), level=0):
     module = real_import(name, globals, locals, fromlist, level)
-    if not (globals or {}).get("__name__", "").startswith("shoal"):
-        return module
-    if module is sys:
+    package = (globals or {}).get("__name__", "").partition(".")[0]
+    if module is sys and package in ("shoal", "tests"):
         return View(sys, platform="darwin")
-    return View(module) if name in HIDDEN else module
+    return View(module) if name in HIDDEN and package == "shoal" else module
 
 
 def look_up_symbol(library, name):

@@ -10,6 +10,7 @@ import resource
 import signal
 import socket
 import subprocess
+import sys
 from contextlib import suppress
 from pathlib import Path
 
@@ -421,7 +422,7 @@ def oom_score(node: Node) -> int:
     return int(Path(f"/proc/{node.pid}/oom_score_adj").read_text())
 
 
-@pytest.mark.skipif(not Path("/proc/self/oom_score_adj").exists(), reason="requires Linux")
+@pytest.mark.skipif(sys.platform != "linux", reason="requires Linux")
 def test_the_oom_score_follows_the_role(tmp_path: Path) -> None:
     with running_node(tmp_path, "--oom-score-adj", "yes", "--oom-score-adj-values", "10", "20", "30") as node:
         given = int(Path("/proc/self/oom_score_adj").read_text())
@@ -445,6 +446,7 @@ def test_the_oom_score_follows_the_role(tmp_path: Path) -> None:
     == 0,
     reason="this process may lower the score",
 )
+@pytest.mark.skipif(sys.platform != "linux", reason="requires Linux")
 def test_a_score_that_the_system_refuses_is_refused(tmp_path: Path) -> None:
     with running_node(tmp_path) as node:
         node.ask("CONFIG", "SET", "oom-score-adj-values", "-1000 -1000 -1000")
