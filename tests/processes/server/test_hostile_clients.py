@@ -6,6 +6,7 @@ import errno
 import os
 import resource
 import socket
+import sys
 import threading
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
@@ -331,6 +332,7 @@ def test_clients_that_come_and_go_by_the_hundred_leave_nothing_behind(node):
     wait_until(lambda: node.info("clients")["connected_clients"] == "1", "all have left")
 
 
+@pytest.mark.skipif(sys.platform != "linux", reason="needs the malloc_trim of glibc")
 def test_the_process_shrinks_after_a_crowd_has_left(tmp_path):
     with running_node(tmp_path) as node:
         before = resident_bytes(node)
