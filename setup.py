@@ -15,6 +15,7 @@ import runpy
 import shlex
 import shutil
 import sys
+import sysconfig
 import tomllib
 from concurrent.futures import ProcessPoolExecutor
 from hashlib import sha256
@@ -162,7 +163,9 @@ def dependencies() -> list[str]:
     settings = tomllib.loads(Path("pyproject.toml").read_text(encoding="utf-8"))
     listed = settings["tool"]["shoal"]["dependencies"]
     is_musl = sys.platform == "linux" and platform.libc_ver()[0] != "glibc"
-    return [requirement for requirement in listed if not (is_musl and requirement.startswith("google-re2"))]
+    if is_musl or sysconfig.get_config_var("Py_GIL_DISABLED"):
+        return [requirement for requirement in listed if not requirement.startswith("google-re2")]
+    return listed
 
 
 def layout() -> dict[str, object]:

@@ -119,7 +119,7 @@ def _matches(text: Node, pattern: Node, search: Search) -> bool:
         return False
     try:
         compiled = _compiled(bytes(pattern))
-    except ModuleNotFoundError as error:  # on musl, it is not installed by default
+    except ModuleNotFoundError as error:  # it is not installed where it has no wheel
         # A write from the primary or the AOF must not be skipped, so it stops the node.
         raise (RuntimeError if search.is_replay else CommandError)(NEEDS_RE2) from error
     states = 0 if compiled is None else compiled.programsize
