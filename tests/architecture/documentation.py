@@ -39,12 +39,20 @@ from tests.architecture.source_index import DIRECTORIES, ROOT, SourceIndex, file
 
 _ABBREVIATIONS = "AMD API BSD CPU CSV TCP URL DNS HTTP EPYC JSON LFU MIT PGO README RESP SMB TLS UTF WSL"
 _PLACEHOLDERS = "HOST IMAGE OLD PID PORT REDIS SECRET SHOAL"
-_OTHER_PROGRAMS = "--cluster BASE CONT EXIT PYTHONPATH STOP XNACK docker down keysizes pip pytest redis-cli"
+_OTHER_PROGRAMS = "--cluster BASE CONT EXIT PWD PYTHONPATH STOP XNACK docker down keysizes pip pytest redis-cli"
 _EXAMPLES = "GREET TAG ADD FIND"
 _MISSING_COMMANDS = "FLUSHSLOT HYBRID"
 FOREIGN = {
     *f"{_ABBREVIATIONS} {_PLACEHOLDERS} {_OTHER_PROGRAMS} {_EXAMPLES} {_MISSING_COMMANDS}".split(),
-    *("podman-compose", "prometheus-redis-exporter", "valkey-cli", "npm", "REDIS_URL", "Type"),
+    *(
+        "podman-compose",
+        "systemd-analyze",
+        "prometheus-redis-exporter",
+        "valkey-cli",
+        "npm",
+        "REDIS_URL",
+        "Type",
+    ),
     *(member.name for member in signal.Signals),
     *keyword.kwlist,
     *dir(builtins),
