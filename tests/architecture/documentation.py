@@ -38,8 +38,8 @@ from shoal.node.server.config.portability import own_names
 from tests.architecture.source_index import DIRECTORIES, ROOT, SourceIndex, files, product_index
 
 _ABBREVIATIONS = "AMD API BSD CPU CSV TCP URL DNS HTTP EPYC JSON LFU MIT PGO README RESP SMB TLS UTF WSL"
-_PLACEHOLDERS = "HOST IMAGE OLD PID PORT REDIS SECRET SHOAL"
-_OTHER_PROGRAMS = "--cluster BASE CONT EXIT PWD PYTHONPATH STOP XNACK docker down keysizes pip pytest redis-cli"
+_PLACEHOLDERS = "HOST IMAGE OLD PID PORT PWD REDIS SECRET SHOAL"
+_OTHER_PROGRAMS = "--cluster BASE CONT EXIT PYTHONPATH STOP XNACK docker down keysizes pip pytest redis-cli"
 _EXAMPLES = "GREET TAG ADD FIND"
 _MISSING_COMMANDS = "FLUSHSLOT HYBRID"
 FOREIGN = {
