@@ -6,6 +6,7 @@ again. So MOVED counts only while the slots stay where they are.
 
 from __future__ import annotations
 
+import re
 from collections import Counter
 from collections.abc import Iterator, Sequence
 from itertools import zip_longest
@@ -27,6 +28,7 @@ _RELOADS = ("cluster|slots", "cluster|shards")
 _MIN_IN_THE_PAST = {"MOVED": 10, "CROSSSLOT": 3}
 _MIN_SHARE = 0.001
 """Each command of `redis-cli -c` can cause a MOVED. On a busy cluster, those are not worth a warning."""
+_HOUSEKEEPING = re.compile(r"info|time|ping|replconf|.*\|.*")
 
 _ONE_SHARD = "run shoal up --single-shard, which keeps failover, or shoal up --standalone."
 _EXPLANATIONS = {
@@ -70,24 +72,20 @@ def refused_earlier(survey: Survey, known: Sequence[Finding]) -> Iterator[Findin
     """For a client that has given up by now. Only Shoal's events can show that no slot has ever moved."""
     readings = survey.live.values()
     errors = sum((reading.counts.errors for reading in readings), Counter[str]())
-    commands = sum(reading.counts.calls.total() for reading in readings)
+    calls = sum((reading.counts.calls for reading in readings), Counter[str]())
+    commands = sum(count for name, count in calls.items() if not _HOUSEKEEPING.fullmatch(name))
     has_all_events = all(each.events is not None and len(each.events) < CAPACITY for each in readings)
+    causes = {finding.cause for finding in known}
     for code, least in _MIN_IN_THE_PAST.items():
-        if errors[code] < max(least, _MIN_SHARE * commands) or any(
-            each.cause == _cause(code) for each in known
-        ):
+        if errors[code] < max(least, _MIN_SHARE * commands) or _cause(code) in causes:
             continue
         evidence = f"The nodes have sent it {errors[code]:,} times"
         if code == "MOVED":
             if not (has_all_events and _is_settled(survey, inf)):
                 continue
             evidence += ", although no slot has moved. Commands of shoal cli and redis-cli -c count too"
-        yield _finding(
-            survey,
-            code,
-            f"Clients have been getting {code}.",
-            f"{evidence}. CONFIG RESETSTAT clears the count",
-        )
+        evidence += ". CONFIG RESETSTAT clears the count"
+        yield _finding(survey, code, f"Clients have been getting {code}.", evidence)
 
 
 def _finding(survey: Survey, code: str, summary: str, evidence: str) -> Finding:

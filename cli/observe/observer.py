@@ -130,17 +130,13 @@ class Observer:
 
     def _survey(self, root: Reading) -> Survey:
         results = {address: probe.result for address, probe in self._probes.items()}
-        members = (
-            cluster_members(root, results)
-            if root.is_cluster
-            else self._plain.members(results, trio.current_time())
-        )
+        now = trio.current_time()
+        members = cluster_members(root, results) if root.is_cluster else self._plain.members(results, now)
         for member in members:
             member.is_late = member.reading is not None and self._probes[member.reading.node.address].is_late
             member.is_local = member.announced in self._local
-        return Survey(
-            root, members, max((each.age for each in self._probes.values() if not each.hangs), default=0)
-        )
+        ages = (probe.age for probe in self._probes.values() if not probe.hangs)
+        return Survey(root, members, max(ages, default=0))
 
 
 async def _read(probes: Iterable[Probe], patience: float) -> None:

@@ -13,10 +13,10 @@ from shoal.cli.live.monitor import Monitor
 from shoal.cli.network.addresses import parse_address
 from shoal.cli.network.client import Credentials
 from shoal.cli.observe.observer import observing
-from tests.cli.conftest import shoal, shoal_process
+from tests.cli.conftest import shoal
 from tests.patience import attempts
 from tests.peers import REDIS7_SERVER, VALKEY9_SERVER, needs
-from tests.ports import HOST, free_port
+from tests.ports import HOST
 from tests.processes.launcher import SHOAL
 from tests.processes.nodes import running_node, running_nodes, wait_until
 
@@ -128,16 +128,3 @@ async def test_a_primary_and_its_replicas_are_found_and_remembered(tmp_path):
         assert outcome.status == 1
         assert f"send REPLICAOF NO ONE to {second.address}" in outcome.out
         assert f"{second.address} was started" in (await tool("events", second.address)).out
-
-
-def test_why_names_the_commands_for_a_dead_local_node(tmp_path, monkeypatch):
-    monkeypatch.setenv("XDG_STATE_HOME", str(tmp_path))
-    port = free_port()
-    try:
-        assert shoal_process("up", "--standalone", "--detach", "--port", port).status == 0
-        assert shoal("kill", port).status == 0
-        outcome = shoal("why", port)
-    finally:
-        shoal("down", "--port", port)
-    assert outcome.status == 1
-    assert f"shoal logs {port}, and start it again with shoal restart {port}" in outcome.err

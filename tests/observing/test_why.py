@@ -9,7 +9,8 @@ import pytest
 
 from shoal import Cluster
 from shoal.cli.embedded.ports import reserve_port
-from tests.cli.conftest import shoal
+from shoal.cli.local.state import only_running_cluster
+from tests.cli.conftest import shoal, shoal_process
 from tests.observing.tools import PATIENT
 from tests.patience import attempts
 from tests.peers import REDIS7_SERVER, needs
@@ -152,6 +153,23 @@ def test_a_client_without_cluster_support(tmp_path):
             node.ask("CLUSTER", "SETSLOT", 1, "NODE", second.ask("CLUSTER", "MYID"))
         second.ask("CLUSTER", "BUMPEPOCH")
         assert cautions() == ["client-crossslot"], "after a move, any client can get MOVED"
+
+
+def test_the_advice_for_a_dead_local_node_names_its_commands(tmp_path, monkeypatch):
+    monkeypatch.setenv("XDG_STATE_HOME", str(tmp_path))
+    try:
+        shoal_process("up", "--detach", "--port", 0, "--primaries", 1, "--replicas", 1)
+        for port in reversed(only_running_cluster().ports):  # for the second, no node is left to ask
+            assert shoal("kill", port).status == 0
+            outcome = shoal("why", port)
+            assert outcome.status == 1
+            assert (
+                f"shoal logs {port}, and start it again with shoal restart {port}"
+                in outcome.out + outcome.err
+            )
+    finally:
+        for record in tmp_path.rglob("cluster.json"):
+            shoal("down", "--dir", record.parent)
 
 
 def test_clock_set_back():
