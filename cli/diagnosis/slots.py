@@ -23,7 +23,7 @@ def is_resharding(survey: Survey, node_id: str) -> bool:
 def equal_epochs(survey: Survey) -> Iterator[Finding]:
     by_epoch: defaultdict[int, list[Member]] = defaultdict(list)
     for member in survey.live:
-        if member.line.ranges:
+        if survey.is_cluster and member.line.ranges:
             by_epoch[member.line.config_epoch].append(member)
     for epoch, members in by_epoch.items():
         if len(members) > 1:

@@ -92,10 +92,13 @@ def _state(survey: Survey, *, has_problems: bool) -> tuple[str, str]:
 
 
 def _description(survey: Survey) -> str:
-    kind = f"Cluster of {count(len(survey.owners), 'shard')}" if survey.is_cluster else "Plain node"
-    replicas = sum(bool(each.line.primary_id) for each in survey.members.values())
+    members = survey.members.values()
+    if survey.is_cluster:
+        shape = f"Cluster of {count(len(members), 'node')} in {count(len(survey.owners), 'shard')}"
+    else:
+        replicas = sum(bool(each.line.primary_id) for each in members)
+        shape = f"Plain node with {count(replicas, 'replica') if replicas else 'no replicas'}"
     servers = listing(sorted({server_name(each) for each in survey.live.values()} - {""}))
-    shape = f"{kind} with {count(replicas, 'replica') if replicas else 'no replicas'}"
     return f"{shape}, {servers}" if servers else shape
 
 

@@ -12,17 +12,11 @@ from shoal.cli.errors import CliError
 from shoal.cli.network.addresses import Address
 from shoal.cli.observe.reading import Reading
 from shoal.cli.observe.survey import Member
-from shoal.cli.topology.plain_nodes import PlainNode
-from shoal.cli.topology.views import NodeEntry
+from shoal.cli.topology.plain_nodes import PlainNode, plain_entry
 from shoal.cluster.state.changes import recovered
 from shoal.cluster.state.history import Kind, Note
 
 FORGET_SECONDS = 600
-
-
-def plain_line(address: Address, primary: Address | None) -> NodeEntry:
-    flags, primary_id = frozenset({"slave" if primary else "master"}), str(primary) if primary else None
-    return NodeEntry(str(address), address.host, address.port, 0, flags, primary_id, 0, connected=True)
 
 
 def plain_notes(before: Member, after: Member) -> Iterator[Note]:
@@ -45,7 +39,7 @@ def plain_notes(before: Member, after: Member) -> Iterator[Note]:
 class PlainNodes:
     def __init__(self, seed: Address) -> None:
         self._seed = seed
-        self._lines = {seed: plain_line(seed, None)}
+        self._lines = {seed: plain_entry(seed, None)}
         self._named_at: dict[Address, float] = {}
         """When each node last answered, or was named by one that did."""
         self._run_ids: dict[Address, str] = {}
@@ -86,12 +80,12 @@ class PlainNodes:
         """Record a node and those that it names. Returns those to which it has a working link."""
         node = PlainNode(address, reading.fields)
         primary = self._usual(node.primary) if node.primary else None
-        self._lines[address] = plain_line(address, primary)
+        self._lines[address] = plain_entry(address, primary)
         links = {self._usual(replica.address): replica.state == "online" for replica in node.replicas}
         if primary:
             links[primary] = not reading.is_link_down
         for other in links:
-            self._lines.setdefault(other, plain_line(other, None if other == primary else address))
+            self._lines.setdefault(other, plain_entry(other, None if other == primary else address))
         self._named_at |= dict.fromkeys((address, *links), now)
         return {other for other, is_up in links.items() if is_up}
 

@@ -14,7 +14,6 @@ from shoal.cli.network.replies import Reply
 from shoal.cli.observe.activity import Activity, difference, parse_counts
 from shoal.cli.observe.events import NodeEvent, parse_events
 from shoal.cli.observe.fields import as_list, as_map, as_number, as_text
-from shoal.cli.observe.plain import plain_line
 from shoal.cli.observe.reading import Reading
 from shoal.cli.observe.requests import Requests
 from shoal.cli.observe.slow_log import SlowLog, parse_spikes
@@ -97,13 +96,12 @@ class Reader:
             errors = (each for each in (info, needed) if isinstance(each, ReplyError))
             raise next(errors, CliError(f"{self._address} answered with something other than text"))
         fields = self._settings | _parse_fields([info])
-        keys = sum(keys_by_database(fields).values())
         if is_cluster:
+            keys = sum(keys_by_database(fields).values())
             view, state = tuple(parse_cluster_nodes(text_of(needed))), _parse_fields([others[1]])
             node = LiveNode(next(line for line in view if line.is_myself), self._address, keys, view, state)
         else:
-            line = plain_line(self._address, PlainNode(self._address, fields).primary)
-            node = LiveNode(line, self._address, keys, (line,))
+            node = PlainNode(self._address, fields).as_live_node()
         fields |= node.state
         reading = Reading(node, fields, started + round_trip / 2, round_trip, _parse_time(clock) or None)
         reading.counts = parse_counts(fields, others[-1] if self._with_traffic else None)
@@ -133,9 +131,9 @@ class Reader:
     async def _read_traffic(self, reading: Reading) -> None:
         reading.spikes = parse_spikes(await self._ask(("LATENCY", "LATEST")))
         owned = reading.node.line.slot_bits
-        if owned or (reading.node.is_primary and not reading.is_cluster):
-            reading.hot_keys = self._keys.measure(await self._ask(("HOTKEYS", "GET")), reading.fields)
         if owned:
+            reading.hot_keys = self._keys.measure(await self._ask(("HOTKEYS", "GET")), reading.fields)
+        if owned and reading.is_cluster:
             suspects = [key_slot(key.name) for key in (reading.hot_keys or [])[:_SUSPECTED_KEYS]]
             reading.slot_rates = await self._slots.measure(owned, suspects)
         reading.slow_commands = await self._slow_log.read(self._requests.titles)

@@ -120,6 +120,8 @@ async def test_a_primary_and_its_replicas_are_found_and_remembered(tmp_path):
             (f"localhost:{primary.port}", "primary", "ok"),
             (second.address, "primary", "ok"),
         ]
+        assert [node.slots for node in overview.nodes] == [0, 0, 0]
+        assert len(overview.problems) == 1, "two plain primaries do not compete for slots"
         assert f"{second.address} became a primary" in [event.text for event in overview.events]
 
         primary.kill()
