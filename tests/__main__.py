@@ -6,7 +6,8 @@
     python -m tests -k routing   style, types, import contracts, and pytest with these arguments
 
 The compiled modules are rebuilt first if they are out of date. The full run then repeats the unit
-tests in pure Python. Without a C compiler, set SHOAL_PURE=1.
+tests in pure Python, and some process tests without Linux's features.
+Without a C compiler, set SHOAL_PURE=1.
 
 `quick` also leaves out the tests that search many generated inputs. With your own arguments, pytest uses one
 process unless you add `-n`.
@@ -73,6 +74,14 @@ PURE_TESTS = (
 )
 WITHOUT_SEARCHES = ("-m", "not (hypothesis or exhaustive or peers)")
 """For the pure pass. `tests/unit/implementations` has already compared both versions on generated inputs."""
+WITHOUT_LINUX_TESTS = (
+    *("-n", "4", *BY_FILE, "-m", "not peers", "tests/embedded/test_server.py"),
+    "tests/processes/cluster/test_fast_failover.py",
+    "tests/processes/migration/test_migrate.py",
+    "tests/processes/server/test_hostile_clients.py",
+    "tests/processes/tls/test_connections.py",
+)
+"""The tests that depend most on the poller, for a pass that hides what macOS lacks."""
 BACKGROUND = ("nice", "-n", "5")
 """Checks that only compute fill the gaps in which the tests wait, and give way to the tests' nodes."""
 QUICK_TESTS = (
@@ -114,6 +123,9 @@ def main(arguments: list[str]) -> int:
         failed += _run("pytest", (*pytest, *(arguments or (*ALL_TESTS, *left_out))))
         if not arguments and not implementation.WANTS_PURE:
             failed += _run("pytest in pure Python", (*pytest, *pure_tests), SHOAL_PURE="1")
+        if not arguments and sys.platform == "linux":
+            stand_in = str(ROOT / "tests/without_linux")
+            failed += _run("pytest as on macOS", (*pytest, *WITHOUT_LINUX_TESTS), PYTHONPATH=stand_in)
         for result in results:
             failed += result.result()
     print(f"FAILED: {', '.join(failed)}" if failed else "all checks passed", flush=True)
