@@ -19,6 +19,7 @@ pytestmark = pytest.mark.processes
 DIRECTIVES = ("--cluster-node-timeout", "1000", "--repl-timeout", "3600")
 
 
+@pytest.mark.skipif(sys.platform != "linux", reason="needs TCP_USER_TIMEOUT")
 def test_a_replica_replaces_a_stalled_link_and_still_counts_once(tmp_path: Path) -> None:
     require_namespaces()
     command = [*ISOLATED, sys.executable, "-m", __name__, str(tmp_path)]

@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 import re
 import signal
+import sys
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
@@ -140,7 +141,7 @@ def test_the_writer_exits_when_its_node_dies(node: Node) -> None:
     assert node.ask("DBSIZE") == 0, "an incomplete snapshot is not loaded"
 
 
-@pytest.mark.skipif(not Path("/proc/self/oom_score_adj").exists(), reason="requires Linux")
+@pytest.mark.skipif(sys.platform != "linux", reason="requires Linux")
 def test_the_writer_has_a_higher_oom_score_than_its_node(node: Node) -> None:
     given = int(Path("/proc/self/oom_score_adj").read_text())
     node.ask("CONFIG", "SET", "oom-score-adj-values", "10 20 30", "oom-score-adj", "yes")

@@ -3,6 +3,7 @@
 import os
 import signal
 import socket
+import sys
 from contextlib import contextmanager
 from random import Random
 
@@ -226,6 +227,7 @@ def test_the_target_of_a_migration_stays_near_its_limit(shards):
         assert target.ask("CLUSTER", "COUNTKEYSINSLOT", key_slot(b"moves")) > 900
 
 
+@pytest.mark.skipif(sys.platform != "linux", reason="needs the malloc_trim of glibc")
 def test_the_process_shrinks_after_its_keys_are_gone(tmp_path):
     with running_node(tmp_path, "--save", "") as node, redis.Redis(HOST, node.port) as client:
         empty = client.info("memory")["used_memory_rss"]

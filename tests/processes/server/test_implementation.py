@@ -30,6 +30,7 @@ def server_after(preamble: str) -> tuple[str, ...]:
     return (sys.executable, "-c", f"{preamble}\nfrom shoal.node.runtime.main import main\nmain()")
 
 
+@pytest.mark.skipif(sys.platform != "linux", reason="other systems need psutil")
 def test_a_node_that_serves_a_get_avoids_slow_imports(tmp_path: Path) -> None:
     with running_node(tmp_path, command=server_after(LIST_MODULES)) as node:
         assert ask(node.port, "GET", "key") is None
