@@ -236,7 +236,7 @@ class ShutdownSequence:
         return [
             replica
             for replica in replication.stream.attached
-            if replica.is_online and replica.acked_offset < offset
+            if replica.is_online and not replica.has_applied(offset)
         ]
 
     def _log_replica_lag(self) -> None:

@@ -92,7 +92,7 @@ class CoordinatedFailover:
         replicas, offset = self._stream.attached, self._stream.history.offset
         candidates = replicas if self._target is None else [self._find(self._target)]
         for replica in candidates:
-            if replica is not None and replica.is_online and replica.acked_offset >= offset:
+            if replica is not None and replica.has_applied(offset):
                 target = (replica.host, replica.port)
                 self._notice(f"Failover target {_format(target)} is synced, failing over.")
                 self._hand_over(target)

@@ -141,7 +141,7 @@ class PsyncServer:
 
     def acknowledge(self, replica: Replica, offset: int) -> None:
         """Record an acknowledgment. The first one after a diskless full sync puts the replica online."""
-        replica.acked_offset = max(replica.acked_offset, offset)
+        replica.acked_offset, replica.has_acknowledged = max(replica.acked_offset, offset), True
         replica.last_seen_ms = self._context.keyspace.steady_ms
         if replica.state is ReplicaState.AWAITING_ACK and replica.next_offset is not None:
             self._stream.put_online(replica, replica.next_offset)

@@ -59,6 +59,7 @@ class Replica:
         self.wants_data = self.wants_functions = True
         """Snapshot filters. For example, `redis-cli --functions-rdb` wants no keys."""
         self.acked_offset = 0
+        self.has_acknowledged = False
         self.synced_offset = -1
         """The offset up to which its AOF is fsynced, or -1 without an AOF."""
         self.last_seen_ms = steady_ms
@@ -80,6 +81,14 @@ class Replica:
     @property
     def is_online(self) -> bool:
         return self.state is ReplicaState.ONLINE
+
+    def has_applied(self, offset: int) -> bool:
+        """Whether it has reported that it has all writes up to `offset`.
+
+        Even offset 0 needs a report. It stands for the writes from before the first replica, which are in a
+        snapshot that may still be loading.
+        """
+        return self.is_online and self.has_acknowledged and self.acked_offset >= offset
 
     @property
     def reported_state(self) -> str:

@@ -186,7 +186,7 @@ class ReplicationStream:
 
     def count_acknowledged(self, offset: int) -> int:
         """Count the replicas that have applied everything up to `offset`."""
-        return sum(replica.is_online and replica.acked_offset >= offset for replica in self.attached)
+        return sum(replica.has_applied(offset) for replica in self.attached)
 
     def count_durable(self, offset: int) -> int:
         """Count the replicas whose AOF is fsynced up to `offset`."""

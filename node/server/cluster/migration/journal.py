@@ -159,7 +159,7 @@ class Journal:
             if self._stream.confirmed_sequence < sequence or self._context.gates.durability_problem:
                 return False
         offset = max(offset, 1) if replid == self._stream.history.replid else 1
-        return not self._replicas_except(lambda replica: replica.is_online and replica.acked_offset >= offset)
+        return not self._replicas_except(lambda replica: replica.has_applied(offset))
 
     def silent_replicas(self, since_ms: int) -> list[str]:
         """The working replicas that are not connected, or have shown no sign of life since then."""

@@ -136,6 +136,17 @@ class Replica(FakeReplica):
         super().__init__(primary.server, port, *introduction)
 
 
+async def test_wait_counts_the_first_replica_only_when_it_has_loaded_the_file(
+    tmp_path: Path, nursery: trio.Nursery
+) -> None:
+    primary = Primary(tmp_path, nursery)
+    replica = Replica(primary)
+    await primary.turns_until(lambda: "state=online" in primary.info("slave0"), replica)
+    assert primary.client("WAIT", 0, 0) == 0
+    replica.acknowledge()
+    assert primary.client("WAIT", 0, 0) == 1
+
+
 async def test_replicas_that_arrive_during_the_save_share_the_file(
     tmp_path: Path, nursery: trio.Nursery
 ) -> None:
