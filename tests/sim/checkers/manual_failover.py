@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from shoal.cluster.bus.messages import FailoverAuthRequest, Message, MessageFlag
-from shoal.cluster.events import Reset
+from shoal.cluster.events import Failover, FailoverMode, Reset
 from tests.sim.checkers import Checker, Step, Violation
 from tests.sim.checkers.datasets import appends_of
 from tests.sim.nodes.node import Node
@@ -18,7 +18,8 @@ if TYPE_CHECKING:
 class ManualFailoverLosesNothing(Checker):
     """CLUSTER FAILOVER without FORCE wins only while the primary has paused writes.
 
-    A primary that crashed in between is exempt, because the pause does not survive a restart.
+    A primary that crashed in between is exempt, because the pause does not survive a restart. So is a
+    replica that then gets FORCE, which may use the votes that came too late for the first attempt.
     """
 
     def __init__(self, world: World) -> None:
@@ -34,6 +35,8 @@ class ManualFailoverLosesNothing(Checker):
 
     def stepped(self, step: Step) -> None:
         node, primary = step.node, step.predecessor
+        if step.event == Failover(FailoverMode.FORCE):
+            self._elections = {key: each for key, each in self._elections.items() if key[0] is not node}
         if (
             primary is None
             or isinstance(step.event, Reset)
