@@ -153,7 +153,8 @@ async def _show_cluster(
             cluster_state = answer.state.get("cluster_state", "?")
             printer.errors.append(f"{address} is not serving: cluster_state {cluster_state}, {answer.link}")
         role, owned = answer.node.role, slots_or_primary(answer.node, nodes)
-        rows.append([str(address), role, owned, answer.serving, answer.link, answer.offset, str(pid or "-")])
+        link = "1 replica" if answer.link == "1 replicas" else answer.link  # scripts compare the JSON's value
+        rows.append([str(address), role, owned, answer.serving, link, answer.offset, str(pid or "-")])
         facts = {"state": answer.serving, "link": answer.link, "offset": answer.offset}
         metrics = describe_metrics(cluster, address.port) if pid else {}
         described.append({**describe_local(answer.node, pid), **facts, **metrics})

@@ -48,6 +48,7 @@ def find_subject(survey: Survey, text: str, kind: str | None) -> Subject:
     is_slot = survey.is_cluster and is_number and int(text) < SLOT_COUNT
     if kind is None and text == "cluster":
         count = f"{len(survey.live)} of {len(survey.members)} nodes answer."
+        count = "The node answers." if len(survey.members) == len(survey.live) == 1 else count
         facts = _single_shard_facts(survey) if survey.is_cluster else [_PLAIN]
         return Subject("cluster", [count, *facts], frozenset(survey.members), ALL_SLOTS)
     matches = [member for member in survey.members.values() if _is_named(member, text)]

@@ -35,7 +35,7 @@ _SHARD_CLIENTS = (
 )
 _STANDALONE_CLIENTS = (
     "Any plain client works here. For cluster clients, run shoal up.",
-    "For plain clients with failover, run shoal up --single-shard.",
+    "For plain clients with failover, run shoal up --single-shard --port 7100.",
 )
 
 

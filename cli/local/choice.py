@@ -8,6 +8,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass, replace
 from pathlib import Path
 
+from shoal.cli.console.wording import count
 from shoal.cli.errors import CliError
 from shoal.cli.local import plug_ins
 from shoal.cli.local.certificates import FOLDER
@@ -82,12 +83,12 @@ def choose_cluster(request: Request, directory: Path, port: int) -> LocalCluster
     """Return the cluster recorded in `directory`, or a new one. Raises CliError if the request differs."""
     recorded = load_state(directory)
     primaries, replicas = request.shape(recorded)
-    count = primaries * (replicas + 1)
-    if count > BUS_PORT_OFFSET:  # client ports would run into the bus ports
-        raise CliError(f"there are no ports for {count} nodes; ask for fewer --primaries or --replicas")
+    nodes = primaries * (replicas + 1)
+    if nodes > BUS_PORT_OFFSET:  # client ports would run into the bus ports
+        raise CliError(f"there are no ports for {nodes} nodes; ask for fewer --primaries or --replicas")
     wanted = LocalCluster(
         host=request.host or (recorded.host if recorded else LOCAL_HOST),
-        ports=tuple(range(port, port + count)),
+        ports=tuple(range(port, port + nodes)),
         primaries=primaries,
         replicas=replicas,
         tls=request.tls,
@@ -111,8 +112,9 @@ def _require_match(request: Request, wanted: LocalCluster, recorded: LocalCluste
     if request.standalone and not recorded.standalone:
         raise CliError(f"{holds} a cluster; choose another --dir or --port for a standalone server")
     if not recorded.same_shape(wanted):
+        shape = f"{count(recorded.primaries, 'primary')} with {count(recorded.replicas, 'replica')} each"
         raise CliError(
-            f"{holds} {recorded.primaries} primaries with {recorded.replicas} replicas each at {address}; "
+            f"{holds} {shape} at {address}; "
             "start it with these, change them with shoal scale, or choose another --dir or --port"
         )
     if request.tls and not recorded.tls:
