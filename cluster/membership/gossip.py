@@ -186,9 +186,9 @@ def _select_nodes(context: Context, receiver: Node | None) -> list[Node]:
 
 
 def _is_gossip_candidate(node: Node) -> bool:
-    return not (
-        node.handshake or node.noaddr or (node.link is None and not node.slot_count and not node.pfail)
-    )
+    """A PFAIL node counts even if another node has taken its address. Otherwise it would never get FAIL."""
+    is_known = not node.noaddr and (node.link is not None or node.slot_count > 0)
+    return not node.handshake and (is_known or node.pfail)
 
 
 def _entry(context: Context, node: Node) -> GossipEntry:

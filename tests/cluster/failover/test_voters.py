@@ -230,3 +230,18 @@ def test_with_a_witness_two_shards_can_lose_both_primaries_at_once():
     for primary in hosts[:2]:
         world.crash(primary)
     world.until(lambda: all(map(serves, hosts[2:])), 1000)
+
+
+@pytest.mark.parametrize(("primaries", "replicas", "victim"), [(1, 2, 2), (1, 2, 0), (3, 1, 0)])
+def test_a_node_fails_although_a_new_one_takes_its_address_at_once(primaries, replicas, victim) -> None:
+    """So it leaves the voters, or is replaced. It comes back this way if it has lost all its files."""
+    world = ClusterWorld()
+    hosts = world.cluster(primaries, replicas, replicas_vote=True)
+    world.run(3000)
+    lost = hosts.pop(victim)
+    world.crash(lost)
+    address, lost.ip = lost.ip, "10.9.9.9"
+    world.host().ip = address
+    world.until(lambda: all(host.sees(lost).fail for host in hosts))
+    assert any(host.sees(lost).noaddr for host in hosts)
+    world.until(lambda: all(host.view.state_ok for host in hosts))
