@@ -39,6 +39,8 @@ def sentinel_settings(
             f"broker_url = result_backend = {urls!r}",
             f"broker_transport_options = result_backend_transport_options = {transport}",
             *([f"broker_use_ssl = redis_backend_use_ssl = {celery_tls}"] if files else []),
+            "# A failover can lose the job that a worker is fetching, unless you start the shard with",
+            "# shoal up --single-shard --durable -- --at-least-once-pops yes",
         ],
         "Django": [
             "CACHES = {'default': {'BACKEND': 'django_redis.cache.RedisCache',",

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 from random import Random
 from typing import Any, TypeVar, cast
 
@@ -175,6 +175,9 @@ class Call:
     def wait_for_keys(self, wait: KeyWait) -> Reply:
         """Block the client if that is allowed. The command must return the result."""
         return wait.no_wait_reply
+
+    def hand_out(self, key: bytes, elements: Sequence[bytes], *, left: bool) -> None:
+        """Report elements that have left a list and exist only in the reply, for `at-least-once-pops`."""
 
     def wake_waiters(self, key: bytes) -> None:
         """Let clients that are blocked on this key try again, after a change that WATCH does not see."""

@@ -18,6 +18,7 @@ from shoal.node.server.monitoring.command_logs import CommandLogs
 from shoal.node.server.scripting.scripts import Scripts
 from shoal.node.server.state.context import ServerContext
 from shoal.node.server.state.session import Session
+from shoal.node.server.writes.pop_log import PopLog
 
 COMMANDS_PER_CLIENT_PER_TURN = 1000
 """Keeps a long pipeline from starving other clients. `command_timing.SHARE_NS` limits its time as well."""
@@ -48,6 +49,7 @@ class ClientInput:
         client_eviction: ClientEviction,
         command_logs: CommandLogs,
         scripts: Scripts,
+        pop_log: PopLog,
     ) -> None:
         self._context = context
         self._dispatcher = dispatcher
@@ -55,6 +57,7 @@ class ClientInput:
         self._client_eviction = client_eviction
         self._command_logs = command_logs
         self._scripts = scripts
+        self._pop_log = pop_log
         self.busy: set[Session] = set()
         """The clients that had commands left over when this turn began. The runtime does not read them."""
 
@@ -65,6 +68,8 @@ class ClientInput:
         session.last_seen_ms = self._context.keyspace.steady_ms
         self._context.statistics.reads += 1
         self._context.statistics.input_bytes += len(data)
+        if session.unreceived_pops is not None:
+            self._pop_log.input_arrived(session)
         if not self._defer(session, data):
             self._parse(session, data)
             self._run_share(session)

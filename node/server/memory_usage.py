@@ -46,10 +46,11 @@ class MemoryUsage:
         return self.client_bytes() + self.job_bytes()
 
     def job_bytes(self) -> int:
-        """The memory for replication, the AOF and copies."""
+        """The memory for replication, the AOF, copies and remembered pops."""
         outputs = [output_bytes(each.session) for each in self._replication.attached if each.is_online]
         for_replicas = max([self.backlog_bytes, *outputs])  # the chunks are shared
-        return for_replicas + self._aof.unwritten_bytes + self._keyspace.copies.held_bytes
+        held = self._keyspace.copies.held_bytes + self._context.pops.memory_bytes
+        return for_replicas + self._aof.unwritten_bytes + held
 
     def client_bytes(self) -> int:
         """The memory of all clients but replicas."""

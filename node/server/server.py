@@ -53,6 +53,7 @@ from shoal.node.server.monitoring.monitor import Monitors
 from shoal.node.server.monitoring.traffic import Traffic
 from shoal.node.server.persistence.aof_state import AofState
 from shoal.node.server.persistence.rdb_state import AfterFlushAll, RdbState
+from shoal.node.server.pop_returns import PopReturns
 from shoal.node.server.replay import Replay
 from shoal.node.server.replication import open_slot_encoding
 from shoal.node.server.replication.replication import Replication
@@ -68,6 +69,7 @@ from shoal.node.server.state.effects import ReplaceSnapshot, ServerEffect
 from shoal.node.server.state.host import Host
 from shoal.node.server.state.session import Session
 from shoal.node.server.timers import Timers
+from shoal.node.server.writes.pop_log import PopLog, leave_pops_to_python
 from shoal.node.server.writes.propagation import Propagation
 from shoal.node.server.writes.replication_stream import ReplicationStream
 
@@ -102,6 +104,8 @@ class Server:
         self.cron_is_paused = False
         """Set by DEBUG PAUSE-CRON, for tests."""
         self.table = CommandTable(config.renamed_commands)
+        if config.at_least_once_pops:
+            leave_pops_to_python(self.table)
         self._create_client_parts(context)
         self._create_write_path(context)
         self._create_command_sources(context)
@@ -134,6 +138,8 @@ class Server:
         self.propagation = propagation = Propagation(self.aof, ReplicationStream(context))
         self.keyspace.observers.add(propagation)
         self.keyspace.observers.add(AfterFlushAll(self._replace_snapshot))
+        self.pop_log = PopLog(context, propagation, self.aof)
+        self.keyspace.observers.add(self.pop_log)
         self.active_expiry = ActiveExpiry(context, propagation, self.timer)
         self.blocked_on_keys = BlockedOnKeys(context, self.blocked, propagation.propagate_each, self.acl)
         self.runner = CommandRunner(
@@ -172,6 +178,7 @@ class Server:
         self.eviction = Eviction(context, self.propagation, self.timer)
         checks = GateChecks(context, self.acl, self.scripts, self.eviction, self.tracking, self.blocked)
         self.timers = Timers(context, TimerSession(self), table, checks, runner, self.blocked)
+        self.pop_returns = PopReturns(context, self.pop_log, self.timers)
         compiled = run_compiled = None
         if native and native_scripts and transactions:
             compiled = native, native_scripts, transactions
@@ -187,6 +194,7 @@ class Server:
             self.client_eviction,
             self.command_logs,
             self.scripts,
+            self.pop_log,
         )
         self.native_input = NativeInput(context, *compiled, self.input) if compiled else None
         first = self.native_input or self.input
@@ -196,9 +204,11 @@ class Server:
         if self.durable is not None:
             self.durable.step_down()
         self.keys_in_flight.give_up()
+        self.pop_log.step_down()
 
     def _copy_cluster_state(self, auxiliary: Mapping[bytes, bytes]) -> None:
         self.replication.markers.load(auxiliary)
+        self.pop_log.load(auxiliary)
         if self.cluster is not None and self.slot_migrations is not None:
             self.cluster.open_slots_copied(auxiliary.get(open_slot_encoding.FIELD, b""))
             self.slot_migrations.journal.copy(auxiliary.get(HANDOFFS_FIELD, b""))
@@ -234,6 +244,10 @@ class Server:
                 self.eviction.make_room()
         if self.pause.until_ms and self.pause.expire(steady_ms):
             self.blocked.resume_paused()
+        if self.pop_log.unwritten_receipts:
+            self.pop_log.write_receipts()
+        if self.pop_log.abandoned or self.pop_returns.round:
+            self.pop_returns.run()
         self.replication.begin_turn(steady_ms)
         self.blocked.wake_due(steady_ms)
         if self.blocked_on_keys.retries:
@@ -252,6 +266,7 @@ class Server:
             or self.suspension.wants_turn
             or self.active_expiry.is_behind
             or self.timers.is_behind
+            or bool(self.pop_returns.round)
             or self.keyspace.fills_indexes
         )
 
@@ -311,6 +326,8 @@ class Server:
         if session.debugs_scripts:
             self.scripts.debugger_gone(session)
         session.unwatch()
+        if session.unreceived_pops is not None:
+            self.pop_log.abandon(session)
         self.pubsub.forget(session)
         self.tracking.end(session)
         self.replication.psync_server.forget(session)

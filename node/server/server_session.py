@@ -6,7 +6,7 @@ the base class, `Session`.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 from typing import TYPE_CHECKING, Any
 
 from shoal.node.commands.call import KeyWait
@@ -58,6 +58,8 @@ class ServerSession(Session):
             outgoing.insert(0 if self._is_replica_link else len(outgoing), self)
         self.out.append(data)
         self.out_bytes += len(data)
+        if self._unreceived_pops is not None:
+            self._unreceived_pops.queued_bytes += len(data)
         if self.out_bytes > self.server.client_limits.credit_bytes:
             self.server.client_limits.check_output(self)
 
@@ -140,6 +142,10 @@ class ServerSession(Session):
             return wait.no_wait_reply
         self.server.blocked_on_keys.block(self, wait)
         return NO_REPLY
+
+    def hand_out(self, key: bytes, elements: Sequence[bytes], *, left: bool) -> None:
+        if self.server.config.at_least_once_pops:
+            self.server.pop_log.remember(self, key, elements, left=left)
 
     def wake_waiters(self, key: bytes) -> None:
         self.server.blocked_on_keys.wake(self.db, key)

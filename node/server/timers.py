@@ -13,6 +13,7 @@ from traceback import format_exc
 
 from shoal.cluster.effects import Level
 from shoal.node.commands.lazy_functions import LazyFunction
+from shoal.node.dataset.database import Database
 from shoal.node.dataset.subscriptions import ObserverError
 from shoal.node.resp.replies import CommandError, Reply
 from shoal.node.server.clients.blocked_clients import BlockedClients
@@ -58,6 +59,11 @@ class Timers:
                 self._due_ms[timer] = steady_ms if has_more else steady_ms + timer.every_ms
                 self.is_behind |= has_more
         self.next_ms = min(self._due_ms.values())
+
+    def execute_in(self, database: Database, *args: bytes) -> Reply:
+        """Run a command of the server's own under the same rule. Raises CommandError for an error reply."""
+        self._session.db, self._changes = database, self._keyspace.changes
+        return self._execute(*args)
 
     def _call(self, timer: Timer) -> bool:
         if isinstance(timer.function, LazyFunction) and not timer.function.is_imported:

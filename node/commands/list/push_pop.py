@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
+
 from shoal.node.commands.call import Call
 from shoal.node.commands.counts import parse_multiple_pop, parse_pop_count, require_count
 from shoal.node.commands.options import SYNTAX_ERROR
@@ -164,7 +166,7 @@ def _pop(call: Call, name: str, key: bytes, count: tuple[bytes, ...], *, left: b
     if value is None:
         return None
     element = value.pop_left() if left else value.pop_right()
-    _popped(call, key, value, name, 1)
+    _popped(call, key, value, (element,), left=left)
     return element
 
 
@@ -180,12 +182,13 @@ def pop_elements(call: Call, key: bytes, value: ListValue, count: int, *, left: 
     """Pop up to `count` elements, and delete the key if the list becomes empty."""
     elements = value.take(count, left=left)
     if elements:
-        _popped(call, key, value, "lpop" if left else "rpop", len(elements))
+        _popped(call, key, value, elements, left=left)
     return elements
 
 
-def _popped(call: Call, key: bytes, value: ListValue, event: str, count: int) -> None:
-    call.db.changed(key, event, count)
+def _popped(call: Call, key: bytes, value: ListValue, elements: Sequence[bytes], *, left: bool) -> None:
+    call.hand_out(key, elements, left=left)
+    call.db.changed(key, "lpop" if left else "rpop", len(elements))
     if not value.size:
         call.db.delete_if_empty(key, value)
 

@@ -120,6 +120,7 @@ class AofLoader:
                         if not rdb.reader.finished:
                             continue
                         self._server.replication.markers.load(rdb.auxiliary)
+                        self._server.pop_log.load(rdb.auxiliary)
                         chunk, rdb = rdb.reader.surplus, None
                         reader = AofReader(size - len(chunk))
                         cursor.shift(reader.offset)

@@ -108,8 +108,10 @@ class AofRewrite:
         if not config.aof_use_rdb_preamble:
             annotation = timestamp(keyspace.now_ms // 1000) if config.aof_timestamp_enabled else b""
             annotation += marker_command(marker) if marker else b""
+            annotation += self._server.pop_log.commands()
             return SnapshotEncoder(keyspace, AofWriter(annotation, pads_listpacks=keyspace.pads_listpacks))
         auxiliary = {**basic_fields(keyspace), **marker_fields(marker), b"aof-base": b"1"}
+        auxiliary |= self._server.context.pops.snapshot_fields()
         return SnapshotEncoder.rdb(
             keyspace, auxiliary, checksum=config.rdbchecksum, compress=config.rdbcompression
         )

@@ -63,6 +63,7 @@ def _load_last_snapshot(server: Server, log: Log, disk: Disk, *, is_replica: boo
         log.warning(f"Internal error in RDB reading: {error}")
         log.warning("Terminating server after rdb file reading failure.")
         raise RdbError(f"Fatal error loading the DB {path.absolute()}: {error}") from None
+    server.pop_log.load(loader.auxiliary)
     server.replication.resume(loader.auxiliary, is_replica=is_replica)
     if server.replication.stream.is_recording:
         for index, key in loader.expired:

@@ -336,6 +336,8 @@ class Reactor:
     def handle_eof(self, connection: Connection) -> None:
         """Handle EOF. Pending commands still run and get replies, but a blocked client is closed."""
         session = connection.session
+        if session.unreceived_pops is not None and not (connection.at_eof or session.closing):
+            self.server.pop_log.client_closed(session)
         is_done = not session.has_input and not session.out_bytes
         if connection.at_eof or session.blocked is not None or is_done:
             self._close(connection)

@@ -160,7 +160,8 @@ class ClientLimits:
 
     def _is_idle(self, session: Session, since_ms: int) -> bool:
         listens = session.subscriptions is not None or session in self._monitors.sessions
-        is_waiting = session.blocked is not None or listens
+        # Closing a client that still works on a popped job would repeat the job.
+        is_waiting = session.blocked is not None or listens or session.unreceived_pops is not None
         return session.last_seen_ms < since_ms and not is_waiting
 
     def _is_behind(self, session: Session, limit: BufferLimit, steady_ms: int) -> bool:

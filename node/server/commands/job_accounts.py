@@ -23,4 +23,5 @@ def held_by_jobs(server: Server) -> dict[Account, int]:
         Account("mem_full_sync_copies", b"fullsync.copies"): held_by(CopyJob.FULL_SYNC),
         Account("mem_cluster_slot_export", b"cluster.slot_export"): held_by(CopyJob.MIGRATION),
         Account("mem_held_replies", b"held.replies"): replies,
+        Account("mem_remembered_pops", b"remembered.pops"): server.context.pops.memory_bytes,
     }

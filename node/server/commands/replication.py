@@ -19,6 +19,7 @@ from shoal.node.server.cluster.single_shard.outside_primary import check_may_fol
 from shoal.node.server.replication import marker_log
 from shoal.node.server.replication.failover import FailoverState
 from shoal.node.server.server_session import ServerSession
+from shoal.node.server.writes import pop_log
 from shoal.node.server.writes.replica import Replica
 
 _NOT_AN_INTEGER = "ERR value is not an integer or out of range"
@@ -238,6 +239,9 @@ def replconf(session: ServerSession, *args: bytes) -> Reply:
     replication = session.server.replication
     for option, value in zip(args[::2], args[1::2], strict=True):
         name = option.lower()
+        if name == b"getack" and session.is_primary_link and value.startswith(pop_log.PREFIXES):
+            session.server.pop_log.apply(value)
+            return NO_REPLY
         if name == b"getack":
             if session.is_primary_link and value.startswith(marker_log.PREFIX):
                 replication.markers.apply(value)

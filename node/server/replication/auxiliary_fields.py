@@ -29,6 +29,7 @@ def basic_fields(keyspace: Keyspace) -> dict[bytes, bytes]:
 def snapshot_fields(context: ServerContext, stream: ReplicationStream) -> dict[bytes, bytes]:
     """Return the fields for a snapshot taken now. Without a backlog, it has no meaningful position."""
     fields, history = basic_fields(context.keyspace) | marker_fields(stream.marker), stream.history
+    fields |= context.pops.snapshot_fields()
     if history.backlog is not None:
         fields[b"repl-stream-db"] = b"%d" % max(stream.database, 0)
         fields[b"repl-id"] = history.replid.encode()

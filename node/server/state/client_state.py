@@ -5,6 +5,7 @@ A `Session` holds these records. The other modules of this package act on them.
 
 from __future__ import annotations
 
+from collections import deque
 from collections.abc import Callable
 from dataclasses import field
 from enum import Enum
@@ -140,3 +141,15 @@ class Tracker:
         if self.prefixes is not None:
             return False
         return self.caching if self.opt_in else not (self.opt_out and self.caching)
+
+
+@dataclass(slots=True)
+class UnreceivedPops:
+    """The numbers of a client's remembered pops. See `writes/pop_log.py`."""
+
+    latest: list[int]
+    """Those since its last input."""
+    earlier: deque[tuple[int, list[int]]]
+    """The others. Their replies have left once this much of `queued_bytes` is sent."""
+    queued_bytes: int = 0
+    """All output since the first of these pops."""

@@ -19,6 +19,7 @@ from shoal.node.server.config.config import Config
 from shoal.node.server.state.effects import CloseSession, ServerEffect
 from shoal.node.server.state.gates import Gates
 from shoal.node.server.state.host import Host, NoHost
+from shoal.node.server.state.remembered_pops import RememberedPops
 from shoal.node.server.state.session import Session
 from shoal.node.server.state.statistics import Statistics
 
@@ -46,6 +47,7 @@ class ServerContext:
         """Ends the node at once, given where an error arose. See `failed_writes.py`."""
         self.keyspace = Keyspace(config.cluster_databases if config.cluster_enabled else config.databases)
         self.keyspace.now_ms = self.keyspace.steady_ms = now_ms
+        self.pops = RememberedPops()
         self.encoding_limits = EncodingLimits()
         self.gates = Gates(config, self.keyspace)
         self.statistics = Statistics()

@@ -20,7 +20,7 @@ from shoal.node.resp.parser import Arguments, CommandParser
 from shoal.node.resp.replies import CommandError, Reply
 from shoal.node.resp.writer import encode
 from shoal.node.server.acl.users import User
-from shoal.node.server.state.client_state import Blocked, ReplyMode, Subscriptions, Tracker
+from shoal.node.server.state.client_state import Blocked, ReplyMode, Subscriptions, Tracker, UnreceivedPops
 from shoal.node.server.state.command_entry import CommandEntry
 from shoal.node.server.state.flag_input import FlagInput
 from shoal.node.server.state.transaction import Transaction
@@ -60,6 +60,7 @@ class Session(Call, ABC):
         "_subscriptions",
         "_tracker",
         "_transaction",
+        "_unreceived_pops",
         "_user",
         "address",
         "blocked",
@@ -119,6 +120,8 @@ class Session(Call, ABC):
     """In durable mode: whether this turn's output is known to say nothing about the dataset."""
     divert = FlagInput[Callable[["Session", Arguments], None] | None]()
     """Gets the commands instead of the dispatcher, if they come from the source of a slot migration."""
+    unreceived_pops = FlagInput[UnreceivedPops | None]()
+    """With `at-least-once-pops`: the pops that this client's next input may acknowledge."""
 
     def __init__(self, keyspace: Keyspace, rng: Random, limits: EncodingLimits, default_user: User) -> None:
         super().__init__(keyspace, rng, limits)
@@ -166,6 +169,7 @@ class Session(Call, ABC):
         self._subscriptions: Subscriptions | None = None
         self._tracker: Tracker | None = None
         self._divert: Callable[[Session, Arguments], None] | None = None
+        self._unreceived_pops: UnreceivedPops | None = None
         self._reply_mode = ReplyMode.ON
         self._readonly = self._asking = self._no_touch = self._is_redirect_target = False
         self._is_primary_link = self._is_replica_link = self._skips_confirmation = False
@@ -190,6 +194,7 @@ class Session(Call, ABC):
             (self._authenticated or self._default_user.is_open)
             and self._subscriptions is None
             and self._divert is None
+            and self._unreceived_pops is None
             and self._reply_mode is ReplyMode.ON
             and not (self._asking or self._no_touch or self._is_redirect_target)
             and not (self._is_primary_link or self._is_replica_link or self._skips_confirmation)

@@ -60,6 +60,8 @@ class Statistics:
         self.connections_received = 0
         self.connections_rejected = 0
         self.clients_evicted = 0
+        self.pops_returned = self.pops_dropped = 0
+        """The elements of abandoned pops that went back into their lists, and those that could not."""
         self.scripts_evicted = 0
         self.turns = 0
         self.turns_ns = self.longest_turn_ns = 0

@@ -34,6 +34,7 @@ class DatasetDirectives:
     databases = Integer(16, 1, INT_MAX, mutable=False)
     active_expire_effort = Integer(1, 1, 10, caveat="none: keys are deleted when due, not by sampling")
     notify_keyspace_events = KeyspaceEvents("")
+    at_least_once_pops = YesNo(False, mutable=False, origin="shoal")
     import_mode = YesNo(
         False, caveat="none: expired keys are deleted during an import as well", origin="newer"
     )

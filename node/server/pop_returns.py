@@ -1,0 +1,76 @@
+"""Pushes the elements of abandoned pops back into their lists. See `writes/pop_log.py`.
+
+The push passes the same gates as a client's. So it waits while the node may not write, and a primary that has
+restarted pushes nothing before it knows that it still has its slots.
+"""
+
+from __future__ import annotations
+
+from shoal.cluster.effects import Level
+from shoal.node.resp.replies import CommandError
+from shoal.node.server.state.context import ServerContext
+from shoal.node.server.state.remembered_pops import Pop
+from shoal.node.server.timers import Timers
+from shoal.node.server.writes.pop_log import PopLog
+
+POPS_PER_TURN = 100
+RETRY_MS = 100
+
+_FINAL_ERRORS = {
+    b"WRONGTYPE": "its key now has another type",
+    b"MOVED": "its slot has moved to another shard",
+}
+
+
+class PopReturns:
+    """Visits the abandoned pops in rounds. The newest goes first, which restores the order of a list."""
+
+    def __init__(self, context: ServerContext, log: PopLog, timers: Timers) -> None:
+        self._context, self._log, self._timers = context, log, timers
+        self.round: list[int] = []
+        """The records that this round has yet to visit."""
+        self._next_round_ms = 0
+
+    def run(self) -> None:
+        """Call this at the start of a turn, while there are abandoned pops or a round."""
+        context, abandoned = self._context, self._log.abandoned
+        if not self._may_write:
+            self.round.clear()
+            return
+        if not self.round and context.keyspace.steady_ms >= self._next_round_ms:
+            self.round = sorted(abandoned)
+        for _ in range(min(POPS_PER_TURN, len(self.round))):
+            if (number := self.round.pop()) not in abandoned:
+                continue
+            if self._push(context.pops.by_number[number]):
+                self._log.settle([number])
+            else:
+                self._next_round_ms = context.keyspace.steady_ms + RETRY_MS
+
+    @property
+    def _may_write(self) -> bool:
+        """The view changes first. A primary that is being demoted would take MOVED for a migration."""
+        gates, cluster = self._context.gates, self._context.cluster
+        if self._context.config.cluster_enabled and (cluster is None or cluster.view.myself.is_replica):
+            return False
+        return gates.is_primary and gates.cluster_ok and not (gates.loading or gates.is_script_suspended)
+
+    def _push(self, pop: Pop) -> bool:
+        """Returns False if it must be tried again."""
+        context = self._context
+        databases = context.keyspace.databases
+        if pop.database >= (len(databases) if context.gates.has_databases else 1):
+            self._drop(pop, "its database no longer exists")
+            return True
+        try:
+            self._timers.execute_in(databases[pop.database], *pop.undo)
+        except CommandError as error:
+            if reason := _FINAL_ERRORS.get(error.text.partition(b" ")[0]):
+                self._drop(pop, reason)
+            return reason is not None
+        context.statistics.pops_returned += len(pop.elements)
+        return True
+
+    def _drop(self, pop: Pop, reason: str) -> None:
+        self._context.statistics.pops_dropped += len(pop.elements)
+        self._context.log(Level.WARNING, f"Cannot undo a pop that its client may have missed: {reason}.")

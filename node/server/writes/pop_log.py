@@ -1,0 +1,191 @@
+"""`at-least-once-pops`: remembers the elements of a pop until its client is known to have them.
+
+How it arises: a pop reaches the replicas or the AOF, and then the primary fails. The client has not got the
+reply, or has not yet recorded the job in it.
+Why it matters: the element is in no list and with no client. Replying earlier would only shorten that time.
+The rule: the primary writes a record of the elements before the pop. It writes a receipt when the client
+sends more input after the reply has left, or closes its connection then. A record without a receipt or a
+connection is *abandoned*, and a primary pushes its elements back (`pop_returns.py`) before it writes the
+receipt. So wherever the replication stream or the AOF is cut, each element is in its list, in a record, or
+with its client. A lost receipt only repeats it.
+
+Records and receipts are arguments of REPLCONF GETACK, and a snapshot has its records in an auxiliary field.
+Other servers ignore both. A node without the directive writes no record, but honors those of its primary.
+"""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Mapping, Sequence
+
+from shoal.cluster.effects import Level
+from shoal.node.dataset.observers import KeyObserver, ObservedDatabase
+from shoal.node.resp.replies import CommandError
+from shoal.node.resp.writer import encode_command
+from shoal.node.server.persistence.aof_state import AofState
+from shoal.node.server.state.client_state import UnreceivedPops
+from shoal.node.server.state.command_table import CommandTable
+from shoal.node.server.state.context import ServerContext
+from shoal.node.server.state.remembered_pops import FIELD, Pop, parse_pop
+from shoal.node.server.state.session import Session
+from shoal.node.server.writes.propagation import Propagation
+
+RECORD, RECEIPT = PREFIXES = b"pop=", b"received="
+_POPS = frozenset({"LPOP", "RPOP", "LMPOP", "BLPOP", "BRPOP", "BLMPOP"})
+
+
+def leave_pops_to_python(table: CommandTable) -> None:
+    """Call this before the compiled dispatcher reads the table. It knows nothing of records."""
+    for entry in table.all_entries:
+        if entry.spec.name in _POPS:
+            entry.is_direct = False
+
+
+def _command(argument: bytes) -> bytes:
+    return encode_command((b"REPLCONF", b"GETACK", argument))
+
+
+class PopLog(KeyObserver):
+    """Keeps `ServerContext.pops` in step with the clients, the primary and the files."""
+
+    changes = ()
+
+    def __init__(self, context: ServerContext, propagation: Propagation, aof: AofState) -> None:
+        self._context, self._propagation, self._aof = context, propagation, aof
+        self._pops = context.pops
+        self.abandoned: dict[int, None] = {}
+        """An ordered set of the records that no client of this node can answer for. On a replica, all."""
+        self.unwritten_receipts: list[int] = []
+
+    # --- the clients of a primary ------------------------------------------------------------------
+
+    def remember(self, session: Session, key: bytes, elements: Sequence[bytes], *, left: bool) -> None:
+        """Call this before the pop is propagated.
+
+        A script, a transaction or a plug-in may store the elements elsewhere, so its pop is never undone.
+        """
+        is_alone = not session.in_exec and session.last_entry and session.last_entry.spec.name in _POPS
+        if not is_alone or session.obeys_stream or not session.is_primary:
+            return
+        pop = Pop(self._pops.last_number + 1, session.db.index, key, left, tuple(elements))
+        self._pops.add(pop)
+        if self._propagation.is_wanted:
+            self._write(RECORD + pop.text)
+        if session.unreceived_pops is None:
+            session.unreceived_pops = UnreceivedPops([], deque())
+        session.unreceived_pops.latest.append(pop.number)
+
+    def input_arrived(self, session: Session) -> None:
+        """Input says nothing about a reply that is still here: the client may be pipelining."""
+        pops = session.unreceived_pops
+        assert pops is not None
+        if pops.latest:
+            pops.earlier.append((pops.queued_bytes, pops.latest))
+            pops.latest = []
+        while pops.earlier and pops.earlier[0][0] <= pops.queued_bytes - session.out_bytes:
+            self.settle(pops.earlier.popleft()[1])
+        if not pops.earlier:
+            session.unreceived_pops = None
+
+    def client_closed(self, session: Session) -> None:
+        """The client has ended its connection in order.
+
+        That proves nothing while writes fail or wait. Celery then cannot record its job, drops it and closes
+        all of its connections.
+        """
+        gates = self._context.gates
+        if not gates.cluster_ok or gates.durability_problem or gates.pause.until_ms or gates.is_out_of_memory:
+            return
+        try:
+            gates.check_writable()
+        except CommandError:
+            return
+        self.input_arrived(session)
+
+    def abandon(self, session: Session) -> None:
+        """The connection has ended, or this node is no longer its primary."""
+        pops, session.unreceived_pops = session.unreceived_pops, None
+        if pops is not None:
+            numbers = [number for _, numbers in pops.earlier for number in numbers] + pops.latest
+            self.abandoned |= {number: None for number in numbers if number in self._pops.by_number}
+
+    def step_down(self) -> None:
+        """From now on, only the new primary's receipts count."""
+        self.unwritten_receipts.clear()
+        self.abandoned = dict.fromkeys(self._pops.by_number)
+        for session in self._context.sessions.values():
+            if session.unreceived_pops is not None:
+                session.unreceived_pops = None
+
+    def settle(self, numbers: Sequence[int]) -> None:
+        """These records are no longer needed."""
+        for number in numbers:
+            self.abandoned.pop(number, None)
+        self.unwritten_receipts += numbers
+        self.write_receipts()
+
+    def write_receipts(self) -> None:
+        """They wait for the end of a pause, during which the replication offset must not advance."""
+        gates = self._context.gates
+        if self.unwritten_receipts and not (gates.pause.until_ms or gates.loading):
+            numbers, self.unwritten_receipts = self.unwritten_receipts, []
+            self._forget(numbers)
+            self._write(RECEIPT + b",".join(b"%d" % number for number in numbers))
+
+    def _write(self, argument: bytes) -> None:
+        """A receipt must follow the writes with which a client has recorded its job."""
+        self._propagation.flush()
+        command, stream = _command(argument), self._propagation.stream
+        if self._aof.is_recording:
+            self._aof.pending.append(command)
+        if stream.is_recording:
+            stream.forward(command)
+
+    # --- the primary and the files -----------------------------------------------------------------
+
+    def apply(self, argument: bytes) -> None:
+        """Handle a record or a receipt from the primary or the AOF."""
+        if argument.startswith(RECORD):
+            self._adopt(argument.removeprefix(RECORD))
+        else:
+            texts = argument.removeprefix(RECEIPT).split(b",")
+            self._forget([int(text) for text in texts if text.isdigit() and len(text) < 20])
+        self._propagation.flush()
+        if self._aof.is_recording:
+            self._aof.pending.append(_command(argument))
+
+    def load(self, auxiliary: Mapping[bytes, bytes]) -> None:
+        """Take the records of a snapshot that has replaced the dataset."""
+        for text in auxiliary.get(FIELD, b"").split():
+            self._adopt(text)
+
+    def commands(self) -> bytes:
+        """The records, for an AOF without an RDB preamble."""
+        return b"".join(_command(RECORD + pop.text) for pop in self._pops.by_number.values())
+
+    def _adopt(self, text: bytes) -> None:
+        try:
+            pop = parse_pop(text)
+        except ValueError:
+            self._context.log(Level.WARNING, "Ignoring a malformed record of at-least-once-pops.")
+            return
+        self._pops.add(pop)
+        self.abandoned[pop.number] = None
+
+    def _forget(self, numbers: Sequence[int]) -> None:
+        for number in numbers:
+            self._pops.discard(number)
+            self.abandoned.pop(number, None)
+
+    def keys_replaced(self, databases: Sequence[ObservedDatabase], cause: str) -> None:
+        """Records share the fate of their database. Every node sees a flush or a swap for itself."""
+        indexes = [database.index for database in databases]
+        pops = [pop for pop in self._pops.by_number.values() if pop.database in indexes]
+        if cause == "swapdb":
+            for pop in pops:
+                self._pops.by_number[pop.number] = pop._replace(database=sum(indexes) - pop.database)
+            return
+        numbers = [pop.number for pop in pops]
+        self._forget(numbers)
+        if cause == "reset" and self._context.gates.is_primary:  # DEBUG RELOAD, which no replica sees
+            self.unwritten_receipts += numbers
