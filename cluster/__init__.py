@@ -4,7 +4,7 @@ Start with machine.py, or with the failover transcript in docs/internals/cluster
 
 - The interface: machine, events, effects, settings. packets.py and admin.py pass a packet or a CLUSTER
   subcommand to the rules.
-- The rules: `membership`, `failover`, `slot_owners`, `durable`.
+- The rules: `membership`, `failover`, `slot_owners`, `durable`, `voters`, `sentinel`.
 - What they change: `state`. Its formats: `bus`, `nodes_conf`.
 - For clients: slots, slot_sets, routing, reports.
 

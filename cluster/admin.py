@@ -11,7 +11,6 @@ from shoal.cluster.effects import AnswerAdmin, Level, ResetDataset
 from shoal.cluster.events import (
     AddSlots,
     AdminRequest,
-    AskToTakeOver,
     BumpEpoch,
     DelSlots,
     Failover,
@@ -19,6 +18,7 @@ from shoal.cluster.events import (
     FlushSlots,
     Forget,
     Meet,
+    ReplacePrimary,
     Replicate,
     Reset,
     SaveConfig,
@@ -31,6 +31,7 @@ from shoal.cluster.events import (
 )
 from shoal.cluster.failover import election, manual_failover
 from shoal.cluster.membership import gossip, links
+from shoal.cluster.sentinel import requested_failover
 from shoal.cluster.slot_owners import epochs, handoffs, ownership, setslot
 from shoal.cluster.slot_sets import ALL_SLOTS, bits_of, slots_of
 from shoal.cluster.state.context import AdminError, Context, Election
@@ -48,6 +49,8 @@ RESTARTED_EMPTY = "This master came back without its data and waits for a replic
 def handle(context: Context, request: AdminRequest) -> AnswerAdmin:
     """Execute a request and return its reply. A refused request changes nothing."""
     try:
+        if isinstance(request, ReplacePrimary):
+            return requested_failover.begin(context, _known_node(context, request.node))
         text = _execute(context, request)
     except AdminError as refusal:
         return AnswerAdmin(f"ERR {refusal}", is_error=True)
@@ -74,8 +77,6 @@ def _execute(context: Context, request: AdminRequest) -> str:
             _replicate(context, node_id)
         case Failover(mode):
             _failover(context, mode)
-        case AskToTakeOver(node_id):
-            manual_failover.ask_to_take_over(context, _known_node(context, node_id))
         case Reset(hard):
             _reset(context, hard=hard)
         case BumpEpoch():

@@ -119,6 +119,13 @@ class AnswerAdmin:
     is_error: bool = False
 
 
+@dataclass(frozen=True, slots=True)
+class AnswerFailover:
+    """The outcome of an accepted `ReplacePrimary`. `error` is empty if there is a new primary."""
+
+    error: str = ""
+
+
 class Level(Enum):
     """A log level."""
 
@@ -151,5 +158,6 @@ Effect = (
     | TopologyChanged
     | DeliverPublish
     | AnswerAdmin
+    | AnswerFailover
     | LogLine
 )

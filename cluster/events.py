@@ -241,8 +241,8 @@ class Failover:
 
 
 @dataclass(frozen=True, slots=True)
-class AskToTakeOver:
-    """SENTINEL FAILOVER: have this replica start a manual failover."""
+class ReplacePrimary:
+    """SENTINEL FAILOVER, about this primary."""
 
     node: str
 
@@ -283,7 +283,7 @@ AdminRequest = (
     | SetSlotNode
     | Replicate
     | Failover
-    | AskToTakeOver
+    | ReplacePrimary
     | Reset
     | BumpEpoch
     | SetConfigEpoch

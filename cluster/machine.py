@@ -58,6 +58,7 @@ from shoal.cluster.failover import (
     replica_migration,
 )
 from shoal.cluster.membership import gossip, hostnames, links
+from shoal.cluster.sentinel import quorums, reports, requested_failover
 from shoal.cluster.settings import ClusterSettings, Dataset
 from shoal.cluster.slot_owners import handoffs, open_slots, ownership, releases, setslot
 from shoal.cluster.slots import SLOT_COUNT
@@ -65,6 +66,7 @@ from shoal.cluster.state.context import Context
 from shoal.cluster.state.history import History
 from shoal.cluster.state.names import safe_zone
 from shoal.cluster.state.restoring import restore_view
+from shoal.cluster.state.sentinel_state import DEFAULT_PRIORITY, Report
 from shoal.cluster.state.term_state import TermState
 from shoal.cluster.state.view import ClusterView, Node, SavedConfig
 from shoal.cluster.voters import agreement
@@ -132,10 +134,18 @@ class ClusterMachine:
         """The header of this node's packets, or None while it is silent (see empty_restart.py)."""
         return None if self._context.view.awaiting_failover else self._context.header()
 
-    @property
-    def is_in_manual_failover(self) -> bool:
-        """Whether this node is the primary or the replica of one."""
-        return self._context.manual.active
+    def report_of(self, node: Node) -> Report | None:
+        """What a node of a single shard has said about itself, if anything."""
+        return reports.of(self._context, node)
+
+    def priority_of(self, node: Node) -> int:
+        """A replica's `replica-priority`, as far as it is known and applies."""
+        report = self.report_of(node)
+        return 0 if node.nofailover else DEFAULT_PRIORITY if report is None else report.priority
+
+    def why_no_quorum(self) -> str:
+        """Why the reachable nodes are too few for a failover, or an empty string."""
+        return quorums.what_is_missing(self._context, quorums.reachable(self._context))
 
     def count_failure_reports(self, node: Node, now_ms: int) -> int:
         """How many failure reports about `node` have not expired."""
@@ -239,6 +249,8 @@ class ClusterMachine:
         if context.view.handoffs:
             ownership.follow_successor(context)
             handoffs.advance(context)
+        if context.settings.single_shard:
+            requested_failover.advance(context)
         cluster_state.update_state(context)
         gossip.announce_changes(context)
         self._emit_changes()
@@ -270,6 +282,8 @@ class ClusterMachine:
         gossip.repeat_meet(context)
         handoffs.ping_uninformed(context)
         manual_failover.announce(context)
+        if context.settings.single_shard:
+            reports.announce(context)
         replica_migration.watch_orphans(context)
         replica_migration.migrate(context)
 

@@ -25,8 +25,9 @@ from shoal.cluster.effects import DeliverPublish, Level
 from shoal.cluster.events import MessageReceived
 from shoal.cluster.failover import election, failure_detection, manual_failover, voting
 from shoal.cluster.membership import gossip, links, probes
+from shoal.cluster.sentinel import requested_failover
 from shoal.cluster.slot_owners import epochs, ownership
-from shoal.cluster.state import term_state, voter_list
+from shoal.cluster.state import sentinel_state, term_state, voter_list
 from shoal.cluster.state.context import Context, message_type
 from shoal.cluster.state.view import Link, Node
 from shoal.cluster.voters import agreement
@@ -79,13 +80,17 @@ def _on_other(context: Context, event: MessageReceived, header: Header, link: Li
         case Update() as update:
             ownership.receive_update(context, update)
         case ManualFailoverStart(header) if header.message_flags & MessageFlag.FORCE_ACK:
-            manual_failover.ask_to_take_over(context, context.myself)
+            manual_failover.take_over_if_safe(context, force=False)
         case ManualFailoverStart():
             manual_failover.receive_start(context, sender)
         case Module() as module if module.module == term_state.MODULE_ID:
             terms.receive(context, sender, module)
         case Module() as module if module.module == voter_list.MODULE_ID:
             agreement.receive(context, sender, module, link)
+        case Module() as module if (
+            module.module == sentinel_state.MODULE_ID and context.settings.single_shard
+        ):
+            requested_failover.receive(context, sender, module, link)
 
 
 def _on_ping(

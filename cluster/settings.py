@@ -18,11 +18,15 @@ class ClusterSettings:
     require_full_coverage: bool = True
     replica_validity_factor: int = 10
     replica_no_failover: bool = False
+    replica_priority: int = 100
+    replica_announced: bool = True
+    sentinel_port: int = 0
     fast_failover: str = "auto"
     has_aof: bool = False
     durable_replicas: int = 0
     replicas_vote: bool = False
     witness: bool = False
+    single_shard: bool = False
     migration_barrier: int = 1
     allow_replica_migration: bool = True
     allow_reads_when_down: bool = False

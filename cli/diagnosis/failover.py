@@ -110,7 +110,7 @@ def _obstacle(survey: Survey, primary: Member, replica: Member, reading: Reading
     advice = f"Bring {primary} back, or send CLUSTER FAILOVER FORCE to {replica}."
     evidence = reading.recent(Kind.NO_ELECTION, replica.id)[-1:]
     if "nofailover" in replica.line.flags:
-        cause, reason = "failover-disabled", "cluster-replica-no-failover is set"
+        cause, reason = "failover-disabled", "cluster-replica-no-failover is set, or replica-priority is 0"
     elif _is_too_old(reading, evidence):
         cause, reason = "replica-too-old", "its data is too old"
         evidence = [_age_of_data(reading), *evidence]

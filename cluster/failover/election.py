@@ -18,6 +18,7 @@ from shoal.cluster.durable import followers, terms
 from shoal.cluster.effects import Level
 from shoal.cluster.failover import voting
 from shoal.cluster.membership import gossip
+from shoal.cluster.sentinel import reports
 from shoal.cluster.slot_owners import epochs, open_slots, ownership
 from shoal.cluster.state.context import Context, Election, Promotion
 from shoal.cluster.state.history import Kind
@@ -239,13 +240,16 @@ def _reachable_siblings(context: Context) -> list[Node]:
 def _rank(context: Context) -> int:
     """Count the siblings that go first: those with more data, or with as much and a smaller id.
 
+    In a single shard, `replica-priority` comes before the id. Unlike in Sentinel, it never outweighs data.
+
     A replica that has not been in sync with its primary since it started or was demoted goes after all
     others. Its offset may count writes that the shard has discarded, so it cannot be compared with theirs.
     Such a replica is a candidate only with `cluster-replica-validity-factor 0`, or if the primary is empty.
     """
     siblings = [node for node in _reachable_siblings(context) if not node.nofailover]
-    mine = (-context.reported_offset, context.myself.id)
-    rank = sum((-node.replication_offset, node.id) < mine for node in siblings)
+    priority = reports.priorities(context, [context.myself, *siblings])
+    mine = (-context.reported_offset, priority[context.myself], context.myself.id)
+    rank = sum((-node.replication_offset, priority[node], node.id) < mine for node in siblings)
     if siblings and context.primary_last_seen_ms is None:
         rank += len(siblings) + 1
     return rank

@@ -37,12 +37,20 @@ def request(context: Context, *, force: bool) -> None:
 
 def ask_to_take_over(context: Context, replica: Node) -> None:
     """SENTINEL FAILOVER. The replica gets MFSTART with FORCE_ACK, which no other server sends."""
-    if not replica.is_myself:
+    if replica.is_myself:
+        take_over_if_safe(context, force=False)
+    else:
         context.send(replica.link, ManualFailoverStart(context.header(MessageFlag.FORCE_ACK)))
-    elif replica.primary is None or context.manual.active:
+
+
+def take_over_if_safe(context: Context, *, force: bool) -> None:
+    """On the replica that SENTINEL FAILOVER has chosen. Without the primary, only a term makes it safe."""
+    if context.myself.primary is None or context.manual.active:
         return  # several nodes were asked
-    elif context.has_shard_data and not followers.is_follower(context):
-        request(context, force=replica.primary.fail)
+    is_durable = context.terms is not None and context.terms.marker is not None
+    may_lead = context.has_shard_data and not (followers.is_follower(context) or context.myself.nofailover)
+    if may_lead and (is_durable if force else context.primary_link_up):
+        request(context, force=force)
     else:
         context.log(Level.WARNING, "This node is not ready to take over, as SENTINEL FAILOVER asks.")
 

@@ -196,6 +196,7 @@ def complete_handshake(context: Context, node: Node, header: Header) -> bool:
 def clear_address(context: Context, node: Node) -> None:
     """Clear the address of `node`, because a different node answers there."""
     context.log(Level.DEBUG, f"The address of node {node.id} is now used by another node")
+    node.former_address = node.ip, node.tcp_port, node.tls_port
     node.noaddr, node.ip = True, ""
     if not context.settings.resolve_hostnames:  # otherwise we need the ports when we find it by name
         node.tcp_port = node.tls_port = node.bus_port = 0

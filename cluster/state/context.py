@@ -29,6 +29,7 @@ from shoal.cluster.settings import ClusterSettings, Dataset
 from shoal.cluster.state.changes import Outline, differences
 from shoal.cluster.state.history import History, Kind, Note
 from shoal.cluster.state.markers import Marker
+from shoal.cluster.state.sentinel_state import SentinelState
 from shoal.cluster.state.term_state import TermState
 from shoal.cluster.state.view import ClusterView, Link, Node
 from shoal.cluster.state.voter_list import Ballot
@@ -154,6 +155,7 @@ class Context:
 
         self.election = Election()
         self.manual = ManualFailover()
+        self.sentinel = SentinelState()
         self.terms = TermState(view.myself.shard_id) if settings.durable_replicas else None
         """None without durable mode."""
         self.marker: Marker | None = None

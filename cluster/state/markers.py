@@ -96,7 +96,7 @@ def parse_marker(text: str, previous: Marker | None = None) -> Marker:
     if len(members) not in (1, 2):
         raise ValueError("a marker needs one or two sets of members")
     return Marker(
-        parse_number(sequence), parse_term(term), _parse_id(shard), tuple(map(_parse_members, members))
+        parse_number(sequence), parse_term(term), _parse_id(shard), tuple(map(parse_members, members))
     )
 
 
@@ -110,7 +110,7 @@ def parse_position(text: str) -> Position:
     return parse_term(term), parse_number(sequence)
 
 
-def _parse_members(text: str) -> Members:
+def parse_members(text: str) -> Members:
     copies, _, ids = text.partition(":")
     return Members(parse_ids(ids), parse_number(copies))
 

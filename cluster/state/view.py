@@ -62,6 +62,7 @@ class Node:
     - `zone` is its `availability-zone`. It is not saved, because Redis refuses a nodes.conf with that field.
     - `ping_sent_ms` is 0 when no ping is pending.
     - `knows_us` is set once a packet on the node's own link has proved it (see `gossip.repeat_meet`).
+    - `former_address` is the IP address, plain port and TLS port that another node has taken from it.
     - `resolved_ip` is the address that we last took from its hostname, at `resolved_ms`.
     - `claimed_on` is the link on which it last claimed slots that were new to us, or 0.
     - `dropped_claim_ms` is when it last stopped claiming a slot that we have assigned to it.
@@ -132,6 +133,7 @@ class Node:
     link: Link | None = None
     inbound_link: int = 0
     claimed_on: int = 0
+    former_address: tuple[str, int, int] | None = None
     resolved_ip: str = ""
     resolved_ms: int = 0
     voter_status: VoterStatus | None = None

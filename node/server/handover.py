@@ -11,7 +11,8 @@ and writes have resumed, cannot lose any of them.
 from __future__ import annotations
 
 from shoal.cluster.effects import Level
-from shoal.cluster.state.view import ClusterView, Node
+from shoal.cluster.machine import ClusterMachine
+from shoal.cluster.state.view import Node
 from shoal.lazy_dataclasses import dataclass
 from shoal.node.server.server import Server
 from shoal.node.server.writes.replica import Replica
@@ -45,7 +46,7 @@ def begin_handover(server: Server) -> Handover | None:
         # All replicas get the request, and those that do not know it would report a damaged stream.
         log(Level.WARNING, "No failover before the shutdown: a replica does not support it.")
         return None
-    successor = _choose_successor(server.cluster.view, replicas)
+    successor = _choose_successor(server.cluster.machine, replicas)
     if successor is None:
         log(Level.WARNING, "No failover before the shutdown: no replica can take over.")
         return None
@@ -55,11 +56,11 @@ def begin_handover(server: Server) -> Handover | None:
     return Handover(successor, server.keyspace.steady_ms + server.config.cluster_manual_failover_timeout)
 
 
-def _choose_successor(view: ClusterView, replicas: list[Replica]) -> Node | None:
+def _choose_successor(machine: ClusterMachine, replicas: list[Replica]) -> Node | None:
     offsets = {replica.node_id: replica.acked_offset for replica in replicas if replica.is_online}
     eligible = [
         node
-        for node in view.myself.replicas
+        for node in machine.view.myself.replicas
         if node.id in offsets and node.connected and not (node.is_failing or node.nofailover)
     ]
-    return max(eligible, key=lambda node: offsets[node.id], default=None)
+    return min(eligible, key=lambda node: (machine.priority_of(node), -offsets[node.id]), default=None)

@@ -12,6 +12,7 @@ from dataclasses import replace
 
 from shoal.cluster.effects import (
     AnswerAdmin,
+    AnswerFailover,
     BecomePrimary,
     ClusterStateChanged,
     DeliverPublish,
@@ -54,6 +55,7 @@ from shoal.node.server.clients.pubsub import PubSub
 from shoal.node.server.cluster.host_problems import HostProblems
 from shoal.node.server.cluster.served_slots import ServedSlots
 from shoal.node.server.cluster.settings import CLUSTER_DIRECTIVES, apply_config
+from shoal.node.server.cluster.single_shard.sentinel_failover import answer_failover
 from shoal.node.server.cluster.single_shard.single_shard import SingleShard, check_slots_may_move
 from shoal.node.server.cluster.slot_releases import SlotReleases
 from shoal.node.server.replication import open_slot_encoding
@@ -266,6 +268,8 @@ class ClusterMode:
             case ResumeWrites():
                 self._context.gates.pause.failover_until_ms = 0
                 self._blocked_on_keys.clients.resume_paused()
+            case AnswerFailover(error):
+                answer_failover(self._blocked_on_keys.clients, error)
             case DeliverPublish(channel, message, sharded):
                 if sharded:
                     self._pubsub.publish_sharded(channel, message)

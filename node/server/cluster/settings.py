@@ -46,6 +46,7 @@ def apply_config(config: Config, settings: ClusterSettings) -> ClusterSettings:
     for directive, field in _FIELDS.items():
         setattr(settings, field, config.value(directive))
     settings.has_aof = config.appendonly
+    settings.replica_no_failover |= config.cluster_single_shard and not config.replica_priority
     tcp_port, tls_port = config.cluster_announce_port, config.cluster_announce_tls_port
     if config.tls_port and not (config.port or tls_port):  # cluster-announce-port can only mean the TLS port
         tcp_port, tls_port = 0, tcp_port

@@ -7,13 +7,15 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-from shoal.cluster.events import AskToTakeOver
+from shoal.cluster.events import ReplacePrimary
+from shoal.cluster.sentinel.quorums import NO_MAJORITY
 from shoal.cluster.state.view import Node
 from shoal.node.commands.help import help_command
 from shoal.node.commands.registry import command, container
 from shoal.node.commands.spec import Arg, Flag, Handler
 from shoal.node.dataset.algorithms.glob import compile_glob
 from shoal.node.resp.replies import NULL_ARRAY, CommandError, Reply, Status
+from shoal.node.server.cluster.single_shard.sentinel_failover import await_failover
 from shoal.node.server.cluster.single_shard.sentinel_view import Fields, SentinelView
 from shoal.node.server.commands.cluster import cluster_of
 from shoal.node.server.server_session import ServerSession
@@ -69,7 +71,9 @@ def _reply(fields: Fields) -> Reply:
 @_subcommand("MASTERS", "Returns the state of the primary, in a list.", argument="")
 def sentinel_masters(session: ServerSession) -> Reply:
     shard = _shard(session)
-    return [] if shard.primary is None else [_reply(shard.describe_primary(shard.primary))]
+    if shard.primary is None or not shard.has_address(shard.primary):
+        return []
+    return [_reply(shard.describe_primary(shard.primary))]
 
 
 @_subcommand("MASTER", "Returns the state of the primary.")
@@ -78,22 +82,33 @@ def sentinel_master(session: ServerSession, name: bytes) -> Reply:
     shard, primary = _named(session, name)
     if shard.is_down(primary) and shard.usable_sentinels < shard.quorum:
         raise CommandError("NOQUORUM This node does not reach the majority; ask another one")
+    if not shard.has_address(primary):
+        raise CommandError("IDONTKNOW This node does not know the primary's address; ask another one")
     return _reply(shard.describe_primary(primary))
 
 
-@_subcommand("GET-MASTER-ADDR-BY-NAME", "Returns the address of the primary, unless it seems to be down.")
+@_subcommand("GET-MASTER-ADDR-BY-NAME", "Returns the address of the primary.")
 def sentinel_get_master_addr_by_name(session: ServerSession, name: bytes) -> Reply:
-    """Redis also names a primary that is down. Null makes the client ask a node that may know better."""
+    """Many clients ask only the first Sentinel that answers, so a node names a primary that it cannot reach.
+
+    The reply is null only where the address is known to be of no use: another node has taken it, or this node
+    is the primary and cannot serve.
+    """
     shard = _shard(session)
-    if shard.primary is None or name != shard.name.encode() or shard.is_down(shard.primary):
+    primary = shard.primary
+    if primary is None or name != shard.name.encode() or not shard.has_address(primary):
         return NULL_ARRAY
-    return [str(part).encode() for part in shard.address(shard.primary)]
+    if primary.is_myself and shard.is_down(primary):
+        return NULL_ARRAY
+    return [str(part).encode() for part in shard.address(primary)]
 
 
 @_subcommand("REPLICAS", "Returns the state of each replica.", since="5.0.0")
 def sentinel_replicas(session: ServerSession, name: bytes) -> Reply:
     shard, primary = _named(session, name)
-    return [_reply(shard.describe_replica(replica)) for replica in primary.replicas]
+    return [
+        _reply(shard.describe_replica(replica)) for replica in primary.replicas if shard.is_announced(replica)
+    ]
 
 
 @_subcommand("SLAVES", "Returns the state of each replica.", since="2.8.0")
@@ -117,28 +132,18 @@ def sentinel_myid(session: ServerSession) -> Reply:
 def sentinel_ckquorum(session: ServerSession, name: bytes) -> Reply:
     shard, _ = _named(session, name)
     usable = f"{shard.usable_sentinels} usable Sentinels."
-    if shard.usable_sentinels < shard.quorum or len(cluster_of(session).view.voter_ids) <= shard.quorum:
-        raise CommandError(
-            f"NOQUORUM {usable} Not enough available Sentinels to reach the majority and authorize a failover"
-        )
+    cluster = cluster_of(session)
+    is_too_small = len(cluster.view.voter_ids) <= shard.quorum
+    if missing := NO_MAJORITY if is_too_small else cluster.machine.why_no_quorum():
+        raise CommandError(f"NOQUORUM {usable} {missing}")
     return Status(f"OK {usable} Quorum and failover authorization can be reached".encode())
 
 
 @_subcommand("FAILOVER", "Makes a replica take over, without losing a write.", flags=_ADMIN)
 def sentinel_failover(session: ServerSession, name: bytes) -> Reply:
-    """Some clients send this to every Sentinel. So all nodes choose the same replica, by its ID."""
     _, primary = _named(session, name)
-    cluster = cluster_of(session)
-    if cluster.machine.is_in_manual_failover:
-        raise CommandError("INPROG Failover already in progress")
-    eligible = [
-        replica.id
-        for replica in primary.replicas
-        if replica.connected and replica.replication_offset and not (replica.is_failing or replica.nofailover)
-    ]
-    if not eligible:
-        raise CommandError("NOGOODSLAVE No suitable replica to promote")
-    return cluster.request(AskToTakeOver(min(eligible)))
+    cluster_of(session).request(ReplacePrimary(primary.id))
+    return await_failover(session.server.blocked, session)
 
 
 @_subcommand(

@@ -36,6 +36,7 @@ class BlockReason(Enum):
     WAIT = "wait"
     MIGRATE = "migrate"
     SETSLOT = "setslot"
+    FAILOVER = "failover"
     RUNTIME = "runtime"
     KEYS = "keys"
     SCRIPT = "script"

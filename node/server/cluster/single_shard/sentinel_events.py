@@ -96,7 +96,8 @@ def _facts(shard: SentinelView, primary: Node) -> Iterator[Fact]:
         yield Fact("odown", "master", primary)
     for role, nodes in (("slave", primary.replicas), ("sentinel", shard.sentinels)):
         for node in nodes:
-            yield Fact(role, role, node)
+            if shard.has_address(node):
+                yield Fact(role, role, node)
             if node.is_failing:
                 yield Fact("sdown", role, node)
 

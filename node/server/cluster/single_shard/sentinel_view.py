@@ -13,6 +13,9 @@ from shoal.node.server.state.session import Session
 
 Fields = dict[str, str | int]
 
+UNKNOWN_ADDRESS = ("?", 0, 0)
+"""What Sentinel shows for a primary that a replica has not named yet."""
+
 
 class SentinelView:
     """What one client is told. Its connection decides between TLS and plain ports."""
@@ -20,6 +23,7 @@ class SentinelView:
     def __init__(self, context: ServerContext, session: Session | None = None) -> None:
         assert context.cluster is not None
         self._context, self._session, self._view = context, session, context.cluster.view
+        self._cluster = context.cluster
         self.name = context.config.cluster_sentinel_name
         self.primary = sole_owner(self._view)
         """None unless one node owns all slots."""
@@ -46,14 +50,25 @@ class SentinelView:
             return bool(why_unavailable(self._context, is_write=True)) or not self._context.gates.is_primary
         return node.is_failing or not self._view.state_ok
 
+    def has_address(self, node: Node) -> bool:
+        """False once another node answers at its address."""
+        return node.is_myself or bool(node.ip)
+
+    def is_announced(self, replica: Node) -> bool:
+        report = self._cluster.report_of(replica)
+        return self.has_address(replica) and (report is None or report.is_announced)
+
     def address(self, node: Node) -> tuple[str, int]:
+        """For a node without an address, this is the last one. Never send a client there."""
         config, session = self._context.config, self._session
+        tls = session.is_tls if session else config.tls_cluster
+        if not self.has_address(node):
+            ip, tcp_port, tls_port = node.former_address or UNKNOWN_ADDRESS
+            return ip, (tls_port or tcp_port) if tls else (tcp_port or tls_port)
         host = node.hostname if config.cluster_preferred_endpoint_type == "hostname" else ""
         # A node learns its own IP address only from its peers.
         reached_at = session.local_address.rpartition(":")[0].strip("[]") if session else ""
-        return host or node.ip or reached_at, port_of(
-            node, tls=session.is_tls if session else config.tls_cluster
-        )
+        return host or node.ip or reached_at, port_of(node, tls=tls)
 
     def describe_primary(self, primary: Node) -> Fields:
         return {
@@ -69,20 +84,29 @@ class SentinelView:
 
     def describe_replica(self, replica: Node) -> Fields:
         host, port = self.address(replica.shard_primary)
-        has_link = replica.replication_offset > 0 and not (replica.is_failing or replica.has_lost_primary)
-        if replica.is_myself:
-            has_link = not self._context.gates.is_primary_link_down
+        has_link, down_ms = self._link_of(replica)
         return {
             **self._describe(replica, self.host_and_port(replica), "slave"),
             **self._reported_role(replica, "slave"),
-            "master-link-down-time": 0 if has_link else self._age_ms(replica.shard_primary),
+            "master-link-down-time": down_ms,
             "master-link-status": "ok" if has_link else "err",
             "master-host": host,
             "master-port": port,
-            "slave-priority": 0 if replica.nofailover else 100,
+            "slave-priority": self._cluster.priority_of(replica),
             "slave-repl-offset": replica.replication_offset,
             "replica-announced": 1,
         }
+
+    def _link_of(self, replica: Node) -> tuple[bool, int]:
+        """Whether its primary link is up, and for how long it has been down."""
+        report = self._cluster.report_of(replica)
+        if report is not None and not replica.is_failing:
+            return report.has_link, report.link_down_ms
+        if replica.is_failing:
+            return False, self._age_ms(replica)
+        # Another server, or an earlier release. Its packets give only hints.
+        has_link = replica.replication_offset > 0 and not replica.has_lost_primary
+        return has_link, 0 if has_link else self._age_ms(replica.shard_primary)
 
     def describe_sentinel(self, node: Node) -> Fields:
         return {

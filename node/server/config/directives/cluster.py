@@ -61,7 +61,7 @@ class ClusterDirectives:
     cluster_node_timeout = Integer(15000, 0, LONG_MAX, cluster_field="node_timeout_ms")
     cluster_port = Integer(0, 0, 65535, mutable=False)
     cluster_secret = _Secrets((), sensitive=True, origin="shoal")
-    cluster_single_shard = YesNo(False, mutable=False, origin="shoal")
+    cluster_single_shard = YesNo(False, mutable=False, cluster_field="single_shard", origin="shoal")
     cluster_sentinel_name = Text("mymaster", _sentinel_name, origin="shoal")
     cluster_databases = Integer(
         1, 1, mutable=False, caveat="differs: more than 1 only with cluster-single-shard", origin="newer"

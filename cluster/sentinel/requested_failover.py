@@ -1,0 +1,168 @@
+"""SENTINEL FAILOVER: the best replica takes over without losing a write, or the client gets an error.
+
+How it arises: any node may get the command, and its view may be a node timeout old. Some clients send the
+command to every node, at once or one after the other.
+Why it matters: a replica without a link never catches up, while writes are paused for it. One that replaces a
+silent primary may lack writes. And each extra failover disconnects all clients again.
+The rule:
+- The node that was asked gets a fresh report from all nodes, and counts only those that answer.
+- If the primary answers, the node chooses a replica with a link, by priority, offset and id. The primary
+  accepts one choice at a time, and starts a manual failover.
+- If the primary does not answer, only durable mode can show that a replica has every write. Without that
+  mode, the request is refused.
+- The client gets OK when this node sees the new primary. For a moment after that, the other nodes take their
+  first request for a copy of the same one.
+Why it ends: the reports and the manual failover each have a deadline.
+"""
+
+from __future__ import annotations
+
+from shoal.cluster.bus.messages import Module
+from shoal.cluster.effects import AnswerAdmin, AnswerFailover
+from shoal.cluster.failover import manual_failover
+from shoal.cluster.sentinel import quorums, reports
+from shoal.cluster.state.context import Context
+from shoal.cluster.state.sentinel_state import MODULE_ID, MessageKind, Request, Wish
+from shoal.cluster.state.view import Link, Node
+
+ANSWER_MS = 1000
+"""How long a node may take to send its report, or to act on a choice."""
+SAME_REQUEST_MS = 1000
+
+IN_PROGRESS = "INPROG Failover already in progress"
+NO_REPLICA = "NOGOODSLAVE No suitable replica to promote"
+NO_PRIMARY = (
+    "NOGOODSLAVE The primary does not answer, so every replica may lack writes. Wait for the election, or"
+    " accept the loss with CLUSTER FAILOVER FORCE"
+)
+TIMED_OUT = "ERR The failover has timed out. See the log of the replicas"
+
+
+def begin(context: Context, primary: Node) -> AnswerAdmin:
+    """Refuse at once what cannot work. After any other answer, `AnswerFailover` follows."""
+    state = context.sentinel
+    if state.request is not None or (context.manual.active and state.wish is None):
+        return AnswerAdmin(IN_PROGRESS, is_error=True)
+    if state.wish is not None and state.wish.is_fulfilled and not state.wish.was_asked_here:
+        state.wish.was_asked_here = True
+        context.emit(AnswerFailover())
+        return AnswerAdmin()
+    if isinstance(refusal := _choose(context, primary, quorums.reachable(context)), str):
+        return AnswerAdmin(refusal, is_error=True)
+    state.request = Request(primary, context.now_ms + ANSWER_MS)
+    _note_wish(context, primary.id).was_asked_here = True
+    context.broadcast(_message(context, MessageKind.QUESTION, primary))
+    return AnswerAdmin()
+
+
+def _note_wish(context: Context, primary: str) -> Wish:
+    state = context.sentinel
+    if state.wish is None or state.wish.primary != primary or _is_back(context, state.wish):
+        state.wish = Wish(primary, 0)
+    if not state.wish.is_fulfilled:
+        state.wish.until_ms = context.now_ms + 2 * ANSWER_MS + context.settings.manual_failover_timeout_ms
+    return state.wish
+
+
+def _is_back(context: Context, wish: Wish) -> bool:
+    """Whether the primary that was replaced has its slots again."""
+    owner = context.view.slot_owner[0]
+    return wish.is_fulfilled and owner is not None and owner.id == wish.primary
+
+
+def receive(context: Context, sender: Node, message: Module, link: Link) -> None:
+    me, request = context.myself, context.sentinel.request
+    if message.kind == MessageKind.REPORT:
+        reports.receive(context, sender, message.payload, link)
+        if request is not None:
+            request.answered.add(sender.id)
+    elif (named := context.view.nodes.get(message.payload.decode("latin-1"))) is None:
+        return
+    elif message.kind == MessageKind.QUESTION:
+        _note_wish(context, named.id)
+        reports.send(context, sender)
+    elif message.kind == MessageKind.HAND_OVER:
+        _hand_over(context, named)
+    elif message.kind == MessageKind.TAKE_OVER and named is me.primary:
+        manual_failover.take_over_if_safe(context, force=True)
+
+
+def advance(context: Context) -> None:
+    """Runs after every event."""
+    state, owner = context.sentinel, context.view.slot_owner[0]
+    if (wish := state.wish) is not None:
+        if not wish.is_fulfilled and owner is not None and owner.id != wish.primary:
+            wish.is_fulfilled, wish.until_ms = True, context.now_ms + SAME_REQUEST_MS
+        if context.now_ms >= wish.until_ms:
+            state.wish = None
+    if (request := state.request) is None:
+        return
+    if owner not in (None, request.primary):
+        _answer(context)
+    elif not request.has_chosen:
+        _choose_when_answered(context, request)
+    elif context.now_ms >= request.until_ms:
+        _answer(context, TIMED_OUT)
+
+
+def _answer(context: Context, error: str = "") -> None:
+    context.sentinel.request = None
+    context.emit(AnswerFailover(error))
+
+
+def _choose_when_answered(context: Context, request: Request) -> None:
+    """A node that never reports counts while it is connected."""
+    expected = [node for node in quorums.reachable(context) if node.connected]
+    present = [
+        node
+        for node in expected
+        if node.is_myself or node.id in request.answered or reports.of(context, node) is None
+    ]
+    if present != expected and context.now_ms < request.until_ms:
+        return
+    primary = request.primary
+    if isinstance(choice := _choose(context, primary, present), str):
+        _answer(context, choice)
+        return
+    request.has_chosen = True
+    request.until_ms = context.now_ms + ANSWER_MS + context.settings.manual_failover_timeout_ms
+    if primary not in present and choice.is_myself:
+        manual_failover.take_over_if_safe(context, force=True)
+    elif primary not in present:
+        context.send(choice.link, _message(context, MessageKind.TAKE_OVER, primary))
+    elif primary.is_myself:
+        _hand_over(context, choice)
+    elif reports.of(context, primary) is None:
+        manual_failover.ask_to_take_over(context, choice)
+    else:
+        context.send(primary.link, _message(context, MessageKind.HAND_OVER, choice))
+
+
+def _choose(context: Context, primary: Node, present: list[Node]) -> Node | str:
+    """The best replica, or the error for the client."""
+    if missing := quorums.what_is_missing(context, present):
+        return f"NOQUORUM {missing}"
+    replicas = [node for node in primary.replicas if node in present and not node.nofailover]
+    known = {node: report for node in replicas if (report := reports.of(context, node)) and report.may_lead}
+    if primary not in present:
+        durable = [node for node, report in known.items() if report.members]
+        if not durable:
+            return NO_PRIMARY if known else NO_REPLICA
+        return min(durable, key=lambda node: (-node.replication_offset, known[node].priority, node.id))
+    if linked := [node for node, report in known.items() if report.has_link]:
+        return min(linked, key=lambda node: (known[node].priority, -node.replication_offset, node.id))
+    # The link of a node without a report may work. If it does not, the manual failover times out.
+    unknown = [node for node in replicas if node.replication_offset and reports.of(context, node) is None]
+    return min(unknown, key=lambda node: node.id) if unknown else NO_REPLICA
+
+
+def _hand_over(context: Context, replica: Node) -> None:
+    """On the primary. Under load, two nodes may see different offsets and make different choices."""
+    wish = _note_wish(context, context.myself.id) if replica.primary is context.myself else None
+    if wish is not None and not context.manual.active and context.now_ms >= wish.next_choice_ms:
+        wish.next_choice_ms = context.now_ms + ANSWER_MS
+        manual_failover.ask_to_take_over(context, replica)
+
+
+def _message(context: Context, kind: MessageKind, node: Node) -> Module:
+    return Module(context.header(), MODULE_ID, kind, node.id.encode())
