@@ -17,4 +17,4 @@ def test_applications_follow_the_primary_and_find_every_acknowledged_job() -> No
     for package in ("celery", "rq", "django_redis"):
         python_client(package)
     runs = run_trial(["Celery", "rq", "django-redis", "BullMQ", "node-redis"], KILLS, pause_seconds=0.05)
-    assert {run.name: run.missing - run.lost_in_fetch for run in runs} == {run.name: set() for run in runs}
+    assert {run.name: run.missing for run in runs} == {run.name: set() for run in runs}

@@ -1,13 +1,14 @@
-"""Kills the primary of a durable shard again and again, while applications enqueue and run jobs.
+"""Kills the primary of a durable shard and restarts its replicas, while applications enqueue and run jobs.
 
 Each program in applications/ takes a role as its argument, and prints one line for each event:
 
 - `produce` enqueues numbered jobs until its input ends, and prints `queued N` after each acknowledgment.
 - `work` runs jobs, and prints `done N`. Like a supervisor, the trial starts it again if it exits.
-- `finish` starts after the last kill. It prints `done N` for each stored job, then `finished 0`.
+- `finish` starts after the last fault, and prints `finished 0` when no more jobs can be done. For a library
+  that keeps an interrupted job on the server, it first prints `done N` for each stored job.
 
-Celery and Sidekiq fetch with BRPOP. With any server, a job is gone if the connection breaks at that moment.
-To tell this from a loss in the server, they put each odd job in a queue that only `finish` reads.
+Celery and Sidekiq fetch with BRPOP. Their jobs come in bursts, so that many pops are under way at a kill.
+Such a job is lost unless a worker has run it.
 """
 
 from __future__ import annotations
@@ -34,18 +35,17 @@ _INTERPRETERS = {".py": sys.executable, ".mjs": "node", ".rb": "ruby"}
 @dataclass(frozen=True)
 class Application:
     file: str
-    has_worker: bool = True
-    pops: bool = False
-    """Whether its worker removes a job from the server in order to fetch it."""
+    workers: int = 1
+    """The number of processes."""
 
 
 APPLICATIONS = {
-    "Celery": Application("celery_jobs.py", pops=True),
+    "Celery": Application("celery_jobs.py", workers=4),
     "rq": Application("rq_jobs.py"),
-    "django-redis": Application("django_cache.py", has_worker=False),
+    "django-redis": Application("django_cache.py", workers=0),
     "BullMQ": Application("bullmq.mjs"),
     "node-redis": Application("node_redis.mjs"),
-    "Sidekiq": Application("sidekiq_jobs.rb", pops=True),
+    "Sidekiq": Application("sidekiq_jobs.rb"),
 }
 
 
@@ -63,10 +63,12 @@ class Run:
         }
         self.events: dict[str, set[int]] = defaultdict(set)
         self.other_output: list[str] = []
-        self.worker_exits = 0
         self._readers: dict[subprocess.Popen[str], threading.Thread] = {}
+        self._done_by: dict[subprocess.Popen[str], list[int]] = defaultdict(list)
         self._producer = self._start("produce")
-        self._worker = self._start("work") if self.application.has_worker else None
+        self._workers = [self._start("work") for _ in range(self.application.workers)]
+        self._all_workers = list(enumerate(self._workers))
+        """Also those that have exited, each with its place in `_workers`."""
 
     def _start(self, role: str) -> subprocess.Popen[str]:
         path, pipe = FOLDER / self.application.file, subprocess.PIPE
@@ -87,6 +89,8 @@ class Run:
             event, _, number = line.strip().partition(" ")
             if number.isdecimal():
                 self.events[event].add(int(number))
+                if event == "done":
+                    self._done_by[process].append(int(number))
             else:
                 self.other_output.append(line)
 
@@ -94,25 +98,33 @@ class Run:
         for _ in attempts():
             if condition():
                 return
-            if self._worker is not None and self._worker.poll() is not None:
-                self.worker_exits += 1
-                self._worker = self._start("work")
+            for place, worker in enumerate(self._workers):
+                if worker.poll() is not None:
+                    self._workers[place] = self._start("work")
+                    self._all_workers.append((place, self._workers[place]))
             if self._producer.poll():
                 break
         raise AssertionError(f"{self.name}: waited in vain until {what}\n{''.join(self.other_output[-40:])}")
 
     def wait_for_progress(self, before: Counter[str]) -> None:
-        """Wait until more jobs have been acknowledged, run and, in Celery, answered. A worker may lag."""
+        """Wait until more jobs have been acknowledged, answered (in Celery), and run by each worker."""
         wanted = Counter(queued=JOBS_BETWEEN_KILLS)
-        if self._worker is not None:
-            wanted["done"] = JOBS_BETWEEN_KILLS // 2
+        for place in range(len(self._workers)):
+            wanted[f"done by worker {place}"] = JOBS_BETWEEN_KILLS // 2
         if self.name == "Celery":
             wanted["result"] = 2
         self.wait(lambda: self.counts - before >= wanted, f"it reports {dict(wanted)}")
 
     @property
     def counts(self) -> Counter[str]:
-        return Counter({event: len(numbers) for event, numbers in self.events.copy().items()})
+        counts = Counter({event: len(numbers) for event, numbers in self.events.copy().items()})
+        for place, worker in self._all_workers:
+            counts[f"done by worker {place}"] += len(self._done_by[worker])
+        return counts
+
+    @property
+    def worker_exits(self) -> int:
+        return len(self._all_workers) - len(self._workers)
 
     def stop_producing(self) -> None:
         assert self._producer.stdin is not None
@@ -133,27 +145,58 @@ class Run:
         return self.events["queued"] - self.events["done"].copy()
 
     @property
-    def lost_in_fetch(self) -> set[int]:
-        """The missing jobs that a BRPOP may have taken during a kill."""
-        return {number for number in self.missing if self.application.pops and number % 2 == 0}
+    def repeats(self) -> int:
+        """How often the workers have run a job again."""
+        jobs = [number for _, process in self._all_workers for number in self._done_by[process]]
+        return len(jobs) - len(set(jobs))
 
 
-def run_trial(names: Sequence[str], kills: int, pause_seconds: float) -> list[Run]:
-    """Run the applications side by side, each in its own database."""
-    config = {"appendonly": True, "cluster-node-timeout": 10_000}
+def _wait_for_progress(runs: Sequence[Run]) -> None:
+    for run, before in [(run, run.counts) for run in runs]:
+        run.wait_for_progress(before)
+
+
+def _kill_primary(shard: shoal.SingleShard, runs: Sequence[Run]) -> None:
+    victim = shard.primary
+    shard.kill(victim)
+    _wait_for_progress(runs)
+    assert shard.primary is not victim
+    shard.restart(victim)
+
+
+def _restart_replicas(shard: shoal.SingleShard, count: int) -> None:
+    """Without both replicas, the shard can confirm nothing for a moment."""
+    victims = shard.replicas[:count]
+    for victim in victims:
+        shard.kill(victim)
+    for victim in victims:
+        shard.restart(victim)
+
+
+def run_trial(
+    names: Sequence[str],
+    rounds: int,
+    pause_seconds: float,
+    *,
+    at_least_once: bool = True,
+    outages: bool = False,
+) -> list[Run]:
+    """Run the applications side by side, each in its own database.
+
+    Each round kills the primary, and then restarts one replica. With `outages`, every second round restarts
+    both. Writes can then get NOREPLICAS, which the JavaScript producers do not expect.
+    """
+    config = {"appendonly": True, "cluster-node-timeout": 10_000, "at-least-once-pops": at_least_once}
     with shoal.SingleShard(durable=True, password=PASSWORD, config=config) as shard, ExitStack() as stack:
         runs = [Run(name, shard, stack, pause_seconds) for name in names]
-        for run in runs:
-            run.wait_for_progress(Counter())
-        for number in range(1, kills + 1):
-            victim = shard.primary
-            print(f"kill {number} of {kills}: {victim}", file=sys.stderr)
-            shard.kill(victim)
-            for run, before in [(run, run.counts) for run in runs]:
-                run.wait_for_progress(before)
-            assert shard.primary is not victim
-            shard.restart(victim)
+        _wait_for_progress(runs)
+        for number in range(rounds):
+            print(f"round {number + 1} of {rounds}", file=sys.stderr)
+            _kill_primary(shard, runs)
             shard.wait_ok(DEADLINE_SECONDS)
+            _restart_replicas(shard, 2 if outages and number % 2 else 1)
+            shard.wait_ok(DEADLINE_SECONDS)
+            _wait_for_progress(runs)
         for run in runs:
             run.stop_producing()
         for run in runs:

@@ -1,4 +1,4 @@
-import json
+import time
 
 import celery
 import kombu.exceptions
@@ -8,10 +8,13 @@ from settings import DATABASE, PASSWORD, ROLE, SENTINELS, produce, report
 URL = ";".join(f"sentinel://:{PASSWORD}@{host}:{port}/{DATABASE}" for host, port in SENTINELS)
 OPTIONS = {"master_name": "mymaster", "sentinel_kwargs": {"password": PASSWORD}}
 ERRORS = (kombu.exceptions.OperationalError, redis.ConnectionError)
-RESULT_SECONDS = 5
+RESULT_SECONDS = QUIET_SECONDS = 5
+BURST = 40
+# By default, Celery needs an hour to deliver a job again that a worker had recorded before it reconnected.
+REDELIVERY = {"visibility_timeout": 10, "unacked_restore_interval": 1, "unacked_restore_throttle": 1}
 
 app = celery.Celery(broker=URL, backend=URL)
-app.conf.update(broker_transport_options=OPTIONS, result_backend_transport_options=OPTIONS)
+app.conf.update(broker_transport_options=OPTIONS | REDELIVERY, result_backend_transport_options=OPTIONS)
 
 
 @app.task(name="job")
@@ -21,9 +24,8 @@ def job(number):
 
 
 def enqueue(number):
-    wants_result = number % 10 == 0
-    queue_name = "later" if number % 2 else "now"
-    result = job.apply_async([number], queue=queue_name, ignore_result=not wants_result)
+    wants_result = number % BURST == 0
+    result = job.apply_async([number], ignore_result=not wants_result)
     if wants_result:
         try:
             report("result", result.get(RESULT_SECONDS))
@@ -32,13 +34,13 @@ def enqueue(number):
 
 
 if ROLE == "produce":
-    produce(enqueue, ERRORS)
+    produce(enqueue, ERRORS, BURST)
 elif ROLE == "work":
-    app.worker_main(["worker", "--pool=solo", "--without-mingle", "-Q", "now"])
+    app.worker_main(["worker", "--pool=solo", "--without-mingle", "--without-gossip"])
 else:
-    stored = app.backend.client
-    # Celery delivers the unacknowledged ones again after its visibility timeout.
-    messages = [json.loads(entry)[0] for entry in stored.hvals("unacked")]
-    for message in [*messages, *map(json.loads, stored.lrange("later", 0, -1))]:
-        report("done", message["headers"]["argsrepr"].strip("[](),"))
+    stored, quiet_since = app.backend.client, time.monotonic()
+    while time.monotonic() - quiet_since < QUIET_SECONDS:
+        if stored.exists("celery", "unacked"):
+            quiet_since = time.monotonic()
+        time.sleep(0.1)
     report("finished", 0)

@@ -1,5 +1,8 @@
 require "sidekiq"
 
+BURST = 10
+QUIET_SECONDS = 5
+
 $stdout.sync = true
 password = ENV.fetch("PASSWORD")
 sentinels = ENV.fetch("SENTINEL_PORTS").split(",").map { |port| {host: "127.0.0.1", port: port.to_i, password: password} }
@@ -17,16 +20,19 @@ end
 if Sidekiq.server?
   # Sidekiq has loaded this file for its jobs.
 elsif ARGV[0] == "produce"
-  (1..).each do |number|
+  (1..).each_slice(BURST) do |numbers|
     break if IO.select([$stdin], nil, nil, ENV.fetch("PAUSE_SECONDS").to_f)
-    Job.set(queue: number.odd? ? "later" : "now").perform_async(number)
-    puts "queued #{number}"
+    Sidekiq::Client.push_bulk("class" => Job, "args" => numbers.map { |number| [number] })
+    numbers.each { |number| puts "queued #{number}" }
   rescue Redis::BaseConnectionError
     next
+  rescue Redis::CommandError => error
+    raise unless error.message.match?(/NOREPLICAS|EXECABORT/)
   end
 elsif ARGV[0] == "work"
-  exec "sidekiq", "--require", __FILE__, "--concurrency", "1", "--queue", "now"
+  exec "sidekiq", "--require", __FILE__, "--concurrency", "20"
 else
-  Sidekiq.redis { |stored| stored.lrange("queue:later", 0, -1) }.each { |job| puts "done #{JSON.parse(job)["args"][0]}" }
+  sleep 0.1 until Sidekiq.redis { |stored| stored.llen("queue:default") }.zero?
+  sleep QUIET_SECONDS
   puts "finished 0"
 end
