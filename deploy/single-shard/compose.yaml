@@ -4,6 +4,7 @@
 #
 # Applications in this network use node-0:6379, node-1:6379 and node-2:6379 as the Sentinels of `mymaster`.
 # There is no password, so no port is published. See docs/single-shard.md.
+# For Celery or Sidekiq, add `--at-least-once-pops yes` to the entrypoint, so that a failover loses no job.
 name: shoal-single-shard
 
 # Only node-0 builds the image, because parallel builds of one tag can fail.

@@ -119,6 +119,7 @@ def test_the_settings_that_up_prints_work_with_tls_and_a_password(tmp_path):
         assert up.status == 0, up.err
         labels = [line[:11].strip() for line in up.lines]
         code = [line[11:] for line in up.lines[labels.index("redis-py") : labels.index("shoal cli")]]
+        assert any(line.endswith(" -- --at-least-once-pops yes") for line in code)
         program = "\n".join(code).replace("...", "secret") + USE_THE_SETTINGS
         done = subprocess.run([sys.executable, "-c", program], capture_output=True, text=True, check=False)
         assert done.stdout == "1 1 1\n", done.stderr
