@@ -8,6 +8,7 @@ from shoal.cli.embedded.cluster import ClusterNodes
 from shoal.cli.embedded.directives import Config
 from shoal.cli.embedded.errors import require_redis_py
 from shoal.cli.embedded.node import Node
+from shoal.cli.topology.durability import durable_replicas
 from shoal.cli.topology.single_shard import DIRECTIVES
 
 if TYPE_CHECKING:
@@ -23,7 +24,7 @@ class SingleShard(ClusterNodes):
     Args:
         replicas: The number of replicas. An automatic failover needs three nodes in all.
         witnesses: The number of nodes that only vote. They come last in `nodes`.
-        durable: Whether a write is acknowledged only once a replica has it.
+        durable: Whether a write is acknowledged only once half of the replicas have it.
         password: The password that clients need, also to ask a Sentinel.
         config: Directives for every node, such as `{"cluster-sentinel-name": "jobs"}`.
     """
@@ -39,7 +40,7 @@ class SingleShard(ClusterNodes):
     ) -> None:
         if durable and replicas < 1:
             raise ValueError("durable mode needs a replica")
-        own: Config = {**DIRECTIVES, "cluster-durable-replicas": int(durable)}
+        own: Config = {**DIRECTIVES, "cluster-durable-replicas": durable_replicas(replicas) * durable}
         super().__init__(1, replicas, witnesses, password, {**own, **(config or {})})
 
     @property

@@ -14,6 +14,7 @@ from pathlib import Path
 from shoal.cli.errors import CliError
 from shoal.cli.local.state import SETTINGS_FILE, LocalCluster, node_directory
 from shoal.cli.network.client import Credentials
+from shoal.cli.topology.durability import durable_replicas
 from shoal.cli.topology.single_shard import DIRECTIVES
 from shoal.text_files import read_text
 
@@ -41,21 +42,32 @@ def durable_settings(cluster: LocalCluster, directory: Path) -> dict[str, str]:
     """The directives of --durable. Raises CliError if they would not make this cluster durable."""
     if not cluster.replicas:
         raise CliError("durable mode needs replicas; leave out --replicas 0")
-    _require_setting(cluster, directory, rb"cluster-durable-replicas\s+[1-9]", "durable mode")
-    return {"cluster-durable-replicas": "1"} | ({} if cluster.formed else {"appendonly": "yes"})
+    if saved := _require_setting(
+        cluster, directory, rb"cluster-durable-replicas\s+([1-9]\d*)", "durable mode"
+    ):
+        return {"cluster-durable-replicas": saved}
+    return {"cluster-durable-replicas": str(durable_replicas(cluster.replicas))} | (
+        {} if cluster.formed else {"appendonly": "yes"}
+    )
 
 
 def single_shard_settings(cluster: LocalCluster, directory: Path) -> dict[str, str]:
     """The directives of --single-shard. Raises CliError if this cluster was created without them."""
-    _require_setting(cluster, directory, rb"cluster-single-shard\s+yes", "--single-shard")
+    _require_setting(cluster, directory, rb"cluster-single-shard\s+(yes)", "--single-shard")
     return DIRECTIVES
 
 
-def _require_setting(cluster: LocalCluster, directory: Path, pattern: bytes, feature: str) -> None:
+def _require_setting(cluster: LocalCluster, directory: Path, pattern: bytes, feature: str) -> str:
+    """Return the value in the files of the nodes, or an empty string if they have no files yet."""
+    value = ""
     for port in cluster.ports if cluster.formed else ():
         path = node_directory(directory, port) / SETTINGS_FILE
-        if path.exists() and not re.search(rb"(?mi)^" + pattern, path.read_bytes()):
+        if not path.exists():
+            continue
+        if not (match := re.search(rb"(?mi)^" + pattern, path.read_bytes())):
             raise CliError(f"{directory} holds a cluster without {feature}; choose another --dir or --port")
+        value = match[1].decode()
+    return value
 
 
 def write_settings(path: Path, settings: Mapping[str, str]) -> None:

@@ -95,3 +95,8 @@ def _missing_replicas(node: LiveNode, state: Mapping[str, str]) -> Iterator[Dura
             [node.id],
             is_outage=False,
         )
+
+
+def durable_replicas(replicas: int) -> int:
+    """The value of `cluster-durable-replicas` with which a shard survives the loss of any minority."""
+    return max(replicas // 2, 1)

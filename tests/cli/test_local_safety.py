@@ -259,6 +259,12 @@ def test_a_ready_cluster_lists_all_replicas_in_one_order_and_a_durable_one_has_a
     assert views == views[:1] * 6
 
 
+def test_a_durable_shard_of_five_waits_for_two_replicas(local):
+    local.succeeds("up", "--detach", "--single-shard", "--durable", "--replicas", 4)
+    with client(local.address(0)) as connection:
+        assert connection.info()["durable_replicas"] == 2
+
+
 @pytest.mark.parametrize("encoding", ["utf-8-sig", "utf-16", "utf-32"])
 def test_the_record_is_read_as_editors_save_it(tmp_path, encoding):
     record = {"host": "::1", "ports": [1], "primaries": 1, "replicas": 0, "formed": True, "processes": []}
