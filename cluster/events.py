@@ -72,6 +72,10 @@ class ReplicationProgress:
     may_take_over_early: bool = True
     """False if this replica is shutting down, or has discarded writes that it received."""
     keeping: Keeping = Keeping.MEMORY
+    noted_marker: Marker | None = None
+    """If the AOF has lost nothing since this node last ran: a marker that it must reach."""
+    has_current_files: bool = False
+    """Whether a restart would bring back the dataset, except perhaps its last seconds."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -50,6 +50,7 @@ from shoal.cluster.events import (
 )
 from shoal.cluster.failover import (
     cluster_state,
+    data_age,
     election,
     empty_restart,
     failure_detection,
@@ -267,6 +268,7 @@ class ClusterMachine:
         manual_failover.expire(context)
         if context.now_ms - self._last_cron_ms < CRON_MS:
             return
+        data_age.count(context, context.now_ms - (self._last_cron_ms or context.now_ms))
         self._last_cron_ms = context.now_ms
         context.record_changes()
         if context.terms is not None:
@@ -325,7 +327,7 @@ def _record_progress(context: Context, event: ReplicationProgress) -> None:
     node ranks first and wins, and the others discard their copies of the data.
     The rule: until it has synced with its new primary, a replica reports offset 0 and starts no election.
     """
-    terms.record_marker(context, event.marker, event.keeping)
+    terms.record_marker(context, event.marker, event.keeping, event.noted_marker)
     primary = context.myself.primary
     if primary is not None and event.primary not in (None, primary.id):
         return
@@ -340,10 +342,14 @@ def _record_progress(context: Context, event: ReplicationProgress) -> None:
     was_up = context.primary_link_up or event.primary_last_seen_ms not in (None, context.primary_last_seen_ms)
     if was_up and not event.primary_link_up:
         context.primary_link_lost_ms, context.primary_link_lost_offset = context.now_ms, context.offset
+    if was_up or event.primary_link_up:
+        data_age.record_sync(context)
     context.primary_link_up = event.primary_link_up
     context.may_take_over_early = event.may_take_over_early
     context.primary_last_seen_ms = event.primary_last_seen_ms
     context.myself.replication_offset = context.offset
+    context.has_current_files = event.has_current_files
+    data_age.save(context)
     election.update_rank(context)
     manual_failover.on_progress(context)
 

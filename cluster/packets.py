@@ -23,7 +23,7 @@ from shoal.cluster.bus.messages import (
 from shoal.cluster.durable import terms
 from shoal.cluster.effects import DeliverPublish, Level
 from shoal.cluster.events import MessageReceived
-from shoal.cluster.failover import election, failure_detection, manual_failover, voting
+from shoal.cluster.failover import data_age, election, failure_detection, manual_failover, voting
 from shoal.cluster.membership import gossip, links, probes
 from shoal.cluster.sentinel import requested_failover
 from shoal.cluster.slot_owners import epochs, ownership
@@ -125,6 +125,7 @@ def _on_ping(
         links.learn_address(context, sender, header, link, event.peer_ip)
     if ownership.predates_promotion(context, sender, header, link):
         return  # its shard id goes with its role: one without the other would move its replicas to that shard
+    data_age.receive_header(sender, header)
     ownership.receive_role(context, sender, header, message.extensions.shard_id)
     ownership.receive_claim(context, sender, header, link)
     epochs.resolve_collision(context, sender, header.config_epoch)

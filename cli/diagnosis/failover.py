@@ -10,7 +10,7 @@ from shoal.cli.observe.reading import Reading
 from shoal.cli.observe.survey import Member, Survey
 from shoal.cli.observe.wording import duration, listing, slot_names
 from shoal.cli.topology.durability import find_durable_problems
-from shoal.cluster.state.history import Kind
+from shoal.cluster.state.history import OUTDATED, Kind
 
 _ELECTION_TIMEOUTS = 5
 """Elections repeat after about four node timeouts."""
@@ -109,19 +109,20 @@ def stalled_failovers(survey: Survey) -> Iterator[Finding]:
 def _obstacle(survey: Survey, primary: Member, replica: Member, reading: Reading) -> Finding:
     advice = f"Bring {primary} back, or send CLUSTER FAILOVER FORCE to {replica}."
     evidence = reading.recent(Kind.NO_ELECTION, replica.id)[-1:]
+    refusals: list[str] = []
+    for voter in survey.live.values():
+        refusals += voter.recent(Kind.VOTE_REFUSED, replica.id, _ELECTION_TIMEOUTS * voter.node_timeout)[-1:]
+    outdated = [refusal for refusal in refusals if OUTDATED in refusal]
     if "nofailover" in replica.line.flags:
         cause, reason = "failover-disabled", "cluster-replica-no-failover is set, or replica-priority is 0"
-    elif _is_too_old(reading, evidence):
+    elif outdated or _is_too_old(reading, evidence):
         cause, reason = "replica-too-old", "its data is too old"
-        evidence = [_age_of_data(reading), *evidence]
+        evidence = outdated or [_age_of_data(reading), *evidence]
         advice += " The latter loses the writes that the replica has missed."
     else:
         cause, reason = "election", "it has not won an election yet"
         advice = "Wait for the next attempt. It needs the votes of a majority."
-        for voter in survey.live.values():
-            evidence += voter.recent(Kind.VOTE_REFUSED, replica.id, _ELECTION_TIMEOUTS * voter.node_timeout)[
-                -1:
-            ]
+        evidence += refusals
     summary = f"{replica} does not take over from {primary}: {reason}."
     return Finding(cause, summary, evidence, advice, [primary.id, replica.id], can_stop_cluster=True)
 
@@ -134,7 +135,7 @@ def _is_too_old(reading: Reading, own_reasons: list[str]) -> bool:
 
 
 def _validity_seconds(reading: Reading) -> float:
-    """How long a replica may be disconnected; 0 is no limit. See `shoal.cluster.failover.election`."""
+    """How long a replica may be disconnected; 0 is no limit. See `shoal.cluster.failover.data_age`."""
     factor = reading.number("cluster-replica-validity-factor")
     return factor and reading.number("repl-ping-replica-period") + reading.node_timeout * (factor + 1)
 

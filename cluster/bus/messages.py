@@ -67,6 +67,10 @@ class MessageFlag(IntFlag):
     PAUSED = 1
     FORCE_ACK = 2
     EXT_DATA = 4
+    RECENT = 32
+    """Shoal's own: the sender's primary link is up. In a request for votes: its data needs no check."""
+    COUNTS_ABSENCE = 64
+    """Shoal's own: the sender knows which replicas are outdated (see data_age.py)."""
     REPLACE_EARLY = 128
     """Shoal's own: if the sender exits as a primary, nothing is gained by waiting for its restart."""
 

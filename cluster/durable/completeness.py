@@ -7,28 +7,31 @@ incomplete makes its shard wait for all its nodes.
 The rule: a complete node saves its position in nodes.conf when it shuts down, and keeps it there while every
 marker is fsynced before it counts. At startup, it is complete if its files reach that position. Before it
 confirms a marker that its files may lack, it removes the position (see `MarkerLog.may_confirm`).
+An AOF without those fsyncs counts until the machine restarts (see `node/runtime/disk/boot_note.py`).
 """
 
 from __future__ import annotations
 
 from shoal.cluster.effects import Level
 from shoal.cluster.state.context import Context
-from shoal.cluster.state.markers import Keeping, SavedPosition
+from shoal.cluster.state.markers import Keeping, Marker, SavedPosition
 from shoal.cluster.state.term_state import TermState
 
 REFRESH_MS = 1000
 """How far the saved position may trail the AOF. It exposes an AOF that was replaced by an older one."""
 
 
-def restore(context: Context, state: TermState, keeping: Keeping) -> None:
+def restore(context: Context, state: TermState, keeping: Keeping, noted: Marker | None) -> None:
     """At startup. A position that describes the AOF says nothing about a snapshot."""
     saved = context.view.saved_position
-    if saved is None:
-        return
-    if state.position >= saved.position and saved.keeping in (Keeping.SHUTDOWN, keeping):
+    positions = [each.position for each in (saved, noted) if each is not None]
+    is_vouched_for = (saved is not None and saved.keeping in (Keeping.SHUTDOWN, keeping)) or (
+        noted is not None and noted.shard == state.shard
+    )
+    if is_vouched_for and state.position >= max(positions):
         state.complete_at, state.awaits_leader = state.position, True
         context.log(Level.NOTICE, "Durable mode: the files have every write that this node has confirmed.")
-    else:
+    elif positions:
         context.log(Level.WARNING, "Durable mode: the files may lack writes that this node has confirmed.")
 
 

@@ -79,6 +79,7 @@ def _has_left(context: Context, state: TermState, node: Node) -> bool:
 def leave(context: Context) -> None:
     """Turn the mode off on this node, and tell the shard."""
     context.terms, context.view.promised_term, context.view.saved_position = None, NO_TERM, None
+    context.view.retired = frozenset()
     context.persist(fsync=True)
     for node in Shard.of(context.view, context.myself).nodes:
         report_mode_off(context, node)

@@ -51,7 +51,7 @@ def apply_setting(context: Context) -> None:
         followers.begin(context)
 
 
-def record_marker(context: Context, marker: Marker | None, keeping: Keeping) -> None:
+def record_marker(context: Context, marker: Marker | None, keeping: Keeping, noted: Marker | None) -> None:
     """A full sync can move the dataset backwards. It is then incomplete until it has caught up again."""
     context.marker, state = marker, context.terms
     if state is not None:
@@ -59,7 +59,7 @@ def record_marker(context: Context, marker: Marker | None, keeping: Keeping) -> 
             state.complete_at = state.position
         state.dataset_marker = marker
         if state.keeping is None:
-            completeness.restore(context, state, keeping)
+            completeness.restore(context, state, keeping, noted)
         state.keeping = keeping
 
 
@@ -131,12 +131,29 @@ def advance(context: Context, state: TermState) -> None:
 
 def update_nodes(context: Context, state: TermState) -> None:
     """The save is durable, because a node that restarts without data must know whom to ask."""
-    nodes = frozenset(node.id for node in Shard.of(context.view, context.myself).nodes)
-    if nodes != state.nodes:
-        state.nodes = nodes
+    view, shard = context.view, Shard.of(context.view, context.myself).nodes
+    retired = frozenset(node.id for node in shard if _is_retired(view, state, node))
+    nodes = frozenset(node.id for node in shard) - retired
+    if (nodes, retired) != (state.nodes, view.retired):
+        state.nodes, view.retired = nodes, retired
         context.persist(fsync=True)
     for node in state.statuses.keys() - nodes:
         del state.statuses[node]
+
+
+def _is_retired(view: ClusterView, state: TermState, node: Node) -> bool:
+    """Whether a failed node no longer counts as a node of the shard.
+
+    How it arises: a node is lost for good and replaced, but nobody forgets it. Later all nodes lose power.
+    Why it matters: no node is complete then, so the shard waits for all its nodes. The members in our files
+    are not enough for that, because the files may have lost the marker that added another.
+    The rule: a node that knows the current members retires the failed nodes that are not among them, and
+    saves that. It takes one back, and saves that too, before the node can become a member again.
+    """
+    marker = state.marker
+    if not node.fail or marker is None or any(node.id in members.ids for members in marker.members):
+        return False
+    return node.id in view.retired or not (state.is_recovering or node.is_early)
 
 
 def nodes_in_shard(view: ClusterView, state: TermState) -> frozenset[str]:

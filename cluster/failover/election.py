@@ -16,7 +16,7 @@ from shoal.cluster.bus.messages import (
 )
 from shoal.cluster.durable import followers, terms
 from shoal.cluster.effects import Level
-from shoal.cluster.failover import voting
+from shoal.cluster.failover import data_age, voting
 from shoal.cluster.membership import gossip
 from shoal.cluster.sentinel import reports
 from shoal.cluster.slot_owners import epochs, open_slots, ownership
@@ -143,10 +143,7 @@ def _reason_ineligible(context: Context) -> str | None:
         return None  # the shard's other nodes will tell whether our data is recent enough
     if not context.has_shard_data:
         return "this replica does not have its primary's data yet"
-    primary = context.myself.primary
-    if _data_too_old(context) and not (primary is not None and primary.has_resigned):
-        return "disconnected from the primary for longer than allowed"
-    return None
+    return data_age.reason_too_old(context)
 
 
 def vote_wait_ms(context: Context) -> int:
@@ -244,7 +241,6 @@ def _rank(context: Context) -> int:
 
     A replica that has not been in sync with its primary since it started or was demoted goes after all
     others. Its offset may count writes that the shard has discarded, so it cannot be compared with theirs.
-    Such a replica is a candidate only with `cluster-replica-validity-factor 0`, or if the primary is empty.
     """
     siblings = [node for node in _reachable_siblings(context) if not node.nofailover]
     priority = reports.priorities(context, [context.myself, *siblings])
@@ -266,23 +262,6 @@ def _shard_rank(context: Context) -> int:
         for node in context.view.nodes.values()
         if mine is not None and node is not mine
     )
-
-
-def _data_too_old(context: Context) -> bool:
-    """Whether this replica has been disconnected from its primary for too long to take over.
-
-    One node timeout is not counted, because detecting the failure takes that long.
-    """
-    factor = context.settings.replica_validity_factor
-    if not factor:
-        return False
-    if context.primary_last_seen_ms is None:
-        return True
-    timeout = context.settings.node_timeout_ms
-    age = context.now_ms - context.primary_last_seen_ms
-    if age > timeout:
-        age -= timeout
-    return age > context.settings.repl_ping_replica_period_s * 1000 + timeout * factor
 
 
 def _log_obstacle(context: Context, reason: str) -> None:
@@ -314,13 +293,17 @@ def _request_votes(context: Context, primary: Node, is_forced: bool) -> None:
     agreement.introduce_candidate(context)
     if primary.fail:
         context.broadcast(Fail(context.header(), primary.id))
-    context.broadcast(
-        FailoverAuthRequest(context.header(MessageFlag.FORCE_ACK if is_forced else MessageFlag.NONE))
-    )
+    election.needs_check = not is_forced and data_age.needs_check(context)
+    flags = MessageFlag.FORCE_ACK if is_forced else MessageFlag.NONE
+    if not election.needs_check:
+        flags |= MessageFlag.RECENT
+    context.broadcast(FailoverAuthRequest(context.header(flags)))
 
 
 def receive_vote(context: Context, sender: Node, header: Header) -> None:
     """Count a vote for the current attempt, once per epoch and voter."""
+    if context.election.needs_check and MessageFlag.COUNTS_ABSENCE not in header.message_flags:
+        return
     if context.view.votes(sender) and header.current_epoch in context.election.votes:
         context.election.votes[header.current_epoch].add(sender.id)
 

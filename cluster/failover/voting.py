@@ -11,6 +11,7 @@ from shoal.cluster.bus.messages import (
     MessageFlag,
 )
 from shoal.cluster.effects import Level
+from shoal.cluster.failover import data_age
 from shoal.cluster.slot_sets import bitmap_to_bits
 from shoal.cluster.state.context import Context, Election, name_of
 from shoal.cluster.state.history import Kind, Note
@@ -33,6 +34,7 @@ def grant_or_deny_vote(context: Context, sender: Node, header: Header, arrived_o
     - the candidate's list of voters is not older than its own (see agreement.py);
     - the epoch is not older than its own, and it has not voted in that epoch;
     - it has marked the candidate's primary FAIL, or this is a manual failover;
+    - it has not seen the candidate miss too much, if the candidate asks (see data_age.py);
     - it has not voted for another replica of that primary within two node timeouts, which lets a winner
       announce itself. A vote that is older than the primary's config epoch does not count;
     - no slot that the candidate claims has an owner with a greater config epoch.
@@ -77,6 +79,8 @@ def _reason_to_deny(context: Context, sender: Node, header: Header) -> str | Non
         return "I don't know its master"
     if not _has_failed(context, primary) and not header.message_flags & MessageFlag.FORCE_ACK:
         return "its master is up"
+    if reason := data_age.reason_to_deny(sender, header):
+        return reason
     if wait := bound_to_sibling_ms(context, sender):
         return f"can't vote about this master before {wait} milliseconds"
     claimed = bitmap_to_bits(header.slots)

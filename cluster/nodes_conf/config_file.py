@@ -39,6 +39,7 @@ from shoal.cluster.state.markers import (
     SavedPosition,
     format_ids,
     parse_ids,
+    parse_number,
     parse_position,
     parse_term,
 )
@@ -65,6 +66,9 @@ _POSITIONS = {Keeping.AOF: "durableAof", Keeping.SHUTDOWN: "durableShutdown"}
 """One of these may follow it. See completeness.py."""
 _AWAITS_COPY = "awaitsCopy"
 """Written from a change of shard until the first full sync."""
+_RECENT, _OUTDATED = "recentOffset", "outdatedReplicas"
+"""See data_age.py."""
+_RETIRED = "durableRetired"
 _VOTERS, _BALLOT, _FORGOTTEN = "voters", "votersBallot", "votersForgotten"
 """Written only in a cluster that has used `cluster-replicas-vote`. See agreement.py."""
 
@@ -134,6 +138,9 @@ def parse_config(data: bytes, *, tls_cluster: bool = False, warn: Warn = lambda 
         ballot=_variable(text, _BALLOT, parse_term) or NO_TERM,
         forgotten_voters=_variable(text, _FORGOTTEN, parse_ids) or frozenset(),
         awaits_copy=bool(_variable(text, _AWAITS_COPY, int)),
+        recent_offset=_variable(text, _RECENT, parse_number),
+        outdated=_variable(text, _OUTDATED, parse_ids) or frozenset(),
+        retired=_variable(text, _RETIRED, parse_ids) or frozenset(),
     )
 
 
@@ -155,6 +162,12 @@ def format_config(saved: SavedConfig, *, tls_cluster: bool = False) -> bytes:
     variables = f"vars currentEpoch {saved.current_epoch} lastVoteEpoch {saved.last_vote_epoch}"
     if saved.awaits_copy:
         variables += f" {_AWAITS_COPY} 1"
+    if saved.outdated:
+        variables += f" {_OUTDATED} {format_ids(saved.outdated)}"
+    if saved.recent_offset is not None:
+        variables += f" {_RECENT} {saved.recent_offset}"
+    if saved.retired:
+        variables += f" {_RETIRED} {format_ids(saved.retired)}"
     if saved.forgotten_voters:
         variables += f" {_FORGOTTEN} {format_ids(saved.forgotten_voters)}"
     if saved.ballot != NO_TERM:

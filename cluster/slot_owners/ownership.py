@@ -69,24 +69,30 @@ def _record_dropped_claims(
     within a link. A packet sent before a slot moved to `owner` may arrive after one that claims the slot.
     Why it matters: if the stale packet counted, the slot's old owner, or a replica elected in its place,
     would get the slot back without its keys.
-    The rule: a missing slot counts only on the link where the owner last claimed slots that were new to us.
-    Why it ends: both links carry packets regularly, and the restriction ends when that link closes or is
-    replaced.
+    The rule: a missing slot counts only in a packet that was certainly sent after the owner's latest claim.
+    Why it ends: any other such packet makes us ask the owner.
     """
     if claimed & ~owner.slot_bits:
-        owner.claimed_on = link.id
-    if _follows_claim(context, owner, link) and config_epoch >= owner.config_epoch:
+        owner.claimed_on, owner.claimed_ms = link.id, context.now_ms
+    has_dropped = owner.slot_bits & ~claimed & ~context.view.unclaimed_bits
+    if has_dropped and config_epoch >= owner.config_epoch and not _doubt(context, owner, link):
         _mark_unclaimed(context, owner, claimed)
 
 
-def _follows_claim(context: Context, owner: Node, link: Link) -> bool:
-    """Whether the packets on `link` were sent after the latest claim of `owner`.
+def _doubt(context: Context, owner: Node, link: Link) -> bool:
+    """Whether the packet on `link` may be older than the latest claim of `owner`. If so, ping the owner.
 
-    A peer has one link to us at a time, so its newer link continues the older one. We may never see the older
-    one close: a machine that loses power sends nothing, and we only reply on inbound links.
+    A packet is newer if it follows the claim on the same link, or answers a ping that we sent afterwards. A
+    peer has one link to us at a time, so its newer link continues the older one. That the claim's link has
+    closed proves nothing: TCP still delivers what a dead process has sent on the other one.
     """
-    is_newer_inbound_link = link.id < owner.claimed_on < 0
-    return link.id == owner.claimed_on or is_newer_inbound_link or owner.claimed_on not in context.view.links
+    if not owner.claimed_ms or link.id == owner.claimed_on or link.id < owner.claimed_on < 0:
+        return False
+    if link.is_outbound and link.pinged_ms > owner.claimed_ms and link.pongs >= link.pings:
+        return False
+    if not owner.ping_sent_ms:
+        gossip.send_ping(context, owner)
+    return True
 
 
 def _mark_unclaimed(context: Context, owner: Node, claimed: int) -> None:
@@ -215,6 +221,8 @@ def _accept_indirect_claim(context: Context, node: Node, config_epoch: int, slot
     context.changed()
     context.persist(fsync=True)
     claimed = bitmap_to_bits(slots)
+    if claimed & ~node.slot_bits:
+        node.claimed_on, node.claimed_ms = 0, context.now_ms
     _mark_unclaimed(context, node, claimed)
     _resolve_claim(context, node, config_epoch, claimed)
 
@@ -226,16 +234,18 @@ def predates_promotion(context: Context, sender: Node, header: Header, link: Lin
     """Whether a primary sent this packet while it was still a replica.
 
     How it arises: packets are ordered only within a link. After a pause, a node may read a new primary's
-    claim on one link before its older packets on the other.
-    Why it matters: the node would demote the primary, unassign its slots and refuse clients.
-    The rule: a demotion with an older config epoch counts only on the link that brought the claim.
-    Why it ends: a real demotion arrives on that link too, or on the link that replaces it.
+    claim on one link before its older packets on the other. After a partition, it may hear of the claim from
+    a third node first.
+    Why it matters: the node would demote the primary and unassign its slots. It would refuse clients, and as
+    a replica it would have no primary to replace.
+    The rule: a demotion with an older config epoch counts only if it was certainly sent after the claim.
+    Why it ends: we ask the sender, and a real demotion is in its answer too.
     """
     return (
         header.replica_of is not None
         and header.config_epoch < sender.config_epoch
         and bool(sender.slot_bits & bitmap_to_bits(header.slots))
-        and not _follows_claim(context, sender, link)
+        and _doubt(context, sender, link)
     )
 
 
@@ -326,10 +336,11 @@ def recognize_successor(context: Context, sender: Node, shard_id: str | None) ->
     How it arises: a replica joins our shard and takes over while we are down. Its claim reaches us before its
     shard id, so the slots seem to have moved to another shard without their keys.
     Why it matters: we would keep our outdated keys for ever, and a repair would merge them back.
-    The rule: once our primary has no slots, we follow a newer owner that announces our shard id.
+    The rule: once our primary has no slots, we follow a newer owner that announces our shard id. That holds
+    whatever role we take our primary to have, so no error about it can leave us behind.
     """
     former = context.myself.shard_primary
-    is_replaced = former.is_primary and not former.slot_count and sender.config_epoch > former.config_epoch
+    is_replaced = not former.slot_count and sender.config_epoch > former.config_epoch
     if is_replaced and sender.owns_slots and shard_id == context.myself.shard_id:
         _follow_new_owner(context, sender)
         open_slots.update_marks(context, sender, sender.slot_bits)
@@ -344,7 +355,7 @@ def become_replica(context: Context, primary: Node) -> None:
     me, view = context.myself, context.view
     if me.is_primary:
         view.unassign(me.slot_bits)
-        me.migrate_to = False
+        me.migrate_to, me.is_outdated = False, True
     if not primary.is_in_shard_of(me):
         view.close_all_slots()
         handoffs.drop_all(context)

@@ -89,6 +89,8 @@ class Election:
     repeat_at_ms: int = 0
     claim: tuple[int, int] = (0, 0)
     """The config epoch and the slots in our last request."""
+    needs_check: bool = False
+    """Whether that request asked the voters to check the age of our data."""
 
     @property
     def requested(self) -> bool:
@@ -152,6 +154,10 @@ class Context:
         self.primary_link_lost_offset = 0
         self.may_take_over_early = True
         self.primary_last_seen_ms: int | None = None
+        self.has_current_files = True
+        """Whether a restart would bring back the dataset."""
+        self.refreshed_offset = 0, 0
+        """The `recent_offset` that was last saved for its own sake, and when."""
 
         self.election = Election()
         self.manual = ManualFailover()
@@ -210,7 +216,8 @@ class Context:
         if primary.has_resigned and self.settings.replica_no_failover and self.dataset.is_empty():
             return 0
         if not self.offset and self.has_shard_data and self.primary_last_seen_ms is None:
-            return int(not self.dataset.is_empty())  # an AOF brings back keys, but no offset
+            # An AOF brings back keys, but no offset.
+            return 0 if self.dataset.is_empty() else self.view.recent_offset or 1
         return self.offset
 
     # Steps
@@ -282,6 +289,8 @@ class Context:
             message_flags |= MessageFlag.PAUSED
         if settings.allows_early_replacement:
             message_flags |= MessageFlag.REPLACE_EARLY
+        if self.primary_link_up:
+            message_flags |= MessageFlag.RECENT
         return Header(
             sender=me.id,
             current_epoch=self.view.current_epoch,
@@ -295,7 +304,7 @@ class Context:
             secondary_port=settings.tcp_port if settings.tls_cluster else settings.tls_port,
             flags=me.flags,
             cluster_ok=self.view.state_ok,
-            message_flags=message_flags | MessageFlag.EXT_DATA,
+            message_flags=message_flags | MessageFlag.EXT_DATA | MessageFlag.COUNTS_ABSENCE,
         )
 
     def send(self, link: Link | None, message: Message, *, despite_silence: bool = False) -> None:

@@ -38,6 +38,8 @@ class Kind(StrEnum):
     CLOCK = "clock"
 
 
+OUTDATED = "its master went on without it for longer than allowed"
+"""A reason for VOTE_REFUSED that the tool recognizes."""
 REPEATING = frozenset({Kind.SLOTS, Kind.NO_ELECTION, Kind.BUS, Kind.REPLICATION, Kind.DISK})
 """These can occur many times per second. A repetition updates its entry, so that it displaces no other."""
 

@@ -24,7 +24,11 @@ def restore_view(saved: SavedConfig, now_ms: int) -> ClusterView:
         ballot=max(saved.ballot, saved.voters.ballot),
         forgotten_voters=saved.forgotten_voters,
         awaits_copy=saved.awaits_copy,
+        recent_offset=saved.recent_offset,
+        retired=saved.retired,
     )
+    for node in loaded.values():
+        node.is_outdated = saved.recent_offset is None if node.is_myself else node.id in saved.outdated
     for entry in saved.nodes:
         if entry.primary is not None:
             primary = loaded.get(entry.primary)

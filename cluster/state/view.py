@@ -64,7 +64,8 @@ class Node:
     - `knows_us` is set once a packet on the node's own link has proved it (see `gossip.repeat_meet`).
     - `former_address` is the IP address, plain port and TLS port that another node has taken from it.
     - `resolved_ip` is the address that we last took from its hostname, at `resolved_ms`.
-    - `claimed_on` is the link on which it last claimed slots that were new to us, or 0.
+    - `claimed_on` is the link on which it last claimed slots that were new to us, at `claimed_ms`. It is 0 if
+      another node reported the claim.
     - `dropped_claim_ms` is when it last stopped claiming a slot that we have assigned to it.
     - `inbound_link` is the newest link that it has opened to us, or 0.
     - `was_connected` is set once our link to its current address has been up. After that, `refused_ms` is the
@@ -73,6 +74,7 @@ class Node:
     - `allows_early_replacement` is what its last header said. Only Shoal nodes say so.
     - `has_lost_primary` is set while this replica reports its primary as failing.
     - `has_resigned` is set from its FAIL message about itself until its next PONG (see empty_restart.py).
+    - `missed_ms`, `is_outdated`, `reports_sync` and `counts_absence` are explained in data_age.py.
     - `voted_for` is the replica that got our vote to replace it, at `voted_about_ms` in `voted_in_epoch`.
     - `voter_status` is its last report of who votes, and `wants_no_data` whether it has `cluster-witness`.
     """
@@ -108,6 +110,9 @@ class Node:
     allows_early_replacement: bool = False
     has_lost_primary: bool = False
     has_resigned: bool = False
+    is_outdated: bool = False
+    reports_sync: bool = False
+    counts_absence: bool = False
     wants_no_data: bool = False
 
     primary: Node | None = None
@@ -134,6 +139,8 @@ class Node:
     inbound_link: int = 0
     claimed_on: int = 0
     former_address: tuple[str, int, int] | None = None
+    claimed_ms: int = 0
+    missed_ms: int = 0
     resolved_ip: str = ""
     resolved_ms: int = 0
     voter_status: VoterStatus | None = None
@@ -251,6 +258,9 @@ class SavedConfig:
     ballot: Ballot = NO_TERM
     forgotten_voters: frozenset[str] = frozenset()
     awaits_copy: bool = False
+    recent_offset: int | None = None
+    outdated: frozenset[str] = frozenset()
+    retired: frozenset[str] = frozenset()
 
 
 @dataclass(slots=True, eq=False, repr=False)
@@ -286,6 +296,10 @@ class ClusterView:
     """The voters that CLUSTER FORGET has removed, as opposed to those that we have yet to meet."""
     awaits_copy: bool = False
     """Whether we have changed shards and not synced since. Our files then hold the old shard's data."""
+    recent_offset: int | None = None
+    """Set while this replica is not outdated and its files are current: an offset that they reach."""
+    retired: frozenset[str] = frozenset()
+    """In durable mode, the failed nodes of the shard that no longer count (see terms.py)."""
     state_ok: bool = False
     size: int = 0
     """The number of primaries with slots."""
@@ -493,6 +507,9 @@ class ClusterView:
             ballot=self.ballot,
             forgotten_voters=self.forgotten_voters,
             awaits_copy=self.awaits_copy,
+            recent_offset=self.recent_offset if self.myself.is_replica else None,
+            outdated=frozenset(node.id for node in self.others() if node.is_outdated),
+            retired=self.retired,
         )
 
     def _to_save(self, node: Node) -> SavedNode:

@@ -31,6 +31,7 @@ from shoal.cluster.state.view import SavedConfig
 from shoal.node.runtime.apply_config import register_node_hooks, register_tls_hooks
 from shoal.node.runtime.cluster_driver import ClusterDriver
 from shoal.node.runtime.disk.aof import AppendOnlyFile
+from shoal.node.runtime.disk.boot_note import BootNote
 from shoal.node.runtime.disk.disk_sync_io import DiskSyncIo
 from shoal.node.runtime.disk.loading import load_at_startup, reload_aof, reload_rdb
 from shoal.node.runtime.disk.nodes_file import NodesFile
@@ -128,6 +129,7 @@ class NodeRuntime:
         """Clients whose SAVE waits for a script to end."""
         self.config_saves: NodesFileSaves | None = None
         """None outside cluster mode."""
+        self._boot_note: BootNote | None = None
 
     async def run(self, sockets: Sockets, certificates: Certificates, saved: SavedConfig | None) -> int:
         """Load the dataset, then serve until shutdown. Return the exit status.
@@ -197,6 +199,8 @@ class NodeRuntime:
             cluster, self.nodes_file, self.log, is_saved=saved is not None, clock=self.system.monotonic
         )
         self.use_nodes_file_saves(saves)
+        self._boot_note = BootNote(server, self.log, self.append_only.directory.disk, self.nodes_file.path)
+        server.replication.markers.noted = self._boot_note.load()
         cluster.data_loaded()
         known = "No cluster configuration found" if saved is None else "Node configuration loaded"
         self.log.notice(f"{known}, I'm {cluster.view.myself.id}")
@@ -238,6 +242,8 @@ class NodeRuntime:
             saves.end_turn()
             if not server.effects:
                 break
+        if self._boot_note is not None:
+            self._boot_note.check()
         cluster = server.cluster
         if cluster is not None and cluster.has_stepped:
             cluster.has_stepped = False
@@ -301,6 +307,8 @@ class NodeRuntime:
             case OpenPrimaryLink():
                 self.primary_connection.open(effect)
             case SendToPrimary():
+                if self._boot_note is not None:
+                    self._boot_note.check()
                 self.primary_connection.send(effect)
             case ClosePrimaryLink():
                 self.primary_connection.close(effect)
@@ -327,6 +335,8 @@ class NodeRuntime:
                 self.reactor.turn([])
             self.shutdown.tick()
             self.append_only.tick()
+            if self._boot_note is not None:
+                self._boot_note.tick()
             self.snapshots.tick()
             after_clients.tick(len(self.server.sessions))
             self.migrations.tick()

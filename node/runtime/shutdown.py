@@ -181,6 +181,8 @@ class ShutdownSequence:
         """Stop the node once everything is saved."""
         if self.server.durable is not None:
             self.server.durable.stop()
+        elif self.server.cluster is not None:
+            self.server.cluster.report_progress()  # nodes.conf says whether the files are current
         self._stop()
 
     def _should_save(self, request: Shutdown) -> bool:
@@ -206,6 +208,7 @@ class ShutdownSequence:
                 # It will restart as the primary, and the snapshot lacks what it has replicated meanwhile.
                 self._save_final(request)
             elif saved or request.force:
+                server.rdb.has_final_snapshot = saved
                 self.stop()
             else:
                 self._fail("Error trying to save the DB, can't exit.")

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import time
+from pathlib import Path
 from typing import TYPE_CHECKING
 
 import trio
@@ -52,6 +53,13 @@ class System:
     wait_writable = staticmethod(trio.lowlevel.wait_writable)
 
     # --- the process -------------------------------------------------------------------------------
+
+    def boot_id(self) -> str:
+        """Changes whenever the machine restarts. Empty where the system does not tell."""
+        try:
+            return Path("/proc/sys/kernel/random/boot_id").read_text(encoding="ascii").strip()
+        except OSError:
+            return ""
 
     needs_heartbeat = True
     """Whether commands take time, so that a thread must cover for a long one."""

@@ -6,6 +6,7 @@ import pytest
 
 from tests.sim.test_durable import (
     KEY,
+    add_replica,
     cut_replication,
     durable_cluster,
     first_read,
@@ -34,7 +35,7 @@ def is_complete_after_start(cluster, node):
 
 
 def data_files(node):
-    return {name: deepcopy(file) for name, file in node.storage.files.items() if name != "nodes.conf"}
+    return {name: deepcopy(file) for name, file in node.storage.files.items() if "nodes.conf" not in name}
 
 
 @pytest.mark.parametrize(
@@ -52,6 +53,97 @@ def test_two_of_three_nodes_serve_after_a_restart_with_all_their_writes(directiv
     primary.start()
     replica.start()
     assert first_read(cluster) == "confirmed"
+
+
+@pytest.mark.parametrize("appendfsync", ["everysec", "no"])
+def test_two_of_three_nodes_serve_after_their_processes_were_killed(appendfsync):
+    cluster, primary, replica, lost = durable_cluster(appendonly=True, appendfsync=appendfsync)
+    lost.kill()
+    cluster.ask(primary, "SET", KEY, "confirmed")
+    for _ in range(2):
+        primary.kill()
+        replica.kill()
+        primary.start()
+        replica.start()
+        assert first_read(cluster) == "confirmed"
+
+
+@pytest.mark.parametrize("role", [0, 1])
+@pytest.mark.parametrize("loses_power", [False, True])
+def test_an_aof_without_fsyncs_counts_until_the_machine_restarts(role, loses_power):
+    cluster, *nodes = durable_cluster(1, **EVERYSEC)
+    cluster.ask(nodes[0], "SET", KEY, "confirmed")
+    cluster.run(3000)
+    nodes[role].storage.sync_names()
+    nodes[role].kill(loses_power=loses_power)
+    assert is_complete_after_start(cluster, nodes[role]) != loses_power
+
+
+def fill_disk(cluster, node):
+    node.storage.free_bytes = 0
+
+
+def turn_aof_off(cluster, node):
+    cluster.ask(node, "CONFIG", "SET", "appendonly", "no")
+
+
+def delay_fsync(cluster, node):
+    node.storage.latency_ms = 10_000
+    cluster.ask(cluster.nodes[0], "SET", KEY, "starts an fsync")
+    cluster.run(2100)
+
+
+@pytest.mark.parametrize("role", [0, 1])
+@pytest.mark.parametrize("fault", [fill_disk, turn_aof_off, delay_fsync])
+def test_a_killed_node_is_not_complete_if_a_write_was_only_in_its_memory(fault, role):
+    cluster, *nodes = durable_cluster(1, **EVERYSEC)
+    fault(cluster, nodes[role])
+    assert cluster.ask(nodes[0], "SET", KEY, "confirmed") == "OK"
+    nodes[role].kill()
+    nodes[role].storage.free_bytes, nodes[role].storage.latency_ms = None, 2
+    assert not is_complete_after_start(cluster, nodes[role])
+
+
+def replace_lost_replica(**directives):
+    cluster, primary, replica, lost = durable_cluster(**directives)
+    lost.kill(loses_power=True)
+    members = [primary, replica, add_replica(cluster, primary)]
+    wait_for_members(cluster, members)
+    return cluster, members, lost
+
+
+def test_a_replaced_node_does_not_block_a_restart_after_a_power_failure():
+    cluster, members, _ = replace_lost_replica(**EVERYSEC)
+    cluster.ask(members[0], "SET", KEY, "confirmed")
+    cluster.run(2000)
+    for node in members:
+        node.kill(loses_power=True)
+    for node in members:
+        node.start()
+    assert first_read(cluster) == "confirmed"
+
+
+def test_a_replaced_node_counts_again_when_it_returns():
+    cluster, members, returned = replace_lost_replica(**SNAPSHOTS)
+    for node in members:
+        cluster.ask(node, "SAVE")
+    returned.start()
+    wait_for_members(cluster, [*members, returned])
+    cluster.ask(members[0], "SET", KEY, "only in its snapshot")
+    cluster.run(100)
+    cluster.ask(returned, "SAVE")
+    for node in (*members, returned):
+        node.kill(loses_power=True)
+    for _ in range(2):
+        for node in members:
+            node.start()
+        cluster.run(5000)
+        assert serving(cluster) == []
+        for node in members:
+            node.kill()
+    for node in (*members, returned):
+        node.start()
+    assert first_read(cluster) == "only in its snapshot"
 
 
 def test_a_replica_that_saves_under_load_is_complete():
@@ -89,7 +181,7 @@ def test_nothing_is_confirmed_while_nodes_conf_vouches_for_an_aof_that_is_off(ro
     cluster.run_until(lambda: writer.replies == ["OK"], "the write is confirmed")
 
 
-@pytest.mark.parametrize(("directives", "is_clean"), [(ALWAYS, False), (EVERYSEC, True)])
+@pytest.mark.parametrize(("directives", "is_clean"), [(ALWAYS, False), (EVERYSEC, False), (EVERYSEC, True)])
 def test_a_node_with_older_data_files_is_not_complete(directives, is_clean):
     cluster, primary, replica = durable_cluster(1, **directives)
     old = data_files(replica)
@@ -99,7 +191,9 @@ def test_a_node_with_older_data_files_is_not_complete(directives, is_clean):
     else:
         cluster.run(1500)
         replica.kill()
-    replica.storage.files = {"nodes.conf": replica.storage.files["nodes.conf"], **old}
+    replica.storage.files = {
+        name: file for name, file in replica.storage.files.items() if "nodes.conf" in name
+    } | old
     assert not is_complete_after_start(cluster, replica)
 
 

@@ -182,6 +182,7 @@ def test_a_full_sync_does_not_leave_an_aof_error_behind():
     cluster.run_until(lambda: not replica.server.aof.is_whole, "the full sync ends")
     replica.storage.free_bytes = None
     cluster.run_until(lambda: replica.server.aof.is_whole, "the rewrite ends")
+    cluster.run_until(lambda: not replica.cluster.save_error, "nodes.conf is saved")
     cluster.ask(replica, "CLUSTER", "FAILOVER", "TAKEOVER")
     assert cluster.ask(replica, "SET", KEY, "new") == "OK"
 

@@ -122,6 +122,11 @@ class AofState:
         return self.state is AofMode.ON
 
     @property
+    def has_all_writes(self) -> bool:
+        """Whether the kernel has the whole dataset, apart from the running turn."""
+        return self.is_whole and not self.unwritten_bytes and self.error is None
+
+    @property
     def position(self) -> int:
         """The end of the latest write. It is durable once `synced` reaches this."""
         return self.appended + sum(map(len, self.pending))

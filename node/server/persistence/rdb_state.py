@@ -60,6 +60,8 @@ class RdbState:
     """Whether a BGSAVE is waiting, for example for an AOF rewrite."""
     changes_saved: int = 0
     """`Keyspace.changes` at the start of the last successful save."""
+    has_final_snapshot: bool = False
+    """Whether the snapshot of a shutdown is saved."""
 
     @property
     def can_snapshot(self) -> bool:

@@ -38,6 +38,8 @@ class MarkerLog:
         self.may_have_saved_position = True
         """Whether nodes.conf may say that the data files have every marker that this node has confirmed."""
         self.has_stopped = False
+        self.noted: Marker | None = None
+        """The marker in the boot note, if that is still valid at startup. The runtime sets it."""
 
     @property
     def promised(self) -> Term | None:

@@ -55,7 +55,7 @@ class Replication:
         on_full_sync: Callable[[Mapping[bytes, bytes]], None],
     ) -> None:
         self._context, self._aof, self._blocked, self._replay = context, aof, blocked, replay
-        self._on_demotion = on_demotion
+        self._rdb, self._on_demotion = rdb, on_demotion
         self.stream, self.history = stream, stream.history
         self.markers = MarkerLog(context, stream, aof)
         self.full_sync = FullSyncSender(context, stream, rdb, aof)
@@ -117,7 +117,13 @@ class Replication:
         """Report the offset and the state of the primary link to the cluster."""
         link, keeping = self.primary_link, self.markers.report_keeping()
         if link is None:
-            return ReplicationProgress(self.history.offset, marker=self.stream.marker, keeping=keeping)
+            return ReplicationProgress(
+                self.history.offset,
+                marker=self.stream.marker,
+                keeping=keeping,
+                noted_marker=self.markers.noted,
+                has_current_files=self._has_current_files,
+            )
         return ReplicationProgress(
             self.history.offset,
             link.is_connected,
@@ -125,7 +131,14 @@ class Replication:
             marker=self.stream.marker,
             keeping=keeping,
             may_take_over_early=not (link.has_discarded_input or self._context.gates.pause.shutdown_until_ms),
+            has_current_files=self._has_current_files,
         )
+
+    @property
+    def _has_current_files(self) -> bool:
+        if self._context.config.appendonly:
+            return self._aof.is_whole and self._aof.error is None
+        return self._rdb.has_final_snapshot or self._rdb.changes_saved == self._context.keyspace.changes
 
     def link_by_id(self, link_id: int) -> PrimaryLink | None:
         """Return the primary link if it still uses this connection."""

@@ -45,6 +45,7 @@ class Node:
         self.storage = Storage()
         self.nodes_conf = NodesConf(self.storage)
         self.is_alive = False
+        self.boots = 0
         self.clock_skew_ms = 0
         self.clock_ns: Callable[[], int] = lambda: 0
         """Measures the work within a turn. By default, work takes no time."""
@@ -108,6 +109,7 @@ class Node:
     def kill(self, *, loses_power: bool = False) -> None:
         """A killed process closes its connections and refuses new ones. A machine without power is silent."""
         if loses_power:
+            self.boots += 1
             self.network.power_off(self.host)
             self.storage.lose_power(self._rng)
         self._end(Ending.POWER_FAILURE if loses_power else Ending.KILL)

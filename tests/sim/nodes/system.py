@@ -57,6 +57,9 @@ class SimulatedSystem(System):
         await stream.wait_connected()
         return stream
 
+    def boot_id(self) -> str:
+        return f"boot-{self._node.boots}"
+
     def collect_young(self) -> None:
         """All nodes share one interpreter."""
 

@@ -1,0 +1,140 @@
+"""A replica may take over unless it has missed too much of its primary's life.
+
+How it arises: a replica has been out of sync for long, or has restarted and cannot tell for how long. That
+says nothing about its data. The primary may have been dead all that time.
+Why it matters: a replica that takes over with old data discards every later write. One that stays back
+needlessly keeps the shard down, although a majority is up and has the data.
+The rule: only the time counts in which the shard had a working primary and the replica was not in sync.
+- Every node adds up that time for every replica, including itself. Beyond the limit that
+  `cluster-replica-validity-factor` sets, the replica is *outdated* until it is in sync again.
+- nodes.conf names the other replicas that are outdated. For this node it says the opposite: that it is not,
+  and that its data files have what it has received. Without that, a restarted replica is outdated.
+- An outdated replica starts no election.
+- A replica cannot count the time in which it was down or cut off. So unless it was in sync a short while ago,
+  it asks the voters to check. A primary serves only with a majority, so one of them has counted that time.
+
+Redis, Valkey and earlier versions count nothing. Their votes do not count for a replica that needs the check.
+Durable mode knows exactly who has which write, and needs none of this.
+"""
+
+from __future__ import annotations
+
+from shoal.cluster.bus.messages import Header, MessageFlag
+from shoal.cluster.state.context import Context
+from shoal.cluster.state.history import OUTDATED
+from shoal.cluster.state.view import Node
+
+MAXIMUM_STEP_MS = 1000
+"""A longer gap between two ticks means that this process was suspended, and has seen nothing."""
+
+TOO_OLD = "disconnected from the primary for longer than allowed"
+
+
+def _limit_ms(context: Context) -> int:
+    """One more node timeout is allowed, because detecting the failure takes that long."""
+    settings = context.settings
+    return settings.repl_ping_replica_period_s * 1000 + settings.node_timeout_ms * (
+        settings.replica_validity_factor + 1
+    )
+
+
+# Counting
+
+
+def count(context: Context, elapsed_ms: int) -> None:
+    """Runs in each tick."""
+    step_ms = min(elapsed_ms, max(context.settings.node_timeout_ms, MAXIMUM_STEP_MS))
+    nodes, absent = context.view.nodes.values(), []
+    for node in nodes:
+        if node.primary is not None and not _is_in_sync(context, node):
+            absent.append(node)
+        elif node.is_myself:
+            node.missed_ms = 0
+        elif node.missed_ms or node.is_outdated:
+            node.missed_ms = 0
+            _set_outdated(context, node, False)
+    if absent and context.settings.replica_validity_factor:
+        working = {node.shard_id for node in nodes if node.owns_slots and not node.is_failing}
+        for node in absent:
+            if node.shard_id in working or not node.shard_primary.is_failing:
+                node.missed_ms += step_ms
+            if node.missed_ms > _limit_ms(context):
+                _set_outdated(context, node, True)
+    save(context)
+    if any(node.primary is context.myself.primary for node in absent):
+        _refresh_offset(context)
+
+
+def _is_in_sync(context: Context, node: Node) -> bool:
+    return context.primary_link_up if node.is_myself else node.reports_sync and not node.is_failing
+
+
+def _set_outdated(context: Context, node: Node, is_outdated: bool) -> None:
+    if node.is_outdated != is_outdated:
+        node.is_outdated = is_outdated
+        context.persist(fsync=True)
+
+
+def receive_header(sender: Node, header: Header) -> None:
+    """Handle the header of a ping. A node that does not count is taken to be in sync while it answers."""
+    sender.counts_absence = MessageFlag.COUNTS_ABSENCE in header.message_flags
+    sender.reports_sync = MessageFlag.RECENT in header.message_flags or not sender.counts_absence
+
+
+def record_sync(context: Context) -> None:
+    """The primary link is up, or has been since the last report."""
+    context.myself.missed_ms, context.myself.is_outdated = 0, False
+
+
+def save(context: Context) -> None:
+    """Keep nodes.conf true. A new offset alone waits for the next save."""
+    view, me = context.view, context.myself
+    is_recent = me.is_replica and context.has_shard_data and not me.is_outdated
+    was_saved = view.recent_offset is not None
+    if is_recent and context.has_current_files and context.terms is None:
+        view.recent_offset = context.offset or view.recent_offset or 0
+    else:
+        view.recent_offset = None
+    if was_saved != (view.recent_offset is not None):
+        context.persist(fsync=True)
+
+
+def _refresh_offset(context: Context) -> None:
+    """An AOF has no offset. If all nodes lose power, this one must still rank before an absent sibling."""
+    offset, (saved_offset, saved_ms) = context.view.recent_offset, context.refreshed_offset
+    if offset and offset != saved_offset and context.now_ms >= saved_ms + context.settings.node_timeout_ms:
+        context.refreshed_offset = offset, context.now_ms
+        context.persist(fsync=True)
+
+
+# The candidate
+
+
+def needs_check(context: Context) -> bool:
+    """Whether this replica's own clock cannot show that its data is recent."""
+    primary, seen_ms = context.myself.primary, context.primary_last_seen_ms
+    if not context.settings.replica_validity_factor or (primary is not None and primary.has_resigned):
+        return False
+    if context.terms is not None and context.terms.marker is not None:
+        return False
+    return seen_ms is None or context.now_ms - seen_ms > _limit_ms(context)
+
+
+def reason_too_old(context: Context) -> str | None:
+    if not needs_check(context):
+        return None
+    if context.myself.is_outdated:
+        return TOO_OLD
+    if not context.view.is_majority_where(lambda node: node.is_myself or node.counts_absence):
+        return f"{TOO_OLD}, and too few voters can tell whether it has missed writes"
+    return None
+
+
+# The voter
+
+
+def reason_to_deny(candidate: Node, header: Header) -> str | None:
+    asks_for_check = header.message_flags & (MessageFlag.COUNTS_ABSENCE | MessageFlag.RECENT)
+    if asks_for_check == MessageFlag.COUNTS_ABSENCE and candidate.is_outdated:
+        return OUTDATED
+    return None
