@@ -90,7 +90,7 @@ class ShutdownSequence:
                 return
             self.log.warning("This primary owns slots, so it is not safe to shut down. Exit anyway.")
         seconds = server.config.shutdown_timeout
-        if request.now or not seconds or not self._replicas_behind():
+        if request.now or not seconds or not self._must_wait():
             self._save_and_stop(request)
         elif self._pending is None:
             self.log.notice(f"Waiting up to {seconds} seconds for replicas before shutting down.")
@@ -139,8 +139,7 @@ class ShutdownSequence:
             self._continue_after_handover(*self._handing_over)
         if self._pending is None:
             return
-        behind = self._replicas_behind()
-        if behind and self.server.keyspace.steady_ms < self.server.pause.shutdown_until_ms:
+        if self._must_wait() and self.server.keyspace.steady_ms < self.server.pause.shutdown_until_ms:
             return
         self._save_and_stop(self._pending)
 
@@ -229,6 +228,10 @@ class ShutdownSequence:
             if session.blocked is not None:
                 self.server.blocked.end_wait(session, CommandError(FAILED))
         self.server.blocked.resume_paused()
+
+    def _must_wait(self) -> bool:
+        """A held reply of durable mode waits even for an absent replica. It may be a job that was popped."""
+        return bool(self._replicas_behind() or self.server.context.awaiting_confirmation)
 
     def _replicas_behind(self) -> list[Replica]:
         """Return the online replicas that lag. Only a primary waits for its replicas."""

@@ -8,6 +8,7 @@ from shoal.node.resp.parser import Arguments
 from shoal.node.resp.replies import CommandError
 from shoal.node.server.clients.access import AccessControl
 from shoal.node.server.clients.blocked_clients import BlockedClients
+from shoal.node.server.clients.postponed import PostponedCommands
 from shoal.node.server.clients.pubsub import check_runs_while_subscribed
 from shoal.node.server.clients.tracking import Tracking
 from shoal.node.server.cluster.single_shard.command_check import admit
@@ -17,6 +18,7 @@ from shoal.node.server.durable.command_check import (
     is_frozen_read,
     request_marker,
 )
+from shoal.node.server.durable.outage_check import timeout_of, waits_for_outage
 from shoal.node.server.eviction import Eviction
 from shoal.node.server.scripting.scripts import Scripts
 from shoal.node.server.state.client_state import Blocked, BlockReason
@@ -51,12 +53,14 @@ class GateChecks:
         self._eviction = eviction
         self._tracking = tracking
         self._blocked = blocked
+        self._postponed = PostponedCommands(context, blocked)
         self._gates = context.gates
 
     def check(self, session: Session, entry: CommandEntry, argv: Arguments) -> int:
         """Raise CommandError at the first closed gate. Returns the flags of the command or of its script.
 
-        A single shard may disconnect the client instead. `hold` then keeps the command from running.
+        A single shard may disconnect the client instead, and an outage puts the remaining checks off. `hold`
+        then keeps the command from running.
         """
         flags = entry.flag_bits
         if session.must_authenticate and not flags & _NO_AUTH:
@@ -72,6 +76,12 @@ class GateChecks:
             flags &= ~int(Flag.LOADING | Flag.STALE)  # its conditions read keys
         is_write = bool(flags & _WRITE) or (is_exec and _queued(session, Flag.WRITE))
         if self._context.cluster is not None:
+            if self._waits_for_outage(session, entry, flags):
+                if self._gates.cannot_confirm:
+                    session.skip_confirmation()  # of a redirect or a syntax error
+                if entry.names_keys and not self._gates.serves_any_slot:
+                    self._check_slot(session, entry, argv, is_write)
+                return flags
             if self._gates.serves_any_slot and not admit(self._context, session, entry, is_write=is_write):
                 return flags
             if self._context.cluster.terms is not None:
@@ -105,14 +115,17 @@ class GateChecks:
     def hold(
         self, session: Session, entry: CommandEntry, argv: Arguments, flags: int, *, is_queued: bool
     ) -> bool:
-        """Block the client if a pause or a migration delays its command. Returns whether it is blocked.
+        """Block the client if an outage, a pause or a migration delays its command. Returns whether it does.
 
         A pause also holds a command that MULTI would only queue. Unlike in Redis, it never holds CLIENT
         UNPAUSE, so an operator can end a pause that is too long.
         """
         if session.closing and self._gates.serves_any_slot:
             return True
-        may_write = bool(flags & _ANY_WRITE) or (entry.spec.name == "EXEC" and _queued(session, _MAY_WRITE))
+        if self._waits_for_outage(session, entry, flags):
+            self._postponed.add(session, argv, None if is_queued else timeout_of(entry, argv, session.now_ms))
+            return True
+        may_write = _may_write(session, entry, flags)
         if (
             not session.is_replica_link
             and self._gates.pause.holds(is_write=may_write or is_frozen_read(self._context, entry))
@@ -134,6 +147,11 @@ class GateChecks:
         if self._gates.awaits_command:
             request_marker(self._context, entry, may_write=may_write)
         return False
+
+    def _waits_for_outage(self, session: Session, entry: CommandEntry, flags: int) -> bool:
+        if not (self._gates.cannot_confirm or self._gates.delays_clients):
+            return False
+        return waits_for_outage(self._context, session, entry, may_write=_may_write(session, entry, flags))
 
     def _check_slot(self, session: Session, entry: CommandEntry, argv: Arguments, is_write: bool) -> None:
         """Raise a redirect or a cluster error unless this node serves the command's keys."""
@@ -193,6 +211,10 @@ def _names_only_shard_channels(session: Session, entry: CommandEntry, argv: Argu
             for queued, arguments in session.transaction.queued
         )
     return entry.spec.names_shard_channels
+
+
+def _may_write(session: Session, entry: CommandEntry, flags: int) -> bool:
+    return bool(flags & _ANY_WRITE) or (entry.spec.name == "EXEC" and _queued(session, _MAY_WRITE))
 
 
 def _queued(session: Session, flags: Flag) -> bool:

@@ -250,6 +250,8 @@ class Server:
             self.pop_returns.run()
         self.replication.begin_turn(steady_ms)
         self.blocked.wake_due(steady_ms)
+        if self.cluster is not None and self.cluster.outage.needs_retry:
+            self.cluster.outage.retry_commands()
         if self.blocked_on_keys.retries:
             self.blocked_on_keys.retry_due()
         if self.blocked_on_keys.ready:
@@ -262,6 +264,7 @@ class Server:
         """Whether work is pending, so that the next turn should start without waiting for input."""
         return (
             bool(self.runnable or self.blocked_on_keys.ready or self.eviction.is_evicting)
+            or (self.cluster is not None and self.cluster.outage.needs_retry)
             or self.replication.wants_turn
             or self.suspension.wants_turn
             or self.active_expiry.is_behind

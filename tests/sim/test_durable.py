@@ -117,14 +117,16 @@ def test_without_replicas_confirmed_data_stays_readable():
 
 def test_an_unconfirmed_write_stops_the_shard_until_a_replica_is_back():
     cluster, primary, replica = durable_cluster(1)
-    replica.kill()
+    replica.pause()
     writer = send(cluster, primary, ("SET", KEY, "unconfirmed"))
+    replica.kill()
     cluster.run(1500)
-    assert (writer.replies, writer.socket.is_open) == ([], False)
+    assert (writer.replies, writer.socket.is_open) == ([], True)
     with pytest.raises(ReplyError, match="CLUSTERDOWN Too few replicas"):
         cluster.ask(primary, "GET", KEY)
     replica.start()
     assert first_read(cluster) == "unconfirmed"
+    assert writer.replies == ["OK"]
 
 
 def test_a_replaced_primary_acknowledges_nothing_when_it_resumes():

@@ -162,6 +162,7 @@ class ClientLimits:
         listens = session.subscriptions is not None or session in self._monitors.sessions
         # Closing a client that still works on a popped job would repeat the job.
         is_waiting = session.blocked is not None or listens or session.unreceived_pops is not None
+        is_waiting |= session in self._context.awaiting_confirmation
         return session.last_seen_ms < since_ms and not is_waiting
 
     def _is_behind(self, session: Session, limit: BufferLimit, steady_ms: int) -> bool:

@@ -51,8 +51,10 @@ from shoal.cluster.state.view import ClusterView
 from shoal.node.dataset.keyspace import Keyspace
 from shoal.node.resp.replies import OK, CommandError, Reply, Status
 from shoal.node.server.clients.blocked_on_keys import BlockedOnKeys
+from shoal.node.server.clients.postponed import PostponedCommands
 from shoal.node.server.clients.pubsub import PubSub
 from shoal.node.server.cluster.host_problems import HostProblems
+from shoal.node.server.cluster.outage import Outage
 from shoal.node.server.cluster.served_slots import ServedSlots
 from shoal.node.server.cluster.settings import CLUSTER_DIRECTIVES, apply_config
 from shoal.node.server.cluster.single_shard.sentinel_failover import answer_failover
@@ -104,9 +106,12 @@ class ClusterMode:
         self.link_buffer_limit_exceeded = 0
         self.dropped_message_type: int | None = None
         """Incoming packets of this type are dropped (DEBUG DROP-CLUSTER-PACKET-FILTER)."""
+        self.outage = Outage(context, machine.view, PostponedCommands(context, blocked_on_keys.clients))
         self._single_shard: SingleShard | None = None
         if context.config.cluster_single_shard:  # first, because its hook may refuse a change
-            self._single_shard = SingleShard(context, machine.view, blocked_on_keys.clients, pubsub)
+            self._single_shard = SingleShard(
+                context, machine.view, blocked_on_keys.clients, pubsub, self.outage
+            )
         self._context.config.on_change(CLUSTER_DIRECTIVES, self._settings_changed)
         self.has_stepped = False
         """Whether the machine has handled an event since the runtime last read its deadline."""
@@ -157,6 +162,7 @@ class ClusterMode:
         self.report_progress()
         self._context.effects += self._step(event)
         if isinstance(event, Tick):
+            self.outage.update()
             self._host_problems.check(self.save_error)
             self._publish_sentinel_events()
 
@@ -166,7 +172,7 @@ class ClusterMode:
         effects = self.machine.step(event, keyspace.steady_ms, keyspace.now_ms)
         if was_durable != (self.machine.terms is not None):
             self.on_durable_mode_changed()
-        has_changed = any(isinstance(effect, TopologyChanged) for effect in effects)
+        has_changed = any(isinstance(effect, (TopologyChanged, ClusterStateChanged)) for effect in effects)
         if has_changed and self._single_shard is not None:
             self._single_shard.update()
         if has_changed and self.view.myself.is_replica:
@@ -248,7 +254,9 @@ class ClusterMode:
                     return  # one update covers all steps of a turn, which may move thousands of slots
                 self._is_topology_stale = False
                 self.update_gates()
-                self._blocked_on_keys.redirect_clients()
+                if not self._context.gates.delays_clients:
+                    self._blocked_on_keys.redirect_clients()
+                self.outage.retry_soon()
                 self._pubsub.leave_slots(self._is_ours)
                 self.releases.end_waits()
                 self._publish_sentinel_events()

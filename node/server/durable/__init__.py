@@ -1,5 +1,6 @@
 """Durable mode on a primary: a reply leaves only when enough replicas have the writes that it depends on.
 
 Start with durable_mode.py. confirmations.py sends markers and counts their acknowledgments, and
-held_replies.py keeps the output until then. `shoal.cluster.durable.terms` decides which node leads.
+held_replies.py keeps the output until then. outage_check.py keeps writes from starting without replicas.
+`shoal.cluster.durable.terms` decides which node leads.
 """

@@ -30,11 +30,11 @@ def check_durable(gates: Gates, session: Session, entry: CommandEntry) -> None:
     uses_data = _uses_data(entry)
     if uses_data and not gates.durability_problem:
         # Without a reply to hold, the client's next reply is its acknowledgment.
-        skips, session.has_silent_command = False, session.reply_mode is not ReplyMode.ON
+        session.has_silent_command = session.reply_mode is not ReplyMode.ON
+        if session.skips_confirmation:
+            session.skips_confirmation = False
     else:
-        skips = session.skips_confirmation or not (session.out or session.has_silent_command)
-    if skips != session.skips_confirmation:
-        session.skips_confirmation = skips
+        session.skip_confirmation()
     if gates.durability_problem and (uses_data or entry.spec.name == "CLUSTER|SETSLOT"):
         raise CommandError(f"CLUSTERDOWN {gates.durability_problem}")
 

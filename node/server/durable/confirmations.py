@@ -37,6 +37,10 @@ class Confirmations:
         stream.needs_marker = True  # the data that we start with may be unconfirmed
 
     @property
+    def is_waiting(self) -> bool:
+        return bool(self._unconfirmed)
+
+    @property
     def waited_ms(self) -> int:
         """The age of the oldest unconfirmed write."""
         return self._context.keyspace.steady_ms - self._unconfirmed[0][1] if self._unconfirmed else 0

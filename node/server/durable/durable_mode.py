@@ -17,7 +17,8 @@ from shoal.node.server.state.context import ServerContext
 from shoal.node.server.writes.replica import Replica
 
 RECONNECT_MS = 1000
-"""How long clients wait for a replica that is not connected. Replicas reconnect whenever the term changes."""
+"""How long any write waits for an absent replica. Replicas reconnect whenever the term changes."""
+CLEAN_UP_MS = 100
 
 MAY_BE_OUTDATED = "Another node of this shard may have newer data"
 NO_DIRECTIVE = "This shard is in durable mode, and this node lacks cluster-durable-replicas"
@@ -37,12 +38,12 @@ class DurableMode:
         """None on a replica."""
         self.disconnected_clients = 0
         self._had_replicas_ms = 0
-        self._reviewed_ms = 0
+        self._reviewed_ms = self._cleaned_up_ms = 0
         for session in context.sessions.values():
             session.skips_confirmation = session.blocked is None and not session.in_exec
         self._follow_role()
         if self.confirmations is not None:
-            self._update_gates(self.confirmations)
+            self._update_gates(self.confirmations, is_unused=False)
 
     @property
     def state(self) -> TermState:
@@ -106,13 +107,12 @@ class DurableMode:
             return bool(context.effects)
         last, gates = self._stream.marker, context.gates
         self.mark_writes()
-        if confirmations.confirm_if_unused(state):
-            self._had_replicas_ms = context.keyspace.steady_ms
-        is_troubled = gates.durability_problem or gates.lacks_durable_replicas or state.leading is None
+        is_unused = confirmations.confirm_if_unused(state)
+        is_troubled = gates.durability_problem or gates.cannot_confirm or state.leading is None
         if is_troubled or context.keyspace.steady_ms != self._reviewed_ms:
             self._reviewed_ms = context.keyspace.steady_ms
             confirmations.update_members(state)
-            self._update_gates(confirmations)
+            self._update_gates(confirmations, is_unused=is_unused)
         return self._stream.marker is not last or bool(context.effects)
 
     def _follow_role(self) -> None:
@@ -120,10 +120,11 @@ class DurableMode:
             self.confirmations = Confirmations(self._context, self._cluster.view, self._replication)
             self._had_replicas_ms = self._context.keyspace.steady_ms
 
-    def _update_gates(self, confirmations: Confirmations) -> None:
+    def _update_gates(self, confirmations: Confirmations, *, is_unused: bool) -> None:
         context, gates, state = self._context, self._context.gates, self.state
         now_ms, timeout_ms = context.keyspace.steady_ms, context.config.repl_timeout * 1000
-        if confirmations.has_enough_replicas or gates.pause.until_ms:
+        has_replicas = is_unused or confirmations.has_enough_replicas
+        if has_replicas or gates.pause.until_ms:
             self._had_replicas_ms = now_ms
         lacks_replicas = now_ms - self._had_replicas_ms > RECONNECT_MS
         problem = ""
@@ -131,15 +132,28 @@ class DurableMode:
             problem = NO_DIRECTIVE
         elif state.is_recovering or (state.leading is None and state.nodes_ahead):
             problem = MAY_BE_OUTDATED
-        elif confirmations.waited_ms > (RECONNECT_MS if lacks_replicas else timeout_ms):
+        elif confirmations.waited_ms > timeout_ms or (lacks_replicas and confirmations.is_waiting):
             problem = UNCONFIRMED
-        if problem:
+        cannot_confirm = problem == UNCONFIRMED or not (problem or has_replicas)
+        if (problem, lacks_replicas, cannot_confirm) != (
+            gates.durability_problem,
+            gates.lacks_durable_replicas,
+            gates.cannot_confirm,
+        ):
+            if problem != gates.durability_problem:
+                self._report(problem)
+            self._set_gates(problem, lacks_replicas=lacks_replicas, cannot_confirm=cannot_confirm)
+        if problem and self._cluster.outage.seems_replaced:
             self._disconnect_waiting_clients()
-        if problem != gates.durability_problem:
-            self._report(problem)
-            gates.durability_problem = problem
-        if lacks_replicas != gates.lacks_durable_replicas:
-            gates.lacks_durable_replicas = lacks_replicas
+        elif self.held.clients and now_ms >= self._cleaned_up_ms + CLEAN_UP_MS:
+            self._cleaned_up_ms = now_ms
+            self.held.forget_closed()
+
+    def _set_gates(self, problem: str, *, lacks_replicas: bool, cannot_confirm: bool) -> None:
+        gates = self._context.gates
+        gates.durability_problem = problem
+        gates.lacks_durable_replicas, gates.cannot_confirm = lacks_replicas, cannot_confirm
+        self._cluster.outage.update()
 
     def _report(self, problem: str) -> None:
         if self._cluster.view.myself.owns_slots:
@@ -179,7 +193,7 @@ class DurableMode:
     def _open_gates(self) -> None:
         self.confirmations = None
         self._context.gates.awaits_command = False
-        self._context.gates.durability_problem, self._context.gates.lacks_durable_replicas = "", False
+        self._set_gates("", lacks_replicas=False, cannot_confirm=False)
 
     def info_fields(self) -> list[tuple[str, object]]:
         marker, gates = self._stream.marker, self._context.gates

@@ -15,7 +15,7 @@ class HeldReplies:
         self._context = context
         self._queue: deque[tuple[int, Session, list[bytes]]] = deque()
         """The sequence number that each piece of output waits for, in ascending order."""
-        self.clients: dict[Session, int] = {}
+        self.clients = context.awaiting_confirmation
         """The number of pieces that each client has in the queue."""
 
     @property
@@ -37,11 +37,13 @@ class HeldReplies:
     def release(self, confirmed: int) -> None:
         """Return the output that waited for markers up to `confirmed`. Call `hold` first."""
         context, queue, clients = self._context, self._queue, self.clients
+        now_ms = context.keyspace.steady_ms
         while queue and queue[0][0] <= confirmed:
             _, session, out = queue.popleft()
             if not session.out:
                 context.outgoing.append(session)
             session.out += out
+            session.last_seen_ms = now_ms  # it has not been idle
             if left := clients.pop(session) - 1:
                 clients[session] = left
             if session.closing:
@@ -49,12 +51,20 @@ class HeldReplies:
             elif session.has_input:
                 context.run_later(session)  # it may have stopped because of its unsent output
 
+    def forget_closed(self) -> None:
+        """Free the output of clients that are gone. No limit counts it any longer."""
+        if closed := [session for session in self.clients if session.id not in self._context.sessions]:
+            for session in closed:
+                del self.clients[session]
+            self._queue = deque(piece for piece in self._queue if piece[1] in self.clients)
+
     def disconnect(self) -> int:
         """Close the waiting clients and return their number.
 
         Their commands have run and may yet be confirmed. An error would claim that they have failed.
         """
-        clients, self.clients = self.clients, {}
+        clients = list(self.clients)
+        self.clients.clear()
         self._queue.clear()
         for session in clients:
             self._context.drop(session)

@@ -45,4 +45,6 @@ def why_not_primary(server: Server) -> str | None:
         return why_not_ready(server)
     if not cluster.view.myself.slot_count:
         return "owns no slots"
+    if server.gates.delays_clients:  # a load balancer would close the connections that are waiting
+        return why_not_ready(server)
     return why_not_ready(server) or why_unavailable(server.context, is_write=True).lower() or None

@@ -338,6 +338,8 @@ class PrimaryLink:
 
     def _connected(self) -> None:
         self._set_state(LinkState.CONNECTED)
+        if self._context.gates.first_sync_ms is None:
+            self._context.gates.first_sync_ms = self._context.keyspace.steady_ms
         self._retry_ms = FIRST_RETRY_MS
         self.last_seen_ms = self._context.keyspace.steady_ms
         self.acknowledge()

@@ -223,7 +223,7 @@ class Replication:
         context = self._context
         if context.gates.is_primary:
             return
-        context.gates.is_primary = True
+        context.gates.is_primary, context.gates.first_sync_ms = True, None
         context.keyspace.local_expiries.clear()
         if self.primary_link is not None:
             self.primary_link.stop()

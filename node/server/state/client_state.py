@@ -33,6 +33,7 @@ class BlockReason(Enum):
     """Why a client is blocked. INFO and CLIENT LIST do not distinguish the reasons."""
 
     PAUSE = "pause"
+    OUTAGE = "outage"
     WAIT = "wait"
     MIGRATE = "migrate"
     SETSLOT = "setslot"

@@ -65,6 +65,8 @@ class ServerContext:
         """The clients with new output, replicas first."""
         self.closing: list[Session] = []
         """The clients to close once their output is sent."""
+        self.awaiting_confirmation: dict[Session, int] = {}
+        """In durable mode: the clients with held output, and the number of its pieces."""
         self._next_stranger_log_ms = 0
 
     def log(self, level: Level, text: str) -> None:

@@ -41,6 +41,8 @@ class Gates:
     loading = FlagInput[bool]()
     cluster_ok = FlagInput[bool]()
     is_primary_link_down = FlagInput[bool]()
+    first_sync_ms = FlagInput[int | None]()
+    """When this replica first synced after its start or its demotion, if it has."""
     is_script_suspended = FlagInput[bool]()
     has_monitors = FlagInput[bool]()
     paused_slots = FlagInput[int]()
@@ -56,7 +58,10 @@ class Gates:
     last_save_ok = FlagInput[bool]()
     aof_error = FlagInput[str | None]()
     is_out_of_memory = FlagInput[bool]()
+    cannot_confirm = FlagInput[bool]()
+    """Whether a primary in durable mode has too few working replicas at this moment."""
     lacks_durable_replicas = FlagInput[bool]()
+    """Whether its replicas have had time to reconnect, and there are still too few."""
     migrating_keys = FlagInput[frozenset[bytes]]()
     """The keys that MIGRATE has in flight."""
 
@@ -75,7 +80,8 @@ class Gates:
         self._has_backlog = self._is_aof_recording = False
         self._aof_error: str | None = None
         self._durability_problem, self._lacks_durable_replicas = "", False
-        self._awaits_command = False
+        self._awaits_command = self._cannot_confirm = False
+        self._first_sync_ms: int | None = None
         self._migrating_keys: frozenset[bytes] = frozenset()
         self._paused_slots = self._exported_slots = 0
         self.handoff_deadline_ms = 0
@@ -91,6 +97,8 @@ class Gates:
         """Whether this single shard owns all slots and none is moving, so that a command may span slots."""
         self.has_databases = not config.cluster_enabled or config.cluster_single_shard
         """Whether clients may use databases other than 0."""
+        self.delays_clients = False
+        """Whether the primary of a single shard has a short outage, during which commands wait."""
         self.demoted_ms: int | None = None
         """When this node last stopped being the primary of a single shard."""
 
@@ -109,6 +117,7 @@ class Gates:
         reads = self._cluster_ok and not (
             self._loading
             or self.is_stale_replica
+            or (self._config.cluster_single_shard and not self._is_primary and self._first_sync_ms is None)
             or self.pause.until_ms
             or self._paused_slots
             or self._has_monitors
@@ -118,6 +127,7 @@ class Gates:
         removals = reads and not (
             not self._is_primary
             or self._migrating_keys
+            or self._cannot_confirm
             or self._lacks_durable_replicas
             or self.cannot_save
             or self._aof_error is not None

@@ -227,6 +227,11 @@ class Session(Call, ABC):
     def limit_input(self) -> None:
         """Apply the configured limits on the size of a command."""
 
+    def skip_confirmation(self) -> None:
+        """In durable mode: the next reply says nothing about the dataset. It waits only for earlier ones."""
+        if not (self._skips_confirmation or self.out or self.has_silent_command):
+            self.skips_confirmation = True
+
     def forget_input(self) -> None:
         """Drop all input that has not run."""
         self.pending.clear()

@@ -94,7 +94,8 @@ class PopLog(KeyObserver):
         all of its connections.
         """
         gates = self._context.gates
-        if not gates.cluster_ok or gates.durability_problem or gates.pause.until_ms or gates.is_out_of_memory:
+        has_outage = not gates.cluster_ok or gates.durability_problem or gates.cannot_confirm
+        if has_outage or gates.pause.until_ms or gates.is_out_of_memory:
             return
         try:
             gates.check_writable()

@@ -7,7 +7,11 @@ The rule: both kinds look again after a lost connection. So a node closes the co
 command, wherever a client may have had good reason to take it for a working primary:
 
 1. The node was the primary when the client connected. For a write, it is enough that it was a moment ago.
-2. The node cannot serve, and the shard may have a new primary elsewhere.
+2. The node cannot serve, and the shard may have a new primary elsewhere. During a short outage, commands wait
+   and do not get here (see `cluster/outage.py`).
+3. The node is a replica that has not synced yet. It may be a former primary, with writes that were lost.
+4. Reads are linearizable, the node is a former primary that has only just synced, and the client has not sent
+   READONLY.
 
 Any other write on a replica gets READONLY. A client that keeps writing cannot be one that understands this,
 so it then gets MOVED.
@@ -70,9 +74,22 @@ def admit(context: ServerContext, session: Session, entry: CommandEntry, *, is_w
         session.told_readonly_ms = session.told_readonly_ms or now_ms
         if now_ms - session.told_readonly_ms < READONLY_PATIENCE_MS:
             raise CommandError(READ_ONLY_REPLICA)
+    elif is_replica and not _may_read(context, session):
+        session.close_after_reply()
+        return False
     if is_replica and not session.readonly:
         session.readonly = True  # Sentinel clients read from replicas without sending READONLY
     return True
+
+
+def _may_read(context: ServerContext, session: Session) -> bool:
+    """Whether this replica may serve a read."""
+    gates = context.gates
+    if gates.first_sync_ms is None:
+        return gates.is_stale_replica  # which answers MASTERDOWN
+    if session.readonly or gates.demoted_ms is None or not context.config.cluster_durable_linearizable_reads:
+        return True
+    return session.created_ms > gates.first_sync_ms + JUST_DEMOTED_MS
 
 
 def _expects_primary(context: ServerContext, session: Session, *, is_write: bool) -> bool:

@@ -10,6 +10,7 @@ from shoal.node.resp.replies import CommandError
 from shoal.node.server.clients.blocked_clients import BlockedClients
 from shoal.node.server.clients.blocked_on_keys import WaitingForKeys
 from shoal.node.server.clients.pubsub import PubSub
+from shoal.node.server.cluster.outage import Outage
 from shoal.node.server.cluster.single_shard.command_check import uses_keys
 from shoal.node.server.cluster.single_shard.outside_primary import refuse_durable_mode
 from shoal.node.server.cluster.single_shard.sentinel_events import SentinelEvents, listens_to_events
@@ -43,9 +44,16 @@ class SingleShard:
     """Keeps `serves_any_slot`, `has_databases` and `demoted_ms` of the gates in line with the view."""
 
     def __init__(
-        self, context: ServerContext, view: ClusterView, blocked: BlockedClients, pubsub: PubSub
+        self,
+        context: ServerContext,
+        view: ClusterView,
+        blocked: BlockedClients,
+        pubsub: PubSub,
+        outage: Outage,
     ) -> None:
         self._context, self._view, self._blocked = context, view, blocked
+        self._outage = outage
+        outage.disconnect_applications = self._disconnect_applications
         self.events = SentinelEvents(context, view, pubsub)
         self._was_primary = view.myself.is_primary and view.myself.slot_count > 0
         context.config.on_change(["cluster-durable-replicas"], partial(refuse_durable_mode, context))
@@ -63,11 +71,11 @@ class SingleShard:
             self._end_waits_across_slots()
         if had_databases and not gates.has_databases:
             self._disconnect_from_other_databases()
+        self._outage.update()
         if gates.serves_any_slot and self._was_primary and view.myself.is_replica:
             gates.demoted_ms = self._context.keyspace.steady_ms
-            self._disconnect_blocked_clients()
             self._disconnect_applications()
-        elif gates.serves_any_slot and not view.state_ok:
+        elif gates.serves_any_slot and not (view.state_ok or gates.delays_clients):
             self._disconnect_blocked_clients()
         self._was_primary = view.myself.is_primary and view.myself.slot_count > 0
 
@@ -86,15 +94,17 @@ class SingleShard:
 
     def _disconnect_blocked_clients(self) -> None:
         """They get no error, because workers survive a lost connection but not MOVED or CLUSTERDOWN."""
-        for session in self._blocked.waiting_for(BlockReason.KEYS):
-            self._blocked.forget(session)
-            session.close_after_reply()
+        for reason in (BlockReason.KEYS, BlockReason.OUTAGE):
+            for session in self._blocked.waiting_for(reason):
+                self._blocked.forget(session)
+                session.close_after_reply()
 
     def _disconnect_applications(self) -> None:
         """As Sentinel does. redis-py then asks for the primary before its next command, and sees no error.
 
         Operators and the clients of the Sentinel role stay, until they use a key (see `command_check`).
         """
+        self._disconnect_blocked_clients()
         for session in self._context.sessions.values():
             if session.blocked is None and not session.closing and _is_application(session):
                 session.close_after_reply()

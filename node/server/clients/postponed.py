@@ -1,0 +1,64 @@
+"""Commands that have not run, because their node has an outage. `cluster/outage.py` says when they try again.
+
+They wait as in a pause, except that a blocking command keeps its timeout.
+"""
+
+from __future__ import annotations
+
+from functools import partial
+
+from shoal.node.resp.parser import Arguments
+from shoal.node.resp.replies import NULL_ARRAY, Reply
+from shoal.node.server.clients.blocked_clients import BlockedClients
+from shoal.node.server.clients.blocked_on_keys import WaitingForKeys
+from shoal.node.server.state.client_state import Blocked, BlockReason
+from shoal.node.server.state.context import ServerContext
+from shoal.node.server.state.session import Session
+
+
+class PostponedCommands:
+    def __init__(self, context: ServerContext, blocked: BlockedClients) -> None:
+        self._context, self._blocked = context, blocked
+
+    @property
+    def clients(self) -> list[Session]:
+        return self._blocked.waiting_for(BlockReason.OUTAGE)
+
+    def add(self, session: Session, argv: Arguments, timeout_ms: int | None) -> None:
+        """`timeout_ms` is None for a command that does not block, and 0 for one that blocks for ever."""
+        if timeout_ms is None:
+            self._blocked.block(session, Blocked(BlockReason.OUTAGE, None, argv))
+        else:
+            deadline_ms = session.steady_ms + timeout_ms if timeout_ms else None
+            self._add_blocking(session, argv, deadline_ms, NULL_ARRAY)
+
+    def add_blocked_pops(self) -> None:
+        """Take the clients that are blocked in a write from their keys, so that nothing can serve them."""
+        for session in self._blocked.waiting_for(BlockReason.KEYS):
+            blocked, entry = session.blocked, session.last_entry
+            if isinstance(blocked, WaitingForKeys) and entry is not None and entry.is_write:
+                self._blocked.forget(session)
+                self._add_blocking(session, blocked.argv, blocked.deadline_ms, blocked.wait.timeout_reply)
+
+    def _add_blocking(self, session: Session, argv: Arguments, deadline_ms: int | None, reply: Reply) -> None:
+        on_timeout = partial(self._time_out, session, reply)
+        self._blocked.block(session, Blocked(BlockReason.OUTAGE, deadline_ms, argv, on_timeout, argv))
+
+    def _time_out(self, session: Session, reply: Reply) -> Reply:
+        """The reply says only that the client got nothing, so durable mode need not confirm it."""
+        cluster = self._context.cluster
+        if cluster is not None and cluster.terms is not None:
+            session.skip_confirmation()
+        return reply
+
+    def retry(self) -> None:
+        """Try the commands again, oldest first. One that then blocks has only the rest of its timeout."""
+        for session in self.clients:
+            before = session.blocked
+            if before is None or before.reason is not BlockReason.OUTAGE:
+                continue  # an earlier command has unblocked it
+            self._blocked.unblock(session)
+            after = session.blocked
+            if before.deadline_ms and after and after.on_timeout and after.argv is before.retry:
+                after.deadline_ms = before.deadline_ms
+                self._blocked.deadlines.add(session, after)

@@ -1,0 +1,99 @@
+"""Times a primary's outage, and decides how long its clients wait.
+
+How it arises: a replica restarts, or the majority is out of reach for a moment. The primary cannot serve, but
+nobody has replaced it.
+Why it matters: plain clients cope badly with a single failure. A Celery worker stops for good once a few of
+its acknowledgments have failed, unless all its connections close. But clients that wait on a primary which is
+cut off would never reach its successor.
+The rule: a single shard delays commands while the outage is short. After that it closes all connections of
+applications together, as after a demotion.
+Why it ends: an outage is short for a node timeout plus `GRACE_MS`. A primary that is cut off has spent the
+node timeout when it notices, so only `GRACE_MS` is left.
+
+`durable/outage_check.py` picks the commands that wait, also in a cluster of several shards.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+
+from shoal.cluster.effects import Level
+from shoal.cluster.state.view import ClusterView
+from shoal.node.server.clients.postponed import PostponedCommands
+from shoal.node.server.state.context import ServerContext
+
+GRACE_MS = 5000
+"""Covers the restart of a process, however short the node timeout is."""
+
+
+class Outage:
+    """Keeps `delays_clients` of the gates up to date."""
+
+    def __init__(self, context: ServerContext, view: ClusterView, postponed: PostponedCommands) -> None:
+        self._context, self._view, self._postponed = context, view, postponed
+        self.disconnect_applications: Callable[[], None] = lambda: None
+        self.seems_replaced = False
+        """Whether this primary has been cut off for so long that it acts as if it had been demoted."""
+        self.needs_retry = False
+        """Whether postponed commands should try again, at the start of the next turn."""
+        self._since_ms: int | None = None
+        self._cut_off_since_ms: int | None = None
+        self._conditions: tuple[object, ...] = ()
+
+    def update(self) -> None:
+        """Call this on each tick, and before any command runs under changed conditions."""
+        gates, view = self._context.gates, self._view
+        is_down = bool(gates.cannot_confirm or gates.durability_problem or not view.state_ok)
+        was_delaying, seemed_replaced = gates.delays_clients, self.seems_replaced
+        if is_down and view.myself.is_primary and not gates.loading:
+            is_short = self._measure()
+            gates.delays_clients = is_short and gates.serves_any_slot
+            has_given_up = (was_delaying and not is_short) or (self.seems_replaced and not seemed_replaced)
+            if has_given_up and gates.serves_any_slot:
+                self._context.log(
+                    Level.WARNING, "Disconnecting applications: the outage has lasted too long."
+                )
+                self.disconnect_applications()
+        else:
+            self._since_ms = self._cut_off_since_ms = None
+            gates.delays_clients = self.seems_replaced = False
+        conditions = (
+            gates.delays_clients,
+            gates.cannot_confirm,
+            gates.lacks_durable_replicas,
+            gates.durability_problem,
+            view.state_ok,
+        )
+        if conditions != self._conditions:
+            self._conditions = conditions
+            self.retry_soon()
+            if gates.delays_clients or gates.cannot_confirm:
+                self._postponed.add_blocked_pops()
+
+    def _measure(self) -> bool:
+        """Returns whether the outage is still short."""
+        now_ms = self._context.keyspace.steady_ms
+        if self._since_ms is None:
+            self._since_ms = now_ms
+        if not self._is_cut_off():
+            self._cut_off_since_ms = None
+        elif self._cut_off_since_ms is None:
+            self._cut_off_since_ms = now_ms
+        cut_off_ms = 0 if self._cut_off_since_ms is None else now_ms - self._cut_off_since_ms
+        self.seems_replaced = cut_off_ms >= GRACE_MS
+        is_short = now_ms - self._since_ms < self._context.config.cluster_node_timeout + GRACE_MS
+        return is_short and not self.seems_replaced
+
+    def _is_cut_off(self) -> bool:
+        """Whether the silent voters could elect a successor. One that refuses connections has exited."""
+        view = self._view
+        return not view.state_ok and view.is_majority_where(
+            lambda node: node.is_failing and not node.refused_ms
+        )
+
+    def retry_soon(self) -> None:
+        self.needs_retry = bool(self._postponed.clients)
+
+    def retry_commands(self) -> None:
+        self.needs_retry = False
+        self._postponed.retry()

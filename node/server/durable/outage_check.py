@@ -1,0 +1,69 @@
+"""Decides which commands wait during an outage, instead of running or being refused.
+
+How it arises: a primary in durable mode has too few replicas, so the reply to a new write would be held.
+Why it matters: a client that gives up on the reply to a pop has lost the element. And a worker that gets an
+error for a pop may exit.
+The rule: no write starts while it cannot be confirmed. A pop waits for as long as that lasts. Another write
+waits until the replicas have had time to reconnect, and then gets NOREPLICAS. While a single shard has a
+short outage (see `cluster/outage.py`), every command waits that could not be served.
+"""
+
+from __future__ import annotations
+
+from shoal.node.commands.spec import Flag, KeyUse
+from shoal.node.commands.timeouts import parse_timeout
+from shoal.node.resp.parser import Arguments
+from shoal.node.server.cluster.single_shard.command_check import uses_keys, why_unavailable
+from shoal.node.server.state.command_entry import CommandEntry
+from shoal.node.server.state.context import ServerContext
+from shoal.node.server.state.session import Session
+
+_TAKES = KeyUse.ACCESS | KeyUse.DELETE
+_COLLECTIONS = frozenset({"list", "set", "sorted-set"})
+
+
+def waits_for_outage(
+    context: ServerContext, session: Session, entry: CommandEntry, *, may_write: bool
+) -> bool:
+    gates, cluster = context.gates, context.cluster
+    if cluster is None or session.is_replica_link or not uses_keys(entry):
+        return False
+    needs_replicas = may_write or context.config.cluster_durable_linearizable_reads
+    if gates.delays_clients:
+        return (needs_replicas and gates.cannot_confirm) or bool(why_unavailable(context, is_write=may_write))
+    if not (needs_replicas and gates.cannot_confirm and cluster.view.state_ok):
+        return False
+    if not (gates.lacks_durable_replicas or gates.durability_problem):
+        return True
+    return _has_pop(session, entry)
+
+
+def _has_pop(session: Session, entry: CommandEntry) -> bool:
+    transaction = session.transaction
+    if transaction is not None and transaction.broken:
+        return False
+    if transaction is not None and entry.spec.name == "EXEC":
+        return any(_is_pop(queued) for queued, _ in transaction.queued)
+    return _is_pop(entry)
+
+
+def _is_pop(entry: CommandEntry) -> bool:
+    """A write that can block, or that takes elements out of a list, a set or a sorted set."""
+    spec = entry.spec
+    takes = spec.group in _COLLECTIONS and any(_TAKES in keys.use for keys in spec.keys)
+    return entry.changes_data and (takes or Flag.BLOCKING in spec.flags)
+
+
+def timeout_of(entry: CommandEntry, argv: Arguments, now_ms: int) -> int | None:
+    """The timeout of a blocking command in milliseconds, or None. Raises CommandError if it is invalid."""
+    spec = entry.spec
+    if Flag.BLOCKING not in spec.flags:
+        return None
+    if spec.name in ("XREAD", "XREADGROUP"):
+        from shoal.node.commands.stream.read_options import parse_read  # streams are loaded on first use
+
+        return parse_read(argv[1:], spec.name, now_ms).block_ms
+    names = [argument.name for argument in spec.arguments]
+    if names[:1] == ["timeout"]:
+        return parse_timeout(argv[entry.skip], now_ms)
+    return parse_timeout(argv[-1], now_ms) if names[-1:] == ["timeout"] else None
