@@ -152,6 +152,7 @@ def _reset(context: Context, *, hard: bool) -> None:
     handoffs.drop_all(context)
     if hard or any(node.is_in_shard_of(me) for node in view.others()):
         me.shard_id = context.random_id()  # if it rejoins, it lacks its old shard's data
+    context.data_shard, view.former_shards = "", frozenset()
     if me.is_replica:
         ownership.become_primary(context)
         context.emit(ResetDataset())

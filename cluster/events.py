@@ -86,6 +86,15 @@ class DataLoaded:
 
 
 @dataclass(frozen=True, slots=True)
+class DatasetCopied:
+    """A full sync from this node, or from a server outside the cluster, has replaced the dataset."""
+
+    primary: str | None
+    is_related: bool
+    """False if the two datasets are known to have begun separately."""
+
+
+@dataclass(frozen=True, slots=True)
 class WritesPaused:
     """`PauseWrites` has taken effect. The replication stream stays at `offset` until `ResumeWrites`."""
 
@@ -303,6 +312,7 @@ Event = (
     | HostnameResolved
     | ReplicationProgress
     | DataLoaded
+    | DatasetCopied
     | WritesPaused
     | PublishToCluster
     | SettingsChanged

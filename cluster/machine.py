@@ -28,6 +28,7 @@ from shoal.cluster.effects import Effect, Level, TopologyChanged
 from shoal.cluster.events import (
     ClaimSlots,
     DataLoaded,
+    DatasetCopied,
     DropHandoff,
     Event,
     HandoffsCopied,
@@ -57,12 +58,12 @@ from shoal.cluster.failover import (
     fast_failover,
     manual_failover,
     replica_migration,
+    shard_data,
 )
 from shoal.cluster.membership import gossip, hostnames, links
 from shoal.cluster.sentinel import quorums, reports, requested_failover
 from shoal.cluster.settings import ClusterSettings, Dataset
 from shoal.cluster.slot_owners import handoffs, open_slots, ownership, releases, setslot
-from shoal.cluster.slots import SLOT_COUNT
 from shoal.cluster.state.context import Context
 from shoal.cluster.state.history import History
 from shoal.cluster.state.names import safe_zone
@@ -79,7 +80,8 @@ class ClusterMachine:
     """The cluster logic of one node. Callers may read `view` but must not change it.
 
     `saved` is the content of nodes.conf. With None, the node is new: it takes a random id and starts as a
-    primary without slots. Raises ValueError if `saved` is inconsistent.
+    primary without slots. Raises ValueError if `saved` is inconsistent. `data_shard` is the shard id in the
+    data files, if they have one.
     """
 
     def __init__(
@@ -89,11 +91,13 @@ class ClusterMachine:
         dataset: Dataset,
         saved: SavedConfig | None,
         now_ms: int,
+        data_shard: str = "",
     ) -> None:
         view = restore_view(saved, now_ms) if saved is not None else _fresh_view(rng, now_ms)
         if not view.myself.shard_id:
             view.myself.shard_id = f"{rng.getrandbits(160):040x}"
         self._context = Context(view, settings, rng, dataset)
+        self._context.data_shard = data_shard
         self._fresh = saved is None
         self._started = False
         self._last_cron_ms = 0
@@ -126,6 +130,17 @@ class ClusterMachine:
     def reports_voters(self) -> bool:
         """Whether CLUSTER INFO names the voters."""
         return self._context.takes_part_in_voting
+
+    @property
+    def data_shard(self) -> str:
+        """The shard id to record in a data file, or an empty string (see shard_data.py)."""
+        return shard_data.current(self._context)
+
+    @property
+    def has_data_of_another_shard(self) -> bool:
+        """Whether that is certain, and not only guessed from the keys."""
+        context = self._context
+        return context.view.awaits_copy or (bool(context.data_shard) and not context.has_shard_data)
 
     def saved(self) -> SavedConfig:
         """The configuration to write for a `PersistConfig` effect."""
@@ -194,6 +209,8 @@ class ClusterMachine:
                 hostnames.on_resolved(context, event)
             case DataLoaded(slots):
                 ownership.reconcile_with_dataset(context, slots)
+            case DatasetCopied():
+                shard_data.on_copied(context, event)
             case ReplicationProgress():
                 _record_progress(context, event)
             case WritesPaused(offset):
@@ -252,6 +269,7 @@ class ClusterMachine:
             handoffs.advance(context)
         if context.settings.single_shard:
             requested_failover.advance(context)
+        shard_data.advance(context)
         cluster_state.update_state(context)
         gossip.announce_changes(context)
         self._emit_changes()
@@ -300,23 +318,8 @@ class ClusterMachine:
         cluster_state.delay_start(context)
         empty_restart.start_silence_if_empty(context)
         if context.myself.primary is not None:
-            context.has_shard_data = _has_keys_of(context, context.myself.primary)
+            context.has_shard_data = shard_data.is_loaded(context, context.myself.primary)
             links.follow(context, context.myself.primary)
-
-
-def _has_keys_of(context: Context, primary: Node) -> bool:
-    """Whether the data that a replica has loaded is that of its primary's shard.
-
-    nodes.conf tells if it has changed shards and stopped before its first full sync. But a snapshot can be
-    older than that sync, and some of its slots may have migrated here. So half of its keys must belong here.
-    """
-    if context.view.awaits_copy:
-        return False
-    if primary.slot_count == SLOT_COUNT:
-        return not context.dataset.is_empty()
-    count = context.dataset.count_keys_in_slot
-    own = sum(map(count, {*primary.slots(), *context.view.importing}))
-    return own > 0 and 2 * own >= sum(map(count, range(SLOT_COUNT)))
 
 
 def _record_progress(context: Context, event: ReplicationProgress) -> None:

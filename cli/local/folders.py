@@ -95,6 +95,7 @@ def _node_files(home: Path, storage: Storage) -> list[Path]:
     in_aof = (*_TEMPORARY, f"temp-{aof}.*", *(aof + ending for ending in _AOF_ENDINGS))
     return [
         storage.snapshot,
+        *storage.snapshot.parent.glob(f"{escape(storage.snapshot.name)}.kept-*"),
         storage.nodes_file,
         *(path for pattern in beside for path in home.glob(pattern)),
         *(path for folder in _aof_folders(storage) for pattern in in_aof for path in folder.glob(pattern)),

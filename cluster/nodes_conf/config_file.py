@@ -69,6 +69,8 @@ _AWAITS_COPY = "awaitsCopy"
 _RECENT, _OUTDATED = "recentOffset", "outdatedReplicas"
 """See data_age.py."""
 _RETIRED = "durableRetired"
+_FORMER_SHARDS = "formerShards"
+"""Written only if the data has had another shard id. See shard_data.py."""
 _VOTERS, _BALLOT, _FORGOTTEN = "voters", "votersBallot", "votersForgotten"
 """Written only in a cluster that has used `cluster-replicas-vote`. See agreement.py."""
 
@@ -141,6 +143,7 @@ def parse_config(data: bytes, *, tls_cluster: bool = False, warn: Warn = lambda 
         recent_offset=_variable(text, _RECENT, parse_number),
         outdated=_variable(text, _OUTDATED, parse_ids) or frozenset(),
         retired=_variable(text, _RETIRED, parse_ids) or frozenset(),
+        former_shards=_variable(text, _FORMER_SHARDS, parse_ids) or frozenset(),
     )
 
 
@@ -168,6 +171,8 @@ def format_config(saved: SavedConfig, *, tls_cluster: bool = False) -> bytes:
         variables += f" {_RECENT} {saved.recent_offset}"
     if saved.retired:
         variables += f" {_RETIRED} {format_ids(saved.retired)}"
+    if saved.former_shards:
+        variables += f" {_FORMER_SHARDS} {format_ids(saved.former_shards)}"
     if saved.forgotten_voters:
         variables += f" {_FORGOTTEN} {format_ids(saved.forgotten_voters)}"
     if saved.ballot != NO_TERM:

@@ -359,11 +359,11 @@ def become_replica(context: Context, primary: Node) -> None:
     if not primary.is_in_shard_of(me):
         view.close_all_slots()
         handoffs.drop_all(context)
-        context.has_shard_data, view.awaits_copy = False, True
+        context.has_shard_data, view.awaits_copy, view.former_shards = False, True, frozenset()
         context.offset = 0
         context.persist(fsync=True)  # before we follow: see unsaved.py
     elif view.spares_replicas:
-        context.has_shard_data = False  # we restarted empty
+        context.has_shard_data, view.awaits_copy = False, True  # we restarted empty
     view.make_replica(me, primary)
     links.end_silence(context)
     context.election = Election()

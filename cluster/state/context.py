@@ -140,6 +140,8 @@ class Context:
         self.offset = 0
         self.has_shard_data = True
         """Whether the dataset is this shard's. False for a new replica until its first full sync."""
+        self.data_shard = ""
+        """The shard whose data the dataset is, if that is known (see shard_data.py)."""
         self.promotion: Promotion | None = None
         self.yields_until_ms = 0
         """Until then we let the claim of our own promoted replica spread, and take no epoch to beat it."""

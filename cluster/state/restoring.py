@@ -26,6 +26,7 @@ def restore_view(saved: SavedConfig, now_ms: int) -> ClusterView:
         awaits_copy=saved.awaits_copy,
         recent_offset=saved.recent_offset,
         retired=saved.retired,
+        former_shards=saved.former_shards,
     )
     for node in loaded.values():
         node.is_outdated = saved.recent_offset is None if node.is_myself else node.id in saved.outdated

@@ -261,6 +261,7 @@ class SavedConfig:
     recent_offset: int | None = None
     outdated: frozenset[str] = frozenset()
     retired: frozenset[str] = frozenset()
+    former_shards: frozenset[str] = frozenset()
 
 
 @dataclass(slots=True, eq=False, repr=False)
@@ -295,11 +296,13 @@ class ClusterView:
     forgotten_voters: frozenset[str] = frozenset()
     """The voters that CLUSTER FORGET has removed, as opposed to those that we have yet to meet."""
     awaits_copy: bool = False
-    """Whether we have changed shards and not synced since. Our files then hold the old shard's data."""
+    """Whether we have changed shards or restarted empty, and not synced since."""
     recent_offset: int | None = None
     """Set while this replica is not outdated and its files are current: an offset that they reach."""
     retired: frozenset[str] = frozenset()
     """In durable mode, the failed nodes of the shard that no longer count (see terms.py)."""
+    former_shards: frozenset[str] = frozenset()
+    """Earlier ids of our shard's data, which data files may still have (see shard_data.py)."""
     state_ok: bool = False
     size: int = 0
     """The number of primaries with slots."""
@@ -510,6 +513,7 @@ class ClusterView:
             recent_offset=self.recent_offset if self.myself.is_replica else None,
             outdated=frozenset(node.id for node in self.others() if node.is_outdated),
             retired=self.retired,
+            former_shards=self.former_shards,
         )
 
     def _to_save(self, node: Node) -> SavedNode:

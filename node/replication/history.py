@@ -26,10 +26,20 @@ class History:
     Source: Redis's replication documentation, "Replication ID explained".
     """
 
-    __slots__ = ("backlog", "offset", "on_backlog", "replid", "second_offset", "second_replid")
+    __slots__ = (
+        "backlog",
+        "initial_replid",
+        "offset",
+        "on_backlog",
+        "replid",
+        "second_offset",
+        "second_replid",
+    )
 
     def __init__(self, replid: str, on_backlog: Callable[[], None] = lambda: None) -> None:
         self.replid = replid
+        self.initial_replid = replid
+        """The ID with which the dataset began, on whichever node. Empty if that is unknown."""
         self.on_backlog = on_backlog
         """Called when the backlog is created or freed."""
         self.offset = 0

@@ -33,6 +33,7 @@ from shoal.node.runtime.cluster_driver import ClusterDriver
 from shoal.node.runtime.disk.aof import AppendOnlyFile
 from shoal.node.runtime.disk.boot_note import BootNote
 from shoal.node.runtime.disk.disk_sync_io import DiskSyncIo
+from shoal.node.runtime.disk.kept_copies import KeptCopies
 from shoal.node.runtime.disk.loading import load_at_startup, reload_aof, reload_rdb
 from shoal.node.runtime.disk.nodes_file import NodesFile
 from shoal.node.runtime.disk.nodes_file_saves import NodesFileSaves
@@ -71,6 +72,7 @@ from shoal.node.server.state.effects import (
     CloseSession,
     CloseSnapshot,
     FsyncAof,
+    KeepDataset,
     LoadAof,
     LoadSnapshot,
     MigrateKeys,
@@ -120,6 +122,7 @@ class NodeRuntime:
         self.sync_files = DiskSyncIo(
             server, log, self.snapshots, append_only.directory.disk, self._start_task
         )
+        self.kept_copies = KeptCopies(server, log, append_only.directory.disk, self._start_task)
         self.shutdown = ShutdownSequence(server, log, self.snapshots, self.stop, self._start_task)
         self.cluster_driver = ClusterDriver(server, self.finish_turn, system)
         self.oom_score = OomScore(server.config, log)
@@ -288,6 +291,8 @@ class NodeRuntime:
                 self._start_writing(self.snapshots.begin_for(waiting), None)
             case ReplaceSnapshot():
                 self.snapshots.replace()
+            case KeepDataset():
+                self.kept_copies.begin(effect)
             case SaveForReplicas():
                 self.sync_files.save()
             case AbortSnapshot():
@@ -323,6 +328,7 @@ class NodeRuntime:
     async def _run_cron(self) -> None:
         """Run periodic work ten times a second: expiry, timeouts and save points."""
         after_clients = Trimmer()
+        self.kept_copies.find()
         while True:
             with self.system.move_on_after(CRON_SECONDS):
                 await self._cron_wanted.wait()
@@ -338,6 +344,7 @@ class NodeRuntime:
             if self._boot_note is not None:
                 self._boot_note.tick()
             self.snapshots.tick()
+            self.kept_copies.tick()
             after_clients.tick(len(self.server.sessions))
             self.migrations.tick()
             if self._deferred_saves and self.server.rdb.can_snapshot:

@@ -207,9 +207,12 @@ class Server:
         self.pop_log.step_down()
 
     def _copy_cluster_state(self, auxiliary: Mapping[bytes, bytes]) -> None:
+        history, initial_replid = self.replication.history, self.replication.history.initial_replid
         self.replication.markers.load(auxiliary)
         self.pop_log.load(auxiliary)
+        self.replication.provenance.load(auxiliary)
         if self.cluster is not None and self.slot_migrations is not None:
+            self.cluster.dataset_copied(is_related=initial_replid == history.initial_replid)
             self.cluster.open_slots_copied(auxiliary.get(open_slot_encoding.FIELD, b""))
             self.slot_migrations.journal.copy(auxiliary.get(HANDOFFS_FIELD, b""))
 
@@ -402,7 +405,8 @@ class Server:
         self, settings: ClusterSettings, rng: Random, saved: SavedConfig | None, now_ms: int
     ) -> ClusterMode:
         """Start the cluster state machine, from the contents of nodes.conf if there are any."""
-        machine = ClusterMachine(settings, rng, KeyCounts(self.keyspace), saved, now_ms)
+        data_shard = self.replication.provenance.recorded_shard
+        machine = ClusterMachine(settings, rng, KeyCounts(self.keyspace), saved, now_ms, data_shard)
         self.cluster = ClusterMode(
             self.context, machine, self.replication, self.propagation, self.blocked_on_keys, self.pubsub
         )

@@ -68,6 +68,7 @@ class AofLoader:
         if manifest.base is not None:
             server.aof.base_size = self._directory.disk.size(self._directory.path(manifest.base.name))
         keyspace = server.keyspace
+        server.replication.provenance.load({})
         server.begin_loading(self._directory.size())
         recording, server.aof.is_recording = server.aof.is_recording, False
         try:
@@ -121,6 +122,7 @@ class AofLoader:
                             continue
                         self._server.replication.markers.load(rdb.auxiliary)
                         self._server.pop_log.load(rdb.auxiliary)
+                        self._server.replication.provenance.load(rdb.auxiliary)
                         chunk, rdb = rdb.reader.surplus, None
                         reader = AofReader(size - len(chunk))
                         cursor.shift(reader.offset)

@@ -28,6 +28,7 @@ from shoal.node.runtime.disk.snapshot_file import SnapshotFile
 from shoal.node.server.persistence.aof_state import AofMode, timestamp
 from shoal.node.server.replication.auxiliary_fields import basic_fields
 from shoal.node.server.replication.marker_log import marker_command, marker_fields
+from shoal.node.server.replication.provenance import as_commands, provenance_fields
 from shoal.node.server.server import Server
 from shoal.node.server.state.copy_limit import CopyLimit
 
@@ -105,13 +106,15 @@ class AofRewrite:
     def _encoder(self) -> SnapshotEncoder:
         keyspace, config = self._server.keyspace, self._server.config
         marker = self._server.replication.stream.marker
+        provenance = provenance_fields(self._server.context, self._server.replication.history)
         if not config.aof_use_rdb_preamble:
             annotation = timestamp(keyspace.now_ms // 1000) if config.aof_timestamp_enabled else b""
+            annotation += as_commands(provenance)
             annotation += marker_command(marker) if marker else b""
             annotation += self._server.pop_log.commands()
             return SnapshotEncoder(keyspace, AofWriter(annotation, pads_listpacks=keyspace.pads_listpacks))
         auxiliary = {**basic_fields(keyspace), **marker_fields(marker), b"aof-base": b"1"}
-        auxiliary |= self._server.context.pops.snapshot_fields()
+        auxiliary |= self._server.context.pops.snapshot_fields() | provenance
         return SnapshotEncoder.rdb(
             keyspace, auxiliary, checksum=config.rdbchecksum, compress=config.rdbcompression
         )

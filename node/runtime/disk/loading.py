@@ -35,6 +35,7 @@ async def load_at_startup(server: Server, log: Log, aof: AppendOnlyFile, saved: 
     server.rdb.mark_saved(server.keyspace)  # loaded data counts as saved
     if server.config.appendonly:
         await _load_in_slices(AofLoader(server, aof.directory, log).run(), server, system)
+        server.replication.provenance.begin_if_empty()
         try:
             aof.open_at_start()
         except OSError as error:
@@ -44,6 +45,7 @@ async def load_at_startup(server: Server, log: Log, aof: AppendOnlyFile, saved: 
         await _load_in_slices(
             _load_last_snapshot(server, log, aof.directory.disk, is_replica=is_replica), server, system
         )
+        server.replication.provenance.begin_if_empty()
     system.freeze_existing_objects()
 
 

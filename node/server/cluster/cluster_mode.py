@@ -28,6 +28,7 @@ from shoal.cluster.events import (
     AdminRequest,
     BumpEpoch,
     DataLoaded,
+    DatasetCopied,
     Event,
     Failover,
     MessageReceived,
@@ -159,6 +160,8 @@ class ClusterMode:
         """Pass an event to the machine and queue its effects."""
         if self.dropped_message_type is not None and self._is_dropped(event):
             return
+        if isinstance(event, Tick):  # before the step, so that nodes.conf has a new id first
+            self._replication.provenance.record_shard(self.machine.data_shard)
         self.report_progress()
         self._context.effects += self._step(event)
         if isinstance(event, Tick):
@@ -325,6 +328,11 @@ class ClusterMode:
         if not stream.is_recording or stream.is_frozen or not is_readable:
             return
         self._propagation.send_to_replicas([open_slot_encoding.command(request) for request in requests])
+
+    def dataset_copied(self, *, is_related: bool) -> None:
+        """Report a full sync."""
+        self.step(DatasetCopied(self._followed, is_related))
+        self._replication.provenance.record_shard(self.machine.data_shard)
 
     def open_slots_copied(self, field: bytes) -> None:
         """Adopt the primary's open slots from the snapshot of a full sync."""

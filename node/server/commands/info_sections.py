@@ -226,6 +226,16 @@ def _unsent_to_replicas(server: Server) -> int:
     return sum(session.out_bytes for session in server.sessions.values() if session.is_replica_link)
 
 
+def _kept_copies(server: Server) -> Fields:
+    last_copy = server.replication.last_copy
+    if not (last_copy.files or last_copy.failures):
+        return []
+    return [
+        ("rdb_kept_copies", len(last_copy.files)),
+        ("rdb_last_kept_copy_status", "err" if last_copy.failures else "ok"),
+    ]
+
+
 def _persistence(server: Server) -> Fields:
     state, now = server.rdb, server.keyspace.now_ms // 1000
     since = state.in_progress_since
@@ -243,6 +253,7 @@ def _persistence(server: Server) -> Fields:
         ("rdb_last_cow_size", state.last_save_copied),
         ("rdb_last_load_keys_expired", state.keys_expired),
         ("rdb_last_load_keys_loaded", state.keys_loaded),
+        *_kept_copies(server),
         *_aof(server.aof, now),
         ("module_fork_in_progress", 0),
         *_loading(state.loading, now),

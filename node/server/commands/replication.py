@@ -16,7 +16,7 @@ from shoal.node.replication.psync_client import (
 )
 from shoal.node.resp.replies import NO_REPLY, OK, CommandError, Reply, Status
 from shoal.node.server.cluster.single_shard.outside_primary import check_may_follow
-from shoal.node.server.replication import marker_log
+from shoal.node.server.replication import marker_log, provenance
 from shoal.node.server.replication.failover import FailoverState
 from shoal.node.server.server_session import ServerSession
 from shoal.node.server.writes import pop_log
@@ -64,6 +64,7 @@ def replicaof(session: ServerSession, host: bytes, port: bytes) -> Reply:
     if primary_link is not None and (primary_link.host, primary_link.port) == (name, number):
         return Status(b"OK Already connected to specified master")
     server.follow_primary(name, number)
+    server.replication.last_copy.is_redirected = True
     return OK
 
 
@@ -245,6 +246,8 @@ def replconf(session: ServerSession, *args: bytes) -> Reply:
         if name == b"getack":
             if session.is_primary_link and value.startswith(marker_log.PREFIX):
                 replication.markers.apply(value)
+            if session.is_primary_link and value.startswith(provenance.PREFIX):
+                replication.provenance.apply(value)
             if session.is_primary_link and replication.primary_link is not None:
                 if session.server.slot_migrations is not None:
                     session.server.slot_migrations.journal.receive_getack(value)

@@ -12,6 +12,7 @@ from shoal.node.dataset.keyspace import Keyspace
 from shoal.node.replication.history import REPLID_SIZE
 from shoal.node.server.replication import open_slot_encoding
 from shoal.node.server.replication.marker_log import marker_fields
+from shoal.node.server.replication.provenance import provenance_fields
 from shoal.node.server.state.context import ServerContext
 from shoal.node.server.versions import REDIS_VERSION
 from shoal.node.server.writes.replication_stream import ReplicationStream
@@ -30,6 +31,7 @@ def snapshot_fields(context: ServerContext, stream: ReplicationStream) -> dict[b
     """Return the fields for a snapshot taken now. Without a backlog, it has no meaningful position."""
     fields, history = basic_fields(context.keyspace) | marker_fields(stream.marker), stream.history
     fields |= context.pops.snapshot_fields()
+    fields |= provenance_fields(context, history)
     if history.backlog is not None:
         fields[b"repl-stream-db"] = b"%d" % max(stream.database, 0)
         fields[b"repl-id"] = history.replid.encode()

@@ -9,6 +9,7 @@ from shoal.node.persistence.errors import RdbError
 from shoal.node.persistence.rdb_loader import RdbLoader
 from shoal.node.server.persistence.aof_state import AofState
 from shoal.node.server.persistence.rdb_state import RdbState
+from shoal.node.server.replication.last_copy import LastCopy
 from shoal.node.server.replication.psync_server import PsyncServer
 from shoal.node.server.state.context import ServerContext
 from shoal.node.server.state.effects import (
@@ -67,6 +68,13 @@ class FullSyncReceiver:
         else:
             self.blocks_clients = True
             self._rdb.begin_loading()
+
+    def must_wait_for(self, last_copy: LastCopy) -> bool:
+        """Whether the old dataset must be saved aside before `install`."""
+        loader = self.loader
+        return loader.reader.finished and last_copy.holds_back(
+            self._replid, loader.auxiliary, len(self._keyspace)
+        )
 
     def install(self) -> int:
         """Replace the dataset and its history in one step. Raises RdbError if the snapshot is incomplete.

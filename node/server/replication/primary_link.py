@@ -29,6 +29,7 @@ from shoal.node.server.replay import Replay
 from shoal.node.server.replication.applier import ReplicationApplier
 from shoal.node.server.replication.failover import CoordinatedFailover, FailoverState
 from shoal.node.server.replication.full_sync_receiver import FullSyncReceiver
+from shoal.node.server.replication.last_copy import LastCopy
 from shoal.node.server.replication.marker_log import MarkerLog
 from shoal.node.server.replication.psync_server import PsyncServer
 from shoal.node.server.state.context import ServerContext
@@ -71,13 +72,14 @@ class PrimaryLink:
         failover: CoordinatedFailover,
         aof: AofState,
         markers: MarkerLog,
+        last_copy: LastCopy,
         replay: Replay,
         new_receiver: Callable[[str, int], FullSyncReceiver],
         link_ids: Iterator[int],
     ) -> None:
         self._context, self._stream, self._psync_server = context, stream, psync_server
         self._failover, self._aof = failover, aof
-        self._markers = markers
+        self._markers, self._last_copy = markers, last_copy
         self._term = markers.promised
         """In durable mode, the term of the current connection."""
         self._new_receiver, self._link_ids = new_receiver, link_ids
@@ -91,6 +93,8 @@ class PrimaryLink:
         self.down_since_ms = context.keyspace.steady_ms
         self.incoming: FullSyncReceiver | None = None
         """The full sync in progress."""
+        self._is_keeping = False
+        """Whether its snapshot is complete, and waits until the old dataset is saved aside."""
         self._applier = ReplicationApplier(context, replay, stream, self, database_index)
         self._needs_full_sync = False
         """Whether to request a full sync even if the primary could continue."""
@@ -170,7 +174,7 @@ class PrimaryLink:
 
     def closed(self, reason: str) -> None:
         """Handle a failed or lost connection."""
-        if self.incoming is not None:
+        if self.incoming is not None and not self._is_keeping:
             detail = "the snapshot ends before it is whole. If the primary gave it up, its log says why"
             self._context.log(Level.WARNING, f"Internal error in RDB reading: {detail}")
         if self.is_connected:
@@ -183,7 +187,7 @@ class PrimaryLink:
     def received(self, data: bytes) -> None:
         """Handle input from the primary."""
         self._last_input_ms = self.session.last_seen_ms = self._context.keyspace.steady_ms
-        if self._held or self._must_hold():
+        if self._held or self._is_keeping or self._must_hold():
             self._held += data
             self.catch_up()
         else:
@@ -191,6 +195,8 @@ class PrimaryLink:
 
     def catch_up(self) -> None:
         """Process the held input, if that is allowed now."""
+        if self._is_keeping and not self._must_hold():
+            self._end_full_sync()
         if self._held and not self._must_hold():
             data = bytes(self._held)
             self._held.clear()
@@ -207,7 +213,7 @@ class PrimaryLink:
             self.last_seen_ms = self._last_input_ms
 
     def _must_hold(self) -> bool:
-        """Input must wait during a suspended script, a load from disk or CLIENT PAUSE.
+        """Input must wait during a suspended script, a load from disk, `KeepDataset` or CLIENT PAUSE.
 
         In durable mode, it also waits during the final snapshot, which must have all that this node confirms.
         """
@@ -215,6 +221,8 @@ class PrimaryLink:
         is_own_load = self.incoming is not None and self.incoming.blocks_clients
         if gates.is_script_suspended or (gates.loading and not is_own_load):
             return True
+        if self._is_keeping:
+            return self._last_copy.is_saving
         is_stopping = gates.pause.shutdown_until_ms and self._term is not None
         return self.is_connected and bool(gates.pause.operator_until_ms or is_stopping)
 
@@ -247,6 +255,7 @@ class PrimaryLink:
 
     def _discard_unapplied(self) -> None:
         self._held.clear()
+        self._is_keeping = False
         self._applier.reset(self.database_index)
         if self.incoming is not None:
             self.incoming.close()
@@ -276,6 +285,13 @@ class PrimaryLink:
         delay_ms = min(MAX_RETRY_MS << self._forced_full_syncs, MAX_FULL_SYNC_RETRY_MS)
         self._forced_full_syncs = min(self._forced_full_syncs + 1, MAX_FULL_SYNC_RETRY_MS // MAX_RETRY_MS)
         self.drop(reason, min_delay_ms=delay_ms)
+
+    def end_keeping(self) -> None:
+        """Install the waiting snapshot, or back off if the old dataset could not be saved."""
+        if self._is_keeping and (failures := self._last_copy.failures):
+            delay_ms = min(MAX_RETRY_MS << failures - 1, MAX_FULL_SYNC_RETRY_MS)
+            self.drop("the full sync would delete keys that cannot be kept aside", min_delay_ms=delay_ms)
+        self.catch_up()
 
     def script_ended(self) -> None:
         """Reconnect now if that had to wait for the primary's script."""
@@ -307,6 +323,8 @@ class PrimaryLink:
 
     def _handle(self, event: LinkEvent) -> None:
         match event:
+            case StreamPart(data) if self._is_keeping:
+                self._held += data
             case StreamPart(data):
                 self._applier.apply(data)
             case SendBytes(data):
@@ -340,6 +358,7 @@ class PrimaryLink:
         self._set_state(LinkState.CONNECTED)
         if self._context.gates.first_sync_ms is None:
             self._context.gates.first_sync_ms = self._context.keyspace.steady_ms
+        self._last_copy.synced()
         self._retry_ms = FIRST_RETRY_MS
         self.last_seen_ms = self._context.keyspace.steady_ms
         self.acknowledge()
@@ -359,6 +378,9 @@ class PrimaryLink:
 
     def _end_full_sync(self) -> None:
         assert self.incoming is not None
+        self._is_keeping = self.incoming.must_wait_for(self._last_copy)
+        if self._is_keeping:
+            return
         try:
             database_index = self.incoming.install()
         except RdbError as error:

@@ -20,8 +20,10 @@ from shoal.node.server.replication.auxiliary_fields import parse_position
 from shoal.node.server.replication.failover import CoordinatedFailover
 from shoal.node.server.replication.full_sync_receiver import FullSyncReceiver
 from shoal.node.server.replication.full_sync_sender import FullSyncSender
+from shoal.node.server.replication.last_copy import LastCopy
 from shoal.node.server.replication.marker_log import MarkerLog
 from shoal.node.server.replication.primary_link import PrimaryLink
+from shoal.node.server.replication.provenance import Provenance
 from shoal.node.server.replication.psync_server import PsyncServer
 from shoal.node.server.state.client_state import BlockReason
 from shoal.node.server.state.context import ServerContext
@@ -58,6 +60,8 @@ class Replication:
         self._rdb, self._on_demotion = rdb, on_demotion
         self.stream, self.history = stream, stream.history
         self.markers = MarkerLog(context, stream, aof)
+        self.provenance = Provenance(context, self.history, aof)
+        self.last_copy = LastCopy(context, self.history, rdb)
         self.full_sync = FullSyncSender(context, stream, rdb, aof)
         self.psync_server = PsyncServer(context, stream, self.full_sync)
         self.failover = CoordinatedFailover(
@@ -155,6 +159,7 @@ class Replication:
         defeat the rule that protects the replicas of a primary that restarted empty.
         """
         self.markers.load(auxiliary)
+        self.provenance.load(auxiliary)
         keyspace, position = self._context.keyspace, parse_position(auxiliary)
         if position is None or (self._context.config.cluster_enabled and not len(keyspace)):
             return
@@ -209,12 +214,19 @@ class Replication:
             failover=self.failover,
             aof=self._aof,
             markers=self.markers,
+            last_copy=self.last_copy,
             replay=self._replay,
             new_receiver=self._new_receiver,
             link_ids=self._link_ids,
         )
         self.stream.primary_database = lambda: link.database_index
         link.connect(delay_ms=0)
+
+    def end_keeping(self, *, may_go_on: bool) -> None:
+        """Continue or give up the full sync that waits for `KeepDataset`."""
+        self.last_copy.finish(may_go_on=may_go_on)
+        if self.primary_link is not None:
+            self.primary_link.end_keeping()
 
     # --- becoming a primary ------------------------------------------------------------------------
 
@@ -224,6 +236,7 @@ class Replication:
         if context.gates.is_primary:
             return
         context.gates.is_primary, context.gates.first_sync_ms = True, None
+        self.last_copy.is_redirected = False
         context.keyspace.local_expiries.clear()
         if self.primary_link is not None:
             self.primary_link.stop()
@@ -247,7 +260,7 @@ class Replication:
         if self.primary_link is not None:
             self.become_primary()
             self.stream.restart_history()
-            self.stream.marker = None
+            self.stream.marker, self.history.initial_replid = None, self.history.replid
         self._context.keyspace.flush()
         if self._context.config.appendonly:
             self._aof.suspend()

@@ -84,6 +84,14 @@ class ReplaceSnapshot:
 
 
 @dataclass(frozen=True, slots=True)
+class KeepDataset:
+    """Save the dataset to a new file, then call `Replication.end_keeping`. See `last_copy.py`."""
+
+    is_optional: bool
+    """Whether the full sync may go on if there is no place for the file."""
+
+
+@dataclass(frozen=True, slots=True)
 class SaveForReplicas:
     """Start the snapshot for a disk-based full sync, if that is possible now."""
 
@@ -248,6 +256,7 @@ ServerEffect: TypeAlias = (
     | SaveSnapshot
     | BeginSnapshot
     | ReplaceSnapshot
+    | KeepDataset
     | SaveForReplicas
     | AbortSnapshot
     | ReadSnapshot

@@ -47,6 +47,7 @@ class Node:
     def __init__(self, seed: int) -> None:
         builtin_commands.load()
         config = Config(databases=1, repl_diskless_sync_delay=0, enable_debug_command="yes")
+        config.replica_kept_copies = 0  # there is no disk
         self.server = Server(config, Random(seed), lambda: 0, now_ms=START_MS, run_id=f"{seed:040}")
         self.keyspace = self.server.keyspace
         self.turn()

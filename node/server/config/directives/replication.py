@@ -19,6 +19,7 @@ class ReplicationDirectives:
     replica_announced = YesNo(True, cluster_field="replica_announced")
     replica_announce_ip = Text(alias="slave-announce-ip")
     replica_announce_port = Integer(0, 0, 65535, alias="slave-announce-port")
+    replica_kept_copies = Integer(3, 0, 100, origin="shoal")
     replica_ignore_maxmemory = YesNo(True, alias="slave-ignore-maxmemory")
     replica_ignore_disk_write_errors = YesNo(
         False, caveat="none: a replica whose disk fails says so, and goes on as its primary does"

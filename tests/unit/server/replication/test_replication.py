@@ -105,6 +105,7 @@ class Pair:
 def make_server(seed: int, **directives: object) -> Server:
     config = Config(**directives)
     config.repl_diskless_sync_delay = 0
+    config.replica_kept_copies = 0  # these servers have no disk
     return Server(config, Random(seed), lambda: 0, now_ms=NOW_MS, run_id="0" * 40)
 
 

@@ -1,0 +1,69 @@
+"""Data files record their shard, so a replica that restarts knows whether it has its shard's data.
+
+How it arises: a replica changes shards, syncs and restarts. Its snapshot may be from before the change. Its
+keys cannot tell, because their slots may have migrated either way.
+Why it matters: with another shard's data, it must not take over. With its own, it may have the last copy.
+The rule:
+- `context.data_shard` is the shard whose data is in memory. It comes from the data files or from a full sync,
+  and the server writes it to every snapshot and to the AOF.
+- An empty dataset that is no copy has no shard. Otherwise a node that has lost its files would pass for a
+  copy of an empty shard.
+- A dataset can get another shard id: a primary starts from a backup, or announces its first id after an
+  upgrade from Redis 7.0. The files keep the old id until they are replaced, so nodes.conf lists it in
+  `view.former_shards`. The list ends with a change of shards, or when unrelated data arrives.
+- At startup, a replica has its shard's data if the files have one of these ids.
+
+Files of Redis, Valkey and earlier releases have no id. Only for them do the keys decide.
+"""
+
+from __future__ import annotations
+
+from shoal.cluster.events import DatasetCopied
+from shoal.cluster.slots import SLOT_COUNT
+from shoal.cluster.state.context import Context
+from shoal.cluster.state.view import Node
+
+
+def is_loaded(context: Context, primary: Node) -> bool:
+    """Whether the data that a replica has loaded is that of its primary's shard."""
+    if context.view.awaits_copy:
+        return False
+    if context.data_shard:
+        return context.data_shard in (context.myself.shard_id, *context.view.former_shards)
+    return _has_keys_of(context, primary)
+
+
+def _has_keys_of(context: Context, primary: Node) -> bool:
+    """A guess: half of the keys must belong here. Some slots of another shard may have migrated here."""
+    if primary.slot_count == SLOT_COUNT:
+        return not context.dataset.is_empty()
+    count = context.dataset.count_keys_in_slot
+    own = sum(map(count, {*primary.slots(), *context.view.importing}))
+    return own > 0 and 2 * own >= sum(map(count, range(SLOT_COUNT)))
+
+
+def current(context: Context) -> str:
+    """The shard id for a data file that is written now, or an empty string."""
+    if context.data_shard or not context.has_shard_data:
+        return context.data_shard
+    return context.myself.shard_id if context.primary_link_up or not context.dataset.is_empty() else ""
+
+
+def advance(context: Context) -> None:
+    """Runs after every event: our shard's data has our shard's id."""
+    view, shard_id = context.view, context.myself.shard_id
+    if context.data_shard == shard_id or not context.has_shard_data or not current(context):
+        return
+    if context.data_shard and context.data_shard not in view.former_shards:
+        view.former_shards |= {context.data_shard}
+        context.persist(fsync=True)
+    context.data_shard = shard_id
+
+
+def on_copied(context: Context, event: DatasetCopied) -> None:
+    """We may have chosen another primary since the sync began, so the id is that of its source."""
+    source = context.view.nodes.get(event.primary or context.myself.id)
+    context.data_shard = source.shard_id if source is not None else ""
+    if not event.is_related and context.view.former_shards:
+        context.view.former_shards = frozenset()
+        context.persist(fsync=True)

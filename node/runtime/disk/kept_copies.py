@@ -1,0 +1,123 @@
+"""Writes the copies that a replica keeps aside. `node/server/replication/last_copy.py` says when.
+
+A copy gets its name only when it is complete. The node never replaces or deletes one.
+"""
+
+from __future__ import annotations
+
+import errno
+from collections.abc import Awaitable, Callable
+from contextlib import suppress
+from pathlib import Path
+
+from shoal.cluster.state.history import Kind
+from shoal.node.dataset.copies import CopyJob
+from shoal.node.persistence.snapshot_encoder import SnapshotEncoder
+from shoal.node.runtime.disk.disk import Disk
+from shoal.node.runtime.disk.snapshot_file import SnapshotFile
+from shoal.node.runtime.process.log import Log
+from shoal.node.server.replication.auxiliary_fields import basic_fields
+from shoal.node.server.replication.provenance import provenance_fields
+from shoal.node.server.server import Server
+from shoal.node.server.state.effects import KeepDataset
+
+NO_PLACE = (errno.EEXIST, errno.EROFS, errno.EACCES, errno.EPERM)
+"""The errors that are no fault of the disk: all names are taken, or the node may not write there."""
+
+
+class KeptCopies:
+    """Performs the effect `KeepDataset`."""
+
+    def __init__(
+        self,
+        server: Server,
+        log: Log,
+        disk: Disk,
+        start_task: Callable[[Callable[[], Awaitable[None]]], None],
+    ) -> None:
+        self._server, self._log, self._disk, self._start_task = server, log, disk, start_task
+        self._state = server.replication.last_copy
+
+    @property
+    def _paths(self) -> list[Path]:
+        config = self._server.config
+        numbers = range(1, config.replica_kept_copies + 1)
+        return [Path(config.dir) / f"{config.dbfilename}.kept-{number}" for number in numbers]
+
+    def find(self) -> None:
+        """Look for copies, such as those of earlier runs."""
+        with suppress(OSError):
+            self._state.files = [str(path) for path in self._paths if self._disk.exists(path)]
+
+    def tick(self) -> None:
+        """Notice that an operator has removed a copy."""
+        if self._state.files:
+            self.find()
+
+    def begin(self, request: KeepDataset) -> None:
+        """Take the snapshot now, and write it in the background."""
+        keys = len(self._server.keyspace)
+        try:
+            path = self._free_path()
+            file = self._open()
+        except OSError as error:
+            self._failed(request, keys, error)
+        else:
+            self._start_task(lambda: self._write(request, keys, file, path))
+
+    def _free_path(self) -> Path:
+        self.find()
+        for path in self._paths:
+            if not self._disk.exists(path):
+                return path
+        raise OSError(errno.EEXIST, f"it has {len(self._paths)} copies already")
+
+    def _open(self) -> SnapshotFile:
+        server, config = self._server, self._server.config
+        temporary = Path(config.dir) / f"{config.dbfilename}.kept-temp"
+        self._disk.discard(temporary)  # the writer of a killed node may still have it open
+        fields = basic_fields(server.keyspace) | provenance_fields(server.context, server.replication.history)
+        file = SnapshotFile(
+            SnapshotEncoder.rdb(
+                server.keyspace, fields, checksum=config.rdbchecksum, compress=config.rdbcompression
+            ),
+            self._disk,
+            lambda writer_pid: temporary,
+            incremental_fsync=config.rdb_save_incremental_fsync,
+        )
+        server.keyspace.copies.add(file, CopyJob.SAVE)
+        return file
+
+    async def _write(self, request: KeepDataset, keys: int, file: SnapshotFile, path: Path) -> None:
+        try:
+            await file.write(self._server.config)
+            file.rename(path)
+            await self._disk.system.run_in_thread(self._disk.sync_directory, path.parent)
+        except OSError as error:
+            self._failed(request, keys, error)
+        else:
+            self._succeeded(keys, path)
+        finally:
+            file.abandon()  # does nothing after the rename
+
+    def _succeeded(self, keys: int, path: Path) -> None:
+        self.find()
+        self._log.warning(
+            f"The primary's data is unrelated to this replica's {keys} keys, which may be the last copy."
+            f" They are kept in {path}. To bring them back, run: shoal restore <primary's address> {path}."
+            " Delete the file when you no longer need it."
+        )
+        self._server.context.record(Kind.DISK, f"has kept its {keys} keys in {path} before a full sync")
+        self._server.replication.end_keeping(may_go_on=True)
+
+    def _failed(self, request: KeepDataset, keys: int, error: OSError) -> None:
+        reason = f"cannot keep its {keys} keys aside in {self._server.config.dir}: {error.strerror or error}"
+        may_go_on = request.is_optional and error.errno in NO_PLACE
+        outcome = (
+            "The full sync deletes them."
+            if may_go_on
+            else "It does not sync until you make room, remove old copies or set replica-kept-copies to 0."
+        )
+        self._log.warning(f"The primary's data is unrelated to this replica's, which {reason}. {outcome}")
+        self._server.context.record(Kind.DISK, reason)
+        self._server.replication.end_keeping(may_go_on=may_go_on)

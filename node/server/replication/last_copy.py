@@ -1,0 +1,82 @@
+"""A replica saves its dataset aside before a full sync replaces it with an unrelated one.
+
+How it arises: a primary loses its data and serves again, because no replica could take over or because there
+is no cluster. It may accept new writes before a replica returns.
+Why it matters: that replica may have the last copy, and the full sync deletes it in memory and on disk.
+The rule:
+- Two datasets are related if they share a replication ID. The current IDs cannot always tell, because most
+  restarts change them. So files and full syncs also carry the ID with which a dataset began, empty.
+- If the primary's initial ID differs from ours, the complete snapshot waits until our dataset is in a file of
+  its own. That file is written from memory, which is at least as recent as the data files.
+- Other data is no sign of a loss if this node was told to follow another primary. And Redis, Valkey and
+  earlier releases send no initial ID. In both cases, we save only if over half of our keys would go.
+- If the file cannot be written, the replica keeps its data, drops the link and tries again.
+Why it ends: an operator makes room, or sets `replica-kept-copies` to 0.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+
+from shoal.node.replication.history import History
+from shoal.node.server.persistence.rdb_state import RdbState
+from shoal.node.server.replication.provenance import INITIAL_REPLID, parse_id
+from shoal.node.server.state.context import ServerContext
+from shoal.node.server.state.effects import KeepDataset
+
+
+class LastCopy:
+    """Decides when to request `KeepDataset`, and has its state."""
+
+    def __init__(self, context: ServerContext, history: History, rdb: RdbState) -> None:
+        self._context, self._history, self._rdb = context, history, rdb
+        self.is_redirected = False
+        """Whether REPLICAOF has named a primary with which this node has not synced yet."""
+        self.files: list[str] = []
+        """The paths of the copies. The runtime updates them."""
+        self.failures = 0
+        """The number of consecutive attempts that have failed."""
+        self._saving: tuple[str, int] | None = None
+        self._saved: tuple[str, int] | None = None
+        """The replication ID and offset of the last copy."""
+
+    @property
+    def is_saving(self) -> bool:
+        return self._saving is not None
+
+    def holds_back(self, replid: str, auxiliary: Mapping[bytes, bytes], keys: int) -> bool:
+        """Whether a complete snapshot must wait for a copy. If so, one is being saved."""
+        context, position = self._context, (self._history.replid, self._history.offset)
+        if position == self._saved or not self._is_needed(replid, auxiliary, keys):
+            return False
+        if self._saving is None:
+            self._saving = position
+            is_cache = not (context.config.save or context.config.appendonly)
+            context.effects.append(KeepDataset(is_optional=is_cache or self._expects_other_data))
+        return True
+
+    def _is_needed(self, replid: str, auxiliary: Mapping[bytes, bytes], keys: int) -> bool:
+        history, own_keys = self._history, len(self._context.keyspace)
+        if not (own_keys and self._context.config.replica_kept_copies):
+            return False
+        initial_replid = parse_id(auxiliary.get(INITIAL_REPLID, b""))
+        ours = {history.replid, history.second_replid, history.initial_replid} - {""}
+        if replid in ours or initial_replid in ours:
+            return False
+        return bool(initial_replid and not self._expects_other_data) or 2 * keys < own_keys
+
+    @property
+    def _expects_other_data(self) -> bool:
+        cluster = self._context.cluster
+        return self.is_redirected or (cluster is not None and cluster.has_data_of_another_shard)
+
+    def finish(self, *, may_go_on: bool) -> None:
+        """Record the result of `KeepDataset`."""
+        self._saved, self._saving = self._saving if may_go_on else None, None
+        self.failures = 0 if may_go_on else self.failures + 1
+
+    def synced(self) -> None:
+        """After a copy, replace the snapshot soon. A restart from the old one would cause another copy."""
+        if self._saved is not None and self._context.config.save:
+            self._rdb.save_scheduled = True
+        self._saved, self.is_redirected, self.failures = None, False, 0

@@ -1,0 +1,160 @@
+"""A replica that restarts knows from its files whether it has its shard's data."""
+
+from __future__ import annotations
+
+import pytest
+
+from tests.sim.nodes.cluster import Cluster, tag_of
+
+SNAPSHOT = {"save": ((3600, 1),)}
+FILES = {
+    "snapshot": SNAPSHOT,
+    "aof": {"appendonly": True},
+    "aof of commands": {"appendonly": True, "aof_use_rdb_preamble": False},
+}
+each_kind_of_file = pytest.mark.parametrize("files", FILES.values(), ids=FILES)
+
+
+def fill(cluster, primary, slot, count):
+    writes = [("SET", f"{tag_of(slot)}{number}", "kept") for number in range(count)]
+    assert cluster.ask_all(primary, [*writes, ("WAIT", 1, 100)])[0] == "OK"
+
+
+def move_slot(cluster, slot, source, target):
+    cluster.ask(target, "CLUSTER", "SETSLOT", slot, "IMPORTING", source.id)
+    cluster.ask(source, "CLUSTER", "SETSLOT", slot, "MIGRATING", target.id)
+    keys = cluster.ask(source, "CLUSTER", "GETKEYSINSLOT", slot, 100)
+    cluster.ask(source, "MIGRATE", *target.address, "", 0, 1000, "KEYS", *keys)
+    for node in (target, source):
+        cluster.ask(node, "CLUSTER", "SETSLOT", slot, "NODE", target.id)
+    cluster.run(1000)
+
+
+def restarts_with_its_shards_data(cluster, replica):
+    """What the node concludes from its files alone."""
+    cluster.run(200)
+    replica.kill()
+    conclusions = []
+    replica.on_start = lambda node: conclusions.append(node.cluster.machine._context.has_shard_data)
+    replica.start()
+    cluster.run_until(lambda: conclusions, "the node has loaded its files")
+    assert replica.view.myself.is_replica
+    return conclusions[0]
+
+
+def lose_data_files(node):
+    node.storage.files = {"nodes.conf": node.storage.files["nodes.conf"]}
+
+
+def test_a_replica_takes_over_with_a_snapshot_of_which_most_keys_have_migrated():
+    cluster = Cluster(0, (1, 0, 0))
+    primary, replica, target, _ = cluster.nodes
+    fill(cluster, primary, 0, 20)
+    fill(cluster, primary, 1, 10)
+    cluster.ask(replica, "SAVE")
+    move_slot(cluster, 0, primary, target)
+    primary.kill()
+    replica.kill()
+    replica.start()
+    primary.start()
+    cluster.run(100)
+    cluster.run_until(cluster.is_settled, "the shard serves")
+    assert cluster.ask(cluster.owner_of(1), "CLUSTER", "COUNTKEYSINSLOT", 1) == 10
+
+
+def test_a_snapshot_of_the_former_shard_does_not_count_although_its_keys_have_migrated_here():
+    cluster = Cluster(0, (1, 0, 0))
+    former, replica, primary, _ = cluster.nodes
+    fill(cluster, former, 0, 10)
+    cluster.ask(replica, "SAVE")
+    move_slot(cluster, 0, former, primary)
+    cluster.ask(replica, "CLUSTER", "REPLICATE", primary.id)
+    cluster.run_until(cluster.is_settled, "the replica has synced")
+    assert not restarts_with_its_shards_data(cluster, replica)
+    cluster.run_until(cluster.is_settled, "the replica has synced again")
+    cluster.ask(replica, "SAVE")
+    assert restarts_with_its_shards_data(cluster, replica)
+
+
+@each_kind_of_file
+def test_the_copy_of_an_empty_shard_counts_and_lost_files_do_not(files):
+    cluster = Cluster(0, (1, 0, 0), **files)
+    primary, replica = cluster.shards[0]
+    cluster.ask(replica, "SAVE")
+    assert restarts_with_its_shards_data(cluster, replica)
+    primary.pause()
+    replica.kill()
+    lose_data_files(replica)
+    replica.start()
+    cluster.run(200)
+    cluster.ask(replica, "SAVE")
+    assert not restarts_with_its_shards_data(cluster, replica)
+
+
+@each_kind_of_file
+def test_the_files_of_a_former_primary_have_its_shard(files):
+    """Its AOF began before it had a shard."""
+    cluster = Cluster(0, (1, 0, 0), **files)
+    primary, replica = cluster.shards[0]
+    fill(cluster, primary, 0, 1)
+    cluster.ask(primary, "SAVE")
+    cluster.run(200)
+    cluster.ask(primary, "DEL", f"{tag_of(0)}0")
+    cluster.ask(replica, "CLUSTER", "FAILOVER")
+    cluster.run_until(lambda: replica.server.is_primary and cluster.is_settled(), "the roles change")
+    assert restarts_with_its_shards_data(cluster, primary)
+    assert primary.server.replication.provenance.recorded_shard == replica.view.myself.shard_id
+
+
+@each_kind_of_file
+def test_a_primary_that_has_lost_its_files_does_not_record_its_shard(files):
+    cluster = Cluster(0, (1, 0, 0), **files, cluster_replica_no_failover=True)
+    primary, _ = cluster.shards[0]
+    fill(cluster, primary, 0, 1)
+    primary.kill()
+    lose_data_files(primary)
+    primary.start()
+    cluster.run(500)
+    cluster.ask(primary, "SAVE")
+    assert not any(b"shoal-shard" in file.data for file in primary.storage.files.values())
+
+
+def test_a_backup_of_another_cluster_becomes_the_data_of_the_shard_that_starts_from_it():
+    old, cluster = Cluster(1, (0,)), Cluster(2, (1,), cluster_fast_failover="no")
+    fill(old, old.nodes[0], 0, 10)
+    old.ask(old.nodes[0], "SAVE")
+    primary, replica = cluster.nodes
+    primary.kill()
+    primary.storage.files["dump.rdb"] = old.nodes[0].storage.files["dump.rdb"]
+    primary.start()
+    cluster.run_until(lambda: len(replica.server.keyspace) == 10 and cluster.is_settled(), "both have it")
+    cluster.ask(replica, "CLUSTER", "FAILOVER")
+    cluster.run_until(lambda: replica.server.is_primary and cluster.is_settled(), "the roles change")
+    assert restarts_with_its_shards_data(cluster, primary)
+
+
+@each_kind_of_file
+def test_the_files_still_count_after_the_primary_has_announced_another_shard_id(files):
+    """This happens when a primary is upgraded from Redis 7.0, for which the replica had made up an id."""
+    cluster = Cluster(0, (1, 0, 0), **files)
+    primary, replica = cluster.shards[0]
+    fill(cluster, primary, 0, 1)
+    cluster.ask(replica, "SAVE")
+    primary.view.myself.shard_id = "f" * 40
+    cluster.run_until(lambda: replica.view.myself.shard_id == "f" * 40, "the replica takes the id")
+    assert restarts_with_its_shards_data(cluster, replica)
+
+
+def test_a_snapshot_from_before_a_reset_does_not_count_in_another_shard():
+    cluster = Cluster(0, (1, 0, 0))
+    former, replica, primary, _ = cluster.nodes
+    fill(cluster, former, 0, 10)
+    cluster.ask(replica, "SAVE")
+    move_slot(cluster, 0, former, primary)
+    cluster.ask(replica, "CLUSTER", "RESET")
+    assert not replica.view.former_shards
+    cluster.ask(replica, "CLUSTER", "MEET", *primary.address)
+    cluster.run_until(lambda: len(replica.view.nodes) == 4 and cluster.is_settled(), "the nodes meet")
+    cluster.ask(replica, "CLUSTER", "REPLICATE", primary.id)
+    cluster.run_until(cluster.is_settled, "the replica has synced")
+    assert not restarts_with_its_shards_data(cluster, replica)
