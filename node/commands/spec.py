@@ -39,6 +39,8 @@ class Flag(IntFlag):
     ALLOW_BUSY = 1 << 16
     NO_ASYNC_LOADING = 1 << 17
     NO_MANDATORY_KEYS = 1 << 18
+    WRITES_OTHER_KEYS = 1 << 19
+    """It may write keys that it does not name, so it waits while any key is leaving. COMMAND omits this."""
 
 
 class KeyUse(IntFlag):

@@ -113,7 +113,7 @@ MOVED = {
     "server.clients.client_pause": "server.state.client_pause",
     "server.clients.client_state": "server.state.client_state",
     "server.clients.transaction": "server.state.transaction",
-    "server.cluster.migration.paused_slots": "server.state.paused_slots",
+    "server.cluster.migration.paused_slots": "server.state.leaving_keys",
     "server.cluster.open_slot_encoding": "server.replication.open_slot_encoding",
     "server.command_entry": "server.state.command_entry",
     "server.command_table": "server.state.command_table",
@@ -132,6 +132,7 @@ MOVED = {
     "server.replication.replica": "server.writes.replica",
     "server.replication.replication_stream": "server.writes.replication_stream",
     "server.session": "server.state.session",
+    "server.state.paused_slots": "server.state.leaving_keys",
 }
 
 CLUSTER_MODULES = {

@@ -24,7 +24,7 @@ from shoal.node.server.scripting.scripts import Scripts
 from shoal.node.server.state.client_state import Blocked, BlockReason
 from shoal.node.server.state.command_entry import CommandEntry
 from shoal.node.server.state.context import ServerContext
-from shoal.node.server.state.paused_slots import must_wait
+from shoal.node.server.state.leaving_keys import wait_of
 from shoal.node.server.state.session import Session
 from shoal.node.server.state.transaction import keys_of
 
@@ -133,17 +133,11 @@ class GateChecks:
         ):
             self._blocked.block(session, Blocked(BlockReason.PAUSE, self._gates.pause.until_ms, argv))
             return True
-        if (
-            may_write
-            and self._gates.migrating_keys
-            and not is_queued
-            and self._touches_migrating_key(session, entry, argv)
-        ):
-            self._blocked.block(session, Blocked(BlockReason.MIGRATE, None, argv))
-            return True
-        if self._gates.paused_slots and not is_queued and must_wait(self._gates, session, entry, argv):
-            self._blocked.block(session, Blocked(BlockReason.MIGRATE, self._gates.handoff_deadline_ms, argv))
-            return True
+        if (self._gates.migrating_keys or self._gates.paused_slots) and not is_queued:
+            wait = wait_of(self._gates, session, entry, argv, may_write=may_write)
+            if wait is not None:
+                self._blocked.block(session, wait)
+                return True
         if self._gates.awaits_command:
             request_marker(self._context, entry, may_write=may_write)
         return False
@@ -170,8 +164,13 @@ class GateChecks:
             is_queued=session.transaction is not None and entry.spec.name != "EXEC",
             may_span_slots=self._gates.serves_any_slot,
         )
+        # A key that expires in flight is still ours: its copy could overwrite a write on the target.
+        database, in_flight = session.db, self._gates.migrating_keys
         decision = route(
-            request, cluster.view, cluster.settings, lambda key: session.db.peek(key) is not None
+            request,
+            cluster.view,
+            cluster.settings,
+            lambda key: database.peek(key) is not None or key in in_flight,
         )
         if not isinstance(decision, Serve):
             if entry.spec.name == "EXEC":
@@ -181,13 +180,6 @@ class GateChecks:
             )
         if request.may_span_slots and not request.is_queued and spans_slots(keys):
             self._context.statistics.cross_slot_calls[entry.spec.full_name] += 1
-
-    def _touches_migrating_key(self, session: Session, entry: CommandEntry, argv: Arguments) -> bool:
-        """Whether a write names a key in flight, or names none and may change any, as FLUSHALL does."""
-        if entry.spec.flags & (Flag.PUBSUB | Flag.ADMIN):
-            return False
-        keys = keys_of(session.transaction, entry, argv)
-        return not keys or any(key in self._gates.migrating_keys for key in keys)
 
     def _check_runs_while_loading(self, session: Session, entry: CommandEntry, flags: int) -> None:
         """Raise LOADING unless the command, or every queued command for EXEC, may run during loading."""

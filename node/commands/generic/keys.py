@@ -122,7 +122,7 @@ def type_(call: Call, key: bytes) -> Reply:
 @command(
     "RENAME",
     arity=3,
-    flags=Flag.WRITE,
+    flags=Flag.WRITE | Flag.WRITES_OTHER_KEYS,  # see `ModuleValue.renaming`
     group="generic",
     since="1.0.0",
     complexity="O(1), plus O(M) to free an overwritten collection of M elements.",
@@ -142,7 +142,7 @@ def rename(call: Call, key: bytes, new_key: bytes) -> Reply:
 @command(
     "RENAMENX",
     arity=3,
-    flags=Flag.WRITE | Flag.FAST,
+    flags=Flag.WRITE | Flag.FAST | Flag.WRITES_OTHER_KEYS,
     group="generic",
     since="1.0.0",
     complexity="O(1)",

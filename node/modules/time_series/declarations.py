@@ -110,7 +110,10 @@ _ADDED_TO = KeyUse.RW | KeyUse.UPDATE
 """A user that only reports samples needs no permission to read them."""
 _ADDS, _READS = Flag.WRITE | Flag.DENYOOM, Flag.READONLY
 _WRITE = {"flags": _ADDS, "keys": one_key(_CHANGED)}
-_ADD = {"flags": _ADDS, "keys": one_key(_ADDED_TO)}
+_COMPACTS = Flag.WRITES_OTHER_KEYS
+"""A change to the samples reaches the destinations of the series' rules."""
+_ADD = {"flags": _ADDS | _COMPACTS, "keys": one_key(_ADDED_TO)}
+_STEP = {"flags": _ADDS | _COMPACTS, "keys": one_key(_CHANGED)}
 _RULE = {"keys": (key_at(1, _CHANGED), key_at(2, _CHANGED))}
 _READ = {"flags": _READS, "keys": one_key(KeyUse.RO | KeyUse.ACCESS)}
 
@@ -147,19 +150,21 @@ _declare(
 _declare(
     "TS.MADD", "writing.add_many", -4, "Adds samples to existing series.",
     block("samples", _KEY, *_SAMPLE, multiple=True),
-    flags=_ADDS, keys=all_keys(_ADDED_TO, step=3), complexity="O(N*M) for N samples and M compaction rules.",
+    flags=_ADDS | _COMPACTS, keys=all_keys(_ADDED_TO, step=3),
+    complexity="O(N*M) for N samples and M compaction rules.",
 )
 _declare(
     "TS.INCRBY", "writing.increase", -3, "Adds a sample whose value is the last one plus an amount.",
-    *_CHANGE, complexity=_PER_RULE, **_WRITE,
+    *_CHANGE, complexity=_PER_RULE, **_STEP,
 )
 _declare(
     "TS.DECRBY", "writing.decrease", -3, "Adds a sample whose value is the last one minus an amount.",
-    *_CHANGE, complexity=_PER_RULE, **_WRITE,
+    *_CHANGE, complexity=_PER_RULE, **_STEP,
 )
 _declare(
     "TS.DEL", "writing.delete", 4, "Deletes the samples between two timestamps.",
-    _KEY, *_INTERVAL, flags=Flag.WRITE, keys=one_key(_CHANGED), complexity=_PER_SAMPLE, since="1.6.0",
+    _KEY, *_INTERVAL, flags=Flag.WRITE | _COMPACTS, keys=one_key(_CHANGED),
+    complexity=_PER_SAMPLE, since="1.6.0",
 )
 _declare("TS.GET", "reading.get", -2, "Returns the last sample.", _KEY, _LATEST, **_READ)
 _declare(

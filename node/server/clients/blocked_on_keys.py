@@ -18,7 +18,6 @@ from collections.abc import Callable
 from functools import partial
 
 from shoal.cluster.routing import Serve, route_blocked
-from shoal.cluster.slots import key_slot
 from shoal.lazy_dataclasses import dataclass
 from shoal.node.commands.call import KeyWait
 from shoal.node.dataset.database import Database
@@ -27,6 +26,7 @@ from shoal.node.server.clients.access import AccessControl
 from shoal.node.server.clients.blocked_clients import BlockedClients
 from shoal.node.server.state.client_state import Blocked, BlockReason
 from shoal.node.server.state.context import ServerContext
+from shoal.node.server.state.leaving_keys import holds_blocked
 from shoal.node.server.state.session import Session
 
 Queue = OrderedDict[Session, KeyWait]
@@ -106,7 +106,7 @@ class BlockedOnKeys:
         self.ready: list[BlockedKey] = []
         """The keys that changed since they were last served, in order. Other parts hold this very list."""
         self._held: list[BlockedKey] = []
-        """Ready keys that cannot be served until a MIGRATE ends."""
+        """Ready keys that cannot be served until a MIGRATE or a handoff ends."""
         self._keys: dict[tuple[Database, bytes], BlockedKey] = {}
         self.retries: dict[BlockedKey, int] = {}
         """Keys with a client that can be served at a given Unix time even if the key does not change."""
@@ -201,7 +201,8 @@ class BlockedOnKeys:
             if wait.kind is type(value):
                 continue
             if wait.gone is None:
-                self._serve_client(session, wait, blocked_key, retry)
+                if not self._hold(session, wait, blocked_key):
+                    self._serve_client(session, wait, blocked_key, retry)
             elif session.last_entry is not None:
                 session.last_entry.failed_calls += 1
                 self.clients.fail_wait(session, wait.gone)
@@ -221,9 +222,7 @@ class BlockedOnKeys:
         """Try to serve a client. Returns False if the key can serve no more."""
         if wait.kind is not type(blocked_key.database.peek(blocked_key.key)):
             return False
-        if self._is_held(session, wait):
-            blocked_key.is_ready = True
-            self._held.append(blocked_key)
+        if self._hold(session, wait, blocked_key):
             return False
         self._serve_client(session, wait, blocked_key, retry)
         return True
@@ -249,17 +248,19 @@ class BlockedOnKeys:
             return False
         return True
 
-    # --- keys that MIGRATE has in flight -----------------------------------------------------------
+    # --- keys that are leaving ---------------------------------------------------------------------
 
-    def _is_held(self, session: Session, wait: KeyWait) -> bool:
-        """Whether serving the client would change a key that has been sent to another node."""
-        paused = self._context.gates.paused_slots
-        if paused and paused >> key_slot(wait.keys[0]) & 1:
-            return True
-        moving = self._context.gates.migrating_keys
-        if not moving or not (session.last_entry and session.last_entry.is_write):
+    def _hold(self, session: Session, wait: KeyWait, blocked_key: BlockedKey) -> bool:
+        """Set a ready key aside if serving the client may reach a leaving key. Returns whether it did."""
+        gates, entry, blocked = self._context.gates, session.last_entry, session.blocked
+        if not (gates.migrating_keys or gates.paused_slots) or entry is None or blocked is None:
             return False
-        return any(key in moving for key in (*wait.keys, wait.destination))
+        if not holds_blocked(gates, entry, blocked.argv, wait):
+            return False
+        if not blocked_key.is_ready:
+            blocked_key.is_ready = True
+            self._held.append(blocked_key)
+        return True
 
     def release(self) -> None:
         """Make the held keys ready again after a MIGRATE or a handoff."""

@@ -2,7 +2,7 @@
 
 The node keeps serving while keys are in flight, however large they are. They can be read but not written,
 because the copy that was sent would be outdated. A write waits for the migration to end and is then checked
-again. In cluster mode it is usually redirected.
+again (`state/leaving_keys.py`). In cluster mode it is usually redirected.
 
 A failover can intervene. In these cases the keys stay on both nodes, and MIGRATE reports an I/O error:
 
@@ -14,10 +14,11 @@ A failover can intervene. In these cases the keys stay on both nodes, and MIGRAT
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 
 from shoal.cluster.slots import key_slot
 from shoal.cluster.state.view import Node
+from shoal.node.dataset.types.hashes import ExpiringHash
 from shoal.node.resp.replies import OK, CommandError
 from shoal.node.server.clients.blocked_clients import BlockedClients
 from shoal.node.server.clients.blocked_on_keys import BlockedOnKeys
@@ -54,20 +55,39 @@ class KeysInFlight:
         self._runner = runner
         self._blocked = blocked
         self._blocked_on_keys = blocked_on_keys
+        self._protected: set[int] = set()
+        """The `id` of each request whose keys are protected. Two of them never share a key."""
 
     def begin(self, request: MigrateKeys) -> None:
         """Hold writes to the keys and ask the runtime to send them."""
+        self._protected.add(id(request))
         self._context.gates.migrating_keys |= frozenset(request.names)
+        self._hold_hashes(request, 1)
         self._context.effects.append(request)
 
     def give_up(self) -> None:
         """Release all keys when this node becomes a replica. They will not be deleted on arrival."""
-        self._context.gates.migrating_keys = frozenset()
-        self._blocked_on_keys.release()
+        self._protected.clear()
+        self._release(self._context.gates.migrating_keys)
 
     def is_held(self, request: MigrateKeys) -> bool:
         """Whether the keys are still protected from writes."""
-        return self._context.gates.migrating_keys.issuperset(request.names)
+        return id(request) in self._protected
+
+    def _release(self, keys: Iterable[bytes]) -> None:
+        gates = self._context.gates
+        gates.migrating_keys = gates.migrating_keys.difference(keys)
+        if not gates.migrating_keys:
+            gates.holds_migrate = False
+        self._blocked_on_keys.release()
+
+    def _hold_hashes(self, request: MigrateKeys, step: int) -> None:
+        """Make expiry take fields from a copy. It could otherwise empty a hash that has yet to be sent."""
+        held = self._context.keyspace.held_values
+        for value_id in [id(each.value) for each in request.keys if type(each.value) is ExpiringHash]:
+            held[value_id] = held.get(value_id, 0) + step
+            if not held[value_id]:
+                del held[value_id]
 
     def _was_replaced(self, request: MigrateKeys) -> bool:
         """Whether one of the target's replicas has taken over."""
@@ -80,9 +100,10 @@ class KeysInFlight:
 
     def finish(self, request: MigrateKeys, restored: Sequence[bytes], error: str | None) -> None:
         """Delete the keys that the target confirmed, reply to MIGRATE and resume the held writes."""
-        database = request.session.db
-        held = self._context.gates.migrating_keys.intersection(restored)
-        self._context.gates.migrating_keys -= frozenset(request.names)
+        database, held = request.session.db, self.is_held(request)
+        self._protected.discard(id(request))
+        self._release(request.names if held else ())
+        self._hold_hashes(request, -1)
         if not request.copy and restored and self._was_replaced(request):
             error = error or REPLACED_ERROR
         elif not request.copy and restored and (self._context.gates.pause.failover_until_ms or not held):
@@ -97,8 +118,7 @@ class KeysInFlight:
                 database.changed(key, "del")
             if gone:
                 self._runner.propagation.record_deletion(database.index, *gone)
-        self._blocked_on_keys.release()
         self._runner.finish_blocked(request.session, OK if error is None else CommandError(error))
-        self._blocked.run_pending(request.session)
         for session in self._blocked.waiting_for(BlockReason.MIGRATE):
             self._blocked.unblock(session)
+        self._blocked.run_pending(request.session)  # last, since its next command may be another MIGRATE

@@ -37,6 +37,7 @@ from shoal.node.server.commands.config import rewrite_config
 from shoal.node.server.server_session import ServerSession
 from shoal.node.server.state.client_state import Blocked, BlockReason
 from shoal.node.server.state.effects import LoadAof, LoadSnapshot, ReplaceSnapshot
+from shoal.node.server.state.leaving_keys import IN_FLIGHT, check_none_leaving
 
 _DUMP_FOOTER_BYTES = 10
 _RELOAD_SLICE = 1 << 20
@@ -141,6 +142,7 @@ def _object(session: ServerSession, key: bytes) -> Reply:
 
 
 def _populate(session: ServerSession, count: bytes, prefix: bytes = b"key", size: bytes = b"0") -> Reply:
+    check_none_leaving(session.server.gates)
     length = _positive(size)
     for number in range(_positive(count)):
         key = b"%b:%d" % (prefix, number)
@@ -213,6 +215,8 @@ def _wait_for_loading(session: ServerSession) -> None:
     """Block the client until its reload ends. Concurrent loads are rejected: they would mix their data."""
     if session.server.loading:
         raise CommandError("LOADING Redis is loading the dataset in memory")
+    if session.server.gates.migrating_keys:  # MIGRATE would delete its keys from another dataset
+        raise CommandError(IN_FLIGHT)
     session.server.blocked.block(session, Blocked(BlockReason.RUNTIME))
 
 

@@ -12,6 +12,7 @@ from shoal.node.persistence.dump_payload import BUSY_KEY, dump, has_deadlines
 from shoal.node.persistence.restore_keys_payload import unpack
 from shoal.node.resp.replies import OK, CommandError, Reply
 from shoal.node.server.server_session import ServerSession
+from shoal.node.server.state.leaving_keys import check_none_leaving
 
 OTHER_SLOT = "ERR the keys of RESTORE-KEYS have to be in one hash slot"
 
@@ -47,6 +48,7 @@ def restore_keys(session: ServerSession, *args: bytes) -> Reply:
     if session.user.is_limited:
         for key in values:
             session.server.acl.check(session, COMMANDS[b"restore"], (b"RESTORE", key))
+    check_none_leaving(session.server.gates, values)  # a key that is sent alone waits instead
     existing = [key for key in values if database.peek(key) is not None]
     arrivals = session.server.imported_keys
     if existing and not (arriving.replace or arrivals.are_unchanged(slot, existing)):

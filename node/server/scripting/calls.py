@@ -19,7 +19,7 @@ from shoal.node.server.scripting.runs import EVERYWHERE, TO_AOF, TO_REPLICAS, Sc
 from shoal.node.server.state.command_entry import ANY_SLOT, SERVED, UNKNOWN, CommandEntry
 from shoal.node.server.state.command_table import CommandTable
 from shoal.node.server.state.context import ServerContext
-from shoal.node.server.state.paused_slots import check_script_call
+from shoal.node.server.state.leaving_keys import check_script_call
 from shoal.node.server.state.session import Session
 
 _STALE, _DENYOOM = int(Flag.STALE), int(Flag.DENYOOM)

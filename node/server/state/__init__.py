@@ -3,7 +3,8 @@
 - `context.py` holds the configuration, the dataset, the clients and the pending `effects.py`. Start here.
 - `session.py` is one client. `client_state.py` and `transaction.py` define the records that it holds.
 - `command_table.py` has one `command_entry.py` for each command.
-- `gates.py` has the conditions that restrict commands, among them `client_pause.py` and `paused_slots.py`.
+- `gates.py` has the conditions that restrict commands, among them `client_pause.py` and `leaving_keys.py`.
+  `write_guard.py` backs up the latter.
   `flag_input.py` keeps the flags that summarize them up to date.
 - `copy_limit.py` decides when a background job holds too much memory.
 - `statistics.py` has the counters of INFO, and `host.py` describes the process.

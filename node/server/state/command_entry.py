@@ -68,6 +68,7 @@ class CommandEntry:
         "script_at",
         "skip",
         "spec",
+        "writes_any_key",
     )
 
     def __init__(self, spec: CommandSpec, handler: Handler) -> None:
@@ -98,6 +99,12 @@ class CommandEntry:
         self.runs_in_scripts = Flag.NOSCRIPT not in spec.flags
         self.script_at = 1 if spec.group == "scripting" and spec.keys else 0
         """The position of the script or function that the command runs, or 0."""
+        self.writes_any_key = (
+            Flag.WRITES_OTHER_KEYS in spec.flags
+            or (self.changes_data and not self.names_keys)
+            or (self.is_write and bool(self.script_at or spec.plug_in))
+        )
+        """Whether it may write keys that it does not name. A plug-in may be older than the flag for that."""
         self.may_grow = Flag.DENYOOM in spec.flags or bool(self.script_at) or spec.name == "EXEC"
         """Whether it may add data, so that it must wait for eviction."""
         self.reset_statistics()

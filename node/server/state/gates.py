@@ -14,6 +14,7 @@ from shoal.node.server.config.config import Config
 from shoal.node.server.state.client_pause import Pause
 from shoal.node.server.state.command_entry import nothing_served
 from shoal.node.server.state.flag_input import FlagInput
+from shoal.node.server.state.write_guard import WriteGuard
 
 _DIRECTIVES = (
     "cluster-durable-linearizable-reads",
@@ -84,6 +85,9 @@ class Gates:
         self._first_sync_ms: int | None = None
         self._migrating_keys: frozenset[bytes] = frozenset()
         self._paused_slots = self._exported_slots = 0
+        self._write_guard = WriteGuard(keyspace)
+        self.holds_migrate = False
+        """Whether a request waits until no key at all is in flight, so that no further MIGRATE may start."""
         self.handoff_deadline_ms = 0
         """When commands stop waiting for `paused_slots`, and get an error instead."""
         self.pause = Pause(self._update_flags)
@@ -144,6 +148,7 @@ class Gates:
         if not self._is_script_suspended:  # a script ends under the rule that it began with
             # During a pause, the primary's offset must not advance.
             self._keyspace.owns_expiry = self._is_primary and not self.pause.until_ms and not self._loading
+        self._write_guard.protect(self._migrating_keys, self._paused_slots)
         self._keyspace.is_propagating = (
             self._has_backlog or self._is_aof_recording or bool(self._exported_slots)
         )

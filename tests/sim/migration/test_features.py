@@ -12,6 +12,7 @@ from shoal.cluster.bus.messages import MessageType, Ping
 from shoal.cluster.nodes_conf.config_file import NodesConfError, format_config, parse_config
 from shoal.node.server.cluster.migration import protocol
 from shoal.node.server.cluster.migration.exporter import HURRY_ABOVE_BYTES, REST_FACTOR
+from shoal.node.server.state.context import NodeStopped
 from shoal.node.server.state.effects import SendToPeer
 from tests.sim.nodes.cluster import NODE_TIMEOUT_MS, Cluster, tag_of
 from tests.sim.nodes.node import BUS_PORT, Node
@@ -187,6 +188,28 @@ def test_no_timeout_ends_the_pause_but_forgetting_the_target_does():
     move.ask(move.source, "CLUSTER", "FORGET", move.target.id)
     move.run_until(lambda: move.status()["state"] == "failed", "the source gives up")
     assert move.ask(move.source, "GET", KEY) == "value"
+
+
+def test_a_command_that_may_write_any_key_waits_for_the_handoff():
+    move, series = Move(cluster_require_full_coverage=False), f"{tag_of(100)}series"
+    move.hold_in_handoff()
+    began_ms = move.source.server.keyspace.steady_ms
+    assert move.ask(move.source, "SET", f"{series}:plain", 1) == "OK"
+    assert move.source.server.keyspace.steady_ms < move.source.server.gates.handoff_deadline_ms
+    with pytest.raises(ReplyError, match="TRYAGAIN"):
+        move.ask(move.source, "TS.ADD", series, 1, 1)
+    assert began_ms < move.source.server.gates.handoff_deadline_ms <= move.source.server.keyspace.steady_ms
+    with pytest.raises(ReplyError, match="TRYAGAIN"):
+        move.ask(move.source, "EVAL", "return redis.call('TS.ADD', KEYS[1], 1, 1)", 1, series)
+    assert move.ask(move.source, "EVAL", "return redis.call('INCR', KEYS[1])", 1, f"{series}:plain") == 2
+
+
+def test_a_write_that_reaches_a_paused_slot_stops_the_node():
+    move = Move()
+    move.hold_in_handoff()
+    server = move.source.server
+    with pytest.raises(NodeStopped):
+        server.runner.run(server.connect("", ""), server.table.find([b"DEL", b""]), [b"DEL", KEY.encode()])
 
 
 def test_the_target_keeps_the_slots_although_the_source_takes_a_greater_epoch():

@@ -4,6 +4,6 @@
 - `exporter` and `importer` are the two ends of a transfer, and `completion` finishes what follows it.
 - `journal` writes the durable records and knows when they are confirmed.
 - `slot_snapshot` encodes the keys, `peer_links` carries them, and `slot_loader` stores them.
-- `protocol` has the messages, and `paused_slots` holds clients during the handoff.
+- `protocol` has the messages, and `state/leaving_keys.py` holds clients during the handoff.
 - `job` is the status that operators see.
 """

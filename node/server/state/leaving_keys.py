@@ -1,0 +1,116 @@
+"""Decides which requests wait while keys are leaving: in flight with MIGRATE, or in a slot's handoff.
+
+How it arises: the node keeps serving after it has sent a key, and deletes the key once it has arrived.
+Why it matters: a write in between is acknowledged, and then deleted with the key.
+The rule: a request waits if it *may* write a leaving key. `keys_to_write` says which keys those are, and for
+some requests the answer is "any". A write that gets through all the same stops the node (`write_guard.py`).
+Why it ends: MIGRATE has a timeout, and no new one starts while a request for any key waits. A handoff takes
+milliseconds unless a node fails. After `cluster-node-timeout`, commands get TRYAGAIN instead of waiting.
+
+In a handoff reads wait too, because the target may already have accepted writes.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Sequence
+
+from shoal.cluster.slots import key_slot
+from shoal.node.commands.call import KeyWait
+from shoal.node.resp.parser import Arguments
+from shoal.node.resp.replies import CommandError
+from shoal.node.server.state.client_state import Blocked, BlockReason
+from shoal.node.server.state.command_entry import CommandEntry
+from shoal.node.server.state.gates import Gates
+from shoal.node.server.state.session import Session
+from shoal.node.server.state.transaction import keys_of
+
+TRY_AGAIN = "TRYAGAIN Slot is being handed off to another node"
+IN_FLIGHT = "TRYAGAIN Keys are being moved by MIGRATE"
+
+ANY_KEY = None
+
+Commands = Sequence[tuple[CommandEntry, Sequence[bytes]]]
+"""One command, or EXEC and those that it runs."""
+
+
+def keys_to_write(commands: Commands) -> list[bytes] | None:
+    """The keys that these commands may write, in whatever database, or ANY_KEY."""
+    keys: list[bytes] = []
+    for entry, argv in commands:
+        if entry.writes_any_key:
+            return ANY_KEY
+        if entry.is_write:
+            keys += [argv[position] for position in entry.spec.key_positions(argv)]
+    return keys
+
+
+def wait_of(
+    gates: Gates, session: Session, entry: CommandEntry, argv: Arguments, *, may_write: bool
+) -> Blocked | None:
+    """Return the wait of a request that cannot run yet. Raises CommandError if a handoff is overdue.
+
+    `may_write` is false for a script that declares no writes. A queued script's declaration does not count,
+    because a function can be replaced before EXEC.
+    """
+    commands = [(entry, argv)]
+    if entry.spec.name == "EXEC" and session.transaction is not None:
+        commands += session.transaction.queued
+    if gates.paused_slots and _waits_for_handoff(gates, session, commands):
+        return Blocked(BlockReason.MIGRATE, gates.handoff_deadline_ms, argv)
+    if not gates.migrating_keys or (entry.script_at and not may_write):
+        return None
+    if _waits_for_migrate(gates, commands) or (entry.spec.name == "MIGRATE" and gates.holds_migrate):
+        return Blocked(BlockReason.MIGRATE, None, argv)
+    return None
+
+
+def holds_blocked(gates: Gates, entry: CommandEntry, argv: Arguments, wait: KeyWait) -> bool:
+    """Whether a client that is blocked on keys must not be served yet."""
+    commands = [(entry, argv)]
+    keys = wait.keys if wait.destination is None else (*wait.keys, wait.destination)
+    if gates.paused_slots and _is_affected(gates, commands, keys):
+        return True
+    return bool(gates.migrating_keys) and _waits_for_migrate(gates, commands)
+
+
+def check_script_call(gates: Gates, entry: CommandEntry, keys: Sequence[bytes]) -> None:
+    """Raise CommandError if a running script may reach a paused slot."""
+    if entry.writes_any_key or _is_any_paused(gates, keys):
+        raise CommandError(TRY_AGAIN)
+
+
+def check_none_leaving(gates: Gates, keys: Iterable[bytes] | None = ANY_KEY) -> None:
+    """Raise CommandError if one of these keys is leaving. For a command that learns its keys as it runs."""
+    if gates.migrating_keys and (keys is ANY_KEY or not gates.migrating_keys.isdisjoint(keys)):
+        raise CommandError(IN_FLIGHT)
+    if gates.paused_slots and (keys is ANY_KEY or _is_any_paused(gates, keys)):
+        raise CommandError(TRY_AGAIN)
+
+
+def _waits_for_migrate(gates: Gates, commands: Commands) -> bool:
+    keys = keys_to_write(commands)
+    if keys is ANY_KEY:
+        gates.holds_migrate = True
+        return True
+    return not gates.migrating_keys.isdisjoint(keys)
+
+
+def _waits_for_handoff(
+    gates: Gates, session: Session, commands: list[tuple[CommandEntry, Arguments]]
+) -> bool:
+    """A script may read any key. Once the handoff is overdue it runs, and each of its calls is checked."""
+    others = [(entry, argv) for entry, argv in commands if not entry.script_at]
+    is_affected = _is_affected(gates, others, keys_of(session.transaction, *commands[0]))
+    if session.steady_ms < gates.handoff_deadline_ms:
+        return is_affected or len(others) < len(commands)
+    if is_affected:
+        raise CommandError(TRY_AGAIN)
+    return False
+
+
+def _is_affected(gates: Gates, commands: Commands, named: Iterable[bytes]) -> bool:
+    return keys_to_write(commands) is ANY_KEY or _is_any_paused(gates, named)
+
+
+def _is_any_paused(gates: Gates, keys: Iterable[bytes]) -> bool:
+    return any(gates.paused_slots >> key_slot(key) & 1 for key in keys)

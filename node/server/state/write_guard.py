@@ -1,0 +1,52 @@
+"""Stops the node if a command writes a key that is leaving, before that write is acknowledged and lost.
+
+`leaving_keys.py` holds every such command, so this happens only if a declaration is wrong. These changes
+are allowed, because no client was promised anything about them here:
+
+- Expiry and eviction. The target's copy expires too, and an evicted key may as well arrive.
+- Replayed commands. They come from the source of a handoff, or from the primary of a writable replica.
+- Loading a dataset.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from shoal.cluster.slots import key_slot
+from shoal.node.dataset.keyspace import Keyspace
+from shoal.node.dataset.observers import Change, KeyEvent, KeyObserver, ObservedDatabase
+from shoal.node.dataset.structures.invariants import ensure
+
+RULE = "no command writes a key that is leaving this node"
+
+
+class WriteGuard(KeyObserver):
+    """Is subscribed only while keys are leaving, so that it costs nothing otherwise."""
+
+    changes = (Change.WRITTEN, Change.BOOKKEEPING)
+    prefixes = ()
+
+    def __init__(self, keyspace: Keyspace) -> None:
+        self._keyspace = keyspace
+        self.exact_keys = self
+        self._keys: frozenset[bytes] = frozenset()
+        self._slots = 0
+
+    def __contains__(self, key: object) -> bool:
+        assert isinstance(key, bytes)
+        return key in self._keys or bool(self._slots and self._slots >> key_slot(key) & 1)
+
+    def protect(self, keys: frozenset[bytes], slots: int) -> None:
+        """Set the leaving keys, and the slot set whose keys are all leaving."""
+        was_on, is_on = bool(self._keys or self._slots), bool(keys or slots)
+        self._keys, self._slots = keys, slots
+        if is_on and not was_on:
+            self._keyspace.observers.add(self)
+        elif was_on and not is_on:
+            self._keyspace.observers.discard(self)
+
+    def key_changed(self, event: KeyEvent) -> None:
+        ensure(self._keyspace.is_replaying, RULE)
+
+    def keys_replaced(self, databases: Sequence[ObservedDatabase], cause: str) -> None:
+        ensure(self._keyspace.is_replaying or cause in ("sync", "reset"), RULE)
