@@ -4,6 +4,7 @@
 - `served_slots` maintains the table of slots that the compiled dispatcher reads.
 - `settings` turns directives into the state machine's settings.
 - `migrate` is the source's side of MIGRATE, and `imported_keys` is the target's.
+- `outage.py` decides how long clients wait for a primary that cannot serve.
 - `single_shard/` serves plain clients and answers as a Sentinel.
 - `migration/` moves whole slots atomically.
 - `shard_queries/` runs a command on all shards and merges the answers.

@@ -6,7 +6,8 @@ Why it matters: plain clients cope badly with a single failure. A Celery worker 
 its acknowledgments have failed, unless all its connections close. But clients that wait on a primary which is
 cut off would never reach its successor.
 The rule: a single shard delays commands while the outage is short. After that it closes all connections of
-applications together, as after a demotion.
+applications together, as after a demotion. If it answers NOREPLICAS, it does that only once it serves again,
+because a worker that gets this error while it reconnects exits.
 Why it ends: an outage is short for a node timeout plus `GRACE_MS`. A primary that is cut off has spent the
 node timeout when it notices, so only `GRACE_MS` is left.
 
@@ -20,6 +21,7 @@ from collections.abc import Callable
 from shoal.cluster.effects import Level
 from shoal.cluster.state.view import ClusterView
 from shoal.node.server.clients.postponed import PostponedCommands
+from shoal.node.server.cluster.single_shard.command_check import why_unavailable
 from shoal.node.server.state.context import ServerContext
 
 GRACE_MS = 5000
@@ -38,25 +40,17 @@ class Outage:
         """Whether postponed commands should try again, at the start of the next turn."""
         self._since_ms: int | None = None
         self._cut_off_since_ms: int | None = None
+        self._has_spared_clients = False
         self._conditions: tuple[object, ...] = ()
 
     def update(self) -> None:
         """Call this on each tick, and before any command runs under changed conditions."""
         gates, view = self._context.gates, self._view
         is_down = bool(gates.cannot_confirm or gates.durability_problem or not view.state_ok)
-        was_delaying, seemed_replaced = gates.delays_clients, self.seems_replaced
         if is_down and view.myself.is_primary and not gates.loading:
-            is_short = self._measure()
-            gates.delays_clients = is_short and gates.serves_any_slot
-            has_given_up = (was_delaying and not is_short) or (self.seems_replaced and not seemed_replaced)
-            if has_given_up and gates.serves_any_slot:
-                self._context.log(
-                    Level.WARNING, "Disconnecting applications: the outage has lasted too long."
-                )
-                self.disconnect_applications()
-        else:
-            self._since_ms = self._cut_off_since_ms = None
-            gates.delays_clients = self.seems_replaced = False
+            self._continue()
+        elif self._since_ms is not None:
+            self._end()
         conditions = (
             gates.delays_clients,
             gates.cannot_confirm,
@@ -69,6 +63,28 @@ class Outage:
             self.retry_soon()
             if gates.delays_clients or gates.cannot_confirm:
                 self._postponed.add_blocked_pops()
+
+    def _continue(self) -> None:
+        gates = self._context.gates
+        was_delaying, seemed_replaced = gates.delays_clients, self.seems_replaced
+        gates.delays_clients = self._measure() and gates.serves_any_slot
+        if (was_delaying and not gates.delays_clients) or (self.seems_replaced and not seemed_replaced):
+            gates.has_refused_command = False
+            self._has_spared_clients = not why_unavailable(self._context, is_write=True)
+            if not self._has_spared_clients:
+                self._disconnect("the outage has lasted too long")
+
+    def _end(self) -> None:
+        gates = self._context.gates
+        if self._has_spared_clients and gates.has_refused_command:
+            self._disconnect("commands have failed during a long outage")
+        self._since_ms = self._cut_off_since_ms = None
+        gates.delays_clients = self.seems_replaced = self._has_spared_clients = False
+
+    def _disconnect(self, reason: str) -> None:
+        if self._context.gates.serves_any_slot:
+            self._context.log(Level.WARNING, f"Disconnecting applications: {reason}.")
+            self.disconnect_applications()
 
     def _measure(self) -> bool:
         """Returns whether the outage is still short."""

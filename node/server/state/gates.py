@@ -103,6 +103,8 @@ class Gates:
         """Whether clients may use databases other than 0."""
         self.delays_clients = False
         """Whether the primary of a single shard has a short outage, during which commands wait."""
+        self.has_refused_command = False
+        """Whether it may have turned a command away since its outage stopped being short."""
         self.demoted_ms: int | None = None
         """When this node last stopped being the primary of a single shard."""
 

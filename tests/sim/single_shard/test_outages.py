@@ -42,6 +42,7 @@ class Application:
         self.reader.send("XREAD", "BLOCK", 0, "STREAMS", "events", "$")
         self.subscriber("SUBSCRIBE", "control")
         self.pooled("GET", "a")
+        self.writer("DEL", "a")
 
     def write(self) -> None:
         for command in [("MULTI",), ("RPUSH", "jobs", "job"), ("XADD", "events", "1-1", "a", 1), ("EXEC",)]:
@@ -89,6 +90,8 @@ def test_a_brief_loss_of_the_majority_only_delays_clients(durable, is_silent) ->
 def test_a_long_outage_closes_all_connections_of_an_application_together() -> None:
     shard = shard_with_one_replica()
     application, operator, replica = Application(shard), shard.open(shard.primary), shard.replica
+    replica.pause()
+    shard.open(shard.primary).send("SET", "unconfirmed", 1)
     replica.kill()
     shard.run(20)
     application.writer.send("SET", "a", 1)
@@ -96,13 +99,31 @@ def test_a_long_outage_closes_all_connections_of_an_application_together() -> No
     assert all(connection.is_open for connection in application.all)
     shard.run(600)
     assert not any(connection.is_open for connection in application.all)
-    assert operator("GET", "a") is None
+    assert operator("PING") == "PONG"
 
     worker = shard.open(shard.primary)
     assert worker("BRPOP", "jobs", 1) is None
     worker.send("LPOP", "jobs")
     replica.start()
     assert worker.receive() is None
+
+
+@pytest.mark.parametrize("writes", [False, True])
+def test_after_noreplicas_the_connections_close_once_a_worker_can_start_again(writes) -> None:
+    shard = shard_with_one_replica()
+    application, replica = Application(shard), shard.replica
+    replica.kill()
+    shard.run(SHORT_MS + 300)
+    assert application.pooled("GET", "a") is None
+    if writes:
+        assert application.writer("SET", "a", 1).startswith("NOREPLICAS")
+    shard.run(1000)
+    assert all(connection.is_open for connection in application.all)
+    replica.start()
+    shard.run_until(lambda: not shard.primary.server.gates.cannot_confirm, "the replica is back")
+    shard.run(100)
+    assert {connection.is_open for connection in application.all} == {not writes}
+    assert shard.ask(shard.primary, "SET", "a", 1) == "OK"
 
 
 def test_a_held_reply_waits_while_no_other_node_can_be_the_primary() -> None:

@@ -66,9 +66,12 @@ def admit(context: ServerContext, session: Session, entry: CommandEntry, *, is_w
         session.close_after_reply()
         return False
     if reason := why_unavailable(context, is_write=is_write):
+        context.gates.has_refused_command = True
         _log_outage(context, reason)
         session.close_after_reply()
         return False
+    if context.gates.lacks_durable_replicas and (is_write or entry.script_at):
+        context.gates.has_refused_command = True  # with NOREPLICAS
     if is_replica and is_write:
         now_ms = context.keyspace.steady_ms
         session.told_readonly_ms = session.told_readonly_ms or now_ms
