@@ -30,7 +30,7 @@ from shoal.cluster.events import (
     SetSlotStable,
 )
 from shoal.cluster.failover import election, manual_failover
-from shoal.cluster.membership import gossip, links
+from shoal.cluster.membership import gossip, links, newcomer
 from shoal.cluster.sentinel import requested_failover
 from shoal.cluster.slot_owners import epochs, handoffs, ownership, setslot
 from shoal.cluster.slot_sets import ALL_SLOTS, bits_of, slots_of
@@ -164,6 +164,7 @@ def _reset(context: Context, *, hard: bool) -> None:
     for node in list(view.others()):
         links.forget(context, node)
     agreement.reset(context)
+    newcomer.reset(context)
     view.forgotten_until_ms.clear()
     context.forgotten_sent_to.clear()
     me.migrate_to = view.awaiting_failover = view.spares_replicas = False

@@ -64,6 +64,16 @@ class FollowPrimary:
 
 
 @dataclass(frozen=True, slots=True)
+class TryLogin:
+    """Log in to this node as its replica would, without syncing. Report `LoginTried`."""
+
+    node: str
+    host: str
+    tcp_port: int
+    tls_port: int
+
+
+@dataclass(frozen=True, slots=True)
 class ResetDataset:
     """Delete every key of this node. Unlike other effects, this precedes the save of its step."""
 
@@ -150,6 +160,7 @@ Effect = (
     | PersistConfig
     | BecomePrimary
     | FollowPrimary
+    | TryLogin
     | ResetDataset
     | ReplicateOpenSlots
     | PauseWrites

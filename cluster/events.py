@@ -56,6 +56,14 @@ class HostnameResolved:
 
 
 @dataclass(frozen=True, slots=True)
+class LoginTried:
+    """The result of `TryLogin`. `problem` is empty if that node would let us replicate."""
+
+    node: str
+    problem: str
+
+
+@dataclass(frozen=True, slots=True)
 class ReplicationProgress:
     """The state of replication. If it has changed, step this before the next tick or message.
 
@@ -310,6 +318,7 @@ Event = (
     | LinkConnected
     | LinkClosed
     | HostnameResolved
+    | LoginTried
     | ReplicationProgress
     | DataLoaded
     | DatasetCopied

@@ -35,6 +35,7 @@ from shoal.cluster.events import (
     HostnameResolved,
     LinkClosed,
     LinkConnected,
+    LoginTried,
     MessageReceived,
     OpenSlotsCopied,
     PublishToCluster,
@@ -60,7 +61,7 @@ from shoal.cluster.failover import (
     replica_migration,
     shard_data,
 )
-from shoal.cluster.membership import gossip, hostnames, links
+from shoal.cluster.membership import gossip, hostnames, links, newcomer, vacancies
 from shoal.cluster.sentinel import quorums, reports, requested_failover
 from shoal.cluster.settings import ClusterSettings, Dataset
 from shoal.cluster.slot_owners import handoffs, open_slots, ownership, releases, setslot
@@ -142,6 +143,11 @@ class ClusterMachine:
         context = self._context
         return context.view.awaits_copy or (bool(context.data_shard) and not context.has_shard_data)
 
+    @property
+    def rejoin_obstacle(self) -> str:
+        """Why this node has refused to replace a lost one, if it has."""
+        return self._context.newcomer.obstacle
+
     def saved(self) -> SavedConfig:
         """The configuration to write for a `PersistConfig` effect."""
         return self._context.view.saved()
@@ -207,6 +213,8 @@ class ClusterMachine:
                     fast_failover.suspect_if_exited(context, peer)
             case HostnameResolved():
                 hostnames.on_resolved(context, event)
+            case LoginTried():
+                newcomer.on_login_tried(context, event)
             case DataLoaded(slots):
                 ownership.reconcile_with_dataset(context, slots)
             case DatasetCopied():
@@ -292,6 +300,9 @@ class ClusterMachine:
         if context.terms is not None:
             terms.update_nodes(context, context.terms)
         agreement.advance(context)
+        if context.settings.replaces_lost_nodes:
+            vacancies.advance(context)
+            newcomer.advance(context)
         links.expire_handshakes(context)
         links.recycle_stalled(context)
         links.connect_missing(context)

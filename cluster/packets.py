@@ -24,10 +24,10 @@ from shoal.cluster.durable import terms
 from shoal.cluster.effects import DeliverPublish, Level
 from shoal.cluster.events import MessageReceived
 from shoal.cluster.failover import data_age, election, failure_detection, manual_failover, voting
-from shoal.cluster.membership import gossip, links, probes
+from shoal.cluster.membership import gossip, links, newcomer, probes, vacancies
 from shoal.cluster.sentinel import requested_failover
 from shoal.cluster.slot_owners import epochs, ownership
-from shoal.cluster.state import sentinel_state, term_state, voter_list
+from shoal.cluster.state import replacements, sentinel_state, term_state, voter_list
 from shoal.cluster.state.context import Context, message_type
 from shoal.cluster.state.view import Link, Node
 from shoal.cluster.voters import agreement
@@ -46,6 +46,13 @@ def receive(context: Context, event: MessageReceived) -> None:
     header = message.header
     if header is None:
         _receive_light(context, event, link)
+        return
+    if isinstance(message, Module) and message.module == replacements.MODULE_ID:
+        # This link is not the sender's usual one, and the two nodes need not know each other.
+        if message.kind == replacements.INVITATION:
+            newcomer.receive_invitation(context, message, header, link, event.peer_ip)
+        elif message.kind == replacements.ANSWER:
+            vacancies.receive_answer(context, message, header.sender, link)
         return
     sender = _sender(context, link, header)
     if sender is not None:
@@ -155,7 +162,7 @@ def _on_pong(context: Context, node: Node, header: Header) -> Node | None:
             return None
         _record_sender(context, node, header)
     elif node.id != header.sender:
-        links.clear_address(context, node)
+        links.clear_address(context, node, header.sender)
         return None
     node.meet = False
     failure_detection.receive_pong(context, node)

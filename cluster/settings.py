@@ -27,6 +27,8 @@ class ClusterSettings:
     replicas_vote: bool = False
     witness: bool = False
     single_shard: bool = False
+    sentinel_name: str = ""
+    databases: int = 1
     migration_barrier: int = 1
     allow_replica_migration: bool = True
     allow_reads_when_down: bool = False
@@ -48,6 +50,11 @@ class ClusterSettings:
     tls_replication: bool = False
 
     @property
+    def replaces_lost_nodes(self) -> bool:
+        """Whether an empty node takes the place of a lost one by itself (see vacancies.py)."""
+        return self.single_shard
+
+    @property
     def allows_early_replacement(self) -> bool:
         """Whether a replica may replace this node as soon as it has exited (see fast_failover.py)."""
         if self.fast_failover == "auto":
@@ -56,7 +63,7 @@ class ClusterSettings:
 
 
 class Dataset(Protocol):
-    """The two facts about stored data that cluster decisions depend on. Read-only."""
+    """The facts about stored data that cluster decisions depend on. Read-only."""
 
     def count_keys_in_slot(self, slot: int) -> int:
         """How many keys of `slot` this node holds."""
@@ -64,4 +71,8 @@ class Dataset(Protocol):
 
     def is_empty(self) -> bool:
         """Whether this node holds no key at all."""
+        ...
+
+    def has_definitions(self) -> bool:
+        """Whether this node holds something else that a full sync replaces, such as functions."""
         ...

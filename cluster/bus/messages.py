@@ -193,7 +193,7 @@ class ManualFailoverStart:
 
 @dataclass(frozen=True, slots=True)
 class Module:
-    """A message between instances of a Redis module. Shoal ignores all but its own two.
+    """A message between instances of a Redis module. Shoal ignores all but its own.
 
     `module` is derived from the module's name, and the module defines `kind`. `header` is None for Valkey's
     light header.

@@ -37,10 +37,12 @@ CLOCK_SKEW_MS = 500
 def on_connected(context: Context, link_id: int) -> None:
     """Send the first packet on a new outbound link: MEET after CLUSTER MEET, otherwise PING."""
     link = context.view.links.get(link_id)
-    if link is None or link.node is None:
+    if link is None:
         return
-    link.connected = link.node.was_connected = True
-    send_ping(context, link.node, MessageType.MEET if link.node.meet else MessageType.PING)
+    link.connected = True
+    if link.node is not None:  # otherwise it is for invitations (see vacancies.py)
+        link.node.was_connected = True
+        send_ping(context, link.node, MessageType.MEET if link.node.meet else MessageType.PING)
 
 
 def send_ping(context: Context, node: Node, kind: MessageType = MessageType.PING) -> None:

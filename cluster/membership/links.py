@@ -12,6 +12,7 @@ from shoal.cluster.events import LinkClosed
 from shoal.cluster.state.context import Context
 from shoal.cluster.state.history import Kind, Note
 from shoal.cluster.state.names import MAX_ADDRESS_LENGTH, bus_address, is_address
+from shoal.cluster.state.replacements import FormerAddress
 from shoal.cluster.state.view import Link, Node
 
 MINIMUM_HANDSHAKE_MS = 1000
@@ -193,10 +194,13 @@ def complete_handshake(context: Context, node: Node, header: Header) -> bool:
     return True
 
 
-def clear_address(context: Context, node: Node) -> None:
-    """Clear the address of `node`, because a different node answers there."""
+def clear_address(context: Context, node: Node, occupant: str) -> None:
+    """Clear the address of `node`, because the node with the id `occupant` answers there."""
     context.log(Level.DEBUG, f"The address of node {node.id} is now used by another node")
-    node.former_address = node.ip, node.tcp_port, node.tls_port
+    if context.settings.replaces_lost_nodes:
+        node.former_address = FormerAddress(node.ip, node.tcp_port, node.tls_port, node.bus_port)
+        if occupant not in context.view.nodes:
+            node.taken_by = occupant
     node.noaddr, node.ip = True, ""
     if not context.settings.resolve_hostnames:  # otherwise we need the ports when we find it by name
         node.tcp_port = node.tls_port = node.bus_port = 0
@@ -222,7 +226,7 @@ def set_address(
     is_same = known_port == port and known_ports == (node.tcp_port, node.tls_port)
     if is_same and (node.ip, node.bus_port) == (ip, bus_port):
         return
-    node.ip, node.bus_port, node.noaddr = ip, bus_port, False
+    node.ip, node.bus_port, node.noaddr, node.former_address = ip, bus_port, False, None
     node.was_connected, node.refused_ms = False, 0
     _set_port(context, node, port)
     close(context, node)

@@ -42,7 +42,7 @@ def receive_reply(context: Context, probed: Node, sender: Node | None, answer: P
         links.complete_handshake(context, probed, answer.header)
     else:
         ip = answer.header.ip or probed.ip
-        links.clear_address(context, probed)
+        links.clear_address(context, probed, sender.id)
         links.set_address(context, sender, ip, answer.header.port, answer.header.bus_port)
     for entry in filter(_is_reached, answer.gossip):
         node = context.view.nodes.get(entry.node)

@@ -44,6 +44,7 @@ from shoal.cluster.state.markers import (
     parse_term,
 )
 from shoal.cluster.state.names import MAX_ADDRESS_LENGTH, bus_address, is_address, safe_human_name
+from shoal.cluster.state.replacements import format_addresses, parse_addresses
 from shoal.cluster.state.view import SavedConfig, SavedNode
 from shoal.cluster.state.voter_list import FIRST_LIST, parse_voter_list
 
@@ -73,6 +74,8 @@ _FORMER_SHARDS = "formerShards"
 """Written only if the data has had another shard id. See shard_data.py."""
 _VOTERS, _BALLOT, _FORGOTTEN = "voters", "votersBallot", "votersForgotten"
 """Written only in a cluster that has used `cluster-replicas-vote`. See agreement.py."""
+_FORMER, _REPLACES, _WAS_RESET = "formerAddresses", "replaces", "wasReset"
+"""Written only with `cluster-single-shard`. See vacancies.py and newcomer.py."""
 
 _HANDOFFS = "shoal-handoffs/"
 """During an atomic slot migration, its records take the place of this node's own name, after this prefix.
@@ -127,7 +130,9 @@ def parse_config(data: bytes, *, tls_cluster: bool = False, warn: Warn = lambda 
         epochs = _assume_epochs(lines, warn)
     mine = check_nodes(lines)
     resolve_duplicate_slots(lines, warn)
-    nodes = (*(line.node for line in lines), *missing_nodes(lines, warn))
+    former = _variable(text, _FORMER, parse_addresses) or {}
+    listed = (replace(line.node, former_address=former.get(line.node.id)) for line in lines)
+    nodes = (*listed, *missing_nodes(lines, warn))
     return SavedConfig(
         nodes,
         *epochs,
@@ -139,6 +144,8 @@ def parse_config(data: bytes, *, tls_cluster: bool = False, warn: Warn = lambda 
         voters=_variable(text, _VOTERS, parse_voter_list) or FIRST_LIST,
         ballot=_variable(text, _BALLOT, parse_term) or NO_TERM,
         forgotten_voters=_variable(text, _FORGOTTEN, parse_ids) or frozenset(),
+        replaces=_variable(text, _REPLACES, parse_ids) or frozenset(),
+        was_reset=bool(_variable(text, _WAS_RESET, int)),
         awaits_copy=bool(_variable(text, _AWAITS_COPY, int)),
         recent_offset=_variable(text, _RECENT, parse_number),
         outdated=_variable(text, _OUTDATED, parse_ids) or frozenset(),
@@ -165,6 +172,12 @@ def format_config(saved: SavedConfig, *, tls_cluster: bool = False) -> bytes:
     variables = f"vars currentEpoch {saved.current_epoch} lastVoteEpoch {saved.last_vote_epoch}"
     if saved.awaits_copy:
         variables += f" {_AWAITS_COPY} 1"
+    if former := {node.id: node.former_address for node in saved.nodes if node.former_address}:
+        variables += f" {_FORMER} {format_addresses(former)}"
+    if saved.replaces:
+        variables += f" {_REPLACES} {format_ids(saved.replaces)}"
+    if saved.was_reset:
+        variables += f" {_WAS_RESET} 1"
     if saved.outdated:
         variables += f" {_OUTDATED} {format_ids(saved.outdated)}"
     if saved.recent_offset is not None:

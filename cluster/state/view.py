@@ -23,6 +23,7 @@ from shoal.cluster.slot_sets import (
 from shoal.cluster.slots import SLOT_COUNT, bitmap_to_slots
 from shoal.cluster.state.handoff_records import Handoff
 from shoal.cluster.state.markers import NO_TERM, SavedPosition, Term
+from shoal.cluster.state.replacements import FormerAddress
 from shoal.cluster.state.voter_list import FIRST_LIST, Ballot, SentStatus, VoterList, VoterStatus
 from shoal.lazy_dataclasses import dataclass
 
@@ -62,8 +63,9 @@ class Node:
     - `zone` is its `availability-zone`. It is not saved, because Redis refuses a nodes.conf with that field.
     - `ping_sent_ms` is 0 when no ping is pending.
     - `knows_us` is set once a packet on the node's own link has proved it (see `gossip.repeat_meet`).
-    - `former_address` is the IP address, plain port and TLS port that another node has taken from it.
     - `resolved_ip` is the address that we last took from its hostname, at `resolved_ms`.
+    - `former_address` is set with `noaddr` if lost nodes are replaced. `taken_by` is the last unknown node
+      that answered there (see vacancies.py).
     - `claimed_on` is the link on which it last claimed slots that were new to us, at `claimed_ms`. It is 0 if
       another node reported the claim.
     - `dropped_claim_ms` is when it last stopped claiming a slot that we have assigned to it.
@@ -138,11 +140,12 @@ class Node:
     link: Link | None = None
     inbound_link: int = 0
     claimed_on: int = 0
-    former_address: tuple[str, int, int] | None = None
     claimed_ms: int = 0
     missed_ms: int = 0
     resolved_ip: str = ""
     resolved_ms: int = 0
+    former_address: FormerAddress | None = None
+    taken_by: str = ""
     voter_status: VoterStatus | None = None
     sent_status: SentStatus | None = None
 
@@ -237,6 +240,7 @@ class SavedNode:
     config_epoch: int = 0
     connected: bool = False
     slots: tuple[tuple[int, int], ...] = ()
+    former_address: FormerAddress | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -257,6 +261,8 @@ class SavedConfig:
     voters: VoterList = FIRST_LIST
     ballot: Ballot = NO_TERM
     forgotten_voters: frozenset[str] = frozenset()
+    replaces: frozenset[str] = frozenset()
+    was_reset: bool = False
     awaits_copy: bool = False
     recent_offset: int | None = None
     outdated: frozenset[str] = frozenset()
@@ -295,6 +301,10 @@ class ClusterView:
     """The greatest known ballot for a change of `voters` (see agreement.py)."""
     forgotten_voters: frozenset[str] = frozenset()
     """The voters that CLUSTER FORGET has removed, as opposed to those that we have yet to meet."""
+    replaces: frozenset[str] = frozenset()
+    """The lost nodes whose place we have taken, until all were told to forget them (see newcomer.py)."""
+    was_reset: bool = False
+    """Whether we are alone because of CLUSTER RESET, and so accept no invitation."""
     awaits_copy: bool = False
     """Whether we have changed shards or restarted empty, and not synced since."""
     recent_offset: int | None = None
@@ -509,6 +519,8 @@ class ClusterView:
             voters=self.voters,
             ballot=self.ballot,
             forgotten_voters=self.forgotten_voters,
+            replaces=self.replaces,
+            was_reset=self.was_reset,
             awaits_copy=self.awaits_copy,
             recent_offset=self.recent_offset if self.myself.is_replica else None,
             outdated=frozenset(node.id for node in self.others() if node.is_outdated),
@@ -539,6 +551,7 @@ class ClusterView:
             config_epoch=node.config_epoch,
             connected=node.connected,
             slots=node.slot_ranges(),
+            former_address=node.former_address,
         )
 
     def unix_ms(self, monotonic_ms: int) -> int:

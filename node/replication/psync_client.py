@@ -29,6 +29,8 @@ EXPECTS_SHARD = b"shard-id="
 """The same for the ID of that node's shard, which is empty if the replica does not know it."""
 HAS_DATABASES = b"databases="
 """The same for the replica's `cluster-databases`, if that is not 1."""
+TRIES_LOGIN = b"trial-login"
+"""A capability that is refused unless the client may send PSYNC."""
 PROMISED_TERM = b"durable-term="
 """The prefix of a capability that names the only term in which the replica may follow."""
 

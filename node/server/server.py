@@ -38,6 +38,7 @@ from shoal.node.server.cluster.migrate import KeysInFlight
 from shoal.node.server.cluster.migration.journal import Journal
 from shoal.node.server.cluster.migration.slot_migrations import SlotMigrations
 from shoal.node.server.cluster.shard_queries.coordinator import ShardQueries
+from shoal.node.server.cluster.trial_login import TrialLogin
 from shoal.node.server.compiled_dispatch import CompiledDispatch
 from shoal.node.server.config.config import Config
 from shoal.node.server.dispatch import Dispatcher
@@ -441,4 +442,5 @@ class Server:
         )
         self.replication.on_acknowledged = self.slot_migrations.wake
         links = self.slot_migrations.links
+        cluster.trial_login = TrialLogin(context, links)
         self.shard_queries = ShardQueries(context, cluster.view, links, self.table, self.blocked)

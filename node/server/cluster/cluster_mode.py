@@ -23,6 +23,7 @@ from shoal.cluster.effects import (
     ResetDataset,
     ResumeWrites,
     TopologyChanged,
+    TryLogin,
 )
 from shoal.cluster.events import (
     AdminRequest,
@@ -61,6 +62,7 @@ from shoal.node.server.cluster.settings import CLUSTER_DIRECTIVES, apply_config
 from shoal.node.server.cluster.single_shard.sentinel_failover import answer_failover
 from shoal.node.server.cluster.single_shard.single_shard import SingleShard, check_slots_may_move
 from shoal.node.server.cluster.slot_releases import SlotReleases
+from shoal.node.server.cluster.trial_login import TrialLogin
 from shoal.node.server.replication import open_slot_encoding
 from shoal.node.server.replication.replication import Replication
 from shoal.node.server.state.context import ServerContext
@@ -83,6 +85,10 @@ class KeyCounts:
 
     def is_empty(self) -> bool:
         return not len(self._keyspace)
+
+    def has_definitions(self) -> bool:
+        keyspace = self._keyspace
+        return bool(keyspace.functions) or not all(data.is_empty() for data in keyspace.module_data.values())
 
 
 class ClusterMode:
@@ -132,6 +138,8 @@ class ClusterMode:
         self.releases = SlotReleases(machine.view, blocked_on_keys.clients)
         self.hidden_slots = 0
         """The slot set whose keys are only the copy of a migration."""
+        self.trial_login: TrialLogin | None = None
+        """The server sets it."""
         self.on_topology_changed: Callable[[], None] = lambda: None
         self.on_durable_mode_changed: Callable[[], None] = lambda: None
         context.cluster = self.machine
@@ -167,6 +175,8 @@ class ClusterMode:
         if isinstance(event, Tick):
             self.outage.update()
             self._host_problems.check(self.save_error)
+            if self.trial_login is not None and (result := self.trial_login.poll()):
+                self._context.effects += self._step(result)
             self._publish_sentinel_events()
 
     def _step(self, event: Event) -> list[Effect]:
@@ -271,6 +281,8 @@ class ClusterMode:
                 self._followed = node
                 self.update_gates()  # paused clients resume before TopologyChanged, and may have reads queued
                 self._replication.follow_primary(host, port)
+            case TryLogin() if self.trial_login is not None:
+                self.trial_login.begin(effect)
             case ReplicateOpenSlots(requests):
                 self._replicate(requests)
             case PauseWrites(until_ms):

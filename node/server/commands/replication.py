@@ -13,6 +13,7 @@ from shoal.node.replication.psync_client import (
     PROMISED_TERM,
     READS_PADDED,
     READS_REDIS_8,
+    TRIES_LOGIN,
 )
 from shoal.node.resp.replies import NO_REPLY, OK, CommandError, Reply, Status
 from shoal.node.server.cluster.single_shard.outside_primary import check_may_follow
@@ -253,6 +254,8 @@ def replconf(session: ServerSession, *args: bytes) -> Reply:
                     session.server.slot_migrations.journal.receive_getack(value)
                 replication.primary_link.acknowledge()
             return NO_REPLY
+        if (name, value) == (b"capa", TRIES_LOGIN) and (entry := session.server.table.look_up([b"psync"])):
+            session.server.acl.check(session, entry.spec, [b"psync", b"?", b"-1"])
         replica = replication.psync_server.replica_of(session)
         if name == b"ack":
             offset = parse_integer(value)

@@ -63,7 +63,7 @@ class SentinelView:
         config, session = self._context.config, self._session
         tls = session.is_tls if session else config.tls_cluster
         if not self.has_address(node):
-            ip, tcp_port, tls_port = node.former_address or UNKNOWN_ADDRESS
+            ip, tcp_port, tls_port = (node.former_address or UNKNOWN_ADDRESS)[:3]
             return ip, (tls_port or tcp_port) if tls else (tcp_port or tls_port)
         host = node.hostname if config.cluster_preferred_endpoint_type == "hostname" else ""
         # A node learns its own IP address only from its peers.

@@ -62,9 +62,14 @@ class ClusterDirectives:
     cluster_port = Integer(0, 0, 65535, mutable=False)
     cluster_secret = _Secrets((), sensitive=True, origin="shoal")
     cluster_single_shard = YesNo(False, mutable=False, cluster_field="single_shard", origin="shoal")
-    cluster_sentinel_name = Text("mymaster", _sentinel_name, origin="shoal")
+    cluster_sentinel_name = Text("mymaster", _sentinel_name, cluster_field="sentinel_name", origin="shoal")
     cluster_databases = Integer(
-        1, 1, mutable=False, caveat="differs: more than 1 only with cluster-single-shard", origin="newer"
+        1,
+        1,
+        mutable=False,
+        caveat="differs: more than 1 only with cluster-single-shard",
+        cluster_field="databases",
+        origin="newer",
     )
     cluster_announce_ip = Text(cluster_field="announce_ip")
     cluster_announce_port = Integer(0, 0, 65535)

@@ -1,0 +1,209 @@
+"""An empty node takes the place of a lost one, if it is invited to (see vacancies.py).
+
+How it arises: an invitation goes to an address. The node there may be the lost one without its files, or any
+other node.
+Why it matters: a full sync would delete a stranger's data, and give it the shard's. A member without the
+shard's directives or password would vote, but could never take over.
+The rule:
+- A node accepts only if it has nothing to lose, has the shard's directives, and was not reset by an operator.
+  It must also be able to log in to the primary, as a replica would.
+- It then saves which nodes it replaces, becomes a replica unless it is a witness, and sends MEET.
+- When it has the data, it tells all nodes to forget those that it replaces. The voters and the members of
+  durable mode then change by their own steps, as after CLUSTER FORGET. A lost node that has come back by then
+  stays a member.
+Why it ends: each invitation brings another MEET until the primary knows the node. The node keeps its record
+until every other one has been told, however long that one is down.
+"""
+
+from __future__ import annotations
+
+from shoal.cluster.bus.messages import Header, Module
+from shoal.cluster.effects import Level, TryLogin
+from shoal.cluster.events import LoginTried
+from shoal.cluster.membership import gossip, links
+from shoal.cluster.slot_owners import ownership
+from shoal.cluster.state.context import Context
+from shoal.cluster.state.history import Kind
+from shoal.cluster.state.replacements import ANSWER, MODULE_ID, Invitation, Newcomer, Standing
+from shoal.cluster.state.view import Link, Node
+
+LOGIN_EVERY_MS = 1000
+
+
+# Answering an invitation
+
+
+def receive_invitation(context: Context, message: Module, header: Header, link: Link, peer_ip: str) -> None:
+    """Every answer has our id, so an invitation for another node is followed by one for us."""
+    try:
+        invitation = Invitation.decode(message.payload)
+    except ValueError:
+        return
+    me, reason = context.myself, ""
+    if invitation.occupant == me.id:
+        reason = _why_not_free(context, invitation) or _why_unfit(context, invitation)
+        if not reason and invitation.standing is Standing.STRANGER:
+            reason = _apply(context, invitation, header, header.ip or peer_ip)
+        elif not reason and (me.is_witness or me.shard_id == invitation.shard):
+            _record(context, invitation)  # an operator may have been quicker, and has chosen the role
+        if reason and reason != context.newcomer.obstacle:
+            context.log(Level.WARNING, f"This node cannot replace {_names(invitation.lost)}: {reason}.")
+        context.newcomer.obstacle = reason
+    context.send(link, Module(context.header(), MODULE_ID, ANSWER, reason.encode("ascii", "replace")))
+
+
+def _why_not_free(context: Context, invitation: Invitation) -> str:
+    view, standing = context.view, invitation.standing
+    if standing is Standing.REMOVED:
+        return "it was removed with CLUSTER FORGET"
+    if standing is Standing.JOINED or view.replaces & invitation.lost:
+        return ""
+    if standing is Standing.MOVED:
+        return "it is another member, which has moved to that address"
+    if view.was_reset:
+        return "it was reset with CLUSTER RESET"
+    return "it knows other nodes" if len(view.nodes) > 1 else _what_it_would_lose(context)
+
+
+def _what_it_would_lose(context: Context) -> str:
+    if not context.dataset.is_empty():
+        return "it has keys"
+    if context.myself.slot_count or context.view.importing or context.view.handoffs:
+        return "it has slots"
+    return "it has functions or indexes" if context.dataset.has_definitions() else ""
+
+
+def _why_unfit(context: Context, invitation: Invitation) -> str:
+    settings = context.settings
+    if not settings.replaces_lost_nodes:
+        return "it lacks cluster-single-shard yes"
+    if settings.sentinel_name != invitation.sentinel_name:
+        return f"it needs cluster-sentinel-name {invitation.sentinel_name}"
+    if invitation.hostname not in ("", settings.announce_hostname):
+        return f"it needs cluster-announce-hostname {invitation.hostname}"
+    if not invitation.has_data:
+        return "" if settings.witness else "it needs cluster-witness yes, since the lost node held no data"
+    if settings.witness:
+        return "it is a witness, but the lost node held data"
+    if settings.databases < invitation.databases:
+        return f"it needs cluster-databases {invitation.databases}"
+    if settings.durable_replicas != invitation.durable_replicas:
+        return f"it needs cluster-durable-replicas {invitation.durable_replicas}"
+    if invitation.replicas_vote and not settings.replicas_vote:
+        return "it needs cluster-replicas-vote yes"
+    if invitation.tls_replication and not settings.tls_replication:
+        return "it needs tls-replication yes"
+    return ""
+
+
+def _apply(context: Context, invitation: Invitation, header: Header, ip: str) -> str:
+    """Log in, or join if that has worked. Returns what was wrong with the last login."""
+    state = context.newcomer
+    primary = Node(header.sender, context.now_ms, ip, shard_id=invitation.shard, is_primary=True)
+    links.learn_ports(context, primary, header.port, header.bus_port, header.secondary_port)
+    if state.accepted_by == primary.id:
+        _join(context, invitation, primary)
+        links.start_handshake(context, ip, header.port, header.bus_port, meet=True)
+    elif context.now_ms >= state.next_login_ms:
+        state.next_login_ms = context.now_ms + LOGIN_EVERY_MS
+        context.emit(TryLogin(primary.id, ip, primary.tcp_port, primary.tls_port))
+    return state.login_problem
+
+
+def on_login_tried(context: Context, event: LoginTried) -> None:
+    state = context.newcomer
+    state.accepted_by = "" if event.problem else event.node
+    state.login_problem = event.problem and f"it cannot log in to the primary: {event.problem}"
+
+
+def _join(context: Context, invitation: Invitation, primary: Node) -> None:
+    """One save has the record and the role, so the members never know us as a primary."""
+    _record(context, invitation)
+    if len(context.view.nodes) == 1:
+        context.view.add(primary)
+        links.connect(context, primary)
+        context.changed()
+        if invitation.has_data:
+            ownership.become_replica(context, primary)
+
+
+def _record(context: Context, invitation: Invitation) -> None:
+    view = context.view
+    if new := {
+        node_id for node_id in invitation.lost - view.replaces if not gossip.is_forgotten(context, node_id)
+    }:
+        view.replaces |= new
+        context.newcomer.told.clear()
+        context.persist(fsync=True)
+        context.log(Level.NOTICE, f"This node takes the place of {_names(view.replaces)}, which is lost.")
+        context.record_own(Kind.MEMBER, f"takes the place of {_names(view.replaces)}")
+
+
+def _names(ids: frozenset[str]) -> str:
+    return ", ".join(sorted(ids))
+
+
+def reset(context: Context) -> None:
+    """CLUSTER RESET: an operator wants this node out, although it now looks like one that lost its disk."""
+    context.view.replaces, context.view.was_reset = frozenset(), context.settings.replaces_lost_nodes
+    context.newcomer = Newcomer()
+
+
+# Forgetting the lost nodes
+
+
+def advance(context: Context) -> None:
+    """Runs in each tick."""
+    view = context.view
+    if view.was_reset and any(not node.handshake for node in view.others()):
+        view.was_reset = False
+        context.persist()
+    if not view.replaces:
+        return
+    known = [view.nodes[node_id] for node_id in sorted(view.replaces & view.nodes.keys())]
+    if returned := {node.id for node in known if node.pong_received_ms and not _is_silent(node)}:
+        view.replaces -= returned
+        context.persist()
+    elif _is_ready(context) and all(_may_forget(context, node) for node in known):
+        for node in known:
+            gossip.forget_node(context, node, context.settings.blacklist_ttl_s)
+        _tell_others(context)
+
+
+def _is_silent(node: Node) -> bool:
+    return node.is_failing or not node.connected or bool(node.ping_sent_ms)
+
+
+def _may_forget(context: Context, node: Node) -> bool:
+    return node.is_failing and not node.slot_count and node is not context.myself.primary
+
+
+def _is_ready(context: Context) -> bool:
+    """Whether we have the data, and can have the vote. With fewer than three voters, only primaries vote."""
+    me = context.myself
+    if not (me.is_witness or me.owns_slots or (context.has_shard_data and context.primary_link_up)):
+        return False
+    owners = [node for node in context.view.nodes.values() if node.owns_slots and not node.is_failing]
+    knows_our_status = (node.is_myself or node.voter_status for node in owners)
+    return bool(owners) and (not context.takes_part_in_voting or any(knows_our_status))
+
+
+def _tell_others(context: Context) -> None:
+    """A node ignores our gossip until it knows us, so each is told again once it has shown that."""
+    view, told = context.view, context.newcomer.told
+    for node_id in sorted(view.replaces):
+        if not gossip.is_forgotten(context, node_id):
+            context.changed(announce=True)
+        # Gossip carries whole seconds, and none of an entry that is about to expire.
+        view.forgotten_until_ms[node_id] = context.now_ms + max(context.settings.blacklist_ttl_s, 2) * 1000
+    untold = [node for node in view.others() if not node.handshake and node.id not in told]
+    for node in untold:
+        if node.knows_us and node.inbound_link in view.links and not _is_silent(node):
+            for node_id in view.replaces:
+                context.forgotten_sent_to.get(node_id, set()).discard(node.id)
+            gossip.send_ping(context, node)
+            told.add(node.id)
+    if not untold:
+        context.log(Level.NOTICE, f"All nodes were told to forget {_names(view.replaces)}.")
+        view.replaces = frozenset()
+        context.persist()

@@ -1,0 +1,146 @@
+"""A primary invites the node that has taken a lost node's address. newcomer.py has that node's side.
+
+How it arises: a node loses its disk, and starts again with a new id and no peers. Its supervisor gives it the
+same address, or the same hostname.
+Why it matters: it knows no one, and its peers wait for an id that is gone. The shard stays one node short
+until an operator notices. But an address proves nothing: any server may have it by now.
+The rule: a node is *lost* if it is failing, has no slots, and another id answers at its address. The primary
+of its shard sends invitations there, on a link that carries nothing else. It sends no MEET, so a node that
+refuses is no member: it has no vote, and gets no message of a client. A lost primary still has its slots
+until the shard has failed over, so no one is invited before that.
+Why it ends: the invitations stop when the lost node is forgotten, or answers at some address. Until then they
+are repeated, because an operator may remove the reason for a refusal.
+"""
+
+from __future__ import annotations
+
+from shoal.cluster.bus.messages import Module
+from shoal.cluster.effects import CloseLink, Connect, Level
+from shoal.cluster.membership import gossip, links
+from shoal.cluster.state.context import Context
+from shoal.cluster.state.history import Kind
+from shoal.cluster.state.replacements import (
+    INVITATION,
+    MODULE_ID,
+    FormerAddress,
+    Invitation,
+    Standing,
+    Vacancy,
+)
+from shoal.cluster.state.shards import Shard
+from shoal.cluster.state.view import ClusterView, Link, Node
+
+REPEAT_MS = 200
+MAX_REASON_BYTES = 400
+NO_ANSWER = "it ignores invitations, as Redis, Valkey and earlier versions of Shoal do"
+
+
+def advance(context: Context) -> None:
+    """Runs in each tick."""
+    view = context.view
+    for node_id, vacancy in list(context.vacancies.items()):
+        node = view.nodes.get(node_id)
+        if node is None or not node.is_failing:
+            _hang_up(context, context.vacancies.pop(node_id))
+        elif node.former_address != vacancy.address or not _is_our_vacancy(context, node):
+            _hang_up(context, vacancy)
+    for node in view.others():
+        if node.former_address is None:
+            continue
+        node.ping_sent_ms = (
+            node.ping_sent_ms or context.now_ms
+        )  # after our restart, no link starts its timeout
+        if _is_our_vacancy(context, node):
+            _invite(context, node, node.former_address, context.vacancies.setdefault(node.id, Vacancy()))
+
+
+def _is_our_vacancy(context: Context, node: Node) -> bool:
+    """A witness is in no shard, so the working primary with the smallest id stands in."""
+    view, me = context.view, context.myself
+    if not _is_gone(node) or not me.owns_slots or view.spares_replicas:
+        return False
+    owner = _owner_of_shard(view, node)
+    if owner is None:
+        return not any(each.owns_slots and not each.is_failing and each.id < me.id for each in view.others())
+    return owner is me
+
+
+def _is_gone(node: Node) -> bool:
+    return node.is_failing and not node.slot_count
+
+
+def _owner_of_shard(view: ClusterView, node: Node) -> Node | None:
+    return next((each for each in Shard.of(view, node).nodes if each.owns_slots), None)
+
+
+def _invite(context: Context, lost: Node, address: FormerAddress, vacancy: Vacancy) -> None:
+    link = context.view.links.get(vacancy.link)
+    if link is None:
+        context.last_link += 1
+        vacancy.link, vacancy.address, vacancy.heard_ms = context.last_link, address, context.now_ms
+        context.view.links[vacancy.link] = Link(vacancy.link, None, context.now_ms)
+        context.emit(Connect(vacancy.link, lost.id, address.ip, address.bus_port))
+    elif context.now_ms - vacancy.heard_ms > links.handshake_timeout_ms(context):
+        if link.connected and not link.has_input:
+            _log_refusal(context, lost, vacancy, NO_ANSWER)
+        _hang_up(context, vacancy)
+    elif link.connected and context.now_ms >= vacancy.sent_ms + REPEAT_MS:
+        vacancy.sent_ms = context.now_ms
+        payload = _invitation(context, lost, vacancy).encode()
+        context.send(link, Module(context.header(), MODULE_ID, INVITATION, payload))
+
+
+def _hang_up(context: Context, vacancy: Vacancy) -> None:
+    if context.view.links.pop(vacancy.link, None) is not None:
+        context.emit(CloseLink(vacancy.link))
+
+
+def _invitation(context: Context, lost: Node, vacancy: Vacancy) -> Invitation:
+    view, settings, occupant = context.view, context.settings, vacancy.occupant or lost.taken_by
+    if occupant in view.nodes:
+        standing = Standing.JOINED if occupant == lost.taken_by else Standing.MOVED
+    elif occupant == vacancy.removed or gossip.is_forgotten(context, occupant):
+        standing, vacancy.removed = Standing.REMOVED, occupant
+    else:
+        standing = Standing.STRANGER
+    earlier = (node for node in view.others() if _is_gone(node) and _place_of(node) == _place_of(lost))
+    return Invitation(
+        occupant,
+        standing,
+        frozenset({lost.id, *(node.id for node in earlier if node.id != occupant)}),
+        lost.hostname,
+        context.myself.shard_id,
+        _owner_of_shard(view, lost) is not None,
+        settings.sentinel_name,
+        settings.databases,
+        settings.durable_replicas,
+        settings.replicas_vote,
+        settings.tls_replication,
+    )
+
+
+def _place_of(node: Node) -> tuple[str, int]:
+    """What a node's supervisor gives to its successor."""
+    address = node.former_address or node
+    return node.hostname or address.ip, address.bus_port
+
+
+def receive_answer(context: Context, message: Module, sender_id: str, link: Link) -> None:
+    for node_id, vacancy in context.vacancies.items():
+        if vacancy.link == link.id and (lost := context.view.nodes.get(node_id)) is not None:
+            vacancy.heard_ms, vacancy.occupant = context.now_ms, sender_id
+            if sender_id not in context.view.nodes:
+                lost.taken_by = sender_id
+            reason = message.payload[:MAX_REASON_BYTES].decode("ascii", "replace")
+            if reason and reason.isprintable():
+                _log_refusal(context, lost, vacancy, reason)
+
+
+def _log_refusal(context: Context, lost: Node, vacancy: Vacancy, reason: str) -> None:
+    if reason != vacancy.logged and (address := vacancy.address) is not None:
+        vacancy.logged = reason
+        text = (
+            f"the node at {address.ip}:{address.tcp_port or address.tls_port} in place of {lost.id}: {reason}"
+        )
+        context.log(Level.WARNING, f"Cannot take {text}.")
+        context.record_own(Kind.MEMBER, f"cannot take {text}")

@@ -1,0 +1,57 @@
+"""Finds out whether a primary would let this node replicate (see `shoal.cluster.membership.newcomer`)."""
+
+from __future__ import annotations
+
+import hiredis
+
+from shoal.cluster.effects import TryLogin
+from shoal.cluster.events import LoginTried
+from shoal.cluster.state.view import Node
+from shoal.node.replication.psync_client import TRIES_LOGIN
+from shoal.node.resp.writer import encode_commands
+from shoal.node.server.cluster.migration.peer_links import (
+    PeerLink,
+    PeerLinks,
+    own_credentials,
+    reply_timeout_ms,
+)
+from shoal.node.server.state.context import ServerContext
+
+
+class TrialLogin:
+    """One login at a time. A witness needs no `masterauth` otherwise, so it may use its own password."""
+
+    def __init__(self, context: ServerContext, links: PeerLinks) -> None:
+        self._context, self._links = context, links
+        self._link: PeerLink | None = None
+        self._replies = 0
+        self._deadline_ms = 0
+
+    def begin(self, effect: TryLogin) -> None:
+        if self._link is not None:
+            return
+        context, config = self._context, self._context.config
+        credentials = own_credentials(config) if config.masterauth or config.cluster_witness else ()
+        commands = [[b"AUTH", *credentials]] if credentials else []
+        commands.append([b"REPLCONF", b"capa", TRIES_LOGIN])
+        primary = Node(effect.node, ip=effect.host, tcp_port=effect.tcp_port, tls_port=effect.tls_port)
+        self._link, self._replies = self._links.connect(primary), len(commands)
+        self._deadline_ms = context.keyspace.steady_ms + reply_timeout_ms(context)
+        self._link.send(encode_commands(commands))
+
+    def poll(self) -> LoginTried | None:
+        """Return the result once it is known."""
+        if (link := self._link) is None:
+            return None
+        if errors := [reply for reply in link.input if isinstance(reply, hiredis.ReplyError)]:
+            text = "".join(filter(str.isprintable, str(errors[0])[:200])).rstrip(".")
+            problem = f"{text}. Check masterauth and masteruser"
+        elif len(link.input) >= self._replies:
+            problem = ""
+        elif link.error is not None or self._context.keyspace.steady_ms > self._deadline_ms:
+            problem = link.error or "no reply in time"
+        else:
+            return None
+        self._links.close(link)
+        self._link = None
+        return LoginTried(link.peer.id, problem)
