@@ -18,6 +18,7 @@ from shoal.cli.topology.creation import require_empty, wait_for_voters
 from shoal.cli.topology.discovery import Cluster, expect_ok, open_cluster, read_node
 from shoal.cli.topology.durability import needed_replicas
 from shoal.cli.topology.health import check
+from shoal.cli.topology.lost_nodes import has_rejoined
 from shoal.cli.topology.readiness import SERVING_TIMEOUT, accepts_commands, read_state, wait_until
 from shoal.cli.topology.reports import describe, report
 from shoal.cli.topology.single_shard import require_directives, warn_of_growth
@@ -25,6 +26,7 @@ from shoal.cli.topology.views import LiveNode, Topology
 from shoal.cli.topology.zones import choose_primary, read_zones, shard_zones
 
 JOIN_TIMEOUT = 30.0
+AGREEMENT_TIMEOUT = 1.0
 
 
 async def run_add_node(
@@ -41,6 +43,8 @@ async def run_add_node(
     if start_in is not None:
         await start_new_node(start_in, new, seed.port, credentials)
     async with open_cluster(seed, credentials) as cluster, connected(new, credentials) as link:
+        if cluster.view.single_shard is not None:  # a node that is rejoining learns the slots in a moment
+            await cluster.wait_for_agreement(AGREEMENT_TIMEOUT)
         view = cluster.view
         await _refuse_swapped(view, link)
         printer.step(f"Adding node {new} to cluster {seed}")
@@ -50,16 +54,18 @@ async def run_add_node(
             raise CliError(
                 "Please fix your cluster problems before adding a node: see the report above, and shoal fix"
             )
-        (node,) = await require_empty([link])
+        node = await _read_new_node(view, link)
         primary = None
         if replica or primary_id is not None:
             primary = await _find_primary(cluster, link, node, primary_id, printer)
             await _require_same_durability(link, cluster.connection(primary.id))
         if view.single_shard is not None and (primary is not None or node.is_witness):
             require_directives([view.single_shard, node])
+        elif has_rejoined(view, node):
+            printer.warning(f"{new} is a replica of this shard already, and stays one.")
         elif view.single_shard is not None:
             warn_of_growth(view, printer)
-        if primary is None and not node.is_witness:
+        if primary is None and node.is_primary:
             await _copy_functions(cluster, link, printer)
         printer.step(f"Send CLUSTER MEET to node {new} to make it join the cluster.")
         known = primary or view.nodes[0]  # gossip might not name the primary before REPLICATE does
@@ -76,6 +82,19 @@ async def run_add_node(
         printer.ok("New node added correctly.")
         printer.document({"nodes": describe(cluster.view)})
     return 0
+
+
+async def _read_new_node(view: Topology, link: Client) -> LiveNode:
+    """A node at a lost one's address may join a single shard by itself, at any moment."""
+    try:
+        (node,) = await require_empty([link])
+    except CliError:
+        if view.single_shard is not None and link.is_usable:
+            with suppress(NotInClusterModeError):
+                if has_rejoined(view, node := await read_node(link)):
+                    return node
+        raise
+    return node
 
 
 async def _refuse_swapped(view: Topology, new: Client) -> None:
@@ -128,7 +147,8 @@ async def _wait_until_joined(cluster: Cluster, new: LiveNode, *, role: str | Non
             await nudger.nudge(links, {node.address: node.view for node in view.nodes})
             seen = [line for node in view.nodes for line in node.view if line.id == new.id]
             everywhere = before <= {node.id for node in view.nodes} and len(seen) == len(view.nodes)
-            if everywhere and all(line.primary_id == role and "handshake" not in line.flags for line in seen):
+            has_role = all(role in (None, line.primary_id) for line in seen)
+            if everywhere and has_role and not any("handshake" in line.flags for line in seen):
                 return
             await trio.sleep(POLL_SECONDS)
     raise CliError(

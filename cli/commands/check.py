@@ -14,6 +14,7 @@ from shoal.cli.topology.discovery import Cluster, open_cluster
 from shoal.cli.topology.durability import DurableProblem, find_durable_problems
 from shoal.cli.topology.health import check
 from shoal.cli.topology.key_counts import count_everywhere
+from shoal.cli.topology.lost_nodes import lost_node_warnings
 from shoal.cli.topology.migrations import running_migrations
 from shoal.cli.topology.readiness import read_state
 from shoal.cli.topology.reports import describe, describe_health, print_summary, report
@@ -39,11 +40,11 @@ async def run_check(
             printer.line(str(each))
         durable = await _check_durable_mode(cluster, printer)
         zones = await read_zones([cluster.connection(node.id) for node in view.nodes])
-        warnings = [*failover_warnings(view), *zone_warnings(view, zones)]
+        warnings = [*lost_node_warnings(view), *failover_warnings(view), *zone_warnings(view, zones)]
         for text in warnings:
             printer.warning(text)
         is_waiting = any(each.is_outage for each in durable)
-        if not sound and not is_waiting:
+        if not (sound or is_waiting or any(line.ranges for line in view.displaced)):
             search = " --search-multiple-owners" if search_multiple_owners else ""
             printer.line(
                 f"Unless a reshard or failover is under way, repair this with: shoal fix {seed}{search}"

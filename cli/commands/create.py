@@ -18,7 +18,7 @@ from shoal.cli.topology.discovery import open_cluster
 from shoal.cli.topology.durability import needed_replicas
 from shoal.cli.topology.health import check
 from shoal.cli.topology.readiness import read_state, wait_until_ready, why_not_ready
-from shoal.cli.topology.rejoin import are_one_cluster, reconnect
+from shoal.cli.topology.rejoin import are_one_cluster, read_gaps, reconnect, wait_for_newcomers
 from shoal.cli.topology.reports import describe, describe_health, report
 from shoal.cli.topology.single_shard import DURABLE_WITNESS, TWO_NODES, require_directives
 from shoal.cli.topology.slot_plans import SAFE_PRIMARIES, Shard, plan_cluster
@@ -38,11 +38,11 @@ async def run_create(
     if_needed: bool,
     single_shard: bool = False,
 ) -> int:
-    """Create the cluster. With `if_needed`, accept nodes that already form one."""
+    """Create the cluster. With `if_needed`, accept nodes that already form one, or are rejoining it."""
     plan_cluster(addresses, replicas)  # refuse an impossible request before connecting
     started = time.monotonic()
     async with open_links(addresses, credentials) as links:
-        if if_needed and await are_one_cluster(links):
+        if if_needed and await _wait_if_created(links, printer):
             printer.step("These nodes are one cluster already: waiting until it serves...")
             with trio.move_on_after(REJOIN_TIMEOUT):
                 await reconnect(links)
@@ -77,6 +77,19 @@ async def run_create(
             {"seconds": round(seconds, 3), **describe_health(health), "nodes": describe(cluster.view)}
         )
         return 0 if health.sound and not waiting.cancelled_caught else 1
+
+
+async def _wait_if_created(links: Links, printer: Printer) -> bool:
+    """Whether the nodes are one cluster, after any that have lost their disks have rejoined it."""
+    if await are_one_cluster(links):
+        return True
+    if (gaps := await read_gaps(links)) is None:
+        return False
+    if gaps.member.has_single_shard_directive:
+        for node in gaps.newcomers:
+            printer.step(f"Waiting until {node.address}, which has come back empty, rejoins its shard...")
+    await wait_for_newcomers(links, gaps)
+    return True
 
 
 async def _plan(links: Links, replicas: int | None, printer: Printer) -> list[Shard]:

@@ -78,6 +78,9 @@ async def run_del_node(
 
 def _find_unreachable(view: Topology, text: str) -> Unreachable | None:
     """Find a node that is down by its id, or by an address or port that no other node has."""
+    for line in view.displaced:
+        if line.id == text.lower():
+            return Unreachable(line, "another node has taken its address")
     addresses = [node.address for node in view.nodes]
     addresses += [node_address(each.line, view.seed) for each in view.unreachable]
     named = [address for address in addresses if text in (str(address), str(address.port))]
@@ -104,18 +107,21 @@ def _check_can_forget(cluster: Cluster, lost: Unreachable) -> None:
     owners = {node_id for node in cluster.view.nodes for node_id, _ in node.slot_owners()}
     if lost.line.id in owners or cluster.view.replicas_of(lost.line.id):
         raise CliError(
-            f"Node {lost.line.host}:{lost.line.port} does not answer but still has slots or replicas; "
+            f"Node {_name_of(lost)} does not answer but still has slots or replicas; "
             "start it, or let a replica take over with CLUSTER FAILOVER FORCE"
         )
 
 
 async def _forget_unreachable(cluster: Cluster, lost: Unreachable, printer: Printer) -> None:
     await _forget(cluster, lost.line.id, printer)
-    printer.warning(
-        f"Node {lost.line.host}:{lost.line.port} did not answer: reset it before it is used again."
-    )
-    printer.ok(f"Removed node {lost.line.host}:{lost.line.port}.")
+    if lost.line.is_addressable:
+        printer.warning(f"Node {_name_of(lost)} did not answer: reset it before it is used again.")
+    printer.ok(f"Removed node {_name_of(lost)}.")
     printer.document({"removed": lost.line.id})
+
+
+def _name_of(lost: Unreachable) -> str:
+    return f"{lost.line.host}:{lost.line.port}" if lost.line.is_addressable else lost.line.id
 
 
 async def _reassign_replicas(cluster: Cluster, node: LiveNode, printer: Printer) -> None:

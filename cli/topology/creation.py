@@ -41,7 +41,7 @@ async def require_empty(links: Sequence[Client]) -> list[LiveNode]:
             raise CliError(
                 f"Node {link.address} is not empty: it knows {count(len(node.view) - 1, 'other node')}, owns "
                 f"{count(node.slot_count, 'slot')} and holds {count(node.keys, 'key')}. Give an unused node, "
-                "or clear this one with FLUSHALL and CLUSTER RESET HARD."
+                "such as one started in an empty folder. To add nodes to a cluster, use shoal add-node."
             )
         return node
 

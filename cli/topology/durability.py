@@ -58,7 +58,8 @@ def _disagreement(nodes: Sequence[LiveNode], states: States) -> Iterator[Durable
 def _waiting_for_term(view: Topology, node: LiveNode, state: Mapping[str, str]) -> Iterator[DurableProblem]:
     if obstacle := state.get("durable_obstacle"):
         for line in node.view:
-            obstacle = obstacle.replace(line.id, f"{line.host}:{line.port}")
+            if line.is_addressable:
+                obstacle = obstacle.replace(line.id, f"{line.host}:{line.port}")
         force = (
             f"run shoal del-node {view.seed} NODE_ID for each"
             if node.is_primary

@@ -1,4 +1,4 @@
-"""Recognize an existing cluster, and reconnect its nodes after their addresses have changed."""
+"""Recognize an existing cluster, reconnect its nodes at new addresses, and wait for those that rejoin."""
 
 from __future__ import annotations
 
@@ -6,13 +6,18 @@ from collections.abc import Mapping
 
 import trio
 
+from shoal.cli.errors import CliError
 from shoal.cli.network.addresses import Address
 from shoal.cli.network.client import Links
 from shoal.cli.tasks import POLL_SECONDS, for_each
 from shoal.cli.topology.agreement import meet_command
 from shoal.cli.topology.discovery import read_node
+from shoal.cli.topology.lost_nodes import Gaps, find_gaps
 from shoal.cli.topology.views import LiveNode
 
+NEWCOMER_TIMEOUT = 60.0
+"""At the default node timeout, a failover alone can take half of this."""
+_NEWCOMER_POLL_SECONDS = 0.25
 _REPEAT_MEET_SECONDS = 1.0
 
 
@@ -21,6 +26,28 @@ async def are_one_cluster(links: Links) -> bool:
     nodes = await for_each(list(links.values()), read_node)
     everyone = {node.id for node in nodes}
     return len(nodes) > 1 and all(everyone <= {line.id for line in node.view} for node in nodes)
+
+
+async def read_gaps(links: Links) -> Gaps | None:
+    return find_gaps(await for_each(list(links.values()), read_node))
+
+
+async def wait_for_newcomers(links: Links, gaps: Gaps) -> None:
+    """Wait until the empty nodes have rejoined their single shard. In other clusters, that is up to the user.
+
+    The members may have to be reconnected first. The empty nodes get no MEET: they decide by themselves.
+    """
+    deadline = trio.current_time() + (NEWCOMER_TIMEOUT if gaps.member.has_single_shard_directive else 0)
+    last_met: dict[tuple[Address, Address], float] = {}
+    while not await are_one_cluster(links):
+        if trio.current_time() >= deadline:
+            gaps = await read_gaps(links) or gaps
+            names = ", ".join(str(node.address) for node in gaps.newcomers) or "a node"
+            raise CliError(
+                f"the cluster of {gaps.member.address} exists, but {names} has not rejoined it", gaps.advice()
+            )
+        await _meet_disconnected(links, last_met)
+        await trio.sleep(_NEWCOMER_POLL_SECONDS)
 
 
 async def reconnect(links: Links) -> None:
@@ -33,17 +60,19 @@ async def reconnect(links: Links) -> None:
     sender's.
     """
     last_met: dict[tuple[Address, Address], float] = {}
-    while True:
-        nodes = dict(zip(links, await for_each(list(links.values()), read_node), strict=True))
-        disconnected = find_disconnected(nodes)
-        if not disconnected:
-            return
-        now = trio.current_time()
-        for node, peer in disconnected:
-            if now - last_met.get((node, peer), -_REPEAT_MEET_SECONDS) >= _REPEAT_MEET_SECONDS:
-                last_met[node, peer] = now
-                await links[node].call(*meet_command(links[peer], nodes[peer].line))
+    while await _meet_disconnected(links, last_met):  # noqa: ASYNC110
         await trio.sleep(POLL_SECONDS)
+
+
+async def _meet_disconnected(links: Links, last_met: dict[tuple[Address, Address], float]) -> bool:
+    """Returns whether any nodes are disconnected."""
+    nodes = dict(zip(links, await for_each(list(links.values()), read_node), strict=True))
+    disconnected, now = find_disconnected(nodes), trio.current_time()
+    for node, peer in disconnected:
+        if now - last_met.get((node, peer), -_REPEAT_MEET_SECONDS) >= _REPEAT_MEET_SECONDS:
+            last_met[node, peer] = now
+            await links[node].call(*meet_command(links[peer], nodes[peer].line))
+    return bool(disconnected)
 
 
 def find_disconnected(nodes: Mapping[Address, LiveNode]) -> list[tuple[Address, Address]]:

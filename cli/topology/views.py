@@ -251,6 +251,11 @@ class Topology:
         return [lost for lost in self.unreachable if lost.line.id in orphaned]
 
     @property
+    def displaced(self) -> list[NodeEntry]:
+        """The nodes at whose address the seed has found another one. They are not among the `unreachable`."""
+        return [line for node in self.nodes[:1] for line in node.view if "noaddr" in line.flags]
+
+    @property
     def replicas(self) -> list[LiveNode]:
         return [node for node in self.nodes if not node.line.is_primary]
 

@@ -112,6 +112,13 @@ class Nodes:
         remaining = iter(homes)
         return self._start(len(homes), lambda _: next(remaining), ())
 
+    def wipe(self, address: str, *directives: str) -> None:
+        """Kill a node, and start one with an empty directory at its address."""
+        port = int(address.rpartition(":")[2])
+        self.kill(port)
+        self._start_one(port, self.root / f"{port}-empty", directives, with_file=False)
+        eventually(partial(self._answers, port), f"node {port} answers")
+
     def _start(
         self,
         count: int,

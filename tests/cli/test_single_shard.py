@@ -12,7 +12,7 @@ import redis
 from shoal.cli.network.addresses import Address
 from shoal.cli.topology.single_shard import DIRECTIVES
 from shoal.cli.topology.slot_plans import plan_cluster
-from tests.cli.conftest import SHOAL_SERVER, Nodes, shoal, shoal_process
+from tests.cli.conftest import SHOAL_SERVER, Nodes, eventually, shoal, shoal_process
 from tests.clients.packages import python_client
 from tests.ports import free_ports
 from tests.processes.metrics import get
@@ -134,3 +134,22 @@ def test_the_nodes_of_a_shard_are_placed_in_different_zones():
         shards = plan_cluster(list(zones), size - 1, zones)
         assert all(len({zones[node] for node in (each.primary, *each.replicas)}) == size for each in shards)
         assert {zones[each.primary] for each in shards} == set(layout)
+
+
+@pytest.mark.processes
+def test_a_primary_that_returns_with_an_empty_folder_rejoins_as_a_replica(nodes, monkeypatch):
+    monkeypatch.setenv("REDISCLI_AUTH", "secret")
+    secrets = ("--requirepass", "secret", "--masterauth", "secret", "--cluster-secret", "s" * 16)
+    directives = (*SINGLE, *secrets, "--cluster-durable-replicas", "1", "--appendonly", "yes")
+    addresses = nodes.start(3, *directives)
+    create = ("create", *addresses, "--single-shard", "--if-needed", "--yes")
+    succeeds(*create)
+    with redis.Redis.from_url(f"redis://:secret@{addresses[0]}/3", decode_responses=True) as first:
+        first.set("key", "value")
+        lost = first.execute_command("CLUSTER MYID")
+        nodes.wipe(addresses[0], *directives)
+        succeeds(*create)
+        assert (first.get("key"), first.role()[0]) == ("value", "slave")
+    eventually(
+        lambda: all(lost not in succeeds("check", address) for address in addresses), "its id is forgotten"
+    )

@@ -16,6 +16,7 @@ from shoal.cli.arguments import build_parser
 from shoal.cli.console.output import Printer
 from shoal.cli.network.client import Credentials
 from tests.sim.nodes.cluster import Cluster
+from tests.sim.nodes.node import Node
 
 _parser = cache(build_parser)
 
@@ -75,8 +76,10 @@ class _Stream:
         self._received()
 
 
-def run_tool(cluster: Cluster, command: str, *arguments: object) -> tuple[int, dict[str, Any]]:
-    """Run `shoal COMMAND SEED ARGUMENTS --json`. Returns the exit status and the document."""
+def run_tool(
+    cluster: Cluster, command: str, *arguments: object, first: Node | None = None
+) -> tuple[int, dict[str, Any]]:
+    """Run `shoal COMMAND FIRST ARGUMENTS --json`. Returns the exit status and the document."""
 
     async def connect(host: str, port: int) -> _Stream:
         return _Stream(cluster, clock, host, port)
@@ -87,9 +90,10 @@ def run_tool(cluster: Cluster, command: str, *arguments: object) -> tuple[int, d
         return None
 
     clock = _Clock(cluster)
-    host, port = cluster.alive[0].address
+    host, port = (first or cluster.alive[0]).address
     options, out = _parser().parse([command, f"{host}:{port}", *map(str, arguments)]), io.StringIO()
-    (options.seed,) = options.seeds
+    if command != "create":
+        (options.seed,) = options.seeds
     trio._core._run._r.seed(cluster.rng.random())  # trio shuffles its tasks; this is its hook for Hypothesis
     with (
         patch.object(trio, "open_tcp_stream", connect),

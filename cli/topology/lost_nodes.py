@@ -1,0 +1,81 @@
+"""Nodes that have lost their disks: how the tool recognizes them, and what it advises. No I/O."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass
+
+from shoal.cli.topology.views import LiveNode, NodeEntry, Topology
+
+
+@dataclass(frozen=True, slots=True)
+class Gaps:
+    """The given nodes are one cluster, except that `newcomers` stand where it expects the `missing` ids."""
+
+    member: LiveNode
+    newcomers: Sequence[LiveNode]
+    missing: Sequence[NodeEntry]
+
+    def advice(self) -> list[str]:
+        """How to do by hand what the nodes of a single shard do by themselves."""
+        seed = self.member.address
+        lines = [_takeover_advice(line) for line in self.missing if line.ranges]
+        for node in self.newcomers:
+            if obstacle := node.state.get("cluster_rejoin_obstacle"):
+                lines.append(f"{node.address} refuses to rejoin: {obstacle}.")
+            role = "" if node.is_witness else " --replica"
+            lines.append(f"Add the empty node: shoal add-node {node.address} {seed}{role}")
+        return lines + [f"Then remove the lost one: shoal del-node {seed} {line.id}" for line in self.missing]
+
+
+def find_gaps(nodes: Sequence[LiveNode]) -> Gaps | None:
+    """None unless these nodes can be one cluster in which some have lost their disks.
+
+    A node that has begun to rejoin is no longer empty, and may not know all members yet.
+    """
+    member = min(nodes, key=lambda node: (-len(_known_ids(node)), str(node.address)))
+    known, given = _known_ids(member), {node.id for node in nodes}
+    newcomers = [node for node in nodes if node.id not in known]
+    missing = [line for line in member.view if line.id in known - given]
+    is_related = all(_is_empty(node) or _known_ids(node) & known for node in newcomers)
+    has_begun = member.has_single_shard_directive and len(known) > 1
+    if is_related and len(newcomers) <= len(missing) and len(known) > 1 and (newcomers or has_begun):
+        return Gaps(member, newcomers, missing)
+    return None
+
+
+def _known_ids(node: LiveNode) -> set[str]:
+    return {line.id for line in node.view if "handshake" not in line.flags}
+
+
+def _is_empty(node: LiveNode) -> bool:
+    return len(_known_ids(node)) == 1 and not (node.keys or node.line.ranges)
+
+
+def has_rejoined(view: Topology, node: LiveNode) -> bool:
+    """Whether `node` is a replica or a witness of this single shard already, or is about to be one."""
+    primary = view.single_shard
+    if primary is None or primary.id not in _known_ids(node):
+        return False
+    return node.is_witness or node.line.primary_id == primary.id
+
+
+def lost_node_warnings(view: Topology) -> Iterator[str]:
+    for line in view.displaced:
+        if line.ranges:
+            advice = _takeover_advice(line)
+        elif view.single_shard is not None:
+            advice = (
+                f"An empty node there replaces it by itself, or the log of {view.single_shard.address} says "
+                f"why not. To go on without it: shoal del-node {view.seed} {line.id}"
+            )
+        else:
+            advice = f"Add a node with shoal add-node, and then run: shoal del-node {view.seed} {line.id}"
+        yield f"Node {line.id} is lost: another node has taken its address. {advice}"
+
+
+def _takeover_advice(line: NodeEntry) -> str:
+    return (
+        f"The slots of {line.id[:8]} need a new primary. If no majority is left to elect one, send "
+        "CLUSTER FAILOVER TAKEOVER to its most recent replica."
+    )
