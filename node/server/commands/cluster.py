@@ -65,11 +65,12 @@ def cluster_info_text(server: Server, cluster: ClusterMode) -> bytes:
 
 def _single_shard_info(server: Server) -> bytes:
     calls = server.statistics.cross_slot_calls
+    obstacle = server.cluster.machine.rejoin_obstacle if server.cluster else ""
     fields = {
         "cluster_single_shard": int(server.gates.serves_any_slot),
         "cluster_databases": server.config.cluster_databases,
         "cluster_sentinel_name": server.config.cluster_sentinel_name,
-        "cluster_rejoin_obstacle": server.cluster.machine.rejoin_obstacle if server.cluster else "",
+        "cluster_rejoin_obstacle": obstacle.replace(":", ","),  # redis-py fails on a second colon
         "cluster_cross_slot_commands": calls.total(),
         "cluster_cross_slot_calls": ",".join(f"{name}={count}" for name, count in calls.most_common()),
     }

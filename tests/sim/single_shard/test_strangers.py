@@ -86,7 +86,8 @@ def test_a_node_joins_once_it_has_the_password(password) -> None:
     shard = LosingShard(cluster_durable_replicas=1, **PASSWORDS)
     new = shard.wipe(shard.nodes[1], masterauth=password)
     assert_stays_out(shard, new, "WRONGPASS" if password else "NOAUTH")
-    assert "cluster_rejoin_obstacle:it cannot log in" in shard.ask(new, "CLUSTER", "INFO")
+    info = dict(line.split(":") for line in shard.ask(new, "CLUSTER", "INFO").splitlines())  # as in redis-py
+    assert info["cluster_rejoin_obstacle"].startswith("it cannot log in")
     shard.ask(new, "CONFIG", "SET", "masterauth", "secret")
     shard.run_until(shard.is_whole, "it joins")
     assert key_count(new) == 1 and "cluster_rejoin_obstacle:\r\n" in shard.ask(new, "CLUSTER", "INFO")
