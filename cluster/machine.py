@@ -146,7 +146,7 @@ class ClusterMachine:
     @property
     def rejoin_obstacle(self) -> str:
         """Why this node has refused to replace a lost one, if it has."""
-        return self._context.newcomer.obstacle
+        return self._context.replacing.newcomer.obstacle
 
     def saved(self) -> SavedConfig:
         """The configuration to write for a `PersistConfig` effect."""

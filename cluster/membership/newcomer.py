@@ -46,9 +46,9 @@ def receive_invitation(context: Context, message: Module, header: Header, link: 
             reason = _apply(context, invitation, header, header.ip or peer_ip)
         elif not reason and (me.is_witness or me.shard_id == invitation.shard):
             _record(context, invitation)  # an operator may have been quicker, and has chosen the role
-        if reason and reason != context.newcomer.obstacle:
+        if reason and reason != context.replacing.newcomer.obstacle:
             context.log(Level.WARNING, f"This node cannot replace {_names(invitation.lost)}: {reason}.")
-        context.newcomer.obstacle = reason
+        context.replacing.newcomer.obstacle = reason
     context.send(link, Module(context.header(), MODULE_ID, ANSWER, reason.encode("ascii", "replace")))
 
 
@@ -98,7 +98,7 @@ def _why_unfit(context: Context, invitation: Invitation) -> str:
 
 def _apply(context: Context, invitation: Invitation, header: Header, ip: str) -> str:
     """Log in, or join if that has worked. Returns what was wrong with the last login."""
-    state = context.newcomer
+    state = context.replacing.newcomer
     primary = Node(header.sender, context.now_ms, ip, shard_id=invitation.shard, is_primary=True)
     links.learn_ports(context, primary, header.port, header.bus_port, header.secondary_port)
     if state.accepted_by == primary.id:
@@ -111,7 +111,7 @@ def _apply(context: Context, invitation: Invitation, header: Header, ip: str) ->
 
 
 def on_login_tried(context: Context, event: LoginTried) -> None:
-    state = context.newcomer
+    state = context.replacing.newcomer
     state.accepted_by = "" if event.problem else event.node
     state.login_problem = event.problem and f"it cannot log in to the primary: {event.problem}"
 
@@ -133,7 +133,7 @@ def _record(context: Context, invitation: Invitation) -> None:
         node_id for node_id in invitation.lost - view.replaces if not gossip.is_forgotten(context, node_id)
     }:
         view.replaces |= new
-        context.newcomer.told.clear()
+        context.replacing.newcomer.told.clear()
         context.persist(fsync=True)
         context.log(Level.NOTICE, f"This node takes the place of {_names(view.replaces)}, which is lost.")
         context.record_own(Kind.MEMBER, f"takes the place of {_names(view.replaces)}")
@@ -146,7 +146,7 @@ def _names(ids: frozenset[str]) -> str:
 def reset(context: Context) -> None:
     """CLUSTER RESET: an operator wants this node out, although it now looks like one that lost its disk."""
     context.view.replaces, context.view.was_reset = frozenset(), context.settings.replaces_lost_nodes
-    context.newcomer = Newcomer()
+    context.replacing.newcomer = Newcomer()
 
 
 # Forgetting the lost nodes
@@ -190,7 +190,7 @@ def _is_ready(context: Context) -> bool:
 
 def _tell_others(context: Context) -> None:
     """A node ignores our gossip until it knows us, so each is told again once it has shown that."""
-    view, told = context.view, context.newcomer.told
+    view, told = context.view, context.replacing.newcomer.told
     for node_id in sorted(view.replaces):
         if not gossip.is_forgotten(context, node_id):
             context.changed(announce=True)

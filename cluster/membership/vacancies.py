@@ -38,10 +38,10 @@ NO_ANSWER = "it ignores invitations, as Redis, Valkey and earlier versions of Sh
 def advance(context: Context) -> None:
     """Runs in each tick."""
     view = context.view
-    for node_id, vacancy in list(context.vacancies.items()):
+    for node_id, vacancy in list(context.replacing.vacancies.items()):
         node = view.nodes.get(node_id)
         if node is None or not node.is_failing:
-            _hang_up(context, context.vacancies.pop(node_id))
+            _hang_up(context, context.replacing.vacancies.pop(node_id))
         elif node.former_address != vacancy.address or not _is_our_vacancy(context, node):
             _hang_up(context, vacancy)
     for node in view.others():
@@ -51,7 +51,9 @@ def advance(context: Context) -> None:
             node.ping_sent_ms or context.now_ms
         )  # after our restart, no link starts its timeout
         if _is_our_vacancy(context, node):
-            _invite(context, node, node.former_address, context.vacancies.setdefault(node.id, Vacancy()))
+            _invite(
+                context, node, node.former_address, context.replacing.vacancies.setdefault(node.id, Vacancy())
+            )
 
 
 def _is_our_vacancy(context: Context, node: Node) -> bool:
@@ -126,7 +128,7 @@ def _place_of(node: Node) -> tuple[str, int]:
 
 
 def receive_answer(context: Context, message: Module, sender_id: str, link: Link) -> None:
-    for node_id, vacancy in context.vacancies.items():
+    for node_id, vacancy in context.replacing.vacancies.items():
         if vacancy.link == link.id and (lost := context.view.nodes.get(node_id)) is not None:
             vacancy.heard_ms, vacancy.occupant = context.now_ms, sender_id
             if sender_id not in context.view.nodes:

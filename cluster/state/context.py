@@ -29,7 +29,7 @@ from shoal.cluster.settings import ClusterSettings, Dataset
 from shoal.cluster.state.changes import Outline, differences
 from shoal.cluster.state.history import History, Kind, Note
 from shoal.cluster.state.markers import Marker
-from shoal.cluster.state.replacements import Newcomer, Vacancy
+from shoal.cluster.state.replacements import Replacing
 from shoal.cluster.state.sentinel_state import SentinelState
 from shoal.cluster.state.term_state import TermState
 from shoal.cluster.state.view import ClusterView, Link, Node
@@ -176,9 +176,7 @@ class Context:
         self.logged_obstacle = ""
         self.logged_obstacle_ms = 0
         self.forgotten_sent_to: dict[str, set[str]] = {}
-        self.vacancies: dict[str, Vacancy] = {}
-        """By the id of the lost node."""
-        self.newcomer = Newcomer()
+        self.replacing = Replacing()
 
         self.minority_seen_ms = 0
         self.not_writable_until_ms = 0

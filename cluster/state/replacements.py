@@ -129,3 +129,11 @@ class Newcomer:
     """Why we refused the last invitation."""
     told: set[str] = field(default_factory=set)
     """The nodes that we have told to forget those that we replace."""
+
+
+@dataclass(slots=True)
+class Replacing:
+    """A node's part on either side. `vacancies` are filed under the ids of the lost nodes."""
+
+    vacancies: dict[str, Vacancy] = field(default_factory=dict)
+    newcomer: Newcomer = field(default_factory=Newcomer)
