@@ -52,20 +52,20 @@ def test_a_failover_repeats_the_last_pop_of_each_connection_and_no_earlier_one(n
 
 
 @MODES
-def test_a_reply_that_a_cut_swallows_is_not_lost(needed):
+@pytest.mark.parametrize("fails_over", [False, True])
+def test_a_reply_that_a_one_way_cut_swallows_is_not_lost(needed, fails_over):
     cluster, primary, *_ = queue_cluster(needed)
-    cluster.ask(primary, "DEL", KEY)
-    worker = cluster.connect(primary)
+    worker = send(cluster, primary, ("PING",))
+    cluster.network.cut([primary.host], [worker.socket.host], PORT, one_way=True)
     worker.send(("BLPOP", KEY, 0))
     cluster.run(100)
-    worker.socket.vanish()
-    cluster.network.cut([primary.host], ["127.0.0.1"], PORT)
-    producer = cluster.network.connect("10.9.9.9", primary.address)
-    producer.send(f"RPUSH {KEY} x\r\n".encode())
+    assert worker.replies == ["PONG"] and remembered(cluster) == 3
+    if fails_over:
+        primary.kill(loses_power=True)
+    worker.socket.close()
     cluster.run(100)
-    assert worker.replies == [] and remembered(cluster) == 3
-    primary.kill(loses_power=True)
-    assert settled_list(cluster) == "x"
+    cluster.network.heal()
+    assert settled_list(cluster) == "abcd"
 
 
 @MODES

@@ -336,7 +336,8 @@ class Reactor:
     def handle_eof(self, connection: Connection) -> None:
         """Handle EOF. Pending commands still run and get replies, but a blocked client is closed."""
         session = connection.session
-        if session.unreceived_pops is not None and not (connection.at_eof or session.closing):
+        may_acknowledge = session.unreceived_pops is not None and not (connection.at_eof or session.closing)
+        if may_acknowledge and not self._system.has_undelivered_output(connection.socket):
             self.server.pop_log.client_closed(session)
         is_done = not session.has_input and not session.out_bytes
         if connection.at_eof or session.blocked is not None or is_done:

@@ -5,10 +5,11 @@ from __future__ import annotations
 import shutil
 import socket
 import struct
-from contextlib import closing
+from contextlib import closing, suppress
 
 import pytest
 
+from shoal.node.runtime.network.delivery import has_undelivered_output
 from tests import peers
 from tests.processes.compatibility.test_round_trips import PROGRAMS, REAL
 from tests.processes.nodes import HOST, Node, running_node, wait_until
@@ -38,6 +39,23 @@ def test_an_orderly_close_acknowledges_a_pop_and_a_reset_does_not(tmp_path) -> N
             worker.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
         wait_until(lambda: node.info()["remembered_pops"] == "0", "both connections have ended")
         assert letters(node) == "ab"
+
+
+def test_the_kernel_tells_whether_a_client_that_closed_has_got_its_output() -> None:
+    with (
+        socket.create_server((HOST, 0)) as listener,
+        socket.create_connection(listener.getsockname()) as client,
+        listener.accept()[0] as served,
+    ):
+        served.sendall(b"read")
+        assert client.recv(10) == b"read"
+        client.shutdown(socket.SHUT_WR)
+        assert served.recv(1) == b"" and not has_undelivered_output(served)
+        served.setblocking(False)
+        with suppress(BlockingIOError):
+            while served.send(bytes(1 << 16)):
+                pass
+        assert has_undelivered_output(served)
 
 
 @pytest.mark.peers

@@ -41,6 +41,7 @@ class Socket:
         self.is_refused = False
         self.stream: Any = None
         """The `Stream` around this end, if it belongs to a node."""
+        self.received_bytes = 0
         self._has_vanished = False
         self._in_transit: deque[object] = deque()
         self._arrived = 0
@@ -95,6 +96,7 @@ class Socket:
         elif item is _ACCEPT:
             self.on_open()
         elif item is not _CONNECT:
+            self.received_bytes += len(item) if isinstance(item, bytes) else 0
             self.on_data(item)
         elif accept := self.network.listener_for(self):
             self.network.sockets[self] = None

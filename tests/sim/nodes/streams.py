@@ -54,7 +54,7 @@ class Stream:
         self._input = bytearray()
         self._reader: Task | None = None
         self._writer: Task | None = None
-        self._unread_bytes = 0
+        self._unread_bytes = self._sent_bytes = 0
         self._is_connected = False
         socket.stream = self
         socket.on_open, socket.on_data, socket.on_close = self._opened, self._received, self._received
@@ -93,7 +93,11 @@ class Stream:
             socket.send(bytes(data[:split]))
         if data:
             socket.send(bytes(data[split:]))
+        self._sent_bytes += len(data)
         return len(data)
+
+    def has_undelivered_output(self) -> bool:
+        return self._sent_bytes > self._socket.peer.received_bytes
 
     def recv(self, size: int) -> bytes:
         data = bytes(self._input[:size])

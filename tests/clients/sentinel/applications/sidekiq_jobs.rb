@@ -1,6 +1,6 @@
 require "sidekiq"
 
-BURST = 10
+BURST = 200
 QUIET_SECONDS = 5
 
 $stdout.sync = true
@@ -22,6 +22,7 @@ if Sidekiq.server?
 elsif ARGV[0] == "produce"
   (1..).each_slice(BURST) do |numbers|
     break if IO.select([$stdin], nil, nil, ENV.fetch("PAUSE_SECONDS").to_f)
+    next if Sidekiq.redis { |stored| stored.llen("queue:default") } > BURST
     Sidekiq::Client.push_bulk("class" => Job, "args" => numbers.map { |number| [number] })
     numbers.each { |number| puts "queued #{number}" }
   rescue Redis::BaseConnectionError
