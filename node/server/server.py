@@ -202,6 +202,8 @@ class Server:
         self.receive, self.receive_all = first.receive, first.receive_all
 
     def _step_down(self) -> None:
+        if self.cluster is not None:
+            self.scripts.step_down()
         if self.durable is not None:
             self.durable.step_down()
         self.keys_in_flight.give_up()

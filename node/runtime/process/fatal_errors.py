@@ -21,6 +21,7 @@ from shoal.node.persistence.errors import RdbError
 from shoal.node.runtime.disk.aof_appender import CannotPersist
 from shoal.node.runtime.disk.aof_loader import LoadingFailed
 from shoal.node.runtime.process.log import Log
+from shoal.node.server.state.context import CannotContinue
 
 T = TypeVar("T")
 Stop = Callable[[str, BaseException], NoReturn]
@@ -53,6 +54,8 @@ class FatalErrors:
 def _last_line(place: str, error: BaseException) -> str:
     while isinstance(error, BaseExceptionGroup):
         error = error.exceptions[0]
+    if isinstance(error, CannotContinue):
+        return f"{error} Exiting without saving."
     frames = list(traceback.walk_tb(error.__traceback__))[-LOGGED_FRAMES:]
     path = " > ".join(f"{os.path.basename(frame.f_code.co_filename)}:{line}" for frame, line in frames)
     reason = "Out of memory" if isinstance(error, MemoryError) else f"Unexpected {error!r:.300}"

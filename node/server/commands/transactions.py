@@ -118,6 +118,7 @@ def execute(session: ServerSession, *conditions: bytes) -> Reply:
         return NULL_ARRAY
     if any(entry.script_at for entry, _ in transaction.queued):
         suspension = session.server.suspension
+        suspension.transaction_may_write = bool(transaction.flags_of_any & (Flag.WRITE | Flag.MAY_REPLICATE))
         return suspension.run(session, _run_queued, (session, transaction))
     return _run_queued((session, transaction))
 

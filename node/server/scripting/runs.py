@@ -55,6 +55,7 @@ class ScriptRun:
     __slots__ = (
         "arguments",
         "caller",
+        "is_abandoned",
         "is_busy",
         "is_plain",
         "key_count",
@@ -92,6 +93,8 @@ class ScriptRun:
         self.is_busy = False
         """Whether it has exceeded `busy-reply-threshold`."""
         self.wrote = self.killed = self.was_out_of_memory = False
+        self.is_abandoned = False
+        """Whether a failover has killed it, instead of a client."""
         self.targets = EVERYWHERE
         self.slot: int | None = None
         """In cluster mode, the one slot that the script may access, once that is known."""

@@ -10,6 +10,7 @@ from shoal.node.scripting.lrand48 import Lrand48
 from shoal.node.server.monitoring.command_timing import CommandTimer
 from shoal.node.server.scripting.calls import ScriptCalls
 from shoal.node.server.scripting.debugger import ScriptDebugger
+from shoal.node.server.scripting.demotion import KILLED_BY_FAILOVER
 from shoal.node.server.scripting.runs import ScriptRun
 from shoal.node.server.scripting.suspension import Suspension
 from shoal.node.server.state.context import ServerContext
@@ -84,6 +85,8 @@ class ScriptApi:
         run.is_plain = run.is_plain and self._context.gates.is_open_for_busy_script
         if not run.killed:
             return None
+        if run.is_abandoned:
+            return KILLED_BY_FAILOVER
         self._context.log(Level.WARNING, "Lua script killed by user with SCRIPT KILL.")
         return _KILLED
 

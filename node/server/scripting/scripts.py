@@ -12,6 +12,7 @@ from shoal.node.resp.replies import NO_REPLY, CommandError, Reply
 from shoal.node.scripting.lazy_interpreter import LazyInterpreter
 from shoal.node.scripting.shebang import ScriptFlag, split_shebang
 from shoal.node.server.monitoring.command_timing import CommandTimer
+from shoal.node.server.scripting import demotion
 from shoal.node.server.scripting.calls import ScriptCalls
 from shoal.node.server.scripting.debugger import ScriptDebugger
 from shoal.node.server.scripting.functions import Functions
@@ -46,6 +47,7 @@ class Scripts:
         self.cache = ScriptCache()
         self.functions = Functions(context, self._api)
         self.interpreter = LazyInterpreter(self._api.new_interpreter)
+        suspension.may_write = self._busy_script_may_write
 
     @property
     def running(self) -> ScriptRun | None:
@@ -200,3 +202,11 @@ class Scripts:
             raise CommandError(run.busy_text)
         run.killed = True
         self.suspension.wake()
+
+    def _busy_script_may_write(self) -> bool:
+        return self.busy is not None and demotion.may_write(self.busy, self.suspension)
+
+    def step_down(self) -> None:
+        """This cluster node has become a replica."""
+        if self.busy is not None and not self.busy.caller.is_primary_link:
+            demotion.abandon(self._context, self.busy, self.suspension)

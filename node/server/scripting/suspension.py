@@ -68,6 +68,10 @@ class Suspension:
         self._now_ms = 0
         self._is_replaying = False
         self._began_ns = 0
+        self.may_write: Callable[[], bool] = lambda: False
+        """Whether the suspended command has written, or still can. `Scripts` sets it."""
+        self.transaction_may_write = False
+        """Whether the last transaction with a script has a command that may write."""
 
     @property
     def is_suspended(self) -> bool:
@@ -75,8 +79,15 @@ class Suspension:
 
     @property
     def wants_turn(self) -> bool:
-        """Whether the suspended command is ready to resume."""
-        return self._session is not None and not self._is_waiting
+        """Whether the suspended command is ready to resume. A failover holds it (see demotion.py)."""
+        if self._session is None or self._is_waiting:
+            return False
+        return not (self._context.gates.pause.failover_until_ms and self.may_write())
+
+    @property
+    def elapsed_ms(self) -> int:
+        """How long ago the suspended command began."""
+        return (self._runner.timer.clock_ns() - self._began_ns) // 1_000_000
 
     @property
     def worker(self) -> greenlet:

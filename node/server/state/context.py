@@ -30,6 +30,10 @@ class NodeStopped(BaseException):
     """Ends a server that has no process of its own, as in simulations. No handler of `Exception` sees it."""
 
 
+class CannotContinue(Exception):  # noqa: N818
+    """A reason to stop the node that is no bug. Its text is written to the log as it is."""
+
+
 def _raise_stopped(place: str, error: BaseException) -> NoReturn:
     raise NodeStopped(f"{error!r} in {place}") from error
 
