@@ -6,6 +6,7 @@ from enum import Enum
 
 from shoal.cluster.bus.messages import Message
 from shoal.cluster.state.handoff_records import Handoff
+from shoal.cluster.state.health import Health
 from shoal.cluster.state.markers import Keeping, Marker
 from shoal.lazy_dataclasses import dataclass
 
@@ -84,6 +85,14 @@ class ReplicationProgress:
     """If the AOF has lost nothing since this node last ran: a marker that it must reach."""
     has_current_files: bool = False
     """Whether a restart would bring back the dataset, except perhaps its last seconds."""
+
+
+@dataclass(frozen=True, slots=True)
+class HealthChanged:
+    """`why_not_serving` is set if a fault of this node would stop writes while it is a primary."""
+
+    health: Health = Health.OK
+    why_not_serving: str = ""
 
 
 @dataclass(frozen=True, slots=True)
@@ -320,6 +329,7 @@ Event = (
     | HostnameResolved
     | LoginTried
     | ReplicationProgress
+    | HealthChanged
     | DataLoaded
     | DatasetCopied
     | WritesPaused

@@ -10,6 +10,7 @@ To drive it:
   saves a new node's identity. The first `Tick` opens the links.
 - Step `Tick` whenever `next_deadline()` is reached. Any step can move the deadline.
 - If replication has progressed, step `ReplicationProgress` before the next tick or message.
+- If the node's health has changed, step `HealthChanged` before the next tick.
 - Step `WritesPaused` right after performing `PauseWrites`. Only then does the primary announce its final
   offset.
 - Take `now_ms` from a monotonic clock, because all timeouts use it. `unix_ms` is the wall clock, used only
@@ -32,6 +33,7 @@ from shoal.cluster.events import (
     DropHandoff,
     Event,
     HandoffsCopied,
+    HealthChanged,
     HostnameResolved,
     LinkClosed,
     LinkConnected,
@@ -59,6 +61,7 @@ from shoal.cluster.failover import (
     fast_failover,
     manual_failover,
     replica_migration,
+    resignation,
     shard_data,
 )
 from shoal.cluster.membership import gossip, hostnames, links, newcomer, vacancies
@@ -160,6 +163,10 @@ class ClusterMachine:
         """What a node of a single shard has said about itself, if anything."""
         return reports.of(self._context, node)
 
+    def is_broken(self, node: Node) -> bool:
+        """Whether a node of this shard has reported that it could not serve."""
+        return reports.health_of(self._context, node).is_broken
+
     def priority_of(self, node: Node) -> int:
         """A replica's `replica-priority`, as far as it is known and applies."""
         report = self.report_of(node)
@@ -221,6 +228,8 @@ class ClusterMachine:
                 shard_data.on_copied(context, event)
             case ReplicationProgress():
                 _record_progress(context, event)
+            case HealthChanged():
+                resignation.record_health(context, event)
             case WritesPaused(offset):
                 context.offset = offset
                 manual_failover.on_writes_paused(context)
@@ -313,8 +322,8 @@ class ClusterMachine:
         gossip.repeat_meet(context)
         handoffs.ping_uninformed(context)
         manual_failover.announce(context)
-        if context.settings.single_shard:
-            reports.announce(context)
+        reports.announce(context)
+        resignation.advance(context)
         replica_migration.watch_orphans(context)
         replica_migration.migrate(context)
 

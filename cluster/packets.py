@@ -94,9 +94,7 @@ def _on_other(context: Context, event: MessageReceived, header: Header, link: Li
             terms.receive(context, sender, module)
         case Module() as module if module.module == voter_list.MODULE_ID:
             agreement.receive(context, sender, module, link)
-        case Module() as module if (
-            module.module == sentinel_state.MODULE_ID and context.settings.single_shard
-        ):
+        case Module() as module if module.module == sentinel_state.MODULE_ID:
             requested_failover.receive(context, sender, module, link)
 
 

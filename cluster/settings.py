@@ -6,6 +6,9 @@ from typing import Protocol
 
 from shoal.lazy_dataclasses import dataclass
 
+MAX_BUSY_SECONDS = 30.0
+DEFAULT_VALIDITY_FACTOR = 10
+
 
 @dataclass(slots=True)
 class ClusterSettings:
@@ -60,6 +63,12 @@ class ClusterSettings:
         if self.fast_failover == "auto":
             return not self.has_aof or self.durable_replicas > 0
         return self.fast_failover == "yes"
+
+
+def max_busy_seconds(settings: ClusterSettings) -> float:
+    """Return how long a node may be busy before it counts as hung."""
+    factor = settings.replica_validity_factor or DEFAULT_VALIDITY_FACTOR
+    return min((factor - 1) * settings.node_timeout_ms / 1000, MAX_BUSY_SECONDS)
 
 
 class Dataset(Protocol):

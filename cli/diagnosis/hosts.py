@@ -32,6 +32,7 @@ def disk_errors(survey: Survey) -> Iterator[Finding]:
         evidence += [text for name, text in _DISK_STATUS.items() if reading.fields.get(name) == "err"]
         if not evidence:
             continue
+        evidence += [text for text in reading.recent(Kind.NO_ELECTION, member.id) if "resign" in text][-1:]
         if any(re.search("No space left|quota exceeded", text) for text in evidence):
             cause, summary = "disk-full", f"The disk of {member} is full."
             advice = "Free space in its data directory. The node needs no restart."

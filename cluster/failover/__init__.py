@@ -2,6 +2,6 @@
 
 Start with failure_detection.py, then election.py (the candidate) and voting.py (the voter).
 
-- Other reasons for an election: fast_failover, manual_failover, empty_restart.
+- Other reasons for an election: fast_failover, manual_failover, empty_restart, resignation.
 - Availability: cluster_state, replica_migration.
 """

@@ -237,7 +237,7 @@ def _reachable_siblings(context: Context) -> list[Node]:
 def _rank(context: Context) -> int:
     """Count the siblings that go first: those with more data, or with as much and a smaller id.
 
-    In a single shard, `replica-priority` comes before the id. Unlike in Sentinel, it never outweighs data.
+    A working disk comes before the id. In a single shard, so does `replica-priority`. Neither outweighs data.
 
     A replica that has not been in sync with its primary since it started or was demoted goes after all
     others. Its offset may count writes that the shard has discarded, so it cannot be compared with theirs.

@@ -12,7 +12,9 @@ from shoal.cluster.bus.messages import Header, ManualFailoverStart, MessageFlag
 from shoal.cluster.durable import followers
 from shoal.cluster.effects import Level, PauseWrites, ResumeWrites
 from shoal.cluster.membership import gossip
+from shoal.cluster.sentinel import reports
 from shoal.cluster.state.context import Context, Election, ManualFailover, name_of
+from shoal.cluster.state.health import Health
 from shoal.cluster.state.history import Kind
 from shoal.cluster.state.view import Node
 
@@ -36,7 +38,7 @@ def request(context: Context, *, force: bool) -> None:
 
 
 def ask_to_take_over(context: Context, replica: Node) -> None:
-    """SENTINEL FAILOVER. The replica gets MFSTART with FORCE_ACK, which no other server sends."""
+    """The replica gets MFSTART with FORCE_ACK, which no other server sends."""
     if replica.is_myself:
         take_over_if_safe(context, force=False)
     else:
@@ -44,15 +46,24 @@ def ask_to_take_over(context: Context, replica: Node) -> None:
 
 
 def take_over_if_safe(context: Context, *, force: bool) -> None:
-    """On the replica that SENTINEL FAILOVER has chosen. Without the primary, only a term makes it safe."""
+    """On the replica that another node has chosen. Without the primary, only a term makes it safe."""
     if context.myself.primary is None or context.manual.active:
         return  # several nodes were asked
     is_durable = context.terms is not None and context.terms.marker is not None
     may_lead = context.has_shard_data and not (followers.is_follower(context) or context.myself.nofailover)
     if may_lead and (is_durable if force else context.primary_link_up):
+        _record_fault(context, context.myself.primary)
         request(context, force=force)
     else:
-        context.log(Level.WARNING, "This node is not ready to take over, as SENTINEL FAILOVER asks.")
+        context.log(Level.WARNING, "This node is not ready to take over, as another node asks.")
+
+
+def _record_fault(context: Context, primary: Node) -> None:
+    """The primary's own history is lost if it exits."""
+    if (health := reports.health_of(context, primary)).is_broken:
+        fault = "is stuck in a script" if health is Health.STUCK else "cannot write to its disk"
+        context.log(Level.WARNING, f"Taking over from {name_of(primary)}, which {fault}.")
+        context.record_own(Kind.ROLE, f"is taking over from {primary.id}, which {fault}")
 
 
 def receive_start(context: Context, sender: Node) -> None:

@@ -1,7 +1,8 @@
-"""Each node of a single shard reports what only it knows: its primary link, its priority and its ports.
+"""Each node reports what only it knows: its primary link, its health, its priority and its ports.
 
-A report goes out when it changes, and once a second, which also keeps the offsets fresh. Other servers and
-earlier releases send none, so every reader must handle a node without a report.
+A report goes out when it changes, and once a second, which also keeps the offsets fresh. Without
+`cluster-single-shard`, the nodes of a shard report only while one of them is broken (see resignation.py).
+Other servers and earlier releases never do, so every reader must handle a node without a report.
 """
 
 from __future__ import annotations
@@ -11,7 +12,8 @@ from contextlib import suppress
 from shoal.cluster.bus.messages import Module
 from shoal.cluster.durable import followers
 from shoal.cluster.state.context import Context
-from shoal.cluster.state.sentinel_state import MODULE_ID, MessageKind, Report
+from shoal.cluster.state.health import Health
+from shoal.cluster.state.sentinel_state import DEFAULT_PRIORITY, MODULE_ID, MessageKind, Report
 from shoal.cluster.state.view import Link, Node
 
 REPEAT_MS = 1000
@@ -25,10 +27,26 @@ def of(context: Context, node: Node) -> Report | None:
     return report if link == node.inbound_link else None
 
 
-def priorities(context: Context, nodes: list[Node]) -> dict[Node, int]:
-    """Each node's priority, or 0 for all if one has not reported. That one would order them differently."""
-    known = {node: report.priority for node in nodes if (report := of(context, node)) is not None}
-    return known if len(known) == len(nodes) else dict.fromkeys(nodes, 0)
+def health_of(context: Context, node: Node) -> Health:
+    report = of(context, node)
+    return Health.OK if report is None else report.health
+
+
+def priorities(context: Context, nodes: list[Node]) -> dict[Node, tuple[bool, int]]:
+    """The order of nodes with the same data. If one has not reported, all are equal, as they are to it."""
+    known = {node: _preference(report) for node in nodes if (report := of(context, node)) is not None}
+    return known if len(known) == len(nodes) else dict.fromkeys(nodes, (False, 0))
+
+
+def best_replica(known: dict[Node, Report], *, is_forced: bool) -> Node:
+    """A linked replica catches up in a manual failover. In a forced one, the data comes first."""
+    if is_forced:
+        return min(known, key=lambda node: (-node.replication_offset, _preference(known[node]), node.id))
+    return min(known, key=lambda node: (_preference(known[node]), -node.replication_offset, node.id))
+
+
+def _preference(report: Report) -> tuple[bool, int]:
+    return report.health.is_broken, report.priority
 
 
 def _own(context: Context) -> Report:
@@ -36,13 +54,14 @@ def _own(context: Context) -> Report:
     has_link = me.is_replica and context.primary_link_up
     down_ms = context.now_ms - max(context.primary_link_lost_ms, me.created_ms)
     return Report(
-        settings.replica_priority,
+        settings.replica_priority if settings.single_shard else DEFAULT_PRIORITY,
         settings.replica_announced,
         has_link,
         may_lead=context.has_shard_data and not followers.is_follower(context),
         is_complete=terms is not None and terms.is_complete,
         link_down_ms=max(down_ms, 0) if me.is_replica and not has_link else 0,
         sentinel_port=settings.sentinel_port,
+        health=context.health,
         members=terms.marker.members if terms is not None and terms.marker is not None else (),
     )
 
@@ -50,6 +69,9 @@ def _own(context: Context) -> Report:
 def announce(context: Context) -> None:
     """Runs in every tick. In a cluster of several shards, only the node's own shard needs its report."""
     state, view = context.sentinel, context.view
+    has_broken_node = _has_broken_node(context)
+    if not (context.settings.single_shard or has_broken_node or state.had_broken_node):
+        return
     listeners = [
         node
         for node in view.others()
@@ -58,10 +80,17 @@ def announce(context: Context) -> None:
     news = (_own(context)._replace(link_down_ms=0), [(node.link, node.inbound_link) for node in listeners])
     if news == state.announced and context.now_ms < state.announced_ms + REPEAT_MS:
         return
-    state.announced, state.announced_ms = news, context.now_ms
+    state.announced, state.announced_ms, state.had_broken_node = news, context.now_ms, has_broken_node
     state.reports = {node: heard for node, heard in state.reports.items() if node in view.nodes}
     for node in listeners:
         send(context, node)
+
+
+def _has_broken_node(context: Context) -> bool:
+    if not context.sentinel.reports:
+        return context.health.is_broken
+    primary = context.myself.shard_primary
+    return any(health_of(context, node).is_broken for node in (primary, *primary.replicas))
 
 
 def send(context: Context, node: Node) -> None:

@@ -6,8 +6,8 @@ Why it matters: a replica without a link never catches up, while writes are paus
 silent primary may lack writes. And each extra failover disconnects all clients again.
 The rule:
 - The node that was asked gets a fresh report from all nodes, and counts only those that answer.
-- If the primary answers, the node chooses a replica with a link, by priority, offset and id. The primary
-  accepts one choice at a time, and starts a manual failover.
+- If the primary answers, the node chooses a working replica with a link, by priority, offset and id. The
+  primary accepts one choice at a time, and starts a manual failover.
 - If the primary does not answer, only durable mode can show that a replica has every write. Without that
   mode, the request is refused.
 - The client gets OK when this node sees the new primary. For a moment after that, the other nodes take their
@@ -129,7 +129,7 @@ def _choose_when_answered(context: Context, request: Request) -> None:
     if primary not in present and choice.is_myself:
         manual_failover.take_over_if_safe(context, force=True)
     elif primary not in present:
-        context.send(choice.link, _message(context, MessageKind.TAKE_OVER, primary))
+        ask_to_force(context, choice, primary)
     elif primary.is_myself:
         _hand_over(context, choice)
     elif reports.of(context, primary) is None:
@@ -145,12 +145,12 @@ def _choose(context: Context, primary: Node, present: list[Node]) -> Node | str:
     replicas = [node for node in primary.replicas if node in present and not node.nofailover]
     known = {node: report for node in replicas if (report := reports.of(context, node)) and report.may_lead}
     if primary not in present:
-        durable = [node for node, report in known.items() if report.members]
+        durable = {node: report for node, report in known.items() if report.members}
         if not durable:
             return NO_PRIMARY if known else NO_REPLICA
-        return min(durable, key=lambda node: (-node.replication_offset, known[node].priority, node.id))
-    if linked := [node for node, report in known.items() if report.has_link]:
-        return min(linked, key=lambda node: (known[node].priority, -node.replication_offset, node.id))
+        return reports.best_replica(durable, is_forced=True)
+    if linked := {node: each for node, each in known.items() if each.has_link and not each.health.is_broken}:
+        return reports.best_replica(linked, is_forced=False)
     # The link of a node without a report may work. If it does not, the manual failover times out.
     unknown = [node for node in replicas if node.replication_offset and reports.of(context, node) is None]
     return min(unknown, key=lambda node: node.id) if unknown else NO_REPLICA
@@ -162,6 +162,10 @@ def _hand_over(context: Context, replica: Node) -> None:
     if wish is not None and not context.manual.active and context.now_ms >= wish.next_choice_ms:
         wish.next_choice_ms = context.now_ms + ANSWER_MS
         manual_failover.ask_to_take_over(context, replica)
+
+
+def ask_to_force(context: Context, replica: Node, primary: Node) -> None:
+    context.send(replica.link, _message(context, MessageKind.TAKE_OVER, primary))
 
 
 def _message(context: Context, kind: MessageKind, node: Node) -> Module:

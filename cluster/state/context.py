@@ -27,6 +27,7 @@ from shoal.cluster.bus.messages import (
 from shoal.cluster.effects import Effect, Level, LogLine, PersistConfig, Send
 from shoal.cluster.settings import ClusterSettings, Dataset
 from shoal.cluster.state.changes import Outline, differences
+from shoal.cluster.state.health import Health, Resignation
 from shoal.cluster.state.history import History, Kind, Note
 from shoal.cluster.state.markers import Marker
 from shoal.cluster.state.replacements import Replacing
@@ -165,6 +166,8 @@ class Context:
         self.election = Election()
         self.manual = ManualFailover()
         self.sentinel = SentinelState()
+        self.health, self.why_not_serving = Health.OK, ""
+        self.resignation: Resignation | None = None
         self.terms = TermState(view.myself.shard_id) if settings.durable_replicas else None
         """None without durable mode."""
         self.marker: Marker | None = None

@@ -6,6 +6,7 @@ from dataclasses import field
 from enum import IntEnum
 from typing import NamedTuple
 
+from shoal.cluster.state.health import Health
 from shoal.cluster.state.markers import Members, parse_members, parse_number
 from shoal.cluster.state.view import Node
 from shoal.lazy_dataclasses import dataclass
@@ -37,6 +38,7 @@ class Report(NamedTuple):
     is_complete: bool
     link_down_ms: int
     sentinel_port: int
+    health: Health
     members: tuple[Members, ...]
     """Those of its last marker. Empty without durable mode."""
 
@@ -48,7 +50,9 @@ class Report(NamedTuple):
     def decode(cls, payload: bytes) -> Report:
         """Raises ValueError. Later versions may add fields."""
         *numbers, members = payload.decode("ascii").split()[: len(cls._fields)]
-        priority, is_announced, has_link, may_lead, is_complete, down_ms, port = map(parse_number, numbers)
+        priority, is_announced, has_link, may_lead, is_complete, down_ms, port, health = map(
+            parse_number, numbers
+        )
         return cls(
             priority,
             bool(is_announced),
@@ -57,6 +61,7 @@ class Report(NamedTuple):
             bool(is_complete),
             down_ms,
             port,
+            Health(health),
             () if members == "-" else tuple(map(parse_members, members.split("/"))),
         )
 
@@ -91,5 +96,7 @@ class SentinelState:
         """The latest report of each other node, and the link that carried it."""
         self.announced: tuple[object, ...] = ()
         self.announced_ms = 0
+        self.had_broken_node = False
+        """Whether the shard had one when this node last sent its report."""
         self.wish: Wish | None = None
         self.request: Request | None = None

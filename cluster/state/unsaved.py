@@ -25,13 +25,24 @@ from __future__ import annotations
 from dataclasses import replace
 from typing import TypeVar
 
-from shoal.cluster.bus.messages import Fail, Header, Message, NodeFlag, Ping, Publish
+from shoal.cluster.bus.messages import (
+    Fail,
+    Header,
+    ManualFailoverStart,
+    Message,
+    MessageFlag,
+    Module,
+    NodeFlag,
+    Ping,
+    Publish,
+)
 from shoal.cluster.effects import (
     BecomePrimary,
     Effect,
     FollowPrimary,
     Send,
 )
+from shoal.cluster.state import sentinel_state
 from shoal.cluster.state.view import ClusterView
 from shoal.lazy_dataclasses import dataclass
 
@@ -43,6 +54,13 @@ SAFE_WHILE_UNSAVED = (Ping, Fail, Publish)
 An UPDATE may carry this node's own epoch, and a MODULE message its promised term. A manual failover ends in a
 request for votes.
 """
+
+
+def _concerns_a_handover(message: Message) -> bool:
+    """A report, or a request that another node take over. A primary with a broken disk must send those."""
+    if isinstance(message, ManualFailoverStart):
+        return MessageFlag.FORCE_ACK in message.header.message_flags
+    return isinstance(message, Module) and message.module == sentinel_state.MODULE_ID
 
 
 @dataclass(frozen=True, slots=True)
@@ -75,7 +93,7 @@ class SavedIdentity:
 
     def restrict(self, message: Message) -> Message | None:
         """Remove unsaved state from a message. Return None if the message must not be sent."""
-        if not isinstance(message, SAFE_WHILE_UNSAVED):
+        if not (isinstance(message, SAFE_WHILE_UNSAVED) or _concerns_a_handover(message)):
             return None
         if message.header is None or message.header.flags & NodeFlag.HANDSHAKE:  # a probe stays anonymous
             return message

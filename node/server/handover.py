@@ -62,5 +62,6 @@ def _choose_successor(machine: ClusterMachine, replicas: list[Replica]) -> Node 
         node
         for node in machine.view.myself.replicas
         if node.id in offsets and node.connected and not (node.is_failing or node.nofailover)
+        if not machine.is_broken(node)
     ]
     return min(eligible, key=lambda node: (machine.priority_of(node), -offsets[node.id]), default=None)

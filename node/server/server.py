@@ -33,6 +33,7 @@ from shoal.node.server.clients.pubsub import PubSub
 from shoal.node.server.clients.replies import Replies
 from shoal.node.server.clients.tracking import Tracking
 from shoal.node.server.cluster.cluster_mode import ClusterMode, KeyCounts
+from shoal.node.server.cluster.health_check import HealthCheck
 from shoal.node.server.cluster.imported_keys import ImportedKeys
 from shoal.node.server.cluster.migrate import KeysInFlight
 from shoal.node.server.cluster.migration.journal import Journal
@@ -410,8 +411,15 @@ class Server:
         """Start the cluster state machine, from the contents of nodes.conf if there are any."""
         data_shard = self.replication.provenance.recorded_shard
         machine = ClusterMachine(settings, rng, KeyCounts(self.keyspace), saved, now_ms, data_shard)
+        health = HealthCheck(self.context, self.aof, self.replication.markers, self.scripts)
         self.cluster = ClusterMode(
-            self.context, machine, self.replication, self.propagation, self.blocked_on_keys, self.pubsub
+            self.context,
+            machine,
+            self.replication,
+            self.propagation,
+            self.blocked_on_keys,
+            self.pubsub,
+            health,
         )
         self._create_slot_migrations(self.cluster)
         self._apply_durable_mode()

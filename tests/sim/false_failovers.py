@@ -12,7 +12,7 @@ from collections import Counter
 
 from shoal.cluster.bus.messages import Fail, FailoverAuthRequest
 from shoal.cluster.effects import Send
-from shoal.node.runtime.network.heartbeat import max_busy_seconds
+from shoal.cluster.settings import max_busy_seconds
 from tests.sim.checkers import Violation
 from tests.sim.nodes.cluster import Cluster
 from tests.sim.nodes.node import Node

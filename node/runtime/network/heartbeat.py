@@ -24,20 +24,12 @@ from threading import Thread
 
 from shoal.cluster.bus.messages import Header, MessageFlag, Update
 from shoal.cluster.bus.wire import encode
-from shoal.cluster.settings import ClusterSettings
+from shoal.cluster.settings import ClusterSettings, max_busy_seconds
 from shoal.cluster.slot_sets import NO_SLOTS
 
 BEATS_PER_TIMEOUT = 8
 """Leaves a margin: one long call into C, such as sorting a million strings, blocks this thread too."""
 MIN_INTERVAL_SECONDS = 0.05
-MAX_BUSY_SECONDS = 30.0
-DEFAULT_VALIDITY_FACTOR = 10
-
-
-def max_busy_seconds(settings: ClusterSettings) -> float:
-    """Return how long a node may be busy before it counts as hung."""
-    factor = settings.replica_validity_factor or DEFAULT_VALIDITY_FACTOR
-    return min((factor - 1) * settings.node_timeout_ms / 1000, MAX_BUSY_SECONDS)
 
 
 class Heartbeat:

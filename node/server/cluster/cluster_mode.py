@@ -32,6 +32,7 @@ from shoal.cluster.events import (
     DatasetCopied,
     Event,
     Failover,
+    HealthChanged,
     MessageReceived,
     PublishToCluster,
     Replicate,
@@ -55,6 +56,7 @@ from shoal.node.resp.replies import OK, CommandError, Reply, Status
 from shoal.node.server.clients.blocked_on_keys import BlockedOnKeys
 from shoal.node.server.clients.postponed import PostponedCommands
 from shoal.node.server.clients.pubsub import PubSub
+from shoal.node.server.cluster.health_check import HealthCheck
 from shoal.node.server.cluster.host_problems import HostProblems
 from shoal.node.server.cluster.outage import Outage
 from shoal.node.server.cluster.served_slots import ServedSlots
@@ -102,6 +104,7 @@ class ClusterMode:
         propagation: Propagation,
         blocked_on_keys: BlockedOnKeys,
         pubsub: PubSub,
+        health_check: HealthCheck,
     ) -> None:
         self._context = context
         self.machine = machine
@@ -129,6 +132,7 @@ class ClusterMode:
         self.has_obsolete_files = False
         """Whether the data files still have the keys that CLUSTER RESET has deleted."""
         self._host_problems = HostProblems(context)
+        self._health_check, self._health = health_check, HealthChanged()
         self._is_topology_stale = True
         self._progress: ReplicationProgress | None = None
         self._followed: str | None = None
@@ -171,6 +175,8 @@ class ClusterMode:
         if isinstance(event, Tick):  # before the step, so that nodes.conf has a new id first
             self._replication.provenance.record_shard(self.machine.data_shard)
         self.report_progress()
+        if isinstance(event, Tick):
+            self._report_health()
         self._context.effects += self._step(event)
         if isinstance(event, Tick):
             self.outage.update()
@@ -208,6 +214,11 @@ class ClusterMode:
         if progress != self._progress:
             self._progress = progress
             self._context.effects += self._step(progress)
+
+    def _report_health(self) -> None:
+        if (health := self._health_check.run(self.machine, self.save_error)) != self._health:
+            self._health = health
+            self._context.effects += self._step(health)
 
     def _settings_changed(self) -> None:
         apply_config(self._context.config, self.settings)

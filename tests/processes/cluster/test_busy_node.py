@@ -1,4 +1,4 @@
-"""A busy primary keeps its role. A hung primary is replaced."""
+"""A busy primary keeps its role. One that hangs or cannot serve is replaced."""
 
 from __future__ import annotations
 
@@ -69,7 +69,7 @@ def keep_busy_for(node: Node, timeouts: int) -> None:
         commands = int(commands * 1.3 * wanted / seconds)  # with a margin, to avoid a third round
 
 
-@pytest.mark.parametrize(
+with_each_judge = pytest.mark.parametrize(
     "nodes",
     [
         SHOAL,
@@ -79,6 +79,9 @@ def keep_busy_for(node: Node, timeouts: int) -> None:
     ids=["shoal", "redis7", "valkey8"],
     indirect=True,
 )
+
+
+@with_each_judge
 def test_a_node_busy_for_several_timeouts_is_never_suspected(nodes: list[Node]) -> None:
     busy, *judges, replica = nodes
     for node in (busy, replica):  # on a busy machine the last round may take much longer than planned
@@ -115,3 +118,29 @@ def test_debug_sleep_simulates_a_hung_node(nodes: list[Node]) -> None:
     with socket.create_connection((HOST, asleep.port)) as connection:
         connection.sendall(b"DEBUG SLEEP 30\r\n")
         wait_until(lambda: replica.info("replication")["role"] == "master", "its replica takes over")
+
+
+@with_each_judge
+def test_a_primary_that_cannot_save_hands_over(nodes: list[Node], tmp_path: Path) -> None:
+    broken, *judges, replica = nodes
+    broken.ask("SET", KEY, "acknowledged")
+    broken.ask("CONFIG", "SET", "save", "3600 1")
+    (snapshot := tmp_path / "0" / "dump.rdb").unlink(missing_ok=True)
+    snapshot.mkdir()
+    broken.ask("BGSAVE")
+    wait_until(lambda: broken.info("replication").get("master_link_status") == "up", "it follows its replica")
+    assert replica.ask("GETSET", KEY, "new") == b"acknowledged"
+    assert "to take over, because it cannot save a snapshot" in broken.log
+    assert not any("FAIL message" in judge.log for judge in judges)
+
+
+def test_a_primary_in_an_endless_script_hands_over_and_exits(nodes: list[Node]) -> None:
+    stuck, *_, replica = nodes
+    stuck.ask("SET", KEY, "acknowledged")
+    stuck.ask("CONFIG", "SET", "cluster-replica-validity-factor", 2, "busy-reply-threshold", 50)
+    with socket.create_connection((HOST, stuck.port)) as connection:
+        connection.sendall(f"EVAL \"redis.call('DEL', KEYS[1]) while true do end\" 1 {KEY}\r\n".encode())
+        wait_until(lambda: "Restart this node" in stuck.log, "it exits")
+        assert connection.recv(100) == b""
+    assert replica.ask("GETSET", KEY, "new") == b"acknowledged"
+    assert "which is stuck in a script" in replica.log

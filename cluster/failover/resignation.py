@@ -1,0 +1,121 @@
+"""A primary that cannot serve hands its slots to a healthy replica.
+
+How it arises: the primary's disk fails, or a script never ends. It still answers pings, so no node suspects
+it.
+Why it matters: its shard takes no writes until an operator steps in, although a replica could.
+The rule: after a node timeout in such a state, the primary asks a replica for a manual failover, which loses
+no write and marks no node as failed. It does so only if
+- the replica may fail over, reports no problem of its own, is linked and has every accepted write;
+- a majority of the voters is connected. A node that cannot save nodes.conf does not count;
+- in durable mode, enough nodes are left to confirm the replica's writes. Otherwise even reads would stop.
+In durable mode, the primary's state may itself keep replicas from linking: it cannot save its term, or
+answers BUSY. The failover is then forced, and the term shows that the replica has every acknowledged write.
+Why it ends: a node reports its problem for as long as that lasts, so the role never returns to it. If all
+nodes have one, the primary stays and serves reads. An attempt that fails is repeated, with another replica
+if there is one.
+
+Other servers and earlier releases send no reports, so they are never asked. They vote as in any manual
+failover.
+"""
+
+from __future__ import annotations
+
+from shoal.cluster.effects import Level
+from shoal.cluster.events import HealthChanged
+from shoal.cluster.failover import manual_failover, voting
+from shoal.cluster.sentinel import quorums, reports, requested_failover
+from shoal.cluster.state.context import Context
+from shoal.cluster.state.health import Health, Resignation
+from shoal.cluster.state.history import Kind
+from shoal.cluster.state.sentinel_state import Report
+from shoal.cluster.state.view import Node
+
+DISK_TESTS = 3
+"""A handover saves a promise, a vote and a role. On a full disk, the reserve may last for only one."""
+
+
+def record_health(context: Context, event: HealthChanged) -> None:
+    context.health, context.why_not_serving = event.health, event.why_not_serving
+
+
+def advance(context: Context) -> None:
+    """Runs in every tick."""
+    if not (context.why_not_serving and context.myself.owns_slots):
+        context.resignation = None
+        return
+    if (state := context.resignation) is None:
+        due_ms = context.now_ms + context.settings.node_timeout_ms
+        state = context.resignation = Resignation(due_ms, context.offset)
+    if context.now_ms < state.next_attempt_ms or context.manual.active:
+        return
+    able = [node for node in quorums.reachable(context) if _can_commit(context, node)]
+    if isinstance(choice := _choose(context, state, able), str):
+        state.disk_tests = 0
+        _stay(context, state, choice)
+    elif state.disk_tests < DISK_TESTS and _depends_on_our_saves(context, state, able):
+        state.disk_tests += 1
+        context.persist()
+    else:
+        _ask(context, state, choice)
+
+
+def _depends_on_our_saves(context: Context, state: Resignation, able: list[Node]) -> bool:
+    """In durable mode, a handover that is left half done stops reads. So we first try to save nodes.conf."""
+    others = [node for node in able if not node.is_myself]
+    return context.terms is not None and isinstance(_choose(context, state, others), str)
+
+
+def _choose(context: Context, state: Resignation, able: list[Node]) -> Node | str:
+    """The successor, or the reason to stay. Only the nodes in `able` take part."""
+    replicas = [node for node in context.myself.replicas if node in able]
+    healthy = {
+        node: report
+        for node in replicas
+        if (report := reports.of(context, node)) and report.health is Health.OK
+        if report.may_lead and not node.nofailover
+    }
+    offset = min(state.offset, context.offset)  # a new history starts again at 1
+    linked = {
+        node: each for node, each in healthy.items() if each.has_link and node.replication_offset >= offset
+    }
+    if not (candidates := linked or _kept_from_linking(context, healthy)):
+        return "no replica is healthy"
+    if missing := quorums.what_is_missing(context, able):
+        return "too few voters can vote" if missing == quorums.NO_MAJORITY else "too few nodes have its data"
+    if len(replicas) - 1 + (context.myself in able) < context.settings.durable_replicas:
+        return "too few nodes could confirm the writes of a new primary"
+    untried = {node: report for node, report in candidates.items() if node.id not in state.asked}
+    return reports.best_replica(untried or candidates, is_forced=not linked)
+
+
+def _can_commit(context: Context, node: Node) -> bool:
+    """Whether it can vote and promise, as far as we know."""
+    return node.connected and reports.health_of(context, node) is not Health.UNSAVED
+
+
+def _kept_from_linking(context: Context, healthy: dict[Node, Report]) -> dict[Node, Report]:
+    if context.terms is None or context.health not in (Health.STUCK, Health.UNSAVED):
+        return {}
+    return {node: report for node, report in healthy.items() if report.members and not report.has_link}
+
+
+def _stay(context: Context, state: Resignation, reason: str) -> None:
+    """The note is repeated, which shows that it is current."""
+    context.record_own(Kind.NO_ELECTION, f"cannot resign: {reason}")
+    if reason != state.logged:
+        state.logged = reason
+        context.log(Level.WARNING, f"This primary stays although {context.why_not_serving}: {reason}.")
+
+
+def _ask(context: Context, state: Resignation, successor: Node) -> None:
+    """The next attempt waits until the voters may vote for another replica."""
+    settings, why = context.settings, context.why_not_serving
+    wait_ms = settings.manual_failover_timeout_ms + voting.REVOTE_FACTOR * settings.node_timeout_ms
+    state.next_attempt_ms, state.disk_tests, state.logged = context.now_ms + wait_ms, 0, ""
+    state.asked = {successor.id} if successor.id in state.asked else {successor.id, *state.asked}
+    context.log(Level.WARNING, f"This primary asks replica {successor.id} to take over, because {why}.")
+    context.record_own(Kind.ROLE, f"asked {successor.id} to take over, because {why}")
+    if (report := reports.of(context, successor)) is not None and report.has_link:
+        manual_failover.ask_to_take_over(context, successor)
+    else:
+        requested_failover.ask_to_force(context, successor, context.myself)

@@ -1,0 +1,40 @@
+"""Whether a node that answers on the bus can also serve."""
+
+from __future__ import annotations
+
+from dataclasses import field
+from enum import IntEnum
+
+from shoal.lazy_dataclasses import dataclass
+
+
+class Health(IntEnum):
+    """If several apply, a node has the last one. The values travel in its reports."""
+
+    OK = 0
+    DELAYED = 1
+    """It is loading, paused, shutting down or in a long script. That is expected to end."""
+    STUCK = 2
+    """A script has run for longer than a command may."""
+    DISK_ERROR = 3
+    """It cannot write its AOF, or its snapshots fail and that stops writes."""
+    UNSAVED = 4
+    """It cannot save nodes.conf, so it neither votes nor promises a term."""
+
+    @property
+    def is_broken(self) -> bool:
+        return self >= Health.STUCK
+
+
+@dataclass(slots=True)
+class Resignation:
+    """A primary's attempts to hand over, from the moment that it stopped serving."""
+
+    next_attempt_ms: int
+    offset: int
+    """The end of the writes that it has accepted."""
+    disk_tests: int = 0
+    """How often it has saved nodes.conf to prepare the next attempt."""
+    asked: set[str] = field(default_factory=set)
+    logged: str = ""
+    """The last reason for staying that is in the log."""
