@@ -386,8 +386,8 @@ def test_the_debugger_causes_no_failover():
 @pytest.mark.parametrize("name", ["three shards", "durable"])
 def test_an_endless_script_without_a_healthy_replica_goes_on(name):
     cluster, primary, replica = start(1, **SHAPES[name], cluster_replica_validity_factor=2)
-    replica.kill()
     run_script(cluster, primary, ("EVAL", f"{WRITE} {ENDLESS}", 1, KEY))
+    replica.kill()
     assert_nothing_happens(cluster, primary, 4 * NODE_TIMEOUT_MS)
     with pytest.raises(ReplyError, match="BUSY"):
         cluster.ask(primary, "PING")

@@ -129,7 +129,7 @@ def test_a_primary_that_cannot_save_hands_over(nodes: list[Node], tmp_path: Path
     snapshot.mkdir()
     broken.ask("BGSAVE")
     wait_until(lambda: broken.info("replication").get("master_link_status") == "up", "it follows its replica")
-    assert replica.ask("GETSET", KEY, "new") == b"acknowledged"
+    assert replica.ask("GETSET", KEY, "new") == "acknowledged"
     assert "to take over, because it cannot save a snapshot" in broken.log
     assert not any("FAIL message" in judge.log for judge in judges)
 
@@ -142,5 +142,5 @@ def test_a_primary_in_an_endless_script_hands_over_and_exits(nodes: list[Node]) 
         connection.sendall(f"EVAL \"redis.call('DEL', KEYS[1]) while true do end\" 1 {KEY}\r\n".encode())
         wait_until(lambda: "Restart this node" in stuck.log, "it exits")
         assert connection.recv(100) == b""
-    assert replica.ask("GETSET", KEY, "new") == b"acknowledged"
+    assert replica.ask("GETSET", KEY, "new") == "acknowledged"
     assert "which is stuck in a script" in replica.log
