@@ -133,8 +133,6 @@ class Context:
         self.settings = settings
         self.rng = rng
         self.dataset = dataset
-        self.now_ms = 0
-        self.effects: list[Effect] = []
         self.history = History()
         self._outlines = _outline(view)
         self._has_unrecorded_changes = False
@@ -196,9 +194,7 @@ class Context:
         self.last_link = 0
 
         self.announcement_pending = False
-        self.topology_changed = False
-        self._save_needed = False
-        self._barrier_at: int | None = None
+        self.begin(0)
 
     @property
     def myself(self) -> Node:
@@ -231,10 +227,10 @@ class Context:
 
     def begin(self, now_ms: int) -> None:
         self.now_ms = now_ms
-        self.effects = []
+        self.effects: list[Effect] = []
         self.topology_changed = False
         self._save_needed = False
-        self._barrier_at = None
+        self._barrier_at: int | None = None
 
     def finish(self) -> list[Effect]:
         """Return the effects of this step, with the save inserted at its position."""
