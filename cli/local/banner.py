@@ -15,7 +15,7 @@ from shoal.cli.local.certificates import client_files
 from shoal.cli.local.client_settings import print_settings, sentinel_settings
 from shoal.cli.local.descriptions import describe_metrics, describe_standalone, read_info, role_of
 from shoal.cli.local.directives import without_secrets
-from shoal.cli.local.ports import metrics_port
+from shoal.cli.local.ports import SENTINEL_PORT, extra_port, metrics_port
 from shoal.cli.local.state import LocalCluster, implied_directory, only_running_cluster
 from shoal.cli.network.addresses import Address
 from shoal.cli.network.client import Credentials, Links
@@ -73,6 +73,9 @@ class Banner:
             )
         printer.line()
         lines = {} if cluster.standalone else {"seeds": [",".join(map(str, seeds))]}
+        ports = [extra_port(SENTINEL_PORT, cluster, cluster.directives, seed.port) for seed in seeds]
+        sentinels = [str(Address(cluster.host, port)) for port in ports if port]
+        lines |= {"sentinels": [",".join(sentinels)]} if sentinels else {}
         lines |= {"data": [str(directory)], **self._client_lines(seeds, files, is_alone=is_alone)}
         lines |= {
             "logs": [f"shoal logs{where}"],
@@ -88,6 +91,7 @@ class Banner:
                 "seeds": list(map(str, seeds)),
                 "directives": list(without_secrets(cluster.directives)),
                 **({"sentinel_name": self.shard.sentinel_name} if self.shard else {}),
+                **({"sentinels": [*sentinels]} if sentinels else {}),
                 **({"tls": {**files}} if files else {}),
                 "nodes": described,
             }

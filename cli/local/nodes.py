@@ -16,7 +16,7 @@ import trio
 from shoal.cli.errors import CliError
 from shoal.cli.local.certificates import create_certificates, node_directives
 from shoal.cli.local.directives import NODE_TIMEOUT, values_of
-from shoal.cli.local.ports import metrics_port
+from shoal.cli.local.ports import METRICS_PORT, SENTINEL_PORT, extra_port
 from shoal.cli.local.processes import Child, Launch, spawn
 from shoal.cli.local.settings import change_setting, write_settings
 from shoal.cli.local.state import (
@@ -111,8 +111,9 @@ class LocalNodes:
             place |= node_directives(self._directory, port)
         directives = [word for name, value in place.items() for word in (f"--{name}", value)]
         directives += [*self._command.directives, *start_directives(self.switches.get(port))]
-        if metrics := metrics_port(self._cluster, self._command.directives, port):
-            directives += ["--metrics-port", str(metrics)]
+        for directive in (METRICS_PORT, SENTINEL_PORT):
+            if extra := extra_port(directive, self._cluster, self._command.directives, port):
+                directives += [f"--{directive}", str(extra)]
         return Launch([str(settings), *directives], home)
 
     def remember_node_timeout(self) -> None:

@@ -17,9 +17,16 @@ _RANDOM_PORTS = range(10_000, 20_000)
 """These ports and their bus ports are below the range that outgoing connections use."""
 
 
+METRICS_PORT, SENTINEL_PORT = "metrics-port", "cluster-sentinel-port"
+
+
 def metrics_port(cluster: LocalCluster, directives: Sequence[str], port: int) -> int | None:
-    """The first node gets the `metrics-port` of the directives. The others count on, like their own ports."""
-    first = values_of(directives).get("metrics-port", "")
+    return extra_port(METRICS_PORT, cluster, directives, port)
+
+
+def extra_port(directive: str, cluster: LocalCluster, directives: Sequence[str], port: int) -> int | None:
+    """The first node gets the port of the directives. The others count on, like their own ports."""
+    first = values_of(directives).get(directive, "")
     if not (first.isdecimal() and len(first) <= 5 and int(first)):
         return None  # the node refuses an invalid value
     return int(first) + port - cluster.ports[0]
@@ -36,7 +43,7 @@ def find_free_ports(host: str, count: int) -> int:
 
 
 def require_free_ports(cluster: LocalCluster, ports: Iterable[int], directives: Sequence[str]) -> None:
-    """Raise CliError if one of these nodes could not listen for clients, on the bus or for metrics."""
+    """Raise CliError if one of these nodes could not listen on all of its ports."""
     host = cluster.host
     for port in ports:
         if not cluster.standalone and port + BUS_PORT_OFFSET > MAX_PORT:
@@ -47,13 +54,13 @@ def require_free_ports(cluster: LocalCluster, ports: Iterable[int], directives: 
         _require_free(host, port, "port", _advice(cluster, port))
         if not cluster.standalone:
             _require_free(host, port + BUS_PORT_OFFSET, "bus port", _advice(cluster, port))
-        metrics = metrics_port(cluster, directives, port)
-        if metrics is not None and "metrics-bind" not in values_of(directives):
-            if not 0 < metrics <= MAX_PORT:
-                raise CliError(f"node {port} would get metrics port {metrics}; choose another --metrics-port")
-            _require_free(
-                host, metrics, "metrics port", "stop what uses it, or choose another --metrics-port"
-            )
+        for directive, use in ((METRICS_PORT, "metrics port"), (SENTINEL_PORT, "Sentinel port")):
+            extra = extra_port(directive, cluster, directives, port)
+            if extra is None or (directive == METRICS_PORT and "metrics-bind" in values_of(directives)):
+                continue
+            if not 0 < extra <= MAX_PORT:
+                raise CliError(f"node {port} would get {use} {extra}; choose another --{directive}")
+            _require_free(host, extra, use, f"stop what uses it, or choose another --{directive}")
 
 
 def _advice(cluster: LocalCluster, port: int) -> str:

@@ -2,7 +2,7 @@
 #
 #     docker compose -f deploy/single-shard/compose.yaml up --detach --wait
 #
-# Applications in this network use node-0:6379, node-1:6379 and node-2:6379 as the Sentinels of `mymaster`.
+# Applications in this network use node-0, node-1 and node-2 as the Sentinels of `mymaster`, on port 26379 or 6379.
 # There is no password, so no port is published. See docs/single-shard.md.
 # For Celery or Sidekiq, add `--at-least-once-pops yes` to the entrypoint, so that a failover loses no job.
 name: shoal-single-shard
@@ -23,7 +23,7 @@ x-node: &node
   # A container keeps its name when it restarts, but not its address.
   entrypoint: >-
     shoal-server --bind '*' --protected-mode no --cluster-enabled yes --cluster-node-timeout 5000
-    --cluster-single-shard yes --cluster-replicas-vote yes --cluster-databases 16
+    --cluster-single-shard yes --cluster-replicas-vote yes --cluster-databases 16 --cluster-sentinel-port 26379
     --cluster-durable-replicas 1 --appendonly yes --repl-diskless-sync-delay 0 --metrics-port 9121
     --cluster-preferred-endpoint-type hostname --cluster-resolve-hostnames yes --shutdown-on-sigterm failover
   read_only: true

@@ -16,6 +16,8 @@ patches:
       - {op: add, path: /spec/template/spec/containers/0/args/-, value: --cluster-replicas-vote yes}
       - {op: add, path: /spec/template/spec/containers/0/args/-, value: --cluster-databases 16}
       - {op: add, path: /spec/template/spec/containers/0/args/-, value: --cluster-durable-replicas 1}
+      - {op: add, path: /spec/template/spec/containers/0/args/-, value: --cluster-sentinel-port 26379}
+      - {op: add, path: /spec/template/spec/containers/0/ports/-, value: {name: sentinel, containerPort: 26379}}
       - op: add
         path: /spec/template/spec/topologySpreadConstraints/-
         value:
@@ -24,6 +26,12 @@ patches:
           whenUnsatisfiable: ScheduleAnyway
           labelSelector:
             matchLabels: {app.kubernetes.io/name: shoal}
+  - target: {kind: Service, name: shoal}
+    patch: |-
+      - {op: add, path: /spec/ports/-, value: {name: sentinel, port: 26379, targetPort: sentinel}}
+  - target: {kind: NetworkPolicy, name: shoal}
+    patch: |-
+      - {op: add, path: /spec/ingress/0/ports/-, value: {port: 26379}}
   - target: {kind: Job, name: shoal-create}
     patch: |-
       - op: replace

@@ -62,6 +62,7 @@ def register_node_hooks(
     config.on_change(["dir"], lambda: _apply_dir(config))
     config.on_change(["port"], lambda: _apply_port(config, listeners, log))
     config.on_change(["tls-port"], lambda: _rebind(listeners, log, PORT_TAKEN))
+    config.on_change(["cluster-sentinel-port"], lambda: _apply_sentinel_port(config, listeners, log))
     config.on_change(["bind"], lambda: _rebind(listeners, log, ADDRESS_TAKEN))
     config.on_change(["maxclients"], lambda: _apply_maxclients(config))
     config.on_change(["cluster-link-sendbuf-limit", "bind-source-addr"], apply_bus)
@@ -107,6 +108,12 @@ def _apply_dir(config: Config) -> None:
 def _apply_port(config: Config, listeners: ClientListeners, log: Log) -> None:
     if config.cluster_enabled:
         raise DirectiveError("a cluster node keeps its port while it runs, others know it by its bus port")
+    _rebind(listeners, log, PORT_TAKEN)
+
+
+def _apply_sentinel_port(config: Config, listeners: ClientListeners, log: Log) -> None:
+    if config.cluster_sentinel_port and not config.cluster_single_shard:
+        raise DirectiveError("a Sentinel port needs cluster-single-shard yes")
     _rebind(listeners, log, PORT_TAKEN)
 
 

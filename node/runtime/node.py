@@ -154,7 +154,7 @@ class NodeRuntime:
             self.server.link_buffer = self.bus.link_buffer
             self.append_only.run_with(nursery.start_soon)
             tls = TlsClients(self.reactor, certificates, self.log)
-            listeners = ClientListeners(self.reactor, sockets, tls.accept)
+            listeners = ClientListeners(self.reactor, sockets, tls)
             register_node_hooks(self.server, self.log, self.append_only, listeners, self.bus, self.oom_score)
             register_tls_hooks(self.server, self.log, certificates, self.bus)
             nursery.start_soon(certificates.watch_files)

@@ -6,7 +6,7 @@ The package docstring explains how a runtime drives a `Server`. A command's path
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping
-from functools import partial
+from functools import cached_property, partial
 from random import Random
 from typing import TYPE_CHECKING
 
@@ -63,7 +63,14 @@ from shoal.node.server.runner import CommandRunner
 from shoal.node.server.scripting.calls import ScriptCalls
 from shoal.node.server.scripting.scripts import Scripts
 from shoal.node.server.scripting.suspension import Suspension
-from shoal.node.server.server_session import ReplaySession, ScriptSession, ServerSession, TimerSession
+from shoal.node.server.sentinel_port import SentinelPort
+from shoal.node.server.server_session import (
+    ReplaySession,
+    ScriptSession,
+    SentinelSession,
+    ServerSession,
+    TimerSession,
+)
 from shoal.node.server.state.command_entry import CommandEntry
 from shoal.node.server.state.command_table import CommandTable
 from shoal.node.server.state.context import ServerContext
@@ -129,7 +136,7 @@ class Server:
         self.acl = AccessControl(context)
         self.client_eviction = ClientEviction(context)
         self.client_limits = ClientLimits(context, self.acl.default, self.client_eviction, self.monitors)
-        self.pubsub = PubSub(self.client_eviction)
+        self.pubsub, self.sentinel_pubsub = PubSub(self.client_eviction), PubSub(self.client_eviction)
         self.tracking = Tracking(context, self.client_eviction)
         self.replies = Replies(context, self.command_logs, self.tracking, self.pubsub, self._refuse_reply)
         self.blocked = BlockedClients(context, self.replies, self.run_pending)
@@ -309,10 +316,15 @@ class Server:
 
     # --- clients -----------------------------------------------------------------------------------
 
-    def connect(self, address: str, local_address: str) -> ServerSession:
+    @cached_property
+    def sentinel_port(self) -> SentinelPort:
+        return SentinelPort(self.context, self.table, self.acl, self.runner)
+
+    def connect(self, address: str, local_address: str, *, as_sentinel: bool = False) -> ServerSession:
         """Create the session of a new connection."""
         self.statistics.connections_received += 1
-        session = ServerSession(self, self.context.new_session_id(), address, local_address)
+        kind = SentinelSession if as_sentinel else ServerSession
+        session = kind(self, self.context.new_session_id(), address, local_address)
         self.sessions[session.id] = session
         if self.durable is not None:
             session.skips_confirmation = True
@@ -338,7 +350,7 @@ class Server:
         session.unwatch()
         if session.unreceived_pops is not None:
             self.pop_log.abandon(session)
-        self.pubsub.forget(session)
+        (self.sentinel_pubsub if session.is_on_sentinel_port else self.pubsub).forget(session)
         self.tracking.end(session)
         self.replication.psync_server.forget(session)
         self.monitors.remove(session)
@@ -420,6 +432,7 @@ class Server:
             self.blocked_on_keys,
             self.pubsub,
             health,
+            self.sentinel_pubsub,
         )
         self._create_slot_migrations(self.cluster)
         self._apply_durable_mode()

@@ -16,6 +16,7 @@ from shoal.node.resp.replies import NO_REPLY, CommandError, Reply
 from shoal.node.server.acl.permissions import EVERY_KEY, AccessRequest, KeyTest, key_patterns, key_test
 from shoal.node.server.acl.selectors import Access
 from shoal.node.server.acl.users import default_user
+from shoal.node.server.clients.pubsub import PubSub
 from shoal.node.server.cluster.shard_queries.scope import Scope
 from shoal.node.server.config.directive_types import ULONG_MAX
 from shoal.node.server.state.client_state import Blocked, BlockReason
@@ -42,7 +43,7 @@ class ServerSession(Session):
 
     def reset(self) -> None:
         self.server.monitors.remove(self)
-        self.server.pubsub.forget(self)
+        self.pubsub.forget(self)
         self.server.tracking.end(self)
         self.scope = None
         super().reset()
@@ -67,6 +68,11 @@ class ServerSession(Session):
         self.closing = True
         self.forget_input()
         self.server.closing.append(self)
+
+    @property
+    def pubsub(self) -> PubSub:
+        """The channels that this client can subscribe to."""
+        return self.server.pubsub
 
     @property
     def is_primary(self) -> bool:
@@ -155,6 +161,22 @@ class ServerSession(Session):
 
     def end_suspension(self, reply: Reply) -> None:
         self.server.run_pending(self)
+
+
+class SentinelSession(ServerSession):
+    """A client of `cluster-sentinel-port`. See `sentinel_port.py`."""
+
+    __slots__ = ()
+
+    is_on_sentinel_port = True
+
+    def __init__(self, server: Server, session_id: int, address: str, local_address: str) -> None:
+        super().__init__(server, session_id, address, local_address)
+        self.divert = server.sentinel_port.execute
+
+    @property
+    def pubsub(self) -> PubSub:
+        return self.server.sentinel_pubsub
 
 
 class ScriptSession(ServerSession):

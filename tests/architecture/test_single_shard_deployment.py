@@ -16,6 +16,7 @@ from tests.processes.pods import SINGLE_SHARD, container_of, single_shard_resour
 def assert_is_durable_single_shard(arguments: list[str]) -> None:
     config = config_from("cluster-enabled yes\n" + parse_command_line(arguments).directives)
     assert config.cluster_single_shard and config.cluster_replicas_vote and config.cluster_durable_replicas
+    assert config.cluster_sentinel_port == 26379
     assert config.cluster_databases == int(DIRECTIVES["cluster-databases"])
 
 
@@ -40,6 +41,8 @@ def test_the_overlay_is_valid_and_its_job_and_proxy_name_every_pod() -> None:
     pods = [f"shoal-{number}.shoal-nodes" for number in range(nodes["spec"]["replicas"])]
     assert container_of(objects["Job", "shoal-create"])["args"] == [f"{pod}:6379" for pod in pods]
     assert all(f'"{pod}.' in (SINGLE_SHARD / "haproxy.cfg").read_text() for pod in pods)
+    assert 26379 in [port["port"] for port in objects["Service", "shoal"]["spec"]["ports"]]
+    assert {"port": 26379} in objects["NetworkPolicy", "shoal"]["spec"]["ingress"][0]["ports"]
     labels = proxy["spec"]["template"]["metadata"]["labels"]
     assert objects["Service", "shoal-primary"]["spec"]["selector"] == labels
     assert labels != objects["Service", "shoal"]["spec"]["selector"]

@@ -14,9 +14,9 @@ from shoal.cli.topology.single_shard import DIRECTIVES
 from shoal.cli.topology.slot_plans import plan_cluster
 from tests.cli.conftest import SHOAL_SERVER, Nodes, eventually, shoal, shoal_process
 from tests.clients.packages import python_client
-from tests.ports import free_ports
+from tests.ports import HOST, free_ports
 from tests.processes.metrics import get
-from tests.processes.nodes import running_node
+from tests.processes.nodes import ask, running_node
 
 SINGLE = tuple(word for name, value in DIRECTIVES.items() for word in (f"--{name}", value))
 USE_THE_SETTINGS = """
@@ -123,6 +123,18 @@ def test_the_settings_that_up_prints_work_with_tls_and_a_password(tmp_path):
         program = "\n".join(code).replace("...", "secret") + USE_THE_SETTINGS
         done = subprocess.run([sys.executable, "-c", program], capture_output=True, text=True, check=False)
         assert done.stdout == "1 1 1\n", done.stderr
+    finally:
+        shoal("down", *place, "--delete")
+
+
+@pytest.mark.processes
+def test_up_gives_each_node_a_sentinel_port(tmp_path):
+    place, ports = ("--dir", tmp_path / "shard"), free_ports(3)
+    try:
+        options = ("--single-shard", "--detach", "--json", "--port", free_ports(3)[0])
+        up = shoal_process("up", *place, *options, "--", "--cluster-sentinel-port", ports[0])
+        assert up.document["sentinels"] == [f"{HOST}:{port}" for port in ports], up.err
+        assert [ask(port, "ROLE") for port in ports] == [["sentinel", ["mymaster"]]] * 3
     finally:
         shoal("down", *place, "--delete")
 

@@ -1,10 +1,10 @@
-"""Accepts clients, and rebinds the listening sockets when `port`, `tls-port` or `bind` changes."""
+"""Accepts clients, and rebinds the listening sockets when a port or `bind` changes."""
 
 from __future__ import annotations
 
 import socket
 from collections.abc import Callable
-from contextlib import suppress
+from contextlib import ExitStack, suppress
 from functools import partial
 
 import trio
@@ -12,6 +12,7 @@ import trio
 from shoal.node.runtime.network.listener import RETRY_AFTER_S, accept_forever, accept_some
 from shoal.node.runtime.network.reactor import Reactor
 from shoal.node.runtime.network.sockets import ListeningFailed, Sockets, listen_for_clients
+from shoal.node.runtime.network.tls.clients import TlsClients
 
 OnSocket = Callable[[socket.socket], object]
 
@@ -22,13 +23,15 @@ ACCEPT_SECONDS = 0.0003
 class ClientListeners:
     """The listening sockets for clients. Only TCP sockets can be rebound."""
 
-    def __init__(self, reactor: Reactor, sockets: Sockets, on_tls: OnSocket) -> None:
-        self._reactor = reactor
+    def __init__(self, reactor: Reactor, sockets: Sockets, tls_clients: TlsClients) -> None:
+        self._reactor, self._tls_clients = reactor, tls_clients
         self._config = config = reactor.server.config
         self._plain = _Port(reactor, self._watch)
-        self._tls = _Port(reactor, lambda sock: reactor.nursery.start_soon(self._accept_tls, on_tls, sock))
+        self._tls = _Port(reactor, partial(self._start_task, tls_clients.accept))
+        self._sentinel = _Port(reactor, partial(self._start_task, self._accept_as_sentinel))
         self._plain.serve(sockets.clients, config.bind, config.port)
         self._tls.serve(sockets.tls, config.bind, config.tls_port)
+        self._sentinel.serve(sockets.sentinel, config.bind, config.cluster_sentinel_port)
 
     def rebind(self) -> None:
         """Listen on the configured addresses, or raise ListeningFailed and keep the old ones."""
@@ -36,14 +39,19 @@ class ClientListeners:
         moves = [(self._plain, config.port), (self._tls, config.tls_port)]
         if config.port and config.port == self._tls.number:  # TLS has to give up the port first
             moves.reverse()
-        (first, first_number), (second, second_number) = moves
-        before = first.bind, first.number
-        first.move(config.bind, first_number)
-        try:
-            second.move(config.bind, second_number)
-        except ListeningFailed:
-            first.move(*before)
-            raise
+        with ExitStack() as undo:
+            for port, number in (*moves, (self._sentinel, config.cluster_sentinel_port)):
+                before = port.bind, port.number
+                port.move(config.bind, number)
+                undo.callback(port.move, *before)
+            undo.pop_all()
+
+    def _accept_as_sentinel(self, sock: socket.socket) -> None:
+        """The Sentinel port takes the node's passwords, so it uses TLS if any port does."""
+        if self._config.tls_port:
+            self._tls_clients.accept(sock, as_sentinel=True)
+        else:
+            self._reactor.accept(sock, as_sentinel=True)
 
     def _watch(self, listening: socket.socket) -> None:
         self._reactor.register(listening, partial(self._accept_plain, listening))
@@ -59,10 +67,13 @@ class ClientListeners:
         if listening.fileno() != -1:
             self._watch(listening)
 
-    async def _accept_tls(self, on_tls: OnSocket, listening: socket.socket) -> None:
+    def _start_task(self, on_client: OnSocket, listening: socket.socket) -> None:
+        self._reactor.nursery.start_soon(self._accept_in_task, on_client, listening)
+
+    async def _accept_in_task(self, on_client: OnSocket, listening: socket.socket) -> None:
         """Accept until the socket is closed. Handshakes are tasks too, so this cannot outrun them."""
         with suppress(trio.ClosedResourceError):
-            await accept_forever(listening, on_tls, lambda: self._config.max_new_tls_connections_per_cycle)
+            await accept_forever(listening, on_client, lambda: self._config.max_new_tls_connections_per_cycle)
 
 
 class _Port:

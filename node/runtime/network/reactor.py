@@ -351,7 +351,11 @@ class Reactor:
     # --- connections -------------------------------------------------------------------------------
 
     def accept(
-        self, sock: socket.socket, adopt: Callable[[socket.socket, Session], Connection] = Connection
+        self,
+        sock: socket.socket,
+        adopt: Callable[[socket.socket, Session], Connection] = Connection,
+        *,
+        as_sentinel: bool = False,
     ) -> Session | None:
         """Adopt a connected, non-blocking socket as a client, or reject it with an error reply."""
         server = self.server
@@ -367,7 +371,7 @@ class Reactor:
         if server.config.tcp_keepalive and not address.endswith(UNIX_SOCKET_PORT):
             with suppress(OSError):  # the peer may have disconnected
                 keep_alive(sock, server.config.tcp_keepalive)
-        session = server.connect(address, _address_of(sock, peer=False))
+        session = server.connect(address, _address_of(sock, peer=False), as_sentinel=as_sentinel)
         connection = adopt(sock, session)
         session.fd = connection.fd
         self.connections[connection.fd] = connection

@@ -61,6 +61,7 @@ from shoal.node.server.cluster.host_problems import HostProblems
 from shoal.node.server.cluster.outage import Outage
 from shoal.node.server.cluster.served_slots import ServedSlots
 from shoal.node.server.cluster.settings import CLUSTER_DIRECTIVES, apply_config
+from shoal.node.server.cluster.single_shard.sentinel_events import SentinelEvents
 from shoal.node.server.cluster.single_shard.sentinel_failover import answer_failover
 from shoal.node.server.cluster.single_shard.single_shard import SingleShard, check_slots_may_move
 from shoal.node.server.cluster.slot_releases import SlotReleases
@@ -105,6 +106,7 @@ class ClusterMode:
         blocked_on_keys: BlockedOnKeys,
         pubsub: PubSub,
         health_check: HealthCheck,
+        sentinel_pubsub: PubSub,
     ) -> None:
         self._context = context
         self.machine = machine
@@ -118,10 +120,13 @@ class ClusterMode:
         """Incoming packets of this type are dropped (DEBUG DROP-CLUSTER-PACKET-FILTER)."""
         self.outage = Outage(context, machine.view, PostponedCommands(context, blocked_on_keys.clients))
         self._single_shard: SingleShard | None = None
+        self._sentinel_events: list[SentinelEvents] = []
         if context.config.cluster_single_shard:  # first, because its hook may refuse a change
-            self._single_shard = SingleShard(
-                context, machine.view, blocked_on_keys.clients, pubsub, self.outage
-            )
+            self._single_shard = SingleShard(context, machine.view, blocked_on_keys.clients, self.outage)
+            self._sentinel_events = [
+                SentinelEvents(context, pubsub, on_sentinel_port=False),
+                SentinelEvents(context, sentinel_pubsub, on_sentinel_port=True),
+            ]
         self._context.config.on_change(CLUSTER_DIRECTIVES, self._settings_changed)
         self.has_stepped = False
         """Whether the machine has handled an event since the runtime last read its deadline."""
@@ -200,8 +205,8 @@ class ClusterMode:
         return effects
 
     def _publish_sentinel_events(self) -> None:
-        if self._single_shard is not None:
-            self._single_shard.events.publish_changes()
+        for events in self._sentinel_events:
+            events.publish_changes()
 
     def _is_dropped(self, event: Event) -> bool:
         return isinstance(event, MessageReceived) and message_type(event.message) == self.dropped_message_type

@@ -16,6 +16,8 @@ CLUSTER_DIRECTIVES = (
     "cluster-announce-port",
     "cluster-announce-tls-port",
     "cluster-announce-bus-port",
+    "cluster-sentinel-port",
+    "cluster-announce-sentinel-port",
     *(directive.name for directive in _FIELDS),
 )
 """The directives that `apply_config` copies."""
@@ -53,4 +55,7 @@ def apply_config(config: Config, settings: ClusterSettings) -> ClusterSettings:
     settings.tcp_port = tcp_port or config.port
     settings.tls_port = tls_port or config.tls_port
     settings.bus_port = config.cluster_announce_bus_port or bus_port_of(config)
+    settings.sentinel_port = config.cluster_sentinel_port and (
+        config.cluster_announce_sentinel_port or config.cluster_sentinel_port
+    )
     return settings

@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
+from dataclasses import replace
 
 from shoal.node.commands.help import help_command
 from shoal.node.commands.registry import COMMANDS, command, plug_in_name
@@ -10,6 +11,7 @@ from shoal.node.commands.spec import Arg, CommandSpec, Flag, KeyUse
 from shoal.node.dataset.algorithms.glob import compile_glob
 from shoal.node.resp.replies import CommandError, Reply, SetReply, Status
 from shoal.node.server.commands.command_docs import command_docs, command_info, use_names
+from shoal.node.server.sentinel_port import is_sentinel_command
 from shoal.node.server.server_session import ServerSession
 
 _ALWAYS = Flag.LOADING | Flag.STALE
@@ -31,7 +33,7 @@ _PER_ARGUMENT = "O(N) for N arguments."
     tips=_UNORDERED,
 )
 def all_commands(session: ServerSession) -> Reply:
-    return [command_info(spec) for spec in COMMANDS.values()]
+    return [command_info(spec) for spec in _commands(session).values()]
 
 
 @command(
@@ -45,7 +47,7 @@ def all_commands(session: ServerSession) -> Reply:
     acl={"connection"},
 )
 def command_count(session: ServerSession) -> Reply:
-    return len(COMMANDS)
+    return len(_commands(session))
 
 
 @command(
@@ -64,7 +66,8 @@ def command_count(session: ServerSession) -> Reply:
 def command_info_(session: ServerSession, *names: bytes) -> Reply:
     if not names:
         return all_commands(session)
-    found = [_find(name) for name in names]
+    commands = _commands(session)
+    found = [_find(commands, name) for name in names]
     return [command_info(spec) if spec else None for spec in found]
 
 
@@ -81,7 +84,8 @@ def command_info_(session: ServerSession, *names: bytes) -> Reply:
     tips=_UNORDERED,
 )
 def command_docs_(session: ServerSession, *names: bytes) -> Reply:
-    specs = [_find(name) for name in names] if names else list(COMMANDS.values())
+    commands = _commands(session)
+    specs = [_find(commands, name) for name in names] if names else list(commands.values())
     return {spec.full_name.encode(): command_docs(spec) for spec in specs if spec}
 
 
@@ -111,19 +115,19 @@ def command_docs_(session: ServerSession, *names: bytes) -> Reply:
 )
 def command_list(session: ServerSession, *options: bytes) -> Reply:
     if not options:
-        return [spec.full_name.encode() for spec in _with_subcommands()]
+        return [spec.full_name.encode() for spec in _with_subcommands(session)]
     if len(options) != 3 or options[0].lower() != b"filterby":
         raise CommandError("ERR syntax error")
     kind, wanted = options[1].lower(), options[2].lower()
     if kind == b"module":
         plug_in = options[2].decode("utf-8", "replace")
-        return [s.full_name.encode() for s in _with_subcommands() if plug_in_name(s) == plug_in]
+        return [s.full_name.encode() for s in _with_subcommands(session) if plug_in_name(s) == plug_in]
     if kind == b"aclcat":
         category = wanted.decode("latin-1")
-        return [s.full_name.encode() for s in _with_subcommands() if category in s.acl_categories]
+        return [s.full_name.encode() for s in _with_subcommands(session) if category in s.acl_categories]
     if kind == b"pattern":
         matches = compile_glob(wanted)
-        return [s.full_name.encode() for s in _with_subcommands() if matches(s.full_name.encode())]
+        return [s.full_name.encode() for s in _with_subcommands(session) if matches(s.full_name.encode())]
     raise CommandError("ERR syntax error")
 
 
@@ -157,15 +161,26 @@ def command_getkeysandflags(session: ServerSession, *argv: bytes) -> Reply:
     return [[key, SetReply([Status(name.encode()) for name in use_names(use)])] for key, use in _keys(argv)]
 
 
-def _find(name: bytes) -> CommandSpec | None:
+def _commands(session: ServerSession) -> Mapping[bytes, CommandSpec]:
+    if not session.is_on_sentinel_port:
+        return COMMANDS
+    offered = {}
+    for name, spec in COMMANDS.items():
+        children = {child: sub for child, sub in spec.subcommands.items() if is_sentinel_command(sub.name)}
+        if children or is_sentinel_command(spec.name):
+            offered[name] = replace(spec, subcommands=children)
+    return offered
+
+
+def _find(commands: Mapping[bytes, CommandSpec], name: bytes) -> CommandSpec | None:
     """The declaration of a name such as `get` or `config|get`."""
     parent, _, child = name.lower().partition(b"|")
-    spec = COMMANDS.get(parent)
+    spec = commands.get(parent)
     return spec.subcommands.get(child) if spec is not None and child else spec
 
 
-def _with_subcommands() -> Iterator[CommandSpec]:
-    for spec in COMMANDS.values():
+def _with_subcommands(session: ServerSession) -> Iterator[CommandSpec]:
+    for spec in _commands(session).values():
         yield spec
         yield from spec.subcommands.values()
 

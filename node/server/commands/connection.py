@@ -140,11 +140,16 @@ def hello(session: ServerSession, *args: bytes) -> Reply:
     session.resp = resp
     server = session.server
     zone = safe_zone(server.config.availability_zone)
-    return {
+    basics: dict[bytes, Reply] = {
         b"server": b"redis",
         b"version": REDIS_VERSION.encode(),
         b"proto": resp,
         b"id": session.id,
+    }
+    if session.is_on_sentinel_port:
+        return {**basics, b"mode": b"sentinel", b"modules": []}
+    return {
+        **basics,
         b"mode": b"standalone" if server.cluster is None else b"cluster",
         b"role": server.role_name,
         b"modules": loaded_modules(),

@@ -7,7 +7,7 @@ such as jemalloc's arenas, forks and I/O threads, are in `info_constants.py`.
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable
-from functools import cache
+from functools import cache, partial
 from typing import TYPE_CHECKING
 
 from shoal import __version__
@@ -28,6 +28,7 @@ from shoal.node.server.versions import REDIS_VERSION
 if TYPE_CHECKING:
     from shoal.node.dataset.database import Database
     from shoal.node.server.server import Server
+    from shoal.node.server.server_session import ServerSession
 
 Fields = list[tuple[str, object]]
 
@@ -39,13 +40,27 @@ def info_text(server: Server, wanted: Iterable[str]) -> str:
     """The sections asked for, in their fixed order. Unknown names are ignored."""
     names = chosen_sections(wanted)
     parts = [
-        f"# {name.capitalize() if name != 'cpu' else 'CPU'}\r\n"
-        + _lines(fields(server))
-        + _constant_lines(name)
+        _section(name, fields(server))
         for name, fields in SECTIONS.items()
         if name in names and (name != "sentinel" or server.config.cluster_single_shard)
     ]
     return "\r\n".join(parts)
+
+
+def sentinel_info_text(session: ServerSession, wanted: Iterable[str]) -> str:
+    """INFO on the Sentinel port has the sections of Redis's Sentinel."""
+    server, names = session.server, chosen_sections(wanted)
+    own = {"redis_mode": "sentinel", "tcp_port": server.config.cluster_sentinel_port}
+    sections: dict[str, Callable[[Server], Fields]] = {
+        "server": lambda server: [(field, own.get(field, value)) for field, value in _server(server)],
+        **{name: SECTIONS[name] for name in ("clients", "stats", "cpu")},
+        "sentinel": partial(_sentinel, session=session),
+    }
+    return "\r\n".join(_section(name, fields(server)) for name, fields in sections.items() if name in names)
+
+
+def _section(name: str, fields: Fields) -> str:
+    return f"# {name.capitalize() if name != 'cpu' else 'CPU'}\r\n" + _lines(fields) + _constant_lines(name)
 
 
 def _lines(fields: Fields) -> str:
@@ -441,8 +456,8 @@ def _cluster(server: Server) -> Fields:
     return [("cluster_enabled", int(server.config.cluster_enabled))]
 
 
-def _sentinel(server: Server) -> Fields:
-    shard = SentinelView(server.context) if server.cluster is not None else None
+def _sentinel(server: Server, session: ServerSession | None = None) -> Fields:
+    shard = SentinelView(server.context, session) if server.cluster is not None else None
     if shard is None or shard.primary is None:
         return [("sentinel_masters", 0), ("sentinel_tilt", 0)]
     primary = shard.primary

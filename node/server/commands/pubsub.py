@@ -30,7 +30,7 @@ _INSPECTING = Flag.PUBSUB | Flag.LOADING | Flag.STALE
     arguments=(Arg("channel", multiple=True),),
 )
 def subscribe(session: ServerSession, *channels: bytes) -> Reply:
-    return session.server.pubsub.subscribe(session, Kind.CHANNEL, channels)
+    return session.pubsub.subscribe(session, Kind.CHANNEL, channels)
 
 
 @command(
@@ -44,7 +44,7 @@ def subscribe(session: ServerSession, *channels: bytes) -> Reply:
     arguments=(Arg("channel", optional=True, multiple=True),),
 )
 def unsubscribe(session: ServerSession, *channels: bytes) -> Reply:
-    return session.server.pubsub.unsubscribe(session, Kind.CHANNEL, channels)
+    return session.pubsub.unsubscribe(session, Kind.CHANNEL, channels)
 
 
 @command(
@@ -59,7 +59,7 @@ def unsubscribe(session: ServerSession, *channels: bytes) -> Reply:
     arguments=(Arg("pattern", "block", multiple=True, arguments=(Arg("pattern", "pattern"),)),),
 )
 def psubscribe(session: ServerSession, *patterns: bytes) -> Reply:
-    return session.server.pubsub.subscribe(session, Kind.PATTERN, patterns)
+    return session.pubsub.subscribe(session, Kind.PATTERN, patterns)
 
 
 @command(
@@ -73,7 +73,7 @@ def psubscribe(session: ServerSession, *patterns: bytes) -> Reply:
     arguments=(Arg("pattern", "pattern", optional=True, multiple=True),),
 )
 def punsubscribe(session: ServerSession, *patterns: bytes) -> Reply:
-    return session.server.pubsub.unsubscribe(session, Kind.PATTERN, patterns)
+    return session.pubsub.unsubscribe(session, Kind.PATTERN, patterns)
 
 
 @command(
@@ -91,7 +91,7 @@ def punsubscribe(session: ServerSession, *patterns: bytes) -> Reply:
 def ssubscribe(session: ServerSession, *channels: bytes) -> Reply:
     if session.in_exec:
         raise CommandError("ERR SSUBSCRIBE isn't allowed for a DENY BLOCKING client")
-    return session.server.pubsub.subscribe(session, Kind.SHARD, channels)
+    return session.pubsub.subscribe(session, Kind.SHARD, channels)
 
 
 @command(
@@ -106,7 +106,7 @@ def ssubscribe(session: ServerSession, *channels: bytes) -> Reply:
     arguments=(Arg("shardchannel", optional=True, multiple=True),),
 )
 def sunsubscribe(session: ServerSession, *channels: bytes) -> Reply:
-    return session.server.pubsub.unsubscribe(session, Kind.SHARD, channels)
+    return session.pubsub.unsubscribe(session, Kind.SHARD, channels)
 
 
 # --- publishing ----------------------------------------------------------------------------------------
@@ -124,6 +124,8 @@ def sunsubscribe(session: ServerSession, *channels: bytes) -> Reply:
     arguments=(Arg("channel"), Arg("message")),
 )
 def publish(session: ServerSession, channel: bytes, message: bytes) -> Reply:
+    if session.is_on_sentinel_port:
+        raise CommandError("ERR Only HELLO messages are accepted by Sentinel instances.")
     receivers = session.server.pubsub.publish(channel, message)
     _forward(session, channel, message, sharded=False)
     return receivers

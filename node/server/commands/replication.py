@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from shoal.cluster.routing import sole_owner
 from shoal.cluster.state.markers import parse_term
 from shoal.node.commands.registry import command
 from shoal.node.commands.spec import Arg, Flag, block, one_of, token
@@ -164,6 +165,9 @@ def _failover_options(args: list[bytes]) -> tuple[tuple[str, int] | None, int | 
     acl={"admin", "dangerous"},
 )
 def role(session: ServerSession) -> Reply:
+    if session.is_on_sentinel_port:
+        cluster, name = session.server.cluster, session.server.config.cluster_sentinel_name
+        return [b"sentinel", [name.encode()] if cluster is not None and sole_owner(cluster.view) else []]
     replication = session.server.replication
     primary_link, offset = replication.primary_link, replication.history.offset
     if primary_link is not None:

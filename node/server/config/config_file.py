@@ -158,6 +158,8 @@ def check_combinations(config: Config) -> None:
         raise DirectiveError("replicaof directive not allowed in cluster mode")
     if config.cluster_single_shard and not config.cluster_enabled:
         raise DirectiveError("cluster-single-shard needs cluster-enabled yes")
+    if config.cluster_sentinel_port and not config.cluster_single_shard:
+        raise DirectiveError("cluster-sentinel-port needs cluster-single-shard yes")
     if config.cluster_databases > 1 and not config.cluster_single_shard:
         raise DirectiveError("cluster-databases can be more than 1 only with cluster-single-shard yes")
 

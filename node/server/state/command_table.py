@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Callable, Iterable, Sequence
+from copy import copy
 
 from shoal.node.commands.foreign_commands import FOREIGN_COMMANDS, REWORDINGS
 from shoal.node.commands.registry import COMMANDS
@@ -41,6 +42,17 @@ class CommandTable:
         self._add(COMMANDS.values())
         for renaming in renamings:
             self._rename(renaming)
+
+    def only(self, is_kept: Callable[[str], bool]) -> CommandTable:
+        """A table with some of the commands, chosen by their declared names. It shares their statistics."""
+
+        def kept(entries: dict[bytes, CommandEntry]) -> dict[bytes, CommandEntry]:
+            return {name: entry for name, entry in entries.items() if is_kept(entry.spec.name)}
+
+        table = copy(self)
+        table.entries, table._bare_containers = kept(self.entries), kept(self._bare_containers)
+        table.subcommands = {name: some for name, each in self.subcommands.items() if (some := kept(each))}
+        return table
 
     def knows(self, argv: Arguments) -> bool:
         """Whether there is such a command, whatever its arguments."""

@@ -100,6 +100,7 @@ class Session(Call, ABC):
     takes_replies: ClassVar[bool] = True
     is_metered: ClassVar[bool] = True
     """Whether its commands count in the statistics of slots and keys."""
+    is_on_sentinel_port: ClassVar[bool] = False
 
     # The inputs of `plain`, `only_queues`, `only_tracks` and `restricted`
     user = FlagInput[User]()
@@ -119,7 +120,7 @@ class Session(Call, ABC):
     skips_confirmation = FlagInput[bool]()
     """In durable mode: whether this turn's output is known to say nothing about the dataset."""
     divert = FlagInput[Callable[["Session", Arguments], None] | None]()
-    """Gets the commands instead of the dispatcher, if they come from the source of a slot migration."""
+    """Gets the commands instead of the dispatcher, from the source of a migration or the Sentinel port."""
     unreceived_pops = FlagInput[UnreceivedPops | None]()
     """With `at-least-once-pops`: the pops that this client's next input may acknowledge."""
 

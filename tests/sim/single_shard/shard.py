@@ -7,6 +7,7 @@ from typing import Any
 import hiredis
 
 from shoal.cluster.slots import SLOT_COUNT
+from tests.sim.nodes.client import Client
 from tests.sim.nodes.cluster import Cluster
 from tests.sim.nodes.node import Node
 from tests.unit.server.client import fields
@@ -42,8 +43,8 @@ class Shard(Cluster):
 class Connection:
     """Returns an error as its text, and CLOSED if the node hangs up instead of replying."""
 
-    def __init__(self, shard: Shard, node: Node) -> None:
-        self._shard, self._client = shard, shard.connect(node)
+    def __init__(self, shard: Shard, node: Node, client: Client | None = None) -> None:
+        self._shard, self._client = shard, client or shard.connect(node)
         shard.run(20)
 
     def __call__(self, *command: str | int | bytes) -> Any:

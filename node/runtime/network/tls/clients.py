@@ -45,12 +45,14 @@ class TlsClients:
         self._handshakes = UnknownPeers(MAX_HANDSHAKES)
         self._pace = trio.CapacityLimiter(STEPS_PER_HANDSHAKE)
 
-    def accept(self, sock: socket.socket) -> None:
+    def accept(self, sock: socket.socket, *, as_sentinel: bool = False) -> None:
         """Start the handshake on a connected, non-blocking socket."""
         self._pace.total_tokens = STEPS_PER_HANDSHAKE * self._config.max_new_tls_connections_per_cycle
-        self._reactor.nursery.start_soon(self._run_handshake, sock, self._certificates.contexts.clients)
+        self._reactor.nursery.start_soon(
+            self._run_handshake, sock, self._certificates.contexts.clients, as_sentinel
+        )
 
-    async def _run_handshake(self, plain: socket.socket, context: TlsContext) -> None:
+    async def _run_handshake(self, plain: socket.socket, context: TlsContext, as_sentinel: bool) -> None:
         ip = peer_ip(plain)
         with trio.move_on_after(HANDSHAKE_SECONDS) as scope:
             self._handshakes.add(scope)
@@ -59,13 +61,15 @@ class TlsClients:
             except OSError as error:
                 self._refusals.report(f"Error accepting a client connection from {ip}: {error}")
             else:
-                self._admit(sock)
+                self._admit(sock, as_sentinel)
             finally:
                 self._handshakes.discard(scope)
 
-    def _admit(self, sock: TlsSocket) -> None:
+    def _admit(self, sock: TlsSocket, as_sentinel: bool) -> None:
         names = user_names(sock, self._config.tls_auth_clients_user)
-        session = self._reactor.accept(sock, lambda _, session: TlsConnection(sock, session))
+        session = self._reactor.accept(
+            sock, lambda _, session: TlsConnection(sock, session), as_sentinel=as_sentinel
+        )
         if session is not None and names:
             self._reactor.server.acl.authenticate_by_certificate(session, names)
 

@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import NamedTuple
 
-from shoal.cluster.state.view import ClusterView, Node
+from shoal.cluster.state.view import Node
 from shoal.node.dataset.algorithms.glob import compile_glob
 from shoal.node.resp.replies import Push
 from shoal.node.server.clients.pubsub import PubSub
@@ -32,21 +32,23 @@ class Fact(NamedTuple):
 def listens_to_events(session: Session) -> bool:
     assert session.subscriptions is not None
     names = session.subscriptions.names
-    return any(channel in names[Kind.CHANNEL] for channel in CHANNELS) or any(
-        any(map(compile_glob(pattern), CHANNELS)) for pattern in names[Kind.PATTERN]
+    return (
+        session.is_on_sentinel_port
+        or any(channel in names[Kind.CHANNEL] for channel in CHANNELS)
+        or any(any(map(compile_glob(pattern), CHANNELS)) for pattern in names[Kind.PATTERN])
     )
 
 
 class SentinelEvents:
     """Events do not travel on the bus. Like a Sentinel, each node reports what it sees itself."""
 
-    def __init__(self, context: ServerContext, view: ClusterView, pubsub: PubSub) -> None:
-        self._context, self._view, self._pubsub = context, view, pubsub
+    def __init__(self, context: ServerContext, pubsub: PubSub, *, on_sentinel_port: bool) -> None:
+        self._context, self._pubsub, self._on_sentinel_port = context, pubsub, on_sentinel_port
         self._primary: Node | None = None
         self._facts: list[Fact] = []
 
     def publish_changes(self) -> None:
-        shard = SentinelView(self._context)
+        shard = SentinelView(self._context, on_sentinel_port=self._on_sentinel_port)
         if (primary := shard.primary) is None:
             return
         former, self._primary = self._primary, primary
@@ -72,9 +74,12 @@ class SentinelEvents:
         for session, head in self._listeners(channel):
             shard = SentinelView(self._context, session)
             words: list[str | int] = [shard.name, *shard.address(primary)]
-            if fact.role != "master":
-                name = fact.node.id if fact.role == "sentinel" else shard.host_and_port(fact.node)
-                words = [name, *shard.address(fact.node), "@", *words]
+            if fact.role == "slave":
+                words = [shard.host_and_port(fact.node), *shard.address(fact.node), "@", *words]
+            elif fact.role == "sentinel":
+                if (address := shard.sentinel_address(fact.node)) is None:
+                    continue
+                words = [fact.node.id, *address, "@", *words]
             if channel == b"+odown":
                 words += ["#quorum", f"{shard.quorum}/{shard.quorum}"]
             session.send(Push([*head, _words(fact.role, *words)]))

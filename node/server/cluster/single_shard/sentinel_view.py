@@ -20,18 +20,29 @@ UNKNOWN_ADDRESS = ("?", 0, 0)
 class SentinelView:
     """What one client is told. Its connection decides between TLS and plain ports."""
 
-    def __init__(self, context: ServerContext, session: Session | None = None) -> None:
+    def __init__(
+        self, context: ServerContext, session: Session | None = None, *, on_sentinel_port: bool = False
+    ) -> None:
         assert context.cluster is not None
         self._context, self._session, self._view = context, session, context.cluster.view
         self._cluster = context.cluster
+        self._on_sentinel_port = session.is_on_sentinel_port if session else on_sentinel_port
         self.name = context.config.cluster_sentinel_name
         self.primary = sole_owner(self._view)
         """None unless one node owns all slots."""
 
     @property
     def sentinels(self) -> list[Node]:
-        """The other nodes."""
-        return [node for node in self._view.others() if node.ip and not node.handshake]
+        """The other nodes. On the Sentinel port, only those that have one too."""
+        others = [node for node in self._view.others() if node.ip and not node.handshake]
+        return [node for node in others if self.sentinel_address(node)]
+
+    def sentinel_address(self, node: Node) -> tuple[str, int] | None:
+        host, port = self.address(node)
+        if not self._on_sentinel_port:
+            return host, port
+        report = self._cluster.report_of(node)
+        return (host, report.sentinel_port) if report is not None and report.sentinel_port else None
 
     @property
     def usable_sentinels(self) -> int:
@@ -121,7 +132,8 @@ class SentinelView:
         return f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
 
     def _describe(self, node: Node, name: str, role: str) -> Fields:
-        (host, port), now_ms = self.address(node), self._context.keyspace.steady_ms
+        address = self.sentinel_address(node) if role == "sentinel" else None
+        (host, port), now_ms = address or self.address(node), self._context.keyspace.steady_ms
         flags = {
             "s_down": node.is_failing if role == "sentinel" else self.is_down(node),
             "o_down": node.fail and role == "master",

@@ -9,11 +9,10 @@ from shoal.cluster.state.view import ClusterView
 from shoal.node.resp.replies import CommandError
 from shoal.node.server.clients.blocked_clients import BlockedClients
 from shoal.node.server.clients.blocked_on_keys import WaitingForKeys
-from shoal.node.server.clients.pubsub import PubSub
 from shoal.node.server.cluster.outage import Outage
 from shoal.node.server.cluster.single_shard.command_check import uses_keys
 from shoal.node.server.cluster.single_shard.outside_primary import refuse_durable_mode
-from shoal.node.server.cluster.single_shard.sentinel_events import SentinelEvents, listens_to_events
+from shoal.node.server.cluster.single_shard.sentinel_events import listens_to_events
 from shoal.node.server.state.client_state import BlockReason
 from shoal.node.server.state.context import ServerContext
 from shoal.node.server.state.session import Session
@@ -44,17 +43,11 @@ class SingleShard:
     """Keeps `serves_any_slot`, `has_databases` and `demoted_ms` of the gates in line with the view."""
 
     def __init__(
-        self,
-        context: ServerContext,
-        view: ClusterView,
-        blocked: BlockedClients,
-        pubsub: PubSub,
-        outage: Outage,
+        self, context: ServerContext, view: ClusterView, blocked: BlockedClients, outage: Outage
     ) -> None:
         self._context, self._view, self._blocked = context, view, blocked
         self._outage = outage
         outage.disconnect_applications = self._disconnect_applications
-        self.events = SentinelEvents(context, view, pubsub)
         self._was_primary = view.myself.is_primary and view.myself.slot_count > 0
         context.config.on_change(["cluster-durable-replicas"], partial(refuse_durable_mode, context))
 

@@ -63,6 +63,8 @@ class ClusterDirectives:
     cluster_secret = _Secrets((), sensitive=True, origin="shoal")
     cluster_single_shard = YesNo(False, mutable=False, cluster_field="single_shard", origin="shoal")
     cluster_sentinel_name = Text("mymaster", _sentinel_name, cluster_field="sentinel_name", origin="shoal")
+    cluster_sentinel_port = Integer(0, 0, 65535, origin="shoal")
+    cluster_announce_sentinel_port = Integer(0, 0, 65535, origin="shoal")
     cluster_databases = Integer(
         1,
         1,
