@@ -145,6 +145,26 @@ def test_a_primary_that_cannot_write_its_aof_hands_over_every_write(shape, saves
     assert not any(node.view.nodes[primary.id].is_failing for node in cluster.nodes)
 
 
+def test_the_former_primary_completes_its_aof_once_there_is_room():
+    cluster, primary, replica = start(1)
+    fill_disks(cluster, primary)
+    successor_among(cluster, [replica])
+    offered, write = set(), primary.process.disk.write
+    primary.process.disk.write = lambda fd, data: offered.add(len(data)) or write(fd, data)
+    for digit in range(10):
+        cluster.ask(replica, "APPEND", KEY, digit)
+        cluster.run(10)
+    assert len(offered) == 1, "a retry does not copy what has arrived since"
+    primary.storage.free_bytes = None
+    cluster.run(200)
+    assert primary.server.aof.error is None
+    cluster.network.cut([primary.host], [replica.host])
+    primary.kill()
+    primary.start()
+    cluster.run(100)
+    assert primary.server.keyspace.databases[0].peek(KEY.encode()) == b"last0123456789"
+
+
 def test_a_primary_whose_snapshots_fail_resigns_only_if_that_stops_writes():
     cluster, primary, replica = start(
         1, appendonly=False, save=((3600, 1),), stop_writes_on_bgsave_error=False

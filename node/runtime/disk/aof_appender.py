@@ -99,6 +99,8 @@ class AofAppender:
         """The node sets this to `NodesFileSaves.sync_before_data`."""
         self._clock = clock
         self._unwritten = b""
+        self._queued = bytearray()
+        """What a replica has applied since a write failed. It follows `_unwritten`, which is not empty."""
         self._postponed_since: float | None = None
         self._retiring = 0
         """The number of earlier increments that are not fsynced yet."""
@@ -110,8 +112,12 @@ class AofAppender:
 
     def append(self, data: bytes) -> None:
         """Append `data`. If the disk fails, it stays buffered and further writes are refused."""
-        self._unwritten = self._unwritten + data if self._unwritten else data
-        self.server.aof.appended += len(data)
+        state = self.server.aof
+        state.appended += len(data)
+        if self._unwritten and state.write_error is not None:
+            self._queued += data  # joining them in every turn would copy a buffer that keeps growing
+        else:
+            self._unwritten = self._unwritten + data if self._unwritten else data
         self.flush()
 
     def append_pending(self) -> bool:
@@ -144,7 +150,7 @@ class AofAppender:
         """Write the buffer, unless a late fsync postpones that."""
         state, data, increment = self.server.aof, self._unwritten, self.increment
         if not data or increment is None or (increment.is_syncing and not force and self._is_postponed()):
-            state.unwritten_bytes = len(data)
+            state.unwritten_bytes = len(data) + len(self._queued)
             return
         if state.flush_sleep_seconds:
             time.sleep(state.flush_sleep_seconds)
@@ -153,9 +159,12 @@ class AofAppender:
         self._record_latency("aof-write", started)
         state.current_size += kept
         self._unwritten = data[kept:]
-        state.unwritten_bytes = len(self._unwritten)
+        state.unwritten_bytes = len(self._unwritten) + len(self._queued)
         if error is not None:
             self._write_failed(error, kept)
+        elif self._queued:
+            self._unwritten, self._queued = bytes(self._queued), bytearray()
+            self.flush(force=True)
         elif state.write_error is not None:
             state.write_error = None
             self._recovered()
@@ -317,7 +326,7 @@ class AofAppender:
 
     def forget_unwritten(self) -> None:
         """Drop the buffer, because its file is obsolete."""
-        self._unwritten = b""
+        self._unwritten, self._queued = b"", bytearray()
         self.server.aof.unwritten_bytes = 0
 
     def finish(self) -> None:
