@@ -1,0 +1,99 @@
+"""Runs a release from its commit and archives the folders that its nodes write.
+
+python -m tests.sim.released COMMIT MODE...
+"""
+
+from __future__ import annotations
+
+import subprocess
+import sys
+import tarfile
+from contextlib import ExitStack
+from functools import partial
+from pathlib import Path
+from tempfile import TemporaryDirectory
+
+from tests.ports import HOST
+from tests.processes.nodes import Node, wait_until
+from tests.sim.released import FOLDER, MODES, WRITES
+
+SLOTS = {0: (0, 5460), 3: (5461, 10922), 4: (10923, 16383)}
+
+
+def _form(nodes: list[Node]) -> None:
+    for number, slots in SLOTS.items():
+        nodes[number].ask("CLUSTER", "ADDSLOTSRANGE", *slots)
+        nodes[number].ask("CLUSTER", "SET-CONFIG-EPOCH", number + 1)
+    for node in nodes[1:]:
+        node.ask("CLUSTER", "MEET", HOST, nodes[0].port)
+    wait_until(partial(_all_list, nodes, "master", 5), "the nodes meet")
+    for replica in nodes[1:3]:
+        replica.ask("CLUSTER", "REPLICATE", nodes[0].ask("CLUSTER", "MYID"))
+    wait_until(partial(_all_list, nodes, "slave", 2), "all know the replicas")
+    wait_until(lambda: all(map(_is_ready, nodes)), "the cluster serves")
+
+
+def _all_list(nodes: list[Node], flag: str, count: int) -> bool:
+    return all(node.ask("CLUSTER", "NODES").count(flag) == count for node in nodes)
+
+
+def _is_ready(node: Node) -> bool:
+    info = node.info()
+    return (
+        node.cluster_info()["cluster_state"] == info.get("durable_status", "ok") == "ok"
+        and info.get("master_link_status", "up") == "up"
+        and info["aof_rewrite_in_progress"] == info["aof_rewrite_scheduled"] == "0"
+    )
+
+
+def _fill(shard: list[Node]) -> None:
+    for command in WRITES:
+        for node in shard if command == ("BGREWRITEAOF",) else shard[:1]:
+            node.ask(*command)
+        wait_until(lambda: len({node.info()["master_repl_offset"] for node in shard}) == 1, "all have it")
+        wait_until(lambda: all(map(_is_ready, shard)), "no rewrite runs")
+
+
+def _anonymous(entry: tarfile.TarInfo) -> tarfile.TarInfo | None:
+    entry.uid, entry.gid, entry.uname, entry.gname, entry.mtime = 0, 0, "", "", 0
+    return None if entry.name.endswith(("log", ".reserve")) else entry
+
+
+def write(commit: str, mode: str, home: Path) -> None:
+    source = subprocess.run(["git", "archive", commit], check=True, capture_output=True).stdout
+    subprocess.run(["tar", "-x", "-C", home], input=source, check=True)
+    command = (
+        "env",
+        f"PYTHONPATH={home}/src",
+        "SHOAL_PURE=1",
+        sys.executable,
+        "-m",
+        "shoal.node.runtime.main",
+    )
+    common = ("--cluster-enabled", "yes", "--appendonly", "yes", "--save", "3600 1")
+    own = [
+        word for name, value in MODES[mode].items() for word in (f"--{name.replace('_', '-')}", str(value))
+    ]
+    nodes = [
+        Node(home / str(number), directives=(*common, *(own if number < 3 else ())), command=command)
+        for number in range(5)
+    ]
+    with ExitStack() as stack:
+        for node in nodes:
+            stack.callback(node.kill)
+            node.start()
+        _form(nodes)
+        _fill(nodes[:3])
+        for node in nodes:
+            node.ask("SAVE")
+        for node in (*nodes[1:3], nodes[0], *nodes[3:]):
+            node.kill() if mode == "durable-killed" else node.stop()
+    with tarfile.open(FOLDER / f"{commit}-{mode}.tar.gz", "w:gz") as archive:
+        for node in nodes:
+            archive.add(node.directory, node.directory.name, filter=_anonymous)
+
+
+if __name__ == "__main__":
+    for name in sys.argv[2:]:
+        with TemporaryDirectory() as folder:
+            write(sys.argv[1], name, Path(folder))

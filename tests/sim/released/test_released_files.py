@@ -1,0 +1,105 @@
+"""The files of each release, which lack all fields that came later, keep their data and their shard."""
+
+from __future__ import annotations
+
+import re
+import tarfile
+from random import Random
+
+import pytest
+
+from tests.sim.nodes.cluster import NODE_TIMEOUT_MS, Cluster
+from tests.sim.nodes.network import Network
+from tests.sim.nodes.node import BUS_PORT, PORT, Node
+from tests.sim.nodes.storage import File
+from tests.sim.released import FOLDER, MODES, READS
+from tests.sim.scheduler import Scheduler
+from tests.sim.test_kept_copies import kept_key_counts, restart_empty_and_serve, stop, wait_for_sync
+from tests.sim.test_shard_data import FILES, fill, lose_data_files, restarts_with_its_shards_data
+
+DEFAULT = [f"{commit}-default" for commit in ("37a3518", "569ee32", "254432aa")]
+DURABLE = [f"{commit}-{mode}" for commit in ("569ee32", "254432aa") for mode in ("durable", "durable-killed")]
+
+pytestmark = pytest.mark.parametrize("files", ["snapshot", "aof"])
+
+
+class Upgraded(Cluster):
+    """The cluster of an archive, not yet started. Only the addresses in nodes.conf are changed."""
+
+    def __init__(self, name: str, files: str) -> None:
+        self.rng, self.scheduler, self.log = Random(0), Scheduler(), []
+        self.scheduler.now = 1_000_000
+        self.network = Network(self.scheduler, self.rng)
+        common = {"cluster_node_timeout": NODE_TIMEOUT_MS, **FILES[files]}
+        own = MODES[name.partition("-")[2]]
+        self.nodes = [
+            Node(
+                self.network, self.rng, f"10.0.0.{number}", self.log, **common, **(own if number < 3 else {})
+            )
+            for number in range(5)
+        ]
+        self.shards = [self.nodes[:3], self.nodes[3:4], self.nodes[4:]]
+        with tarfile.open(FOLDER / f"{name}.tar.gz") as archive:
+            data = {entry.name: archive.extractfile(entry).read() for entry in archive if entry.isfile()}
+        addresses = {
+            re.search(rb"(?m)^(\w{40}) \S+ myself", data[f"{number}/nodes.conf"])[1]: node.host
+            for number, node in enumerate(self.nodes)
+        }
+        for path, content in data.items():
+            number, _, inside = path.partition("/")
+            for node_id, host in addresses.items() if inside == "nodes.conf" else ():
+                address = f" {host}:{PORT}@{BUS_PORT}".encode()
+                content = re.sub(rb"(?m)^(%b) [\d.]*:\d+@\d+" % node_id, rb"\1" + address, content)
+            self.nodes[int(number)].storage.files[inside] = File(bytearray(content), len(content))
+
+    def start(self, *, without: Node | None = None) -> None:
+        for node in self.nodes:
+            if node is not without:
+                node.start()
+        self.run(100)
+        self.run_until(self.is_settled, "the cluster serves")
+
+    def assert_has_the_data(self) -> None:
+        commands, replies = zip(*READS, strict=True)
+        assert self.ask_all(self.owner_of(0), commands) == list(replies)
+        assert all(len(node.server.keyspace) == 6 for node in self.shards[0] if node.is_alive)
+        assert not any(map(kept_key_counts, self.nodes))
+
+
+@pytest.mark.parametrize("name", DEFAULT + DURABLE)
+def test_the_cluster_starts_records_its_shard_and_fails_over(name, files):
+    cluster = Upgraded(name, files)
+    cluster.start()
+    cluster.assert_has_the_data()
+    primary = cluster.owner_of(0)
+    replica = next(node for node in cluster.shards[0] if node is not primary)
+    cluster.ask(replica, "SAVE")
+    assert restarts_with_its_shards_data(cluster, replica)
+    assert replica.server.replication.provenance.recorded_shard == primary.view.myself.shard_id
+    cluster.run_until(cluster.is_settled, "the replica has synced")
+    primary.kill()
+    cluster.run_until(cluster.is_settled, "a replica takes over")
+    cluster.assert_has_the_data()
+    assert cluster.ask(cluster.owner_of(0), "SET", "{b}new", "value") == "OK"
+
+
+@pytest.mark.parametrize("name", DEFAULT + DURABLE)
+def test_a_replica_takes_over_from_a_primary_that_has_lost_its_files(name, files):
+    cluster = Upgraded(name, files)
+    lose_data_files(cluster.nodes[0])
+    cluster.start()
+    assert not cluster.nodes[0].server.is_primary
+    cluster.assert_has_the_data()
+
+
+@pytest.mark.parametrize("name", DEFAULT)
+def test_a_replica_that_returns_to_an_unrelated_primary_keeps_its_keys(name, files):
+    cluster = Upgraded(name, files)
+    primary, replica, other = cluster.shards[0]
+    cluster.start(without=replica)
+    stop(cluster, other)
+    restart_empty_and_serve(cluster, primary)
+    fill(cluster, primary, 0, 10)
+    replica.start()
+    wait_for_sync(cluster, primary, replica)
+    assert kept_key_counts(replica) == [6]
