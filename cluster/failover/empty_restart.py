@@ -14,7 +14,8 @@ The rule:
 - The silence ends when every replica has reported that it has nothing to save.
 Why it ends: if no replica with data has been heard for three node timeouts plus the time for an election, the
 primary gives up. It may have been cut off itself, so it refuses PSYNC until it has reached a majority
-(`view.spares_replicas`). If a replica with data has turned up by then, the silence starts again.
+(`view.spares_replicas`). If a replica with data has turned up by then, the silence starts again. A replica
+that returns later saves its data aside before it syncs (see `last_copy.py` in the server).
 
 A replica with data that may not run, as with `cluster-replica-no-failover`, keeps the shard down until an
 operator decides. Only a PONG clears FAIL, so this also works among Redis and Valkey nodes. The peers may not

@@ -107,7 +107,9 @@ class KeptCopies:
             f" They are kept in {path}. To bring them back, run: shoal restore <primary's address> {path}."
             " Delete the file when you no longer need it."
         )
-        self._server.context.record(Kind.DISK, f"has kept its {keys} keys in {path} before a full sync")
+        self._server.context.record(
+            Kind.REPLICATION, f"has kept its {keys} keys in {path} before a full sync"
+        )
         self._server.replication.end_keeping(may_go_on=True)
 
     def _failed(self, request: KeepDataset, keys: int, error: OSError) -> None:
@@ -119,5 +121,5 @@ class KeptCopies:
             else "It does not sync until you make room, remove old copies or set replica-kept-copies to 0."
         )
         self._log.warning(f"The primary's data is unrelated to this replica's, which {reason}. {outcome}")
-        self._server.context.record(Kind.DISK, reason)
+        self._server.context.record(Kind.REPLICATION if error.errno in NO_PLACE else Kind.DISK, reason)
         self._server.replication.end_keeping(may_go_on=may_go_on)

@@ -290,7 +290,8 @@ class PrimaryLink:
         """Install the waiting snapshot, or back off if the old dataset could not be saved."""
         if self._is_keeping and (failures := self._last_copy.failures):
             delay_ms = min(MAX_RETRY_MS << failures - 1, MAX_FULL_SYNC_RETRY_MS)
-            self.drop("the full sync would delete keys that cannot be kept aside", min_delay_ms=delay_ms)
+            reason = "a full sync would delete keys that cannot be kept aside (see replica-kept-copies)"
+            self.drop(reason, min_delay_ms=delay_ms)
         self.catch_up()
 
     def script_ended(self) -> None:

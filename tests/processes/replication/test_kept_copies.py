@@ -85,6 +85,16 @@ def test_replicaof_keeps_a_copy_only_if_most_keys_go(tmp_path, other_keys, copie
         assert len(kept(replica)) == copies
 
 
+def test_shoal_why_names_the_copy_and_takes_it_for_no_disk_error(tmp_path):
+    with running_cluster(tmp_path, 2, 1) as (full, empty, replica, _):
+        fill(full, ["{b}1", "{b}2"])
+        wait_for_sync(replica, full)
+        replica.ask("CLUSTER", "REPLICATE", empty.ask("CLUSTER", "MYID"))
+        wait_for_sync(replica, empty)
+        report = shoal("why", replica.address).out
+        assert f"has kept its 2 keys in {kept(replica)[0]}" in report and "cannot write" not in report
+
+
 @pytest.mark.peers
 @needs(*PEERS)
 @pytest.mark.parametrize(("appendonly", "preamble"), [("no", "yes"), ("yes", "yes"), ("yes", "no")])
