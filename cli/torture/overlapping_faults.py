@@ -16,7 +16,10 @@ from pathlib import Path
 
 import trio
 
-from shoal.cli.network.client import connected
+from shoal.cli.local.state import CONFIG_FILE
+from shoal.cli.network.client import Client, connected
+from shoal.cli.topology.discovery import expect_text
+from shoal.cli.topology.info_fields import parse_info
 from shoal.cli.torture.testbed import NO_LOGIN, Node, Testbed
 
 _LAG_SECONDS = 1.0
@@ -39,11 +42,15 @@ async def stale_replica(testbed: Testbed, primary: Node, replicas: Sequence[Node
     replica = replicas[0]
     async with connected(replica.address, NO_LOGIN) as link:
         is_all_synced = await link.call("CONFIG", "GET", "appendfsync") == [b"appendfsync", b"always"]
+        with trio.move_on_after(seconds):  # just after a full sync, the file to cut does not exist yet
+            while await _is_rewriting(link):  # noqa: ASYNC110
+                await trio.sleep(0.05)
     sizes: dict[Path, int] = {}
     with suppress(FileNotFoundError):  # a rewrite has just replaced the file
         sizes = {path: path.stat().st_size for path in _last_aof_file(replica)}
 
     def lose_recent_writes() -> None:
+        (replica.home / f"{CONFIG_FILE}.boot").unlink(missing_ok=True)  # a power failure voids this note
         for path in _last_aof_file(replica):
             if path in sizes and not is_all_synced:
                 os.truncate(path, sizes[path])
@@ -79,6 +86,11 @@ async def _restart(testbed: Testbed, node: Node, damage: Callable[[], None]) -> 
     await testbed.kill(node)
     damage()
     await testbed.start([node])
+
+
+async def _is_rewriting(link: Client) -> bool:
+    info = parse_info(expect_text(await link.call("INFO", "persistence")))
+    return "1" in (info.get("aof_rewrite_in_progress"), info.get("aof_rewrite_scheduled"))
 
 
 def _last_aof_file(node: Node) -> list[Path]:

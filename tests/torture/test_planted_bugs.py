@@ -34,8 +34,8 @@ def test_a_server_that_lacks_a_rule_loses_writes(tmp_path, bug, fault, replicas)
     server = broken_server(tmp_path, bug)
     # The long interval gives the wrong node six node timeouts to win, also on a busy machine.
     options = f"--seconds 1 --interval 10 --faults {fault} --replicas {replicas} --server {server}"
-    status, output = torture(tmp_path, f"{SHORT} {options}")
-    assert status == 1, output
+    status, output = torture(tmp_path, f"{SHORT} {options} --logs {tmp_path}")
+    assert status == 1, f"The logs are in {tmp_path}. {output}"
     assert json.loads(output)["counts"]["lost"] > 0, output
 
 
