@@ -1,9 +1,11 @@
 """Runs the checks that must pass before a change lands.
 
     python -m tests              style, types, import contracts, the tests and the simulator
-    python -m tests long         the same, with the slowest tests and more generated inputs
+    python -m tests rest         the slowest tests, the planted bugs, more generated inputs and more seeds
+    python -m tests long         everything: both of the above
     python -m tests quick        style, types, import contracts and the tests that start no server
     python -m tests -k routing   style, types, import contracts, and pytest with these arguments
+    python -m tests only pure    the stages with these names
 
 The compiled modules are rebuilt first if they are out of date. The full run then repeats the unit
 tests in pure Python, and some process tests without Linux's features.
@@ -14,43 +16,43 @@ process unless you add `-n`.
 
 No test is retried: a test that fails occasionally has found a bug, in the product or in itself. To repeat a
 run, set `SHOAL_TEST_SEED` to the seed on its first line. The seed determines hypothesis's examples and, as
-PYTHONHASHSEED, the order of sets and large tables.
+PYTHONHASHSEED, the order of sets and large tables. The seeds of the stage `new-seeds` follow from the commit.
 """
 
 from __future__ import annotations
 
+import hashlib
 import os
 import random
+import shlex
 import subprocess
 import sys
 import time
 from collections.abc import Sequence
 from concurrent.futures import ThreadPoolExecutor
+from dataclasses import dataclass, field
 from pathlib import Path
 
 from shoal.node import implementation
 
 ROOT = Path(__file__).resolve().parent.parent
-STYLE: tuple[tuple[str, ...], ...] = (("ruff", "check", "."), ("ruff", "format", "--check", "."))
 LINT_IMPORTS = "from importlinter.cli import lint_imports_command; lint_imports_command()"
 LINT_CYTHON = "from cython_lint.cython_lint import main; raise SystemExit(main())"
 CYTHON_FILES = [str(path) for suffix in ("pyx", "pxd") for path in ROOT.glob(f"node/**/*.{suffix}")]
-STATIC_CHECKS = {
-    "mypy": ("-m", "mypy"),
-    "import contracts": ("-c", LINT_IMPORTS),
-}
 BUILD = ("setup.py", "--quiet", "build_ext", "--inplace")
-SEEDS, LONG_SEEDS = 40, 200
+SEEDS, MORE_SEEDS, NEW_SEEDS = 40, 110, 50
+"""For the simulator. The first two are counted from 0, and the new ones differ with each commit."""
 BY_FILE = ("--dist", "loadfile", "--no-loadscope-reorder")
 """Keeps the order of tests/conftest.py. By default xdist ends with the smallest files, which may be slow."""
 ALL_TESTS = ("-n", "6", *BY_FILE, "--durations=20")
 """Many tests mostly wait for the timeouts of real nodes, so it takes six workers to keep two cores busy."""
+PLANTED_BUGS = "tests/sim/test_sim.py::test_a_planted_bug_is_found"
 ONLY_IN_THE_LONG_RUN = (
     "tests/architecture/test_build.py::test_a_wheel_from_a_zip_archive_without_links_is_compiled",
     "tests/architecture/test_build.py::test_a_changed_header_rebuilds_exactly_the_modules_that_use_it",
     "tests/cli/test_side_by_side.py",
     "tests/processes/compatibility/test_rolling_move.py",
-    "tests/sim/test_sim.py::test_a_planted_bug_is_found",
+    PLANTED_BUGS,
     "tests/torture/test_planted_bugs.py",
 )
 """Slow tests of the checkers and the build, and the longest comparisons with real clusters."""
@@ -72,8 +74,8 @@ PURE_TESTS = (
     "tests/modules/time_series/test_against_oracle.py::test_doubles_of_every_size_are_printed_alike",
     *(f"--ignore={path}" for path in SAME_IN_PURE_PYTHON),
 )
-WITHOUT_SEARCHES = ("-m", "not (hypothesis or exhaustive or peers)")
-"""For the pure pass. `tests/unit/implementations` has already compared both versions on generated inputs."""
+SEARCHES = "hypothesis or exhaustive or peers"
+"""Their pure pass is in the long run. `tests/unit/implementations` compares both versions in every run."""
 WITHOUT_LINUX_TESTS = (
     *("-n", "4", *BY_FILE, "-m", "not peers", "tests/embedded/test_server.py"),
     "tests/processes/cluster/test_fast_failover.py",
@@ -90,44 +92,135 @@ QUICK_TESTS = (
 )
 
 
+@dataclass(frozen=True)
+class Stage:
+    """One run of Python. The stages in the background run one after the other, beside the others."""
+
+    arguments: Sequence[str]
+    variables: dict[str, str] = field(default_factory=dict)
+    in_background: bool = False
+
+
+@dataclass(frozen=True)
+class Outcome:
+    name: str
+    status: int
+    seconds: float
+
+    def __str__(self) -> str:
+        return f"== {self.name}: {f'exit {self.status}' if self.status else 'ok'}, {self.seconds:.1f} s"
+
+
+Stages = dict[str, Stage]
+
+STATIC_CHECKS = {
+    "ruff": Stage(("-m", "ruff", "check", ".")),
+    "format": Stage(("-m", "ruff", "format", "--check", ".")),
+    "mypy": Stage(("-m", "mypy"), in_background=True),
+    "imports": Stage(("-c", LINT_IMPORTS), in_background=True),
+}
+
+
+def usual_stages(pytest: Sequence[str]) -> Stages:
+    """What `python -m tests` runs."""
+    left_out = [f"--deselect={test}" for test in ONLY_IN_THE_LONG_RUN]
+    stages = STATIC_CHECKS | {
+        "cython-lint": Stage(("-c", LINT_CYTHON, *CYTHON_FILES), in_background=True),
+        "simulator": _simulator(0, SEEDS),
+        "pytest": Stage((*pytest, *ALL_TESTS, *left_out)),
+    }
+    if not implementation.WANTS_PURE:
+        stages["pure"] = Stage((*pytest, *PURE_TESTS, "-m", f"not ({SEARCHES})"), {"SHOAL_PURE": "1"})
+    if sys.platform == "linux":
+        stand_in = str(ROOT / "tests/without_linux")
+        stages["without-linux"] = Stage((*pytest, *WITHOUT_LINUX_TESTS), {"PYTHONPATH": stand_in})
+    return stages
+
+
+def remaining_stages(pytest: Sequence[str]) -> Stages:
+    """What the long run adds. It repeats nothing of `usual_stages`."""
+    slow = [test for test in ONLY_IN_THE_LONG_RUN if test != PLANTED_BUGS]
+    stages = {
+        "new-seeds": _simulator(first_new_seed(ROOT), NEW_SEEDS),
+        "more-seeds": _simulator(SEEDS, MORE_SEEDS),
+        "slow": Stage((*pytest, "-n", "3", *BY_FILE, *slow)),
+        "planted-bugs": Stage((*pytest, "-n", "2", PLANTED_BUGS)),
+    }
+    if not implementation.WANTS_PURE:
+        stages["pure-searches"] = Stage((*pytest, *PURE_TESTS, "-m", SEARCHES), {"SHOAL_PURE": "1"})
+    return stages
+
+
+def _simulator(first: int, count: int) -> Stage:
+    return Stage(("-m", "tests.sim", "--start", str(first), "--seeds", str(count)), in_background=True)
+
+
+def first_new_seed(root: Path) -> int:
+    """A number that follows from the commit, or without git from the sources of the node."""
+    source = _commit(root) or b"".join(
+        path.read_bytes()
+        for package in ("cluster", "node")
+        for path in sorted(root.glob(f"{package}/**/*.py"))
+    )
+    return SEEDS + MORE_SEEDS + NEW_SEEDS * int.from_bytes(hashlib.sha256(source).digest()[:3])
+
+
+def _commit(root: Path) -> bytes:
+    """Empty without git. `--git-dir` keeps git from finding a repository that surrounds an unpacked copy."""
+    command = ["git", f"--git-dir={root / '.git'}", "rev-parse", "--verify", "--quiet", "HEAD"]
+    try:
+        return subprocess.run(command, capture_output=True, check=False).stdout
+    except FileNotFoundError:
+        return b""
+
+
+def chosen_stages(arguments: list[str], seed: str) -> Stages:
+    """The stages that a command line asks for."""
+    pytest = ("-m", "pytest", f"--hypothesis-seed={seed}")
+    match arguments:
+        case []:
+            return usual_stages(pytest)
+        case ["rest"]:
+            return remaining_stages(pytest)
+        case ["long"]:
+            return usual_stages(pytest) | remaining_stages(pytest)
+        case ["only", *names]:
+            stages = chosen_stages(["long"], seed)
+            if not names or not stages.keys() >= set(names):
+                raise SystemExit(f"Name some of these stages: {' '.join(stages)}")
+            return {name: stages[name] for name in names}
+        case ["quick", *more]:
+            arguments = [*QUICK_TESTS, *more]
+    return STATIC_CHECKS | {"pytest": Stage((*pytest, *arguments))}
+
+
 def main(arguments: list[str]) -> int:
-    """Run every check, even after a failure. Returns the exit status."""
+    """Run every stage, even after a failure. Returns the exit status."""
     if {"-h", "--help"} & set(arguments):
         print(__doc__)
         return 0
     seed = os.environ.get("SHOAL_TEST_SEED") or str(random.randrange(1, 1 << 32))
+    stages = chosen_stages(arguments, seed)
     print(f"== SHOAL_TEST_SEED={seed}", flush=True)
-    os.environ["PYTHONHASHSEED"] = seed
-    is_long = arguments == ["long"]
-    if is_long:
-        arguments = []
-    elif arguments[:1] == ["quick"]:
-        arguments = [*QUICK_TESTS, *arguments[1:]]
-    os.environ["SHOAL_REQUIRE_COMPILED"] = "1"
-    if implementation.FALLBACK_REASON and _run("build", BUILD):
+    os.environ |= {"PYTHONHASHSEED": seed, "SHOAL_REQUIRE_COMPILED": "1"}
+    if implementation.FALLBACK_REASON and _run("build", Stage(BUILD)).status:
         print("FAILED: build. To test only the pure Python version, set SHOAL_PURE=1.")
         return 1
-    pytest = ("-m", "pytest", f"--hypothesis-seed={seed}")
-    failed = []
-    for command in STYLE:
-        failed += _run(" ".join(command), ("-m", *command))
-    simulator = ("-m", "tests.sim", "--seeds", str(LONG_SEEDS if is_long else SEEDS))
-    slow_checks = {"cython-lint": ("-c", LINT_CYTHON, *CYTHON_FILES), "simulator": simulator}
-    checks = STATIC_CHECKS if arguments else STATIC_CHECKS | slow_checks
-    left_out = () if is_long else [f"--deselect={test}" for test in ONLY_IN_THE_LONG_RUN]
-    pure_tests = PURE_TESTS if is_long else (*PURE_TESTS, *WITHOUT_SEARCHES)
     with ThreadPoolExecutor(1) as background:
-        results = [background.submit(_run_buffered, *check) for check in checks.items()]
-        if not arguments:
+        later = [background.submit(_run_buffered, *each) for each in stages.items() if each[1].in_background]
+        if arguments in ([], ["long"]):
             _compile_tests()
-        failed += _run("pytest", (*pytest, *(arguments or (*ALL_TESTS, *left_out))))
-        if not arguments and not implementation.WANTS_PURE:
-            failed += _run("pytest in pure Python", (*pytest, *pure_tests), SHOAL_PURE="1")
-        if not arguments and sys.platform == "linux":
-            stand_in = str(ROOT / "tests/without_linux")
-            failed += _run("pytest as on macOS", (*pytest, *WITHOUT_LINUX_TESTS), PYTHONPATH=stand_in)
-        for result in results:
-            failed += result.result()
+        outcomes = [_run(name, stage) for name, stage in stages.items() if not stage.in_background]
+        outcomes += [each.result() for each in later]
+    print("\n== summary", *outcomes, sep="\n")
+    failed = [outcome.name for outcome in outcomes if outcome.status]
+    known = chosen_stages(["long"], seed)
+    for name in failed:
+        again = ["only", name] if stages[name] == known.get(name) else arguments
+        if stages[name].arguments[:2] == ("-m", "tests.sim"):
+            print(f"To repeat {name}: python {shlex.join(stages[name].arguments)}")
+        else:
+            print(f"To repeat {name}: SHOAL_TEST_SEED={seed} python -m tests {shlex.join(again)}")
     print(f"FAILED: {', '.join(failed)}" if failed else "all checks passed", flush=True)
     return 1 if failed else 0
 
@@ -138,32 +231,29 @@ def _compile_tests() -> None:
     subprocess.run(command, cwd=ROOT, capture_output=True, check=False)
 
 
-def _run(name: str, arguments: Sequence[str], **variables: str) -> list[str]:
-    """Run Python with these arguments and environment variables. Returns `[name]` if it fails."""
+def _run(name: str, stage: Stage) -> Outcome:
     print(f"== {name}", flush=True)
     started = time.monotonic()
-    status = subprocess.run([sys.executable, *arguments], cwd=ROOT, env=os.environ | variables).returncode
-    print(_outcome(name, status, started), flush=True)
-    return [] if status == 0 else [name]
+    done = subprocess.run([sys.executable, *stage.arguments], cwd=ROOT, env=os.environ | stage.variables)
+    print(outcome := Outcome(name, done.returncode, time.monotonic() - started), flush=True)
+    return outcome
 
 
-def _run_buffered(name: str, arguments: Sequence[str]) -> list[str]:
+def _run_buffered(name: str, stage: Stage) -> Outcome:
     """Like `_run`, but at a low priority, and print all output at the end."""
     started = time.monotonic()
     done = subprocess.run(
-        [*BACKGROUND, sys.executable, *arguments],
+        [*BACKGROUND, sys.executable, *stage.arguments],
         cwd=ROOT,
+        env=os.environ | stage.variables,
         stdout=subprocess.PIPE,
         stderr=subprocess.STDOUT,
         text=True,
         check=False,
     )
-    print(f"\n== {name}\n{done.stdout}{_outcome(name, done.returncode, started)}", flush=True)
-    return [] if done.returncode == 0 else [name]
-
-
-def _outcome(name: str, status: int, started: float) -> str:
-    return f"== {name}: {'ok' if status == 0 else f'exit {status}'}, {time.monotonic() - started:.1f} s"
+    outcome = Outcome(name, done.returncode, time.monotonic() - started)
+    print(f"\n== {name}\n{done.stdout}{outcome}", flush=True)
+    return outcome
 
 
 if __name__ == "__main__":

@@ -1,6 +1,7 @@
 """`python -m tests.sanitize [pytest arguments]`: the unit tests under AddressSanitizer and UBSan.
 
 `python -m tests.sanitize short` runs only the tests that are closest to the compiled code, as CI does.
+These include generated inputs, which reach the code that parses foreign bytes.
 
 This needs Linux and GCC. The instrumented package goes to build/sanitize, so the normal build stays as it is.
 The first finding aborts the process, which prints the C stack and the Python stack.
@@ -25,7 +26,7 @@ ASAN_OPTIONS = (
 )
 COMPILED = {"SHOAL_PURE": "0", "SHOAL_REQUIRE_COMPILED": "1"}
 SHORT = (
-    *("-m", "not (hypothesis or exhaustive or peers)"),
+    *("-m", "not peers"),
     "tests/modules/probabilistic/test_types.py::test_a_damaged_header_is_refused_or_usable",
     "tests/modules/time_series/test_type.py::test_damaged_payloads",
     "tests/modules/json/test_documents.py::test_a_damaged_payload_is_refused_or_valid",
@@ -33,6 +34,7 @@ SHORT = (
     "tests/unit/dataset",
     "tests/unit/implementations/test_same_outcome.py",
     "tests/unit/implementations/test_damaged_input.py",
+    "tests/unit/implementations/test_lua_libraries.py",
     "tests/unit/persistence/test_crc64.py",
     "tests/unit/persistence/test_lzf.py",
     "tests/unit/persistence/test_rdb_batches.py",

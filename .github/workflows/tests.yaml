@@ -1,4 +1,5 @@
-# Runs the tests on every supported Python. Those that need real Redis or Valkey servers are left to .ci/run.
+# Runs the tests on every supported Python, and the long run and the sanitizers on one.
+# Those that need real Redis or Valkey servers are left to .ci/run.
 name: Tests
 
 on:
@@ -16,7 +17,7 @@ jobs:
       matrix:
         python: ["3.11", "3.12", "3.13", "3.14"]
     runs-on: ubuntu-24.04
-    timeout-minutes: 60
+    timeout-minutes: 90
     steps:
       - uses: actions/checkout@v5
         with:
@@ -27,3 +28,18 @@ jobs:
       - run: pip install -e '.[dev]'
       # With CI set, a test that lacks a server or a program would fail instead of being skipped.
       - run: env -u CI python -m tests
+      - if: ${{ !cancelled() && matrix.python == '3.11' }}
+        run: env -u CI python -m tests rest
+
+  sanitizers:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 60
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+      - uses: actions/setup-python@v6
+        with:
+          python-version: "3.11"
+      - run: pip install -e '.[dev]'
+      - run: env -u CI python -m tests.sanitize short
