@@ -242,13 +242,14 @@ class Topology:
 
     @property
     def lost_primaries(self) -> list[Unreachable]:
-        """The unreachable primaries that still own slots.
+        """The unreachable or displaced primaries that still own slots.
 
         A primary whose replica has taken over does not count, even if some views are stale.
         """
         claimed = self.claimed_bits
         orphaned = {line.id for node in self.nodes for line in node.view if line.slot_bits & ~claimed}
-        return [lost for lost in self.unreachable if lost.line.id in orphaned]
+        displaced = [Unreachable(line, "another node has taken its address") for line in self.displaced]
+        return [lost for lost in (*self.unreachable, *displaced) if lost.line.id in orphaned]
 
     @property
     def displaced(self) -> list[NodeEntry]:

@@ -20,9 +20,11 @@ STABLE_LINK_MS = 100
 
 
 def connect_missing(context: Context) -> None:
-    """Open a link to every node that has an address and no link."""
+    """Open a link to every node that has an address and no link. One without an address times out."""
     for node in context.view.others():
-        if node.link is None and not node.noaddr and node.bus_port:
+        if node.noaddr:
+            node.ping_sent_ms = node.ping_sent_ms or context.now_ms
+        elif node.link is None and node.bus_port:
             connect(context, node)
 
 

@@ -45,15 +45,9 @@ def advance(context: Context) -> None:
         elif node.former_address != vacancy.address or not _is_our_vacancy(context, node):
             _hang_up(context, vacancy)
     for node in view.others():
-        if node.former_address is None:
-            continue
-        node.ping_sent_ms = (
-            node.ping_sent_ms or context.now_ms
-        )  # after our restart, no link starts its timeout
-        if _is_our_vacancy(context, node):
-            _invite(
-                context, node, node.former_address, context.replacing.vacancies.setdefault(node.id, Vacancy())
-            )
+        if node.former_address is not None and _is_our_vacancy(context, node):
+            vacancy = context.replacing.vacancies.setdefault(node.id, Vacancy())
+            _invite(context, node, node.former_address, vacancy)
 
 
 def _is_our_vacancy(context: Context, node: Node) -> bool:

@@ -281,3 +281,21 @@ def test_a_replica_syncs_at_its_first_attempt_right_after_the_handshake(seed):
     cluster.ask(replica, "CLUSTER", "REPLICATE", primary.id)
     cluster.run_until(lambda: not replica.server.gates.is_primary_link_down, "the replica syncs")
     assert not [line for line in cluster.log if "PSYNC was refused" in line]
+
+
+def test_a_primary_without_an_address_times_out_after_the_others_have_restarted():
+    cluster = Cluster(0, (1, 0, 0), appendonly=True, appendfsync="always", cluster_node_timeout=5000)
+    lost, *others = cluster.nodes
+    cluster.ask(lost, "SET", KEY, "value")
+    cluster.run(500)
+    lost.kill()
+    lost.storage.files.clear()
+    lost_id, _ = lost.id, lost.start()
+    cluster.run_until(lambda: all(node.view.nodes[lost_id].noaddr for node in others), "they notice")
+    cluster.run(200)
+    for node in others:
+        node.kill()
+    for node in others:
+        node.start()
+    cluster.run_until(lambda: others[0].view.myself.owns_slots, "its replica takes over")
+    cluster.run_until(lambda: cluster.ask_all(others[0], [("GET", KEY)]) == ["value"], "it serves")

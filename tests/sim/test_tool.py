@@ -34,6 +34,20 @@ def break_and_fix(seed: int) -> None:
     breakage.check_repaired()
 
 
+def test_fix_does_not_give_away_the_slots_of_a_primary_whose_address_is_taken():
+    cluster = Cluster(0, (0, 0, 0))
+    *others, lost = cluster.nodes
+    lost_id = lost.id
+    lost.kill()
+    lost.storage.files.clear()
+    lost.start()
+    cluster.run(3000)
+    status, report = run_tool(cluster, "fix", "--yes")
+    assert status == 1
+    assert "their keys lost when they come back" in report["errors"][-1]
+    assert all(node.view.nodes[lost_id].owns_slots for node in others)
+
+
 @pytest.mark.parametrize("seed", range(REPAIRS))
 def test_fix_repairs_a_generated_broken_cluster(seed):
     break_and_fix(seed)
