@@ -187,6 +187,16 @@ def test_a_full_sync_does_not_leave_an_aof_error_behind():
     assert cluster.ask(replica, "SET", KEY, "new") == "OK"
 
 
+def test_a_failed_save_is_repeated_although_nothing_has_changed():
+    cluster = Cluster(0, (0,), save=((1, 1),))
+    (node,) = cluster.nodes
+    node.storage.free_bytes = 0
+    node.terminate()
+    cluster.run_until(lambda: node.server.gates.cannot_save, "the final snapshot fails")
+    node.storage.free_bytes = None
+    cluster.run_until(lambda: cluster.ask_all(node, [("SET", KEY, "value")]) == ["OK"], "writes work again")
+
+
 def test_a_primary_that_exits_just_after_a_resync_is_replaced_at_once():
     """The link came up and broke between two ticks, so the replica thought that it was long gone."""
     cluster = Cluster(1, (1, 0, 0), cluster_node_timeout=3_600_000)

@@ -214,7 +214,7 @@ class RdbSaver:
         self.server.context.record(Kind.DISK, f"cannot save a snapshot: {error.strerror or error}")
 
     def is_due(self) -> bool:
-        """Whether a scheduled save or a save point should start now. Clears `save_scheduled` if so."""
+        """Whether a scheduled save, a retry or a save point should start now. Clears `save_scheduled`."""
         state, server = self.server.rdb, self.server
         now = server.keyspace.steady_ms // 1000
         is_free = state.in_progress_since is None and server.aof.rewriting_since is None
@@ -225,4 +225,6 @@ class RdbSaver:
         if state.save_scheduled:
             state.save_scheduled = False
             return True
+        if server.gates.cannot_save:
+            return True  # writes are refused until a save succeeds, so a save point might never come
         return state.is_due(server.config.save, server.keyspace.changes, now)
