@@ -13,7 +13,7 @@ from concurrent.futures import BrokenExecutor, Executor, ProcessPoolExecutor
 from dataclasses import replace
 
 from shoal.node import builtin_commands
-from tests.sim.options import DEFAULT_SECONDS
+from tests.sim.options import DEFAULT_SECONDS, STORIES
 from tests.sim.planted_bugs import BUGS, MAX_SEEDS
 from tests.sim.runs import Result, Settings, find_bug
 
@@ -31,6 +31,7 @@ def parse_arguments() -> argparse.Namespace:
     parser.add_argument(
         "--small", action="store_true", help="use one or two shards for all seeds, not a share"
     )
+    parser.add_argument("--story", choices=STORIES, default="", help="tell it in all seeds that it suits")
     parser.add_argument("--jobs", type=int, default=os.cpu_count(), help="how many processes to use")
     parser.add_argument("--seed", type=int, help="run this one only and print its trace")
     parser.add_argument("--trace", type=int, default=60, help="how many last lines of it; 0 prints all")
@@ -93,6 +94,7 @@ def main() -> int:
         arguments.focus,
         arguments.full,
         arguments.small,
+        arguments.story,
     )
     if arguments.seed is not None:
         result = settings.run(arguments.seed, keeps_trace=True)

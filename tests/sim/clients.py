@@ -1,13 +1,17 @@
 """Cluster clients that run the workload of `shoal torture` in pipelined bursts, and record its history.
 
 They reach every node that has power, so they keep writing to a primary that its peers have replaced.
+In a single shard, one of them is a plain client, which asks a Sentinel for the primary.
 """
 
 from __future__ import annotations
 
 from collections import defaultdict
 from collections.abc import Iterable
+from dataclasses import replace
+from functools import partial
 from itertools import islice
+from math import inf
 from random import Random
 from typing import TYPE_CHECKING, Any
 
@@ -20,6 +24,7 @@ from shoal.cluster.slots import key_slot
 from tests.sim.checkers import Violation
 from tests.sim.nodes.client import Client, Command
 from tests.sim.nodes.node import Node
+from tests.sim.workers import BLOCK_TIMEOUTS, Worker
 
 if TYPE_CHECKING:
     from tests.sim.world import World
@@ -32,6 +37,9 @@ BURST_SIZE, DURABLE_BURST_SIZE = 18, 40
 MAX_REDIRECTS = 2
 WAIT_SHARE = 0.15
 FILLER_WRITES = 4
+PLAIN_CLIENT = 1
+SCRIPT = "local length = redis.call('RPUSH', ARGV[1], ARGV[2]) redis.pcall('INCR', KEYS[1]) return length"
+"""Like a job queue's, it does not declare the list. Its declared key is the last of the slot to move."""
 
 
 class Clients:
@@ -43,21 +51,50 @@ class Clients:
         self._slot_maps: list[dict[int, Node]] = []
         self._idle: defaultdict[Node, list[Client]] = defaultdict(list)
         self._busy: dict[Client, None] = {}
+        self._roles: dict[Client, bool] = {}
+        """In a single shard, whether ROLE said on each connection that the node is the primary."""
+        self._workers = [Worker(world, rng, tag) for tag in rng.sample(TAGS, world.options.workers)]
+        self.is_active = False
 
     def begin(self) -> None:
         world = self._world
         self._slot_maps = [{slot: world.owner_of(slot) for slot in BUSY_SLOTS} for _ in range(CLIENTS)]
+        self.is_active = True
+        for worker in self._workers:
+            worker.begin()
         self.burst()
         world.repeat(self._rng, world.options.fault_every_ms, self.burst)
 
     def burst(self) -> None:
         """Let one client send a pipeline to each shard."""
-        if self._world.has_faults:
+        if self.is_active:
             requests = [self._workload.next_request() for _ in range(self._burst_size)]
             client = self._rng.randrange(CLIENTS)
+            if self._is_plain(client) and not any(
+                "reshard" in name for name in self._world.options.operations
+            ):
+                first, second = requests[:2]
+                requests[0] = replace(first, keys=tuple(dict.fromkeys([first.keys[0], second.keys[0]])))
             self._send_all(
                 client, [(each, self._slot_maps[client][each.slot], False) for each in requests], 0
             )
+            for worker in self._workers:
+                worker.finish_job_within(2 * self._world.network.max_delay_ms)
+                if self._rng.random() < 0.4:
+                    worker.push()
+
+    def send_scripts(self, node: Node, keys: list[str]) -> None:
+        """Let scripts write to these keys soon, while MIGRATE may be sending them."""
+        lists = [key.encode() for key in keys if key.endswith((":a", ":b"))]
+        if self.is_active and self._world.options.script_share and lists:
+            requests = [Request(True, (key,), key_slot(key)) for key in lists[:2]]
+            send = partial(self._send, 0, node, requests, False, 0, script_share=1)
+            self._world.scheduler.after(self._world.network.delay_ms(), send)
+
+    def probe(self, node: Node, slot: int) -> Operation:
+        """Begin one write."""
+        self._send(0, node, [Request(True, (b"{%s}probe" % TAG_OF[slot],), slot)], False, 0)
+        return self.history.operations[-1]
 
     def bursts(self, count: int) -> None:
         """Keep the shards busy for a few round trips."""
@@ -67,6 +104,13 @@ class Clients:
     def finish(self) -> dict[bytes, list[bytes]]:
         """Require every busy slot to accept a write, and return the final lists."""
         world, first = self._world, len(self.history.operations)
+        deadline_ms = world.scheduler.now + (BLOCK_TIMEOUTS + 3) * world.options.node_timeout_ms
+        for worker in self._workers:
+            worker.stop()
+        while not all(worker.has_stopped for worker in self._workers):
+            if world.scheduler.now > deadline_ms:
+                raise Violation("a worker waits for a reply from the healed cluster")
+            world.run(world.options.tick_ms)
         world.run_until(lambda: not self._busy, "the clients get their last replies")
         owners = {slot: world.owner_of(slot) for slot in BUSY_SLOTS}
         requests = [Request(True, (b"{%s}last" % tag,), slot) for slot, tag in TAG_OF.items()]
@@ -80,8 +124,9 @@ class Clients:
                 raise Violation(f"the healed cluster does not serve: {operation}")
         return {each.request.keys[0]: each.lists[0] for each in last if each.lists}
 
-    def disconnect(self) -> None:
-        """Close the idle connections, some of which may lead to a process that has lost power."""
+    def stop(self) -> None:
+        """End the bursts. Close the idle connections, which may lead to a process that has lost power."""
+        self.is_active = False
         for connections in self._idle.values():
             while connections:
                 connections.pop().socket.close()
@@ -95,44 +140,87 @@ class Clients:
         for request, node, is_asking in routed:
             pipelines[node, is_asking].append(request)
         for (node, is_asking), requests in pipelines.items():
-            self._send(client, node, requests, is_asking, redirects)
+            script_share = self._world.options.script_share * (self.is_active and not redirects)
+            self._send(client, node, requests, is_asking, redirects, script_share)
 
     def _send(
-        self, client: int, node: Node, requests: list[Request], is_asking: bool, redirects: int
+        self,
+        client: int,
+        node: Node,
+        requests: list[Request],
+        is_asking: bool,
+        redirects: int,
+        script_share: float = 0,
     ) -> None:
         world, connection = self._world, self._connect(node)
         operations = [self.history.invoke(each, client, node.host, self._now) for each in requests]
-        parts = [[(b"ASKING",)] * is_asking + operation.commands() for operation in operations]
-        commands = [command for part in parts for command in part]
-        waits = world.has_faults and self._rng.random() < WAIT_SHARE
+        scripted = [each for each in operations if _is_one_write(each) and self._rng.random() < script_share]
+        parts = [
+            [_as_script(each)] if each in scripted else [(b"ASKING",)] * is_asking + each.commands()
+            for each in operations
+        ]
+        tenure = world.lineages.open_tenures.get(node)
+        asks_role = world.options.is_single_shard and connection not in self._roles
+        commands = [("ROLE",)] * asks_role + [command for part in parts for command in part]
+        waits = self.is_active and self._rng.random() < WAIT_SHARE
         if waits:
             commands.append(("WAIT", self._rng.randint(1, 2), 4 * world.options.max_delay_ms))
-        elif world.has_faults:
+        elif self.is_active:
             commands.append(self._other_command(TAG_OF[requests[0].slot]))
-        if world.has_faults and world.full_nodes is not None:
+        if self.is_active and world.full_nodes is not None:
             commands += world.full_nodes.writes(TAG_OF[each.slot] for each in requests[:FILLER_WRITES])
 
         def finish(replies: list[Any]) -> None:
             del self._busy[connection]
             left = iter(replies)
+            if asks_role:
+                self._roles[connection] = isinstance(role := next(left, None), list) and role[0] == b"master"
+            is_primary = self._roles.get(connection, True)  # a single shard's replica serves stale reads
+            is_checked = is_primary or (tenure is not None and tenure.ended_ms == inf)  # once it has synced
             for operation, part in zip(operations, parts, strict=True):
-                if len(own := list(islice(left, len(part)))) == len(part):
+                own = list(islice(left, len(part)))
+                if len(own) == len(part) and (is_checked or operation.request.is_write):
                     self.history.complete(operation, own[is_asking:], self._now)
             if waits and isinstance(replicas := next(left, None), int):
                 world.writes.check_wait(node, operations, replicas)
-            if world.has_faults:
+            if self.is_active and is_primary:
                 self._idle[node].append(connection)
-                self._follow_redirects(client, operations, redirects)
+            else:
+                connection.socket.close()
+            if self.is_active and self._is_plain(client):
+                self._ask_a_sentinel(operations)
+            elif self.is_active:
+                self._follow_redirects(client, operations, scripted, redirects)
 
         self._busy[connection] = None
         connection.exchange(commands, finish, timeout_ms=2 * world.options.node_timeout_ms)
 
-    def _follow_redirects(self, client: int, operations: list[Operation], redirects: int) -> None:
-        """After any other failure, the client may ask another node the next time."""
+    def _is_plain(self, client: int) -> bool:
+        return client == PLAIN_CLIENT and self._world.options.is_single_shard
+
+    def _ask_a_sentinel(self, operations: list[Operation]) -> None:
+        def finish(replies: list[Any]) -> None:
+            sentinel.socket.close()
+            if replies and isinstance(replies[0], list):
+                self._slot_maps[PLAIN_CLIENT] = dict.fromkeys(BUSY_SLOTS, world.by_host[replies[0][0]])
+
+        world = self._world
+        if any(each.outcome is not Outcome.ACKNOWLEDGED for each in operations):
+            sentinel = world.connect(self._rng.choice(world.nodes))
+            question = ("SENTINEL", "GET-MASTER-ADDR-BY-NAME", "mymaster")
+            sentinel.exchange([question], finish, timeout_ms=world.options.node_timeout_ms)
+
+    def _follow_redirects(
+        self, client: int, operations: list[Operation], scripted: list[Operation], redirects: int
+    ) -> None:
+        """After any other failure, the client may ask another node the next time.
+
+        A script's ASK says nothing about the list, which may still be on the source.
+        """
         slot_map, routed, fallback = self._slot_maps[client], [], self._rng.choice(self._world.nodes)
         for operation in operations:
             request = operation.request
-            if operation.error.startswith(("MOVED", "ASK")):
+            if operation.error.startswith("MOVED" if operation in scripted else ("MOVED", "ASK")):
                 code, _, address = operation.error.split()
                 node = self._world.by_host.get(address.partition(":")[0], fallback)
                 routed.append((request, node, code == "ASK"))
@@ -167,3 +255,11 @@ class Clients:
     @property
     def _now(self) -> float:
         return self._world.scheduler.now / 1000
+
+
+def _is_one_write(operation: Operation) -> bool:
+    return operation.request.is_write and len(operation.request.keys) == 1
+
+
+def _as_script(write: Operation) -> Command:
+    return "EVAL", SCRIPT, 1, b"{%s}~" % TAG_OF[write.request.slot], write.request.keys[0], write.value

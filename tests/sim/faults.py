@@ -3,13 +3,14 @@
 from __future__ import annotations
 
 import errno
+from collections import defaultdict
 from collections.abc import Callable, Iterable
 from functools import partial
 from random import Random
 from typing import TYPE_CHECKING
 
 from tests.sim.checkers import Violation
-from tests.sim.nodes.node import PORT, Node
+from tests.sim.nodes.node import BUS_PORT, PORT, Node
 from tests.sim.nodes.storage import LATENCY_MS
 
 if TYPE_CHECKING:
@@ -29,6 +30,10 @@ class Faults:
         self._countdowns: dict[tuple[Node, str], int] = {}
         self.troubled_disks: set[Node] = set()
         """The nodes whose disk has ever been full or slow."""
+        self.kept_down: set[Node] = set()
+        """The nodes that nothing restarts."""
+        self._late: defaultdict[Node, list[Callable[[], None]]] = defaultdict(list)
+        """By sender, the repairs that deliver its late packets."""
         for node in world.nodes:
             node.before_disk_change = lambda node, operation: self._count_down(node, "torn_save")
 
@@ -36,13 +41,13 @@ class Faults:
         self._world.repeat(self._rng, self._world.options.fault_every_ms, self._choose_victim)
 
     def end(self) -> None:
-        """Undo all faults, and resume or restart every process."""
+        """Undo all faults, and resume or restart every process that is not kept down."""
         self._world.note("the faults end")
         self._world.has_faults = False
         self._countdowns.clear()
         while self._repairs:
             self._repairs.pop()()
-        self._world.clients.disconnect()
+        self._world.clients.stop()
 
     def _choose_victim(self) -> None:
         node = self._rng.choice(self._world.nodes)
@@ -61,27 +66,27 @@ class Faults:
         self._world.note(" ".join(map(str, ("fault:", kind, *details))))
 
     def _repair_later(self, repair: Callable[[], None]) -> None:
-        def run() -> None:
-            if repair in self._repairs:
-                self._repairs.remove(repair)
-                self._world.clients.burst()
-                repair()
-
         longest_ms = self._rng.choice([100, self._timeout_ms, 3 * self._timeout_ms, 3 * self._timeout_ms])
         self._repairs.append(repair)
-        self._world.scheduler.after(self._rng.randint(5, longest_ms), run)
+        self._world.scheduler.after(self._rng.randint(5, longest_ms), partial(self._repair, repair))
+
+    def _repair(self, repair: Callable[[], None]) -> None:
+        if repair in self._repairs:
+            self._repairs.remove(repair)
+            self._world.clients.burst()
+            repair()
 
     # --- processes and machines --------------------------------------------------------------------
 
     def restart_later(self, node: Node) -> None:
+        if node not in self.kept_down:
+            self._repair_later(lambda: node in self.kept_down or self.restart(node))
+
+    def restart(self, node: Node) -> None:
         """A node cannot start on a full disk, so its operator makes room first."""
-
-        def restart() -> None:
-            node.storage.free_bytes = None
-            self._countdowns = {key: left for key, left in self._countdowns.items() if key[0] is not node}
-            node.start()
-
-        self._repair_later(restart)
+        node.storage.free_bytes = None
+        self._countdowns = {key: left for key, left in self._countdowns.items() if key[0] is not node}
+        node.start()
 
     def _kill(self, node: Node, kind: str, *, loses_power: bool) -> None:
         if node.is_alive and self._world.loss_budget.allows_kill(node, loses_power=loses_power):
@@ -175,6 +180,27 @@ class Faults:
         self._cut("stalled_replication", [node], self._world.nodes, PORT)
         if self._rng.random() < 0.5:
             self.strike_soon(self._world.source_of(node) or node)
+
+    def late_packets(self, node: Node) -> None:
+        """Some bus links hold up what the node sends. New links work. Often, its primary fails next."""
+        links = [each for each in self._network.sockets_of(node.host) if each.port == BUS_PORT]
+        late = [each for each in links if self._rng.random() < 0.4]
+        self._record("late_packets", node, [each.peer.host for each in late])
+        for socket in late:
+            socket.is_late = True
+        self._repairs.append(partial(self._network.deliver_late, late))
+        self._late[node].append(self._repairs[-1])
+        if self._rng.random() < 0.7:
+            strike = partial(self.strike_soon, self._world.source_of(node) or node)
+            self._world.scheduler.after(self._rng.randrange(self._timeout_ms), strike)
+
+    def deliver_late_packets(self, node: Node) -> None:
+        """The node has ended or changed its role. Its late packets arrive soon, or after the next change."""
+        if self._late[node] and self._rng.random() < 0.7:
+            delay_ms = self._rng.randint(
+                0, self._rng.choice([4 * self._network.max_delay_ms, self._timeout_ms])
+            )
+            self._world.scheduler.after(delay_ms, partial(self._repair, self._late[node].pop()))
 
     def connection_reset(self, node: Node) -> None:
         self._record("connection_reset", node)

@@ -307,7 +307,7 @@ class Operator:
         if self._agree_on_owners():
             self._share_replicas()
             reshard.mark_stray_keys(world, self.primaries())
-        if self._options.operations and reshard.needs_fix(self.primaries()):
+        if (self._options.operations or self._options.story) and reshard.needs_fix(self.primaries()):
             reshard.fix(world)
 
     def _complete_membership(self) -> None:

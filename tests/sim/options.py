@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from dataclasses import dataclass, replace
 from random import Random
 from typing import Any
@@ -13,6 +14,9 @@ DEFAULT_SECONDS = 10
 DURABLE_SHARE = 0.3
 FULL_SHARE = 0.25
 SMALL_SHARE = 0.25
+SINGLE_SHARE = 0.7
+"""Of the clusters with one shard."""
+LOSS_SHARE, STORY_SHARE = 0.5, 0.4
 MIN_TIMEOUT_MS, MAX_TIMEOUT_MS = 500, 60_000
 TICKS_PER_TIMEOUT = 4
 
@@ -28,6 +32,7 @@ FAULTS = (
     "isolation",
     "one_way_cut",
     "stalled_replication",
+    "late_packets",
     "connection_reset",
     "proxy_restart",
     "slow_network",
@@ -38,8 +43,21 @@ FAULTS = (
 """Methods of `Faults`."""
 OPERATIONS = ("fail_over", "reshard_by_key", "reshard_atomically", "move_replica", "reset_replica", "save")
 """Methods of `Operator`."""
+STORIES: dict[str, Callable[[Options], int]] = {
+    "blackout": lambda options: options.can_restart_whole,
+    "late_majority": lambda options: 1,
+    "crash_with_a_node_down": lambda options: (
+        options.can_restart_whole * (4 if options.durable_replicas else 1)
+    ),
+    "late_news": lambda options: max(options.replicas) > 1,
+    "broken_disk": lambda options: options.directives["appendonly"],
+    "absent_replicas": lambda options: options.can_restart_whole,
+    "old_snapshots": lambda options: 4 * (options.can_restart_whole and not options.directives["appendonly"]),
+    "lost_folder": lambda options: 3 * options.is_single_shard,
+}
+"""Methods of `Stories`, each with its weight in a run. It is 0 if the story does not suit the run."""
 SMALL_SHAPES = (
-    *[(1, 0, False)] * 4,
+    *[(1, 0, False)] * 6,
     (2, 0, False),
     (2, 1, False),
     (2, 0, True),
@@ -74,6 +92,25 @@ class Options:
     witnesses: int = 0
     spare_has_directive: bool = True
     """Whether the spare node has `cluster-replicas-vote` if the others do."""
+    script_share: float = 0
+    """The share of single writes that a script makes, without declaring the key."""
+    workers: int = 0
+    leaves_nodes_down: bool = False
+    """Whether a minority stays down for a while after the faults."""
+    story: str = ""
+
+    @property
+    def is_single_shard(self) -> bool:
+        return self.directives["cluster_single_shard"]
+
+    @property
+    def has_files(self) -> bool:
+        return bool(self.directives["appendonly"] or self.directives["save"])
+
+    @property
+    def can_restart_whole(self) -> bool:
+        """Whether a whole shard may crash. With only snapshots, durable mode would lose writes."""
+        return self.directives["appendonly"] if self.durable_replicas else self.has_files
 
     @property
     def is_small(self) -> bool:
@@ -100,7 +137,29 @@ def draw_options(
     small: bool = False,
 ) -> Options:
     options, rng = _draw_large(seed, seconds, durable=durable, full=full), Random(f"small {seed}")
-    return _make_small(options, rng) if rng.random() < SMALL_SHARE or small else options
+    if rng.random() < SMALL_SHARE or small:
+        options = _make_small(options, rng)
+    return _add_clients_and_ending(options, Random(f"ending {seed}"))
+
+
+def with_story(options: Options, story: str) -> Options:
+    return replace(options, story=story) if STORIES[story](options) else options
+
+
+def _add_clients_and_ending(options: Options, rng: Random) -> Options:
+    directives = {
+        "cluster_single_shard": len(options.replicas) == 1 and rng.random() < SINGLE_SHARE,
+        "at_least_once_pops": rng.random() < 0.4,
+    }
+    options = replace(options, directives=options.directives | directives)
+    (story,) = rng.choices(list(STORIES), [weigh(options) for weigh in STORIES.values()])
+    return replace(
+        options,
+        script_share=rng.choice([0, 0.1]),
+        workers=2 if options.durable_replicas else int(rng.random() < 0.25),
+        leaves_nodes_down=rng.random() < LOSS_SHARE,
+        story=story if rng.random() < STORY_SHARE else "",
+    )
 
 
 def _make_small(options: Options, rng: Random) -> Options:

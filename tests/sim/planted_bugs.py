@@ -13,13 +13,17 @@ from shoal.cluster import admin
 from shoal.cluster.durable import completeness, terms
 from shoal.cluster.failover import (
     cluster_state,
+    data_age,
     election,
     empty_restart,
     failure_detection,
     manual_failover,
+    resignation,
+    shard_data,
     voting,
 )
 from shoal.cluster.machine import ClusterMachine
+from shoal.cluster.membership import vacancies
 from shoal.cluster.settings import ClusterSettings
 from shoal.cluster.slot_owners import epochs, open_slots, ownership
 from shoal.cluster.slot_sets import slots_of
@@ -29,19 +33,26 @@ from shoal.cluster.state.view import ClusterView
 from shoal.cluster.voters import agreement, selection
 from shoal.node.replication.history import History
 from shoal.node.runtime.disk.aof_appender import AofAppender
+from shoal.node.runtime.disk.boot_note import BootNote
 from shoal.node.runtime.disk.nodes_file import NodesFile
 from shoal.node.runtime.network.reactor import Reactor
 from shoal.node.runtime.shutdown import ShutdownSequence
+from shoal.node.server import gate_checks
 from shoal.node.server.cluster.migration.exporter import Exporter
 from shoal.node.server.durable.confirmations import Confirmations
+from shoal.node.server.durable.durable_mode import DurableMode
 from shoal.node.server.durable.held_replies import HeldReplies
 from shoal.node.server.eviction import Eviction
+from shoal.node.server.pop_returns import PopReturns
+from shoal.node.server.replication.last_copy import LastCopy
 from shoal.node.server.replication.marker_log import MarkerLog
+from shoal.node.server.state import leaving_keys
+from shoal.node.server.state.write_guard import WriteGuard
 from shoal.node.server.writes.propagation import Propagation
 from shoal.node.server.writes.replication_stream import ReplicationStream
 from tests.sim.filler import MAXMEMORY
 from tests.sim.nodes.process import Process
-from tests.sim.options import Options
+from tests.sim.options import STORIES, Options
 
 if TYPE_CHECKING:
     from pytest import MonkeyPatch
@@ -59,11 +70,15 @@ class Bug:
     faults: tuple[str, ...]
     operations: tuple[str, ...]
     directives: dict[str, object]
+    story: str
+    needs: Callable[[Options], object]
 
     def is_likely_with(self, options: Options) -> bool:
         return (
             set(self.faults[:1]) <= set(options.faults)
             and set(self.operations) <= set(options.operations)
+            and (not self.story or (options.story == self.story and bool(STORIES[self.story](options))))
+            and bool(self.needs(options))
             and self.directives.items() <= options.directives.items()
         )
 
@@ -73,8 +88,10 @@ class Bug:
             options,
             faults=self.faults or ("connection_reset",),
             operations=self.operations,
-            duration_ms=options.duration_ms // 2,
+            duration_ms=options.duration_ms // (10 if self.story else 2),
             operation_every_ms=options.duration_ms // 25,
+            leaves_nodes_down=False,
+            story=self.story,
         )
 
 
@@ -82,15 +99,21 @@ BUGS: dict[str, Bug] = {}
 
 
 def bug(
-    violation: str, *, fault: str = "", operation: str = "", **directives: object
+    violation: str,
+    *,
+    fault: str = "",
+    operation: str = "",
+    story: str = "",
+    needs: Callable[[Options], object] = lambda options: True,
+    **directives: object,
 ) -> Callable[[Plant], Plant]:
-    """Register a bug, with the faults, operations and directives that provoke it."""
+    """Register a bug, with the faults, operations, story and directives that provoke it."""
     directives.setdefault("cluster_durable_replicas", 0)
     directives.setdefault("cluster_replicas_vote", False)
 
     def register(plant: Plant) -> Plant:
         BUGS[plant.__name__] = Bug(
-            plant, violation, tuple(fault.split()), tuple(operation.split()), directives
+            plant, violation, tuple(fault.split()), tuple(operation.split()), directives, story, needs
         )
         return plant
 
@@ -284,6 +307,15 @@ def let_concurrent_reshards_race(patch: MonkeyPatch) -> None:
     patch.setattr(open_slots, "keep_lost_keys", delete_keys)
 
 
+@bug("lost:", operation="reshard_by_key", needs=lambda options: options.script_share)
+def hold_a_script_only_for_its_declared_keys(patch: MonkeyPatch) -> None:
+    def keys_to_write(commands):
+        return [argv[position] for entry, argv in commands for position in entry.spec.key_positions(argv)]
+
+    patch.setattr(leaving_keys, "keys_to_write", keys_to_write)
+    patch.setattr(WriteGuard, "protect", _do_nothing)
+
+
 def _delete_slot(slot: int) -> None:
     server = Process.running.server
     if keys := server.keyspace.databases[0].drop_from_slot(slot, 1000):
@@ -364,6 +396,111 @@ def trust_an_aof_without_fsync(patch: MonkeyPatch) -> None:
     patch.setattr(completeness, "REFRESH_MS", 60_000)
 
 
+# Jobs
+
+
+@bug(
+    "has vanished",
+    fault="isolation",
+    cluster_durable_replicas=1,
+    at_least_once_pops=False,
+)
+def drop_clients_while_a_replica_is_away(patch: MonkeyPatch) -> None:
+    genuine = DurableMode._update_gates
+
+    def update_gates(durable, confirmations, **state):
+        genuine(durable, confirmations, **state)
+        if durable._context.gates.durability_problem:
+            durable._disconnect_waiting_clients()
+
+    patch.setattr(DurableMode, "_update_gates", update_gates)
+    patch.setattr(gate_checks, "waits_for_outage", lambda *arguments, may_write: False)
+
+
+@bug("has vanished", fault="torn_turn", cluster_durable_replicas=1, at_least_once_pops=True)
+def forget_abandoned_pops(patch: MonkeyPatch) -> None:
+    patch.setattr(PopReturns, "_push", lambda returns, pop: True)
+
+
+# Shards that could serve
+
+
+@bug("could serve", story="late_news")
+def believe_late_packets(patch: MonkeyPatch) -> None:
+    """A packet counts once the link of the claim has closed, and the error is never corrected."""
+    doubt, recognize = ownership._doubt, ownership.recognize_successor
+
+    def recognize_successor(context, *claim):
+        if context.myself.shard_primary.is_primary:
+            recognize(context, *claim)
+
+    patch.setattr(
+        ownership,
+        "_doubt",
+        lambda context, owner, link: owner.claimed_on in context.view.links and doubt(context, owner, link),
+    )
+    patch.setattr(ownership, "recognize_successor", recognize_successor)
+
+
+@bug("could serve", story="blackout", cluster_replica_validity_factor=10, appendonly=True)
+def take_a_restarted_replica_for_too_old(patch: MonkeyPatch) -> None:
+    def reason_too_old(context):
+        return data_age.TOO_OLD if context.primary_last_seen_ms is None else None
+
+    patch.setattr(data_age, "reason_too_old", reason_too_old)
+
+
+@bug("could serve", story="late_majority", cluster_replica_validity_factor=10)
+def let_data_age_after_the_primary_has_died(patch: MonkeyPatch) -> None:
+    def reason_too_old(context):
+        has_aged = context.primary_last_seen_ms is not None and data_age.needs_check(context)
+        return data_age.TOO_OLD if has_aged else None
+
+    patch.setattr(data_age, "reason_too_old", reason_too_old)
+
+
+durable_crash_bug = partial(
+    bug, "could serve", story="crash_with_a_node_down", cluster_durable_replicas=1, appendonly=True
+)
+
+
+@durable_crash_bug(needs=lambda options: max(options.replicas) == 2 and _skips_fsyncs(options))
+def distrust_an_aof_after_a_kill(patch: MonkeyPatch) -> None:
+    patch.setattr(BootNote, "load", _do_nothing)
+
+
+@durable_crash_bug(needs=lambda options: max(options.replicas) == 3 and _skips_fsyncs(options))
+def wait_for_a_node_that_is_no_member(patch: MonkeyPatch) -> None:
+    patch.setattr(terms, "_is_retired", lambda view, state, node: False)
+
+
+def _skips_fsyncs(options: Options) -> bool:
+    return options.directives.get("appendfsync") != "always"
+
+
+@bug("no node has replaced", story="broken_disk", appendfsync="everysec")
+def stay_primary_with_a_broken_disk(patch: MonkeyPatch) -> None:
+    patch.setattr(resignation, "advance", _do_nothing)
+
+
+@bug("has not rejoined", story="lost_folder", cluster_replicas_vote=True)
+def invite_no_empty_node(patch: MonkeyPatch) -> None:
+    patch.setattr(vacancies, "advance", _do_nothing)
+
+
+# Last copies
+
+
+@bug("wiped the last copy", story="absent_replicas")
+def keep_no_copy_aside(patch: MonkeyPatch) -> None:
+    patch.setattr(LastCopy, "_is_needed", lambda *arguments: False)
+
+
+@bug("wiped the last copy", story="old_snapshots")
+def guess_the_shard_from_the_keys(patch: MonkeyPatch) -> None:
+    patch.setattr(shard_data, "is_loaded", shard_data._has_keys_of)
+
+
 # Clusters in which all nodes vote
 
 small_cluster_bug = partial(bug, cluster_replicas_vote=True)
@@ -401,7 +538,9 @@ def let_all_nodes_vote_in_a_large_cluster(patch: MonkeyPatch) -> None:
     patch.setattr(selection, "is_small", lambda view: True)
 
 
-@small_cluster_bug("two primaries confirm", fault="isolation", cluster_durable_replicas=1)
+@small_cluster_bug(
+    "two primaries confirm", fault="isolation", operation="fail_over", cluster_durable_replicas=1
+)
 def confirm_without_a_replica(patch: MonkeyPatch) -> None:
     """The primary takes its own marker for an acknowledgment."""
     genuine = Confirmations.send_marker
@@ -414,6 +553,7 @@ def confirm_without_a_replica(patch: MonkeyPatch) -> None:
             )
 
     patch.setattr(Confirmations, "send_marker", send_marker)
+    patch.setattr(Confirmations, "has_enough_replicas", True)
     patch.setattr(Confirmations, "_is_confirmed", lambda confirmations, marker, sequence: True)
 
 

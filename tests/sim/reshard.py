@@ -20,7 +20,12 @@ KEYS_PER_BATCH = 6
 
 
 def move_by_key(
-    world: World, source: Node, target: Node, slots: Sequence[int], pause: Callable[[Node, Node], int]
+    world: World,
+    source: Node,
+    target: Node,
+    slots: Sequence[int],
+    pause: Callable[[Node, Node], int],
+    batch_size: int = KEYS_PER_BATCH,
 ) -> Script:
     """Move slots one by one, as `redis-cli --cluster reshard` does."""
     for slot in slots:
@@ -28,7 +33,8 @@ def move_by_key(
         yield source, ("CLUSTER", "SETSLOT", slot, "MIGRATING", target.id)
         world.counts["reshards begun key by key"] += slot == slots[0]
         while keys := (yield source, ("CLUSTER", "GETKEYSINSLOT", slot, 1000)):
-            batch = sorted(keys)[:KEYS_PER_BATCH]
+            batch = sorted(keys)[:batch_size]
+            world.clients.send_scripts(source, batch)
             yield source, ("MIGRATE", *target.address, "", 0, world.options.node_timeout_ms, "KEYS", *batch)
             yield pause(source, target)
         yield target, ("CLUSTER", "SETSLOT", slot, "NODE", target.id)

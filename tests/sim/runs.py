@@ -9,11 +9,11 @@ import traceback
 from collections import Counter
 from collections.abc import Iterator
 from contextlib import contextmanager, nullcontext
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 from shoal.node.server.state.context import NodeStopped
 from tests.sim.checkers import Violation
-from tests.sim.options import DEFAULT_SECONDS, Options, draw_options
+from tests.sim.options import DEFAULT_SECONDS, Options, draw_options, with_story
 from tests.sim.planted_bugs import BUGS, MAX_SEEDS, planted
 from tests.sim.world import World
 
@@ -54,15 +54,18 @@ class Settings:
     is_focused: bool = False
     full: bool = False
     small: bool = False
+    story: str = ""
 
     def options(self, seed: int) -> Options:
-        return draw_options(seed, self.seconds, durable=self.durable, full=self.full, small=self.small)
+        options = draw_options(seed, self.seconds, durable=self.durable, full=self.full, small=self.small)
+        return with_story(options, self.story) if self.story else options
 
     def command(self, seed: int) -> str:
         flags = (
             " --durable" * self.durable
             + " --full" * self.full
             + " --small" * self.small
+            + f" --story {self.story}" * bool(self.story)
             + f" --plant {self.bug}" * bool(self.bug)
             + " --focus" * self.is_focused
         )
@@ -106,6 +109,7 @@ def find_bug(settings: Settings) -> str:
     The search skips the seeds whose options are unlikely to provoke it.
     """
     bug = BUGS[settings.bug]
+    settings = replace(settings, story=bug.story or settings.story)
     for seed in range(MAX_SEEDS):
         options = settings.options(seed)
         if bug.is_likely_with(bug.focus(options) if settings.is_focused else options):

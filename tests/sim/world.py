@@ -17,16 +17,20 @@ from shoal.cluster.events import Event
 from shoal.cluster.failover import cluster_state
 from shoal.cluster.state.markers import Marker
 from shoal.node.server.durable.confirmations import Confirmations
+from shoal.node.server.durable.held_replies import HeldReplies
 from shoal.node.server.replication import primary_link
 from shoal.node.server.replication.full_sync_receiver import FullSyncReceiver
 from shoal.node.server.replication.marker_log import MarkerLog
 from shoal.node.server.state.effects import RoleChanged
 from tests.sim.checkers import Checker, Step, Violation
+from tests.sim.checkers.availability import Availability, Copies
 from tests.sim.checkers.confirmations import OnePrimaryConfirms
 from tests.sim.checkers.convergence import check_structures, disagreements, unfinished
 from tests.sim.checkers.elections import OneVotePerEpoch, OneWinnerPerEpoch
 from tests.sim.checkers.epochs import EpochsNeverDecrease
 from tests.sim.checkers.fast_failover import PrimariesWithAnAofAreAwaited
+from tests.sim.checkers.jobs import JobsSurvive
+from tests.sim.checkers.last_copies import LastCopiesSurvive
 from tests.sim.checkers.lineage import CandidatesHaveTheData, Lineages, MigrationsFollowTheData
 from tests.sim.checkers.manual_failover import ManualFailoverLosesNothing
 from tests.sim.checkers.replicas import OpenSlotsSurviveFailovers, check_replicas
@@ -45,6 +49,7 @@ from tests.sim.nodes.process import Process
 from tests.sim.operator import Operator
 from tests.sim.options import Options
 from tests.sim.shortcuts import shortcuts
+from tests.sim.stories import Stories
 
 CONVERGE_BASE_MS = 20_000
 CONVERGE_TIMEOUTS = 15
@@ -81,6 +86,9 @@ class World(Cluster):
         self.operator = Operator(self, Random(f"{seed} operator"))
         self.faults = Faults(self, Random(f"{seed} faults"))
         self.lineages, self.loss_budget, self.writes = Lineages(self), LossBudget(self), WritesSurvive(self)
+        self.stories = Stories(self, Random(f"{seed} stories"))
+        self.copies, self.jobs, self.last_copies = Copies(self), JobsSurvive(self), LastCopiesSurvive(self)
+        self.availability = Availability(self, self.copies)
         self._checkers: list[Checker] = [
             self.lineages,
             self.loss_budget,
@@ -97,6 +105,8 @@ class World(Cluster):
             CompleteNodesForgetNothing(self),
             EmptyPrimariesWait(self),
             self.writes,
+            self.copies,
+            self.jobs,
         ]
         if options.is_small:
             self._checkers += [MajoritiesOverlap(self), VotersForgetNothing(self), VotesFollowTheList(self)]
@@ -127,6 +137,13 @@ class World(Cluster):
         link = node.server.replication.primary_link
         return self.by_host[link.host] if node.is_alive and link is not None and link.is_connected else None
 
+    def erase(self, node: Node, *, keeps_identity: bool) -> None:
+        """Delete the files of a dead node, perhaps except nodes.conf."""
+        self.note(f"{node} loses its {'data files' if keeps_identity else 'folder'}")
+        node.storage.erase(keep=node.nodes_conf.NAME if keeps_identity else "")
+        for checker in reversed(self._checkers):
+            checker.erased(node, keeps_identity=keeps_identity)
+
     # --- the run -----------------------------------------------------------------------------------
 
     def simulate(self) -> None:
@@ -136,19 +153,27 @@ class World(Cluster):
             with patch.object(cluster_state, "START_DELAY_MS", 0):  # no node has been replaced yet
                 for node in self.nodes:
                     node.start()
-            self._converge(self._problems)
+            self.converge(self._problems)
             if self.full_nodes is not None:
                 self._fill(self.full_nodes)
             self._run_with_faults()
-            self._converge(self._repair_and_list_problems)
+            if self.options.leaves_nodes_down:
+                self.stories.judge()
+            self.converge(self._repair_and_list_problems)
+            if self.options.story:
+                self.stories.tell(self.options.story)
+                self.converge(self._repair_and_list_problems)
+                self.last_copies.check()
             self.writes.check_history(self.clients.finish())
-            self._converge(lambda: list(unfinished(self)))
+            self.converge(lambda: list(unfinished(self)))
+            self.jobs.check()
             check_replicas(self, all_types=True)
             check_structures(self.nodes)
             if self.options.is_small:
                 self.counts.update(
                     {"seeds with one or two shards": 1, "seeds with a witness": len(self.witnesses)}
                 )
+            self.counts["seeds with a single shard"] += self.options.is_single_shard
             if self.full_nodes is not None:
                 self.counts.update({"seeds at maxmemory": 1, "evicted keys": self.full_nodes.evicted})
 
@@ -156,7 +181,7 @@ class World(Cluster):
         for primary, *_ in self.shards:
             if tags := [tag for slot, tag in TAG_OF.items() if self.owner_of(slot) is primary]:
                 full_nodes.fill(primary, tags)
-        self._converge(self._problems)
+        self.converge(self._problems)
         for node in self.nodes:
             node.after_turn = full_nodes.check
 
@@ -164,13 +189,17 @@ class World(Cluster):
         end_ms, self.has_faults = self.scheduler.now + self.options.duration_ms, True
         for part in (self.clients, self.faults, self.operator):
             part.begin()
+        if self.options.leaves_nodes_down:
+            self.scheduler.at(end_ms, self.stories.choose_losses)
         self.scheduler.at(end_ms, self.faults.end)
         while self.has_faults:
             self.scheduler.run_until(min(self.scheduler.now + self.options.node_timeout_ms, end_ms))
             check_replicas(self)
+            for checker in self._checkers:
+                checker.review()
             self.operator.sometimes_fix()
 
-    def _converge(self, list_problems: Callable[[], list[str]]) -> None:
+    def converge(self, list_problems: Callable[[], list[str]]) -> None:
         limit_ms = CONVERGE_BASE_MS + CONVERGE_TIMEOUTS * self.options.node_timeout_ms
         deadline_ms, pause_ms = self.scheduler.now + limit_ms, 20
         while problems := list_problems():
@@ -178,6 +207,8 @@ class World(Cluster):
                 raise Violation(f"not converged after {limit_ms} ms without faults: {problems[0]}")
             self.run(pause_ms + self.network.delay_ms())
             pause_ms = min(2 * pause_ms, self.options.tick_ms)
+        for checker in self._checkers:
+            checker.converged()
 
     def _repair_and_list_problems(self) -> list[str]:
         """A good state counts only if it outlasts the packets in transit."""
@@ -216,6 +247,7 @@ class World(Cluster):
 
     def _confirmation_observers(self) -> list[tuple[object, str, object]]:
         checker, send, acknowledge = OnePrimaryConfirms(), MarkerLog.send, Confirmations.acknowledge
+        disconnect = HeldReplies.disconnect
 
         def observe_send(markers: MarkerLog, marker: Marker) -> None:
             checker.sent(marker)
@@ -228,7 +260,16 @@ class World(Cluster):
             if stream.confirmed_sequence > before:
                 checker.confirmed(Process.running.node, confirmations._marker, stream.confirmed_sequence)
 
-        return [(MarkerLog, "send", observe_send), (Confirmations, "acknowledge", observe_acknowledge)]
+        def observe_disconnect(held: HeldReplies) -> int:
+            if held.clients:
+                self.jobs.dropping_clients(Process.running.node)
+            return disconnect(held)
+
+        return [
+            (MarkerLog, "send", observe_send),
+            (Confirmations, "acknowledge", observe_acknowledge),
+            (HeldReplies, "disconnect", observe_disconnect),
+        ]
 
     def _started(self, node: Node) -> None:
         node.cluster.machine.step = partial(self._observe_step, node, node.cluster.machine.step)
@@ -239,6 +280,7 @@ class World(Cluster):
         for checker in self._checkers:
             checker.ended(node, ending)
         self.faults.restart_later(node)
+        self.faults.deliver_late_packets(node)
 
     def _observe_step(
         self, node: Node, step: Callable[..., list[Effect]], event: Event, *times: int
@@ -259,8 +301,13 @@ class World(Cluster):
         if type(step) is Send:
             for checker in self._bus_checkers:
                 checker.sending(node, step.message)
-        elif type(step) is RoleChanged and node.server.is_primary:
-            for checker in self._checkers:
-                checker.promoted(node)
+        elif type(step) is RoleChanged:
+            self._role_changed(node)
+
+    def _role_changed(self, node: Node) -> None:
+        for checker in self._checkers:
+            checker.promoted(node) if node.server.is_primary else checker.demoted(node)
+        self.faults.deliver_late_packets(node)
+        if node.server.is_primary:
             self.counts["failovers"] += bool(node.view.myself.slot_count)
             self.clients.burst()

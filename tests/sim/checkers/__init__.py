@@ -48,8 +48,20 @@ class Checker:
     def promoted(self, node: Node) -> None:
         """Called when a replica has stopped replicating."""
 
+    def demoted(self, node: Node) -> None:
+        """Called when a primary has become a replica."""
+
+    def erased(self, node: Node, *, keeps_identity: bool) -> None:
+        """Called when a machine has lost its data files between two processes, perhaps also nodes.conf."""
+
     def replacing_dataset(self, node: Node, source: Node) -> None:
         """Called before a full sync replaces the node's dataset."""
 
     def synced(self, node: Node, source: Node) -> None:
         """Called after a full or partial sync."""
+
+    def review(self) -> None:
+        """Called once per node timeout during the faults."""
+
+    def converged(self) -> None:
+        """Called when all nodes are up, agree and are in sync."""

@@ -10,6 +10,8 @@ from tests.sim.nodes.node import Node
 
 Append = tuple[bytes, bytes]
 """A key, and the unique value that one operation appended to it."""
+QUEUE_SUFFIX = b"jobs"
+"""Queues are lists too, but they shrink."""
 
 
 def database_of(node: Node) -> Database:
@@ -19,7 +21,7 @@ def database_of(node: Node) -> Database:
 def appends_of(node: Node) -> set[Append]:
     appends: set[Append] = set()
     for key, value in database_of(node).items():
-        if isinstance(value, ListValue):
+        if isinstance(value, ListValue) and not key.endswith(QUEUE_SUFFIX):
             appends.update(zip(repeat(key), value))
     return appends
 

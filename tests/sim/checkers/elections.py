@@ -35,11 +35,11 @@ class OneVotePerEpoch(Checker):
 
     def __init__(self, world: World) -> None:
         super().__init__(world)
-        self._votes: set[tuple[Node, int]] = set()
+        self._votes: set[tuple[str, int]] = set()
 
     def sending(self, node: Node, message: Message) -> None:
         if isinstance(message, FailoverAuthAck):
             epoch = message.header.current_epoch
-            if (node, epoch) in self._votes:
+            if (node.id, epoch) in self._votes:
                 raise Violation(f"{node} votes twice in epoch {epoch}")
-            self._votes.add((node, epoch))
+            self._votes.add((node.id, epoch))

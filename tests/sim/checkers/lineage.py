@@ -98,6 +98,10 @@ class Lineages(Checker):
     def replacing_dataset(self, node: Node, source: Node) -> None:
         self._by_replid.setdefault(node.server.replication.history.replid, self.of(node))
 
+    def erased(self, node: Node, *, keeps_identity: bool) -> None:
+        if not keeps_identity:
+            self._change(node, next(self._unused))
+
     def _change(self, node: Node, lineage: int) -> None:
         self.history[node].append(lineage)
         self._restarted.discard(node)

@@ -42,6 +42,9 @@ class RestartsKeepData(Checker):
         keys = set(database_of(node).visible_keys() if node.server.is_primary else ())
         self._unique_keys[node] = keys.difference(*(database_of(other).keys() for other in others))
 
+    def erased(self, node: Node, *, keeps_identity: bool) -> None:
+        del self._expected[node]
+
     def _saved_until_ms(self, node: Node, ending: Ending) -> float:
         config, rdb = node.server.config, node.server.rdb
         if not config.appendonly:

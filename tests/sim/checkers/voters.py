@@ -34,6 +34,10 @@ class MajoritiesOverlap(Checker):
             self._before_reset[step.node] = self._held_by(step.node)
         self._record(step.node)
 
+    def erased(self, node: Node, *, keeps_identity: bool) -> None:
+        if not keeps_identity:
+            self._before_reset[node] = self._held_by(node)
+
     def _held_by(self, node: Node) -> tuple[object, ...]:
         return max(self._lists[node].version, self._before_reset[node])
 
@@ -71,6 +75,10 @@ class VotersForgetNothing(Checker):
     def stepped(self, step: Step) -> None:
         if isinstance(step.event, Reset):
             self._reported.pop(step.node, None)
+
+    def erased(self, node: Node, *, keeps_identity: bool) -> None:
+        if not keeps_identity:
+            self._reported.pop(node, None)
 
     def started(self, node: Node) -> None:
         status, view = self._reported.get(node), node.view

@@ -10,12 +10,16 @@ default mode, this module must have seen that very write disappear, in one of th
 
 In both modes, a primary that has been replaced may serve old data until it finds out, unless reads are
 linearizable.
+
+Each excuse ends. A dropped write excuses a read only if the read lacks that write, and only until the node
+has it again. A reverted migration excuses nothing that begins after the slot is whole on one shard.
 """
 
 from __future__ import annotations
 
 from collections import defaultdict
 from collections.abc import Sequence
+from dataclasses import dataclass
 from math import inf
 from typing import TYPE_CHECKING
 
@@ -35,6 +39,35 @@ OpenSlots = dict[int, set[bytes]]
 """The keys that are left in each migrating slot."""
 
 
+@dataclass
+class Period:
+    began_ms: float
+    ended_ms: float = inf
+
+    def overlaps(self, operation: Operation) -> bool:
+        return (
+            self.began_ms <= 1000 * (operation.completed or inf) and 1000 * operation.invoked <= self.ended_ms
+        )
+
+
+@dataclass
+class Gap:
+    """The writes that a node has dropped at once. They end one by one, as it gets them back."""
+
+    node: Node
+    was_primary: bool
+    began_ms: int
+    missing: set[Append]
+    ended_ms: dict[Append, int]
+
+    def hides(self, append: Append, read: Operation) -> bool:
+        """A replica's gap matters only if it takes over. A primary passes its gap on to its replicas."""
+        if not (append in self.missing or append in self.ended_ms):
+            return False
+        period = Period(self.began_ms, self.ended_ms.get(append, inf))
+        return (self.was_primary or self.node.host == read.node) and period.overlaps(read)
+
+
 class WritesSurvive(Checker):
     def __init__(self, world: World) -> None:
         super().__init__(world)
@@ -48,8 +81,9 @@ class WritesSurvive(Checker):
         self._moved_bits = 0
         self._opened_ms: defaultdict[int, dict[int, int]] = defaultdict(dict)
         """By lineage: when the shard began to migrate each slot key by key."""
-        self._reverted_ms: dict[int, int] = {}
-        """That time, for the slots whose migration has reverted."""
+        self._reverted: defaultdict[int, list[Period]] = defaultdict(list)
+        """For the slots whose migration has reverted: from that time until the slot was whole again."""
+        self._gaps: list[Gap] = []
 
     # --- restarts and failovers --------------------------------------------------------------------
 
@@ -60,7 +94,13 @@ class WritesSurvive(Checker):
         if node.view.myself.is_primary:
             self.promoted(node)
             self._find_reverted_slots(node, self._former_open_slots.get(node, {}))
-        self._record_drop(node, "restart" if node in self.world.lineages.open_tenures else "")
+        self._record_drop(node, self._cause_of_restart(node), appends_of(node))
+
+    def erased(self, node: Node, *, keeps_identity: bool) -> None:
+        self._record_drop(node, self._cause_of_restart(node), set())
+
+    def _cause_of_restart(self, node: Node) -> str:
+        return "restart" if node in self.world.lineages.open_tenures else ""
 
     def promoted(self, node: Node) -> None:
         """The writes that a new primary has are not lost after all, unless their slot has moved away."""
@@ -83,12 +123,28 @@ class WritesSurvive(Checker):
             for other in lineages.tenures
             if other.began_ms >= own.began_ms or other.ended_ms == inf
         )
-        self._record_drop(node, "failover" if was_replaced else "")
+        self._record_drop(node, "failover" if was_replaced else "", appends_of(node))
 
-    def _record_drop(self, node: Node, cause: str) -> None:
+    def _close_gaps(self, node: Node, held: set[Append]) -> None:
+        for gap in self._gaps:
+            if gap.node is node:
+                gap.ended_ms |= dict.fromkeys(gap.missing & held, self.world.scheduler.now)
+                gap.missing -= held
+
+    def converged(self) -> None:
+        """What a node lacks now has moved to another shard, or is lost for good."""
+        for gap in self._gaps:
+            gap.ended_ms |= dict.fromkeys(gap.missing, self.world.scheduler.now)
+            gap.missing.clear()
+        self.review()
+
+    def _record_drop(self, node: Node, cause: str, held: set[Append]) -> None:
+        self._close_gaps(node, held)
         if node in self._former:
-            lineages, dropped = self.world.lineages, self._former.pop(node) - appends_of(node)
+            lineages, dropped = self.world.lineages, self._former.pop(node) - held
             self._dropped[node] |= dropped
+            if dropped:
+                self._gaps.append(Gap(node, bool(cause), self.world.scheduler.now, set(dropped), {}))
             if cause and dropped:
                 dropped = dropped.difference(*map(appends_of, lineages.rivals_of(node)))
                 self._excused[lineages.of(node)] |= dict.fromkeys(dropped, cause)
@@ -105,7 +161,27 @@ class WritesSurvive(Checker):
             if any(
                 owns(rival, slot) and slot not in rival.view.migrating for rival in lineages.rivals_of(node)
             ):
-                self._reverted_ms.setdefault(slot, opened_ms)
+                self._record_revert(slot, opened_ms)
+
+    def _record_revert(self, slot: int, opened_ms: int) -> None:
+        if Period(opened_ms) not in self._reverted[slot]:
+            self._reverted[slot].append(Period(opened_ms))
+
+    def review(self) -> None:
+        for slot in {slot for opened in self._opened_ms.values() for slot in opened}:
+            if owner := self._sole_holder(slot):
+                self._opened_ms[self.world.lineages.of(owner)].pop(slot, None)
+                for period in self._reverted[slot]:
+                    period.ended_ms = min(period.ended_ms, self.world.scheduler.now)
+
+    def _sole_holder(self, slot: int) -> Node | None:
+        """The slot's owner, if the slot is closed and no other primary has it or any of its keys."""
+        world = self.world
+        primaries = list(world.lineages.open_tenures)
+        holders = [node for node in primaries if owns(node, slot) or database_of(node).count_in_slot(slot)]
+        is_open = any(slot in node.view.migrating or slot in node.view.importing for node in primaries)
+        is_whole = len(holders) == 1 and owns(holders[0], slot) and world.alive == world.nodes
+        return holders[0] if is_whole and not is_open else None
 
     def has_moved(self, slot: int) -> bool:
         return bool(self._moved_bits >> slot & 1)
@@ -114,7 +190,7 @@ class WritesSurvive(Checker):
         now = _open_slots(node)
         for slot, opened_ms in self._opened_ms[self.world.lineages.of(node)].items():
             if owns(node, slot) and (slot not in now or now[slot] != before.get(slot)):
-                self._reverted_ms[slot] = min(opened_ms, self._reverted_ms.get(slot, inf))
+                self._record_revert(slot, opened_ms)
                 self._record_outdated_keys(node, slot)
 
     def _record_outdated_keys(self, node: Node, slot: int) -> None:
@@ -146,14 +222,14 @@ class WritesSurvive(Checker):
     def check_history(self, final: FinalLists) -> None:
         history, counts = self.world.clients.history, self.world.counts
         counts["acknowledged writes"] += sum(map(_is_acknowledged_write, history.operations))
-        causes = [(finding, self._cause(finding)) for finding in check(history, final)]
+        causes = [(finding, self._cause(finding, final)) for finding in check(history, final)]
         for finding, cause in causes:
             if finding.anomaly is Anomaly.LOST:
                 counts.update(["lost writes", f"lost writes: {cause or 'unexplained'}"])
         if unexplained := [finding for finding, cause in causes if not cause]:
             raise Violation(str(min(unexplained, key=lambda finding: finding.anomaly is not Anomaly.LOST)))
 
-    def _cause(self, finding: Finding) -> str:
+    def _cause(self, finding: Finding, final: FinalLists) -> str:
         """The documented cause of an anomaly, or an empty string."""
         key, operations = finding.key, finding.operations
         if self.world.options.directives["cluster_durable_linearizable_reads"]:
@@ -168,9 +244,12 @@ class WritesSurvive(Checker):
             case Anomaly.UNDONE_READ:
                 return min(self._cause_of_loss(key, write) for write in operations[1:])
             case Anomaly.TORN if self.has_moved(operations[0].request.slot):
-                return self._cause_of_loss(key, operations[0]) or self._cause_of_gap(key, operations[-1])
+                write, read = operations[0], operations[-1]
+                return self._cause_of_loss(key, write) or self._cause_of_gap((key, write.value), read)
             case Anomaly.STALE_READ:
-                return self._cause_of_gap(key, operations[0])
+                read = operations[0]
+                seen = read.lists[read.request.keys.index(key)]
+                return self._cause_of_gap((key, final[key][len(seen)]), read)
         return ""
 
     def _cause_of_loss(self, key: bytes, write: Operation) -> str:
@@ -179,16 +258,15 @@ class WritesSurvive(Checker):
                 return cause
         return self._cause_in_slot(write)
 
-    def _cause_of_gap(self, key: bytes, read: Operation) -> str:
+    def _cause_of_gap(self, missed: Append, read: Operation) -> str:
         """A node that has lost writes can serve without them, until a failover or a repair restores them."""
-        shard = self.world.lineages.shard_of(self.world.by_host[read.node])
-        if any(key == dropped for node in shard for dropped, _ in self._dropped[node]):
+        if any(gap.hides(missed, read) for gap in self._gaps):
             return "restart"
         return self._cause_in_slot(read)
 
     def _cause_in_slot(self, operation: Operation) -> str:
-        since_ms = self._reverted_ms.get(operation.request.slot, inf)
-        return "reverted migration" if 1000 * (operation.completed or inf) > since_ms else ""
+        periods = self._reverted[operation.request.slot]
+        return "reverted migration" if any(period.overlaps(operation) for period in periods) else ""
 
     def _had_rival(self, read: Operation) -> bool:
         """Whether the shard had another primary during the read, or has had one since this one took over."""

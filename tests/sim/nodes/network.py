@@ -38,7 +38,9 @@ class Socket:
         self.on_data: Callable[[Any], None] = _ignore
         self.on_close: Callable[[], None] = _ignore
         self.is_open = True
-        self.is_refused = False
+        self.is_refused = self.was_reset = False
+        self.is_late = False
+        """Whether its output is held up on the way. That output outlasts even a power failure."""
         self.stream: Any = None
         """The `Stream` around this end, if it belongs to a node."""
         self.received_bytes = 0
@@ -59,12 +61,14 @@ class Socket:
     def reset(self) -> None:
         """Break the connection. What is in transit is lost."""
         for end in (self, self.peer):
+            end.was_reset = True
             end._receive(_CLOSE)
 
     def vanish(self) -> None:
         """Lose this end and its output. The peer gets a reset only in reply to its next data."""
         self.is_open, self._has_vanished = False, True
-        self._in_transit = deque([None] * len(self._in_transit))
+        if not self.is_late:
+            self._in_transit = deque([None] * len(self._in_transit))
         self.close()
 
     def _transmit(self, item: object) -> None:
@@ -147,13 +151,13 @@ class Network:
 
     def is_blocked(self, sender: Socket) -> bool:
         path = sender.host, sender.peer.host
-        if path[1] in self._without_power:
+        if sender.is_late or path[1] in self._without_power:
             return True
         return bool(self._blocked) and not self._blocked.isdisjoint(((*path, None), (*path, sender.port)))
 
     @property
     def is_partitioned(self) -> bool:
-        return bool(self._blocked)
+        return bool(self._blocked) or any(socket.is_late for socket in self.sockets)
 
     def cut(
         self, hosts: Iterable[str], others: Iterable[str], port: int | None = None, *, one_way: bool = False
@@ -170,6 +174,11 @@ class Network:
         """Undo one cut, or all of them."""
         self._cuts = [] if cut is None else [other for other in self._cuts if other is not cut]
         self._blocked = set().union(*self._cuts)
+        self._release()
+
+    def deliver_late(self, sockets: Iterable[Socket]) -> None:
+        for socket in sockets:
+            socket.is_late = False
         self._release()
 
     def power_off(self, host: str) -> None:

@@ -49,6 +49,16 @@ class Storage:
     def sync_names(self) -> None:
         self._unsynced_names.clear()
 
+    def write_back(self) -> None:
+        """The kernel does this by itself after a while."""
+        self.sync_names()
+        for file in self.files.values():
+            file.durable_size = len(file.data)
+
+    def erase(self, *, keep: str = "") -> None:
+        self.files = {name: file for name, file in self.files.items() if name == keep}
+        self.write_back()
+
     def lose_power(self, rng: Random) -> None:
         states = [*self._unsynced_names, self.files]
         self.files = rng.choice([states[0], rng.choice(states)])

@@ -1,0 +1,215 @@
+"""With a minority lost for good, a shard that can serve safely does so.
+
+Whether it can is decided from what the simulator knows, not from what the nodes believe about each other. A
+node *works* if it runs and its disk takes writes. The nodes supply only what they have agreed on: the voters,
+the members and the term. A shard can serve safely if a majority of the voters works, and:
+
+- In the default mode, a working node has its data. That is its primary, unless it restarted empty. Or it is a
+  replica that was in sync within the validity limit before the primary failed, and has kept that data in
+  memory or in its files. If all its nodes work, whatever they have is its data.
+- In durable mode, a write quorum of the members works. They must also be all members, or include the leader
+  of the latest term, or a takeover quorum of complete ones. A node stays complete through a clean shutdown
+  with files, a kill that leaves its AOF whole, and a power failure with `appendfsync always`.
+
+With `cluster-require-full-coverage`, that must hold for all shards.
+"""
+
+from __future__ import annotations
+
+from math import inf
+from typing import TYPE_CHECKING
+
+from shoal.cli.torture.history import Operation, Outcome
+from shoal.cluster.slot_sets import ALL_SLOTS
+from tests.sim.checkers import Checker, Violation
+from tests.sim.checkers.datasets import Append, appends_of, database_of, is_in_sync, owns
+from tests.sim.checkers.restarts import has_current_aof
+from tests.sim.clients import BUSY_SLOTS
+from tests.sim.nodes.node import Ending, Node
+
+if TYPE_CHECKING:
+    from tests.sim.world import World
+
+SERVE_BASE_MS = 10_000
+SERVE_TIMEOUTS = 10
+NOTICE_TIMEOUTS = 2
+"""A shard that serves only until it notices the loss does not pass."""
+
+
+class Copies(Checker):
+    """Knows how recent each node's data is, and whether the node can vouch for it."""
+
+    def __init__(self, world: World) -> None:
+        super().__init__(world)
+        self.in_sync_ms: dict[Node, float] = {}
+        """For a replica, a time at which its primary had nothing that it lacks now."""
+        self.failed_ms: dict[Node, int] = {}
+        self._complete: set[Node] = set()
+        self._held: dict[Node, set[Append]] = {}
+
+    def is_complete(self, node: Node) -> bool:
+        """A node's own claim only adds to what is expected of it. `restarts.py` checks that it is true."""
+        terms = node.cluster.machine.terms
+        return node in self._complete or (terms is not None and terms.is_complete)
+
+    def review(self) -> None:
+        for node in self.world.alive:
+            if (source := self.world.source_of(node)) and is_in_sync(node, source):
+                self.in_sync_ms[node] = self.world.scheduler.now
+
+    def converged(self) -> None:
+        self.review()
+        self._complete = set(self.world.operator.members)
+
+    def promoted(self, node: Node) -> None:
+        self.in_sync_ms.pop(node, None)
+
+    def replacing_dataset(self, node: Node, source: Node) -> None:
+        self._complete.discard(node)
+        self.in_sync_ms.pop(node, None)
+
+    def ended(self, node: Node, ending: Ending) -> None:
+        self.failed_ms[node], self._held[node] = self.world.scheduler.now, appends_of(node)
+        has_snapshot = ending is Ending.SHUTDOWN and bool(node.server.config.save)
+        has_files = has_snapshot or has_current_aof(node, loses_power=ending is Ending.POWER_FAILURE)
+        could_save = not node.cluster.save_error and node.storage.free_bytes is None
+        if self.is_complete(node) and has_files and could_save:
+            self._complete.add(node)
+        else:
+            self._complete.discard(node)
+
+    def erased(self, node: Node, *, keeps_identity: bool) -> None:
+        self._complete.discard(node)
+
+    def started(self, node: Node) -> None:
+        held, loaded = self._held.pop(node, set()), appends_of(node)
+        if held.isdisjoint(loaded):
+            self.in_sync_ms.pop(node, None)
+        elif node in self.in_sync_ms:
+            operations = self.world.clients.history.operations
+            lost_ms = [1000 * operations[int(value)].invoked for _, value in held - loaded]
+            self.in_sync_ms[node] = min([self.in_sync_ms[node], *lost_ms])
+
+
+class Availability:
+    """Call `require` when nothing more will fail or return."""
+
+    def __init__(self, world: World, copies: Copies) -> None:
+        self._world, self._copies = world, copies
+        self._probes: dict[int, Operation] = {}
+
+    def require(self) -> None:
+        """Each shard that can serve safely must accept a write, and its working nodes follow its primary."""
+        world, timeout_ms = self._world, self._world.options.node_timeout_ms
+        limit_ms, since_ms, judged = SERVE_BASE_MS + SERVE_TIMEOUTS * timeout_ms, {}, set()
+        self._probes.clear()
+        world.run(NOTICE_TIMEOUTS * timeout_ms)
+        while True:
+            self._copies.review()
+            owners = self._able_owners()
+            judged |= owners.keys()
+            problems = {shard: text for shard in owners if (text := self._problem(shard, owners[shard]))}
+            since_ms = {shard: since_ms.get(shard, world.scheduler.now) for shard in problems}
+            if not problems:
+                break
+            for shard, problem in problems.items():
+                if world.scheduler.now > since_ms[shard] + limit_ms:
+                    lost = [node for node in world.nodes if not self._works(node)]
+                    raise Violation(f"without {lost}, a shard could serve for {limit_ms} ms, but {problem}")
+            world.run(world.options.tick_ms)
+        world.counts["shards that served without a node"] += sum(
+            not all(map(self._works, world.nodes)) for _ in judged
+        )
+
+    # --- what a shard must do ----------------------------------------------------------------------
+
+    def _problem(self, shard: int, owner: Node) -> str:
+        world, probe = self._world, self._probes.get(shard)
+        slots = [slot for slot in BUSY_SLOTS if owns(owner, slot) and not self._is_moving(slot)]
+        if not slots:
+            return ""
+        has_written = probe and probe.outcome is Outcome.ACKNOWLEDGED and probe.node == owner.host
+        if owner.is_alive and not has_written and not world.clients.are_waiting:
+            self._probes[shard] = world.clients.probe(owner, slots[0])
+        if not self._works(owner):
+            return f"no node has replaced {owner}"
+        for node in self._nodes_of(owner):
+            if node is not owner and self._works(node) and world.source_of(node) is not owner:
+                return f"{node} does not follow {owner}"
+        return "" if has_written else f"{owner} accepts no write"
+
+    def _is_moving(self, slot: int) -> bool:
+        """The other side of a migration may be among the lost nodes."""
+        views = [node.view for node in self._world.nodes]
+        return any(slot in view.migrating or slot in view.importing for view in views) or any(
+            record.slots >> slot & 1 for view in views for record in view.handoffs.values()
+        )
+
+    # --- whether it can ----------------------------------------------------------------------------
+
+    def _able_owners(self) -> dict[int, Node]:
+        """By lineage, the latest primary of each shard that can serve safely. That node may be lost."""
+        world, owners, covered = self._world, {}, 0
+        for node in sorted(world.nodes, key=lambda node: -node.view.myself.config_epoch):
+            if node.view.myself.slot_bits & ~covered and world.lineages.of(node) not in owners:
+                owners[world.lineages.of(node)] = node
+                covered |= node.view.myself.slot_bits
+        has_data = self._has_quorums if world.options.durable_replicas else self._has_data
+        able = {shard: node for shard, node in owners.items() if self._has_votes(node) and has_data(node)}
+        is_whole = able == owners and covered == ALL_SLOTS
+        return able if is_whole or not world.options.directives["cluster_require_full_coverage"] else {}
+
+    def _works(self, node: Node) -> bool:
+        return node.is_responsive and node.storage.free_bytes is None
+
+    def _nodes_of(self, owner: Node) -> list[Node]:
+        """Without those that an operator has reset, removed or sent to another shard."""
+        return [
+            node
+            for node in self._world.operator.members
+            if node.view.myself.shard_id == owner.view.myself.shard_id and owner.id in node.view.nodes
+        ]
+
+    def _has_votes(self, owner: Node) -> bool:
+        """An operator may have left a voter that does not know the shard."""
+        shard = [node for node in self._nodes_of(owner) if self._works(node)]
+        voters = [
+            voter
+            for voter in self._world.nodes
+            if self._works(voter)
+            and all(node.id in voter.view.nodes and voter.id in node.view.nodes for node in shard)
+        ]
+        ids = {voter.id for voter in voters}
+        groups = [group for voter in voters for group in voter.view.voter_groups]
+        return bool(shard) and all(2 * len(group & ids) > len(group) for group in groups)
+
+    def _has_data(self, owner: Node) -> bool:
+        world, nodes = self._world, self._nodes_of(owner)
+        if self._works(owner) and (len(database_of(owner)) or all(map(self._works, nodes))):
+            return True
+        factor = owner.server.config.cluster_replica_validity_factor or inf
+        oldest_ms = self._copies.failed_ms.get(owner, 0) - factor * world.options.node_timeout_ms
+        return any(
+            self._works(node)
+            and world.lineages.of(node) == world.lineages.of(owner)
+            and self._copies.in_sync_ms.get(node, -inf) > oldest_ms
+            for node in nodes
+        )
+
+    def _has_quorums(self, owner: Node) -> bool:
+        """The members may have been changing, so each set that a node of the shard has counts."""
+        nodes = self._nodes_of(owner)
+        working = {node.id for node in nodes if self._works(node)}
+        complete = {node.id for node in nodes if self._copies.is_complete(node)} & working
+        markers = [node.server.replication.stream.marker for node in nodes if self._works(node)]
+        sets = [members for marker in markers if marker is not None for members in marker.members]
+        term, copies = (
+            max(node.view.promised_term for node in nodes),
+            self._world.options.durable_replicas + 1,
+        )
+        still_leads = self._works(owner) and owner.cluster.machine.terms.leading == term
+        return bool(sets) and all(
+            len(each.ids & working) >= copies
+            and (still_leads or each.ids <= working or len(each.ids & complete) > len(each.ids) - copies)
+            for each in sets
+        )
