@@ -184,7 +184,8 @@ def _sender(context: Context, link: Link, header: Header) -> Node | None:
         return None
     if not link.is_outbound:
         link.node = node
-        node.inbound_link = min(node.inbound_link, link.id)
+        if link.id < node.inbound_link or node.inbound_link not in context.view.links:
+            node.inbound_link = link.id
     return node
 
 

@@ -69,7 +69,7 @@ class Node:
     - `claimed_on` is the link on which it last claimed slots that were new to us, at `claimed_ms`. It is 0 if
       another node reported the claim.
     - `dropped_claim_ms` is when it last stopped claiming a slot that we have assigned to it.
-    - `inbound_link` is the newest link that it has opened to us, or 0.
+    - `inbound_link` is the newest link that it has opened to us, or 0. Once closed, one in use replaces it.
     - `was_connected` is set once our link to its current address has been up. After that, `refused_ms` is the
       first refused connection since its last PONG.
     - `is_early` is set while it is failing only because it has exited (see fast_failover.py).

@@ -6,8 +6,10 @@ from itertools import count
 import pytest
 from hiredis import ReplyError
 
+from shoal.cluster.bus.messages import MessageType, Ping
 from shoal.node.server.state.context import CannotContinue
 from tests.sim.nodes.cluster import NODE_TIMEOUT_MS, Cluster
+from tests.sim.nodes.node import BUS_PORT
 from tests.sim.nodes.process import Killed
 from tests.sim.test_durable import KEY, cut_replication, send, wait_for_members
 
@@ -283,6 +285,18 @@ def test_a_durable_primary_that_cannot_save_its_term_after_a_restart_is_replaced
     (successor,) = primaries([primary, *replicas])
     assert cluster.ask(successor, "GET", KEY) == "before"
     assert cluster.ask(successor, "SET", KEY, "after") == "OK"
+
+
+def test_reports_count_after_a_replica_has_closed_a_second_link():
+    """It may open one for a handshake, while its first link stays."""
+    cluster, primary, replica = start(1)
+    extra = cluster.network.connect(replica.host, (primary.host, BUS_PORT))
+    cluster.run(20)
+    extra.send(Ping(MessageType.PING, replica.cluster.machine.header()))
+    cluster.run(20)
+    extra.close()
+    fill_disks(cluster, primary)
+    successor_among(cluster, [replica])
 
 
 def test_a_handover_that_fails_is_repeated():
