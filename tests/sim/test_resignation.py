@@ -7,6 +7,7 @@ import pytest
 from hiredis import ReplyError
 
 from shoal.cluster.bus.messages import MessageType, Ping
+from shoal.node.runtime.disk import aof
 from shoal.node.server.state.context import CannotContinue
 from tests.sim.nodes.cluster import NODE_TIMEOUT_MS, Cluster
 from tests.sim.nodes.node import BUS_PORT
@@ -165,6 +166,25 @@ def test_the_former_primary_completes_its_aof_once_there_is_room():
     primary.start()
     cluster.run(100)
     assert primary.server.keyspace.databases[0].peek(KEY.encode()) == b"last0123456789"
+
+
+def test_the_former_primary_holds_a_limited_amount_of_writes_for_its_aof(monkeypatch):
+    monkeypatch.setattr(aof, "MAX_UNWRITTEN_BYTES", 1000)
+    cluster, primary, replica = start(1)
+    fill_disks(cluster, primary)
+    successor_among(cluster, [replica])
+    for digit in range(10):
+        cluster.ask(replica, "SET", KEY, str(digit) * 600)
+        cluster.run(200)
+        assert primary.server.aof.unwritten_bytes <= 1000
+    primary.storage.free_bytes = None
+    cluster.ask(primary, "BGREWRITEAOF")
+    cluster.run_until(lambda: primary.server.aof.has_all_writes, "the rewrite ends")
+    cluster.network.cut([primary.host], [replica.host])
+    primary.kill()
+    primary.start()
+    cluster.run(100)
+    assert primary.server.keyspace.databases[0].peek(KEY.encode()) == b"9" * 600
 
 
 def test_a_primary_whose_snapshots_fail_resigns_only_if_that_stops_writes():

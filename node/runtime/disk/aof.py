@@ -28,6 +28,7 @@ CANNOT_TURN_ON = "Unable to turn on AOF. Check server logs."
 FAILURES_BEFORE_BACK_OFF = 3
 """After this many consecutive failures, automatic rewrites back off exponentially."""
 MAX_DELAY_MINUTES = 60
+MAX_UNWRITTEN_BYTES = 64 * 1024 * 1024
 
 
 class AppendOnlyFile:
@@ -90,10 +91,19 @@ class AppendOnlyFile:
     def tick(self) -> None:
         """Run the appender's periodic work, and start a rewrite if one is due."""
         self.appender.tick()
+        self._limit_unwritten()
         if self._rewrite is not None:
             self._rewrite.tick()
         elif self.server.aof.rewrite_scheduled or self._has_grown():
             self.begin_rewrite(None)
+
+    def _limit_unwritten(self) -> None:
+        """A replica cannot refuse writes. Its files stay valid, and a rewrite brings them up to date."""
+        aof = self.server.aof
+        if aof.write_error and aof.unwritten_bytes > MAX_UNWRITTEN_BYTES and not self.server.is_primary:
+            self.log.warning("Too many writes wait for the AOF. It is paused until a rewrite succeeds.")
+            aof.suspend()
+            self.restart()
 
     # --- on and off --------------------------------------------------------------------------------
 
