@@ -6,7 +6,7 @@ the members and the term. A shard can serve safely if a majority of the voters w
 
 - In the default mode, a working node has its data. That is its primary, unless it restarted empty. Or it is a
   replica that was in sync within the validity limit before the primary failed, and has kept that data in
-  memory or in its files. If all its nodes work, whatever they have is its data.
+  memory, in its AOF or in the snapshot of a shutdown. If all its nodes work, whatever they have is its data.
 - In durable mode, a write quorum of the members works. They must also be all members, or include the leader
   of the latest term, or a takeover quorum of complete ones. A node stays complete through a clean shutdown
   with files, a kill that leaves its AOF whole, and a power failure with `appendfsync always`.
@@ -72,6 +72,8 @@ class Copies(Checker):
         self.failed_ms[node], self._held[node] = self.world.scheduler.now, appends_of(node)
         has_snapshot = ending is Ending.SHUTDOWN and bool(node.server.config.save)
         has_files = has_snapshot or has_current_aof(node, loses_power=ending is Ending.POWER_FAILURE)
+        if not (has_snapshot or has_current_aof(node, loses_power=False)):
+            self.in_sync_ms.pop(node, None)
         could_save = not node.cluster.save_error and node.storage.free_bytes is None
         if self.is_complete(node) and has_files and could_save:
             self._complete.add(node)
@@ -150,7 +152,7 @@ class Availability:
     def _able_owners(self) -> dict[int, Node]:
         """By lineage, the latest primary of each shard that can serve safely. That node may be lost."""
         world, owners, covered = self._world, {}, 0
-        for node in sorted(world.nodes, key=lambda node: -node.view.myself.config_epoch):
+        for node in sorted(world.nodes, key=self._rank_of_claim, reverse=True):
             if node.view.myself.slot_bits & ~covered and world.lineages.of(node) not in owners:
                 owners[world.lineages.of(node)] = node
                 covered |= node.view.myself.slot_bits
@@ -158,6 +160,13 @@ class Availability:
         able = {shard: node for shard, node in owners.items() if self._has_votes(node) and has_data(node)}
         is_whole = able == owners and covered == ALL_SLOTS
         return able if is_whole or not world.options.directives["cluster_require_full_coverage"] else {}
+
+    def _rank_of_claim(self, node: Node) -> tuple[bool, int]:
+        """A node may have won an election and died before any working node heard of that."""
+        epoch, views = node.view.myself.config_epoch, [each.view for each in self._world.alive]
+        return any(
+            node.id in view.nodes and view.nodes[node.id].config_epoch >= epoch for view in views
+        ), epoch
 
     def _works(self, node: Node) -> bool:
         return node.is_responsive and node.storage.free_bytes is None
