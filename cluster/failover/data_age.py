@@ -9,6 +9,8 @@ The rule: only the time counts in which the shard had a working primary and the 
   `cluster-replica-validity-factor` sets, the replica is *outdated* until it is in sync again.
 - nodes.conf names the other replicas that are outdated. For this node it says the opposite: that it is not,
   and that its data files have what it has received. Without that, a restarted replica is outdated.
+- A replica that cannot save nodes.conf cannot take that back when its files fall behind. So it tells the
+  others that it is not in sync.
 - An outdated replica starts no election.
 - A replica cannot count the time in which it was down or cut off. So unless it was in sync a short while ago,
   it asks the voters to check. A primary serves only with a majority, so one of them has counted that time.

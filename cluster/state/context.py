@@ -292,7 +292,7 @@ class Context:
             message_flags |= MessageFlag.PAUSED
         if settings.allows_early_replacement:
             message_flags |= MessageFlag.REPLACE_EARLY
-        if self.primary_link_up:
+        if self.primary_link_up and self.health is not Health.UNSAVED:  # see data_age.py
             message_flags |= MessageFlag.RECENT
         return Header(
             sender=me.id,

@@ -9,6 +9,7 @@ from shoal.cluster.state.context import Context
 from tests.sim.nodes.cluster import Cluster
 from tests.sim.test_durable import KEY, cut_replication, first_read, serving
 from tests.sim.test_durable_restarts import ALWAYS, EVERYSEC, SNAPSHOTS, shut_down
+from tests.sim.test_resignation import IO_ERROR
 
 LONG_MS = 30_000
 """More than the 21 seconds that the default directives allow at this node timeout."""
@@ -135,6 +136,29 @@ def test_a_replica_that_missed_too_much_stays_back(keep_away, is_power_lost):
     start_all_but(cluster, primary)
     assert stays_down(cluster)
     primary.start()
+    assert first_read(cluster) == "new"
+
+
+def lose_power_after_a_broken_disk(cluster, primary, replica):
+    """The replica keeps replicating, but none of its files changes."""
+    replica.storage.free_bytes, replica.nodes_conf.error = 0, IO_ERROR
+    cluster.ask(primary, "SET", KEY, "new")
+    cluster.run(LONG_MS)
+    lose_power(*cluster.nodes)
+    replica.storage.free_bytes = replica.nodes_conf.error = None
+    start_all_but(cluster, primary)
+
+
+def test_a_replica_whose_disk_was_broken_for_long_stays_back_after_a_restart():
+    cluster, primary, replica = start(THREE, 1, **EVERYSEC)
+    lose_power_after_a_broken_disk(cluster, primary, replica)
+    assert stays_down(cluster)
+
+
+@pytest.mark.parametrize("broken", [0, 1])
+def test_of_two_restarted_replicas_the_one_whose_disk_worked_wins(broken):
+    cluster, primary, *replicas = start(SINGLE, **EVERYSEC)
+    lose_power_after_a_broken_disk(cluster, primary, replicas[broken])
     assert first_read(cluster) == "new"
 
 
