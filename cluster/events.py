@@ -85,6 +85,8 @@ class ReplicationProgress:
     """If the AOF has lost nothing since this node last ran: a marker that it must reach."""
     has_current_files: bool = False
     """Whether a restart would bring back the dataset, except perhaps its last seconds."""
+    has_aof: bool = True
+    """Whether those files are an AOF, as opposed to a snapshot."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -371,8 +371,7 @@ def _record_progress(context: Context, event: ReplicationProgress) -> None:
     context.may_take_over_early = event.may_take_over_early
     context.primary_last_seen_ms = event.primary_last_seen_ms
     context.myself.replication_offset = context.offset
-    context.has_current_files = event.has_current_files
-    data_age.save(context)
+    data_age.record_files(context, are_current=event.has_current_files, is_snapshot=not event.has_aof)
     election.update_rank(context)
     manual_failover.on_progress(context)
 

@@ -88,6 +88,16 @@ def record_sync(context: Context) -> None:
     context.myself.missed_ms, context.myself.is_outdated = 0, False
 
 
+def record_files(context: Context, *, are_current: bool, is_snapshot: bool) -> None:
+    """A current AOF says nothing about the snapshot, which a restart loads if it undoes a CONFIG SET."""
+    view = context.view
+    if view.recent_offset is not None and is_snapshot != view.recent_is_snapshot:
+        context.myself.is_outdated |= context.primary_last_seen_ms is None
+        context.persist(fsync=True)
+    context.has_current_files, view.recent_is_snapshot = are_current, is_snapshot
+    save(context)
+
+
 def save(context: Context) -> None:
     """Keep nodes.conf true. A new offset alone waits for the next save."""
     view, me = context.view, context.myself

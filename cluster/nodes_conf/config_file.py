@@ -67,7 +67,7 @@ _POSITIONS = {Keeping.AOF: "durableAof", Keeping.SHUTDOWN: "durableShutdown"}
 """One of these may follow it. See completeness.py."""
 _AWAITS_COPY = "awaitsCopy"
 """Written from a change of shard until the first full sync."""
-_RECENT, _OUTDATED = "recentOffset", "outdatedReplicas"
+_RECENT, _SNAPSHOT, _OUTDATED = "recentOffset", "recentSnapshot", "outdatedReplicas"
 """See data_age.py."""
 _RETIRED = "durableRetired"
 _FORMER_SHARDS = "formerShards"
@@ -148,6 +148,7 @@ def parse_config(data: bytes, *, tls_cluster: bool = False, warn: Warn = lambda 
         was_reset=bool(_variable(text, _WAS_RESET, int)),
         awaits_copy=bool(_variable(text, _AWAITS_COPY, int)),
         recent_offset=_variable(text, _RECENT, parse_number),
+        recent_is_snapshot=bool(_variable(text, _SNAPSHOT, int)),
         outdated=_variable(text, _OUTDATED, parse_ids) or frozenset(),
         retired=_variable(text, _RETIRED, parse_ids) or frozenset(),
         former_shards=_variable(text, _FORMER_SHARDS, parse_ids) or frozenset(),
@@ -182,6 +183,7 @@ def format_config(saved: SavedConfig, *, tls_cluster: bool = False) -> bytes:
         variables += f" {_OUTDATED} {format_ids(saved.outdated)}"
     if saved.recent_offset is not None:
         variables += f" {_RECENT} {saved.recent_offset}"
+        variables += f" {_SNAPSHOT} 1" if saved.recent_is_snapshot else ""
     if saved.retired:
         variables += f" {_RETIRED} {format_ids(saved.retired)}"
     if saved.former_shards:

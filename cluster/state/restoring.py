@@ -27,6 +27,7 @@ def restore_view(saved: SavedConfig, now_ms: int) -> ClusterView:
         was_reset=saved.was_reset,
         awaits_copy=saved.awaits_copy,
         recent_offset=saved.recent_offset,
+        recent_is_snapshot=saved.recent_is_snapshot,
         retired=saved.retired,
         former_shards=saved.former_shards,
     )

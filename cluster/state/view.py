@@ -265,6 +265,7 @@ class SavedConfig:
     was_reset: bool = False
     awaits_copy: bool = False
     recent_offset: int | None = None
+    recent_is_snapshot: bool = False
     outdated: frozenset[str] = frozenset()
     retired: frozenset[str] = frozenset()
     former_shards: frozenset[str] = frozenset()
@@ -309,6 +310,8 @@ class ClusterView:
     """Whether we have changed shards or restarted empty, and not synced since."""
     recent_offset: int | None = None
     """Set while this replica is not outdated and its files are current: an offset that they reach."""
+    recent_is_snapshot: bool = False
+    """Whether those files are a snapshot, as opposed to an AOF."""
     retired: frozenset[str] = frozenset()
     """In durable mode, the failed nodes of the shard that no longer count (see terms.py)."""
     former_shards: frozenset[str] = frozenset()
@@ -523,6 +526,7 @@ class ClusterView:
             was_reset=self.was_reset,
             awaits_copy=self.awaits_copy,
             recent_offset=self.recent_offset if self.myself.is_replica else None,
+            recent_is_snapshot=self.recent_is_snapshot and self.recent_offset is not None,
             outdated=frozenset(node.id for node in self.others() if node.is_outdated),
             retired=self.retired,
             former_shards=self.former_shards,

@@ -79,6 +79,21 @@ def test_a_replica_that_restarts_from_an_older_snapshot_does_not_take_over(shape
     assert stays_down(cluster)
 
 
+@pytest.mark.parametrize("directives", [SNAPSHOTS, EVERYSEC], ids=["snapshot", "aof"])
+def test_a_replica_whose_restart_undoes_a_change_of_appendonly_does_not_take_over(directives):
+    cluster, primary, replica = start(THREE, 1, **directives)
+    cluster.ask(replica, "SAVE")
+    cluster.ask(replica, "CONFIG", "SET", "appendonly", "no" if directives is EVERYSEC else "yes")
+    cluster.ask(primary, "SET", KEY, "new")
+    cluster.run(2000)
+    if directives is EVERYSEC:
+        cluster.ask(replica, "SAVE")
+        cluster.run(200)
+    lose_power(primary, replica)
+    replica.start()
+    assert stays_down(cluster)
+
+
 def test_time_after_the_death_of_the_primary_is_no_age():
     cluster, primary, fresh, stale = start(SINGLE, **EVERYSEC)
     shut_down(cluster, stale)

@@ -127,6 +127,7 @@ class Replication:
                 keeping=keeping,
                 noted_marker=self.markers.noted,
                 has_current_files=self._has_current_files,
+                has_aof=self._context.config.appendonly,
             )
         return ReplicationProgress(
             self.history.offset,
@@ -136,6 +137,7 @@ class Replication:
             keeping=keeping,
             may_take_over_early=not (link.has_discarded_input or self._context.gates.pause.shutdown_until_ms),
             has_current_files=self._has_current_files,
+            has_aof=self._context.config.appendonly,
         )
 
     @property
