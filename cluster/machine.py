@@ -362,10 +362,10 @@ def _record_progress(context: Context, event: ReplicationProgress) -> None:
         context.persist(fsync=True)
     context.offset = event.offset if context.has_shard_data else 0
     # The link may have come up and broken again since the last report.
-    was_up = context.primary_link_up or event.primary_last_seen_ms not in (None, context.primary_last_seen_ms)
-    if was_up and not event.primary_link_up:
+    has_input = event.primary_last_seen_ms not in (None, context.primary_last_seen_ms)
+    if (context.primary_link_up or has_input) and not event.primary_link_up:
         context.primary_link_lost_ms, context.primary_link_lost_offset = context.now_ms, context.offset
-    if was_up or event.primary_link_up:
+    if has_input:
         data_age.record_sync(context)
     context.primary_link_up = event.primary_link_up
     context.may_take_over_early = event.may_take_over_early

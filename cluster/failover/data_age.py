@@ -68,7 +68,7 @@ def count(context: Context, elapsed_ms: int) -> None:
 
 
 def _is_in_sync(context: Context, node: Node) -> bool:
-    return context.primary_link_up if node.is_myself else node.reports_sync and not node.is_failing
+    return context.is_in_sync if node.is_myself else node.reports_sync and not node.is_failing
 
 
 def _set_outdated(context: Context, node: Node, is_outdated: bool) -> None:
@@ -84,7 +84,7 @@ def receive_header(sender: Node, header: Header) -> None:
 
 
 def record_sync(context: Context) -> None:
-    """The primary link is up, or has been since the last report."""
+    """The primary link has carried data since the last report."""
     context.myself.missed_ms, context.myself.is_outdated = 0, False
 
 

@@ -211,6 +211,13 @@ class Context:
         return {self.myself.id} if self.view.votes(self.myself) else set()
 
     @property
+    def is_in_sync(self) -> bool:
+        """Whether our primary link carries data. A silent one stays up until `repl-timeout`."""
+        settings, seen_ms = self.settings, self.primary_last_seen_ms or self.now_ms
+        quiet_ms = settings.repl_ping_replica_period_s * 1000 + settings.node_timeout_ms
+        return self.primary_link_up and self.now_ms - seen_ms <= quiet_ms
+
+    @property
     def reported_offset(self) -> int:
         """The offset in our headers. An empty primary reads from it whether a replica has data to save."""
         primary = self.myself.primary
@@ -292,7 +299,7 @@ class Context:
             message_flags |= MessageFlag.PAUSED
         if settings.allows_early_replacement:
             message_flags |= MessageFlag.REPLACE_EARLY
-        if self.primary_link_up and self.health is not Health.UNSAVED:  # see data_age.py
+        if self.is_in_sync and self.health is not Health.UNSAVED:  # see data_age.py
             message_flags |= MessageFlag.RECENT
         return Header(
             sender=me.id,

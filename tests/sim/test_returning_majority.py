@@ -154,6 +154,19 @@ def test_a_replica_that_missed_too_much_stays_back(keep_away, is_power_lost):
     assert first_read(cluster) == "new"
 
 
+@pytest.mark.parametrize("keep_away", [isolate, cut_from_primary])
+def test_a_link_that_is_silent_but_has_not_timed_out_is_no_sync(keep_away):
+    cluster, primary, replica = start(THREE, 1, repl_timeout=600, repl_ping_replica_period=1, **ALWAYS)
+    keep_away(cluster, primary, replica)
+    cluster.ask(primary, "SET", KEY, "new")
+    cluster.run(LONG_MS)
+    cluster.network.cut([primary.host], [node.host for node in cluster.nodes])
+    lose_power(primary)
+    if keep_away is isolate:
+        cluster.network.heal()
+    assert stays_down(cluster)
+
+
 def lose_power_after_a_broken_disk(cluster, primary, replica):
     """The replica keeps replicating, but none of its files changes."""
     replica.storage.free_bytes, replica.nodes_conf.error = 0, IO_ERROR
