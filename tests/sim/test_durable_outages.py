@@ -145,6 +145,14 @@ def test_blocking_pops_time_out_although_a_write_is_unconfirmed():
     assert [worker.replies for worker in workers] == [[None]] * 4
 
 
+def test_a_blocked_read_times_out_although_a_write_is_unconfirmed():
+    cluster, primary, replica = shard_with_jobs()
+    reader = send(cluster, primary, ("XREAD", "BLOCK", 3000, "STREAMS", STREAM, "$"))
+    pop_and_lose_replica(cluster, primary, replica)
+    cluster.run(3000)
+    assert reader.replies == [None]
+
+
 def test_blocked_pops_keep_their_order_and_their_deadline_across_an_outage():
     cluster, primary, replica = shard_with_jobs()
     first, second = (send(cluster, primary, ("BLPOP", EMPTY, 8)) for _ in range(2))

@@ -32,13 +32,19 @@ class PostponedCommands:
             deadline_ms = session.steady_ms + timeout_ms if timeout_ms else None
             self._add_blocking(session, argv, deadline_ms, NULL_ARRAY)
 
-    def add_blocked_pops(self) -> None:
-        """Take the clients that are blocked in a write from their keys, so that nothing can serve them."""
+    def add_blocked_clients(self) -> None:
+        """Take the clients that are blocked in a write from their keys, so that nothing can serve them.
+
+        A read stays, because it would take `$` for a later entry if it ran again. It only has to time out.
+        """
         for session in self._blocked.waiting_for(BlockReason.KEYS):
             blocked, entry = session.blocked, session.last_entry
-            if isinstance(blocked, WaitingForKeys) and entry is not None and entry.is_write:
+            assert isinstance(blocked, WaitingForKeys) and entry is not None
+            if entry.is_write:
                 self._blocked.forget(session)
                 self._add_blocking(session, blocked.argv, blocked.deadline_ms, blocked.wait.timeout_reply)
+            else:
+                blocked.on_timeout = partial(self._time_out, session, blocked.wait.timeout_reply)
 
     def _add_blocking(self, session: Session, argv: Arguments, deadline_ms: int | None, reply: Reply) -> None:
         on_timeout = partial(self._time_out, session, reply)

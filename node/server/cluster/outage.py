@@ -62,7 +62,7 @@ class Outage:
             self._conditions = conditions
             self.retry_soon()
             if gates.delays_clients or gates.cannot_confirm:
-                self._postponed.add_blocked_pops()
+                self._postponed.add_blocked_clients()
 
     def _continue(self) -> None:
         gates = self._context.gates
