@@ -153,6 +153,19 @@ def test_a_blocked_read_times_out_although_a_write_is_unconfirmed():
     assert reader.replies == [None]
 
 
+@pytest.mark.parametrize("command", [("BLPOP", EMPTY, 1), ("XREAD", "BLOCK", 1000, "STREAMS", STREAM, "$")])
+def test_a_timeout_does_not_acknowledge_an_unconfirmed_write_that_had_no_reply(command):
+    cluster, primary, replica = shard_with_jobs()
+    send(cluster, primary, ("MONITOR",))  # so that Python runs the commands in both builds
+    replica.pause()
+    writer = send(cluster, primary, ("CLIENT", "REPLY", "SKIP"), ("SET", KEY, "x"), command)
+    replica.kill()
+    cluster.run(3000)
+    assert writer.replies == []
+    replica.start()
+    cluster.run_until(lambda: writer.replies, "the write is confirmed")
+
+
 def test_blocked_pops_keep_their_order_and_their_deadline_across_an_outage():
     cluster, primary, replica = shard_with_jobs()
     first, second = (send(cluster, primary, ("BLPOP", EMPTY, 8)) for _ in range(2))

@@ -29,8 +29,11 @@ def check_durable(gates: Gates, session: Session, entry: CommandEntry) -> None:
     """Raise CommandError if the command needs data that this node must not serve."""
     uses_data = _uses_data(entry)
     if uses_data and not gates.durability_problem:
-        # Without a reply to hold, the client's next reply is its acknowledgment.
-        session.has_silent_command = session.reply_mode is not ReplyMode.ON
+        # Without a reply to hold, the client's next reply is its acknowledgment. That may be a timeout.
+        if session.reply_mode is not ReplyMode.ON:
+            session.has_silent_command = True
+        elif session.has_silent_command and Flag.BLOCKING not in entry.spec.flags:
+            session.has_silent_command = False
         if session.skips_confirmation:
             session.skips_confirmation = False
     else:
