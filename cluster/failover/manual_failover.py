@@ -75,6 +75,9 @@ def receive_start(context: Context, sender: Node) -> None:
     """
     if sender.primary is not context.myself:
         return
+    if context.health is Health.IN_SCRIPT:
+        context.log(Level.WARNING, f"Ignoring the manual failover of {name_of(sender)}: a script is running.")
+        return
     timeout = context.settings.manual_failover_timeout_ms
     context.manual = ManualFailover(until_ms=context.now_ms + timeout, replica=sender)
     context.log(Level.WARNING, f"Manual failover requested by replica {name_of(sender)}.")

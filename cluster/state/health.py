@@ -14,11 +14,13 @@ class Health(IntEnum):
     OK = 0
     DELAYED = 1
     """It is loading, paused, shutting down or in a long script. That is expected to end."""
-    STUCK = 2
+    IN_SCRIPT = 2
+    """A long script has written, and may still end. A failover would make the node exit."""
+    STUCK = 3
     """A script has run for longer than a command may."""
-    DISK_ERROR = 3
+    DISK_ERROR = 4
     """It cannot write its AOF, or its snapshots fail and that stops writes."""
-    UNSAVED = 4
+    UNSAVED = 5
     """It cannot save nodes.conf, so it neither votes nor promises a term."""
 
     @property

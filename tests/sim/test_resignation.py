@@ -422,6 +422,15 @@ def test_a_script_does_not_end_while_writes_are_paused_for_a_failover(succeeds):
         cluster.run_until(lambda: client.replies == ["done"], "the script ends")
 
 
+def test_a_manual_failover_does_not_end_a_node_whose_script_has_written():
+    cluster, primary, replica = start(1)
+    client = run_script(cluster, primary, ("EVAL", f"redis.call('SET', KEYS[1], 'early') {FINITE}", 1, KEY))
+    cluster.ask(replica, "CLUSTER", "FAILOVER")
+    cluster.run_until(lambda: client.replies == ["done"], "the script ends")
+    assert logged(cluster, "Ignoring the manual failover")
+    assert primaries(cluster.shards[0]) == [primary]
+
+
 def test_long_scripts_one_after_the_other_cause_no_failover():
     cluster, primary, _ = start(1, cluster_replica_validity_factor=3)
     for _ in range(3):

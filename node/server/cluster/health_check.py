@@ -23,6 +23,8 @@ class HealthCheck:
         is_paused = gates.pause.operator_until_ms or gates.pause.shutdown_until_ms
         if is_paused or gates.loading or gates.is_script_suspended:
             health = Health.DELAYED
+        if self._scripts.has_unfinished_writes:
+            health = Health.IN_SCRIPT
         if self._is_stuck(machine):
             health, why = Health.STUCK, "a script does not end"
         if gates.aof_error is not None:

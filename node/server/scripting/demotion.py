@@ -5,7 +5,9 @@ Why it matters: the script's writes are in the dataset, but not yet in the repli
 after the primary has announced its final offset, its client would get a reply for writes that are lost. And
 as a replica, the node would keep those writes, because its offset does not show them.
 The rule:
-- A script that may write stands still while writes are paused for a failover. It goes on if that fails.
+- The primary takes no part in a manual failover while a script has written and is within its allowance.
+- Otherwise, a script that may write stands still while writes are paused for a failover. It goes on if that
+  fails.
 - When the node becomes a replica, a script that has not written is killed.
 - If it has written, the node stops, as after any write that fails half way. Its files and its replicas have
   nothing of the script, so it restarts as an ordinary replica.
@@ -33,6 +35,10 @@ def may_write(run: ScriptRun, suspension: Suspension) -> bool:
     return _is_among_writes(run, suspension) or not (run.read_only or run.killed)
 
 
+def cannot_be_undone(run: ScriptRun, suspension: Suspension) -> bool:
+    return run.wrote or _is_among_writes(run, suspension)
+
+
 def _is_among_writes(run: ScriptRun, suspension: Suspension) -> bool:
     """The other commands of a transaction cannot be skipped, and are not checked again."""
     return run.caller.in_exec and suspension.transaction_may_write
@@ -40,7 +46,7 @@ def _is_among_writes(run: ScriptRun, suspension: Suspension) -> bool:
 
 def abandon(context: ServerContext, run: ScriptRun, suspension: Suspension) -> None:
     """End the suspended script of a cluster node that has just become a replica."""
-    if run.wrote or _is_among_writes(run, suspension):
+    if cannot_be_undone(run, suspension):
         context.stop("a script", CannotContinue(_REPLACED))
     if not run.killed:
         context.log(Level.WARNING, "Killing the running script, because a replica has taken over.")

@@ -203,6 +203,10 @@ class Scripts:
         run.killed = True
         self.suspension.wake()
 
+    @property
+    def has_unfinished_writes(self) -> bool:
+        return self.busy is not None and demotion.cannot_be_undone(self.busy, self.suspension)
+
     def _busy_script_may_write(self) -> bool:
         return self.busy is not None and demotion.may_write(self.busy, self.suspension)
 
