@@ -24,6 +24,7 @@ async def for_each(
     failures: list[CliError] = []
     limiter = trio.CapacityLimiter(at_most)
 
+    @trio.lowlevel.enable_ki_protection  # Ctrl-C then cancels the task, instead of striking in any line
     async def run(index: int, item: Item) -> None:
         async with limiter:
             try:

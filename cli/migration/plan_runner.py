@@ -44,6 +44,7 @@ def report_dry_run(moves: Sequence[Move], printer: Printer) -> int:
     return 0
 
 
+@trio.lowlevel.enable_ki_protection  # Ctrl-C takes effect at an await, so no call is left half done
 async def move_slots(
     cluster: Cluster, moves: Sequence[Move], printer: Printer, options: MigrateOptions
 ) -> dict[str, Json]:

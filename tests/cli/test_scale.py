@@ -34,8 +34,9 @@ def interrupt_scale(local, *words: object) -> None:
     with subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True) as process:
         assert any(line.startswith("Moving") for line in process.stdout)
         process.send_signal(signal.SIGINT)
-        assert "run the same command again" in process.communicate(timeout=DEADLINE_SECONDS)[1]
-    assert process.returncode == 130
+        output, errors = process.communicate(timeout=DEADLINE_SECONDS)
+    assert "run the same command again" in errors
+    assert process.returncode == 130, output + errors
 
 
 def test_a_secured_durable_cluster_grows_and_shrinks_despite_interruptions(local, monkeypatch):
