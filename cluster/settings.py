@@ -30,7 +30,7 @@ class ClusterSettings:
     replicas_vote: bool = False
     witness: bool = False
     single_shard: bool = False
-    sentinel_name: str = ""
+    sentinel_name: str = "mymaster"
     databases: int = 1
     migration_barrier: int = 1
     allow_replica_migration: bool = True
