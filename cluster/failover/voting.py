@@ -9,6 +9,7 @@ from shoal.cluster.bus.messages import (
     FailoverAuthAck,
     Header,
     MessageFlag,
+    Update,
 )
 from shoal.cluster.effects import Level
 from shoal.cluster.failover import data_age
@@ -51,6 +52,7 @@ def grant_or_deny_vote(context: Context, sender: Node, header: Header, arrived_o
     if refusal:
         context.record(Note(Kind.VOTE_REFUSED, sender.id, f"{me.id} refused {candidacy}: {refusal}"))
         context.log(Level.WARNING, f"Failover auth denied to {name_of(sender)}: {refusal}")
+        _correct_epoch(context, sender, header)
         return
     view.last_vote_epoch = view.current_epoch
     if sender.primary is not None:
@@ -63,6 +65,21 @@ def grant_or_deny_vote(context: Context, sender: Node, header: Header, arrived_o
     context.send(link, FailoverAuthAck(context.header()), despite_silence=True)
     context.log(Level.NOTICE, f"Failover auth granted to {name_of(sender)} for epoch {view.current_epoch}")
     context.record(Note(Kind.VOTE, sender.id, f"{me.id} voted for {candidacy}"))
+
+
+def _correct_epoch(context: Context, candidate: Node, header: Header) -> None:
+    """Tell a candidate the config epoch that its primary took while they were out of touch.
+
+    Its primary is dead, so nothing else would, and every vote would be denied. A candidate that has missed an
+    import is not told: it would take over the slot without its keys.
+    """
+    primary = candidate.primary
+    if primary is None or not primary.fail or primary.config_epoch <= header.config_epoch:
+        return
+    if not primary.slot_bits & ~bitmap_to_bits(header.slots):
+        context.send(
+            candidate.link, Update(context.header(), primary.config_epoch, primary.id, primary.bitmap)
+        )
 
 
 def _reason_to_deny(context: Context, sender: Node, header: Header) -> str | None:

@@ -214,6 +214,23 @@ def test_a_replica_is_outdated_by_the_time_that_it_misses_of_a_successor():
     assert stays_down(cluster)
 
 
+@pytest.mark.parametrize("imports_a_slot", [False, True])
+def test_a_replica_that_missed_a_new_epoch_takes_over_unless_it_came_with_a_slot(imports_a_slot):
+    cluster, primary, replica = start(THREE, 1, **ALWAYS)
+    lose_power(replica)
+    if imports_a_slot:
+        source = cluster.owner_of(16383)
+        cluster.ask(primary, "CLUSTER", "SETSLOT", 16383, "IMPORTING", source.id)
+        for node in (primary, source):
+            cluster.ask(node, "CLUSTER", "SETSLOT", 16383, "NODE", primary.id)
+    else:
+        assert cluster.ask(primary, "CLUSTER", "BUMPEPOCH").startswith("BUMPED")
+    cluster.run(1000)
+    lose_power(primary)
+    replica.start()
+    assert stays_down(cluster) == imports_a_slot
+
+
 # --- late packets --------------------------------------------------------------------------------------
 
 

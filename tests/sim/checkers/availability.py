@@ -6,7 +6,8 @@ the members and the term. A shard can serve safely if a majority of the voters w
 
 - In the default mode, a working node has its data. That is its primary, unless it restarted empty. Or it is a
   replica that was in sync within the validity limit before the primary failed, and has kept that data in
-  memory, in its AOF or in the snapshot of a shutdown. If all its nodes work, whatever they have is its data.
+  memory, in its AOF or in the snapshot of a shutdown. It must know of all its primary's slots. If all its
+  nodes work, whatever they have is its data.
 - In durable mode, a write quorum of the members works. They must also be all members, or include the leader
   of the latest term, or a takeover quorum of complete ones. A node stays complete through a clean shutdown
   with files, a kill that leaves its AOF whole, and a power failure with `appendfsync always`.
@@ -32,6 +33,7 @@ if TYPE_CHECKING:
 
 SERVE_BASE_MS = 10_000
 SERVE_TIMEOUTS = 10
+RETIRE_TIMEOUTS = 3
 NOTICE_TIMEOUTS = 2
 """A shard that serves only until it notices the loss does not pass."""
 
@@ -202,7 +204,18 @@ class Availability:
             self._works(node)
             and world.lineages.of(node) == world.lineages.of(owner)
             and self._copies.in_sync_ms.get(node, -inf) > oldest_ms
+            and not owner.view.myself.slot_bits & ~node.view.myself.shard_primary.slot_bits
             for node in nodes
+        )
+
+    def _had_time_to_retire(self, nodes: list[Node]) -> bool:
+        """Whether the working nodes ran long enough after each loss to save that it no longer counts."""
+        failed_ms, wait_ms = self._copies.failed_ms, RETIRE_TIMEOUTS * self._world.options.node_timeout_ms
+        return not any(
+            0 <= failed_ms.get(node, inf) - failed_ms.get(lost, -inf) < wait_ms
+            for lost in nodes
+            for node in nodes
+            if self._works(node) and not self._works(lost)
         )
 
     def _has_quorums(self, owner: Node) -> bool:
@@ -219,6 +232,10 @@ class Availability:
         still_leads = self._works(owner) and owner.cluster.machine.terms.leading == term
         return bool(sets) and all(
             len(each.ids & working) >= copies
-            and (still_leads or each.ids <= working or len(each.ids & complete) > len(each.ids) - copies)
+            and (
+                still_leads
+                or (each.ids <= working and self._had_time_to_retire(nodes))
+                or len(each.ids & complete) > len(each.ids) - copies
+            )
             for each in sets
         )
