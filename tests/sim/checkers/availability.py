@@ -22,7 +22,7 @@ from typing import TYPE_CHECKING
 
 from shoal.cli.torture.history import Operation, Outcome
 from shoal.cluster.slot_sets import ALL_SLOTS
-from tests.sim.checkers import Checker, Violation
+from tests.sim.checkers import Checker, Step, Violation
 from tests.sim.checkers.datasets import Append, appends_of, database_of, is_in_sync, owns
 from tests.sim.checkers.restarts import has_current_aof
 from tests.sim.clients import BUSY_SLOTS
@@ -47,6 +47,7 @@ class Copies(Checker):
         """For a replica, a time at which its primary had nothing that it lacks now."""
         self.failed_ms: dict[Node, int] = {}
         self._complete: set[Node] = set()
+        self._shard_ids: dict[Node, str] = {}
         self._held: dict[Node, set[Append]] = {}
 
     def is_complete(self, node: Node) -> bool:
@@ -58,6 +59,12 @@ class Copies(Checker):
         for node in self.world.alive:
             if (source := self.world.source_of(node)) and is_in_sync(node, source):
                 self.in_sync_ms[node] = self.world.scheduler.now
+                self._shard_ids[node] = node.view.myself.shard_id
+
+    def stepped(self, step: Step) -> None:
+        """A replica that leaves its shard gives up the open slots, so its copy is void even if it returns."""
+        if self._shard_ids.get(step.node) != step.node.view.myself.shard_id:
+            self.in_sync_ms.pop(step.node, None)
 
     def converged(self) -> None:
         self.review()
