@@ -78,9 +78,9 @@ class GateChecks:
         if self._context.cluster is not None:
             if self._waits_for_outage(session, entry, flags):
                 if self._gates.cannot_confirm:
-                    session.skip_confirmation()  # of a redirect or a syntax error
+                    session.skip_confirmation()  # of MOVED or a syntax error
                 if entry.names_keys and not self._gates.serves_any_slot:
-                    self._check_slot(session, entry, argv, is_write)
+                    self._check_slot(session, entry, argv, is_write, will_wait=True)
                 return flags
             if self._gates.serves_any_slot and not admit(self._context, session, entry, is_write=is_write):
                 return flags
@@ -147,8 +147,19 @@ class GateChecks:
             return False
         return waits_for_outage(self._context, session, entry, may_write=_may_write(session, entry, flags))
 
-    def _check_slot(self, session: Session, entry: CommandEntry, argv: Arguments, is_write: bool) -> None:
-        """Raise a redirect or a cluster error unless this node serves the command's keys."""
+    def _check_slot(
+        self,
+        session: Session,
+        entry: CommandEntry,
+        argv: Arguments,
+        is_write: bool,
+        *,
+        will_wait: bool = False,
+    ) -> None:
+        """Raise a redirect or a cluster error unless this node serves the command's keys.
+
+        A command that will wait for an outage gets no ASK: the deletion of its key may be unconfirmed.
+        """
         cluster = self._context.cluster
         assert cluster is not None
         keys = keys_of(session.transaction, entry, argv)
@@ -170,7 +181,7 @@ class GateChecks:
             request,
             cluster.view,
             cluster.settings,
-            lambda key: database.peek(key) is not None or key in in_flight,
+            lambda key: will_wait or database.peek(key) is not None or key in in_flight,
         )
         if not isinstance(decision, Serve):
             if entry.spec.name == "EXEC":

@@ -5,7 +5,15 @@ import pytest
 from shoal.node.server.cluster.outage import GRACE_MS
 from shoal.node.server.commands.info_sections import info_text
 from tests.sim.nodes.cluster import NODE_TIMEOUT_MS
-from tests.sim.test_durable import KEY, cut_replication, durable_cluster, first_read, send
+from tests.sim.test_durable import (
+    KEY,
+    SLOT,
+    cut_replication,
+    durable_cluster,
+    first_read,
+    send,
+    wait_for_members,
+)
 
 LONG_MS = 3 * (NODE_TIMEOUT_MS + GRACE_MS)
 JOBS, SCORES, STREAM, EMPTY = (f"{{{KEY}}}{name}" for name in ("jobs", "scores", "stream", "empty"))
@@ -112,6 +120,24 @@ def test_a_pop_for_another_shard_is_redirected_at_once():
     pop_and_lose_replica(cluster, primary, replica)
     cluster.run(1500)
     assert str(send(cluster, primary, ("LPOP", "a")).replies[0]).startswith("MOVED")
+
+
+def test_no_redirect_shows_that_a_key_has_left_before_that_is_confirmed():
+    """The replica may take over with its copy, which would then replace a write on the target."""
+    cluster, primary, replica = durable_cluster(1, others=(1, 0))
+    target = cluster.shards[1][0]
+    wait_for_members(cluster, cluster.shards[1])
+    cluster.ask(primary, "SET", KEY, "old")
+    cluster.ask(target, "CLUSTER", "SETSLOT", SLOT, "IMPORTING", primary.id)
+    cluster.ask(primary, "CLUSTER", "SETSLOT", SLOT, "MIGRATING", target.id)
+    cut_replication(cluster, primary, replica)
+    send(cluster, primary, ("MIGRATE", *target.address, KEY, 0, 1000))
+    cluster.ask(primary, "CLIENT", "KILL", "TYPE", "replica")
+    writer = send(cluster, primary, ("SET", KEY, "new"))
+    assert writer.replies == []
+    cluster.network.heal()
+    cluster.run_until(lambda: writer.replies, "the deletion is confirmed")
+    assert str(writer.replies[0]).startswith("ASK")
 
 
 def test_a_waiting_pop_is_redirected_after_a_failover():
