@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING
 
 from shoal.cluster.slots import key_slot
 from tests.sim import reshard
+from tests.sim.checkers.availability import RETIRE_TIMEOUTS
 from tests.sim.checkers.convergence import disagreements
 from tests.sim.checkers.datasets import database_of, owns
 from tests.sim.checkers.restarts import has_current_aof
@@ -101,7 +102,8 @@ class Stories:
         """A replica is lost. Sooner or later, the primary or the whole shard crashes and restarts."""
         lost, *others = self._rng.sample(replicas, len(replicas))
         self._stop(lost)
-        self._wait(self._rng.choice([1, 5, 5]), at_least=1)
+        timeouts = self._rng.choice([1, 5, 5])
+        self._wait(timeouts, at_least=min(timeouts, RETIRE_TIMEOUTS))
         is_whole_shard, loses_power = self._rng.choice(
             [(False, False), (True, False), (False, True), (True, True), (True, True)]
         )
