@@ -4,6 +4,7 @@ A plug-in is a module that a node imports at startup. It declares commands, type
 timers with the functions here.
 """
 
+from shoal.node.commands.budget import Budget
 from shoal.node.commands.call import Call, KeyWait
 from shoal.node.commands.lazy_functions import lazy
 from shoal.node.commands.registry import command, container, describe_plug_in
@@ -56,6 +57,8 @@ __all__ = [
     "command", "container", "describe_plug_in", "Call", "Database", "KeyWait", "Flag", "KeyUse",
     "one_key", "all_keys", "key_at", "counted_keys", "Arg", "key_arg", "token", "one_of", "block",
     "require_integer", "require_float",
+    # long commands
+    "Budget",
     # commands for all shards
     "ShardQuery", "Answers",
     # replies

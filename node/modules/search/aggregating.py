@@ -108,7 +108,7 @@ class Aggregation(Request):
 
     def merge(self, call: Call, parts: Sequence[Part]) -> Reply:
         if call.is_clustered:
-            self.restart_clock()
+            self.restart_clock(call)
         total, rows = parts[0][:2] if len(parts) == 1 else self._merged(parts)
         for stage in self.options.stages:
             before, rows = len(rows), stage.run(rows, self.check)

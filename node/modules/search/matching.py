@@ -20,7 +20,7 @@ from shoal.node.modules.search.query.parser import parse_query
 from shoal.node.modules.search.query.planner import Planner, query_vector
 from shoal.node.modules.search.query.scoring import Scorer, Scores
 from shoal.node.modules.search.words import shown
-from shoal.plugin import Call, CommandError
+from shoal.plugin import Budget, Call, CommandError
 
 _BATCH = 8192
 
@@ -43,8 +43,7 @@ class Request:
         """KNN's is the last."""
         wanted, limit = TIMEOUT(call) if options.timeout_ms is None else options.timeout_ms, MAX_TIMEOUT(call)
         self.timeout_ms = min(wanted, limit) if wanted and limit else wanted or limit
-        self._clock = call.clock_ns
-        self.restart_clock()
+        self.restart_clock(call)
 
     def _distance_names(self, searches: list[Similar]) -> list[bytes]:
         names = [search.alias for search in searches if search.alias is not None]
@@ -63,13 +62,9 @@ class Request:
         elif self.root is not None:
             self.root = And([self.root, *filters])
 
-    def restart_clock(self) -> None:
-        self._deadline_ns = self._clock() + self.timeout_ms * 1_000_000
-
-    def check(self) -> None:
-        """Call this now and then during long work. The node serves nobody else meanwhile."""
-        if self._clock() > self._deadline_ns and self.timeout_ms:
-            raise CommandError("Timeout limit was reached")
+    def restart_clock(self, call: Call) -> None:
+        self.budget = Budget.for_read(call, timeout_ms=self.timeout_ms)
+        self.check = self.budget.check
 
 
 @dataclass(slots=True)

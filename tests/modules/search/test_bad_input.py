@@ -158,6 +158,10 @@ def test_no_document_stops_the_node(is_json):
         (("FT.SEARCH", "i", "-" * 200 + "x", "DIALECT", 2), "nested deeper than 128"),
         (("FT.SEARCH", "i", "x|" * 30_000 + "x"), "more than 50000 tokens"),
         (("FT.SEARCH", "i", "x" * 2_000_000), "longer than"),
+        (
+            ("FT.SEARCH", "i", "$p " * 50, "PARAMS", 2, "p", "A" * 100_000, "DIALECT", 2),
+            "parameters add more",
+        ),
         (("FT.SEARCH", "i", "%" + "x" * 2000 + "%"), "longer than"),
         (("FT.AGGREGATE", "i", "*", "FILTER", "!" * 100 + "1"), "nested deeper than 64"),
         (("FT.AGGREGATE", "i", "*", *["APPLY", "format('%s%s', @u, @u)", "AS", "u"] * 40), "longer than"),

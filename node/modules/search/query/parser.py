@@ -214,10 +214,10 @@ class _Parser(Scanner):
 
     def _tag(self) -> bytes | Pattern:
         if self.is_at_word():
-            text = self.word()
+            words = [self.word()]
             while self.token != b"}" and self.is_at_word():
-                text += b" " + self.word()
-            return text
+                words.append(self.word())
+            return b" ".join(words)
         if self.dialect > 1 and (quoted := self.quoted()) is not None:
             return unescaped(quoted)
         if pattern := self.pattern(None):
