@@ -1,10 +1,11 @@
-"""The parser of `shoal`, with its commands in the order of `--help`."""
+"""The parser of `shoal`, with its commands in the groups of `--help`."""
 
 from __future__ import annotations
 
 from shoal import __version__
 from shoal.cli.console.command_parser import SubcommandParser
 from shoal.cli.declarations import data, inspecting, local, membership, observing, slots, standalone
+from shoal.cli.declarations.command import Declaration
 
 
 def build_parser() -> SubcommandParser:
@@ -15,16 +16,35 @@ def build_parser() -> SubcommandParser:
     )
     parser.add_argument("--version", action="version", version=f"shoal {__version__}")
     commands = parser.add_commands()
-    for declaration in (
-        *(local.Up(), local.Down(), local.Status(), local.Logs(), local.Scale(), *local.NODE_COMMANDS),
-        standalone.Shell(),
-        *(inspecting.Check(), slots.Fix(), inspecting.Info(), inspecting.Call()),
-        *(observing.Dashboard(), observing.Top(), observing.Events(), observing.Why()),
-        *(slots.Reshard(), slots.Rebalance()),
-        *(membership.Create(), membership.AddNode(), membership.DelNode(), membership.SetTimeout()),
-        *(data.Import(), data.Backup(), data.Restore(), data.CheckRdb(), data.CheckAof()),
-        standalone.Torture(),
-        *(standalone.Completion(parser), standalone.Help(parser), standalone.Version(parser)),
-    ):
-        declaration.add_to(commands).set_defaults(declaration=declaration)
+    groups: dict[str, tuple[Declaration, ...]] = {
+        "run servers on this machine": (
+            local.Up(),
+            local.Down(),
+            local.Status(),
+            local.Logs(),
+            local.Scale(),
+        ),
+        "act on one local node": local.NODE_COMMANDS,
+        "send commands": (standalone.Shell(), inspecting.Call()),
+        "watch and explain": (
+            *(inspecting.Check(), inspecting.Info(), observing.Why()),
+            *(observing.Dashboard(), observing.Top(), observing.Events()),
+        ),
+        "change any cluster": (
+            *(membership.Create(), membership.AddNode(), membership.DelNode()),
+            *(slots.Reshard(), slots.Rebalance(), slots.Fix(), membership.SetTimeout()),
+        ),
+        "copy data and check files": (
+            *(data.Backup(), data.Restore(), data.Import()),
+            *(data.CheckRdb(), data.CheckAof()),
+        ),
+        "other commands": (
+            standalone.Torture(),
+            *(standalone.Completion(parser), standalone.Help(parser), standalone.Version(parser)),
+        ),
+    }
+    for title, declarations in groups.items():
+        for declaration in declarations:
+            declaration.add_to(commands).set_defaults(declaration=declaration)
+        parser.list_new_commands(title)
     return parser

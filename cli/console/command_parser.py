@@ -24,14 +24,33 @@ class SubcommandParser(argparse.ArgumentParser):
     def __init__(self, *, prog: str, description: str, epilog: str) -> None:
         super().__init__(prog=prog, description=description, epilog=epilog)
         self._known: dict[str, argparse.ArgumentParser] = {}
+        self._groups: dict[str, list[argparse.Action]] = {}
 
     def add_commands(self) -> argparse._SubParsersAction[argparse.ArgumentParser]:
         """Create the group of subparsers. Call this once."""
-        commands = self.add_subparsers(
+        self._commands = self.add_subparsers(
             dest="command", metavar="COMMAND", required=True, parser_class=argparse.ArgumentParser
         )
-        self._known = commands.choices
-        return commands
+        self._known = self._commands.choices
+        return self._commands
+
+    def list_new_commands(self, title: str) -> None:
+        """Show the commands that were added since the last call under this title in the help."""
+        listed = sum(map(len, self._groups.values()))
+        self._groups[title] = self._commands._choices_actions[listed:]
+
+    def format_help(self) -> str:
+        """argparse would put all commands in one list."""
+        formatter = self.formatter_class(prog=self.prog)
+        formatter.add_usage(self.usage, self._actions, [])
+        formatter.add_text(self.description)
+        options = [action for action in self._actions if action.option_strings]
+        for title, actions in (*self._groups.items(), ("options", options)):
+            formatter.start_section(title)
+            formatter.add_arguments(actions)
+            formatter.end_section()
+        formatter.add_text(self.epilog)
+        return formatter.format_help()
 
     def parse(self, arguments: Sequence[str] | None = None) -> argparse.Namespace:
         """Parse the arguments. Exits with status 2 if they are invalid."""

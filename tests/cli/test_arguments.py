@@ -93,6 +93,14 @@ def test_every_command_explains_itself_with_an_example(command: str) -> None:
     assert f"examples:\n  shoal {command}" in helped.out
 
 
+def test_the_help_lists_each_command_once_in_a_short_group() -> None:
+    parser = build_parser()
+    groups = [re.findall(r"(?m)^  ([a-z-]{2,})  ", part) for part in parser.format_help().split("\n\n")]
+    names = [name for group in groups for name in group if not name.startswith("-")]
+    assert sorted(names) == sorted(parser._known)
+    assert max(map(len, groups)) < 10
+
+
 def test_an_unreachable_server_gives_one_error_line_and_status_one() -> None:
     tried = shoal_process("check", "127.0.0.1:1")
     assert tried.status == 1
