@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import secrets
 import socket
 from collections.abc import Sequence
 from ipaddress import ip_address
@@ -33,14 +34,14 @@ async def run_dashboard(
             watching(seed, credentials, with_traffic=True) as observer,
             trio.open_nursery() as nursery,
         ):
-            monitor = Monitor(observer, title)
-            nursery.start_soon(build_http_server(monitor, [listen.host, *names]).serve, listener)
+            monitor, token = Monitor(observer, title), secrets.token_hex(16)
+            nursery.start_soon(build_http_server(monitor, [listen.host, *names], token).serve, listener)
             if not ip_address(ip).is_loopback:
                 printer.warning(
-                    "The page has no login. Anyone who reaches it sees the nodes, the hot keys and "
-                    "the arguments of slow commands."
+                    "The page has no login and no TLS. Anyone who reaches it sees the nodes and their "
+                    "figures. With the token in the URL, it also shows hot keys and slow commands."
                 )
-            url = f"http://{Address(listen.host or ip, port)}/"
+            url = f"http://{Address(listen.host or ip, port)}/{token}/"
             printer.line(f"The dashboard is at {url} (Ctrl-C stops it)")
             printer.document({"url": url})
             while True:

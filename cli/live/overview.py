@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass, field
+import re
+from dataclasses import dataclass, field, replace
 
 from shoal.cli.observe.wording import EventRow
 from shoal.cli.topology.views import SlotRange
@@ -10,6 +11,10 @@ from shoal.cli.topology.views import SlotRange
 SLOTS_PER_CELL = 16
 FAINT_HEAT = 1000
 """The least value in `heat` that is drawn as the hottest, so that the last traces of traffic stay small."""
+_HIDDEN = "(hidden)"
+_NEEDS_TOKEN = "To see what is hidden, open the URL that shoal dashboard printed."
+_FROM_QUOTED_BYTES = re.compile(r"""\bb['"].*""", re.DOTALL)
+"""This is how the reason of a failed sync or migration names a key."""
 
 
 @dataclass(slots=True)
@@ -124,6 +129,17 @@ class Overview:
     keys_note: str
     events: list[EventRow]
     """Newest first."""
+
+    def without_values(self) -> Overview:
+        """Keep the figures, and hide what clients have sent. Even a renamed command's name is a secret."""
+        return replace(
+            self,
+            slow_log=[replace(row, command=_HIDDEN, client=_HIDDEN) for row in self.slow_log],
+            slow_note=f"{self.slow_note} {_NEEDS_TOKEN}".lstrip() if self.slow_log else self.slow_note,
+            hot_keys=[replace(key, name=_HIDDEN) for key in self.hot_keys],
+            keys_note=f"{self.keys_note} {_NEEDS_TOKEN}".lstrip() if self.hot_keys else self.keys_note,
+            events=[replace(row, text=_FROM_QUOTED_BYTES.sub(_HIDDEN, row.text)) for row in self.events],
+        )
 
     def owner_of(self, slot: int) -> NodeRow | None:
         return next((node for node in self.nodes if any(a <= slot <= b for a, b in node.ranges)), None)

@@ -1,6 +1,8 @@
 """The routes of `shoal dashboard`. No request causes a command to a node.
 
 The page loads /history once, and then extends it with the last few samples, which /state repeats.
+Every route is also under /TOKEN/, and only there does the state have stored values. The token is in the path
+so that the page's relative links, and scripts that append "state" to the printed URL, keep it.
 """
 
 from __future__ import annotations
@@ -23,22 +25,26 @@ SAMPLES_IN_STATE = 15
 _CONTENT_TYPES = {"html": "text/html", "css": "text/css", "js": "text/javascript"}
 
 
-def build_http_server(monitor: Monitor, names: Sequence[str]) -> HttpServer:
+def build_http_server(monitor: Monitor, names: Sequence[str], token: str) -> HttpServer:
     """`names` are the host names under which browsers may ask, besides localhost and IP addresses."""
 
-    def state() -> object:
-        return asdict(monitor.overview) | {"samples": monitor.latest(SAMPLES_IN_STATE)}
+    def state(*, with_values: bool) -> object:
+        overview = monitor.overview if with_values else monitor.overview.without_values()
+        return asdict(overview) | {"samples": monitor.latest(SAMPLES_IN_STATE)}
 
     def history() -> object:
         return {"columns": Sample._fields, "samples": list(monitor.history)}
 
-    routes = {"/state": _json_page(monitor, state), "/history": _json_page(monitor, history)}
+    routes = {"/history": _json_page(monitor, history)}
     for file in files("shoal.cli.live").joinpath("page").iterdir():
         if content_type := _CONTENT_TYPES.get(file.name.rpartition(".")[2]):
             response = Response(file.read_bytes(), content_type=f"{content_type}; charset=utf-8")
             routes["/" + file.name.removesuffix("index.html")] = partial(_fixed_page, response)
+    routes |= {f"/{token}{path}": page for path, page in routes.items()}
+    routes["/state"] = _json_page(monitor, partial(state, with_values=False))
+    routes[f"/{token}/state"] = _json_page(monitor, partial(state, with_values=True))
     refusal = partial(_refusal, {"localhost", *map(str.lower, names)})
-    return HttpServer(routes, refusal, print_stderr, MAX_CONNECTIONS)
+    return HttpServer(routes, refusal, print_stderr, MAX_CONNECTIONS, has_secret_routes=True)
 
 
 async def _fixed_page(response: Response) -> Response:

@@ -39,6 +39,7 @@ class HttpServer:
     """Serves `routes`, which maps paths to pages.
 
     `refusal` takes the peer's address and the Host header, and says why the request is not allowed.
+    The reply to an unknown path lists the routes, unless some are secret.
     """
 
     def __init__(
@@ -47,7 +48,10 @@ class HttpServer:
         refusal: Callable[[str, str], str | None],
         warn: Callable[[str], None],
         max_connections: int,
+        *,
+        has_secret_routes: bool = False,
     ) -> None:
+        self._listed = "/" if has_secret_routes else ", ".join(routes)
         self._routes, self._refusal, self._warn = routes, refusal, warn
         self._max_connections = max_connections
         self._connections: list[trio.CancelScope] = []
@@ -89,7 +93,7 @@ class HttpServer:
             return Response(f"{reason}\n".encode(), HTTPStatus.FORBIDDEN)
         path = request.target.decode("latin-1").partition("?")[0]
         if path not in self._routes:
-            return Response(f"Not Found. Try {', '.join(self._routes)}\n".encode(), HTTPStatus.NOT_FOUND)
+            return Response(f"Not Found. Try {self._listed}\n".encode(), HTTPStatus.NOT_FOUND)
         if request.method not in (b"GET", b"HEAD"):
             return _error(HTTPStatus.METHOD_NOT_ALLOWED)
         try:

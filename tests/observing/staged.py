@@ -126,12 +126,12 @@ def _line(index: int, shards: int) -> NodeEntry:
 
 @contextmanager
 def serving(monitor: Monitor) -> Iterator[str]:
-    """Yields the URL of the page."""
+    """Yields the URL of the page, without the token."""
     done = threading.Event()
 
     async def serve() -> None:
         async with trio.open_nursery() as nursery:
-            nursery.start_soon(build_http_server(monitor, []).serve, listener)
+            nursery.start_soon(build_http_server(monitor, [], "token").serve, listener)
             await trio.to_thread.run_sync(done.wait)
             nursery.cancel_scope.cancel()
 

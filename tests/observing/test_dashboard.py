@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import socket
 from base64 import b64decode
 from contextlib import closing
@@ -106,6 +107,30 @@ def test_traffic_shows_at_both_widths_and_in_both_schemes(cluster, page, tmp_pat
         )
         red = int(page.evaluate(r"getComputedStyle(document.body).backgroundColor.match(/\d+/)[0]"))
         assert (red < 128) == (scheme == "dark")
+
+
+def test_stored_values_need_the_token(cluster, url, browser):
+    def fetch(path: str) -> bytes:
+        with closing(HTTPConnection(HOST, urlsplit(url).port)) as connection:
+            connection.request("GET", path)
+            return connection.getresponse().read()
+
+    def has_values() -> bool:
+        state = json.loads(fetch(f"/{token}/state"))
+        return all("private" in str(state[name]) for name in ("hot_keys", "slow_log"))
+
+    token, page = urlsplit(url).path.strip("/"), Page(browser)
+    with skewed_load(cluster, "private"):
+        call(cluster.primary_of("private"), "EVAL", "for i = 1, 3e7 do end", 0, "private")
+        wait_until(has_values, "the state with the token names the key")
+        for path in ("/state", "/history", "/", "/other/state", f"/{token[:-1]}/state"):
+            body = fetch(path)
+            assert b"private" not in body and token.encode() not in body
+        browser.get(url.replace(f"{token}/", ""))
+        page.wait_for("#hot-keys code", "(hidden)")
+    page.wait_for("#slow-note", "open the URL that shoal dashboard printed")
+    browser.get("about:blank")
+    assert browser.get_log("browser") == []
 
 
 def test_the_keyboard_finds_keys_sorts_and_opens_details(cluster, page, tmp_path):

@@ -140,6 +140,13 @@ def test_votes_do_not_push_out_their_failover(stage):
     assert [event.text for event in stage.play().events if not event.is_detail] == ["a took over"]
 
 
+def test_a_key_in_an_event_is_a_stored_value(stage):
+    note = Note(Kind.MIGRATION, "a", f"a gave up a migration: cannot load the key {b'private'!r}: too new")
+    stage.timeline.add("b", NodeEvent(note, 1, 1))
+    overview = stage.play()
+    assert "private" in str(overview) and "private" not in str(overview.without_values())
+
+
 def test_the_history_is_bounded_and_the_state_does_not_grow_with_it(stage):
     def fetch(path: str):
         with build_opener(ProxyHandler({})).open(url + path) as response:

@@ -11,8 +11,13 @@ export let overview;
 export let samples = [];
 let columns;
 
-export const load = (name) =>
-  fetch(name, { signal: AbortSignal.timeout(TIMEOUT_MS) }).then((response) => response.json());
+const get = (path) => fetch(path, { signal: AbortSignal.timeout(TIMEOUT_MS) });
+
+// A dashboard that was started again has another token. Its figures are still open, one level up.
+export async function load(name) {
+  const response = await get(name);
+  return (response.status === 404 ? await get(`../${name}`) : response).json();
+}
 
 const toSample = (row) => Object.fromEntries(columns.map((name, index) => [name, row[index]]));
 
