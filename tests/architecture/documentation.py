@@ -42,8 +42,10 @@ _PLACEHOLDERS = "HOST IMAGE OLD PID PORT PWD REDIS SECRET SHOAL"
 _OTHER_PROGRAMS = "--cluster BASE CONT EXIT PYTHONPATH STOP XNACK docker down keysizes pip pytest redis-cli"
 _EXAMPLES = "GREET TAG ADD FIND"
 _MISSING_COMMANDS = "FLUSHSLOT HYBRID"
+_ERROR_CODES = "DENIED NOGROUP"  # the index of the source misses those in bytes
 FOREIGN = {
     *f"{_ABBREVIATIONS} {_PLACEHOLDERS} {_OTHER_PROGRAMS} {_EXAMPLES} {_MISSING_COMMANDS}".split(),
+    *_ERROR_CODES.split(),
     *(
         "podman-compose",
         "systemd-analyze",

@@ -3,6 +3,9 @@
 from __future__ import annotations
 
 import ast
+import re
+import subprocess
+import sys
 from pathlib import Path
 
 import pytest
@@ -78,9 +81,26 @@ def test_the_way_back_to_redis_names_every_directive_that_it_refuses() -> None:
     assert {name for name in own_names() if f"`{name}`" not in paragraph} == set()
 
 
-def test_every_page_is_linked_from_the_readme_or_the_architecture() -> None:
-    text = (ROOT / "README.md").read_text() + (ROOT / "ARCHITECTURE.md").read_text()
-    assert [name for name in map(relative, PAGES) if f"]({name})" not in text] == ["README.md"]
+def test_every_page_is_linked_from_an_index() -> None:
+    indexes = [ROOT / "README.md", ROOT / "docs/README.md", ROOT / "ARCHITECTURE.md"]
+    linked = {
+        (index.parent / target).resolve()
+        for index in indexes
+        for target in re.findall(r"\]\(([^)#]+)\)", index.read_text())
+    }
+    assert [relative(page) for page in PAGES if page not in linked] == ["README.md"]
+
+
+def test_the_list_of_commands_is_current() -> None:
+    """If not, run `python -m tests.command_list`. Other tests load plug-ins, so this needs a new process."""
+    program = "from tests.command_list import PAGE, render; assert PAGE.read_text('utf-8') == render()"
+    assert subprocess.run([sys.executable, "-c", program], cwd=ROOT).returncode == 0
+
+
+@pytest.mark.parametrize("page", PAGES, ids=relative)
+def test_no_table_cell_has_more_than_25_words(page: Path) -> None:
+    rows = [line for line in page.read_text().splitlines() if line.startswith("|")]
+    assert [cell for row in rows for cell in row.split("|") if len(cell.split()) > 25] == []
 
 
 def test_every_promise_names_a_test() -> None:

@@ -29,6 +29,11 @@ def test_the_failover_in_five_lines_and_the_recipes_pass(tmp_path: Path) -> None
     assert "10 passed" in run_pytest(tmp_path)
 
 
+def test_the_failover_of_the_readme_passes(tmp_path: Path) -> None:
+    extract("../README.md", tmp_path)
+    assert "1 passed" in run_pytest(tmp_path)
+
+
 def test_the_example_program_runs(tmp_path: Path) -> None:
     extract("python-api.md", tmp_path)
     assert run_python(tmp_path, "example.py") == ""

@@ -1,0 +1,33 @@
+"""The examples of docs/clients.md work as printed, apart from the port."""
+
+from __future__ import annotations
+
+import re
+import subprocess
+import sys
+
+import pytest
+
+from tests.clients.packages import HERE, needs_javascript_client
+from tests.patience import DEADLINE_SECONDS
+
+pytestmark = pytest.mark.processes
+PAGE = (HERE.parents[1] / "docs/clients.md").read_text()
+EXAMPLES = dict(re.findall(r"```\w+\n(?:#|//) (\S+)\n(.*?)```", PAGE, re.DOTALL))
+NODE = ["node", "--input-type=module", "--eval"]
+
+
+@pytest.mark.parametrize(
+    ("name", "interpreter"),
+    [
+        ("hello.py", [sys.executable, "-c"]),
+        pytest.param("node-redis.mjs", NODE, marks=needs_javascript_client("redis")),
+        pytest.param("ioredis.mjs", NODE, marks=needs_javascript_client("ioredis")),
+    ],
+)
+def test_an_example_greets(name, interpreter, cluster):
+    source = EXAMPLES[name].replace("7000", str(cluster[0].port))
+    done = subprocess.run(
+        [*interpreter, source], cwd=HERE, capture_output=True, text=True, timeout=DEADLINE_SECONDS
+    )
+    assert (done.returncode, done.stdout) == (0, "hello\n"), done.stderr
