@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Callable
+from collections.abc import Callable, Collection
 from typing import Generic, NamedTuple, Protocol, TypeVar
 
 from shoal.node.commands.call import Call
@@ -77,22 +77,26 @@ TimerFunction = Callable[[Call, Execute], bool | None]
 class Timer(NamedTuple):
     function: TimerFunction
     every_ms: int
+    for_types: frozenset[str] = frozenset()
 
 
 TIMERS: list[Timer] = []
 
 
-def timer(*, every_ms: int) -> Callable[[TimerFunction], TimerFunction]:
+def timer(*, every_ms: int, for_types: Collection[str] = ()) -> Callable[[TimerFunction], TimerFunction]:
     """Declare a function that runs between commands, on primaries and replicas.
 
     It reads through its `Call`, and writes only with `Execute`. It should do a millisecond of work at most,
     and return True to be called again as soon as the clients have had their turn.
+    With `for_types`, it rests until the node has data of one of them. A lazy function is then imported.
     """
     if every_ms <= 0:
         raise ValueError("the period of a timer must be positive")
+    if isinstance(for_types, str):
+        raise TypeError("for_types takes a list of names")
 
     def register(function: TimerFunction) -> TimerFunction:
-        TIMERS.append(Timer(function, every_ms))
+        TIMERS.append(Timer(function, every_ms, frozenset(for_types)))
         return function
 
     return register

@@ -15,6 +15,7 @@ from shoal.cluster.effects import Level
 from shoal.node.commands.lazy_functions import LazyFunction
 from shoal.node.dataset.database import Database
 from shoal.node.dataset.subscriptions import ObserverError
+from shoal.node.dataset.types.module_values import VALUE_CLASSES
 from shoal.node.resp.replies import CommandError, Reply
 from shoal.node.server.clients.blocked_clients import BlockedClients
 from shoal.node.server.extensions import TIMERS, Timer
@@ -65,8 +66,16 @@ class Timers:
         self._session.db, self._changes = database, self._keyspace.changes
         return self._execute(*args)
 
+    def _is_awake(self, timer: Timer) -> bool:
+        if not timer.for_types:
+            return not isinstance(timer.function, LazyFunction) or timer.function.is_imported
+        # Values are not counted by type. But the first one registers its class.
+        return not timer.for_types.isdisjoint(
+            (*VALUE_CLASSES, *(cls.type_name for cls in self._keyspace.module_data))
+        )
+
     def _call(self, timer: Timer) -> bool:
-        if isinstance(timer.function, LazyFunction) and not timer.function.is_imported:
+        if not self._is_awake(timer):
             return False
         self._session.db, self._changes = self._keyspace.databases[0], self._keyspace.changes
         has_more = False

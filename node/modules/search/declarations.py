@@ -6,9 +6,11 @@ _PACKAGE = "shoal.node.modules.search"
 
 describe_plug_in(_PACKAGE, name="search", version=21005)
 lazy_type("ft_index0", f"{_PACKAGE}.catalog")
-lazy_type("shoal-ftv", f"{_PACKAGE}.cluster.spreading")
-timer(every_ms=250)(lazy(f"{_PACKAGE}.cluster.spreading", "compare_with_shards"))
-timer(every_ms=5000)(lazy(f"{_PACKAGE}.aggregating", "drop_idle_cursors"))
+lazy_type("shoal-ftv", f"{_PACKAGE}.cluster.versions")
+timer(every_ms=250, for_types=["ft_index0", "shoal-ftv"])(
+    lazy(f"{_PACKAGE}.cluster.spreading", "compare_with_shards")
+)
+timer(every_ms=5000, for_types=["ft_index0"])(lazy(f"{_PACKAGE}.aggregating", "drop_idle_cursors"))
 
 DEFAULT_DIALECT = directive("search-default-dialect", Integer(1, minimum=1, maximum=4))
 TIMEOUT = directive("search-timeout", Integer(500, minimum=0))

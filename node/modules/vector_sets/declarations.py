@@ -22,7 +22,7 @@ PACKAGE = "shoal.node.modules.vector_sets"
 
 describe_plug_in(PACKAGE, name="vectorset", version=1)
 lazy_type("vectorset", f"{PACKAGE}.vector_set")
-timer(every_ms=100)(lazy(f"{PACKAGE}.vector_set", "extend_graphs"))
+timer(every_ms=100, for_types=["vectorset"])(lazy(f"{PACKAGE}.vector_set", "extend_graphs"))
 
 
 def _option(name: str, kind: str = "integer") -> Arg:

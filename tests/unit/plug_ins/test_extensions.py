@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import sys
+
 import pytest
 
 from shoal import plugin
@@ -130,6 +132,19 @@ def test_a_timer_with_more_work_runs_in_the_next_turn_and_one_that_fails_is_logg
         world.pass_time(0)
     [line] = [effect.text for effect in world.server.effects if isinstance(effect, LogLine)]
     assert not work and "timer has failed" in line and "IndexError" in line
+
+
+def test_a_lazy_timer_is_imported_once_the_dataset_has_its_type(tmp_path, monkeypatch):
+    (tmp_path / "sweeping.py").write_text("def sweep(call, execute):\n    execute(b'INCR', b'sweeps')\n")
+    monkeypatch.syspath_prepend(tmp_path)
+    plugin.timer(every_ms=1000, for_types=["ft_index0"])(plugin.lazy("sweeping", "sweep"))
+    with_index, other = World(), World()
+    assert "sweeping" not in sys.modules
+    with_index.client()("FT.CREATE", "i", "SCHEMA", "t", "TAG")
+    for world in (with_index, other):
+        world.pass_time(1000)
+    assert [world.client()("EXISTS", "sweeps") for world in (with_index, other)] == [1, 0]
+    del sys.modules["sweeping"]
 
 
 def test_a_timer_that_writes_directly_stops_the_node():
