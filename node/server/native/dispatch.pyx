@@ -158,7 +158,7 @@ cdef class NativeDispatcher:
         cdef Request* requests = self.batch.requests
         cdef int count = self.batch.count, done = 0, timed = 0
         cdef void* command
-        cdef bint is_repeated, times_each = self.timing.slow_after_ns < MIN_SHARED_TIMING_NS
+        cdef bint is_repeated, is_indexed, times_each = self.timing.slow_after_ns < MIN_SHARED_TIMING_NS
         if count > 1:
             self.prefetch(requests, count)
         self.batch.count = self.batch.arguments_used = 0
@@ -169,9 +169,12 @@ cdef class NativeDispatcher:
             if self._tracker is not None:
                 self._track(&requests[done])
             done += 1
+            is_indexed = len(self._call.to_index) > 0
+            if is_indexed:  # this can take far longer than the command, so it counts for the share
+                self._call.publish()
             self.is_share_over |= self._call.reply.size > self._room
             command = requests[timed].command
-            is_repeated = done < count and requests[done].command == command
+            is_repeated = done < count and requests[done].command == command and not is_indexed
             if times_each or self._ready_keys or not (is_repeated and (<Command>command).is_quick):
                 self._time(&requests[done - 1], done - timed)
                 timed = done
@@ -233,6 +236,8 @@ cdef class NativeDispatcher:
         request.reply_bytes = call.reply.size - replied
         if call.is_propagating and call.changes != changes:
             self._record(request, unit)
+        if unit is not NULL and call.to_index:
+            call.publish()
         return FINISHED
 
     cdef Progress _run_in_python(self, session, Request* request, Unit* unit) except RAISED:
