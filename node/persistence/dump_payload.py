@@ -6,11 +6,16 @@ little-endian.
 
 from __future__ import annotations
 
+from io import BytesIO
+
 from shoal.node.dataset.types.hashes import ExpiringHash
+from shoal.node.dataset.types.module_values import ModuleValue
 from shoal.node.dataset.types.values import Value, is_empty
 from shoal.node.persistence import rdb_format as rdb
 from shoal.node.persistence.crc64 import crc64
 from shoal.node.persistence.errors import NeedMore, RdbError
+from shoal.node.persistence.module_encoding import encode_saved
+from shoal.node.persistence.rdb_primitives import encode_string
 from shoal.node.persistence.rdb_primitives import seal as seal
 from shoal.node.persistence.rdb_source import RdbSource
 from shoal.node.persistence.rdb_values import ValueReader
@@ -21,6 +26,8 @@ WRONG_CHECKSUM = "ERR DUMP payload version or checksum are wrong"
 BAD_FORMAT = "ERR Bad data format"
 BUSY_KEY = "BUSYKEY Target key name already exists."
 INVALID_TTL = "ERR Invalid TTL value, must be >= 0"
+TOO_LARGE = "ERR the payload would be larger than 512 MB and proto-max-bulk-len"
+MAX_BYTES = 512 << 20
 _FOOTER_BYTES = 10
 
 
@@ -35,6 +42,19 @@ def dump(value: Value, *, for_valkey: bool = False, pads_listpacks: bool = False
         return seal(kind + body)
     later = rdb.VALKEY_VERSION_OF_EXPIRING_FIELDS if for_valkey else rdb.RDB_VERSION_OF_EXPIRING_FIELDS
     return seal(kind + body, later)
+
+
+def dump_at_most(value: ModuleValue, max_bulk_bytes: int) -> bytes:
+    """Like `dump`, for a value that may have gigabytes. Raises CommandError if RESTORE could not take it."""
+    payload = BytesIO()  # it gives its contents away without a copy
+    payload.write(bytes((rdb.MODULE,)))
+    for piece in encode_saved(value, encode_string):
+        payload.write(piece)
+        if payload.tell() + _FOOTER_BYTES > max(max_bulk_bytes, MAX_BYTES):
+            raise CommandError(TOO_LARGE)
+    payload.write(rdb.RDB_VERSION.to_bytes(2, "little"))
+    payload.write(crc64(payload.getvalue()).to_bytes(8, "little"))
+    return payload.getvalue()
 
 
 def has_deadlines(value: Value) -> bool:

@@ -14,7 +14,9 @@ Source: the format of LibLZF.
 
 from __future__ import annotations
 
+import re
 from contextlib import suppress
+from functools import cache
 from types import ModuleType
 
 from shoal.node.persistence.errors import RdbError
@@ -28,11 +30,52 @@ liblzf: ModuleType | None = lzf
 CAN_COMPRESS = liblzf is not None
 _MAX_EXPANSION = 88
 """A three-byte back reference expands to at most 264 bytes."""
+_WINDOW_BYTES, _LITERAL_BYTES = 8192, 32
+MAX_INSTRUCTION_BYTES = 1 + _LITERAL_BYTES
 
 
 def compress(data: bytes, max_size: int) -> bytes | None:
     """Compress to at most `max_size` bytes, or return None."""
     return None if liblzf is None else liblzf.compress(data, max_size)
+
+
+def compress_part(data: bytes) -> bytes:
+    """Compress a part of a string, even if it grows. The results can be joined. This needs liblzf."""
+    packed = compress(data, len(data) + len(data) // 16 + 64)
+    assert packed is not None
+    return packed
+
+
+class Decompressor:
+    """Decompresses a long string as it arrives, at most a megabyte at a time. This needs liblzf.
+
+    liblzf takes only whole strings. So each step gives it some whole instructions, after literals with the
+    output to which they can refer.
+    """
+
+    def __init__(self) -> None:
+        self._window = b""
+
+    def step(self, data: bytes, start: int, end: int) -> tuple[bytes, int]:
+        """Return the output of the next instructions between two positions, and where they end."""
+        assert liblzf is not None
+        if (found := _instructions().match(data, start, end)) is None:
+            raise RdbError("compressed string ends inside an instruction")
+        window = self._window
+        literals = (window[at : at + _LITERAL_BYTES] for at in range(0, len(window), _LITERAL_BYTES))
+        packed = b"".join([b"%c%b" % (len(literal) - 1, literal) for literal in literals]) + found[0]
+        try:
+            output: bytes = liblzf.decompress(packed, len(window) + _MAX_EXPANSION * len(found[0]))
+        except ValueError:
+            raise RdbError("compressed string copies from before its beginning") from None
+        self._window = output[-_WINDOW_BYTES:]
+        return output[len(window) :], found.end()
+
+
+@cache
+def _instructions() -> re.Pattern[bytes]:
+    literals = (rb"\x%02x.{%d}" % (size - 1, size) for size in (_LITERAL_BYTES, *range(1, _LITERAL_BYTES)))
+    return re.compile(rb"(?:[\xe0-\xff]..|[\x20-\xdf].|%b){1,4000}+" % b"|".join(literals), re.DOTALL)
 
 
 def decompress(data: bytes, size: int) -> bytes:

@@ -8,16 +8,17 @@ Source: `moduleTypeEncodeId` and the `RM_Save*` functions of Redis 7.0.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Generator, Iterable, Iterator
 from functools import cache
 from itertools import chain, islice
 from struct import pack, unpack
 from typing import Generic, TypeVar
 
-from shoal.node.dataset.types.module_values import MAX_VERSION, Float32, Item, Loading, Saved
+from shoal.node.dataset.types.module_values import MAX_VERSION, Float32, Item, Loading, Pages, Saved
 from shoal.node.persistence.errors import NeedMore, RdbError
-from shoal.node.persistence.rdb_primitives import StringEncoder, encode_length
-from shoal.node.persistence.rdb_source import RdbSource
+from shoal.node.persistence.lzf import CAN_COMPRESS, MAX_INSTRUCTION_BYTES, Decompressor, compress_part
+from shoal.node.persistence.rdb_primitives import StringEncoder, compressed_head, encode_length
+from shoal.node.persistence.rdb_source import MAX_STRING_BYTES, RdbSource
 
 END, SIGNED, UNSIGNED, FLOAT, DOUBLE, STRING = range(6)
 """The kinds of item. Redis writes signed integers as UNSIGNED too."""
@@ -28,6 +29,8 @@ PIECE_ITEMS = 1000
 _ALPHABET = "ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_"
 _KIND_NAMES = ("its end", "an integer", "an integer", "a float", "a double", "a string")
 _WORD = 1 << 64
+_ZEROS = bytes(PIECE_BYTES)
+_ZEROS_PER_PAUSE = 16
 
 T = TypeVar("T")
 S = TypeVar("S", bound=Saved)
@@ -56,7 +59,7 @@ def started(steps: Iterator[T]) -> Iterator[T]:
 
 def encode_saved(saved: Saved, string: StringEncoder, first: Iterable[Item] = ()) -> Iterator[bytes]:
     """Encode the id and the items in pieces. An empty piece is a pause."""
-    head = encode_id(saved.type_name, saved.versions[0])
+    head = encode_id(saved.type_name, saved.saved_version())
     return _pieces(head, chain(first, started(saved.save())), string)
 
 
@@ -71,6 +74,10 @@ def _pieces(head: bytes, items: Iterable[Item], string: StringEncoder) -> Iterat
             piece += pack("<Bf", FLOAT, item) if isinstance(item, Float32) else pack("<Bd", DOUBLE, item)
         elif isinstance(item, bytes | bytearray) and len(item) <= PIECE_BYTES:
             piece += b"\x05" + string(item)
+        elif isinstance(item, Pages) and (yield from _is_sparse(item)):
+            yield bytes(piece)
+            piece.clear()
+            yield from _compressed(item)
         else:
             views = [memoryview(part).cast("B") for part in _parts_of_string(item)]
             piece += b"\x05" + encode_length(sum(map(len, views)))
@@ -85,6 +92,39 @@ def _pieces(head: bytes, items: Iterable[Item], string: StringEncoder) -> Iterat
             yield bytes(piece)
             piece, count = bytearray(), 0
     yield bytes(piece) + b"\x00"
+
+
+def _is_sparse(pages: Pages) -> Generator[bytes, None, bool]:
+    """Whether three quarters of the bytes are zeros. Compressing other pages takes long, and gains little."""
+    size = sum(map(len, pages))
+    if not CAN_COMPRESS or size > MAX_STRING_BYTES:
+        return False
+    used = 0
+    for at, page in enumerate(pages):
+        if is_used := page != _ZEROS:
+            used += len(page) - page.count(0)
+        if used > size // 4:
+            return False
+        if is_used or not at % _ZEROS_PER_PAUSE:
+            yield b""
+    return True
+
+
+def _compressed(pages: Pages) -> Iterator[bytes]:
+    """The size comes first. Each page is compressed twice, so that the result need not be held."""
+    zeros, size = compress_part(_ZEROS), 0
+    for at, page in enumerate(pages):
+        is_used = page != _ZEROS
+        size += len(compress_part(bytes(page)) if is_used else zeros)
+        if is_used or not at % _ZEROS_PER_PAUSE:
+            yield b""
+    yield b"\x05" + compressed_head(size, sum(map(len, pages)))
+    for page in pages:
+        if page == _ZEROS:
+            yield zeros
+        else:
+            yield compress_part(bytes(page))
+            yield b""  # a short piece does not tell how long it took
 
 
 def _encode_integer(number: int) -> bytes:
@@ -102,6 +142,25 @@ def _parts_of_string(item: object) -> Iterable[bytes | bytearray | memoryview]:
 
 
 # --- reading -------------------------------------------------------------------------------------------
+
+
+class _Parts:
+    """Cuts a string into parts of one size."""
+
+    def __init__(self, size: int, shared: bytearray | None) -> None:
+        self._size, self._shared, self._rest = size, shared, b""
+        self._parts: list[bytearray] = []
+
+    def add(self, data: bytes) -> None:
+        data, size, shared = self._rest + data, self._size, self._shared
+        end = len(data) - len(data) % size
+        for start in range(0, end, size):
+            part = bytearray(memoryview(data)[start : start + size])
+            self._parts.append(shared if shared is not None and part == shared else part)
+        self._rest = data[end:]
+
+    def finish(self) -> list[bytearray]:
+        return [*self._parts, bytearray(self._rest)] if self._rest else self._parts
 
 
 class ItemReader:
@@ -127,18 +186,35 @@ class ItemReader:
     def string(self) -> Loading[bytes]:
         return self._item(STRING, RdbSource.string)
 
-    def string_parts(self, size: int) -> Loading[list[bytearray]]:
-        left = yield from self._item(STRING, RdbSource.start_string)
-        if isinstance(left, bytes):
-            return [bytearray(left[start : start + size]) for start in range(0, len(left), size)]
-        parts = []
-        while left:
-            wanted = min(left, size)
-            while self.source.position + wanted > len(self.source.data):
-                yield self.source.position + wanted
-            parts.append(bytearray(self.source.take(wanted)))
-            left -= wanted
-        return parts
+    def string_parts(self, size: int, shared: bytearray | None = None) -> Loading[list[bytearray]]:
+        head, parts = (yield from self._item(STRING, RdbSource.start_string)), _Parts(size, shared)
+        if isinstance(head, bytes):
+            parts.add(head)
+            return parts.finish()
+        total, compressed_size = head
+        if compressed_size is not None:
+            yield from self._decompress(compressed_size, total, parts)
+            return parts.finish()
+        for start in range(0, total, size):
+            yield from self._await(wanted := min(total - start, size))
+            parts.add(self.source.take(wanted))
+        return parts.finish()
+
+    def _decompress(self, left: int, missing: int, parts: _Parts) -> Loading[None]:
+        decompressor = Decompressor()
+        while left and missing >= 0:
+            yield from self._await(min(left, MAX_INSTRUCTION_BYTES))
+            start = self.source.position
+            output, self.source.position = decompressor.step(self.source.data, start, start + left)
+            left -= self.source.position - start
+            missing -= len(output)
+            parts.add(output)
+        if missing:
+            raise RdbError("a compressed string does not have the size that it announces")
+
+    def _await(self, size: int) -> Loading[None]:
+        while self.source.position + size > len(self.source.data):
+            yield self.source.position + size
 
     def end(self) -> Loading[None]:
         return self._item(END, lambda source: None)

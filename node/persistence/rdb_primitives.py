@@ -32,8 +32,12 @@ def encode_compressed(text: bytes | bytearray) -> bytes:
     if size >= MIN_COMPRESSED_BYTES:
         packed = compress(bytes(text), size - MIN_SAVED_BYTES)
         if packed is not None:
-            return _COMPRESSED + encode_length(len(packed)) + encode_length(size) + packed
+            return compressed_head(len(packed), size) + packed
     return encode_string(text)
+
+
+def compressed_head(compressed_size: int, size: int) -> bytes:
+    return _COMPRESSED + encode_length(compressed_size) + encode_length(size)
 
 
 def encode_length(number: int) -> bytes:

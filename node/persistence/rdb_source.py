@@ -6,7 +6,7 @@ If the buffer ends inside a primitive, NeedMore reports the required size and th
 from __future__ import annotations
 
 from shoal.node.persistence.errors import NeedMore, RdbError
-from shoal.node.persistence.lzf import decompress
+from shoal.node.persistence.lzf import CAN_COMPRESS, decompress
 
 MAX_STRING_BYTES = (1 << 32) - 1
 _INTEGER_BYTES = {0: 1, 1: 2, 2: 4}
@@ -60,12 +60,18 @@ class RdbSource:
             self.position = before
             raise
 
-    def start_string(self) -> int | bytes:
-        """Read only the size of a plain string, whose bytes follow. An encoded one is read whole."""
+    def start_string(self) -> tuple[int, int | None] | bytes:
+        """Read only the size of a string whose bytes follow, and their number if they are compressed.
+
+        A string that cannot be read in parts is read whole.
+        """
         before = self.position
         size, is_encoding = self._length_or_encoding()
         if not is_encoding:
-            return size
+            return size, None
+        if size == _COMPRESSED and CAN_COMPRESS:
+            compressed_size = _checked_size(self.length())
+            return _checked_size(self.length()), compressed_size
         self.position = before
         return self.string()
 

@@ -33,6 +33,7 @@ from shoal.node.dataset.types.module_values import (
     Loading,
     ModuleData,
     ModuleValue,
+    Pages,
     data_type,
     lazy_type,
 )
@@ -65,6 +66,7 @@ __all__ = [
     "Reply", "CommandError", "OK", "NO_REPLY", "NULL_ARRAY", "Status", "SetReply", "Pairs", "Encodable",
     # types
     "data_type", "ModuleValue", "ModuleData", "Item", "Items", "Loading", "Float32", "Value", "HashValue",
+    "Pages",
     # observers
     "subscribe", "KeyIndex", "KeyObserver", "KeyEvent", "Change",
     # directives and timers

@@ -13,6 +13,7 @@ from shoal.node.commands.spec import Arg, Flag, KeyUse, key_arg, key_at, one_key
 from shoal.node.dataset.algorithms.numbers import INT64_MAX, require_integer
 from shoal.node.dataset.eviction.last_access import frequency, idle_seconds, set_frequency, set_idle_seconds
 from shoal.node.dataset.observers import Change
+from shoal.node.dataset.types.module_values import ModuleValue
 from shoal.node.dataset.types.values import encoding_of
 from shoal.node.persistence import dump_payload
 from shoal.node.persistence.aof_writer import restoring
@@ -130,6 +131,8 @@ def dump(call: Call, key: bytes) -> Reply:
     value = call.db.read(key)
     if value is None:
         return None
+    if isinstance(value, ModuleValue):
+        return dump_payload.dump_at_most(value, call.directive_values.get("proto_max_bulk_len", 0))
     keyspace = call.keyspace
     return dump_payload.dump(
         value, for_valkey=keyspace.saves_for_valkey, pads_listpacks=keyspace.pads_listpacks

@@ -29,6 +29,12 @@ class Float32(float):
     __slots__ = ()
 
 
+class Pages(list[bytearray]):
+    """A long string in parts of at most 32 KiB. If it is mostly zeros, files and DUMP compress it."""
+
+    __slots__ = ()
+
+
 Item: TypeAlias = int | float | bytes | bytearray | memoryview | list[bytes] | list[bytearray] | None
 """An integer of 64 bits, a float, a string, or a string in parts. None is a pause: it saves nothing."""
 
@@ -51,8 +57,11 @@ class Items(Protocol):
     def float32(self) -> Loading[float]: ...
     def string(self) -> Loading[bytes]: ...
 
-    def string_parts(self, size: int) -> Loading[list[bytearray]]:
-        """Read a long string as it arrives, in parts of `size` bytes. The last one may be shorter."""
+    def string_parts(self, size: int, shared: bytearray | None = None) -> Loading[list[bytearray]]:
+        """Read a long string as it arrives, in parts of `size` bytes. The last one may be shorter.
+
+        `shared` itself stands for each part that is equal to it, such as a page of zeros.
+        """
 
 
 class Saved(ABC):
@@ -62,7 +71,11 @@ class Saved(ABC):
 
     type_name: ClassVar[str]
     versions: ClassVar[tuple[int, ...]]
-    """The versions that `load` understands. `save` writes the first."""
+    """The versions that `load` understands. `save` writes the first, unless `saved_version` differs."""
+
+    def saved_version(self) -> int:
+        """Return the version that `save` writes now. A newer one keeps older servers from loading a file."""
+        return self.versions[0]
 
     @abstractmethod
     def save(self) -> Iterator[Item]:

@@ -38,6 +38,8 @@ INFO_FIELDS = {
     b"EXPANSION": "Expansion rate",
 }
 CANNOT_GROW, BAD_DATA = "ERR problem inserting into filter", "ERR received bad data"
+MAX_ERROR_RATE = 0.25
+"""Redis 8 lowers a higher rate to this. Redis Stack does not."""
 
 
 class Plan:
@@ -52,7 +54,8 @@ class Plan:
 
     def build(self, call: Call) -> BloomFilter:
         options = UNROUNDED | loops.LONG_HASHES | (0 if self.scales else NONSCALING)
-        error = self.error * TIGHTENING if self.scales else self.error
+        error = min(self.error, MAX_ERROR_RATE) if _caps_error_rate(call) else self.error
+        error *= TIGHTENING if self.scales else 1
         if not error:
             raise CommandError("ERR could not create filter")
         header = Header([Shape.planned(self.capacity, error, options)], options, self.expansion)
@@ -60,9 +63,10 @@ class Plan:
         return header.build()
 
 
-def _least_expansion(call: Call) -> int:
-    """A primary that runs Redis 8 accepts 0, for a filter that does not scale."""
-    return 0 if call.obeys_stream else 1
+def _caps_error_rate(call: Call) -> bool:
+    """Shoal propagates a filter's shape. So a replayed rate is from Redis, of an unknown version."""
+    when = defaults.bf_cap_error_rate(call)
+    return when == "always" or (when == "clients" and not call.obeys_stream)
 
 
 def reserve(call: Call, key: bytes, error: bytes, capacity: bytes, *options: bytes) -> Reply:
@@ -79,10 +83,10 @@ def reserve(call: Call, key: bytes, error: bytes, capacity: bytes, *options: byt
     if (at := position_of(b"EXPANSION", options)) is not None:
         if at + 1 == len(options):
             raise CommandError("ERR no expansion")
-        if is_fixed:
+        if is_fixed and options[at + 1] != b"0":
             raise CommandError("Nonscaling filters cannot expand")
         plan.expand_by(require_integer(options[at + 1], "ERR bad expansion"))
-        if plan.expansion < _least_expansion(call):
+        if plan.expansion < 0:
             raise CommandError("ERR expansion should be greater or equal to 1")
         if plan.expansion > UINT32_MAX:
             raise CommandError("ERR bad expansion")
@@ -122,7 +126,7 @@ def insert(call: Call, key: bytes, *arguments: bytes) -> Reply:
 
 def _parse_insert(call: Call, arguments: Sequence[bytes]) -> tuple[Plan | None, list[bytes]]:
     """Redis reads only as many letters of a keyword as it needs. With NOCREATE, there is no plan."""
-    plan, creates, is_fixed, least, words = Plan(call), True, False, 0, iter(arguments)
+    plan, creates, is_fixed, words = Plan(call), True, False, iter(arguments)
     for word in map(bytes.upper, words):
         if word.startswith(b"I"):
             break
@@ -138,10 +142,9 @@ def _parse_insert(call: Call, arguments: Sequence[bytes]) -> tuple[Plan | None, 
             plan.error = require_float(operand, "Bad error rate")
         else:
             plan.expand_by(require_integer(operand, "Bad expansion"))
-            least = _least_expansion(call)
     if not (items := list(words)):
         raise wrong_count("bf.insert")
-    if not (0 < plan.error < 1 and plan.capacity > 0 and least <= plan.expansion <= UINT32_MAX):
+    if not (0 < plan.error < 1 and plan.capacity > 0 and 0 <= plan.expansion <= UINT32_MAX):
         raise CommandError("Bad argument received")
     plan.scales &= not is_fixed
     return plan if creates else None, items

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from shoal.plugin import (
     Arg,
+    Choice,
     DirectiveError,
     Flag,
     Integer,
@@ -37,6 +38,7 @@ def _check_error_rate(text: str) -> None:
 
 
 bf_error_rate = directive("bf-error-rate", Text("0.01", _check_error_rate))
+bf_cap_error_rate = directive("bf.cap-error-rate", Choice("clients", ("always", "clients", "never")))
 bf_initial_size = directive("bf-initial-size", Integer(100, 1, 1 << 30))
 bf_expansion_factor = directive("bf-expansion-factor", Integer(2, 0, 32768))
 cf_bucket_size = directive("cf-bucket-size", Integer(2, 1, 255))

@@ -6,7 +6,18 @@ from abc import abstractmethod
 from collections.abc import Iterable, Iterator, Sequence
 from typing import TYPE_CHECKING, TypeVar
 
-from shoal.plugin import IS_COMPILED, Call, CommandError, Item, Items, Loading, ModuleValue, Reply, Status
+from shoal.plugin import (
+    IS_COMPILED,
+    Call,
+    CommandError,
+    Item,
+    Items,
+    Loading,
+    ModuleValue,
+    Pages,
+    Reply,
+    Status,
+)
 
 if IS_COMPILED and not TYPE_CHECKING:
     from shoal.node.modules.probabilistic.native import sketch_loops as loops
@@ -51,12 +62,12 @@ class Sketch(ModuleValue):
 
 def as_item(block: loops.Block) -> Item:
     pages = block.pages()
-    return pages if len(pages) > 1 else pages[0]  # a file compresses only a string in one part
+    return Pages(pages) if len(pages) > 1 else pages[0]
 
 
 def read_pages(items: Items) -> Loading[tuple[list[bytearray], int]]:
     """Read the contents of a block, and return them with their size."""
-    pages = yield from items.string_parts(loops.PAGE_BYTES)
+    pages = yield from items.string_parts(loops.PAGE_BYTES, loops.ZEROS)
     return pages, sum(map(len, pages))
 
 

@@ -11,7 +11,7 @@ import math
 
 PAGE_BYTES = 1 << 15
 _PAGE_SHIFT, _IN_PAGE = 15, PAGE_BYTES - 1
-_ZEROS = bytearray(PAGE_BYTES)
+ZEROS = _ZEROS = bytearray(PAGE_BYTES)
 _NO_PAGES: list[bytearray] = []
 _BLOCK_OVERHEAD, _VALUE_OVERHEAD, _NAME_OVERHEAD = 176, 112, 40
 
@@ -82,12 +82,13 @@ class Block:
         return [*self._pages, self._last]
 
     def take(self, pages: list[bytearray]) -> None:
-        """Replace the contents."""
+        """Replace the contents. `ZEROS` may be among them."""
         if list(map(len, pages)) != list(map(len, self.pages())):
             raise ValueError("a string has the wrong size")
-        self._last = pages[-1]
+        self._last = pages[-1][:] if pages[-1] is _ZEROS else pages[-1]
         if self._pages:
-            self._pages, self._owned = pages[:-1], bytearray(b"\1") * len(self._pages)
+            self._pages = pages[:-1]
+            self._owned = bytearray([page is not _ZEROS for page in self._pages])
 
     def copy_from(self, other: "Block") -> None:
         assert other.size == self.size

@@ -69,7 +69,7 @@ def bloom(rng):
         return number(rng, (1, 2, 5, 20, 100, 30_000))
 
     def growth():
-        return ("EXPANSION", number(rng, (1, 2, 3))), ("NONSCALING",)
+        return ("EXPANSION", number(rng, (1, 2, 3), (-1, -2))), ("NONSCALING",)
 
     def insert():
         chosen = options(rng, ("ERROR", error()), ("CAPACITY", capacity()), ("NOCREATE",), *growth())

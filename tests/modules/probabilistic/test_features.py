@@ -7,7 +7,7 @@ from random import Random
 
 import pytest
 
-from shoal.node.resp.writer import encode_command
+from shoal.node.resp.writer import encode_command, encode_commands
 from shoal.type_kit.nodes import Node
 from tests.differential.twin import Ours
 from tests.modules.harness import ask, replies
@@ -237,3 +237,26 @@ def test_values_move_with_their_slot(tmp_path):
         fill(target, 1000)
         wait_for_replica(target.port)
         assert [node.ask("DEBUG", "DIGEST") for node in nodes].count(target.ask("DEBUG", "DIGEST")) == 2
+
+
+def test_an_expansion_of_0_means_nonscaling():
+    node = Node(1)
+    node("BF.RESERVE", "a", 0.01, 100, "EXPANSION", 0)
+    node("BF.INSERT", "b", "EXPANSION", 0, "ITEMS", "x")
+    assert [node("BF.INFO", key)[b"Expansion rate"] for key in "ab"] == [None, None]
+
+
+@pytest.mark.parametrize(
+    ("when", "of_client", "of_redis"), [("clients", 0.25, 0.5), ("always", 0.25, 0.25), ("never", 0.5, 0.5)]
+)
+def test_the_cap_on_the_error_rate_never_changes_a_filter_that_shoal_has_made(when, of_client, of_redis):
+    primary, node = Node(1), Node(2)
+    primary("CONFIG", "SET", "bf.cap-error-rate", "never")
+    node("CONFIG", "SET", "bf.cap-error-rate", when)
+    primary.start_aof()
+    primary("BF.RESERVE", "shoal", 0.5, 100, "NONSCALING")
+    primary.turn()
+    node.load_aof(primary.take_aof() + encode_commands([b"BF.RESERVE redis 0.5 100 NONSCALING".split()]))
+    node("BF.RESERVE", "client", 0.5, 100, "NONSCALING")
+    rates = [float(node("BF.DEBUG", key)[1].split(b":")[-1]) for key in ("shoal", "client", "redis")]
+    assert rates == [0.5, of_client, of_redis]

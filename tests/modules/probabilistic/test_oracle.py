@@ -29,6 +29,7 @@ def same_doubles(command, ours, theirs):
 @pytest.mark.parametrize("name", GRAMMARS)
 def test_generated_commands_get_the_same_replies(oracle, name):
     pair = Pair(oracle, same_doubles)
+    ask(pair.ours, "CONFIG", "SET", "bf.cap-error-rate", "never")
     pair.check_generated(GRAMMARS[name], count=COUNT, seed=SEED, first=[("SET", "string", "x")])
 
 

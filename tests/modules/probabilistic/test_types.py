@@ -192,7 +192,9 @@ def damaged(rng, item):
 
 
 def payload_of(value, items):
-    saved = SimpleNamespace(type_name=value.type_name, versions=value.versions, save=lambda: iter(items))
+    saved = SimpleNamespace(
+        type_name=value.type_name, saved_version=value.saved_version, save=lambda: iter(items)
+    )
     return seal(b"\7" + b"".join(encode_saved(saved, lambda data: encode_length(len(data)) + data)))
 
 
