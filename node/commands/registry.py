@@ -46,6 +46,7 @@ def command(
     replaced_by: str | None = None,
     internal: bool = False,
     permission_of: str = "",
+    is_shard_query: bool = False,
 ) -> Callable[[H], H]:
     """Declare a command (`GET`) or a subcommand (`CONFIG|GET`, after its `container`).
 
@@ -73,6 +74,7 @@ def command(
                 replaced_by=replaced_by,
                 internal=internal,
                 permission_of=permission_of,
+                is_shard_query=is_shard_query,
                 handler=handler,
             )
         )

@@ -211,6 +211,8 @@ class CommandSpec:
     """Sent by nodes and tools, not by applications: COMMAND DOCS marks it `syscmd`."""
     permission_of: str = ""
     """The command whose ACL permission applies. Rules never name this one, as other servers lack it."""
+    is_shard_query: bool = False
+    """Whether it only reads, through `Call.ask_shards`. Other nodes then need only PSYNC's permission."""
     handler: Handler | None = None
     subcommands: dict[bytes, CommandSpec] = field(default_factory=dict)
 

@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, Any
 from shoal.node.commands.call import KeyWait
 from shoal.node.commands.registry import find
 from shoal.node.commands.shard_query import ShardQuery
+from shoal.node.commands.spec import CommandSpec
 from shoal.node.resp.replies import NO_REPLY, CommandError, Reply
 from shoal.node.server.acl.permissions import EVERY_KEY, AccessRequest, KeyTest, key_patterns, key_test
 from shoal.node.server.acl.selectors import Access
@@ -114,13 +115,19 @@ class ServerSession(Session):
         spec = find(list(args))
         return spec is not None and self.server.acl.may_read_every_key(self.user, spec, args)
 
+    def permitted_as(self, spec: CommandSpec) -> CommandSpec:
+        """A user that may copy all data with PSYNC may also read it for another node's query."""
+        if self.scope is None or not spec.is_shard_query or (psync := find([b"PSYNC"])) is None:
+            return spec
+        return psync if self.server.acl.may_read_every_key(self.user, psync, ()) else spec
+
     def _key_patterns(self, access: Access) -> list[bytes]:
         """The patterns of the keys that the running command may use in this way."""
         if not self.restricted:
             return [EVERY_KEY]
         if self.last_entry is None:
             return []
-        request = AccessRequest(self.last_entry.spec, (), self.server.acl.catalog)
+        request = AccessRequest(self.permitted_as(self.last_entry.spec), (), self.server.acl.catalog)
         return key_patterns(self.user, request, access)
 
     def key_filter(self, *, writes: bool = False) -> KeyTest | None:

@@ -40,6 +40,7 @@ STACK_FILE = """
 loadmodule /opt/redis-stack/lib/rediscompat.so
 loadmodule /opt/redis-stack/lib/redisearch.so NO_SUCH_OPTION 1 DEFAULT_DIALECT 2
 loadmodule /opt/redis-stack/lib/redistimeseries.so RETENTION_POLICY 5000 DUPLICATE_POLICY LAST
+loadmodule redistimeseries.so CHUNK_TYPE UNCOMPRESSED COMPACTION_POLICY avg:1h:0
 loadmodule /opt/redis-stack/lib/rejson.so
 loadmodule ./modules/redisbloom/redisbloom.so ERROR_RATE 0.5 CF_MAX_EXPANSIONS 7
 loadmodule /opt/redis-stack/lib/redisgears.so v8-plugin-path /opt/redis-stack/lib/libredisgears_v8_plugin.so
@@ -71,6 +72,7 @@ def test_the_configuration_of_redis_stack_is_accepted():
     ConfigReader(config, lambda pattern: []).read(ConfigText("the file", STACK_FILE))
     names = "search-default-dialect ts-retention-policy ts-duplicate-policy bf-error-rate cf-max-expansions"
     assert [config.shown(name) for name in names.split()] == ["2", "5000", "last", "0.5", "7"]
+    assert (config.shown("ts-encoding"), config.shown("ts-compaction-policy")) == ("uncompressed", "avg:1h:0")
     assert [name for name, _ in config.without_effect()] == [
         "loadmodule redisearch NO_SUCH_OPTION 1",
         "loadmodule redisgears",

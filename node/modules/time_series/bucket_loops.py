@@ -10,10 +10,11 @@ from shoal.node.modules.time_series import sample_casts
 
 AGGREGATORS = (
     b"", b"min", b"max", b"sum", b"avg", b"count", b"first", b"last", b"range",
-    b"std.p", b"std.s", b"var.p", b"var.s", b"twa",
+    b"std.p", b"std.s", b"var.p", b"var.s", b"twa", b"countnan", b"countall",
 )  # fmt: skip
 """The position of a name is the aggregator's number in a file. They start at 1."""
 _MIN, _MAX, _SUM, _AVG, _COUNT, _FIRST, _LAST, _RANGE, _STD_P, _STD_S, _VAR_P, _VAR_S, _TWA = range(1, 14)
+_COUNT_NAN, _COUNT_ALL = 14, 15
 _LARGEST = 1.7976931348623157e308
 _NAN = float("nan")
 
@@ -23,6 +24,8 @@ class Bucket:
 
     The time-weighted average is the area under the line through the samples, divided by its width. The line
     goes on to the edges of the bucket if there are samples beyond them, but not past `earliest` and `latest`.
+
+    NaN stands for a missing measurement. Only countnan and countall take it, so `count` can be 0.
     """
 
     def __init__(self, kind: int, duration: int, alignment: int) -> None:
@@ -31,6 +34,10 @@ class Bucket:
         self.kind, self.duration, self.alignment = kind, duration, alignment
         self.earliest, self.latest = 0, 0xFFFFFFFFFFFFFFFF
         self.start = self.end = 0
+        self.reports_empty = False
+        """Whether `aggregate` has a result for a bucket of whose samples it took none."""
+        self.stale_start = self.stale_end = 0
+        """For a rule: the times at which its source has changed while the destination was away."""
         self._clear()
 
     def _clear(self) -> None:
@@ -46,7 +53,14 @@ class Bucket:
         copy.first_value, copy.last_value = self.first_value, self.last_value
         copy.line_start, copy.last_time = self.line_start, self.last_time
         copy.has_previous, copy.total_is_mean = self.has_previous, self.total_is_mean
+        copy.stale_start, copy.stale_end = self.stale_start, self.stale_end
         return copy
+
+    def counts_nan(self) -> bool:
+        return self.kind >= _COUNT_NAN
+
+    def is_weighted(self) -> bool:
+        return self.kind == _TWA
 
     def start_of(self, time: int) -> int:
         """Return the start of the bucket that has this timestamp. The first bucket is cut off at 0."""
@@ -65,6 +79,10 @@ class Bucket:
         self.last_time, self.last_value, self.has_previous = time, value, True
 
     def add(self, time: int, value: float) -> None:
+        if self.kind >= _COUNT_NAN:
+            if self.kind == _COUNT_ALL or math.isnan(value):
+                self.count += 1
+            return
         if math.isnan(value):
             return
         if not self.count:
@@ -109,6 +127,8 @@ class Bucket:
     def result(self) -> float:
         """Return the aggregate if no sample follows the bucket."""
         kind = self.kind
+        if kind >= _COUNT_NAN:
+            return self.count
         if not self.count:
             return _NAN
         if kind == _AVG:
@@ -141,7 +161,7 @@ class Bucket:
     def close(self, time: int, value: float) -> float:
         """Return the aggregate, given the sample that follows. Then move there, without adding it."""
         count, last_time, last_value = self.count, self.last_time, self.last_value
-        if self.kind == _TWA and count:
+        if self.kind == _TWA and count and not math.isnan(value):
             edge = self._edge_toward(time)
             result = self._mean_height(self.total + _area(edge, last_time, last_value, time, value), edge)
         else:
@@ -159,8 +179,11 @@ class Bucket:
         for index in range(min(len(times), len(values))):
             time, value = time_at[index], value_at[index]
             if not self.start <= time < self.end:
-                starts.append(self.start)
-                results.append(self.close(time, value))
+                start, is_reported = self.start, self.reports_empty or self.count > 0
+                result = self.close(time, value)
+                if is_reported:
+                    starts.append(start)
+                    results.append(result)
             self.add(time, value)
 
 

@@ -2,9 +2,15 @@
 
 A rule aggregates the *open* bucket, the one with the last sample, as the samples arrive. It writes the result
 when a sample falls into a later bucket. A change to an older sample recomputes its bucket from the source.
+
+While its destination is away, a rule keeps its open bucket, and notes the times of such changes as *stale*.
+The first write after the destination's return makes up for both.
 """
 
 from __future__ import annotations
+
+from itertools import groupby
+from math import isnan
 
 from shoal.node.modules.time_series.loops import bucket_loops
 from shoal.node.modules.time_series.series import Series, changed_series
@@ -16,7 +22,7 @@ def follow_append(db: Database, series: Series, previous: int, time: int, value:
     """Account for a new last sample. `previous` is the timestamp of the one before."""
     for name, bucket in series.rules.items():
         if not bucket.count:
-            bucket.move_to(time)
+            _open(bucket, series, previous, time)
         if time < bucket.end:
             bucket.add(time, value)
         elif series.destination(db, name) is None:
@@ -28,6 +34,17 @@ def follow_append(db: Database, series: Series, previous: int, time: int, value:
             changed_series(db, name).put(start, bucket.close(time, value))
             bucket.add(time, value)
             db.changed(name, "ts.add:dest")
+        if bucket.stale_end and series.destination(db, name) is not None:
+            _refresh(db, series, name, bucket)
+
+
+def _open(bucket: bucket_loops.Bucket, series: Series, previous: int, time: int) -> None:
+    """Move a bucket without samples to a new one. It may have begun with NaN."""
+    bucket.move_to(time)
+    if bucket.is_weighted() and previous >= bucket.start:
+        reader = series.reader()
+        if (sample := reader.before(time)) is not None and isnan(sample[1]):
+            _precede(bucket, reader)
 
 
 def _catch_up(db: Database, series: Series, name: bytes, bucket: bucket_loops.Bucket) -> None:
@@ -41,31 +58,90 @@ def _catch_up(db: Database, series: Series, name: bytes, bucket: bucket_loops.Bu
     db.changed(name, "ts.add:dest")
 
 
+def _mark_stale(bucket: bucket_loops.Bucket, low: int, high: int) -> None:
+    bucket.stale_start = min(bucket.stale_start, low) if bucket.stale_end else low
+    bucket.stale_end = max(bucket.stale_end, high + 1)
+
+
+def _refresh(db: Database, series: Series, name: bytes, rule: bucket_loops.Bucket) -> None:
+    """Recompute the stale buckets, except for those that retention has begun to remove from the source."""
+    bucket, reader = rule.copied(), series.reader()
+    rule.stale_start = rule.stale_end = 0
+    bucket.move_to(min(bucket.stale_end - 1, MAX_TIME))
+    end = bucket.end
+    bucket.move_to(max(bucket.stale_start, series.earliest))
+    low = bucket.start if bucket.start >= series.earliest else bucket.end
+    if low >= end:
+        return
+    bucket.move_to(low)
+    _precede(bucket, reader)
+    starts, values = no_samples()
+    for batch in reader.batches(low, end - 1):
+        bucket.aggregate(*batch, starts, values)
+    results = dict(zip(starts, values, strict=True))
+    if bucket.count and (following := reader.at_or_after(end)) is not None:
+        start = bucket.start
+        results[start] = bucket.close(*following)
+    _replace_samples(changed_series(db, name), low, end - 1, results)
+    db.changed(name, "ts.add:dest")
+
+
+def _replace_samples(series: Series, low: int, high: int, samples: dict[int, float]) -> None:
+    """Make a range equal to `samples`. Each change rewrites a chunk, so skip what is equal."""
+    old = dict(series.reader().samples(low, high))
+    for is_kept, run in groupby(old, samples.__contains__):
+        if not is_kept:
+            times = list(run)
+            series.timeline.delete(times[0], times[-1])
+    for time, value in samples.items():
+        if old.get(time) != value:
+            series.put(time, value)
+
+
 def follow_change(db: Database, series: Series, previous: int, low: int, high: int) -> None:
     """Account for a late sample or a deletion, from `low` to `high`. `previous` was the last timestamp."""
     tail, reader = series.timeline.tail, series.reader()
     for name, bucket in series.rules.items():
+        is_in_force = series.destination(db, name) is not None
+        open_start, closed_end = bucket.start_of(tail.last_time), bucket.start_of(previous)
+        is_reopened = open_start < closed_end
         if bucket.count and bucket.start <= high and low < bucket.end:
             _refill(bucket, reader, bucket.start)
-        if series.destination(db, name) is None:
-            continue
-        if bucket.count and tail.last_time >= bucket.end:
+            if not bucket.count and bucket.start < closed_end:  # it marked where to catch up
+                _mark_stale(bucket, bucket.start, previous)
+                _refill(bucket, reader, open_start)
+        if is_in_force and bucket.count and tail.last_time >= bucket.end:
             _catch_up(db, series, name, bucket)
-        open_start = bucket.start_of(tail.last_time)
         if not bucket.count and high >= open_start:
             _refill(bucket, reader, open_start)
-        if low < bucket.start_of(previous) or open_start < bucket.start_of(previous):
+        if not is_in_force:
+            if is_reopened:
+                _mark_stale(bucket, min(low, open_start) if tail.count else low, previous)
+            elif low < closed_end:
+                _mark_stale(bucket, low, min(high, previous))
+            continue
+        if bucket.stale_end:
+            _refresh(db, series, name, bucket)
+        if low < closed_end or is_reopened:
             destination = changed_series(db, name)
             _rewrite(destination, bucket.copied(), reader, low, high)
-            if tail.count and open_start < bucket.start_of(previous):
-                destination.timeline.delete(open_start, open_start)  # it is open again
+            if tail.count and is_reopened:
+                destination.timeline.delete(open_start, open_start)
             db.changed(name, None)
+
+
+def _precede(bucket: bucket_loops.Bucket, reader: Reader) -> None:
+    """Give an empty bucket the last number of the one before it."""
+    previous = reader.before(bucket.start)
+    if previous is not None and isnan(previous[1]):
+        previous = reader.first_number(bucket.start_of(previous[0]), previous[0], True)
+    if previous is not None:
+        bucket.precede(*previous)
 
 
 def _refill(bucket: bucket_loops.Bucket, reader: Reader, start: int) -> None:
     bucket.move_to(start)
-    if (previous := reader.before(start)) is not None:
-        bucket.precede(*previous)
+    _precede(bucket, reader)
     for times, values in reader.batches(start, bucket.end - 1):
         bucket.aggregate(times, values, *no_samples())
 

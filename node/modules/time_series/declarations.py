@@ -115,6 +115,7 @@ _COMPACTS = Flag.WRITES_OTHER_KEYS
 _ADD = {"flags": _ADDS | _COMPACTS, "keys": one_key(_ADDED_TO)}
 _STEP = {"flags": _ADDS | _COMPACTS, "keys": one_key(_CHANGED)}
 _RULE = {"keys": (key_at(1, _CHANGED), key_at(2, _CHANGED))}
+_QUERY = {"flags": _READS, "is_shard_query": True}
 _READ = {"flags": _READS, "keys": one_key(KeyUse.RO | KeyUse.ACCESS)}
 
 _PER_RULE = "O(M) for M compaction rules."
@@ -181,18 +182,22 @@ _declare(
 )
 _declare(
     "TS.QUERYINDEX", "querying.query_index", -2, "Returns the keys of the series with some labels.",
-    Arg("filter", multiple=True), flags=_READS, complexity=_PER_SERIES,
+    Arg("filter", multiple=True), complexity=_PER_SERIES, **_QUERY,
 )
 _declare(
     "TS.MGET", "querying.get_many", -3, "Returns the last sample of each series with some labels.",
-    _LATEST, *_SELECTION, flags=_READS, complexity=_PER_SERIES,
+    _LATEST, *_SELECTION, complexity=_PER_SERIES, **_QUERY,
 )
 _declare(
     "TS.MRANGE", "querying.range_of_many", -4, "Returns a range of each series with some labels.",
-    *_RANGE, *_SELECTION, _GROUPING, flags=_READS, complexity=_PER_SAMPLE_OF_ALL,
+    *_RANGE, *_SELECTION, _GROUPING, complexity=_PER_SAMPLE_OF_ALL, **_QUERY,
 )
 _declare(
     "TS.MREVRANGE", "querying.reversed_range_of_many", -4, "Returns ranges by labels, latest first.",
-    *_RANGE, *_SELECTION, _GROUPING, flags=_READS, complexity=_PER_SAMPLE_OF_ALL, since="1.4.0",
+    *_RANGE, *_SELECTION, _GROUPING, complexity=_PER_SAMPLE_OF_ALL, since="1.4.0", **_QUERY,
+)
+_declare(
+    "TIMESERIES.REFRESHCLUSTER", "managing.refresh_cluster", -1,
+    "Does nothing, because a node always knows the other shards.", flags=_READS, since="1.6.0",
 )
 # fmt: on

@@ -35,6 +35,8 @@ def parse_compaction_policy(text: str) -> list[DefaultRule]:
 
 
 def _parse_time(text: str) -> int:
+    if re.fullmatch("0+", text):
+        return 0
     found = re.fullmatch(r"([0-9]{1,19})([msMhd])", text)
     if found is None or (time := int(found[1]) * _MILLISECONDS[found[2]]) > MAX_TIME:
         raise DirectiveError("a time must be a number with one of the units m, s, M, h and d")

@@ -23,8 +23,11 @@ class EmptyBuckets:
     def __init__(self) -> None:
         self._left = MAX_EMPTY_BUCKETS
 
-    def fill(self, reader: Reader, query: RangeQuery, buckets: Samples) -> Samples:
-        """Return the buckets with the empty ones in between, up to the query's count."""
+    def fill(self, reader: Reader, query: RangeQuery, buckets: Samples, span: list[int]) -> Samples:
+        """Return the buckets with the empty ones in between, up to the query's count.
+
+        `span` has the times of the outer samples, whose buckets are empty if they have only NaN.
+        """
         aggregation = query.aggregation
         assert aggregation is not None
         duration, alignment = aggregation.duration, aggregation.alignment
@@ -32,6 +35,7 @@ class EmptyBuckets:
         ends = numbers + [
             (time - alignment) // duration for time in _ends_of_line(reader, query, aggregation)
         ]
+        ends += [(time - alignment) // duration for time in span]
         filled = starts, results = no_samples()
         if not ends:
             return filled
@@ -65,16 +69,16 @@ class EmptyBuckets:
             case b"twa":
                 results += _interpolated(reader, query, edges)
             case b"last":
-                results += results[-1:] * len(gap)
+                results += (results[-1:] or array("d", [nan])) * len(gap)
             case name:
-                results += array("d", [0 if name in (b"sum", b"count") else nan]) * len(gap)
+                results += array("d", [0 if name.startswith((b"sum", b"count")) else nan]) * len(gap)
 
 
 def _ends_of_line(reader: Reader, query: RangeQuery, aggregation: Aggregation) -> tuple[int, ...]:
     """Return the part of the range in which a time-weighted average exists, even between two samples."""
     if bucket_loops.AGGREGATORS[aggregation.kind] != b"twa":
         return ()
-    first, last = reader.at_or_after(0), reader.before(MAX_TIME + 1)
+    first, last = reader.first_number(0, MAX_TIME), reader.first_number(0, MAX_TIME, True)
     if first is None or last is None:
         return ()
     low, high = max(query.low, first[0]), min(query.high, last[0])
@@ -84,8 +88,8 @@ def _ends_of_line(reader: Reader, query: RangeQuery, aggregation: Aggregation) -
 def _interpolated(reader: Reader, query: RangeQuery, edges: range) -> array[float]:
     """Return the time-weighted averages of a run of empty buckets."""
     low, high, duration = query.low, query.high, abs(edges.step)
-    before = reader.before(max(min(edges[0], edges[-1]), low))
-    after = reader.at_or_after(min(max(edges[0], edges[-1]) + duration, high + 1))
+    before = reader.first_number(0, max(min(edges[0], edges[-1]), low) - 1, True)
+    after = reader.first_number(min(max(edges[0], edges[-1]) + duration, high + 1), MAX_TIME)
     if before is None or after is None:
         return array("d", [nan]) * len(edges)
     line, height_at = (*before, *after), bucket_loops.height_at

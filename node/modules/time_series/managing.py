@@ -148,6 +148,11 @@ def alter(call: Call, key: bytes, *words: bytes) -> Reply:
     return OK
 
 
+def refresh_cluster(call: Call, *ignored: bytes) -> Reply:
+    """Scripts that set up a cluster of Redis send this to each node."""
+    return OK
+
+
 # --- rules ---------------------------------------------------------------------------------------------
 
 

@@ -15,8 +15,6 @@ from shoal.node.modules.time_series.series import Series
 from shoal.node.modules.time_series.timeline import MAX_TIME, Reader, Sample, Samples, no_samples
 from shoal.plugin import Database
 
-_TWA = bucket_loops.AGGREGATORS.index(b"twa")
-
 
 def read_range(db: Database, series: Series, query: RangeQuery, empty_buckets: EmptyBuckets) -> Samples:
     reader, aggregation = series.reader(), query.aggregation
@@ -29,9 +27,10 @@ def read_range(db: Database, series: Series, query: RangeQuery, empty_buckets: E
             if len(times) >= query.count:
                 break
     else:
-        times, values = _aggregated(reader, query, aggregation, batches)
+        span: list[int] = []
+        times, values = _aggregated(reader, query, aggregation, _noting_span(batches, span))
         if aggregation.reports_empty:
-            times, values = empty_buckets.fill(reader, query, (times, values))
+            times, values = empty_buckets.fill(reader, query, (times, values), span)
         if aggregation.shift:
             times = array("Q", [time + aggregation.shift for time in times])
     del times[query.count :], values[query.count :]
@@ -55,6 +54,13 @@ def _filtered(reader: Reader, query: RangeQuery, latest: Sample | None) -> Itera
             yield times, values
 
 
+def _noting_span(batches: Iterator[Samples], span: list[int]) -> Iterator[Samples]:
+    """Keep the first and the last timestamp that were read in `span`."""
+    for batch in batches:
+        span[:] = span[0] if span else batch[0][0], batch[0][-1]
+        yield batch
+
+
 def _aggregated(
     reader: Reader, query: RangeQuery, aggregation: Aggregation, batches: Iterator[Samples]
 ) -> Samples:
@@ -70,19 +76,20 @@ def _aggregated(
         bucket.aggregate(times, values, starts, results)
         if len(starts) >= query.count:
             return starts, results
-    following = _neighbor(reader, bucket, is_later=not query.is_reversed)
-    starts.append(bucket.start)
-    results.append(bucket.result() if following is None else bucket.close(*following))
+    if bucket.count:
+        following = _neighbor(reader, bucket, is_later=not query.is_reversed)
+        starts.append(bucket.start)
+        results.append(bucket.result() if following is None else bucket.close(*following))
     return starts, results
 
 
 def _neighbor(reader: Reader, bucket: bucket_loops.Bucket, *, is_later: bool) -> Sample | None:
     """Return the nearest sample beyond an end of the range, if the aggregator has a use for it."""
-    if bucket.kind != _TWA:
+    if not bucket.is_weighted():
         return None
     if is_later:
-        return reader.at_or_after(min(bucket.end, bucket.latest + 1))
-    return reader.before(max(bucket.start, bucket.earliest))
+        return reader.first_number(min(bucket.end, bucket.latest + 1), MAX_TIME)
+    return reader.first_number(0, max(bucket.start, bucket.earliest) - 1, True)
 
 
 def read_for_group(db: Database, series: Series, query: RangeQuery, empty_buckets: EmptyBuckets) -> Samples:
@@ -104,6 +111,7 @@ def reduced(parts: list[Samples], kind: int, query: RangeQuery) -> Samples:
     if times:
         order = sorted(range(len(times)), key=times.__getitem__, reverse=query.is_reversed)
         bucket = bucket_loops.Bucket(kind, 1, 0)
+        bucket.reports_empty = True
         bucket.move_to(times[order[0]])
         times, values = array("Q", map(times.__getitem__, order)), array("d", map(values.__getitem__, order))
         bucket.aggregate(times, values, starts, results)

@@ -12,6 +12,11 @@ from shoal.plugin import Item, Items, Loading
 
 _MAX_COUNT = 1 << 53
 _NO_BUCKET = (1 << 64) - 1
+NAN_VERSION = 9
+"""That of Redis 8.6. It adds countnan and countall, and says whether a rule's bucket has taken a sample."""
+STALE_PREFIX = b"\0shoal-stale\0"
+"""The format has no place for a rule's stale times. So they follow it as another rule, with this before the
+name of the destination. Other servers and earlier releases ignore that rule, since its key does not exist."""
 
 
 def require(condition: object, otherwise: str) -> None:
@@ -61,17 +66,38 @@ def load_chunk(items: Items, is_compressed: bool) -> Loading[chunk_loops.Chunk]:
 # --- buckets -------------------------------------------------------------------------------------------
 
 
-def save_bucket(bucket: bucket_loops.Bucket) -> Iterator[Item]:
+def saved_rules(rules: dict[bytes, bucket_loops.Bucket]) -> Iterator[tuple[bytes, bucket_loops.Bucket]]:
+    for name, bucket in rules.items():
+        yield name, bucket
+        if bucket.stale_end:
+            length = min(bucket.stale_end - bucket.stale_start, MAX_TIME)
+            yield STALE_PREFIX + name, bucket_loops.Bucket(1, length, bucket.stale_start)
+
+
+def load_rules(items: Items) -> Loading[dict[bytes, bucket_loops.Bucket]]:
+    rules: dict[bytes, bucket_loops.Bucket] = {}
+    for _ in range((yield from items.unsigned())):
+        name, bucket = (yield from items.string()), (yield from load_bucket(items))
+        if name.startswith(STALE_PREFIX) and (owner := rules.get(name.removeprefix(STALE_PREFIX))):
+            owner.stale_start, owner.stale_end = bucket.alignment, bucket.alignment + bucket.duration
+        else:
+            rules[name] = bucket
+    return rules
+
+
+def save_bucket(bucket: bucket_loops.Bucket, version: int) -> Iterator[Item]:
     if not bucket.count:
         bucket = bucket_loops.Bucket(bucket.kind, bucket.duration, bucket.alignment)
     count = int(bucket.count)
     yield from (bucket.duration, bucket.alignment, bucket.kind, bucket.start if count else _NO_BUCKET)
+    if version >= NAN_VERSION:
+        yield int(count > 0)
     match bucket_loops.AGGREGATORS[bucket.kind]:
         case b"min" | b"max" | b"range":
             yield from (bucket.high, bucket.low)
         case b"sum":
             yield bucket.total
-        case b"count":
+        case b"count" | b"countnan" | b"countall":
             yield bucket.count
         case b"last":
             yield bucket.last_value
@@ -91,11 +117,12 @@ def load_bucket(items: Items) -> Loading[bucket_loops.Bucket]:
     kind, start = (yield from items.unsigned()), (yield from items.unsigned())
     require(0 < kind < len(bucket_loops.AGGREGATORS), "a rule has an unknown aggregator")
     require(start <= MAX_TIME or start == _NO_BUCKET, "a time is out of range")
+    has_samples = (yield from items.unsigned()) if items.version >= NAN_VERSION else True
     bucket = bucket_loops.Bucket(kind, duration, alignment)
     bucket.move_to(min(start, MAX_TIME))
     count = yield from _load_state(items, bucket)
     require(0 <= count < _MAX_COUNT and count == int(count), "a rule has a wrong count")
-    bucket.count = 0.0 if start == _NO_BUCKET else float(count)
+    bucket.count = float(count) if has_samples and start != _NO_BUCKET else 0.0
     return bucket
 
 
@@ -106,11 +133,11 @@ def _load_state(items: Items, bucket: bucket_loops.Bucket) -> Loading[float]:
         case b"min" | b"max" | b"range":
             bucket.high, bucket.low = number, (yield from items.double())
             return 1
-        case b"sum" | b"count" | b"last":
+        case b"sum" | b"count" | b"countnan" | b"countall" | b"last":
             if items.version < 7:
                 yield from items.unsigned()
             bucket.total = bucket.last_value = number
-            return number if name == b"count" else 1
+            return number if name.startswith(b"count") else 1
         case b"first":
             bucket.first_value = number
             return 0 if (yield from items.unsigned()) else 1

@@ -18,12 +18,14 @@ from shoal.node.modules.time_series.declarations import MAX_CHUNK_SIZE
 from shoal.node.modules.time_series.labels import LabelIndex, Labels
 from shoal.node.modules.time_series.loops import bucket_loops, chunk_loops
 from shoal.node.modules.time_series.saved_parts import (
-    load_bucket,
+    NAN_VERSION,
     load_chunk,
+    load_rules,
     load_time,
     require,
     save_bucket,
     save_chunk,
+    saved_rules,
 )
 from shoal.node.modules.time_series.timeline import MAX_CHUNK_BYTES, Reader, Timeline, bounded
 from shoal.plugin import CommandError, Database, Item, Items, Loading, ModuleValue, Value, data_type
@@ -39,7 +41,7 @@ _BYTES_PER_SERIES, _BYTES_PER_LABEL, _BYTES_PER_RULE = 650, 150, 260
 _CHUNKS_PER_PIECE = 1000
 
 
-@data_type("TSDB-TYPE", version=8, also_loads=(7, 6))
+@data_type("TSDB-TYPE", version=8, also_loads=(NAN_VERSION, 7, 6))
 class Series(ModuleValue):
     __slots__ = (
         "chunk_size", "ignored_difference", "ignored_time", "labels", "name", "own_bytes", "policy",
@@ -158,6 +160,10 @@ class Series(ModuleValue):
     def digest(self) -> Iterator[Item]:
         return islice(self.save(), 1, None)  # without the name
 
+    def saved_version(self) -> int:
+        """Version 8 can hold NaN too, and more servers read it."""
+        return NAN_VERSION if any(bucket.counts_nan() for bucket in self.rules.values()) else 8
+
     def save(self) -> Iterator[Item]:
         chunks, tail = self.timeline.chunks, self.timeline.tail
         yield from (self.name, self.retention, self.chunk_size)
@@ -168,10 +174,11 @@ class Series(ModuleValue):
         yield from (self.ignored_time, self.ignored_difference, len(self.labels))
         for label in self.labels:
             yield from label
-        yield len(self.rules)
-        for name, bucket in self.rules.items():
+        rules, version = list(saved_rules(self.rules)), self.saved_version()
+        yield len(rules)
+        for name, bucket in rules:
             yield name
-            yield from save_bucket(bucket)
+            yield from save_bucket(bucket, version)
         yield len(chunks)
         for chunk in chunks:
             yield from save_chunk(chunk)
@@ -196,9 +203,7 @@ class Series(ModuleValue):
         for _ in range((yield from items.unsigned())):
             labels.append(((yield from items.string()), (yield from items.string())))  # noqa: PERF401
         series.labels = tuple(labels)
-        for _ in range((yield from items.unsigned())):
-            destination = yield from items.string()
-            series.rules[destination] = yield from load_bucket(items)
+        series.rules = yield from load_rules(items)
         yield from series._load_chunks(items)
         series.recount()
         return series

@@ -9,6 +9,7 @@ from __future__ import annotations
 from array import array
 from bisect import bisect_left, bisect_right
 from collections.abc import Iterator
+from math import isnan
 from operator import attrgetter
 from typing import TypeAlias
 
@@ -163,6 +164,10 @@ class Reader:
                     values.reverse()
                 yield times, values
 
+    def samples(self, low: int, high: int, is_reversed: bool = False) -> Iterator[Sample]:
+        for times, values in self.batches(low, high, is_reversed):
+            yield from zip(times, values, strict=True)
+
     def before(self, time: int) -> Sample | None:
         """Return the last sample that is earlier than `time`."""
         times, values = self._decoded(self._timeline.index_of(time - 1))
@@ -177,6 +182,15 @@ class Reader:
         times, values = self._decoded(index)
         at = bisect_left(times, time)
         return times[at], values[at]
+
+    def first_number(self, low: int, high: int, is_reversed: bool = False) -> Sample | None:
+        """Return the first sample of a range that is not NaN."""
+        near = self.before(high + 1) if is_reversed else self.at_or_after(low)
+        if near is None or not low <= near[0] <= high:
+            return None
+        if not isnan(near[1]):
+            return near
+        return next((each for each in self.samples(low, high, is_reversed) if not isnan(each[1])), None)
 
     def count(self) -> int:
         index = self._timeline.index_of(self.earliest)

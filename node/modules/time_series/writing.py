@@ -12,10 +12,11 @@ from shoal.node.modules.time_series.options import Options, wrong_arity
 from shoal.node.modules.time_series.range_query import parse_interval
 from shoal.node.modules.time_series.series import COUNTED_BITS, Series, as_series, changed_series
 from shoal.node.modules.time_series.timeline import Sample
-from shoal.plugin import Call, CommandError, Database, Reply, Value, require_float, require_integer
+from shoal.plugin import Call, CommandError, Reply, Value, require_float, require_integer
 
 _NOT_A_SERIES = "ERR TSDB: the key is not a TSDB key"
 _DUPLICATE = "ERR TSDB: Error at upsert, update is not supported when DUPLICATE_POLICY is set to BLOCK mode"
+_DUPLICATE_NAN = _DUPLICATE + ", or either current or new value is NaN and DUPLICATE_POLICY is MAX/MIN/SUM"
 _BEYOND_RETENTION = (
     "ERR TSDB: When a series has compactions, deleting samples or compaction buckets"
     " beyond the series retention period is not possible"
@@ -25,8 +26,9 @@ parse_timestamp, parse_value = sample_text_loops.parse_timestamp, sample_text_lo
 
 
 def _parse_sample(call: Call, timestamp: bytes, text: bytes) -> Sample:
+    """A primary that runs Redis 8.6 or later can send NaN."""
     time, value = parse_timestamp(timestamp), parse_value(text)
-    if isnan(value):
+    if isnan(value) and not (call.obeys_stream and text.lower() in (b"nan", b"-nan", b"+nan")):
         raise CommandError("ERR TSDB: invalid value")
     return (time if time >= 0 else _present_time(call, timestamp)), value
 
@@ -39,9 +41,9 @@ def _present_time(call: Call, timestamp: bytes) -> int:
     return call.now_ms
 
 
-def _store(db: Database, series: Series, time: int, value: float, policy: bytes) -> bool:
+def _store(call: Call, series: Series, time: int, value: float, policy: bytes) -> bool:
     """Add a sample, and apply the rules. Returns False if IGNORE drops it."""
-    tail = series.timeline.tail
+    db, tail = call.db, series.timeline.tail
     previous = tail.last_time
     if (
         policy == b"last"
@@ -58,6 +60,8 @@ def _store(db: Database, series: Series, time: int, value: float, policy: bytes)
     if time < series.earliest:
         raise CommandError("ERR TSDB: Timestamp is older than retention")
     if policy != b"last" and (old := series.reader().at_or_after(time)) is not None and old[0] == time:
+        if isnan(old[1]) and policy in (b"min", b"max", b"sum") and not call.obeys_stream:
+            raise CommandError(_DUPLICATE_NAN)
         value = _merged(policy, old[1], value)
     series.put(time, value)
     follow_change(db, series, previous, time, time)
@@ -107,7 +111,7 @@ def _add(
     policy = (words and Options("ts.add", words).policy(b"ON_DUPLICATE")) or series.policy
     if policy is None:
         policy, is_rewritten = default_policy(call), True
-    if not _store(db, series, time, value, policy):
+    if not _store(call, series, time, value, policy):
         return series.timeline.tail.last_time
     if is_rewritten:
         call.propagate(b"TS.ADD", key, b"%d" % time, text, b"ON_DUPLICATE", policy)
@@ -127,7 +131,7 @@ def add_many(call: Call, *words: bytes) -> Reply:
             time, value = _parse_sample(call, timestamp, text)
             if type(series := db.for_change(key)) is not Series:
                 raise CommandError(_NOT_A_SERIES)
-            if _store(db, series, time, value, policy := series.policy or default_policy(call)):
+            if _store(call, series, time, value, policy := series.policy or default_policy(call)):
                 db.changed(key, "ts.add")
                 stored.append((key, b"%d" % time, text))
                 policies.append(policy)
@@ -165,7 +169,9 @@ def _change_by(call: Call, key: bytes, amount: bytes, options: Options, sign: in
     tail = series.timeline.tail
     if time < tail.last_time:
         raise CommandError("TSDB: timestamp must be equal to or higher than the maximum existing timestamp")
-    if not _store(db, series, time, tail.last_value + change, b"last"):
+    if isnan(tail.last_value) and not call.obeys_stream:
+        raise CommandError("ERR TSDB: cannot increment/decrement NaN value")
+    if not _store(call, series, time, tail.last_value + change, b"last"):
         return tail.last_time
     call.propagate(options.command.upper().encode(), key, amount, b"TIMESTAMP", b"%d" % time)
     db.changed(key, options.command)

@@ -114,6 +114,7 @@ class AccessControl:
 
     def check(self, session: Session, spec: CommandSpec, argv: Sequence[bytes]) -> None:
         """Raise NOPERM if the client's user may not run the command."""
+        spec = session.permitted_as(spec)
         refused = self._check_and_record(session, spec, argv, _log_context(session))
         if refused is not None:
             raise CommandError(b"NOPERM " + refused.text(session.user, spec))

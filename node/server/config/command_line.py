@@ -39,8 +39,11 @@ Examples:
        echo "maxmemory 128mb" | shoal-server -
 """
 
-VERSION = f"Redis server v={REDIS_VERSION} compatible: Shoal server v={__version__}"
-"""Test fixtures and installers read the first words, and choose their directives by the first number."""
+VERSION = f"Redis server v={REDIS_VERSION} sha=00000000:0 compatible: Shoal server v={__version__}"
+"""Test fixtures and installers read the first words, and choose their directives by the first number.
+
+RLTest takes it to end at " sha=".
+"""
 
 
 class StartupStopped(Exception):  # noqa: N818

@@ -18,6 +18,7 @@ _PREFIXES = {
     "rediscompat": "",
 }
 """The files of the modules, and how their directives begin."""
+_OLD_NAMES = {"tschunktype": "ts-encoding"}
 _SKIPPED = ("redisgears",)
 """Redis Stack's own configuration loads it, although few applications use it."""
 
@@ -33,7 +34,7 @@ def module_options(path: str, arguments: Sequence[str]) -> Iterator[tuple[str, s
         return
     if module not in _PREFIXES:
         raise DirectiveError("Modules are compiled for Redis and cannot be loaded")
-    names = {_letters(name): name for name in DIRECTIVES if name.startswith(REDIS_8_PREFIXES)}
+    names = {_letters(name): name for name in DIRECTIVES if name.startswith(REDIS_8_PREFIXES)} | _OLD_NAMES
     rest, unknown = iter(arguments), []
     for option in rest:  # RETENTION_POLICY is ts-retention-policy
         name = names.get(_PREFIXES[module] + _letters(option)) or names.get(_letters(option))

@@ -13,6 +13,7 @@ from random import Random
 from typing import ClassVar
 
 from shoal.node.commands.call import Call
+from shoal.node.commands.spec import CommandSpec
 from shoal.node.dataset.database import Database
 from shoal.node.dataset.keyspace import Keyspace
 from shoal.node.dataset.types.compact_encodings import EncodingLimits
@@ -263,6 +264,10 @@ class Session(Call, ABC):
     @property
     def is_local(self) -> bool:
         return is_local_address(self.address)
+
+    def permitted_as(self, spec: CommandSpec) -> CommandSpec:
+        """Return the command whose ACL rules decide about this one."""
+        return spec
 
     def require_permission(self, name: str, permission: str) -> None:
         """Raise unless the directive `enable-<name>-command` grants the command to this client."""

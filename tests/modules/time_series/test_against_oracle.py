@@ -7,10 +7,11 @@ from struct import pack, unpack
 
 import pytest
 
+from shoal.node.modules.time_series.saved_parts import STALE_PREFIX
 from shoal.node.persistence.module_encoding import encode_id
 from shoal.node.persistence.rdb_primitives import encode_length, seal
 from tests.differential.twin import Ours
-from tests.modules.harness import Pair, ask, check_files_and_replica
+from tests.modules.harness import Pair, ask, check_files_and_replica, replies
 from tests.modules.time_series.generated import AGGREGATORS, Script, agrees
 
 
@@ -131,3 +132,16 @@ def test_files_and_a_replica_keep_rules_with_their_open_buckets(tmp_path):
     reads += [("TS.INFO", "source"), ("TS.INFO", "idle"), ("TS.MRANGE", "-", "+", "FILTER", "kind=x")]
     reads.append(("TS.MGET", "LATEST", "FILTER", "kind=x", "kind!=y"))
     check_files_and_replica(tmp_path, writes, later, reads, agrees=agrees)
+
+
+def test_the_oracle_reads_a_series_whose_rule_has_stale_times(oracle):
+    pair = Pair(oracle)
+    pair.reset()
+    ours, theirs = pair.ours, pair.theirs
+    replies(
+        ours, [("TS.CREATE", "a"), ("TS.CREATE", "b"), ("TS.CREATERULE", "a", "b", "AGGREGATION", "sum", 10)]
+    )
+    replies(ours, [("TS.ADD", "a", 11, 1), ("DEL", "b"), ("TS.ADD", "a", 2, 1)])
+    assert STALE_PREFIX in (payload := ask(ours, "DUMP", "a"))
+    assert ask(theirs, "RESTORE", "a", 0, payload) == b"OK"
+    assert pair.first_difference([("TS.ADD", "a", 30, 1), ("TS.RANGE", "a", "-", "+"), ("DBSIZE",)]) is None

@@ -238,6 +238,20 @@ def test_every_node_answers_as_one_server_with_all_series_would():
             assert repr(cluster.ask(node, *query.split())) == repr(expected).replace("b'", "'")
 
 
+def test_a_masteruser_needs_only_psync_and_all_keys():
+    cluster = with_rule(Cluster(1, (0, 0, 0)))
+    for node in cluster.nodes:
+        cluster.ask(node, "ACL", "SETUSER", "node", "on", ">word", "+psync", "~*")
+        cluster.ask(node, "CONFIG", "SET", "masteruser", "node", "masterauth", "word")
+    assert sums_of(cluster) == {0: "1", 10: "1"}
+    node, query = cluster.owner_of(0), ("TS.QUERYINDEX", "kind=sums")
+    scope = ("SHARD-SCOPE", node.id, "OWNED", bytes(2048), 0, 0)
+    _, unscoped, _, write = cluster.ask_all(node, [("AUTH", "node", "word"), query, scope, ("DEL", RAW)])
+    assert str(unscoped).startswith("NOPERM") and str(write).startswith("NOPERM")
+    cluster.ask(node, "ACL", "SETUSER", "node", "resetkeys")
+    assert "refuses this node's masteruser" in str(cluster.ask_all(cluster.alive[-1], [query]))
+
+
 def test_a_rule_needs_one_slot_and_the_default_rules_stay_in_it():
     cluster = Cluster(1, (0, 0, 0))
     node = cluster.owner_of(key_slot(b"plain"))

@@ -178,3 +178,46 @@ def test_a_snapshot_keeps_a_large_destination_as_it_was(node):
     copy.load_snapshot(written + rest_of(job))
     assert copy("DEBUG", "DIGEST") == digest != node("DEBUG", "DIGEST")
     assert ends(node, "b") == (b"a", [])
+
+
+# --- while the keys are apart --------------------------------------------------------------------------
+
+
+def take_away(node, key):
+    """Return a function that brings the key back."""
+    payload = node("DUMP", key)
+    node("DEL", key)
+    return lambda: node("RESTORE", key, 0, payload)
+
+
+@pytest.mark.parametrize("name", AGGREGATORS[:-1])
+def test_a_destination_gets_the_late_samples_and_deletions_that_it_has_missed(name):
+    rng = Random(name)
+    node = Node(1)
+    for _ in range(40):
+        node("FLUSHALL")
+        node("TS.CREATE", "raw", "DUPLICATE_POLICY", "SUM", "CHUNK_SIZE", 48)
+        node("TS.CREATE", "result", "CHUNK_SIZE", 48)
+        node("TS.CREATERULE", "raw", "result", "AGGREGATION", name, 10, 3)
+        add(node, "raw", *sorted(rng.sample(range(80), 12)))
+        bring_back = take_away(node, "result")
+        for _ in range(rng.randint(1, 6)):
+            time = rng.randrange(130)
+            if rng.random() < 0.6:
+                node("TS.ADD", "raw", time, rng.randrange(9))
+            else:
+                node("TS.DEL", "raw", time, rng.choice((time, time + 15, "+")))
+            if rng.random() < 0.3:
+                take_away(node, "raw")()
+        bring_back()
+        add(node, "raw", rng.randrange(150))
+        assert samples(node, "result", "LATEST") == samples(node, "raw", "ALIGN", 3, "AGGREGATION", name, 10)
+
+
+def test_a_destination_that_returns_keeps_what_has_left_the_retention_period(node):
+    node("TS.ALTER", "raw", "RETENTION", 100)
+    bring_back = take_away(node, "sums")
+    add(node, "raw", 3, 102)
+    bring_back()
+    add(node, "raw", 103)
+    assert samples(node, "sums") == {0: 2, 10: 1}

@@ -50,7 +50,7 @@ def on_system(preamble: str) -> tuple[str, ...]:
 
 def test_every_place_names_the_same_versions(tmp_path: Path) -> None:
     line = subprocess.check_output([*SHOAL, "--version"], text=True)
-    version = re.match(r"Redis server v=(\S+) ", line)[1]
+    version = re.match(r"Redis server v=(\S+) sha=", line)[1]
     assert f"Shoal server v={__version__}" in line
     with running_node(tmp_path) as node:
         hello = node.ask("HELLO")

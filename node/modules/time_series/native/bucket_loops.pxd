@@ -10,6 +10,7 @@ ctypedef uint64_t* Words
 ctypedef double* Doubles
 
 cdef int _MIN, _MAX, _SUM, _AVG, _COUNT, _FIRST, _LAST, _RANGE, _STD_P, _STD_S, _VAR_P, _VAR_S, _TWA
+cdef int _COUNT_NAN, _COUNT_ALL
 cdef double _LARGEST, _NAN
 
 
@@ -17,9 +18,9 @@ cdef double _LARGEST, _NAN
 cdef class Bucket:
     cdef readonly int kind
     cdef readonly uint64_t duration, alignment, start, end
-    cdef public uint64_t earliest, latest, line_start, last_time
+    cdef public uint64_t earliest, latest, line_start, last_time, stale_start, stale_end
     cdef public double count, total, squares, low, high, first_value, last_value
-    cdef public bint has_previous, total_is_mean
+    cdef public bint has_previous, total_is_mean, reports_empty
 
     cdef void _clear(self) noexcept
 
@@ -51,7 +52,10 @@ cdef class Bucket:
     @cython.locals(count=double, last_time=uint64_t, last_value=double, edge=uint64_t, result=double)
     cpdef double close(self, uint64_t time, double value) noexcept
 
-    @cython.locals(time_at=Words, value_at=Doubles, index=Py_ssize_t, time=uint64_t, value=double)
+    @cython.locals(
+        time_at=Words, value_at=Doubles, index=Py_ssize_t, time=uint64_t, value=double, start=uint64_t,
+        is_reported=bint, result=double,
+    )
     cpdef void aggregate(self, times, values, starts, results) except *
 
 
