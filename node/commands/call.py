@@ -132,6 +132,10 @@ class Call:
         self.keyspace.set_module_data(self.keyspace.module_data)
         self.keyspace.changes += 1
 
+    def databases_with(self, factory: IndexFactory) -> list[Database]:
+        """Return the databases that have this index. A timer finds its work that way."""
+        return [db for db in self.keyspace.databases if factory in db.indexes.by_factory]
+
     def refill_index(self, factory: IndexFactory) -> None:
         """Give the index of each database all keys again, after a change to what it takes from them."""
         for database in self.keyspace.databases:

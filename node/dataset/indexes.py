@@ -118,6 +118,12 @@ class Indexes:
         self._count(-self._entries.pop(factory).counted_bytes)
         self._list_entries()
 
+    def recount(self, factory: IndexFactory) -> None:
+        entry = self._entries[factory]
+        added = entry.index.memory_bytes() - entry.counted_bytes
+        entry.counted_bytes += added
+        self._count(added)
+
     def fill_one(self, store: Store, factory: IndexFactory | None = None) -> bool:
         """Give one key to this index, or to the oldest that needs one. Returns False once it is complete."""
         factory = next(iter(self.filling)) if factory is None else factory

@@ -83,6 +83,10 @@ class StoredKeys:
             self.indexes.add(factory).slots_hidden(self._hidden)
         return self.index_of(factory)
 
+    def recount_index(self, factory: IndexFactory) -> None:
+        """Count the memory of an index that has changed without a `put` or `remove`."""
+        self.indexes.recount(factory)
+
     def index_progress(self, factory: IndexFactory) -> float:
         """Return the share of the existing keys that a new index has read. Only a complete one has 1.0."""
         scan = self.indexes.filling.get(factory)

@@ -9,17 +9,18 @@ from shoal.node.modules.search.aggregation.cursors import Cursors
 from shoal.node.modules.search.definition import Definition
 from shoal.node.modules.search.index.search_index import SearchIndex
 from shoal.node.modules.search.stored_form import load_definition, save_definition
-from shoal.plugin import Item, Items, Loading, ModuleData, data_type
+from shoal.node.modules.vector_graph import Backlog
+from shoal.plugin import Call, Execute, Item, Items, Loading, ModuleData, data_type
 
 
 class Entry:
     """Creates the `SearchIndex` of each database, and identifies it. It stays the same through FT.ALTER."""
 
-    def __init__(self, definition: Definition) -> None:
-        self.definition = definition
+    def __init__(self, definition: Definition, backlog: Backlog) -> None:
+        self.definition, self._backlog = definition, backlog
 
     def __call__(self) -> SearchIndex:
-        return SearchIndex(self.definition)
+        return SearchIndex(self.definition, self._backlog)
 
 
 @data_type("ft_index0", version=23)
@@ -29,8 +30,12 @@ class Catalog(ModuleData):
     def __init__(self) -> None:
         self.entries: dict[bytes, Entry] = {}
         self.aliases: dict[bytes, bytes] = {}
+        self.backlog = Backlog()
         self.cursors = Cursors()
         """They are not saved, and end with the dataset that they have read."""
+
+    def add(self, definition: Definition) -> None:
+        self.entries[definition.name] = Entry(definition, self.backlog)
 
     def find(self, name: bytes) -> Entry | None:
         """Look up an index or an alias."""
@@ -74,6 +79,17 @@ class Catalog(ModuleData):
         catalog = cls()
         for _ in range((yield from items.unsigned())):
             definition, aliases = yield from load_definition(items)
-            catalog.entries[definition.name] = Entry(definition)
+            catalog.add(definition)
             catalog.aliases |= dict.fromkeys(aliases, definition.name)
         return catalog
+
+
+def extend_graphs(call: Call, execute: Execute) -> bool:
+    catalog = call.module_data(Catalog)
+
+    def recount(name: bytes) -> None:
+        if entry := catalog.entries.get(name):  # a dropped index lives until it is freed
+            for db in call.databases_with(entry):
+                db.recount_index(entry)
+
+    return catalog.backlog.step(call.clock_ns, recount)

@@ -10,6 +10,7 @@ lazy_type("shoal-ftv", f"{_PACKAGE}.cluster.versions")
 timer(every_ms=250, for_types=["ft_index0", "shoal-ftv"])(
     lazy(f"{_PACKAGE}.cluster.spreading", "compare_with_shards")
 )
+timer(every_ms=100, for_types=["ft_index0"])(lazy(f"{_PACKAGE}.catalog", "extend_graphs"))
 timer(every_ms=5000, for_types=["ft_index0"])(lazy(f"{_PACKAGE}.aggregating", "drop_idle_cursors"))
 
 DEFAULT_DIALECT = directive("search-default-dialect", Integer(1, minimum=1, maximum=4))

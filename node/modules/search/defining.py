@@ -37,7 +37,7 @@ def _check_room(call: Call) -> None:
 
 
 def create_index(call: Call, definition: Definition) -> None:
-    call.module_data(Catalog).entries[definition.name] = Entry(definition)
+    call.module_data(Catalog).add(definition)
     call.module_data_changed()
 
 

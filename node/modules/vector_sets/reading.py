@@ -59,7 +59,7 @@ def info(call: Call, key: bytes) -> Reply:
         b"vector-dim": vectors.layout.dimensions,
         b"projection-input-dim": 0 if vectors.projection is None else vectors.projection.shape[1],
         b"size": len(vectors),
-        b"max-level": 0 if vectors.graph is None else vectors.graph.max_level,
+        b"max-level": vectors.graph.max_level,
         b"attributes-count": vectors.attribute_count,
         b"vset-uid": 0,
         b"hnsw-max-node-uid": vectors.last_id,

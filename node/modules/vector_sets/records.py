@@ -16,6 +16,8 @@ from typing import Any
 import numpy as np
 from numpy.typing import NDArray
 
+from shoal.node.modules.vector_graph import Shape
+
 Vector = NDArray[np.float32]
 
 MAX_DIMENSIONS = 65_536
@@ -78,6 +80,17 @@ class Layout:
 
     def code(self, record: bytes) -> NDArray[Any]:
         code: NDArray[Any] = np.frombuffer(record, self._dtype)["code"][0]
+        return code
+
+    def shape(self, links: int, effort: int) -> Shape:
+        if self.quantization is Quantization.bin:
+            return Shape(self.code_bytes * 8, "hamming", "b1", links, effort)
+        return Shape(self.dimensions, "cos", ["f16", "i8"][self.quantization], links, effort)
+
+    def for_graph(self, record: bytes) -> NDArray[Any]:
+        code = self.code(record)
+        if self.quantization is Quantization.f32:
+            code = np.fmax(np.fmin(code, 1), -1).astype(np.float16)
         return code
 
     @np.errstate(all="ignore")

@@ -1,7 +1,7 @@
 """The items of a vector set in Redis's files and DUMP payloads.
 
 How it arises: Redis saves its graph with the elements, and refuses one whose links are not mutual. The graph
-of `graph.py` has links in one direction, and its library does not show them.
+of usearch has links in one direction, and does not show them.
 Why it matters: Redis would load a set without links, but find nothing in it.
 The rule: each record names the older elements that were nearest when it was added. A save turns these into
 mutual links on one layer, and also links neighboring rows, so that removals cannot split the graph. A load

@@ -1,38 +1,26 @@
-"""The value of a key: elements in dense rows, and the search for the nearest ones.
-
-A set that was loaded or copied has no graph yet. A timer builds it row by row, and queries scan the rows
-that it has not reached. So their results are right from the start, and only become faster.
-"""
+"""The value of a key: elements in dense rows, and the search for the nearest ones."""
 
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 from itertools import chain
 from typing import Self
-from weakref import WeakValueDictionary
 
 import numpy as np
 from sortedcontainers import SortedList
 
+from shoal.node.modules.vector_graph import MIN_ROWS, Backlog, Graph
 from shoal.node.modules.vector_sets import stored_form
-from shoal.node.modules.vector_sets.graph import MAX_CANDIDATES, Graph, bytes_per_element
 from shoal.node.modules.vector_sets.records import LINKS, Layout, Vector
-from shoal.plugin import Call, Execute, Item, Items, Loading, ModuleValue, data_type
+from shoal.plugin import Call, Database, Execute, Item, Items, Loading, ModuleValue, data_type
 
 DEFAULT_LINKS, DEFAULT_EFFORT = 16, 200
-MIN_GRAPH_ROWS = 100
-MIN_APPROXIMATE_ROWS = 1000
-"""Up to this size, a scan is about as quick as the graph."""
 
 _LINK_EFFORT = 2 * LINKS
 _SCANNED_BYTES = 256 * 1024
 """Of the records in one step of a scan, so that they stay in the CPU's cache."""
-_EMPTY_BYTES, _GRAPH_BYTES, _ROW_BYTES, _ATTRIBUTES_BYTES = 1500, 30_000, 200, 40
+_EMPTY_BYTES, _ROW_BYTES, _ATTRIBUTES_BYTES = 2500, 200, 40
 _ROWS_PER_PIECE = 2000
-_STEP_NS = 1_000_000
-
-_unfinished: WeakValueDictionary[int, VectorSet] = WeakValueDictionary()
-"""The sets whose graphs lack rows."""
 
 
 @data_type("vectorset")
@@ -48,7 +36,12 @@ class VectorSet(ModuleValue):
         """JSON texts, which are empty for none."""
         self.sorted_names = SortedList()
         self.attribute_count = self.last_id = self._text_bytes = 0
-        self.graph: Graph | None = None
+        self.graph = self._new_graph()
+
+    def _new_graph(self) -> Graph:
+        layout, records = self.layout, self.records
+        shape = layout.shape(self.links, DEFAULT_EFFORT)
+        return Graph(shape, lambda row: layout.for_graph(records[row]), len(records))
 
     def __len__(self) -> int:
         return len(self.names)
@@ -63,13 +56,14 @@ class VectorSet(ModuleValue):
         row = self.rows.get(name)
         if row is None:
             self._append(name, record)
-        else:
-            self.records[row] = record
-        if row is not None and self.graph is not None and row < self.graph.size:
-            self.graph.put(row, record, effort)
-        elif row is None:
-            self.extend_graph(effort)
-        return row is None
+            self.graph.append()
+            self.graph.link(len(self) - 1, effort)
+            return True
+        old, self.records[row] = self.records[row], record
+        if self.layout.contents(old) != self.layout.contents(record):
+            self.graph.forget(row)
+            self.graph.link(row, effort)
+        return False
 
     def _append(self, name: bytes, record: bytes) -> None:
         self.rows[name] = len(self.names)
@@ -95,45 +89,23 @@ class VectorSet(ModuleValue):
             column.pop()
         if row < last:
             self.rows[self.names[row]] = row
-        if self.graph is None:
-            return
-        if len(self) < max(self.graph.peak_size // 4, MIN_GRAPH_ROWS // 2):
-            self.graph = None  # it keeps the memory of removed rows
-            self.extend_graph()
-        elif last < self.graph.size:
-            self.graph.remove(row)
-        elif row < self.graph.size:
-            self.graph.put(row, self.records[row], DEFAULT_EFFORT)
-
-    def extend_graph(self, effort: int = DEFAULT_EFFORT) -> None:
-        """Add the next row that the graph lacks, and leave any others to the timer."""
-        if self.graph is None and len(self) >= MIN_GRAPH_ROWS:
-            self.graph = Graph(self.layout, self.links)
-        while self.graph is not None and self.graph.size < len(self):
-            self.graph.put(self.graph.size, self.records[self.graph.size], effort)
-            if len(self) > MIN_GRAPH_ROWS:
-                break
-        if self.graph is not None and self.graph.size < len(self):
-            _unfinished[id(self)] = self
-        else:
-            _unfinished.pop(id(self), None)
+        self.graph.remove(row)
 
     # --- searching ---------------------------------------------------------------------------------
 
     def is_approximate(self, count: int) -> bool:
         """Whether to ask the graph for this many candidates, instead of scanning its rows."""
-        linked = 0 if self.graph is None else self.graph.size
-        return count <= MAX_CANDIDATES and linked > max(MIN_APPROXIMATE_ROWS, 4 * count)
+        return count <= self.graph.max_candidates and self.graph.linked > max(MIN_ROWS, 4 * count)
 
     def nearest(self, query: bytes, count: int, effort: int | None) -> tuple[list[int], list[float]]:
         """Return the nearest rows and their distances. Without an `effort`, the result is exact."""
-        if self.graph is None or effort is None or not self.is_approximate(max(count, effort)):
+        found = None
+        if effort is not None and self.is_approximate(max(count, effort)):
+            found = self.graph.candidates(self.layout.for_graph(query), max(count, effort), count)
+        if found is None:
             return self._nearest_of(query, range(len(self)), count)
         # The graph has less precision than the records, so a few more are measured.
-        rows = self.graph.candidates(query, max(count, effort))[: 2 * count]
-        if self.graph.size < len(self):
-            rows += self._nearest_of(query, range(self.graph.size, len(self)), count)[0]
-        return self._nearest_of(query, rows, count)
+        return self._nearest_of(query, found[: 2 * count].tolist() + self.graph.unlinked().tolist(), count)
 
     def _nearest_of(self, query: bytes, rows: Sequence[int], count: int) -> tuple[list[int], list[float]]:
         step, records = max(_SCANNED_BYTES // self.layout.record_bytes, 1), self.records
@@ -147,10 +119,10 @@ class VectorSet(ModuleValue):
         return [rows[index] for index in best.tolist()], distances[best].tolist()
 
     def _rows_to_link(self, record: bytes) -> list[int]:
-        if self.graph is not None and self.is_approximate(_LINK_EFFORT):
-            return self.graph.candidates(record, _LINK_EFFORT)[:LINKS]
-        latest = range(max(len(self) - MIN_APPROXIMATE_ROWS, 0), len(self))
-        return self._nearest_of(record, latest, LINKS)[0]
+        if self.graph.linked > MIN_ROWS:
+            found = self.graph.candidates(self.layout.for_graph(record), _LINK_EFFORT)
+            return [] if found is None else found[:LINKS].tolist()
+        return self._nearest_of(record, range(max(len(self) - MIN_ROWS, 0), len(self)), LINKS)[0]
 
     # --- as a value --------------------------------------------------------------------------------
 
@@ -164,16 +136,13 @@ class VectorSet(ModuleValue):
         copy.rows, copy.sorted_names = self.rows.copy(), self.sorted_names.copy()
         copy.attribute_count, copy.last_id = self.attribute_count, self.last_id
         copy._text_bytes = self._text_bytes
-        copy.extend_graph()
+        copy.graph = copy._new_graph()
         return copy
 
     def memory_bytes(self) -> int:
-        """Counts the graph as complete, so that the timer changes no figure."""
         size = _EMPTY_BYTES + len(self) * (_ROW_BYTES + self.layout.record_bytes)
         size += self._text_bytes + self.attribute_count * _ATTRIBUTES_BYTES
-        if self.graph is not None:
-            size += _GRAPH_BYTES + len(self) * bytes_per_element(self.layout, self.links)
-        return size + (0 if self.projection is None else self.projection.nbytes)
+        return size + self.graph.memory + (0 if self.projection is None else self.projection.nbytes)
 
     def effort(self) -> int:
         return len(self) * 2 * LINKS + self.memory_bytes() // 1000
@@ -193,7 +162,7 @@ class VectorSet(ModuleValue):
             loaded._append(name, record)
             loaded.set_attributes(len(loaded) - 1, attributes)
             loaded.last_id = max(loaded.last_id, id_)
-        loaded.extend_graph()
+        loaded.graph = loaded._new_graph()
         return loaded
 
     def digest(self) -> Iterator[Item]:
@@ -208,7 +177,11 @@ class VectorSet(ModuleValue):
         assert len(self.records) == len(self.attributes) == len(self) > 0
         assert self.attribute_count == sum(map(bool, self.attributes))
         assert self._text_bytes == sum(map(len, chain(self.names, self.attributes)))
-        assert self.graph is None or self.graph.size <= len(self)
+        assert self.graph.size == len(self)
+        self.graph.check()
+
+    def stored(self, db: Database, key: bytes) -> None:
+        self.graph.join(db.use_index(Backlog), key)
 
     def pieces(self) -> list[object]:
         return [
@@ -219,9 +192,4 @@ class VectorSet(ModuleValue):
 
 
 def extend_graphs(call: Call, execute: Execute) -> bool:
-    until_ns = call.clock_ns() + _STEP_NS
-    for _ in range(MIN_GRAPH_ROWS):
-        if not _unfinished or call.clock_ns() > until_ns:
-            break
-        next(iter(_unfinished.values())).extend_graph()
-    return bool(_unfinished)
+    return any(db.index_of(Backlog).step(call.clock_ns, db.recount) for db in call.databases_with(Backlog))

@@ -80,6 +80,8 @@ def test_the_graph_finds_the_neighbors_after_updates_and_with_filters(monkeypatc
         vectors[key] = rng.normal(size=8)
         node("HSET", key, "v", vectors[key].tobytes(), "n", key % 10)
     node("DEL", *range(2700, 3000))
+    for _ in range(15):
+        node.turn()  # the timer adds the first thousand to the graph
     vectors, matrix = vectors[:2700], type(node.index().vectors[b"v"]._matrix)
     with monkeypatch.context() as patch:
         patch.delattr(matrix, "_bounds")  # so that no scan can answer
@@ -96,6 +98,25 @@ def test_the_graph_finds_the_neighbors_after_updates_and_with_filters(monkeypatc
         assert 0.97 * 600 <= hits <= 600
     assert list(nearest(node, query.tobytes(), 10, "@n:[3 3]")) == list(order[order % 10 == 3][:10])
     assert len(nearest(node, query.tobytes(), 5000)) == 2700
+
+
+@pytest.mark.parametrize("metric", ["L2", "COSINE"])
+def test_queries_also_find_the_vectors_that_the_graph_still_lacks(metric):
+    node, rng = Searcher(), np.random.default_rng(3)
+    create(node, "HNSW", "FLOAT32", 4, metric, more="n NUMERIC")
+    vectors = rng.normal(size=(2600, 4)).astype("f4")
+    for key, vector in enumerate(vectors):
+        node("HSET", key, "v", vector.tobytes(), "n", key % 10)
+    index = node.index().vectors[b"v"]
+    assert len(index.graph.unlinked()) == 1000 and index._candidates(vectors[0], 32, 1, 2300) is not None
+    for key in range(1, 2600, 50):
+        query = vectors[key].tobytes()
+        assert [*nearest(node, query, 1)] == [*nearest(node, query, 1, "@n:[1 9]")] == [key]
+        assert str(key) in node.keys("@v:[VECTOR_RANGE 0.0001 $q]", "PARAMS", 2, "q", query)
+        assert all(found % 10 != 1 for found in nearest(node, query, 3, "-@n:[1 1]"))
+    counted = index.memory
+    node("DEL", *range(1, 2600))
+    assert not index.graph._generations and index.memory < counted / 2600
 
 
 def test_a_document_with_several_vectors_counts_once_with_its_nearest():

@@ -15,6 +15,7 @@ from shoal.type_kit import check_type
 from shoal.type_kit.nodes import Node
 from tests.differential.twin import Ours
 from tests.modules.harness import ask, replies, run_example
+from tests.modules.search.support import Searcher
 
 
 def blob(number, dimensions=12):
@@ -22,7 +23,6 @@ def blob(number, dimensions=12):
 
 
 def test_the_kit():
-    """It does not see the memory of the graph, so that is kept small."""
     check_type(
         "vectorset",
         write=lambda key, n: ["VADD", key, "FP32", blob(n), f"e{n}", "M", 4, "SETATTR", f"[{n:300}]"],
@@ -46,7 +46,7 @@ def test_elements_find_themselves_while_a_graph_is_built_and_changed(quantizatio
         put(b"%d" % number)
     node("RESTORE", "v", 0, node("DUMP", "v"), "REPLACE")
     stored = node.keyspace.databases[0].stored(b"v")
-    assert stored.graph.size < 100
+    assert stored.graph.linked == 0
     for step in range(60):
         node.turn()
         put(rng.choice([*vectors]))
@@ -55,11 +55,27 @@ def test_elements_find_themselves_while_a_graph_is_built_and_changed(quantizatio
         del vectors[gone]
         for name in rng.sample([*vectors], 3):
             assert node("VSIM", "v", "FP32", vectors[name], "COUNT", 1) == [name]
-    assert stored.graph.size == len(stored) and stored.is_approximate(100)
+    assert stored.graph.linked == len(stored) and stored.is_approximate(100)
     for name in [*vectors][10:]:
         node("VREM", "v", name)
-    assert stored.graph is None
+    assert stored.graph.memory == 0
     stored.check()
+
+
+def test_the_graph_of_a_set_is_completed_wherever_the_set_goes():
+    node, other = Searcher(), Searcher(2)
+    for number in range(1001):
+        node("VADD", "v", "FP32", blob(number, 2), number, "EF", 5)
+    for command in ("COPY v copy DB 1", "MOVE v 2", "SWAPDB 1 3", "FLUSHDB"):
+        node.run(command)
+    sets = [node.keyspace.databases[2].stored(b"v"), node.keyspace.databases[3].stored(b"copy")]
+    for _ in range(30):
+        other.turn()
+    assert [each.graph.linked for each in sets] == [1, 0]
+    for _ in range(30):
+        node.turn()
+    assert [each.graph.linked for each in sets] == [1001, 1001]
+    node.check()
 
 
 def test_a_filter_on_a_large_set_tests_as_many_elements_as_it_is_allowed():

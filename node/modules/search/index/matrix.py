@@ -44,7 +44,8 @@ class Matrix:
         self._rows[label] = row
         self._vectors[row], self._squares[row], self._labels[row] = vector, vector.dot(vector), label
 
-    def remove(self, label: int) -> None:
+    def remove(self, label: int) -> int:
+        """Returns the row that it had."""
         row, last = self._rows.pop(label), len(self._rows)
         if row != last:
             for column in (self._vectors, self._squares, self._labels):
@@ -52,6 +53,7 @@ class Matrix:
             self._rows[self._labels.item(row)] = row
         if len(self._labels) > last + 2 * self._spare_rows():
             self._resize(last + self._spare_rows())
+        return row
 
     def _spare_rows(self) -> int:
         return 4 + min(len(self._rows) // 8, _MAX_SPARE_BYTES // self.row_bytes)
@@ -60,6 +62,13 @@ class Matrix:
         """In place, so that the allocator can remap a large array instead of copying it. No view is kept."""
         for column in (self._vectors, self._squares, self._labels):
             column.resize((rows, *column.shape[1:]), refcheck=False)
+
+    def vector_at(self, row: int) -> Vector:
+        vector: Vector = self._vectors[row].copy()
+        return vector
+
+    def labels_at(self, rows: Ids) -> Ids:
+        return self._labels[rows]
 
     def rows_of(self, labels: Ids) -> Ids:
         return np.fromiter(map(self._rows.__getitem__, labels.tolist()), np.int64, len(labels))
@@ -73,10 +82,11 @@ class Matrix:
         near = (~(lowest > limit)).nonzero()[0]  # a bound that has overflowed is NaN
         return self.measured(query, near if rows is None else rows[near], check)
 
-    def within(self, query: Vector, radius: float, check: Callable[[], None]) -> Neighbors:
-        """Return at least the vectors within the radius."""
-        lowest, _ = self._bounds(query, None, check)
-        return self.measured(query, (~(lowest > radius + self._rounding)).nonzero()[0], check)
+    def within(self, query: Vector, radius: float, rows: Ids | None, check: Callable[[], None]) -> Neighbors:
+        """Return at least the vectors within the radius, of these rows or of all."""
+        lowest, _ = self._bounds(query, rows, check)
+        near = (~(lowest > radius + self._rounding)).nonzero()[0]
+        return self.measured(query, near if rows is None else rows[near], check)
 
     def measured(self, query: Vector, rows: Ids, check: Callable[[], None]) -> Neighbors:
         if self._is_euclidean:

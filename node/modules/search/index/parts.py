@@ -26,8 +26,9 @@ class Part(Protocol):
     All parts read a document before any stores it, so that one with a wrong value leaves no trace.
     """
 
-    memory: int
-    """In bytes. It falls with each removal, so that eviction sees its progress."""
+    @property
+    def memory(self) -> int:
+        """In bytes. It falls with each removal, so that eviction sees its progress."""
 
     def read(self, document: Document) -> Any:
         """Return the content for `put`, or raise `IndexingError`."""

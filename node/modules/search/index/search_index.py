@@ -28,6 +28,7 @@ from shoal.node.modules.search.index.tags import TagIndex
 from shoal.node.modules.search.index.text import TextIndex
 from shoal.node.modules.search.index.vectors import VectorIndex
 from shoal.node.modules.search.words import to_number
+from shoal.node.modules.vector_graph import Backlog
 from shoal.plugin import CommandError, HashValue, KeyIndex, Value
 
 _DOCUMENT_BYTES = BYTES_OVERHEAD + 110
@@ -64,8 +65,8 @@ class Scores:
 class SearchIndex(KeyIndex):
     fills_in_background = True
 
-    def __init__(self, definition: Definition) -> None:
-        self.definition = definition
+    def __init__(self, definition: Definition, backlog: Backlog) -> None:
+        self.definition, self._backlog = definition, backlog
         self.prefixes = definition.prefixes
         self.types = (json.Document,) if definition.is_json else (HashValue,)
         self.reads_existing_keys = b"SKIPINITIALSCAN" not in definition.options
@@ -117,6 +118,8 @@ class SearchIndex(KeyIndex):
                 self.places[name] = PlaceIndex(field)
             elif field.vector:
                 self.vectors[name] = VectorIndex(field, field.vector)
+                if graph := self.vectors[name].graph:
+                    graph.join(self._backlog, self.definition.name)
             if b"SORTABLE" in field.flags and field.kind != NUMERIC:
                 self.sort_values[name] = SortValues(field)
             if b"INDEXMISSING" in field.flags:

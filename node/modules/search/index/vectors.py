@@ -17,6 +17,7 @@ from shoal.node.modules.search.definition import Field, VectorOptions
 from shoal.node.modules.search.documents import Document, IndexingError
 from shoal.node.modules.search.index.matrix import Matrix, Neighbors, Vector
 from shoal.node.modules.search.index.parts import Ids, Mask, distinct, grown
+from shoal.node.modules.vector_graph import Graph, Rows, Shape
 
 _ELEMENTS = {b"FLOAT32": "<f4", b"FLOAT64": "<f8", b"FLOAT16": "<f2", b"INT8": "i1", b"UINT8": "u1"}
 _MAX_IN_GRAPH = 1e16
@@ -28,10 +29,7 @@ _ID_MASK = (1 << _ID_BITS) - 1
 
 _ROWS_PER_CANDIDATE = 40
 """Finding one candidate in the graph costs about as much as scanning this many rows."""
-_MAX_CANDIDATES = 10_000
-"""A search in the graph cannot be interrupted."""
 _ROW_BYTES = 130
-_NODE_BYTES = 100
 
 
 @np.errstate(all="ignore")
@@ -56,35 +54,22 @@ def to_vector(options: VectorOptions, source: bytes | list[Any]) -> Vector | Non
     return vector
 
 
-class Graph:
-    def __init__(self, options: VectorOptions) -> None:
-        from usearch.index import Index
+def _for_graph(options: VectorOptions, vector: Vector) -> Vector:
+    return (
+        vector
+        if options.metric == b"COSINE"
+        else np.maximum(np.minimum(vector, _MAX_IN_GRAPH), -_MAX_IN_GRAPH)
+    )
 
-        # Vectors of length 1 need no more than half precision to find candidates.
-        is_half = self._is_half = options.metric == b"COSINE"
-        links = max(options.links, 2)
-        self.node_bytes = _NODE_BYTES + 8 * links + options.dimensions * (2 if is_half else 4)
-        self._index = Index(
-            ndim=options.dimensions,
-            metric="l2sq" if options.metric == b"L2" else "ip",
-            dtype="f16" if is_half else "f32",
-            connectivity=links,
-            expansion_add=options.ef_construction,
-            expansion_search=1,
-        )
 
-    def add(self, label: int, vector: Vector) -> None:
-        self._index.add(label, self._bounded(vector), threads=1)
-
-    def remove(self, label: int) -> None:
-        self._index.remove(label, threads=1)
-
-    def candidates(self, query: Vector, count: int) -> Ids:
-        labels: Ids = self._index.search(self._bounded(query), count, threads=1).keys.astype(np.int64)
-        return labels
-
-    def _bounded(self, vector: Vector) -> Vector:
-        return vector if self._is_half else np.maximum(np.minimum(vector, _MAX_IN_GRAPH), -_MAX_IN_GRAPH)
+def _new_graph(options: VectorOptions, matrix: Matrix) -> Graph:
+    """Vectors of length 1 need no more than half precision to find candidates."""
+    metric, element = (
+        "l2sq" if options.metric == b"L2" else "ip",
+        "f16" if options.metric == b"COSINE" else "f32",
+    )
+    shape = Shape(options.dimensions, metric, element, options.links, options.ef_construction)
+    return Graph(shape, lambda row: _for_graph(options, matrix.vector_at(row)))
 
 
 class VectorIndex:
@@ -95,14 +80,18 @@ class VectorIndex:
         self.options = options
         dtype = np.float64 if options.element == b"FLOAT64" else np.float32
         self._matrix = Matrix(options.dimensions, dtype, is_euclidean=options.metric == b"L2")
-        self._graph: Graph | None = None
+        self.graph = _new_graph(options, self._matrix) if options.algorithm == b"HNSW" else None
         self._counts: Ids = np.empty(0, np.int64)
         """By id: the number of its vectors."""
         self._fingerprints: Ids = np.empty(0, np.int64)
         """By id: a hash of its vectors, so that a write to another field leaves the graph alone."""
         self._has_several = False
         """Whether any document has ever had more than one vector."""
-        self.memory = 0
+
+    @property
+    def memory(self) -> int:
+        rows = len(self._matrix) * (_ROW_BYTES + self._matrix.row_bytes)
+        return rows if self.graph is None else rows + self.graph.memory
 
     def read(self, document: Document) -> list[Vector] | None:
         return [self._converted(source) for source in document.vectors(self._field)] or None
@@ -125,18 +114,19 @@ class VectorIndex:
         fingerprint = xxh3_64_intdigest(packed) >> 1 | 1 if content else 0
         if self._fingerprints.item(id_) == fingerprint:
             return False
-        if self._graph is None and self.options.algorithm == b"HNSW":
-            self._graph = Graph(self.options)
-        stores = (self._matrix,) if self._graph is None else (self._matrix, self._graph)
-        for store in stores:
-            for number in range(self._counts.item(id_)):
-                store.remove(id_ | number << _ID_BITS)
-            for number, vector in enumerate(content or ()):
-                store.add(id_ | number << _ID_BITS, vector)
+        matrix, graph = self._matrix, self.graph
+        for number in range(self._counts.item(id_)):
+            row = matrix.remove(id_ | number << _ID_BITS)
+            if graph is not None:
+                graph.remove(row)
+        for number, vector in enumerate(content or ()):
+            matrix.add(id_ | number << _ID_BITS, vector)
+            if graph is not None:
+                graph.append()
+        if graph is not None and content:  # the timer links a document's other vectors
+            graph.link(len(matrix) - 1, self.options.ef_construction)
         self._fingerprints[id_], self._counts[id_] = fingerprint, len(content or ())
         self._has_several |= len(content or ()) > 1
-        node_bytes = 0 if self._graph is None else self._graph.node_bytes
-        self.memory = len(self._matrix) * (_ROW_BYTES + self._matrix.row_bytes + node_bytes)
         return True
 
     def grow(self, capacity: int) -> None:
@@ -161,13 +151,16 @@ class VectorIndex:
         wanted, rows = count, None
         while True:
             proposed = max(effort, wanted if among is None else 2 * wanted * len(matrix) // max(eligible, 1))
-            if self._graph is not None and _is_cheaper_in_graph(proposed, eligible):
-                labels = self._graph.candidates(query, proposed)
-                if among is not None:
-                    is_eligible = np.zeros(len(self._counts), np.bool_)
-                    is_eligible[among] = True
-                    labels = labels[is_eligible[labels & _ID_MASK]]
-                found, has_all = matrix.measured(query, matrix.rows_of(labels[: 2 * wanted]), check), False
+            candidates = self._candidates(query, proposed, wanted, eligible)
+            if candidates is not None:
+                unlinked = self._among(self._unlinked(), among)
+                candidates = self._among(candidates, among)[: 2 * wanted]
+                if len(unlinked) and len(candidates) >= wanted:  # with fewer, far rows would fill up
+                    found = matrix.closest(query, wanted, np.concatenate((candidates, unlinked)), check)
+                    found = found[0][:wanted], found[1][:wanted]
+                else:
+                    found = matrix.measured(query, candidates, check)
+                has_all = False
             else:
                 if among is not None and rows is None:
                     rows = matrix.rows_of(self._labels_of(among))
@@ -186,17 +179,39 @@ class VectorIndex:
     def within(self, query: Vector, radius: float, check: Callable[[], None]) -> Neighbors:
         """Return the documents within a radius. The graph is asked until half its candidates lie outside."""
         matrix, proposed = self._matrix, max(self.options.ef_runtime, 32)
-        while self._graph is not None and _is_cheaper_in_graph(proposed, len(matrix)):
-            found = matrix.measured(query, matrix.rows_of(self._graph.candidates(query, proposed)), check)
-            if len(found[1]) == proposed and found[1].item(proposed // 2) > radius:
+        while (rows := self._candidates(query, proposed, proposed, len(matrix))) is not None:
+            found = matrix.measured(query, rows, check)
+            if len(rows) >= proposed and found[1].item(proposed // 2) > radius:
+                if len(unlinked := self._unlinked()):
+                    found = matrix.within(query, radius, np.concatenate((rows, unlinked)), check)
                 break
             check()
             proposed *= 4
         else:
-            found = matrix.within(query, radius, check)
+            found = matrix.within(query, radius, None, check)
         ids, distances = _by_document(found) if self._has_several else found
         inside = distances <= distances.dtype.type(radius)
         return ids[inside], distances[inside]
+
+    def _candidates(self, query: Vector, count: int, needed: int, eligible: int) -> Rows | None:
+        """Ask the graph, unless it costs less to scan the `eligible` rows."""
+        graph = self.graph
+        if graph is None or count > graph.max_candidates:
+            return None
+        if max(count, 25) * _ROWS_PER_CANDIDATE * graph.size >= eligible * graph.linked:
+            return None
+        return graph.candidates(_for_graph(self.options, query), count, needed)
+
+    def _unlinked(self) -> Rows:
+        assert self.graph is not None
+        return self.graph.unlinked()
+
+    def _among(self, rows: Rows, ids: Ids | None) -> Rows:
+        if ids is None or not len(rows):
+            return rows
+        is_eligible = np.zeros(len(self._counts), np.bool_)
+        is_eligible[ids] = True
+        return rows[is_eligible[self._matrix.labels_at(rows) & _ID_MASK]]
 
     def _labels_of(self, ids: Ids) -> Ids:
         counts = self._counts[ids]
@@ -205,10 +220,6 @@ class VectorIndex:
         numbers = np.arange(counts.sum()) - (counts.cumsum() - counts).repeat(counts)
         labels: Ids = ids.repeat(counts) | numbers << _ID_BITS
         return labels
-
-
-def _is_cheaper_in_graph(candidates: int, rows: int) -> bool:
-    return candidates <= _MAX_CANDIDATES and max(candidates, 25) * _ROWS_PER_CANDIDATE < rows
 
 
 def _by_document(found: Neighbors) -> Neighbors:

@@ -1,0 +1,252 @@
+"""The HNSW graph of a vector set or a VECTOR field. It only proposes candidates, and is never saved.
+
+Its owner keeps the vectors in dense rows, and scans those that the graph lacks. So results are right at any
+time, and a timer can build the graph row by row. Up to `MIN_ROWS`, all rows are scanned.
+
+How it arises: usearch keeps the memory of a removed vector, and reusing its place reads the whole graph.
+The rule: a node is never removed, only marked as dead. Once a third of the nodes are dead, the next new one
+starts a successor, and queries ask both until that is complete. Where three quarters are dead, the nodes are
+freed at once.
+Why it ends: a removal takes constant time, and building a successor costs two insertions for each dead node.
+"""
+
+from __future__ import annotations
+
+from array import array
+from collections.abc import Callable
+from importlib import import_module
+from typing import Any, NamedTuple, TypeAlias
+from weakref import WeakKeyDictionary
+
+import numpy as np
+from numpy.typing import NDArray
+
+from shoal.plugin import KeyIndex
+
+Rows: TypeAlias = NDArray[Any]
+
+MIN_ROWS = 1000
+"""Up to this size, a scan is about as quick as a graph, which reserves 16 MB of address space."""
+MAX_LINKS = 64
+"""An insertion can take time in proportion to the cube of this number."""
+
+_MAX_CANDIDATES, _MAX_COMPARED_BYTES = 10_000, 128 << 20
+"""They bound one call of usearch, which cannot be interrupted."""
+_NODE_BYTES = 70
+_STEP_NS, _MAX_ROWS_PER_STEP = 1_000_000, 100
+"""The number ends a step where the clock stands still, as in the simulator."""
+_NONE = -1
+_BITS = {"f32": 32, "f16": 16, "i8": 8, "b1": 1}
+
+
+class Shape(NamedTuple):
+    """The metric and the element have usearch's names. `links` is M, and `effort` is EF for insertions."""
+
+    dimensions: int
+    metric: str
+    element: str
+    links: int
+    effort: int
+
+
+class _Generation:
+    """One index of usearch, whose keys number the nodes in the order of their arrival."""
+
+    def __init__(self, shape: Shape, size: int) -> None:
+        self.index: Any = import_module("usearch.index").Index(
+            ndim=shape.dimensions, metric=shape.metric, dtype=shape.element, connectivity=shape.links,
+            expansion_search=1, enable_key_lookups=False,
+        )  # fmt: skip
+        self.nodes = array("i", [_NONE]) * size
+        """By row."""
+        self.rows = array("i")
+        """By node."""
+        self.live = 0
+
+    def add(self, row: int, vector: NDArray[Any], effort: int) -> None:
+        self.index.expansion_add = effort
+        self.index.add(len(self.rows), vector, threads=1)
+        self.nodes[row] = len(self.rows)
+        self.rows.append(row)
+        self.live += 1
+
+    def forget(self, row: int) -> None:
+        if (node := self.nodes[row]) != _NONE:
+            self.nodes[row] = self.rows[node] = _NONE
+            self.live -= 1
+
+    def remove(self, row: int) -> None:
+        self.forget(row)
+        if (moved := self.nodes.pop()) != _NONE:
+            self.nodes[row], self.rows[moved] = moved, row
+
+    def search(self, query: NDArray[Any], count: int, needed: int, most: int) -> tuple[Rows, Rows] | None:
+        """Return rows and their distances. Dead nodes may crowd a place, so it may ask again."""
+        asked = count * len(self.rows) // self.live
+        while True:
+            found = self.index.search(query, min(asked, most), threads=1)
+            rows, distances = _view(self.rows)[found.keys], found.distances
+            if self.live < len(self.rows):
+                is_live = rows != _NONE
+                rows, distances = rows[is_live], distances[is_live]
+            if len(rows) >= min(needed, self.live):
+                return rows, distances
+            if asked >= most or len(found.keys) < asked:
+                return None
+            asked *= 2
+
+
+def _view(numbers: array[int]) -> Rows:
+    """Do not keep it: the array cannot grow meanwhile."""
+    return np.frombuffer(numbers, np.intc)
+
+
+class Graph:
+    """Follows the rows of its owner. `vector_at` must not refer to the owner, as that would be a cycle."""
+
+    def __init__(self, shape: Shape, vector_at: Callable[[int], NDArray[Any]], size: int = 0) -> None:
+        import_module("usearch.index")  # it is slow, so it comes with the first use and not under load
+        self._shape = shape._replace(links=min(max(shape.links, 2), MAX_LINKS))
+        self._vector_at, self.size = vector_at, size
+        self._generations: list[_Generation] = []
+        """The newest comes last, and only that one grows."""
+        self._backlog: Backlog | None = None
+        vector_bytes = shape.dimensions * _BITS[shape.element] // 8
+        self._node_bytes = _NODE_BYTES + vector_bytes + 9 * self._shape.links
+        most = _MAX_COMPARED_BYTES // (self._shape.links * self._node_bytes)
+        self.max_candidates = min(max(most, 10), _MAX_CANDIDATES)
+        self.name = b""
+        self.memory = 0
+        """In bytes. Apart from a successor, it includes the nodes that the timer is about to add."""
+        self._changed()
+
+    def join(self, backlog: Backlog, name: bytes) -> None:
+        """From now on, this backlog completes the graph. `name` is that of its key or index."""
+        self._backlog, self.name = backlog, name
+        self._changed()
+
+    # --- changing ----------------------------------------------------------------------------------
+
+    def append(self) -> None:
+        """There is a new last row. Call `link`, or leave that to the timer."""
+        self.size += 1
+        for generation in self._generations:
+            generation.nodes.append(_NONE)
+        self._changed()
+
+    def forget(self, row: int) -> None:
+        """A row has another vector. Call `link`, or leave that to the timer."""
+        for generation in self._generations:
+            generation.forget(row)
+        self._changed()
+
+    def remove(self, row: int) -> None:
+        """The last row takes the place of this one."""
+        self.size -= 1
+        for generation in self._generations:
+            generation.remove(row)
+        self._changed()
+
+    def link(self, row: int, effort: int) -> None:
+        """Add a row that the graph lacks."""
+        generations = self._generations
+        if len(generations) == 1 and 2 * len(generations[0].rows) > 3 * generations[0].live:
+            generations.append(_Generation(self._shape, self.size))
+        if self.is_incomplete:
+            self._add(row, effort)
+
+    def link_next(self) -> None:
+        """Add the first row that the graph lacks."""
+        row = int(_view(self._generations[-1].nodes).argmin()) if self._generations else 0
+        self._add(row, self._shape.effort)
+
+    def _add(self, row: int, effort: int) -> None:
+        if not self._generations:
+            self._generations.append(_Generation(self._shape, self.size))
+        self._generations[-1].add(row, self._vector_at(row), min(effort, self.max_candidates))
+        self._changed()
+
+    def _free(self) -> None:
+        kept = [each for each in self._generations if 4 * each.live > len(each.rows)]
+        if self.size < MIN_ROWS // 2:
+            kept = []
+        self._generations = kept[-1:] if kept and kept[-1].live == self.size else kept
+
+    def _changed(self) -> None:
+        self._free()
+        nodes = sum(len(generation.rows) for generation in self._generations)
+        if self.is_incomplete:
+            nodes += self.size - self.linked if len(self._generations) < 2 else 0
+            if self._backlog is not None:
+                self._backlog.graphs[self] = None
+        self.memory = nodes * self._node_bytes
+
+    # --- reading -----------------------------------------------------------------------------------
+
+    @property
+    def is_incomplete(self) -> bool:
+        return self._generations[-1].live < self.size if self._generations else self.size > MIN_ROWS
+
+    @property
+    def linked(self) -> int:
+        """How many rows the graph has. While a successor is built, it may have more."""
+        return max([generation.live for generation in self._generations], default=0)
+
+    @property
+    def max_level(self) -> int:
+        return max([int(generation.index.max_level) for generation in self._generations], default=0)
+
+    def candidates(self, query: NDArray[Any], count: int, needed: int = 0) -> Rows | None:
+        """Return about `count` rows that are probably the nearest, nearest first.
+
+        Returns None if it cannot find the `needed` number. The owner must then scan all rows.
+        """
+        parts = []
+        for generation in self._generations:
+            if (part := generation.search(query, count, needed, self.max_candidates)) is None:
+                return None
+            parts.append(part)
+        if len(parts) < 2:
+            return parts[0][0] if parts else None
+        rows, distances = map(np.concatenate, zip(*parts, strict=True))
+        return np.array([*dict.fromkeys(rows[distances.argsort(kind="stable")].tolist())], np.intc)
+
+    def unlinked(self) -> Rows:
+        """Return the rows that `candidates` cannot propose."""
+        if self.linked == self.size:
+            return np.empty(0, np.intc)
+        is_missing = np.ones(self.size, np.bool_)
+        for generation in self._generations:
+            is_missing &= _view(generation.nodes) == _NONE
+        return is_missing.nonzero()[0]
+
+    def check(self) -> None:
+        for generation in self._generations:
+            pairs = {(row, node) for row, node in enumerate(generation.nodes) if node != _NONE}
+            assert pairs == {(row, node) for node, row in enumerate(generation.rows) if row != _NONE}
+            assert (len(pairs), len(generation.nodes)) == (generation.live, self.size)
+
+
+class Backlog(KeyIndex):
+    """The graphs that lack rows. It follows no keys, but as an index it moves and ends with a database."""
+
+    types = ()
+
+    def __init__(self) -> None:
+        self.graphs: WeakKeyDictionary[Graph, None] = WeakKeyDictionary()
+
+    def step(self, clock_ns: Callable[[], int], recount: Callable[[bytes], None]) -> bool:
+        """Work for a short time, and report each graph whose memory changes. Returns whether work is left."""
+        until_ns = clock_ns() + _STEP_NS
+        for _ in range(_MAX_ROWS_PER_STEP):
+            graph = next(iter(self.graphs), None)
+            if graph is None or clock_ns() > until_ns:
+                break
+            memory = graph.memory
+            if graph.is_incomplete:
+                graph.link_next()
+            else:
+                del self.graphs[graph]
+            if graph.memory != memory:
+                recount(graph.name)
+        return bool(self.graphs)
