@@ -211,7 +211,7 @@ class VectorIndex:
             return rows
         is_eligible = np.zeros(len(self._counts), np.bool_)
         is_eligible[ids] = True
-        return rows[is_eligible[self._matrix.labels_at(rows) & _ID_MASK]]
+        return rows.compress(is_eligible[self._matrix.labels_at(rows) & _ID_MASK])
 
     def _labels_of(self, ids: Ids) -> Ids:
         counts = self._counts[ids]
