@@ -20,6 +20,7 @@ def build_parser() -> SubcommandParser:
         "run servers on this machine": (
             local.Up(),
             local.Down(),
+            local.Ls(),
             local.Status(),
             local.Logs(),
             local.Scale(),

@@ -7,7 +7,7 @@ from contextlib import suppress
 
 from shoal.cli.errors import CliError, ConnectionLostError
 from shoal.cli.local.membership import seed_addresses
-from shoal.cli.local.state import only_running_cluster
+from shoal.cli.local.selection import to_connect
 from shoal.cli.network.addresses import Address, obvious_address
 from shoal.cli.network.client import Credentials, connected
 
@@ -34,14 +34,14 @@ def seeds_for_subject(subject: str) -> Sequence[Address]:
     """
     address = obvious_address(subject)
     with suppress(CliError):
-        if cluster := only_running_cluster():
-            return () if address is None or address in cluster.addresses else (address,)
+        if server := to_connect():
+            return () if address is None or address in server.cluster.addresses else (address,)
     address = address or obvious_address(f"localhost:{subject}")
     return () if address is None else (address,)
 
 
 def _find_local() -> Sequence[Address]:
     """The nodes of the one cluster that `shoal up` has running."""
-    if cluster := only_running_cluster():
-        return seed_addresses(cluster)
+    if server := to_connect():
+        return seed_addresses(server.cluster)
     raise CliError("nothing runs in the default folder of shoal up; add the address of any node, HOST:PORT")

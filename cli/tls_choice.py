@@ -7,7 +7,8 @@ from dataclasses import fields
 from pathlib import Path
 
 from shoal.cli.local.certificates import client_options
-from shoal.cli.local.state import default_directory, load_state, only_running_cluster
+from shoal.cli.local.selection import to_connect
+from shoal.cli.local.state import load_state
 from shoal.cli.network.tls import TlsOptions
 
 
@@ -38,6 +39,6 @@ def _local_directory(options: Namespace) -> Path | None:
         return Path(options.dir)
     if getattr(options, "local_dir", None):
         return Path(options.local_dir)
-    if "seeds" in options and not options.seeds and (cluster := only_running_cluster()):
-        return default_directory(cluster.ports[0])
+    if "seeds" in options and not options.seeds and (server := to_connect()):
+        return server.directory
     return None

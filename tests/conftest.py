@@ -56,6 +56,14 @@ def _fork_nodes() -> Iterator[None]:
         yield
 
 
+@pytest.fixture(scope="module", autouse=True)
+def _own_local_servers(tmp_path_factory: pytest.TempPathFactory) -> Iterator[None]:
+    """Keep the servers of `shoal up` apart from the user's, and from those of other test files."""
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setenv("XDG_STATE_HOME", str(tmp_path_factory.getbasetemp() / f"state-{os.urandom(8).hex()}"))
+        yield
+
+
 def pytest_configure(config: pytest.Config) -> None:
     config.addinivalue_line("markers", "exhaustive: tries many inputs or seeds; not part of the quick run")
     if implementation.FALLBACK_REASON and not implementation.MAY_FALL_BACK:

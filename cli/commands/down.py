@@ -2,26 +2,30 @@
 
 from __future__ import annotations
 
-from pathlib import Path
-
 from shoal.cli.console.output import Printer
 from shoal.cli.console.wording import count
 from shoal.cli.errors import CliError
 from shoal.cli.local.folders import delete_cluster
+from shoal.cli.local.inventory import LocalServer, take_inventory
 from shoal.cli.local.membership import read_membership
-from shoal.cli.local.nodes import STOP_TIMEOUT, stop_processes
-from shoal.cli.local.state import locked, require_state
+from shoal.cli.local.nodes import STOP_TIMEOUT, kill_processes, stop_processes
+from shoal.cli.local.state import add_to_index, locked, require_state
 
 
-async def run_down(directory: Path, printer: Printer, *, port: int | None, delete: bool) -> int:
+async def run_down(server: LocalServer, printer: Printer, *, port: int | None, delete: bool) -> int:
     """Stop the recorded nodes: SIGTERM to all, SIGKILL to those that hang."""
+    if server.is_lost:
+        return await _stop_lost(server, printer, delete=delete)
+    directory = server.directory
     with locked(directory):
         cluster = require_state(directory)
         if delete and port not in (None, *cluster.ports):
             raise CliError(f"the cluster in {directory} has no node on port {port}; nothing was deleted")
         alive, outsiders = cluster.alive, read_membership(directory, cluster).outsiders
+        add_to_index(directory, cluster)  # the folder may have a new name, or come from an earlier release
         killed = await stop_processes(directory, alive, needs_data=not delete)
         kept = delete_cluster(directory, cluster) if delete else []
+    take_inventory()  # drops the entries of the index that are no longer needed
     if killed:
         printer.warning(
             f"Killed {count(killed, 'node')} that neither stopped within {STOP_TIMEOUT:g} s nor saved data."
@@ -34,5 +38,17 @@ async def run_down(directory: Path, printer: Printer, *, port: int | None, delet
         printer.ok(f"Deleted the {cluster.kind} in {directory}.")
     for folder in kept:
         printer.warning(f"Kept {folder}, which holds files that shoal up did not make.")
-    printer.document({"stopped": [process.pid for process in alive]})
+    printer.document({"stopped": [process.pid for process in alive], "directory": str(directory)})
+    return 0
+
+
+async def _stop_lost(server: LocalServer, printer: Printer, *, delete: bool) -> int:
+    """These nodes have the only copy of their data. No file is deleted, because no record lists them."""
+    if not delete:
+        raise server.explain_loss()
+    alive, pids = server.cluster.alive, server.pids
+    await kill_processes(alive)
+    take_inventory()
+    printer.ok(f"Stopped {server.name} ({pids}), whose folder was gone.")
+    printer.document({"stopped": [process.pid for process in alive], "directory": str(server.directory)})
     return 0

@@ -11,7 +11,7 @@ from typing import NoReturn
 from shoal.cli.console.address_spellings import option_names, respell_address
 
 _SYNONYMS = {
-    "start": "up", "run": "up", "serve": "up", "shutdown": "down", "ps": "status", "ls": "status",
+    "start": "up", "run": "up", "serve": "up", "shutdown": "down", "ps": "status", "list": "ls",
     "shell": "cli", "connect": "cli", "dump": "backup", "export": "backup", "load": "restore",
     "remove-node": "del-node", "monitor": "top", "--force": "--yes", "-y": "--yes", "-d": "--detach",
 }  # fmt: skip

@@ -9,12 +9,14 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from shoal.cli.console.argument_values import NodeAction, natural, path_name, port, port_or_zero, positive
-from shoal.cli.console.output import Printer
+from shoal.cli.console.output import Printer, escape
+from shoal.cli.console.terminal import print_stderr
 from shoal.cli.declarations.command import Command, Work
 from shoal.cli.declarations.shared_options import add_move_options, add_option, migrate_options
 from shoal.cli.errors import CliError
 
 if TYPE_CHECKING:
+    from shoal.cli.local.inventory import LocalServer
     from shoal.cli.network.client import Credentials
 
 
@@ -139,12 +141,31 @@ class Down(Command):
         _add_directory(parser)
 
     def prepare(self, options: Namespace) -> None:
-        options.dir = _directory_to_delete(options) if options.delete else _choose_directory(options)
+        from shoal.cli.local.selection import to_delete
+
+        options.meant = (
+            to_delete(_given_directory(options), options.port) if options.delete else _choose(options)
+        )
+        options.dir = options.meant.directory
 
     def bind(self, options: Namespace, credentials: Credentials, printer: Printer) -> Work:
         from shoal.cli.commands.down import run_down
 
-        return partial(run_down, options.dir, printer, port=options.port, delete=options.delete)
+        return partial(run_down, options.meant, printer, port=options.port, delete=options.delete)
+
+
+class Ls(Command):
+    name = "ls"
+    summary = "list all local servers, with their ports, state and folders"
+    examples = "  shoal ls\n  shoal ls --json"
+
+    def add_options(self, parser: ArgumentParser) -> None:
+        """It has only the common ones."""
+
+    def bind(self, options: Namespace, credentials: Credentials, printer: Printer) -> Work:
+        from shoal.cli.commands.ls import run_ls
+
+        return partial(run_ls, printer)
 
 
 class Status(Command):
@@ -246,9 +267,9 @@ class OnNode(Command):
         parser.add_argument("--dir", type=path_name, help="the --dir of shoal up, if it had one")
 
     def prepare(self, options: Namespace) -> None:
-        from shoal.cli.local.state import directory_of_node
+        from shoal.cli.local.selection import folder_of_node
 
-        options.dir = Path(options.dir).absolute() if options.dir else directory_of_node(options.node.port)
+        options.dir = folder_of_node(options.node.port, _given_directory(options))
 
     def bind(self, options: Namespace, credentials: Credentials, printer: Printer) -> Work:
         from shoal.cli.commands.local_node import run_on_node
@@ -266,7 +287,7 @@ NODE_COMMANDS = (
 
 
 def _add_port(parser: ArgumentParser) -> None:
-    parser.add_argument("--port", type=port, help="port of a node (default: 7000, or what is running)")
+    parser.add_argument("--port", type=port, help="port of a node (default: what shoal ls marks)")
 
 
 def _add_directory(parser: ArgumentParser) -> None:
@@ -275,27 +296,21 @@ def _add_directory(parser: ArgumentParser) -> None:
     )
 
 
+def _given_directory(options: Namespace) -> Path | None:
+    return Path(options.dir).absolute() if options.dir else None
+
+
+def _choose(options: Namespace) -> LocalServer:
+    """Return the server that a command is for. Say which one that is, if it is not obvious."""
+    from shoal.cli.local.selection import to_manage
+
+    server, has_others = to_manage(_given_directory(options), options.port)
+    if has_others and not (options.dir or options.port):
+        print_stderr(escape(f"Using {server.name}. For the other local servers, see shoal ls."))
+    return server
+
+
 def _choose_directory(options: Namespace) -> Path:
-    """Return the directory of the local cluster that a command is for."""
-    from shoal.cli.local.state import directory_at, implied_directory
+    from shoal.cli.local.selection import folder_of
 
-    if options.dir:
-        return Path(options.dir).absolute()
-    return directory_at(options.port) if options.port else implied_directory()
-
-
-def _directory_to_delete(options: Namespace) -> Path:
-    """Unlike `_choose_directory`, this never guesses."""
-    from shoal.cli.local.state import FIRST_PORT, default_directory, load_state
-
-    meant = _choose_directory(options)
-    if (
-        not options.dir
-        and meant != default_directory(options.port or FIRST_PORT)
-        and (found := load_state(meant))
-    ):
-        raise CliError(
-            f"nothing was deleted; to delete the {found.kind} at {found.addresses[0]}, "
-            f"run shoal down --port {found.ports[0]} --delete"
-        )
-    return meant
+    return folder_of(_choose(options))

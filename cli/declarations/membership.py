@@ -96,11 +96,11 @@ class AddNode(Command):
 
     def bind(self, options: Namespace, credentials: Credentials, printer: Printer) -> Work:
         from shoal.cli.commands.add_node import run_add_node
-        from shoal.cli.local.state import directory_of_node
+        from shoal.cli.local.selection import folder_of_node
 
         start_in = None
         if options.start:
-            start_in = Path(options.local_dir or directory_of_node(options.seed.port)).absolute()
+            start_in = Path(options.local_dir or folder_of_node(options.seed.port)).absolute()
         return partial(
             run_add_node,
             options.new,

@@ -1,6 +1,7 @@
 """The processes and files of a cluster or a standalone server that `shoal up` runs on this machine.
 
 - state.py: cluster.json, through which later commands find the cluster. Start here.
+- inventory.py, selection.py: all local servers, and the rule for which one a command means.
 - choice.py, startup.py, banner.py: the steps of `shoal up`. It decides what to start, waits, and reports.
 - nodes.py: starting, watching and stopping the server processes.
 - single_nodes.py: restarting, adding or discarding one node.

@@ -4,19 +4,18 @@ from __future__ import annotations
 
 import shlex
 from collections.abc import Mapping, Sequence
-from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
 
 from shoal.cli.console.output import Json, Printer
 from shoal.cli.console.wording import count
-from shoal.cli.errors import CliError
 from shoal.cli.local.certificates import client_files
 from shoal.cli.local.client_settings import print_settings, sentinel_settings
 from shoal.cli.local.descriptions import describe_metrics, describe_standalone, read_info, role_of
 from shoal.cli.local.directives import without_secrets
 from shoal.cli.local.ports import SENTINEL_PORT, extra_port, metrics_port
-from shoal.cli.local.state import LocalCluster, implied_directory, only_running_cluster
+from shoal.cli.local.selection import select
+from shoal.cli.local.state import LocalCluster
 from shoal.cli.network.addresses import Address
 from shoal.cli.network.client import Credentials, Links
 from shoal.cli.tasks import for_each
@@ -169,9 +168,6 @@ def _print_table(
 
 def _find_by_default(directory: Path) -> tuple[bool, bool]:
     """Whether `shoal down` finds this directory without arguments, and whether `shoal cli` does."""
-    is_implied = is_alone = False
-    with suppress(CliError):
-        is_implied = implied_directory() == directory
-        running = only_running_cluster()
-        is_alone = running is not None and Path(running.directory) == directory
-    return is_implied, is_alone
+    selection = select()
+    is_implied = selection.server is not None and selection.server.directory == directory
+    return is_implied, is_implied and len(selection.candidates) == 1

@@ -33,6 +33,7 @@ from shoal.cli.local.state import (
     node_directory,
     require_state,
     start_of,
+    was_renamed,
     writing_to,
 )
 from shoal.cli.local.storage import Storage, plan_switch, start_directives
@@ -180,8 +181,9 @@ async def stop_processes(
     unsaved = _find_unsaved(directory, hanging) if hanging and needs_data else {}
     await kill_processes([process for process in hanging if process not in unsaved.values()])
     if unsaved:
+        pids = ", ".join(str(process.pid) for process in unsaved.values())
         raise CliError(
-            f"node {', '.join(map(str, unsaved))} cannot save its data, and still runs; "
+            f"node {', '.join(map(str, unsaved))} cannot save its data, and still runs (pid {pids}); "
             "remove the cause and try again, or give up the data with shoal kill",
             log_tail(node_directory(directory, min(unsaved)), 4),
         )
@@ -189,7 +191,7 @@ async def stop_processes(
 
 
 def _find_unsaved(directory: Path, hanging: Sequence[ProcessIdentity]) -> dict[int, ProcessIdentity]:
-    """The nodes that refused to exit. On a full disk, they cannot even log that."""
+    """The nodes that refused to exit. On a full disk or in a renamed folder, they may not even log that."""
     cluster = load_state(directory)
     if cluster is None:
         return {}
@@ -198,7 +200,9 @@ def _find_unsaved(directory: Path, hanging: Sequence[ProcessIdentity]) -> dict[i
         port: cluster.process_of(port)
         for port, home in homes.items()
         if cluster.process_of(port) in hanging and home.exists()
-        if any(_CANNOT_SAVE in line for line in log_tail(home)) or shutil.disk_usage(home).free < _FULL_BYTES
+        if any(_CANNOT_SAVE in line for line in log_tail(home))
+        or shutil.disk_usage(home).free < _FULL_BYTES
+        or was_renamed(directory)
     }
 
 

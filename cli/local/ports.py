@@ -10,6 +10,7 @@ from contextlib import suppress
 
 from shoal.cli.errors import CliError
 from shoal.cli.local.directives import values_of
+from shoal.cli.local.selection import running_at
 from shoal.cli.local.state import LocalCluster
 from shoal.cli.network.addresses import BUS_PORT_OFFSET, DEFAULT_PORT, MAX_PORT
 
@@ -82,6 +83,11 @@ def _require_free(host: str, port: int, use: str, advice: str) -> None:
         except (OSError, TypeError) as problem:  # TypeError: a name that cannot be encoded
             if isinstance(problem, TypeError | socket.gaierror) or problem.errno == errno.EADDRNOTAVAIL:
                 raise CliError(f"{host} is no address of this machine; choose another --host") from problem
+            if use == "port" and (owner := running_at(port)):
+                advice = (
+                    f"{owner.describe()}. See shoal ls, stop it with "
+                    f"shoal down {'--delete ' * owner.is_lost}{owner.options}, or choose another --port"
+                )
             raise CliError(
                 f"{use} {port} on {host} cannot be used ({problem.strerror}); {advice}"
             ) from problem

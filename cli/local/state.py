@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import hashlib
 import os
 import signal
 import subprocess
@@ -15,7 +16,7 @@ from typing import Any
 
 from shoal.cli.errors import CliError
 from shoal.cli.json_files import read_json, write_json
-from shoal.cli.network.addresses import DEFAULT_PORT, Address
+from shoal.cli.network.addresses import Address
 
 FIRST_PORT = 7000
 STATE_FILE = "cluster.json"
@@ -115,10 +116,10 @@ class LocalCluster:
 
 def default_directory(port: int) -> Path:
     """`$XDG_STATE_HOME/shoal/<port>`, or the same under ~/.local/state."""
-    return _default_root() / str(port)
+    return default_root() / str(port)
 
 
-def _default_root() -> Path:
+def default_root() -> Path:
     base = Path(os.environ.get("XDG_STATE_HOME", ""))
     if base.is_absolute():  # the XDG specification says to ignore a relative path
         return base / "shoal"
@@ -126,67 +127,6 @@ def _default_root() -> Path:
         return Path.home() / ".local" / "state" / "shoal"
     except RuntimeError:
         raise CliError("this user has no home folder; name a folder for the data with --dir") from None
-
-
-def _default_clusters() -> dict[Path, LocalCluster]:
-    """Return the clusters in default directories."""
-    try:
-        records = sorted(_default_root().glob(f"*/{STATE_FILE}"))
-    except (CliError, OSError):  # the user has no home directory, as in many containers
-        return {}
-    return {record.parent: cluster for record in records if (cluster := load_state(record.parent))}
-
-
-def only_running_cluster() -> LocalCluster | None:
-    """Return the cluster that commands use when they get no address. Raises CliError if several run."""
-    clusters = [cluster for cluster in _default_clusters().values() if cluster.alive]
-    if len(clusters) > 1:
-        seeds = " or ".join(str(cluster.addresses[0]) for cluster in clusters)
-        raise CliError(f"several local servers are running; add {seeds} to the command")
-    return clusters[0] if clusters else None
-
-
-def implied_directory() -> Path:
-    """The directory that a command means if it gets neither a port nor a directory.
-
-    The default cluster and the default standalone server come first: the one that is running, or else the one
-    that was started last. Without them, it is the only one that is running.
-    """
-    cluster, standalone = default_directory(FIRST_PORT), default_directory(DEFAULT_PORT)
-    usual = {
-        path: record
-        for path in (cluster, standalone)
-        if (record := load_state(path)) and (path == cluster or record.standalone)
-    }
-    running = [path for path, record in usual.items() if record.alive]
-    if running:
-        return running[0]
-    if cluster not in usual:
-        running = [path for path, record in _default_clusters().items() if record.alive]
-    if len(running) == 1:
-        return running[0]
-    return max(usual, key=lambda path: (path / STATE_FILE).stat().st_mtime_ns, default=cluster)
-
-
-def directory_at(port: int) -> Path:
-    """The default directory of the cluster that begins at this port, or else of one that has a node there."""
-    first = default_directory(port)
-    if load_state(first) is None and any(port in cluster.ports for cluster in _default_clusters().values()):
-        return directory_of_node(port)
-    return first
-
-
-def directory_of_node(port: int) -> Path:
-    """The default directory of the cluster with this port, preferably one that is running."""
-    found = {path: cluster for path, cluster in _default_clusters().items() if port in cluster.ports}
-    if not found:
-        raise CliError(f"no local cluster has a node on port {port}; see shoal status, or add --dir")
-    best = [path for path, cluster in found.items() if cluster.process_of(port).is_alive()]
-    best = best or [path for path, cluster in found.items() if cluster.alive] or list(found)
-    if len(best) > 1:
-        choices = " or ".join(f"--dir {path}" for path in best)
-        raise CliError(f"several local clusters have a node on port {port}; add {choices}")
-    return best[0]
 
 
 def load_state(directory: Path) -> LocalCluster | None:
@@ -240,6 +180,48 @@ def save_state(directory: Path, cluster: LocalCluster) -> None:
         directory.mkdir(parents=True, exist_ok=True)
         record = asdict(replace(cluster, directory=str(directory.resolve())))
         write_json(directory / STATE_FILE, record, 0o600 if cluster.directives else 0o666)
+    add_to_index(directory, cluster)
+
+
+def was_renamed(directory: Path) -> bool:
+    """Whether the record was saved under another name of its folder."""
+    with suppress(OSError, ValueError):
+        return read_json(directory / STATE_FILE, _parse_record).directory not in (
+            "",
+            str(directory.resolve()),
+        )
+    return False
+
+
+def _index_folder() -> Path:
+    """It is beside the default folders, so that it survives when they are all deleted."""
+    return default_root().with_name("shoal-index")
+
+
+def add_to_index(directory: Path, cluster: LocalCluster) -> None:
+    """Keep a copy of the record without its directives, through which inventory.py finds the server.
+
+    Each start has its own entry. A new server in a folder thus does not hide the nodes of a deleted one.
+    """
+    with suppress(CliError, OSError):  # a server with its own --dir needs no home folder
+        folder = str(directory.resolve())
+        name = hashlib.sha256(os.fsencode(folder) + ascii(cluster.run_id).encode()).hexdigest()[:32]
+        path = _index_folder() / f"{name}.json"
+        path.parent.mkdir(0o700, parents=True, exist_ok=True)
+        write_json(path, asdict(replace(cluster, directory=folder, directives=())), 0o600)
+        for other, entry in read_index().items():
+            if other != path and entry.directory == folder and not entry.alive:
+                other.unlink(missing_ok=True)
+
+
+def read_index() -> dict[Path, LocalCluster]:
+    """Map each file of the index to its entry."""
+    entries = {}
+    with suppress(CliError, OSError):
+        for path in sorted(_index_folder().glob("*.json")):
+            with suppress(OSError, ValueError):  # another command has just removed it
+                entries[path] = read_json(path, _parse_record)
+    return entries
 
 
 @contextmanager

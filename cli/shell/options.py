@@ -10,7 +10,7 @@ from shoal.cli.console.address_spellings import ADDRESS
 from shoal.cli.console.argument_values import SeedAction, natural, port, positive, seconds
 
 _EXAMPLES = """examples:
-  shoal cli                              a prompt for the cluster of shoal up, or else for port 6379
+  shoal cli                              a prompt for the server of shoal up; if it has made none, port 6379
   shoal cli -p 6380 SET greeting hello
   shoal cli -u redis://:PASSWORD@HOST:6379/1 --scan --pattern 'user:*'
 Without an address, KEYS, SCAN, DBSIZE and FLUSHALL go to all primaries of the cluster of shoal up."""

@@ -5,12 +5,14 @@ from __future__ import annotations
 from argparse import Namespace
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager, suppress
+from pathlib import Path
 
 from shoal.cli.console.output import escape
 from shoal.cli.console.terminal import ask_password, print_stderr
 from shoal.cli.errors import CliError, ConnectionLostError, ReplyError
-from shoal.cli.local.membership import seed_addresses
-from shoal.cli.local.state import only_running_cluster
+from shoal.cli.local.membership import read_membership, seed_addresses
+from shoal.cli.local.selection import running_at, select, to_connect
+from shoal.cli.local.state import LocalCluster, load_state
 from shoal.cli.network.addresses import DEFAULT_PORT, LOCAL_HOST, Address, parse_address
 from shoal.cli.network.blocking import BlockingClient, Command, Frame
 from shoal.cli.shell.shards import is_for_all_shards, open_shards, run_on_shards
@@ -24,8 +26,9 @@ class Session:
     """Remembers the login, the protocol and the database, and restores them on each new connection."""
 
     def __init__(self, options: Namespace) -> None:
-        options.seeds = _given_addresses(options)
-        local = None if options.seeds else only_running_cluster()
+        options.seeds = _given_addresses(options) or _default_if_local()
+        server = None if options.seeds else to_connect()
+        self._local = local = server.cluster if server else None
         self._candidates = seed_addresses(local) if local else options.seeds or [_DEFAULT_ADDRESS]
         self._cluster_seeds = self._candidates if local and not local.standalone else []
         self._follows = options.follow or local is not None
@@ -106,6 +109,9 @@ class Session:
             client.send(greeting)
             if (reply := client.receive()).is_error:  # as in redis-cli, the command still runs
                 print_stderr(f"{name.decode()} failed: {escape(reply.text)}")
+        if self._local and _is_stranger(client, self._local):
+            client.close()
+            raise ConnectionLostError(f"node {address} is not running, and another server uses its port")
         if self._database:
             client.send(("SELECT", self._database))
             if (reply := client.receive()).is_error:
@@ -139,6 +145,25 @@ class Session:
             self._greetings[name] = command
         elif name == b"RESET":
             self._database, self._greetings = 0, {}
+
+
+def _is_stranger(client: BlockingClient, local: LocalCluster) -> bool:
+    """Whether another server answers on a node's port. Redirects and new connections can lead there."""
+    address, directory = client.address, Path(local.directory)
+    if not isinstance(address, Address) or address not in local.addresses:
+        return False
+    current = load_state(directory) or local  # the node may have been restarted since
+    if any(cluster.process_of(address.port).is_alive() for cluster in (local, current)):
+        return False
+    client.send(("CLUSTER", "MYID"))  # or started by hand
+    return client.receive().text != read_membership(directory, current).ids.get(address.port)
+
+
+def _default_if_local() -> Sequence[Address]:
+    """A local server with its own --dir is never implied, but it may have redis-cli's default address."""
+    owner = running_at(DEFAULT_PORT)
+    is_there = owner is not None and _DEFAULT_ADDRESS in owner.cluster.addresses
+    return [_DEFAULT_ADDRESS] if is_there and not select().candidates else []
 
 
 def _given_addresses(options: Namespace) -> Sequence[Address | str]:

@@ -21,8 +21,6 @@ from shoal.cli.local import ports, startup
 from shoal.cli.local.state import (
     LocalCluster,
     ProcessIdentity,
-    directory_at,
-    implied_directory,
     load_state,
     require_state,
     save_state,
@@ -112,21 +110,6 @@ def test_a_taken_default_port_gets_advice(monkeypatch):
         monkeypatch.setattr(ports, "DEFAULT_PORT", port)
         with pytest.raises(CliError, match=r"Redis may be running there.*--standalone --port 6380"):
             ports.require_free_ports(LocalCluster(HOST, (port,), 1, 0, standalone=True), [port], ())
-
-
-def test_a_command_without_a_port_prefers_what_runs_but_deletes_nothing_by_guess(root):
-    other = record(root, 7100, count=3, is_running=True)
-    assert implied_directory() == directory_at(7102) == other
-    cluster = record(root, 7000)
-    assert implied_directory() == cluster
-    os.utime(cluster / "cluster.json", (0, 0))
-    assert record(root, 6379) == implied_directory()
-    record(root, 7100, count=3)
-    assert "shoal down --port 6379 --delete" in shoal("down", "--delete").err
-    assert "shoal down --port 7100 --delete" in shoal("down", 7102, "--delete").err
-    assert len(list(root.glob("*/cluster.json"))) == 3
-    assert record(root, 6379, is_running=True) == implied_directory()
-    assert record(root, 7000, is_running=True) == implied_directory()
 
 
 def test_ensure_starts_only_what_is_down_and_each_node_has_its_metrics_port(local):

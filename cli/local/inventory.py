@@ -1,0 +1,156 @@
+"""Finds all local servers of this user: in default folders, in their own, and in folders that are gone."""
+
+from __future__ import annotations
+
+import os
+import shlex
+import sys
+from contextlib import suppress
+from dataclasses import dataclass, field
+from pathlib import Path
+
+from shoal.cli.console.wording import count
+from shoal.cli.errors import CliError
+from shoal.cli.local.state import (
+    NO_PROCESS,
+    STATE_FILE,
+    LocalCluster,
+    ProcessIdentity,
+    default_root,
+    load_state,
+    read_index,
+)
+
+
+@dataclass(frozen=True, slots=True)
+class LocalServer:
+    """A cluster or a standalone server that `shoal up` has made."""
+
+    cluster: LocalCluster
+    origin: Path
+    """The folder in which it was started. It differs from `directory` after a rename."""
+    is_lost: bool = False
+    """Whether its nodes run although their record is gone. The folder may belong to another server now."""
+
+    @property
+    def directory(self) -> Path:
+        return Path(self.cluster.directory)
+
+    @property
+    def is_running(self) -> bool:
+        return bool(self.cluster.alive)
+
+    @property
+    def name(self) -> str:
+        return f"the {self.cluster.kind} at {self.cluster.addresses[0]}"
+
+    @property
+    def pids(self) -> str:
+        return f"pid {', '.join(str(process.pid) for process in self.cluster.alive)}"
+
+    @property
+    def options(self) -> str:
+        """The options that name it, whatever other servers there are."""
+        port = f"--port {self.cluster.ports[0]} " if self.is_lost else ""
+        return f"{port}--dir {shlex.quote(str(self.directory))}"
+
+    def describe(self) -> str:
+        state = f"runs ({self.pids})" if self.is_running else "is stopped"
+        return f"{self.name} {state}{', without its folder' if self.is_lost else ''}"
+
+    def explain_loss(self) -> CliError:
+        processes = count(len(self.cluster.alive), "node")
+        return CliError(
+            f"{self.name} still has {processes} running ({self.pids}), "
+            f"but {self.directory / STATE_FILE} is gone",
+            [
+                f"To keep the data, first run: shoal backup {self.cluster.addresses[0]} FOLDER",
+                f"To stop it and give up the data: shoal down --delete {self.options}",
+            ],
+        )
+
+
+@dataclass(frozen=True, slots=True)
+class Inventory:
+    servers: list[LocalServer] = field(default_factory=list)
+    unreadable: dict[Path, CliError] = field(default_factory=dict)
+
+
+def take_inventory() -> Inventory:
+    """List the servers by port. This also drops the entries of the index that describe nothing any more."""
+    # The index is written after a record. So a record that is read later has all processes of its entry.
+    index = read_index()
+    found, origins = Inventory(), {}
+    for folder in _default_folders():
+        origins[_real(folder)] = (folder, folder)
+    for entry in index.values():
+        started_in = Path(entry.directory)
+        origins.setdefault(_real(started_in), (started_in, started_in))
+    for entry in index.values():
+        if renamed := _renamed_folder(entry):
+            origins.setdefault(_real(renamed), (renamed, Path(entry.directory)))
+    for folder, origin in origins.values():
+        try:
+            if cluster := load_state(folder):
+                found.servers.append(LocalServer(cluster, origin))
+        except CliError as problem:
+            found.unreadable[folder] = problem
+
+    recorded = {process for server in found.servers for process in server.cluster.processes}
+    present = {_real(server.directory) for server in found.servers}
+    unreadable = set(map(_real, found.unreadable))
+    for path, entry in index.items():
+        folder = Path(entry.directory)
+        if _real(folder) in unreadable:
+            continue
+        if set(entry.alive) - recorded:
+            lost = entry.with_processes(dict.fromkeys(_ports_of(entry, recorded), NO_PROCESS))
+            found.servers.append(LocalServer(lost, folder, is_lost=True))
+            recorded.update(entry.processes)
+        elif not entry.alive and _real(folder) not in present:
+            with suppress(OSError):
+                path.unlink()
+    found.servers.sort(key=lambda server: (server.cluster.ports[0], server.cluster.directory))
+    return found
+
+
+def is_same_folder(first: Path, second: Path) -> bool:
+    return _real(first) == _real(second)
+
+
+def _real(folder: Path) -> str:
+    return os.path.realpath(folder)
+
+
+def _ports_of(cluster: LocalCluster, processes: set[ProcessIdentity]) -> list[int]:
+    return [port for port in cluster.ports if cluster.process_of(port) in processes]
+
+
+def _default_folders() -> list[Path]:
+    """Earlier releases kept no index, so these folders count without an entry."""
+    try:
+        return [record.parent for record in sorted(default_root().glob(f"*/{STATE_FILE}"))]
+    except (CliError, OSError):  # the user has no home directory, as in many containers
+        return []
+
+
+def _renamed_folder(entry: LocalCluster) -> Path | None:
+    """Where the record of running nodes is now. A process keeps its working directory through a rename."""
+    for process in entry.alive:
+        with suppress(CliError, OSError):
+            folder = _working_directory(process.pid).parent
+            if (cluster := load_state(folder)) and process in cluster.processes:
+                return folder
+    return None
+
+
+def _working_directory(pid: int) -> Path:
+    """Raises OSError."""
+    if sys.platform == "linux":
+        return Path(f"/proc/{pid}/cwd").readlink()
+    import psutil  # installed only on systems without /proc
+
+    try:
+        return Path(psutil.Process(pid).cwd())
+    except psutil.Error as problem:
+        raise OSError(str(problem)) from problem

@@ -1,0 +1,193 @@
+"""The rule that says which local server a command means. All commands ask here.
+
+1. `--dir` or the port of a node names a server.
+2. Otherwise it is the one that runs in a default folder. If none runs there, it is the stopped one.
+3. If that leaves several, the usual one is a guess: the cluster on port 7000, or the standalone server on
+   port 6379. Commands that may change keys refuse a guess.
+
+A server with its own `--dir` is never meant unless it is named, because it may be another project's.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from contextlib import suppress
+from dataclasses import dataclass
+from pathlib import Path
+
+from shoal.cli.errors import CliError
+from shoal.cli.local.inventory import Inventory, LocalServer, is_same_folder, take_inventory
+from shoal.cli.local.state import FIRST_PORT, STATE_FILE, default_directory, default_root, load_state
+from shoal.cli.network.addresses import DEFAULT_PORT
+
+
+@dataclass(frozen=True, slots=True)
+class Selection:
+    """The servers that a command may mean. If there are several, `server` is a guess or None."""
+
+    server: LocalServer | None
+    candidates: Sequence[LocalServer]
+    inventory: Inventory
+
+    @property
+    def others(self) -> list[LocalServer]:
+        return [server for server in self.inventory.servers if server is not self.server]
+
+
+def select(directory: Path | None = None, port: int | None = None) -> Selection:
+    """Apply the rule. Raises CliError if the record in `directory` cannot be read."""
+    inventory = take_inventory()
+    if directory is not None:
+        candidates = _in_folder(inventory.servers, directory, port)
+    elif port is not None:
+        candidates = _with_port(inventory.servers, port)
+    else:
+        candidates = _prefer(list(filter(_has_default_folder, inventory.servers)), _is_running)
+    if len(candidates) == 1:
+        return Selection(candidates[0], candidates, inventory)
+    guess = _usual(candidates) if directory is None and port is None else None
+    return Selection(guess, candidates, inventory)
+
+
+def to_manage(directory: Path | None, port: int | None) -> tuple[LocalServer, bool]:
+    """For commands that show, stop or scale a server. They accept a guess. Also says if there are others."""
+    selection = select(directory, port)
+    if selection.server is None:
+        raise _not_found(selection, directory, port)
+    return selection.server, bool(selection.others)
+
+
+def to_delete(directory: Path | None, port: int | None) -> LocalServer:
+    """For `shoal down --delete`. The rule and `shoal up` with the same options must mean the same folder.
+
+    So a script whose `shoal up` failed on a taken port does not delete the server that has the port. A bare
+    `shoal up` and `shoal down --delete` work beside other servers, unless one of these was started later.
+    """
+    selection = select(directory, port)
+    if not (server := selection.server):
+        raise _not_found(selection, directory, port, "down --delete")
+    is_sure = is_same_folder(server.directory, directory or default_directory(port or FIRST_PORT))
+    choices = [server]
+    if directory is None and port is None:
+        choices = selection.inventory.servers
+        rivals = [other for other in selection.others if other.is_running or not server.is_running]
+        rivals = [other for other in rivals if _has_default_folder(other) or not server.is_running]
+        is_sure = is_sure and all(_last_start(other) < _last_start(server) for other in rivals)
+    if not is_sure:
+        raise CliError("nothing was deleted; say which server you mean", _choices(choices, "down --delete"))
+    return server
+
+
+def to_connect() -> LocalServer | None:
+    """For commands that send to a server, and got no address. Returns None if there is no local server.
+
+    Raises CliError for a guess, and for a stopped server, whose port another program may have taken.
+    """
+    selection = select()
+    servers = selection.inventory.servers
+    if selection.server and selection.server.is_running and len(selection.candidates) == 1:
+        return selection.server
+    for problem in selection.inventory.unreadable.values():
+        raise problem
+    if not servers:
+        return None
+    if any(map(_is_running, selection.candidates)):
+        seeds = " or ".join(str(server.cluster.addresses[0]) for server in selection.candidates)
+        raise CliError(f"several local servers are running; add {seeds} to the command, or see shoal ls")
+    raise CliError(
+        "no local server runs in a default folder; start one with shoal up, "
+        f"or add the address of any node, such as -p {DEFAULT_PORT}",
+        [f"{server.describe()}, in {server.directory}" for server in servers],
+    )
+
+
+def folder_of(server: LocalServer) -> Path:
+    """For commands that need the server's files. Raises CliError if they are gone."""
+    if server.is_lost:
+        raise server.explain_loss()
+    return server.directory
+
+
+def folder_of_node(port: int, directory: Path | None = None) -> Path:
+    """For commands that act on one node."""
+    selection = select(directory, port)
+    if directory is None and not selection.candidates and not selection.inventory.unreadable:
+        raise CliError(f"no local cluster has a node on port {port}; see shoal ls, or add --dir")
+    if selection.server is None:
+        raise _not_found(selection, directory, port)
+    return folder_of(selection.server)
+
+
+def running_at(port: int) -> LocalServer | None:
+    """The server whose node has this port now."""
+    return next((each for each in take_inventory().servers if each.cluster.process_of(port).is_alive()), None)
+
+
+def _in_folder(servers: Sequence[LocalServer], directory: Path, port: int | None) -> list[LocalServer]:
+    """The server that is recorded there, or one whose nodes were started there before it was removed."""
+    recorded = [LocalServer(cluster, directory)] if (cluster := load_state(directory)) else []
+    moved = [
+        server
+        for server in servers
+        if is_same_folder(server.origin, directory)
+        if server.is_lost or not is_same_folder(server.directory, directory)
+    ]
+    if port is None:
+        return recorded or moved
+    return _with_port([*recorded, *moved], port) or recorded
+
+
+def _with_port(servers: Sequence[LocalServer], port: int) -> list[LocalServer]:
+    found = [server for server in servers if port in server.cluster.ports]
+    found = _prefer(found, lambda server: server.cluster.process_of(port).is_alive())
+    found = _prefer(found, lambda server: _is_default_of(server, port))
+    return _prefer(_prefer(found, _is_running), _has_default_folder)
+
+
+def _prefer(servers: list[LocalServer], is_better: Callable[[LocalServer], bool]) -> list[LocalServer]:
+    return list(filter(is_better, servers)) or servers
+
+
+def _usual(servers: Sequence[LocalServer]) -> LocalServer | None:
+    """If both usual servers run, the cluster. If both are stopped, the one that was started last."""
+    usual = [server for server in servers if _is_default_of(server, FIRST_PORT)]
+    usual += [each for each in servers if _is_default_of(each, DEFAULT_PORT) and each.cluster.standalone]
+    return next(filter(_is_running, usual), None) or max(usual, key=_last_start, default=None)
+
+
+def _is_running(server: LocalServer) -> bool:
+    return server.is_running
+
+
+def _has_default_folder(server: LocalServer) -> bool:
+    with suppress(CliError):  # the user has no home folder
+        return is_same_folder(server.origin.parent, default_root())
+    return False
+
+
+def _is_default_of(server: LocalServer, port: int) -> bool:
+    return _has_default_folder(server) and server.origin.name == str(port)
+
+
+def _last_start(server: LocalServer) -> int:
+    """When a node was last started, which rewrites the record. Unknown counts as long ago."""
+    with suppress(OSError):
+        return 0 if server.is_lost else (server.directory / STATE_FILE).stat().st_mtime_ns
+    return 0
+
+
+def _choices(servers: Sequence[LocalServer], command: str = "") -> list[str]:
+    prefix = f"shoal {command} " if command else ""
+    return [f"{server.describe()}: {prefix}{server.options}" for server in servers]
+
+
+def _not_found(selection: Selection, directory: Path | None, port: int | None, command: str = "") -> CliError:
+    if selection.candidates:
+        return CliError(
+            "several local servers fit; say which one you mean", _choices(selection.candidates, command)
+        )
+    folder = directory or default_directory(port or FIRST_PORT)
+    return selection.inventory.unreadable.get(folder) or CliError(
+        f"no cluster in {folder}; start one with shoal up, or name another --dir or --port (see shoal ls)",
+        _choices(selection.inventory.servers, command) if directory is None and port is None else (),
+    )

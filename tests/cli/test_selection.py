@@ -1,0 +1,184 @@
+"""Which local server a command means, and `shoal ls`. Sleeping processes stand for the nodes."""
+
+from __future__ import annotations
+
+import itertools
+import os
+import shutil
+import subprocess
+from collections.abc import Iterator
+from contextlib import ExitStack
+from dataclasses import replace
+from pathlib import Path
+
+import pytest
+
+from shoal.cli.errors import CliError
+from shoal.cli.local.selection import select, to_connect, to_delete
+from shoal.cli.local.state import LocalCluster, ProcessIdentity, require_state, save_state, start_of
+from tests.cli.conftest import shoal
+from tests.ports import HOST
+
+
+class Machine:
+    def __init__(self, home: Path, cleanup: ExitStack) -> None:
+        self.home, self._cleanup, self._clock = home, cleanup, itertools.count(1)
+
+    def add(self, port: int, *, runs: bool = False, folder: str = "", count: int = 1) -> Path:
+        """Record a cluster, or on 6379 a standalone server. It was started after the earlier ones."""
+        directory = self.home / (folder or f"shoal/{port}")
+        ports, now = tuple(range(port, port + count)), next(self._clock)
+        processes = tuple(self._start(directory / str(each)) for each in ports if runs)
+        cluster = LocalCluster(HOST, ports, count, 0, True, processes, standalone=port == 6379)
+        save_state(directory, replace(cluster, run_id=str(now), directives=("--masterauth", "secret")))
+        os.utime(directory / "cluster.json", (now, now))
+        return directory
+
+    def _start(self, home: Path) -> ProcessIdentity:
+        home.mkdir(parents=True)
+        child = self._cleanup.enter_context(subprocess.Popen(["sleep", "600"], cwd=home))
+        self._cleanup.callback(child.kill)
+        return ProcessIdentity(child.pid, start_of(child.pid) or "")
+
+
+@pytest.fixture
+def machine(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Machine]:
+    monkeypatch.setenv("XDG_STATE_HOME", str(tmp_path))
+    with ExitStack() as cleanup:
+        yield Machine(tmp_path, cleanup)
+
+
+def port_of(choose) -> int | None:
+    try:
+        server = choose()
+    except CliError:
+        return None
+    return server and server.cluster.ports[0]
+
+
+def listed() -> list[dict]:
+    return shoal("ls", "--json").document["servers"]
+
+
+@pytest.mark.parametrize(
+    ("servers", "managed", "connected", "deleted"),
+    [
+        # In the order of their starts. A plus runs, and a tilde has its own --dir.
+        ("", None, None, None),
+        ("7000+", 7000, 7000, 7000),
+        ("7000", 7000, None, 7000),
+        ("7100+", 7100, 7100, None),
+        ("7100", 7100, None, None),
+        ("7000 7100+", 7100, 7100, None),
+        ("7100+ 7000", 7100, 7100, None),
+        ("7000+ 7100", 7000, 7000, 7000),
+        ("7100+ 7000+", 7000, None, 7000),
+        ("7000+ 7100+", 7000, None, None),
+        ("7000+ 6379+", 7000, None, None),
+        ("6379+ 7100+", 6379, None, None),
+        ("7000 7100+ 7200+", None, None, None),
+        ("7100 7000", 7000, None, 7000),
+        ("7000 7100", 7000, None, None),
+        ("7000 6379", 6379, None, None),
+        ("7000+ 7100+~", 7000, 7000, 7000),
+        ("7000 7100+~", 7000, None, None),
+        ("7100+~ 7000", 7000, None, 7000),
+        ("7000+~", None, None, None),
+    ],
+)
+def test_without_a_port_no_two_commands_mean_different_servers(machine, servers, managed, connected, deleted):
+    for word in servers.split():
+        machine.add(int(word[:4]), runs="+" in word, folder="own" * ("~" in word))
+    assert port_of(lambda: select().server) == managed
+    assert port_of(to_connect) == connected
+    assert port_of(lambda: to_delete(None, None)) == deleted
+
+
+def test_a_port_names_the_server_that_has_it_but_deletes_only_the_folder_of_that_port(machine):
+    stopped, own = machine.add(7100, count=3), machine.add(7100, runs=True, folder="own")
+    assert [select(port=port).server.directory for port in (7100, 7102)] == [own, stopped]
+    assert f"shoal down --delete --dir {own}" in shoal("down", 7100, "--delete").err
+    assert f"shoal down --delete --dir {stopped}" in shoal("down", 7102, "--delete").err
+    assert [server["state"] for server in listed()] == ["running", "stopped"]
+    assert shoal("down", 7100).status == 0
+    assert shoal("down", 7100, "--delete").status == 0
+    assert [server["directory"] for server in listed()] == [str(own)]
+
+
+def test_a_refusal_lists_the_choices_and_a_guess_is_announced(machine):
+    folders = [machine.add(7000), machine.add(7100, runs=True)]
+    refused = shoal("down", "--delete")
+    assert refused.status == 1
+    assert all(f"shoal down --delete --dir {folder}\n" in refused.err for folder in folders)
+    assert f"Using the cluster at {HOST}:7100" in shoal("logs").err
+
+
+def test_ls_shows_every_server_and_the_index_has_no_password(machine):
+    assert shoal("ls").lines == ["There is no local server. Start one with shoal up."]
+    default, own = machine.add(7000, runs=True, count=3), machine.add(6379, folder="own\x1b")
+    _, *others = require_state(default).processes
+    assert shoal("kill", 7000).status == 0
+    assert listed()[1] == {
+        "directory": str(default), "directory_gone": False, "standalone": False, "host": HOST,
+        "ports": [7000, 7001, 7002], "state": "partial", "default": True,
+        "pids": [each.pid for each in others],
+    }  # fmt: skip
+    _, stopped, running, _ = shoal("ls").lines
+    assert stopped.split()[2:] == [f"{HOST}:6379", "stopped", "-", f"{machine.home}/own\\x1b"]
+    assert running.split()[:4] == ["*", "cluster", f"{HOST}:7000-7002", "partial"]
+    assert ["secret" in entry.read_text() for entry in machine.home.glob("shoal-index/*")] == [False] * 2
+    shutil.rmtree(own)
+    assert len(listed()) == len(list(machine.home.glob("shoal-index/*"))) == 1
+
+
+def test_servers_of_releases_without_an_index_are_found(machine):
+    default, own = machine.add(7000, runs=True), machine.add(7100, runs=True, folder="own")
+    shutil.rmtree(machine.home / "shoal-index")
+    assert [server["directory"] for server in listed()] == [str(default)]
+    assert shoal("down", "--dir", own).lines == ["[OK] Stopped 1 node."]
+    assert len(listed()) == 2
+
+
+def test_a_damaged_record_is_reported_and_hides_no_other_server(machine):
+    (machine.add(7000) / "cluster.json").write_text("{")
+    assert "makes no sense" in shoal("down", "--delete").err
+    assert "makes no sense" in shoal("ls").out
+    machine.add(7100, runs=True)
+    assert port_of(to_connect) == 7100
+
+
+def test_nodes_are_found_after_all_default_folders_were_deleted(machine):
+    (process,) = require_state(machine.add(7000, runs=True)).processes
+    shutil.rmtree(machine.home / "shoal")
+    for command in ("down", "status", "logs"):
+        refused = shoal(command)
+        assert (refused.status, f"pid {process.pid}" in refused.err, process.is_alive()) == (1, True, True)
+    assert f"pid {process.pid}" in shoal("down", "--delete").out
+    assert not process.is_alive() and not list(machine.home.glob("shoal-index/*"))
+
+
+def test_a_new_server_in_a_deleted_folder_is_told_from_the_old_nodes(machine):
+    folder = machine.add(7000, runs=True, folder="own")
+    shutil.rmtree(folder)
+    machine.add(7100, runs=True, folder="own")
+    assert [server["directory_gone"] for server in listed()] == [True, False]
+    assert shoal("down", "--delete", "--port", 7000, "--dir", folder).status == 0
+    assert [(server["ports"], server["state"]) for server in listed()] == [([7100], "running")]
+
+
+def test_a_renamed_folder_is_followed_but_not_deleted_under_its_old_name(machine):
+    old = machine.add(7000, runs=True)
+    new = old.rename(machine.home / "kept")
+    for words in ((), (7000,), ("--dir", old)):
+        assert f"shoal down --delete --dir {new}" in shoal("down", "--delete", *words).err
+    assert shoal("down").lines == ["[OK] Stopped 1 node."]
+    assert [(server["directory"], server["state"]) for server in listed()] == [(str(new), "stopped")]
+
+
+def test_a_reused_pid_in_the_index_is_not_signaled(machine):
+    folder = machine.add(7000, runs=True)
+    cluster = require_state(folder)
+    (bystander,) = cluster.processes
+    save_state(folder, replace(cluster, processes=(replace(bystander, started="earlier"),)))
+    shutil.rmtree(folder)
+    assert (shoal("down", "--delete").status, listed(), bystander.is_alive()) == (1, [], True)
