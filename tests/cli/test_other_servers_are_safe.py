@@ -61,7 +61,6 @@ CHANGES_NO_SERVER = (
     *("completion", "help", "version"),
     "torture",  # it starts its own nodes
 )
-_STARTS_NODES = ("up", "restart", "add-node", "scale")
 
 
 def test_every_command_is_covered() -> None:
@@ -88,7 +87,7 @@ def test_commands_touch_neither_a_stopped_cluster_nor_a_foreign_server(tmp_path:
 
 def run(line: str) -> Outcome:
     words = line.split()
-    return (shoal_process if words[0] in (*_STARTS_NODES, "cli") else shoal)(*words)
+    return (shoal_process if words[0] == "cli" else shoal)(*words)
 
 
 def expect(status: int, line: str) -> Outcome:
