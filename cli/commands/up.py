@@ -16,14 +16,18 @@ import trio
 from shoal.cli.console.output import Printer
 from shoal.cli.errors import CliError, ConnectionLostError
 from shoal.cli.local.banner import Banner, read_banner
+from shoal.cli.local.certificates import FOLDER, LOCAL_NAMES
 from shoal.cli.local.choice import Request, choose_cluster, choose_command, require_in_effect
 from shoal.cli.local.directives import without_secrets
+from shoal.cli.local.failed_start import undoing_first_start
+from shoal.cli.local.hosts import Exposure, choose_host, explain_wildcard, move_nodes
+from shoal.cli.local.input_files import overridden
 from shoal.cli.local.membership import Membership, read_membership
 from shoal.cli.local.nodes import LocalNodes, ServerCommand, stop_processes
 from shoal.cli.local.ports import require_free_ports
 from shoal.cli.local.single_nodes import require_restartable, start_node
 from shoal.cli.local.startup import when_ready
-from shoal.cli.local.state import LocalCluster, load_state, locked, require_state, save_state
+from shoal.cli.local.state import LocalCluster, load_state, locked, node_directory, require_state, save_state
 from shoal.cli.local.storage_switch import switch
 from shoal.cli.local.watchdog import watching
 from shoal.cli.network.addresses import Address
@@ -49,7 +53,8 @@ async def run_up(
         if not ensure and (recorded := load_state(directory)) and recorded.alive:
             raise CliError(
                 f"a {recorded.kind} is running from {directory}; stop it with shoal down --dir "
-                f"{shlex.quote(str(directory))}, or add --ensure to start only the nodes that are down"
+                f"{shlex.quote(str(directory))}, or add --ensure to start only the nodes that are down; "
+                "for a second one, choose another --port or --dir"
             )
         cluster = choose_cluster(request, directory, port)
         command = choose_command(request, cluster, directory, credentials)
@@ -57,7 +62,54 @@ async def run_up(
             require_in_effect(request, cluster, command)
             return await _complete(cluster, directory, credentials, printer)
         await stop_processes(directory, cluster.alive)  # left by a first start that was killed
-        return await _start(cluster, directory, command, credentials, printer, starting, detach=detach)
+        cluster = _place(request, cluster, directory, command, credentials, printer)
+        _explain_settings(request, cluster, command, printer)
+        with undoing_first_start(directory, cluster):
+            return await _start(cluster, directory, command, credentials, printer, starting, detach=detach)
+
+
+def _place(
+    request: Request,
+    recorded: LocalCluster,
+    directory: Path,
+    command: ServerCommand,
+    credentials: Credentials,
+    printer: Printer,
+) -> LocalCluster:
+    """Return the stopped cluster at an address where its ports are free. Move it there if that is new."""
+    home = node_directory(directory, recorded.ports[0])
+    exposure = Exposure.of(recorded, home, command.directives, command.include_folder, credentials)
+    cluster = choose_host(recorded, request.host, exposure)
+    members = read_membership(directory, recorded)
+    require_free_ports(cluster, members.ports, command.directives)
+    if cluster.formed and cluster.host != recorded.host:
+        printer.step(f"Moving the {cluster.kind} from {recorded.host} to {cluster.host}")
+        if not cluster.standalone:
+            move_nodes(directory, recorded, cluster.host, exposure.announced, members)
+        save_state(directory, cluster)
+        if cluster.tls and cluster.host not in LOCAL_NAMES:
+            printer.warning(
+                f"The certificates may not name {cluster.host}. For new ones, stop the nodes "
+                f"and delete {directory / FOLDER}."
+            )
+    explain_wildcard(cluster, exposure, printer)
+    return cluster
+
+
+def _explain_settings(
+    request: Request, cluster: LocalCluster, command: ServerCommand, printer: Printer
+) -> None:
+    if command.directives:
+        printer.line(f"directives {shlex.join(without_secrets(command.directives))}")
+    if names := overridden(command.directives, command.include_folder):
+        printer.warning(
+            f"shoal up sets these itself, and ignores them in included files: {', '.join(names)}."
+        )
+    if request.has_exported_password and command.settings.get("requirepass", '""') != '""':
+        printer.warning(
+            f"REDISCLI_AUTH is set, so it becomes the password of the new {cluster.kind}. "
+            "For one without a password, run shoal down --delete and unset it."
+        )
 
 
 @contextmanager
@@ -110,15 +162,11 @@ async def _start(
 ) -> int:
     """Start all members. `starting` holds the lock, and is closed when they are ready."""
     members = read_membership(directory, cluster)
-    require_free_ports(cluster, members.ports, command.directives)
     began = trio.current_time()
     cluster = replace(cluster, program=tuple(command.program), run_id=os.urandom(8).hex(), processes=())
     # The record says how the files were written. So it gets new directives only once they are in effect.
-    directives, python_path = tuple(command.directives), tuple(command.python_path)
     if not cluster.formed:
-        cluster = replace(cluster, directives=directives)
-    if directives:
-        printer.line(f"directives {shlex.join(without_secrets(directives))}")
+        cluster = _with_directives(cluster, command)
     nodes = LocalNodes(cluster, directory, command)
     leave_running = False
     # Catch signals before the first node starts, so that no node is left running.
@@ -135,9 +183,7 @@ async def _start(
                 nodes.fail_on_first_exit,
                 lambda: _fail_on_signal(signals),
             )
-            cluster = replace(
-                cluster, formed=True, owns_folders=True, directives=directives, python_path=python_path
-            )
+            cluster = replace(_with_directives(cluster, command), formed=True, owns_folders=True)
             save_state(directory, cluster)
             nodes.remember_node_timeout()
             starting.close()
@@ -148,6 +194,15 @@ async def _start(
         finally:
             if not leave_running:
                 await nodes.stop()
+
+
+def _with_directives(cluster: LocalCluster, command: ServerCommand) -> LocalCluster:
+    return replace(
+        cluster,
+        directives=tuple(command.directives),
+        python_path=tuple(command.python_path),
+        include_folder=command.include_folder,
+    )
 
 
 async def _fail_on_signal(signals: AsyncIterator[int]) -> NoReturn:

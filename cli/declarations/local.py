@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 from argparse import ArgumentParser, Namespace
 from dataclasses import fields
 from functools import partial
@@ -49,7 +50,7 @@ class Up(Command):
         parser.add_argument(
             "--standalone", action="store_true", help="one server without cluster mode (default port: 6379)"
         )
-        parser.add_argument("--host", help="address to listen on (default 127.0.0.1)")
+        parser.add_argument("--host", help="address to listen on (default: last value, or 127.0.0.1)")
         parser.add_argument(
             "--detach", action="store_true", help="return when the cluster is ready, leave it running"
         )
@@ -81,15 +82,23 @@ class Up(Command):
             help="port of the first node (default 7000; 0: free ports)",
         )
         _add_directory(parser)
+        parser.set_defaults(password=None)  # so that `prepare` can tell -a from REDISCLI_AUTH
 
     def prepare(self, options: Namespace) -> None:
         from shoal.cli.local.choice import Request, choose_port
+        from shoal.cli.local.failed_start import forget_failed_start
         from shoal.cli.local.state import default_directory
 
         _refuse_conflicts(options)
+        options.has_exported_password = options.password is None and not options.askpass
+        if options.has_exported_password:
+            options.password = os.environ.get("REDISCLI_AUTH")
+        if options.dir:
+            forget_failed_start(Path(options.dir).absolute())
         options.request = Request(**{field.name: getattr(options, field.name) for field in fields(Request)})
         options.port = choose_port(options.request, options.port, options.dir)
         options.dir = Path(options.dir).absolute() if options.dir else default_directory(options.port)
+        forget_failed_start(options.dir)
 
     def bind(self, options: Namespace, credentials: Credentials, printer: Printer) -> Work:
         from shoal.cli.commands.up import run_up

@@ -9,6 +9,9 @@
 - watchdog.py: stopping them when `shoal up` is killed.
 - ports.py, certificates.py, plug_ins.py: a node's ports, the files of `--tls`, and where its plug-ins are.
 - settings.py, directives.py: each node's configuration file, and the directives that override it.
+- included.py, input_files.py: the files that directives include or name.
+- hosts.py: the address that nodes listen on and announce, and its change.
+- failed_start.py: making a folder new again after its first start has failed.
 - storage.py, storage_switch.py: keeping a node's data when its persistence changes.
 - membership.py: which nodes belong to the cluster now.
 - folders.py: which files belong to the tool.

@@ -10,7 +10,7 @@ from shoal.cli.network.tls import TlsOptions
 
 FOLDER = "tls"
 FILES = ("ca.crt", "node.crt", "node.key", "client.crt", "client.key")
-_LOCAL_NAMES = ("localhost", "127.0.0.1", "::1")
+LOCAL_NAMES = ("localhost", "127.0.0.1", "::1")
 
 
 def create_certificates(directory: Path, host: str) -> None:
@@ -28,7 +28,7 @@ def create_certificates(directory: Path, host: str) -> None:
         directory.mkdir(parents=True, exist_ok=True)
         partial = Path(tempfile.mkdtemp(prefix=f"{FOLDER}-", dir=directory))
         (partial / "ca.crt").write_bytes(authority.cert_pem.bytes())
-        for name, hosts in (("node", sorted({host, *_LOCAL_NAMES})), ("client", ["client.invalid"])):
+        for name, hosts in (("node", sorted({host, *LOCAL_NAMES})), ("client", ["client.invalid"])):
             issued = authority.issue_cert(*hosts, common_name=name, organization_name="Shoal")
             (partial / f"{name}.crt").write_bytes(issued.cert_chain_pems[0].bytes())
             (partial / f"{name}.key").touch(0o600)

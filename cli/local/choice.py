@@ -5,7 +5,7 @@ from __future__ import annotations
 import os
 import shutil
 from collections.abc import Sequence
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 from pathlib import Path
 
 from shoal.cli.console.wording import count
@@ -14,10 +14,12 @@ from shoal.cli.local import plug_ins
 from shoal.cli.local.certificates import FOLDER
 from shoal.cli.local.directives import NODE_TIMEOUT, are_same, effective_values, merge, require_names
 from shoal.cli.local.folders import require_own, require_unused
+from shoal.cli.local.input_files import choose_include_folder, with_absolute_files
 from shoal.cli.local.nodes import ServerCommand
 from shoal.cli.local.ports import find_free_ports
 from shoal.cli.local.processes import own_server
 from shoal.cli.local.settings import (
+    advice_for_new,
     durable_settings,
     initial_settings,
     refuse_lone_password,
@@ -48,6 +50,8 @@ class Request:
     node_timeout: int | None
     directives: Sequence[str]
     forget_directives: bool
+    has_exported_password: bool
+    """Whether the password, if there is one, comes from REDISCLI_AUTH."""
 
     def shape(self, recorded: LocalCluster | None) -> tuple[int, int]:
         """The number of primaries, and of the replicas of each."""
@@ -87,7 +91,7 @@ def choose_cluster(request: Request, directory: Path, port: int) -> LocalCluster
     if nodes > BUS_PORT_OFFSET:  # client ports would run into the bus ports
         raise CliError(f"there are no ports for {nodes} nodes; ask for fewer --primaries or --replicas")
     wanted = LocalCluster(
-        host=request.host or (recorded.host if recorded else LOCAL_HOST),
+        host=LOCAL_HOST,
         ports=tuple(range(port, port + nodes)),
         primaries=primaries,
         replicas=replicas,
@@ -106,19 +110,17 @@ def choose_cluster(request: Request, directory: Path, port: int) -> LocalCluster
 
 def _require_match(request: Request, wanted: LocalCluster, recorded: LocalCluster) -> None:
     holds, address = f"{recorded.directory} holds", recorded.addresses[0]
+    anew = advice_for_new(Path(recorded.directory))
     needs_cluster = request.single_shard or request.durable or request.node_timeout is not None
     if recorded.standalone and (needs_cluster or not recorded.same_shape(wanted)):
-        raise CliError(f"{holds} a standalone server at {address}; start that, or choose another --dir")
+        raise CliError(f"{holds} a standalone server at {address}; {anew}")
     if request.standalone and not recorded.standalone:
-        raise CliError(f"{holds} a cluster; choose another --dir or --port for a standalone server")
+        raise CliError(f"{holds} a cluster, not a standalone server; {anew}")
     if not recorded.same_shape(wanted):
         shape = f"{count(recorded.primaries, 'primary')} with {count(recorded.replicas, 'replica')} each"
-        raise CliError(
-            f"{holds} {shape} at {address}; "
-            "start it with these, change them with shoal scale, or choose another --dir or --port"
-        )
+        raise CliError(f"{holds} {shape} at {address}, which shoal scale can change; {anew}")
     if request.tls and not recorded.tls:
-        raise CliError(f"{holds} a {recorded.kind} without TLS; choose another --dir or --port")
+        raise CliError(f"{holds} a {recorded.kind} without TLS; {anew}")
 
 
 def choose_command(
@@ -136,15 +138,16 @@ def choose_command(
         settings |= durable_settings(cluster, directory)
     if request.single_shard:
         settings |= single_shard_settings(cluster, directory)
-    directives = plug_ins.with_absolute_files(request.directives)
+    home = _first_home(directory, cluster)
+    directives = with_absolute_files(request.directives, home)
     if request.node_timeout is not None:
         directives = [f"--{NODE_TIMEOUT}", str(request.node_timeout), *directives]
-    if not cluster.formed or request.forget_directives:
-        cluster = replace(cluster, directives=(), python_path=())
-    directives = merge(cluster.directives, directives)
-    has_plug_ins = plug_ins.DIRECTIVE in effective_values(_first_home(directory, cluster), directives)
-    python_path = plug_ins.search_path(cluster.python_path if has_plug_ins else ())
-    return ServerCommand(find_server(request.server), directives, settings, python_path)
+    remembers = cluster.formed and not request.forget_directives
+    directives = merge(cluster.directives if remembers else (), directives)
+    include_folder = choose_include_folder(cluster, directives)
+    has_plug_ins = plug_ins.DIRECTIVE in effective_values(home, directives, include_folder)
+    python_path = plug_ins.search_path(cluster.python_path if remembers and has_plug_ins else ())
+    return ServerCommand(find_server(request.server), directives, settings, python_path, include_folder)
 
 
 def require_in_effect(request: Request, cluster: LocalCluster, command: ServerCommand) -> None:
@@ -153,10 +156,11 @@ def require_in_effect(request: Request, cluster: LocalCluster, command: ServerCo
     if (
         not are_same(command.directives, cluster.directives)
         or (request.node_timeout is not None and values.get(NODE_TIMEOUT) != str(request.node_timeout))
+        or request.host not in (None, cluster.listens_on)
         or (request.server is not None and tuple(command.program) != cluster.program)
     ):
         raise CliError(
-            f"the {cluster.kind} is running with other directives or another --server; "
+            f"the {cluster.kind} is running with other directives, another --host or another --server; "
             f"to change them, first run shoal down --dir {cluster.directory}"
         )
 

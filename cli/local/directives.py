@@ -2,21 +2,19 @@
 
 from __future__ import annotations
 
-import shlex
-from collections.abc import Iterable, Sequence
-from contextlib import suppress
+from collections.abc import Sequence
 from pathlib import Path
 
 from shoal.cli.errors import CliError
+from shoal.cli.local.included import Line, Reading, lines_in, parse_line
 from shoal.cli.local.state import SETTINGS_FILE
-from shoal.text_files import read_text
 
 NODE_TIMEOUT = "cluster-node-timeout"
 _SECRET = ("pass", "auth", "user")
 """A directive with one of these in its name may hold a password."""
 
 
-def _split(words: Sequence[str]) -> list[tuple[str, list[str]]]:
+def groups_of(words: Sequence[str]) -> list[tuple[str, list[str]]]:
     """Return each directive's name, and all its words."""
     groups: list[tuple[str, list[str]]] = []
     for word in words:
@@ -37,44 +35,49 @@ def merge(remembered: Sequence[str], given: Sequence[str]) -> list[str]:
 
     The node timeout is remembered in server.conf instead, where `shoal set-timeout` changes it.
     """
-    replaced = {name for name, _ in _split(given)} | {NODE_TIMEOUT}
-    return [*(word for name, words in _split(remembered) if name not in replaced for word in words), *given]
+    replaced = {name for name, _ in groups_of(given)} | {NODE_TIMEOUT}
+    return [
+        *(word for name, words in groups_of(remembered) if name not in replaced for word in words),
+        *given,
+    ]
 
 
 def are_same(first: Sequence[str], second: Sequence[str]) -> bool:
     """Whether both have the same directives in any order. The node timeout does not count, as in `merge`."""
-    return sorted(_split(merge(first, ()))) == sorted(_split(merge(second, ())))
+    return sorted(groups_of(merge(first, ()))) == sorted(groups_of(merge(second, ())))
 
 
 def without_secrets(directives: Sequence[str]) -> list[str]:
     shown: list[str] = []
-    for name, words in _split(directives):
+    for name, words in groups_of(directives):
         shown += [f"--{name}", "..."] if any(part in name for part in _SECRET) else words
     return shown
 
 
+def lines_of(directives: Sequence[str]) -> list[Line]:
+    """One for each of `groups_of`. A name and its arguments may also be given as one word."""
+    return [
+        (name, [*parse_line(words[0].removeprefix("--"))[1], *words[1:]])
+        for name, words in groups_of(directives)
+    ]
+
+
 def values_of(directives: Sequence[str]) -> dict[str, str]:
     """Map each name to its last argument. Later directives win, as in the server."""
-    values: dict[str, str] = {}
-    for name, words in _split(directives):
-        values |= {name: words[-1]} if len(words) > 1 else parse_lines([words[0].removeprefix("--")])
-    return values
+    return {name: arguments[-1] for name, arguments in lines_of(directives) if arguments}
 
 
-def effective_values(home: Path, directives: Sequence[str]) -> dict[str, str]:
-    """Like `values_of`, together with the node's configuration file."""
-    values: dict[str, str] = {}
-    with suppress(OSError):  # the node reports a file that it cannot read
-        values = parse_lines(read_text(home / SETTINGS_FILE).splitlines())
+def given_values(home: Path, directives: Sequence[str], include_folder: str) -> dict[str, str]:
+    """Like `values_of`, together with the files that the directives include."""
+    return _last_arguments(Reading(Path(include_folder or home)).read(lines_of(directives)))
+
+
+def effective_values(home: Path, directives: Sequence[str], include_folder: str = "") -> dict[str, str]:
+    """Like `given_values`, together with the node's configuration file."""
+    values = _last_arguments(Reading(home).read(lines_in(home / SETTINGS_FILE)))
     values.pop("dir", None)  # the tool's own argument overrides it
-    return values | values_of(directives)
+    return values | given_values(home, directives, include_folder)
 
 
-def parse_lines(lines: Iterable[str]) -> dict[str, str]:
-    """Like `values_of`, for the lines of a configuration file."""
-    values = {}
-    for line in lines:
-        with suppress(ValueError):
-            name, *_, value = shlex.split(line)
-            values[name.lower()] = value
-    return values
+def _last_arguments(reading: Reading) -> dict[str, str]:
+    return {name: arguments[-1] for name, arguments in reading.values.items()}

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Collection, Iterable
 from contextlib import suppress
 from glob import escape
 from pathlib import Path
@@ -53,21 +53,26 @@ def delete_cluster(directory: Path, cluster: LocalCluster) -> list[Path]:
     for home in folders:
         delete_node(home, cluster)
     if cluster.tls:
-        folder = directory / certificates.FOLDER
-        _delete([folder / name for name in certificates.FILES], [folder])
-        folders.append(folder)
+        folders.append(delete_certificates(directory))
     _delete([directory / STATE_FILE], [directory])
     return [folder for folder in folders if folder.exists()]
 
 
-def delete_node(home: Path, cluster: LocalCluster) -> None:
-    """Delete the files of one node, and its folder if that holds no others."""
+def delete_certificates(directory: Path) -> Path:
+    """Returns their folder, which is left if it holds other files."""
+    folder = directory / certificates.FOLDER
+    _delete([folder / name for name in certificates.FILES], [folder])
+    return folder
+
+
+def delete_node(home: Path, cluster: LocalCluster, *, kept: Collection[str] = ()) -> None:
+    """Delete the files of one node except the `kept` ones, and its folder if that holds no others."""
     files, folders = [], []
     if cluster.owns_folders:
-        storage = Storage.of(home, cluster.directives)
+        storage = Storage.of(home, cluster.directives, cluster.include_folder)
         files = [path for path in _node_files(home, storage) if _is_inside(path, home)]
         folders = [path for path in _aof_folders(storage) if _is_inside(path, home)]
-    _delete([*files, *(home / name for name in _OWN_FILES)], [*folders, home])
+    _delete([*files, *(home / name for name in _OWN_FILES if name not in kept)], [*folders, home])
 
 
 def _delete(files: Iterable[Path], folders: Iterable[Path]) -> None:

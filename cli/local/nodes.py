@@ -15,7 +15,9 @@ import trio
 
 from shoal.cli.errors import CliError
 from shoal.cli.local.certificates import create_certificates, node_directives
-from shoal.cli.local.directives import NODE_TIMEOUT, values_of
+from shoal.cli.local.directives import NODE_TIMEOUT, effective_values, values_of
+from shoal.cli.local.hosts import announcement
+from shoal.cli.local.input_files import keeping_place
 from shoal.cli.local.ports import METRICS_PORT, SENTINEL_PORT, extra_port
 from shoal.cli.local.processes import Child, Launch, spawn
 from shoal.cli.local.settings import change_setting, write_settings
@@ -55,6 +57,7 @@ class ServerCommand:
     directives: Sequence[str]
     settings: Mapping[str, str]
     python_path: Sequence[str]
+    include_folder: str
 
 
 class LocalNodes:
@@ -95,13 +98,13 @@ class LocalNodes:
         # A file left by an interrupted first start may have different settings, so replace it.
         if not (self._cluster.formed and settings.exists()):
             write_settings(settings, self._command.settings)
-        if self._cluster.formed and (
-            wanted := plan_switch(home, self._cluster.directives, self._command.directives)
-        ):
+        values = effective_values(home, self._command.directives, self._command.include_folder)
+        old = Storage.of(home, self._cluster.directives, self._cluster.include_folder)
+        if self._cluster.formed and (wanted := plan_switch(old, Storage.from_values(home, values))):
             self.switches[port] = wanted
         place = {
             "port": str(port),
-            "bind": self._cluster.host,
+            "bind": self._cluster.listens_on,
             "dir": str(home),
             "logfile": str(home / LOG_FILE),
         }
@@ -110,8 +113,11 @@ class LocalNodes:
         if self._cluster.tls:
             create_certificates(self._directory, self._cluster.host)
             place |= node_directives(self._directory, port)
+        place |= announcement(self._cluster, values)
         directives = [word for name, value in place.items() for word in (f"--{name}", value)]
-        directives += [*self._command.directives, *start_directives(self.switches.get(port))]
+        directives += keeping_place(self._command.directives, self._command.include_folder, place)
+        directives += start_directives(self.switches.get(port))
+        directives += ["--daemonize", "no"]  # otherwise the tool would lose the process
         for directive in (METRICS_PORT, SENTINEL_PORT):
             if extra := extra_port(directive, self._cluster, self._command.directives, port):
                 directives += [f"--{directive}", str(extra)]

@@ -9,15 +9,8 @@ from pathlib import Path
 DIRECTIVE = "load-commands"
 
 
-def with_absolute_files(directives: Sequence[str]) -> list[str]:
-    """Make the path in each `--load-commands FILE` absolute."""
-    return [
-        str(Path(word).absolute()) if before.lower() == f"--{DIRECTIVE}" and _is_file(word) else word
-        for before, word in zip(["", *directives], directives, strict=False)
-    ]
-
-
-def _is_file(name: str) -> bool:
+def is_file(name: str) -> bool:
+    """Otherwise it names a module."""
     return os.sep in name or (name.endswith(".py") and Path(name).is_file())
 
 

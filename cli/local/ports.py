@@ -45,7 +45,7 @@ def find_free_ports(host: str, count: int) -> int:
 
 def require_free_ports(cluster: LocalCluster, ports: Iterable[int], directives: Sequence[str]) -> None:
     """Raise CliError if one of these nodes could not listen on all of its ports."""
-    host = cluster.host
+    host = cluster.listens_on
     for port in ports:
         if not cluster.standalone and port + BUS_PORT_OFFSET > MAX_PORT:
             raise CliError(
@@ -82,7 +82,9 @@ def _require_free(host: str, port: int, use: str, advice: str) -> None:
             probe.bind((host, port))
         except (OSError, TypeError) as problem:  # TypeError: a name that cannot be encoded
             if isinstance(problem, TypeError | socket.gaierror) or problem.errno == errno.EADDRNOTAVAIL:
-                raise CliError(f"{host} is no address of this machine; choose another --host") from problem
+                raise CliError(
+                    f"{host} is no address of this machine; choose another --host (the data stays)"
+                ) from problem
             if use == "port" and (owner := running_at(port)):
                 advice = (
                     f"{owner.describe()}. See shoal ls, stop it with "

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import os
 import re
+import shlex
 from collections.abc import Mapping, Sequence
 from pathlib import Path
 
@@ -65,9 +66,17 @@ def _require_setting(cluster: LocalCluster, directory: Path, pattern: bytes, fea
         if not path.exists():
             continue
         if not (match := re.search(rb"(?mi)^" + pattern, path.read_bytes())):
-            raise CliError(f"{directory} holds a cluster without {feature}; choose another --dir or --port")
+            raise CliError(f"{directory} holds a cluster without {feature}; {advice_for_new(directory)}")
         value = match[1].decode()
     return value
+
+
+def advice_for_new(directory: Path) -> str:
+    """What to do if the folder holds another kind of server than the one that is wanted."""
+    return (
+        "for a new one, choose another --port or --dir, "
+        f"or erase this one with shoal down --delete --dir {shlex.quote(str(directory))}"
+    )
 
 
 def write_settings(path: Path, settings: Mapping[str, str]) -> None:

@@ -49,7 +49,11 @@ async def start_node(
     address = Address(cluster.host, port)
     require_free_ports(cluster, [port], cluster.directives)
     command = ServerCommand(
-        cluster.program, merge(cluster.directives, ()), {}, search_path(cluster.python_path)
+        cluster.program,
+        merge(cluster.directives, ()),
+        {},
+        search_path(cluster.python_path),
+        cluster.include_folder,
     )
     nodes = LocalNodes(cluster, directory, command)
     started = nodes.start([port])

@@ -9,8 +9,9 @@ from contextlib import AsyncExitStack, asynccontextmanager, suppress
 import trio
 
 from shoal.cli.console.output import Printer
-from shoal.cli.errors import CliError, ConnectionLostError
+from shoal.cli.errors import CliError, ConnectionLostError, ReplyError
 from shoal.cli.local.descriptions import read_info
+from shoal.cli.local.hosts import locked_out
 from shoal.cli.local.membership import Membership
 from shoal.cli.local.state import LocalCluster
 from shoal.cli.network.addresses import Address
@@ -36,7 +37,9 @@ async def when_ready(
     links: dict[Address, Client] = {}
 
     async def prepare() -> None:
-        opened = await for_each(addresses, lambda address: _connect(address, credentials, cleanup))
+        opened = await for_each(
+            addresses, lambda address: _connect(cluster, address.port, credentials, cleanup)
+        )
         links.update(zip(addresses, opened, strict=True))
         await wait_until_loaded(links)
         if not (cluster.standalone or cluster.formed):
@@ -98,13 +101,19 @@ async def _check_outsiders(members: Membership, credentials: Credentials, printe
     return is_whole
 
 
-async def _connect(address: Address, credentials: Credentials, cleanup: AsyncExitStack) -> Client:
+async def _connect(
+    cluster: LocalCluster, port: int, credentials: Credentials, cleanup: AsyncExitStack
+) -> Client:
     """Try until the node listens."""
     while True:
         try:
-            return await cleanup.enter_async_context(connected(address, credentials))
+            return await cleanup.enter_async_context(connected(Address(cluster.host, port), credentials))
         except ConnectionLostError:
             await trio.sleep(POLL_SECONDS)
+        except ReplyError as error:
+            if error.code == "DENIED":
+                raise locked_out(cluster) from error
+            raise
 
 
 async def _form(links: Links, cluster: LocalCluster) -> None:

@@ -89,6 +89,17 @@ class LocalCluster:
     standalone: bool = False
     python_path: tuple[str, ...] = ()
     """Where the nodes of the last `shoal up` found their plug-ins."""
+    bind: str = ""
+    """The wildcard on which the nodes listen, if they do. `host` is then one of its addresses."""
+    include_folder: str = ""
+    """Where relative names in included files start.
+
+    Earlier releases recorded none, and let those files move a node's data. Their folders stay that way.
+    """
+
+    @property
+    def listens_on(self) -> str:
+        return self.bind or self.host
 
     @property
     def kind(self) -> str:
@@ -109,8 +120,8 @@ class LocalCluster:
         return replace(self, processes=tuple(started.get(port, self.process_of(port)) for port in self.ports))
 
     def same_shape(self, other: LocalCluster) -> bool:
-        return (self.host, self.ports[0], self.primaries, self.replicas) == (
-            other.host, other.ports[0], other.primaries, other.replicas
+        return (self.ports[0], self.primaries, self.replicas) == (
+            other.ports[0], other.primaries, other.replicas
         )  # fmt: skip
 
 
@@ -162,6 +173,8 @@ def _parse_record(fields: Any) -> LocalCluster:
         owns_folders=bool(fields.get("owns_folders", fields["formed"])),
         standalone=bool(fields.get("standalone")),
         python_path=tuple(map(str, fields.get("python_path", ()))),
+        bind=str(fields.get("bind", "")),
+        include_folder=str(fields.get("include_folder", "")),
     )
 
 

@@ -31,8 +31,8 @@ class Storage:
     nodes_file: Path
 
     @classmethod
-    def of(cls, home: Path, directives: Sequence[str]) -> Storage:
-        return cls.from_values(home, effective_values(home, directives))
+    def of(cls, home: Path, directives: Sequence[str], include_folder: str = "") -> Storage:
+        return cls.from_values(home, effective_values(home, directives, include_folder))
 
     @classmethod
     def from_values(cls, home: Path, values: Mapping[str, str]) -> Storage:
@@ -72,9 +72,8 @@ class Storage:
         return any(path.stat().st_mtime_ns > saved for path in self.aof_folder.glob("*.incr.aof"))
 
 
-def plan_switch(home: Path, earlier: Sequence[str], directives: Sequence[str]) -> Storage | None:
+def plan_switch(old: Storage, new: Storage) -> Storage | None:
     """Return the wanted storage if the node must start in the other mode. Raises CliError for a new name."""
-    old, new = Storage.of(home, earlier), Storage.of(home, directives)
     pairs = ((old.snapshot, new.snapshot), (old.manifest, new.manifest), (old.nodes_file, new.nodes_file))
     for before, after in pairs:
         if before != after and before.exists():

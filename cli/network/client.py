@@ -176,7 +176,7 @@ async def _authenticate(connection: Client, credentials: Credentials, timeout: f
             raise ReplyError(
                 f"{connection.address} has no password: leave out {credentials.options}, and REDISCLI_AUTH"
             ) from error
-        if command[0] == "AUTH":
+        if command[0] == "AUTH" and error.code != "DENIED":
             raise ReplyError(
                 f"{connection.address} refused the login: {error} Check {credentials.options}."
             ) from error

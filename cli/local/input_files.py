@@ -1,0 +1,93 @@
+"""Lets local nodes find the files that directives name. Each node runs in a folder of its own."""
+
+from __future__ import annotations
+
+import glob
+import os
+from collections.abc import Mapping, Sequence
+from pathlib import Path
+
+from shoal.cli.errors import CliError
+from shoal.cli.local import plug_ins
+from shoal.cli.local.directives import groups_of, lines_of
+from shoal.cli.local.hosts import is_wildcard
+from shoal.cli.local.included import PLACE, Reading
+from shoal.cli.local.state import LocalCluster
+
+_READ_BY_NODES = (
+    "aclfile",
+    *("tls-cert-file", "tls-key-file", "tls-client-cert-file", "tls-client-key-file"),
+    *("tls-ca-cert-file", "tls-ca-cert-dir", "tls-dh-params-file"),
+)
+"""The files that a node writes, such as its log, stay relative. Each node then has its own."""
+
+
+def with_absolute_files(directives: Sequence[str], home: Path) -> list[str]:
+    """Start each relative name of an input file from the current folder. `home` is the first node's."""
+    words: list[str] = []
+    for (name, arguments), (_, group) in zip(lines_of(directives), groups_of(directives), strict=True):
+        path = _locate(name, arguments[0], home) if len(arguments) == 1 and arguments[0] else None
+        words += group if path in (None, *arguments) else [f"--{name}", str(path)]
+    return words
+
+
+def _locate(directive: str, name: str, home: Path) -> str:
+    if directive == plug_ins.DIRECTIVE:
+        return str(Path(name).absolute()) if plug_ins.is_file(name) else name
+    if directive not in ("include", *_READ_BY_NODES) or name.startswith(os.sep):
+        return name
+    if glob.glob(os.path.normpath(Path(glob.escape(str(home)), name))):
+        return name  # earlier releases looked only there
+    if directive != "include":
+        return str(Path(name).absolute())
+    if not (glob.has_magic(name) or Path(name).exists()):
+        raise CliError(f"there is no file {Path(name).absolute()}; correct --include")
+    return str(Path(glob.escape(str(Path.cwd())), name))
+
+
+def choose_include_folder(cluster: LocalCluster, directives: Sequence[str]) -> str:
+    """The `include_folder` for a start of `cluster` with these directives."""
+    before, now = _includes(cluster.directives if cluster.formed else ()), _includes(directives)
+    if before and (before == now or not cluster.include_folder):
+        return cluster.include_folder
+    return str(Path.cwd()) if now else ""
+
+
+def _includes(directives: Sequence[str]) -> list[list[str]]:
+    return [arguments for name, arguments in lines_of(directives) if name == "include"]
+
+
+def keeping_place(directives: Sequence[str], folder: str, place: Mapping[str, str]) -> list[str]:
+    """Surround the directives, so that the files that they include cannot move the node from its `place`.
+
+    A relative name in such a file starts from `folder`, as it would for a server that was started there.
+    """
+    if not folder:
+        return [*directives]
+    reading = Reading(Path(folder)).read(lines_of(directives))
+    last = {name: [value] for name, value in ({"pidfile": "", "cluster-enabled": "no"} | {**place}).items()}
+    if any(host == place["bind"] or _is_any(host, place["bind"]) for host in _bound(reading)):
+        del last["bind"]
+    last |= {name: arguments for name, arguments in lines_of(directives) if name in last}
+    for name in _READ_BY_NODES:
+        file = reading.included.get(name, [""])
+        if name not in place and file[0] and file == reading.values[name]:
+            last[name] = [str(reading.folder / file[0])]
+    last["dir"] = [str(Path(place["dir"], *last["dir"]))]
+    words = ["--dir", folder, *directives] if Path(folder).is_dir() else [*directives]
+    return words + [word for name, arguments in last.items() for word in (f"--{name}", *arguments)]
+
+
+def _bound(reading: Reading) -> list[str]:
+    return [host.removeprefix("-") for host in " ".join(reading.included.get("bind", ())).split()]
+
+
+def _is_any(bound: str, host: str) -> bool:
+    """Whether `bound` stands for all addresses of the family of `host`."""
+    return (bound in ("*", "::*") or is_wildcard(bound)) and (":" in bound) == (":" in host)
+
+
+def overridden(directives: Sequence[str], folder: str) -> list[str]:
+    """The directives of included files that `keeping_place` makes ineffective."""
+    included = Reading(Path(folder)).read(lines_of(directives)).included if folder else {}
+    return [name for name in PLACE if name in included]
