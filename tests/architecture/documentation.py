@@ -133,7 +133,7 @@ def _unknown_arguments(argv: list[str]) -> Iterator[str]:
         case [assignment, *rest] if re.match(r"[A-Z_]+=", assignment):
             yield from _unknown_arguments(rest)
         case ["shoal-server", *rest]:
-            known = {*DIRECTIVE_NAMES, "help", "version"}
+            known = {*DIRECTIVE_NAMES, "include", "help", "version"}
             yield from (option for option in _OPTION.findall(" ".join(rest)) if option[2:] not in known)
         case ["shoal", command, *_] if command not in _cli_options():
             yield f"shoal {command}"
