@@ -188,9 +188,10 @@ async def stop_processes(
     await kill_processes([process for process in hanging if process not in unsaved.values()])
     if unsaved:
         pids = ", ".join(str(process.pid) for process in unsaved.values())
+        cure = "give its folder the old name" if was_renamed(directory) else "remove the cause"
         raise CliError(
             f"node {', '.join(map(str, unsaved))} cannot save its data, and still runs (pid {pids}); "
-            "remove the cause and try again, or give up the data with shoal kill",
+            f"{cure} and try again, or give up the data with shoal kill",
             log_tail(node_directory(directory, min(unsaved)), 4),
         )
     return len(hanging)

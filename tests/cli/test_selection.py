@@ -13,9 +13,12 @@ from pathlib import Path
 
 import pytest
 
+from shoal.cli.arguments import build_parser
 from shoal.cli.errors import CliError
 from shoal.cli.local.selection import select, to_connect, to_delete
 from shoal.cli.local.state import LocalCluster, ProcessIdentity, require_state, save_state, start_of
+from shoal.cli.running import parse_arguments
+from shoal.cli.shell.session import Session
 from tests.cli.conftest import shoal
 from tests.ports import HOST
 
@@ -182,3 +185,24 @@ def test_a_reused_pid_in_the_index_is_not_signaled(machine):
     save_state(folder, replace(cluster, processes=(replace(bystander, started="earlier"),)))
     shutil.rmtree(folder)
     assert (shoal("down", "--delete").status, listed(), bystander.is_alive()) == (1, [], True)
+
+
+def test_a_node_that_stays_after_a_rename_is_not_killed(machine, monkeypatch):
+    """Nodes of earlier releases can neither save nor log there."""
+    monkeypatch.setattr("shoal.cli.local.nodes.STOP_TIMEOUT", 0)
+    monkeypatch.setattr("shoal.cli.local.nodes.EXIT_SECONDS", 0)
+    monkeypatch.setattr(ProcessIdentity, "terminate", lambda self: None)
+    (process,) = require_state(machine.add(7000, runs=True).rename(machine.home / "new")).processes
+    assert f"(pid {process.pid}); give its folder the old name" in shoal("down").err
+    assert process.is_alive()
+
+
+def test_cli_takes_port_6379_for_a_server_with_its_own_folder_only_if_no_other_is_meant(machine):
+    def choose() -> None:
+        Session(parse_arguments(build_parser(), ["cli"]))  # it connects later
+
+    machine.add(6379, runs=True, folder="own")
+    choose()
+    machine.add(7000)
+    with pytest.raises(CliError, match="no local server runs in a default folder"):
+        choose()
