@@ -9,7 +9,7 @@ from shoal.cli.network.addresses import LOCAL_HOST, Address
 from shoal.cli.running import parse_arguments
 
 PARSER = build_parser()
-WITHOUT_A_NODE = {"check-rdb", "check-aof", "completion", "help", "version", "torture"}
+WITHOUT_A_NODE = {"check-rdb", "check-aof", "completion", "help", "version", "torture", "ls"}
 COMMANDS = sorted(PARSER._known.keys() - WITHOUT_A_NODE)
 LINES = {
     "add-node": "7006 {}", "why": "cluster {}", "del-node": "{} 7006", "set-timeout": "{} 1000",
