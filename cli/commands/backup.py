@@ -10,6 +10,7 @@ from pathlib import Path
 import trio
 
 from shoal.cli.backup_files import NODES_FILE, holds_backup, snapshot_name
+from shoal.cli.backup_moment import MomentMissedError, save_one_moment
 from shoal.cli.console.output import Json, Printer
 from shoal.cli.errors import CliError, ReplyError, UnavailableError
 from shoal.cli.json_files import write_json
@@ -34,7 +35,7 @@ _PLAIN_NODE_ID = "standalone"
 
 
 async def run_backup(
-    seed: Address, credentials: Credentials, printer: Printer, *, directory: Path, replace: bool
+    seed: Address, credentials: Credentials, printer: Printer, *, directory: Path, replace: bool, pauses: bool
 ) -> int:
     """Write the snapshots and nodes.json. Returns 1 if a primary's data is missing."""
     if holds_backup(directory) and not replace:
@@ -43,7 +44,7 @@ async def run_backup(
         )
     if await find_plain_node(seed, credentials):
         return await _back_up_plain_node(seed, credentials, printer, directory)
-    backup = Backup(seed, credentials, printer, directory)
+    backup = Backup(seed, credentials, printer, directory, pauses=pauses)
     files = await backup.run()
     view, health = backup.view, check(backup.view)
     printer.line(f"Saving cluster configuration to: {directory / NODES_FILE}")
@@ -58,9 +59,12 @@ async def run_backup(
         printer.error(f"The keys of {address} are missing from this backup.")
     for target in missing_targets(view):
         printer.warning(f"Keys that have migrated to node {target} may be missing from this backup.")
+    if pauses and not backup.is_one_moment:
+        printer.warning(f"Each shard was saved at its own moment: {backup.why_not}")
     if not missing:
         printer.ok(f"Backup created into: {directory}")
-    printer.document({"directory": str(directory), "files": files})
+    is_one_moment = backup.is_one_moment and not missing
+    printer.document({"directory": str(directory), "files": files, "one_moment": is_one_moment})
     return 1 if missing else 0
 
 
@@ -75,7 +79,7 @@ async def _back_up_plain_node(
     size = await save_snapshot(address, credentials, directory / name)
     _write_nodes(directory, [_describe(LiveNode(line, address, 0, (line,)), 0)])
     printer.ok(f"Backup created into: {directory}")
-    printer.document({"directory": str(directory), "files": {name: size}})
+    printer.document({"directory": str(directory), "files": {name: size}, "one_moment": True})
     return 0
 
 
@@ -102,11 +106,16 @@ class Backup:
     They get their names only then, so a failed attempt leaves an earlier backup in the directory intact.
     """
 
-    def __init__(self, seed: Address, credentials: Credentials, printer: Printer, directory: Path) -> None:
+    def __init__(
+        self, seed: Address, credentials: Credentials, printer: Printer, directory: Path, *, pauses: bool
+    ) -> None:
         self._credentials = credentials
         self._printer = printer
         self._directory = directory
+        self._pauses = pauses
         self.view = Topology(seed, ())
+        self.is_one_moment = False
+        self.why_not = ""
 
     async def run(self) -> dict[str, int]:
         """Return the size of each file. `view` then describes the cluster that they show."""
@@ -130,13 +139,8 @@ class Backup:
             )
         addresses = {snapshot_name(node.address, node.id): node.address for node in view.primaries}
         paths = {name: self._directory / f"{name}.new" for name in addresses}
-
-        async def save(name: str) -> tuple[str, int]:
-            self._printer.step(f"Node {addresses[name]} -> Saving RDB...")
-            return name, await save_snapshot(addresses[name], self._credentials, paths[name])
-
         try:
-            sizes = dict(await for_each(list(paths), save))
+            sizes = await self._save({addresses[name]: path for name, path in paths.items()})
             if await self._survey() != placement:
                 return None
             self.view = view  # the files are named after its addresses
@@ -154,7 +158,21 @@ class Backup:
             for path in paths.values():
                 with suppress(OSError):
                     path.unlink()
-        return sizes
+        return dict(zip(paths, sizes, strict=True))
+
+    async def _save(self, paths: Mapping[Address, Path]) -> list[int]:
+        """Return the size of each file. Snapshots of different moments are better than none."""
+        for address in paths:
+            self._printer.step(f"Node {address} -> Saving RDB...")
+        self.is_one_moment = True
+        if len(paths) > 1:
+            try:
+                if self._pauses:
+                    return await save_one_moment(paths, self._credentials, self._printer)
+            except MomentMissedError as problem:
+                self.why_not = str(problem)
+            self.is_one_moment = False
+        return await for_each(list(paths), lambda node: save_snapshot(node, self._credentials, paths[node]))
 
     async def _settle(self, already_missing: Sequence[str]) -> Placement:
         """Wait until keys stop moving, and any primary that failed during the backup is back or replaced."""

@@ -1,31 +1,30 @@
-"""`shoal import`: move or copy keys from a standalone server into the cluster."""
+"""`shoal import`: move or copy keys from a standalone server into a cluster or another standalone server."""
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
-
-import trio
+from collections.abc import Mapping
 
 from shoal.cli.compaction_rules import RuleCopier, printed_if_interrupted, read_rules
 from shoal.cli.console.output import Printer, text_of
 from shoal.cli.console.wording import count
 from shoal.cli.errors import CliError, ReplyError
-from shoal.cli.migration.batches import BatchSize
-from shoal.cli.migration.key_mover import MigrateOptions, is_busy, migrate_command
-from shoal.cli.migration.progress import ProgressDisplay, progress_for
-from shoal.cli.migration.value_comparison import find_differing
+from shoal.cli.migration.arrivals import Arrivals, Tally, open_arrivals, print_result
+from shoal.cli.migration.importer import Importer
+from shoal.cli.migration.key_mover import MigrateOptions
+from shoal.cli.migration.progress import progress_for
+from shoal.cli.migration.room import Room
 from shoal.cli.network.addresses import Address
-from shoal.cli.network.client import CALL_TIMEOUT, Client, Credentials, connected
-from shoal.cli.network.replies import Reply
+from shoal.cli.network.client import Client, Credentials, connected
 from shoal.cli.search_indexes import IndexCopier
-from shoal.cli.topology.discovery import Cluster, expect_list, expect_text, open_cluster
+from shoal.cli.topology.discovery import Cluster, expect_text
 from shoal.cli.topology.health import check
 from shoal.cli.topology.info_fields import keys_by_database, parse_info
+from shoal.cli.topology.plain_nodes import PlainGroup, open_any
 from shoal.cli.topology.reports import report
-from shoal.cluster.slots import key_slot
 
-_SCAN_COUNT = 1000
 _KEYS_NAMED = 10
+_FULL = "the target is full."
+_NO_SCRIPTS = "a move into a cache needs EVAL, DUMP, PTTL and DEL there: "
 
 
 async def run_import(
@@ -37,172 +36,129 @@ async def run_import(
     source: Address,
     source_credentials: Credentials,
     copy: bool,
+    force: bool,
 ) -> int:
-    """Send each key to the owner of its slot, if the cluster has its database. Returns 1 after a conflict."""
-    async with open_cluster(seed, credentials) as cluster, connected(source, source_credentials) as link:
-        printer.step(f"Importing data from {source} to cluster {seed}")
+    """Send each key to the owner of its slot, if that has its database. Returns 1 unless all arrived."""
+    async with open_any(seed, credentials) as cluster, connected(source, source_credentials) as link:
+        kind = "server" if isinstance(cluster, PlainGroup) else "cluster"
+        printer.step(f"Importing data from {source} to {kind} {seed}")
+        info = await _read_info(link)
+        _check_both_ends(cluster, info, printer)
+        all_sizes = {0: 0, **keys_by_database(info)}
+        sizes = {index: size for index, size in all_sizes.items() if await cluster.has_database(index)}
+        room = Room(cluster, replace=options.replace)
+        if await room.read_limits():
+            for index in sizes:
+                await room.measure(link, index)
+        room.require(printer, force=force)
+        await _select(cluster, link, 0)
+        indexes, rules = IndexCopier(cluster, printer, replace=options.replace), RuleCopier(cluster)
+        await indexes.copy_from_server(link, source_credentials)
+        with open_arrivals(cluster) as arrivals:
+            importer = Importer(cluster, link, arrivals, options, copy=copy)
+            linked = await _send(cluster, link, importer, rules, sizes, printer, copy=copy)
+            tally, why_kept = await _finish(importer, arrivals, linked)
+        left = sum(size for index, size in keys_by_database(await _read_info(link)).items() if index in sizes)
+    _report_conflicts(importer.conflicts, kind, printer)
+    rules.report(printer)
+    tally.report(printer)
+    written = 0 if copy or why_kept else max(left - len(importer.conflicts), 0)
+    if why_kept:
+        printer.warning(f"{source} keeps {count(left, 'key')}, because {why_kept}")
+    if written:
+        printer.warning(f"{source} got {count(written, 'key')} meanwhile; run this again to import the rest.")
+    if others := [f"db{index}" for index in all_sizes if index not in sizes]:
+        printer.warning(f"{source} has keys in {', '.join(others)}; {_database_limit(cluster)}: these stay.")
+    print_result(printer, f"Imported {count(tally.held, 'key')}{indexes.report()}.")
+    conflicts = [text_of(key) for key in importer.conflicts]
+    printer.document(
+        {"imported_keys": tally.held, "conflicts": conflicts, "written_meanwhile": written, **tally.fields()}
+    )
+    return 1 if conflicts or rules.failures or indexes.has_failed or tally.missing else 0
+
+
+async def _read_info(link: Client) -> dict[str, str]:
+    return parse_info(expect_text(await link.call("INFO")))
+
+
+def _check_both_ends(cluster: Cluster, source_info: Mapping[str, str], printer: Printer) -> None:
+    if isinstance(cluster, PlainGroup):
+        if "run_id" in source_info and source_info["run_id"] == cluster.node.info.get("run_id"):
+            raise CliError(f"{cluster.seed} is the source itself; name another server as the target")
+        if primary := cluster.node.primary:
+            raise CliError(f"{cluster.seed} is a replica; import into its primary, {primary}")
+    else:
         health = check(cluster.view)
         report(cluster.view, health, printer)
         if not health.sound:
             raise CliError(
                 "Please fix your cluster problems before importing: see the report above, and shoal fix"
             )
-        sizes, databases = {0: 0, **await _require_standalone(link)}, cluster.view.databases
-        others = [f"db{index}" for index in sizes if index >= databases]
-        sizes = {index: size for index, size in sizes.items() if index < databases}
-        indexes = IndexCopier(cluster, printer, replace=options.replace)
-        await indexes.copy_from_server(link, source_credentials)
-        for index, size in sizes.items():
-            printer.line(f"*** Importing {size} keys from DB {index}")
-        with progress_for(printer) as progress:
-            importer = Importer(cluster, link, options, progress, copy=copy)
-            progress.begin(0, sum(sizes.values()))
-            left = sum([await importer.run(index, printer) for index in sizes])
-    for key in importer.conflicts[:_KEYS_NAMED]:
-        printer.error(f"BUSYKEY: the cluster has {text_of(key)} with another value; it was left as it is")
-    if importer.conflicts:
+    if source_info.get("cluster_enabled") == "1":
+        raise CliError("The source node should not be a cluster node. Name a standalone server in --from.")
+
+
+async def _select(cluster: Cluster, link: Client, database: int) -> None:
+    await link.select(database)
+    await cluster.select(database)
+
+
+async def _send(
+    cluster: Cluster,
+    link: Client,
+    importer: Importer,
+    copier: RuleCopier,
+    sizes: Mapping[int, int],
+    printer: Printer,
+    *,
+    copy: bool,
+) -> set[tuple[int, bytes]]:
+    """Send all databases. Returns the keys that compaction rules link, each with its database."""
+    linked: set[tuple[int, bytes]] = set()
+    await importer.begin()
+    for index, size in sizes.items():
+        printer.line(f"*** Importing {size} keys from DB {index}")
+    with progress_for(printer) as progress:
+        progress.begin(0, sum(sizes.values()))
+        for index in sizes:
+            await _select(cluster, link, index)
+            rules = await read_rules(link)
+            linked.update((index, key) for rule in rules for key in (rule.source, rule.destination))
+            with printed_if_interrupted(() if copy else rules, printer):
+                await copier.copy(rules, await importer.send(index, progress))
+    return linked
+
+
+async def _finish(
+    importer: Importer, arrivals: Arrivals, linked: set[tuple[int, bytes]]
+) -> tuple[Tally, str]:
+    """Count what arrived. The text says why the source keeps keys that were to be moved."""
+    tally = await arrivals.count()
+    if not importer.deletes_later:
+        return tally, ""
+    if tally.missing or tally.evicted:
+        return tally, _FULL
+    if importer.script_refusal:
+        return tally, _NO_SCRIPTS + importer.script_refusal
+    try:
+        why_kept = "" if await importer.delete_copied(linked) else _FULL
+    except ReplyError as error:
+        why_kept = _NO_SCRIPTS + str(error)
+    return await arrivals.count(), why_kept
+
+
+def _report_conflicts(conflicts: list[bytes], kind: str, printer: Printer) -> None:
+    for key in conflicts[:_KEYS_NAMED]:
+        printer.error(f"BUSYKEY: the {kind} has {text_of(key)} with another value; it was left as it is")
+    if conflicts:
         printer.error(
-            f"Left out {count(len(importer.conflicts), 'key')} that the cluster has with another value; "
+            f"Left out {count(len(conflicts), 'key')} that the {kind} has with another value; "
             "run again with --replace to overwrite them"
         )
-    importer.rules.report(printer)
-    written = 0 if copy else max(left - len(importer.conflicts), 0)
-    if written:
-        printer.warning(f"{source} got {count(written, 'key')} meanwhile; run this again to import the rest.")
-    if others:
-        limit = "a cluster has one database" if databases == 1 else f"this shard has {databases} databases"
-        printer.warning(f"{source} has keys in {', '.join(others)}; {limit}: these stay.")
-    printer.ok(f"Imported {count(importer.imported, 'key')}{indexes.report()}.")
-    printer.document(
-        {
-            "imported_keys": importer.imported,
-            "conflicts": [text_of(key) for key in importer.conflicts],
-            "written_meanwhile": written,
-        }
-    )
-    return 1 if importer.conflicts or importer.rules.failures or indexes.has_failed else 0
 
 
-async def _count(link: Client) -> int:
-    size = await link.call("DBSIZE")
-    return size if isinstance(size, int) else 0
-
-
-async def _require_standalone(link: Client) -> dict[int, int]:
-    """Return the number of keys in each database."""
-    info = parse_info(expect_text(await link.call("INFO")))
-    if info.get("cluster_enabled") == "1":
-        raise CliError("The source node should not be a cluster node. Name a standalone server in --from.")
-    return keys_by_database(info)
-
-
-class Importer:
-    """Scans the source and migrates its keys. `conflicts` lists keys with another value in the cluster."""
-
-    def __init__(
-        self,
-        cluster: Cluster,
-        source: Client,
-        options: MigrateOptions,
-        progress: ProgressDisplay,
-        *,
-        copy: bool,
-    ) -> None:
-        self._cluster = cluster
-        self._source = source
-        self._options = options
-        self._progress = progress
-        self._copy = copy
-        self._batch = BatchSize(options.batch_keys)
-        self._owners = {slot: ids[0] for slot, ids in cluster.view.owners().items()}
-        self._addresses = {node.id: node.address for node in cluster.view.primaries}
-        self._database = self.imported = 0
-        self.conflicts: list[bytes] = []
-        self.rules = RuleCopier(cluster)
-
-    async def run(self, database: int, printer: Printer) -> int:
-        """Import one database. Returns how many keys are left in it."""
-        if database != self._database:
-            self._database = database
-            await self._source.call("SELECT", database)
-            await self._cluster.select(database)
-        rules = await read_rules(self._source)
-        with printed_if_interrupted(() if self._copy else rules, printer):
-            await self.rules.copy(rules, await self._send_keys())
-        return await _count(self._source)
-
-    async def _send_keys(self) -> set[bytes]:
-        """Run one full SCAN, which finds every key that exists throughout. Returns the conflicts."""
-        known_conflicts = len(self.conflicts)
-        cursor = b"0"
-        seen_conflicts: set[bytes] = set()
-        while True:
-            reply = expect_list(await self._source.call("SCAN", cursor, "COUNT", _SCAN_COUNT), "scanning")
-            match reply:
-                case [bytes() as cursor, list() as keys]:
-                    pass
-                case _:
-                    raise CliError(f"{self._source.address} answers SCAN with something else: {reply!r:.100}")
-            # SCAN may return a key twice. A moved key is gone by then, but a conflicting one is not.
-            fresh = dict.fromkeys(key for key in keys if isinstance(key, bytes) and key not in seen_conflicts)
-            for owner, names in self._by_owner(fresh):
-                await self._send_all(owner, names)
-            seen_conflicts.update(self.conflicts[known_conflicts:])
-            if cursor == b"0":
-                return seen_conflicts
-
-    def _by_owner(self, keys: Iterable[bytes]) -> Iterable[tuple[str, list[bytes]]]:
-        groups: dict[str, list[bytes]] = {}
-        for key in keys:
-            groups.setdefault(self._owners[key_slot(key)], []).append(key)
-        return groups.items()
-
-    async def _send_all(self, owner: str, keys: Sequence[bytes]) -> None:
-        start = 0
-        while start < len(keys):
-            batch = keys[start : start + self._batch.keys]
-            start += len(batch)
-            started = trio.current_time()
-            (reply,) = await self._migrate(owner, [batch], replace=self._options.replace)
-            self._batch.adapt(len(batch), trio.current_time() - started)
-            if is_busy(reply):
-                await self._send_singly(owner, batch)
-            else:
-                self._count(reply, len(batch))
-
-    async def _send_singly(self, owner: str, keys: Sequence[bytes]) -> None:
-        """Retry a batch that got BUSYKEY key by key, to find the real conflicts.
-
-        Keys that the batch did transfer are either gone from the source or equal on both sides.
-        """
-        replies = await self._migrate(owner, [[key] for key in keys], replace=False)
-        busy = [key for key, reply in zip(keys, replies, strict=True) if is_busy(reply)]
-        for reply in replies:
-            if not is_busy(reply):
-                self._count(reply, 1)
-        differing = set(await find_differing(self._source, self._cluster.connection(owner), busy))
-        equal = [key for key in busy if key not in differing]
-        self.conflicts += [key for key in busy if key in differing]
-        if equal and not self._copy:
-            (reply,) = await self._migrate(owner, [equal], replace=True)
-            self._count(reply, 0)
-        self.imported += len(equal)
-        self._progress.keys(len(equal))
-
-    async def _migrate(self, owner: str, batches: Sequence[Sequence[bytes]], *, replace: bool) -> list[Reply]:
-        flags = (*(("COPY",) if self._copy else ()), *(("REPLACE",) if replace else ()))
-        timeout_ms = self._options.timeout_ms
-        commands = [
-            migrate_command(
-                self._addresses[owner], keys, timeout_ms, flags, self._cluster.credentials, self._database
-            )
-            for keys in batches
-        ]
-        return await self._source.call_many(commands, timeout=CALL_TIMEOUT + len(batches) * timeout_ms / 1000)
-
-    def _count(self, reply: Reply, keys: int) -> None:
-        """Count the keys of a MIGRATE. NOKEY counts as success: the keys expired or were deleted."""
-        if isinstance(reply, ReplyError):
-            raise ReplyError(f"{self._source.address} replied with error: {reply}")
-        self.imported += keys
-        self._progress.keys(keys)
+def _database_limit(cluster: Cluster) -> str:
+    if isinstance(cluster, PlainGroup):
+        return f"{cluster.seed} has fewer databases"
+    databases = cluster.view.databases
+    return "a cluster has one database" if databases == 1 else f"this shard has {databases} databases"

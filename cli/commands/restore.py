@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import secrets
 import sys
-from collections import defaultdict
 from collections.abc import Iterable, Mapping, Sequence
 from functools import reduce
 from operator import or_
@@ -21,7 +20,10 @@ from shoal.cli.console.output import Printer, confirm, text_of
 from shoal.cli.console.wording import count
 from shoal.cli.errors import CliError, ReplyError
 from shoal.cli.file_checks import read_header
+from shoal.cli.migration.arrivals import Arrivals, Batch, Sent, Tally, open_arrivals, print_result
 from shoal.cli.migration.key_mover import MigrateOptions
+from shoal.cli.migration.room import Room
+from shoal.cli.migration.source_keys import by_owner
 from shoal.cli.migration.value_comparison import find_differing
 from shoal.cli.network.addresses import Address
 from shoal.cli.network.blocking import BlockingClient
@@ -39,6 +41,7 @@ from shoal.cluster.state.handoff_records import HANDOFFS_FIELD, YIELDING, Stage,
 
 _BATCH_KEYS = 200
 _CONFLICTS_NAMED = 10
+_PARTLY_RESTORED = "The backup may be partly restored. Run this again to complete it."
 
 
 async def run_restore(
@@ -50,6 +53,7 @@ async def run_restore(
     source: Path,
     dry_run: bool,
     yes: bool,
+    force: bool,
 ) -> int:
     """Restore the keys, function libraries and search indexes. Returns 1 if any of them was left out."""
     snapshots = find_snapshots(source)
@@ -65,16 +69,34 @@ async def run_restore(
     async with open_any(seed, credentials) as cluster:
         _require_writable(cluster, printer)
         used = {path: await _fitting(path, keys, cluster, printer) for path, keys in sizes.items()}
-        restorer = Restorer(cluster, printer, options, dry_run=dry_run)
-        try:
-            for part in _plan(snapshots, last_wins=options.replace):
-                printer.step(f"{'Comparing' if dry_run else 'Restoring'} {part.snapshot.path.name}")
-                await restorer.restore(part, used[part.snapshot.path])
-        except CliError as problem:
-            partly = [] if dry_run else ["The backup may be partly restored. Run this again to complete it."]
-            raise CliError(str(problem), [*problem.details, *partly]) from problem
-    _summarize(restorer, printer, dry_run=dry_run, replace=options.replace)
+        parts = _plan(snapshots, last_wins=options.replace)
+        room = Room(cluster, replace=options.replace, may_write=not dry_run)
+        if await room.read_limits():
+            for part in parts:
+                printer.step(f"Measuring {part.snapshot.path.name}")
+                await _measure(part, used[part.snapshot.path], room)
+        room.require(printer, force=force)
+        with open_arrivals(cluster) as arrivals:
+            restorer = Restorer(cluster, arrivals, printer, options, dry_run=dry_run)
+            await arrivals.begin()
+            try:
+                for part in parts:
+                    printer.step(f"{'Comparing' if dry_run else 'Restoring'} {part.snapshot.path.name}")
+                    await restorer.restore(part, used[part.snapshot.path])
+                tally = Tally(held=restorer.restored) if dry_run else await arrivals.count()
+            except CliError as problem:
+                partly = [] if dry_run else [_PARTLY_RESTORED]
+                raise CliError(str(problem), [*problem.details, *partly]) from problem
+    _summarize(restorer, tally, printer, dry_run=dry_run, replace=options.replace)
     return 1 if printer.errors else 0
+
+
+async def _measure(part: Part, databases: Sequence[int], room: Room) -> None:
+    password, slots = secrets.token_hex(), part.wanted_slots()
+    with loaded(part.snapshot.path, password) as server:
+        async with connected(server.address, Credentials(password=password)) as link:
+            for index in databases:
+                await room.measure(link, index, slots)
 
 
 def _require_writable(cluster: Cluster, printer: Printer) -> None:
@@ -100,7 +122,7 @@ async def _fitting(path: Path, keys: Mapping[int, int], cluster: Cluster, printe
     return fitting
 
 
-def _summarize(restorer: Restorer, printer: Printer, *, dry_run: bool, replace: bool) -> None:
+def _summarize(restorer: Restorer, tally: Tally, printer: Printer, *, dry_run: bool, replace: bool) -> None:
     keys, libraries = list(map(text_of, restorer.conflicts)), sorted(restorer.conflicting_libraries)
     for kind, names in (("key", keys), ("function library", libraries)):
         differing = f"{count(len(names), kind)} with another value than in the backup"
@@ -113,10 +135,11 @@ def _summarize(restorer: Restorer, printer: Printer, *, dry_run: bool, replace: 
                 "run again with --replace to overwrite them"
             )
     restorer.rules.report(printer)
-    total = restorer.restored + (len(keys) if replace else 0)
+    tally.report(printer)
+    total = tally.held + (len(keys) if replace else 0)
     what = f"{count(total, 'key')}{restorer.indexes.report()}"
-    printer.ok(f"Would restore {what}. Nothing was changed." if dry_run else f"Restored {what}.")
-    printer.document({"restored_keys": total, "conflicts": keys, "dry_run": dry_run})
+    print_result(printer, f"Would restore {what}. Nothing was changed." if dry_run else f"Restored {what}.")
+    printer.document({"restored_keys": total, "conflicts": keys, "dry_run": dry_run, **tally.fields()})
 
 
 def _check_file(snapshot: Path, printer: Printer) -> dict[int, int]:
@@ -137,6 +160,9 @@ class Part(NamedTuple):
     snapshot: Snapshot
     slots: int
     foreign: int
+
+    def wanted_slots(self) -> int:
+        return self.slots & ~_copied_slots(self.snapshot.path, self.foreign)
 
 
 def _plan(snapshots: Sequence[Snapshot], *, last_wins: bool) -> list[Part]:
@@ -177,7 +203,16 @@ def _copied_slots(snapshot: Path, foreign: int) -> int:
 class Restorer:
     """Copies snapshots into the cluster, and records what it could not copy."""
 
-    def __init__(self, cluster: Cluster, printer: Printer, options: MigrateOptions, *, dry_run: bool) -> None:
+    def __init__(
+        self,
+        cluster: Cluster,
+        arrivals: Arrivals,
+        printer: Printer,
+        options: MigrateOptions,
+        *,
+        dry_run: bool,
+    ) -> None:
+        self._arrivals = arrivals
         self._dry_run = dry_run
         self._cluster = cluster
         self._options = options
@@ -192,7 +227,7 @@ class Restorer:
 
     async def restore(self, part: Part, databases: Sequence[int]) -> None:
         password = secrets.token_hex()  # other users of this machine must not read the backup
-        slots = part.slots & ~_copied_slots(part.snapshot.path, part.foreign)
+        slots = part.wanted_slots()
         with loaded(part.snapshot.path, password) as (address, source, skipped_indexes):
             await self._copy_libraries(source)
             async with connected(address, Credentials(password=password)) as link:
@@ -204,9 +239,9 @@ class Restorer:
                     )
                 for index in databases:
                     source.call("SELECT", index)
-                    await link.call("SELECT", index)
+                    await link.select(index)
                     await self._cluster.select(index)
-                    await self._copy_keys(source, link, slots)
+                    await self._copy_keys(source, link, index, slots)
                     if not self._dry_run:
                         await self._copy_split_rules(link)
 
@@ -216,34 +251,37 @@ class Restorer:
         split = [rule for rule in rules if key_slot(rule.source) != key_slot(rule.destination)]
         await self.rules.copy(split, set(self.conflicts))
 
-    async def _copy_keys(self, source: BlockingClient, link: Client, slots: int) -> None:
+    async def _copy_keys(self, source: BlockingClient, link: Client, database: int, slots: int) -> None:
         for keys in source.scan("COUNT", self._options.batch_keys or _BATCH_KEYS):
-            wanted: dict[str, list[bytes]] = defaultdict(list)
-            for key in keys:
-                if slots >> (slot := key_slot(key)) & 1:
-                    wanted[self._owners[slot][0]].append(key)
-            for owner, names in wanted.items():
+            for owner, names in by_owner(keys, self._owners, slots).items():
                 target = self._cluster.connection(owner)
                 if owner not in self._formats:
                     self._formats[owner] = await read_formats(target)
                 source.call("CONFIG", "SET", *self._formats[owner])
-                await self._send(link, target, self._dump(source, names))
+                sent = await self._send(link, target, self._dump(source, names))
+                self.restored += len(sent)
+                self._arrivals.add(Batch(database, owner, sent))
 
-    def _dump(self, source: BlockingClient, keys: Sequence[bytes]) -> dict[bytes, Command]:
-        """Return the RESTORE command of each key."""
-        commands: dict[bytes, Command] = {}
+    def _dump(self, source: BlockingClient, keys: Sequence[bytes]) -> dict[Sent, bytes]:
+        """Return the payload of each key."""
+        payloads: dict[Sent, bytes] = {}
         source.send(*((name, key) for key in keys for name in ("PEXPIRETIME", "DUMP")))
         for key in keys:
             expiry_ms, payload = int(source.receive().checked().data), source.receive().checked().data
             if payload:  # otherwise it has just expired
-                commands[key] = ("RESTORE", key, max(expiry_ms, 0), payload, "ABSTTL", *self._replace)
-        return commands
+                payloads[Sent(key, max(expiry_ms, 0))] = payload
+        return payloads
 
-    async def _send(self, source: Client, target: Client, commands: dict[bytes, Command]) -> None:
+    async def _send(self, source: Client, target: Client, payloads: dict[Sent, bytes]) -> list[Sent]:
+        """Return the keys that have the backup's value now."""
+        commands: dict[bytes, Command] = {
+            sent.key: ("RESTORE", sent.key, sent.expiry_ms, payload, "ABSTTL", *self._replace)
+            for sent, payload in payloads.items()
+        }
         existing = await (self._find_existing if self._dry_run else self._write)(target, commands)
-        differing = await find_differing(source, target, existing)
+        differing = dict.fromkeys(await find_differing(source, target, existing))
         self.conflicts += differing
-        self.restored += len(commands) - len(differing)
+        return [sent for sent in payloads if sent.key not in differing]
 
     async def _find_existing(self, target: Client, commands: dict[bytes, Command]) -> list[bytes]:
         replies = await target.call_many([("EXISTS", key) for key in commands])

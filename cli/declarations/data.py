@@ -18,14 +18,18 @@ if TYPE_CHECKING:
     from shoal.cli.network.client import Credentials
 
 
+def _add_force(parser: ArgumentParser) -> None:
+    parser.add_argument("--force", action="store_true", help="go on even if the keys seem not to fit")
+
+
 class Import(Command):
     name = "import"
-    summary = "move or copy the keys of a server outside the cluster into it"
+    summary = "move or copy the keys of a standalone server into a cluster or another server"
     examples = (
         "  shoal import 127.0.0.1:7000 --from 127.0.0.1:6379             moves every key of database 0\n"
         "  shoal import 127.0.0.1:7000 --from 127.0.0.1:6379 --copy      leaves them there as well\n"
         "A key the cluster already has is reported and skipped, unless the values are equal or --replace\n"
-        "is given. The server may be in use meanwhile: each key moves atomically."
+        "is given. The source may be in use meanwhile. If the target evicts, the source keeps its keys."
     )
 
     def add_options(self, parser: ArgumentParser) -> None:
@@ -42,6 +46,7 @@ class Import(Command):
         add_option(parser, "from-pass", metavar="PASSWORD", help="password for the source server")
         add_option(parser, "from-askpass", action="store_true", help="ask for that password on the terminal")
         add_option(parser, "copy", action="store_true", help="keep the keys on the source server")
+        _add_force(parser)
         add_transfer_options(parser)
 
     def bind(self, options: Namespace, credentials: Credentials, printer: Printer) -> Work:
@@ -70,6 +75,7 @@ class Import(Command):
             source=source,
             source_credentials=login,
             copy=options.copy,
+            force=options.force,
         )
 
 
@@ -79,13 +85,17 @@ class Backup(Command):
     examples = (
         "  shoal backup 127.0.0.1:7000 /var/backups/cluster\n"
         "  shoal backup 6379 /var/backups/cache          a plain node, with all its databases\n"
-        "Writes redis-node-HOST-PORT-ID.rdb for each primary, and nodes.json. shoal restore reads them."
+        "Writes redis-node-HOST-PORT-ID.rdb for each primary, and nodes.json. shoal restore reads them.\n"
+        "Writes pause until every snapshot has begun, so that the backup shows one moment of all shards."
     )
 
     def add_options(self, parser: ArgumentParser) -> None:
         add_seed(parser, alone=False)
         parser.add_argument("directory", type=path_name, help="output directory; created if missing")
         add_option(parser, "replace", action="store_true", help="replace a backup that is in the directory")
+        add_option(
+            parser, "no-pause", action="store_true", help="do not pause writes; each shard has its own moment"
+        )
 
     def bind(self, options: Namespace, credentials: Credentials, printer: Printer) -> Work:
         from shoal.cli.commands.backup import run_backup
@@ -97,6 +107,7 @@ class Backup(Command):
             printer,
             directory=Path(options.directory),
             replace=options.replace,
+            pauses=not options.no_pause,
         )
 
 
@@ -119,6 +130,7 @@ class Restore(Command):
             parser, "dry-run", action="store_true", help="check the files and count the keys, change nothing"
         )
         add_option(parser, "yes", action="store_true", help="do not ask before --replace overwrites keys")
+        _add_force(parser)
         add_transfer_options(parser)
 
     def bind(self, options: Namespace, credentials: Credentials, printer: Printer) -> Work:
@@ -133,6 +145,7 @@ class Restore(Command):
             source=Path(options.directory),
             dry_run=options.dry_run,
             yes=options.yes,
+            force=options.force,
         )
 
 

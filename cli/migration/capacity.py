@@ -26,7 +26,7 @@ async def warn_if_too_large(cluster: Cluster, moves: Sequence[Move], printer: Pr
     """The sizes are estimates, and a cache may be meant to evict. So this never refuses a plan."""
     node_ids = sorted({node_id for move in moves for node_id in (move.source, move.target)})
     try:
-        readings = await for_each(node_ids, lambda node_id: _read_memory(cluster.connection(node_id)))
+        readings = await for_each(node_ids, lambda node_id: read_memory(cluster.connection(node_id)))
         memories = dict(zip(node_ids, readings, strict=True))
         for target, memory in memories.items():
             arriving = [move for move in moves if move.target == target]
@@ -42,7 +42,7 @@ async def warn_if_too_large(cluster: Cluster, moves: Sequence[Move], printer: Pr
         printer.warning(f"Cannot tell whether the slots will fit: {error}")
 
 
-async def _read_memory(node: Client) -> Memory:
+async def read_memory(node: Client) -> Memory:
     info = parse_info(expect_text(await node.call("INFO", "memory")))
     used, uncounted, limit = (
         int(text) if (text := info.get(name, "")).isdecimal() else 0
@@ -64,10 +64,10 @@ def _explain(memory: Memory, added: int) -> str:
     else:
         outcome = "It will evict keys to make room"
     return (
-        f"they take about {_megabytes(added)}, and it uses {_megabytes(memory.used)} of"
-        f" {_megabytes(memory.limit)}. {outcome}. Raise its maxmemory, or move fewer slots."
+        f"they take about {megabytes(added)}, and it uses {megabytes(memory.used)} of"
+        f" {megabytes(memory.limit)}. {outcome}. Raise its maxmemory, or move fewer slots."
     )
 
 
-def _megabytes(count: int) -> str:
+def megabytes(count: int) -> str:
     return f"{count / 2**20:.1f} MB"

@@ -2,7 +2,8 @@
 
 The server answers SYNC with empty lines while it prepares. It then sends `$LENGTH` and that many bytes. If it
 does not know the length, it sends `$EOF:MARK` and ends the data with that mark of 40 random characters. The
-replication stream that follows is ignored.
+replication stream that follows is ignored. PSYNC works the same, but first gets `+FULLRESYNC ID OFFSET`, at
+the moment when the snapshot begins.
 
 Source: Redis documentation, "How Redis replication works"; the replies of Redis 7.0 to SYNC.
 """
@@ -12,7 +13,9 @@ from __future__ import annotations
 import os
 import re
 from collections.abc import AsyncGenerator
+from contextlib import aclosing
 from pathlib import Path
+from typing import NamedTuple
 
 import trio
 
@@ -27,13 +30,27 @@ _IDLE_SECONDS = 60.0
 _MAGIC = (b"REDIS", b"VALKEY")
 
 
+class Beginning(NamedTuple):
+    """The point of the replication stream at which a snapshot was taken."""
+
+    replication_id: str
+    offset: int
+    received: bytes
+    """What has arrived of the snapshot."""
+
+
 async def save_snapshot(address: Address, credentials: Credentials, path: Path) -> int:
     """Write a server's snapshot to `path` atomically. Returns its size in bytes."""
+    async with connected(address, credentials) as link:
+        return await write_snapshot(address, receive_snapshot(link), path)
+
+
+async def write_snapshot(address: Address, chunks: AsyncGenerator[bytes], path: Path) -> int:
     partial = path.with_name(path.name + ".partial")
     size = 0
     try:
-        async with connected(address, credentials) as link, await trio.open_file(partial, "wb") as file:
-            async for data in receive_snapshot(link):
+        async with aclosing(chunks), await trio.open_file(partial, "wb") as file:
+            async for data in chunks:
                 if not size and not data.startswith(_MAGIC):
                     raise CliError(f"{address} sent something that is no snapshot: {data[:16]!r}")
                 size += len(data)
@@ -58,15 +75,41 @@ async def _has_valkey_field_expiry(link: Client) -> bool:
     return isinstance(info, bytes) and re.search(rb"keys_with_volatile_items=[1-9]", info) is not None
 
 
-async def receive_snapshot(link: Client) -> AsyncGenerator[bytes]:
-    """Send SYNC and yield the snapshot in chunks. The connection takes no commands afterward."""
-    # With these options, the server does not buffer a replication stream for us.
-    await link.call_many([("REPLCONF", "capa", "eof"), ("REPLCONF", "rdb-only", "1")])
+async def negotiate(link: Client) -> bool:
+    """Set the options of a download. Returns whether the server will skip `repl-diskless-sync-delay`."""
+    # With the first two, the server does not buffer a replication stream for us. Only Shoal has the third.
+    options = (("capa", "eof"), ("rdb-only", "1"), ("rdb-no-delay", "1"))
+    *_, skips_delay = await link.call_many([("REPLCONF", *option) for option in options])
     if await _has_valkey_field_expiry(link):
         await link.call("REPLCONF", "version", "9.0.0")
+    return skips_delay == b"OK"
+
+
+async def request_snapshot(link: Client) -> None:
+    """Send PSYNC, after `negotiate`. The connection takes no commands afterward."""
+    await _send(link, b"PSYNC ? -1\r\n")
+
+
+async def receive_beginning(link: Client) -> Beginning:
+    """Wait until the requested snapshot has begun. Pass what was received to `receive_chunks`."""
+    line, received = await _receive_header(link.raw_stream(), link.address, b"")
+    if not (found := re.fullmatch(rb"\+FULLRESYNC (\w+) (\d{1,20})", line)):
+        raise ReplyError(f"{link.address} answers PSYNC with something else: {line[:32]!r}")
+    return Beginning(found[1].decode(), int(found[2]), received)
+
+
+async def receive_snapshot(link: Client) -> AsyncGenerator[bytes]:
+    """Send SYNC and yield the snapshot in chunks. The connection takes no commands afterward."""
+    await negotiate(link)
+    await _send(link, b"SYNC\r\n")
+    async with aclosing(receive_chunks(link, b"")) as chunks:
+        async for chunk in chunks:
+            yield chunk
+
+
+async def receive_chunks(link: Client, received: bytes) -> AsyncGenerator[bytes]:
     stream, address = link.raw_stream(), link.address
-    await stream.send_all(b"SYNC\r\n")
-    header, data = await _receive_header(stream, address)
+    header, data = await _receive_header(stream, address, received)
     if header.startswith(b"$EOF:") and len(header) == len(b"$EOF:") + _MARK_LENGTH:
         mark = header.removeprefix(b"$EOF:")
         while (end := data.find(mark)) < 0:
@@ -88,9 +131,8 @@ async def receive_snapshot(link: Client) -> AsyncGenerator[bytes]:
         data = await _receive(stream, address)
 
 
-async def _receive_header(stream: trio.abc.Stream, address: Address) -> tuple[bytes, bytes]:
+async def _receive_header(stream: trio.abc.Stream, address: Address, data: bytes) -> tuple[bytes, bytes]:
     """Return the first non-empty line and the bytes already received after it."""
-    data = b""
     while True:
         line, newline, rest = data.lstrip(b"\r\n").partition(b"\n")
         if newline:
@@ -109,6 +151,13 @@ def _parse_length(header: bytes, address: Address) -> int:
     if not header.startswith(b"$") or not digits.isdigit() or len(digits) > 18:
         raise CliError(f"{address} does not answer SYNC as a Redis-compatible server does: {header[:32]!r}")
     return int(digits)
+
+
+async def _send(link: Client, data: bytes) -> None:
+    try:
+        await link.raw_stream().send_all(data)
+    except trio.BrokenResourceError as problem:
+        raise ConnectionLostError(f"lost the connection to {link.address}: {problem}") from problem
 
 
 async def _receive(stream: trio.abc.Stream, address: Address) -> bytes:

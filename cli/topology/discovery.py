@@ -79,7 +79,7 @@ class Cluster:
     async def select(self, database: int) -> None:
         """Switch the connection to the primary of a single shard. Other clusters have only database 0."""
         if (primary := self.view.single_shard) is not None:
-            expect_ok(await self.connection(primary.id).call("SELECT", database), "selecting a database")
+            await self.connection(primary.id).select(database)
 
     async def has_database(self, database: int) -> bool:
         return database < self.view.databases

@@ -15,7 +15,7 @@ from shoal.cli.errors import ConnectionLostError, ReplyError
 from shoal.cli.network.addresses import Address
 from shoal.cli.network.client import Client, Credentials, connect, connected
 from shoal.cli.tasks import for_each
-from shoal.cli.topology.discovery import Cluster, expect_ok, open_cluster
+from shoal.cli.topology.discovery import Cluster, open_cluster
 from shoal.cli.topology.info_fields import keys_by_database, parse_info
 from shoal.cli.topology.views import LiveNode, NodeEntry, Topology, Unreachable
 from shoal.cluster.slots import SLOT_COUNT
@@ -87,12 +87,16 @@ class PlainGroup(Cluster):
         return self.view
 
     async def select(self, database: int) -> None:
-        expect_ok(await self.connection(str(self.seed)).call("SELECT", database), "selecting a database")
+        await self.connection(str(self.seed)).select(database)
 
     async def has_database(self, database: int) -> bool:
         """Ask with SELECT, because many hosted servers refuse CONFIG GET."""
-        link = self.connection(str(self.seed))
-        return database == 0 or (await link.call_many([("SELECT", database), ("SELECT", 0)]))[0] == b"OK"
+        try:
+            await self.select(database)
+        except ReplyError:
+            return False
+        await self.select(0)
+        return True
 
     async def _read(self, address: Address) -> PlainNode:
         if str(address) not in self._connections:

@@ -35,7 +35,7 @@ def ask(node: Node, *command: object) -> Any:
 
 
 def back_up(cluster: Cluster, directory: Path, *steps: Node | Callable[[], object]) -> Outcome:
-    """Make the first attempt follow `steps`. A node stands for its snapshot."""
+    """Make the first attempt follow `steps`, which no pause must hold up. A node stands for its snapshot."""
     left = list(steps)
 
     async def save(address, credentials, path):
@@ -51,7 +51,7 @@ def back_up(cluster: Cluster, directory: Path, *steps: Node | Callable[[], objec
 
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(backup, "save_snapshot", save)
-        return shoal("backup", cluster.url, directory, "--replace")
+        return shoal("backup", cluster.url, directory, "--replace", *["--no-pause"] * bool(steps))
 
 
 def restored(directory: Path, *options: str) -> bytes | None:

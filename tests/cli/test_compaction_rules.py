@@ -19,7 +19,7 @@ def test_a_failed_import_prints_the_rules_and_a_complete_one_creates_them(tmp_pa
         for command in ("TS.CREATE {a}cpu", "TS.CREATE {a}cpu:max", RULE):
             source.ask(*command.split())
         node.ask("CONFIG", "SET", "maxmemory", 1)
-        failed = shoal("import", node.address, "--from", source.address)
+        failed = shoal("import", node.address, "--from", source.address, "--force")
         assert failed.status == 1
         assert "send: TS.CREATERULE '{a}cpu' '{a}cpu:max' AGGREGATION MAX 10 0" in failed.out
 

@@ -301,6 +301,8 @@ def _set_replica_option(replica: Replica, name: bytes, value: bytes, option: byt
         replica.node_id = _node_id(value)
     elif name == b"rdb-only":
         replica.wants_snapshot_only = require_integer(value) == 1
+    elif name == b"rdb-no-delay":
+        replica.skips_delay = require_integer(value) == 1
     elif name == b"rdb-filter-only":
         parts = value.split()
         if any(part.lower() != b"functions" for part in parts):

@@ -140,6 +140,7 @@ class FullSyncSender:
             not config.repl_diskless_sync
             or steady_ms - self._queued_since_ms[options] >= config.repl_diskless_sync_delay * 1000
             or 0 < config.repl_diskless_sync_max_replicas <= len(self._diskless_queues[options])
+            or any(replica.skips_delay for replica in self._diskless_queues[options])
             or self._is_needed_to_confirm(self._diskless_queues[options])
         )
 

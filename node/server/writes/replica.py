@@ -56,6 +56,8 @@ class Replica:
         self.reads_both_listpacks = False
         self.speaks_psync = True
         self.wants_snapshot_only = False
+        self.skips_delay = False
+        """Whether it cannot wait for `repl-diskless-sync-delay`, as a backup that has paused writes."""
         self.wants_data = self.wants_functions = True
         """Snapshot filters. For example, `redis-cli --functions-rdb` wants no keys."""
         self.acked_offset = 0

@@ -1,0 +1,144 @@
+"""Estimate whether the keys of `shoal import` or `shoal restore` fit on the primaries that will get them.
+
+Every key is measured where it is now, and charged to the owner of its slot. A key that the owner has already
+needs no new room. Another kind of server may need several times as much for the same value, or far less. So
+it measures a few samples of each size itself, under a name that exists only within one transaction.
+"""
+
+from __future__ import annotations
+
+import secrets
+from collections import Counter, defaultdict
+from collections.abc import Sequence
+
+from shoal.cli.console.output import Printer, text_of
+from shoal.cli.errors import CliError, ReplyError
+from shoal.cli.migration.capacity import Memory, megabytes, read_memory
+from shoal.cli.migration.source_keys import Scan, by_owner
+from shoal.cli.network.client import Client
+from shoal.cli.topology.discovery import Cluster, expect_integer
+from shoal.cli.topology.info_fields import parse_info
+from shoal.cluster.slot_sets import ALL_SLOTS
+from shoal.cluster.slots import key_slot
+
+_SAMPLES_PER_CLASS = 16
+_LARGEST_SAMPLE = 256 << 10
+_ROOM_FOR_SAMPLES = 4 * _LARGEST_SAMPLE
+"""With less, a sample could itself cause an eviction."""
+_KIND_FIELDS = ("shoal_implementation", "valkey_version", "redis_version")
+
+
+class _Load:
+    """The keys for one primary. Sizes within a factor of two form a class."""
+
+    def __init__(self) -> None:
+        self.sizes = Counter[int]()
+        self.samples: dict[int, dict[bytes, int]] = defaultdict(dict)
+        self.replaced = 0
+
+    def add(self, key: bytes, size: int) -> None:
+        self.sizes[size.bit_length()] += size
+        if size <= _LARGEST_SAMPLE and len(self.samples[size.bit_length()]) < _SAMPLES_PER_CLASS:
+            self.samples[size.bit_length()][key] = size
+
+
+class Room:
+    """Call `read_limits`, then `measure` for each database of each source, then `require`."""
+
+    def __init__(self, cluster: Cluster, *, replace: bool, may_write: bool = True) -> None:
+        self._cluster = cluster
+        self._replace, self._may_write = replace, may_write
+        self._owners = cluster.view.owners()
+        self._limited: dict[str, Memory] = {}
+        self._needed = Counter[str]()
+        self._failure = ""
+
+    async def read_limits(self) -> bool:
+        """Return whether any primary has a `maxmemory`. If none has, nothing needs to be measured."""
+        for node in self._cluster.view.primaries:
+            try:
+                if (memory := await read_memory(self._cluster.connection(node.id))).limit:
+                    self._limited[node.id] = memory
+            except ReplyError as error:
+                self._failure = str(error)
+        return bool(self._limited)
+
+    async def measure(self, source: Client, database: int, slots: int = ALL_SLOTS) -> None:
+        await source.select(database)
+        await self._cluster.select(database)
+        loads: dict[str, _Load] = defaultdict(_Load)
+        try:
+            async for keys in Scan(source):
+                for owner, names in by_owner(keys, self._owners, slots).items():
+                    if owner in self._limited:
+                        await self._add(source, owner, names, loads[owner])
+        except ReplyError as error:
+            self._failure = str(error)
+        for owner, load in loads.items():
+            self._needed[owner] += await self._size_on(owner, source, load) - load.replaced
+
+    async def _add(self, source: Client, owner: str, keys: Sequence[bytes], load: _Load) -> None:
+        sizes, present = [await _sizes(node, keys) for node in (source, self._cluster.connection(owner))]
+        for key, size, old_size in zip(keys, sizes, present, strict=True):
+            if size and (self._replace or not old_size):
+                load.add(key, size)
+                load.replaced += old_size
+
+    async def _size_on(self, owner: str, source: Client, load: _Load) -> int:
+        target, memory = self._cluster.connection(owner), self._limited[owner]
+        can_sample = self._may_write and memory.limit - memory.used >= _ROOM_FOR_SAMPLES
+        if not can_sample or await _kind(source) == await _kind(target):
+            return load.sizes.total()
+        total = 0
+        for size_class, size in load.sizes.items():
+            here = there = 0
+            for key, sample_size in load.samples[size_class].items():
+                if measured := await self._try_on(owner, source, key):
+                    here, there = here + sample_size, there + measured
+            total += size * there // here if here else size
+        return total
+
+    async def _try_on(self, owner: str, source: Client, key: bytes) -> int:
+        """Return the size of a key on its future owner, or 0 if that is unknown."""
+        kind, payload = await source.call_many([("TYPE", key), ("DUMP", key)])
+        if not isinstance(payload, bytes) or kind == b"TSDB-TYPE":  # a series may name other keys
+            return 0
+        # The hash tag puts the sample in the slot of the key. The key's own name could belong to a client.
+        name = b"%b%b" % (key if b"}" in key else b"{%b}" % key, secrets.token_hex(6).encode())
+        target = self._cluster.connection(owner)
+        if self._owners[key_slot(name)][0] != owner or await target.call_many([("MULTI",)]) != [b"OK"]:
+            return 0
+        commands = [("RESTORE", name, 0, payload), ("MEMORY", "USAGE", name), ("DEL", name), ("EXEC",)]
+        match (await target.call_many(commands))[-1]:
+            case [b"OK", int() as size, 1]:
+                return size - (len(name) - len(key))
+        return 0
+
+    def require(self, printer: Printer, *, force: bool) -> None:
+        """Raise CliError if the keys do not fit, unless `force` is set."""
+        if self._failure:
+            printer.warning(f"Cannot tell whether the keys will fit: {self._failure}")
+        shortages = [
+            f"{self._cluster.connection(owner).address} needs about {megabytes(needed)} more, and uses "
+            f"{megabytes(memory.used)} of {megabytes(memory.limit)} ({memory.policy})"
+            for owner, memory in self._limited.items()
+            if (needed := self._needed[owner]) > max(memory.limit - memory.used, 0)
+        ]
+        if shortages and not force:
+            raise CliError(
+                "The keys will not fit, so nothing was changed. Raise maxmemory, or add --force to go on.",
+                shortages,
+            )
+        for shortage in shortages:
+            printer.warning(f"The keys will not fit: {shortage}")
+
+
+async def _sizes(node: Client, keys: Sequence[bytes]) -> list[int]:
+    replies = await node.call_many([("MEMORY", "USAGE", key) for key in keys])
+    return [expect_integer(reply or 0, f"measuring a key on {node.address}") for reply in replies]
+
+
+async def _kind(node: Client) -> list[str | None]:
+    (reply,) = await node.call_many([("INFO", "server")])
+    info = parse_info(text_of(reply)) if isinstance(reply, bytes) else {}
+    return [info.get(name) for name in _KIND_FIELDS]

@@ -1,0 +1,228 @@
+"""`shoal import` and `shoal restore` check the room first, count what arrived, and destroy no key."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator
+
+import pytest
+
+from shoal.cli.migration import importer
+from shoal.cli.migration.arrivals import Arrivals
+from shoal.cli.migration.key_mover import migrate_command
+from shoal.cli.network.addresses import Address
+from tests.cli.conftest import Outcome, client, shoal
+from tests.peers import REDIS7_SERVER, needs
+from tests.ports import HOST
+from tests.processes.nodes import Node, running_cluster, running_node, wait_until
+
+pytestmark = pytest.mark.processes
+
+KEYS = 300
+"""They take 3 MB."""
+
+
+@pytest.fixture(scope="module")
+def servers(tmp_path_factory: pytest.TempPathFactory) -> Iterator[list[Node]]:
+    home = tmp_path_factory.mktemp("servers")
+    with (
+        running_node(home / "source") as source,
+        running_node(home / "target") as target,
+        running_cluster(home / "cluster", 2, 0, "--cluster-node-timeout", "300000") as shards,
+    ):
+        yield [source, target, *shards]
+
+
+def emptied(node: Node) -> Node:
+    node.ask("FLUSHALL")
+    limit(node, "0", "noeviction")
+    return node
+
+
+@pytest.fixture
+def source(servers: list[Node]) -> Node:
+    return emptied(servers[0])
+
+
+@pytest.fixture
+def target(servers: list[Node]) -> Node:
+    return emptied(servers[1])
+
+
+@pytest.fixture
+def shards(servers: list[Node]) -> list[Node]:
+    return list(map(emptied, servers[2:]))
+
+
+def limit(node: Node, size: str, policy: str = "allkeys-lru") -> None:
+    node.ask("CONFIG", "SET", "maxmemory", size, "maxmemory-policy", policy)
+
+
+def fill(node: Node, prefix: str = "key") -> None:
+    with client(node.address) as connection:
+        connection.mset({f"{prefix}:{number}": "x" * 10_000 for number in range(KEYS)})
+
+
+def sizes(*nodes: Node) -> list[int]:
+    return [node.ask("DBSIZE") for node in nodes]
+
+
+def move(source: Node, target: Node, *options: str) -> Outcome:
+    return shoal("import", target.address, "--from", source.address, *options)
+
+
+def before(monkeypatch: pytest.MonkeyPatch, owner: type, name: str, step: Callable[[], object]) -> None:
+    """Run `step` before the first call of a method."""
+    original, steps = getattr(owner, name), [step]
+
+    def run(*arguments: object) -> object:
+        if steps:
+            steps.pop()()
+        return original(*arguments)
+
+    monkeypatch.setattr(owner, name, run)
+
+
+@pytest.mark.parametrize("policy", ["allkeys-lru", "noeviction"])
+def test_keys_with_one_hash_tag_must_fit_on_their_primary(source, shards, policy):
+    for node in shards:
+        limit(node, "2500kb", policy)
+    fill(source, "{a}")
+    refused = move(source, shards[0])
+    assert (refused.status, sizes(source, *shards)) == (1, [KEYS, 0, 0])
+    assert f"{shards[1].address} needs about" in refused.err and shards[0].address not in refused.err
+    source.ask("FLUSHALL")
+    fill(source)
+    assert move(source, shards[0]).lines[-1] == f"[OK] Imported {KEYS} keys."
+    assert (sizes(source), sum(sizes(*shards))) == ([0], KEYS)
+
+
+def test_a_forced_import_into_a_small_cache_counts_what_is_held_and_keeps_the_source(source, target):
+    fill(source)
+    limit(target, "1mb")
+    done = move(source, target, "--force")
+    assert (done.status, "[OK]" in done.out, sizes(source)) == (1, False, [KEYS])
+    assert done.lines[-1] == f"Imported {target.ask('DBSIZE')} keys."
+    limit(target, "10mb")
+    assert (move(source, target).status, sizes(source, target)) == (0, [0, KEYS])
+
+
+def test_refused_keys_stay_on_the_source(source, target):
+    fill(source)
+    limit(target, "1mb", "noeviction")
+    done = move(source, target, "--force")
+    assert (done.status, "OOM" in done.err, "[OK]" in done.out) == (1, True, False)
+    assert len({*source.ask("KEYS", "*"), *target.ask("KEYS", "*")}) == KEYS
+
+
+@pytest.mark.parametrize("moment", ["send", "delete_copied"])
+def test_a_target_that_fills_after_the_check_costs_no_key(source, target, monkeypatch, moment):
+    fill(source)
+    limit(target, "4mb")
+    before(monkeypatch, importer.Importer, moment, lambda: limit(target, "1mb"))
+    done = move(source, target, "--json")
+    assert (done.status, sizes(source)) == (1, [KEYS])
+    assert done.document["imported_keys"] + done.document["missing_keys"] == KEYS
+
+
+def test_a_move_stops_when_the_target_becomes_a_cache(source, target, monkeypatch):
+    fill(source)
+    before(monkeypatch, importer.Importer, "send", lambda: limit(target, "1mb"))
+    assert (move(source, target).status, sizes(source, target)) == (1, [KEYS, 0])
+
+
+def test_no_write_between_the_copy_and_the_deletion_is_lost(source, target, monkeypatch):
+    def write():
+        source.ask("APPEND", "value", "+")
+        source.ask("PERSIST", "expiry")
+        target.ask("SET", "target", "new")
+
+    source.ask("MSET", "value", "old", "expiry", "old", "target", "old", "same", "old")
+    source.ask("EXPIRE", "expiry", 100_000)
+    limit(target, "10mb")
+    before(monkeypatch, importer.Importer, "delete_copied", write)
+    assert move(source, target, "--json").document["written_meanwhile"] == 2
+    assert (sorted(source.ask("KEYS", "*")), target.ask("GET", "target")) == (["expiry", "value"], "new")
+
+
+def test_keys_that_expire_meanwhile_are_no_failure(source, target, monkeypatch):
+    def expire_and_evict():
+        wait_until(lambda: not target.ask("EXISTS", "brief"), "the key has expired")
+        target.ask("SET", "other", "x" * 2_000_000, "EX", 100_000)
+        wait_until(lambda: not target.ask("EXISTS", "other"), "the other key is evicted")
+
+    source.ask("SET", "lasting", 1)
+    source.ask("SET", "brief", 1)
+    limit(target, "1mb", "volatile-lru")
+    before(monkeypatch, importer.Importer, "send", lambda: source.ask("PEXPIRE", "brief", 500))
+    before(monkeypatch, Arrivals, "count", expire_and_evict)
+    done = move(source, target)
+    assert (done.status, done.lines[-1]) == (0, "[OK] Imported 1 key.")
+    assert "evicted 1 other key" in done.out
+
+
+@pytest.mark.parametrize("lacking", ["-eval", "-del"])
+def test_a_source_that_cannot_delete_safely_keeps_its_keys(source, target, lacking):
+    source.ask("SET", "key", 1)
+    source.ask("ACL", "SETUSER", "mover", "reset", "on", ">secret", "~*", "+@all", lacking)
+    limit(target, "10mb")
+    done = move(source, target, "--from-user", "mover", "--from-pass", "secret")
+    assert (done.status, "keeps 1 key" in done.out, sizes(source, target)) == (0, True, [1, 1])
+
+
+@pytest.mark.parametrize("policy", ["allkeys-lru", "noeviction"])
+def test_a_standalone_target_gets_all_databases_and_linked_series(source, target, policy):
+    limit(target, "10mb", policy)
+    with client(source.address, db=5) as other:
+        other.set("key", "five")
+    for command in ("TS.CREATE {a}1", "TS.CREATE {a}2", "TS.CREATERULE {a}1 {a}2 AGGREGATION MAX 10"):
+        source.ask(*command.split())
+    assert move(source, target).lines[-1] == "[OK] Imported 3 keys."
+    with client(target.address, db=5) as other:
+        assert (other.get("key"), source.info("keyspace")) == ("five", {})
+
+
+def test_a_server_is_not_moved_into_itself(source):
+    source.ask("SET", "key", 1)
+    assert "is the source itself" in shoal("import", source.port, "--from", source.address, "--replace").err
+    assert sizes(source) == [1]
+
+
+@pytest.mark.parametrize("is_itself", [True, False])
+def test_no_key_leaves_if_the_source_finds_another_server_at_the_address(
+    source, target, shards, monkeypatch, is_itself
+):
+    def lead_astray(address, *arguments):
+        return migrate_command(Address(HOST, (source if is_itself else shards[0]).port), *arguments)
+
+    source.ask("SET", "b", 1)
+    monkeypatch.setattr(importer, "migrate_command", lead_astray)
+    timeout = ("--timeout", "200") if is_itself else ()  # a server does not answer its own MIGRATE
+    assert "does not reach the target" in move(source, target, "--replace", *timeout).err
+    assert sizes(source, target) == [1, 0]
+
+
+def test_restore_checks_the_room_and_counts_what_is_held(source, target, tmp_path):
+    fill(source)
+    assert shoal("backup", source.address, tmp_path).status == 0
+    limit(target, "1mb")
+    refused = shoal("restore", target.address, tmp_path)
+    assert (refused.status, "will not fit" in refused.err, sizes(target)) == (1, True, [0])
+    forced = shoal("restore", target.address, tmp_path, "--force")
+    assert (forced.status, forced.lines[-1]) == (1, f"Restored {target.ask('DBSIZE')} keys.")
+    limit(source, "4mb")  # keys that replace themselves need no room
+    assert shoal("restore", source.address, tmp_path, "--replace").lines[-1] == f"[OK] Restored {KEYS} keys."
+
+
+@pytest.mark.peers
+@needs(REDIS7_SERVER)
+def test_another_kind_of_server_measures_the_keys_itself(target, tmp_path):
+    """Redis 7.0 needs over 4 KB for the smallest stream, about twice as much as Shoal."""
+    with running_node(tmp_path, command=(str(REDIS7_SERVER),)) as redis:
+        with client(redis.address) as connection, connection.pipeline(transaction=False) as pipeline:
+            for number in range(1000):
+                pipeline.xadd(f"stream:{number}", {"a": "b"})
+            pipeline.execute()
+        limit(target, "1300kb")
+        assert ("will not fit" in move(redis, target).err, sizes(target)) == (True, [0])
+        limit(target, "4mb")
+        assert (move(redis, target).status, sizes(redis, target)) == (0, [0, 1000])
