@@ -54,22 +54,28 @@ class _RefusedError(MomentMissedError):
     """Another try would fail in the same way."""
 
 
+class _TooEarlyError(MomentMissedError):
+    """A snapshot began before the pause."""
+
+
 async def save_one_moment(
     paths: Mapping[Address, Path], credentials: Credentials, printer: Printer
 ) -> list[int]:
     """Write each primary's snapshot to its path, and return the sizes. Raises MomentMissedError."""
-    for number, lease in enumerate(_LEASES):
+    assumed_delay = _DEFAULT_DELAY  # for a node that refuses CONFIG GET
+    for lease in _LEASES:
         async with (
             open_links(list(paths), credentials) as controls,
             open_links(list(paths), credentials) as links,
         ):
             sources = [_Source(controls[address], links[address], lease) for address in paths]
             try:
-                # A node that hides its delay probably has the default. If that fails, it has a shorter one.
-                await _begin(sources, printer, assumed_delay=0 if number else _DEFAULT_DELAY)
+                await _begin(sources, printer, assumed_delay=assumed_delay)
             except MomentMissedError as problem:
                 if isinstance(problem, _RefusedError) or lease == _LEASES[-1]:
                     raise
+                if isinstance(problem, _TooEarlyError):
+                    assumed_delay = 0
                 printer.step(f"Starting again: {problem}")
             else:
                 return await for_each(
@@ -124,6 +130,8 @@ class _Source:
         if is_diskless and not skips_delay:
             delay = await self._directive("repl-diskless-sync-delay")
             self.head_start = max((int(delay) if delay.isdigit() else assumed_delay) - _EARLY_SECONDS, 0)
+        if self.head_start:  # its pause is long anyway, and each renewal of a short lease could come too late
+            self._lease = max(self._lease, _LEASES[1])
 
     async def _directive(self, name: str) -> bytes:
         match await self._control.call_many([("CONFIG", "GET", name)]):
@@ -167,7 +175,7 @@ class _Source:
         offset = self._paused_info.get("master_repl_offset", "")
         is_same_stream = beginning.replication_id == self._paused_info.get("master_replid")
         if is_same_stream and offset.isdecimal() and beginning.offset < int(offset):
-            raise MomentMissedError(f"{self.address} sent a snapshot that began before the pause")
+            raise _TooEarlyError(f"{self.address} sent a snapshot that began before the pause")
         self._received = beginning.received
 
     async def _renew(self) -> NoReturn:

@@ -10,6 +10,7 @@ from __future__ import annotations
 
 import time
 from collections.abc import Collection, Sequence
+from itertools import compress
 
 import trio
 
@@ -77,35 +78,40 @@ class Importer:
         return conflicts
 
     async def _send_all(self, owner: str, keys: Sequence[bytes]) -> None:
-        start = 0
-        while start < len(keys):
+        expiries = await self._read_expiries(keys)
+        waiting, arrived = list(expiries), list[Sent]()
+        while waiting:
             size = self._batch.keys if owner in self._reached else 1
+            batch, waiting = waiting[:size], waiting[size:]
+            prints = await self._take_fingerprints(batch)
+            is_copied = owner not in self._reached and await self._check_route(owner, batch[0])
             started = trio.current_time()
-            if batch := await self._describe(keys[start : start + size]):
-                is_copied = owner not in self._reached and await self._check_route(owner, batch[0].key)
-                names = [sent.key for sent in batch]
-                differing = await self._send(owner, names, replace=self._options.replace or is_copied)
-                self.conflicts += [key for key in names if key in differing]
-                arrived = [sent for sent in batch if sent.key not in differing]
-                self._arrivals.add(Batch(self._database, owner, arrived))
-                self._batch.adapt(len(batch), trio.current_time() - started)
-            start += size
+            differing = await self._send(owner, batch, replace=self._options.replace or is_copied)
+            self._batch.adapt(len(batch), trio.current_time() - started)
+            for key, fingerprint in zip(batch, prints, strict=True):
+                if key in differing:
+                    self.conflicts.append(key)
+                else:
+                    arrived.append(Sent(key, expiries[key], fingerprint))
+        self._arrivals.add(Batch(self._database, owner, arrived))
 
-    async def _describe(self, keys: Sequence[bytes]) -> list[Sent]:
-        """Leave out the keys that are gone."""
+    async def _read_expiries(self, keys: Sequence[bytes]) -> dict[bytes, int]:
+        """Return the Unix time of each, or 0. Leave out the keys that are gone."""
         now_ms = int(time.time() * 1000)
         lives = await self._source.call_many([("PTTL", key) for key in keys])
-        prints = [b""] * len(keys)
+        return {
+            key: now_ms + life if isinstance(life, int) and life >= 0 else 0
+            for key, life in zip(keys, lives, strict=True)
+            if life != -2
+        }
+
+    async def _take_fingerprints(self, keys: Sequence[bytes]) -> list[bytes]:
         if self.deletes_later and not self.script_refusal:
             try:
-                prints = await take_fingerprints(self._source, keys, self._timeout)
+                return await take_fingerprints(self._source, keys, self._timeout)
             except ReplyError as error:
                 self.script_refusal = str(error)
-        return [
-            Sent(key, now_ms + life if isinstance(life, int) and life >= 0 else 0, fingerprint)
-            for key, life, fingerprint in zip(keys, lives, prints, strict=True)
-            if life != -2
-        ]
+        return [b""] * len(keys)
 
     async def _check_route(self, owner: str, key: bytes) -> bool:
         """Copy one key, and see that the target notices. Returns whether the key was new there.
@@ -173,28 +179,28 @@ class Importer:
 
         The `linked` keys, each with its database, go together: deleting one changes another's fingerprint.
         """
-        last: dict[int, dict[bytes, bytes]] = {}
         if any([await self._is_full(owner) for owner in self._reached]):
             return False
+        last: dict[int, list[Sent]] = {}
         for batch in self._arrivals.batches():
             answers = await self._arrivals.look_up(batch)
             if await self._is_full(batch.owner):
                 return False
-            prints: dict[bytes, bytes] = {}
-            for sent, exists in zip(batch.keys, answers, strict=True):
-                if exists:
-                    is_linked = (batch.database, sent.key) in linked
-                    (last.setdefault(batch.database, {}) if is_linked else prints)[sent.key] = (
-                        sent.fingerprint
-                    )
-            await self._delete(batch.database, prints)
-        for database, prints in last.items():
-            await self._delete(database, prints)
+            waiting, together = list[Sent](), last.setdefault(batch.database, [])
+            for sent in compress(batch.keys, answers):
+                (together if (batch.database, sent.key) in linked else waiting).append(sent)
+            while waiting:
+                keys, waiting = waiting[: self._batch.keys], waiting[self._batch.keys :]
+                await self._delete(batch.database, keys)
+        for database, keys in last.items():
+            await self._delete(database, keys)
         return True
 
-    async def _delete(self, database: int, prints: dict[bytes, bytes]) -> None:
+    async def _delete(self, database: int, keys: Sequence[Sent]) -> None:
         await self._source.select(database)
-        await delete_unchanged(self._source, prints, self._timeout)
+        started = trio.current_time()
+        await delete_unchanged(self._source, {sent.key: sent.fingerprint for sent in keys}, self._timeout)
+        self._batch.adapt(len(keys), trio.current_time() - started)
 
     async def _is_full(self, owner: str) -> bool:
         memory = await self._memory(owner)

@@ -21,7 +21,7 @@ KEYS = (b"b", b"c", b"a")
 CASES = {
     "Shoal": (SHOAL, ()),
     "Redis 7.0, repl-diskless-sync-delay 0": ((str(REDIS7_SERVER),), ("--repl-diskless-sync-delay", "0")),
-    "Redis 7.0, repl-diskless-sync-delay 5": ((str(REDIS7_SERVER),), ()),
+    "Redis 7.0, repl-diskless-sync-delay 5": ((str(REDIS7_SERVER),), ("--repl-diskless-sync-delay", "5")),
 }
 
 
