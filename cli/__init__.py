@@ -10,6 +10,7 @@ Start with running.py. It parses the options with arguments.py, and runs the com
 - `local`: the processes and files of `shoal up`.
 - `repair`, `migration`: repairing and moving slots.
 - `observe`, `diagnosis`, `live`: watching a cluster, explaining it, and showing it.
+- `settings`: comparing and copying the users, functions and directives of nodes.
 - `topology`: discovering, checking and forming a cluster.
 - `network`, `console`: talking to one server, and to the user.
 

@@ -8,10 +8,13 @@ from pathlib import Path
 import trio
 
 from shoal.cli.console.output import Printer
-from shoal.cli.errors import CliError, NotInClusterModeError, ReplyError
-from shoal.cli.local.single_nodes import start_new_node
+from shoal.cli.errors import CliError, NotInClusterModeError
+from shoal.cli.local.membership import read_membership
+from shoal.cli.local.single_nodes import configured_password, start_new_node
+from shoal.cli.local.state import require_state
 from shoal.cli.network.addresses import Address
-from shoal.cli.network.client import Client, Credentials, connected
+from shoal.cli.network.client import Client, Credentials
+from shoal.cli.settings.joining import pass_on_settings, reach
 from shoal.cli.tasks import POLL_SECONDS
 from shoal.cli.topology.agreement import GossipNudger, meet_command
 from shoal.cli.topology.creation import require_empty, wait_for_voters
@@ -38,11 +41,18 @@ async def run_add_node(
     replica: bool,
     primary_id: str | None,
     start_in: Path | None = None,
+    own_settings: bool = False,
 ) -> int:
     """Add the node as a replica, a witness or a primary without slots. `start_in` is a local cluster."""
+    passwords: list[str | None] = [None]
     if start_in is not None:
         await start_new_node(start_in, new, seed.port, credentials)
-    async with open_cluster(seed, credentials) as cluster, connected(new, credentials) as link:
+        passwords = [configured_password(start_in, new.port)]
+    async with (
+        open_cluster(seed, credentials) as cluster,
+        reach(new, credentials, () if own_settings else passwords) as newcomer,
+    ):
+        link = newcomer.link
         if cluster.view.single_shard is not None:  # a node that is rejoining learns the slots in a moment
             await cluster.wait_for_agreement(AGREEMENT_TIMEOUT)
         view = cluster.view
@@ -58,15 +68,20 @@ async def run_add_node(
         primary = None
         if replica or primary_id is not None:
             primary = await _find_primary(cluster, link, node, primary_id, printer)
-            await _require_same_durability(link, cluster.connection(primary.id))
         if view.single_shard is not None and (primary is not None or node.is_witness):
             require_directives([view.single_shard, node])
         elif has_rejoined(view, node):
             printer.warning(f"{new} is a replica of this shard already, and stays one.")
         elif view.single_shard is not None:
             warn_of_growth(view, printer)
-        if primary is None and node.is_primary:
-            await _copy_functions(cluster, link, printer)
+        local_ids = (
+            () if start_in is None else read_membership(start_in, require_state(start_in)).ids.values()
+        )
+        await pass_on_settings(
+            cluster, newcomer, node, primary, printer, only_functions=own_settings, local_ids=local_ids
+        )
+        if primary is not None:
+            await _require_same_durability(link, cluster.connection(primary.id))
         printer.step(f"Send CLUSTER MEET to node {new} to make it join the cluster.")
         known = primary or view.nodes[0]  # gossip might not name the primary before REPLICATE does
         expect_ok(await link.call(*meet_command(cluster.connection(known.id), known.line)), "meeting")
@@ -155,15 +170,3 @@ async def _wait_until_joined(cluster: Cluster, new: LiveNode, *, role: str | Non
         f"{new.address} did not join within {JOIN_TIMEOUT:g} seconds; "
         "can the nodes reach each other's bus ports?"
     )
-
-
-async def _copy_functions(cluster: Cluster, link: Client, printer: Printer) -> None:
-    """Copy the function libraries to a new primary. A replica gets them by replication."""
-    source = cluster.connection(cluster.view.primaries[0].id)
-    (dump,) = await source.call_many([("FUNCTION", "DUMP")])
-    if not isinstance(dump, bytes):
-        return
-    printer.step(f"Send FUNCTION RESTORE to {link.address}")
-    (reply,) = await link.call_many([("FUNCTION", "RESTORE", dump)])
-    if isinstance(reply, ReplyError):
-        raise ReplyError(f"{link.address} does not take the cluster's functions ({reply}); FUNCTION FLUSH it")

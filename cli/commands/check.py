@@ -2,16 +2,18 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterator
 from contextlib import suppress
 
 from shoal.cli.console.output import Json, Printer
 from shoal.cli.errors import CliError
 from shoal.cli.network.addresses import Address
 from shoal.cli.network.client import Credentials
+from shoal.cli.settings.differences import Difference, compare
 from shoal.cli.tasks import for_each
 from shoal.cli.topology.advice import advise, advise_on_migration
 from shoal.cli.topology.discovery import Cluster, open_cluster
-from shoal.cli.topology.durability import DurableProblem, find_durable_problems
+from shoal.cli.topology.durability import States, find_durable_problems
 from shoal.cli.topology.health import check
 from shoal.cli.topology.key_counts import count_everywhere
 from shoal.cli.topology.lost_nodes import lost_node_warnings
@@ -19,14 +21,23 @@ from shoal.cli.topology.migrations import running_migrations
 from shoal.cli.topology.readiness import read_state
 from shoal.cli.topology.reports import describe, describe_health, print_summary, report
 from shoal.cli.topology.single_shard import failover_warnings
+from shoal.cli.topology.views import Topology
 from shoal.cli.topology.zones import read_zones, zone_warnings
 from shoal.cluster.slots import SLOT_COUNT
 
 
 async def run_check(
-    seed: Address, credentials: Credentials, printer: Printer, *, search_multiple_owners: bool
+    seed: Address,
+    credentials: Credentials,
+    printer: Printer,
+    *,
+    search_multiple_owners: bool,
+    strict: bool = False,
 ) -> int:
-    """Print the health report. Returns 0 if the cluster is sound, which it can be while a node is down."""
+    """Print the health report. Returns 0 if the cluster is sound, which it can be while a node is down.
+
+    With `strict`, all nodes must also answer, replicate and have the same settings.
+    """
     async with open_cluster(seed, credentials) as cluster:
         view = cluster.view
         counts = await count_everywhere(cluster, range(SLOT_COUNT)) if search_multiple_owners else None
@@ -38,7 +49,10 @@ async def run_check(
         advice = advise(view, health) + migrations
         for each in advice:
             printer.line(str(each))
-        durable = await _check_durable_mode(cluster, printer)
+        states = await _read_states(cluster)
+        durable = list(find_durable_problems(view, states))
+        for problem in durable:
+            (printer.error if problem.fails_check else printer.warning)(f"{problem.summary} {problem.advice}")
         zones = await read_zones([cluster.connection(node.id) for node in view.nodes])
         warnings = [*lost_node_warnings(view), *failover_warnings(view), *zone_warnings(view, zones)]
         for text in warnings:
@@ -51,6 +65,10 @@ async def run_check(
             )
         if view.unreachable:
             printer.warning("Not all nodes answer. Start them, or remove them with shoal del-node.")
+        absences = list(_absences(view, states)) if strict else []
+        for text in absences:
+            printer.error(text)
+        differences = await _check_settings(cluster, printer, strict=strict)
         sound = sound and not any(each.fails_check for each in durable)
         sound = sound and not any(each.command for each in migrations)
         problems = [each.describe() for each in advice]
@@ -63,14 +81,15 @@ async def run_check(
                 "problems": problems,
                 "durable": findings,
                 "availability": list(warnings),
+                "differences": [each.describe() for each in differences],
                 **describe_health(health),
                 "nodes": describe(view),
             }
         )
-    return 0 if sound else 1
+    return 0 if sound and not (strict and (absences or differences)) else 1
 
 
-async def _check_durable_mode(cluster: Cluster, printer: Printer) -> list[DurableProblem]:
+async def _read_states(cluster: Cluster) -> States:
     states: dict[str, dict[str, str]] = {}
 
     async def read(node_id: str) -> None:
@@ -78,7 +97,28 @@ async def _check_durable_mode(cluster: Cluster, printer: Printer) -> list[Durabl
             states[node_id] = await read_state(cluster.connection(node_id))
 
     await for_each([node.id for node in cluster.view.nodes], read)
-    problems = list(find_durable_problems(cluster.view, states))
-    for each in problems:
-        (printer.error if each.fails_check else printer.warning)(f"{each.summary} {each.advice}")
-    return problems
+    return states
+
+
+def _absences(view: Topology, states: States) -> Iterator[str]:
+    """The nodes that are down, and the replicas that are not known to be connected."""
+    for lost in view.unreachable:
+        yield f"Node {lost.line.host}:{lost.line.port} does not answer."
+    for line in view.displaced:
+        yield f"Node {line.id} has no address."
+    for node in view.replicas:
+        if node.id not in states:
+            yield f"Replica {node.address} refuses INFO, so it may not be connected."
+        elif states[node.id].get("master_link_status") != "up":
+            yield f"Replica {node.address} is not connected to its primary. See shoal why {node.address}"
+
+
+async def _check_settings(cluster: Cluster, printer: Printer, *, strict: bool) -> list[Difference]:
+    nodes = cluster.view.nodes
+    comparison = await compare(nodes, {node.id: cluster.connection(node.id) for node in nodes})
+    for subject, reason in comparison.refusals.items() if strict else ():
+        printer.warning(f"Not all {subject} were compared, because {reason}.")
+    differences = comparison.differences()
+    for each in differences:
+        (printer.error if strict else printer.warning)(str(each))
+    return differences

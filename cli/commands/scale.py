@@ -232,6 +232,9 @@ class Scaler:
                 primary_id=primary.id if primary else None,
                 start_in=self.directory,
             )
+        for text in quiet.warnings:
+            if text not in self.printer.warnings:
+                self.printer.warning(text)
 
     async def _remove(self, node: LiveNode) -> None:
         self.printer.step(f"Removing {node.address}")

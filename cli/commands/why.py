@@ -11,6 +11,7 @@ from shoal.cli.diagnosis.clients import MIN_ROUNDS, may_be_refusing, refused_ear
 from shoal.cli.diagnosis.finding import Finding
 from shoal.cli.diagnosis.reachability import restart_advice
 from shoal.cli.diagnosis.rules import Diagnosis, with_sentences
+from shoal.cli.diagnosis.settings import examine_settings
 from shoal.cli.diagnosis.subjects import find_subject
 from shoal.cli.errors import ConnectionLostError
 from shoal.cli.network.addresses import Address
@@ -85,8 +86,9 @@ async def _investigate(seed: Address, credentials: Credentials) -> tuple[Observe
                 f"{seed} is down: its process is not running.", [restart_advice(seed)]
             ) from None
         raise
-    earlier = refused_earlier(observer.survey, diagnosis.lasting)
-    return observer, [*diagnosis.lasting, *(with_sentences(each, observer.survey) for each in earlier)]
+    survey = observer.survey
+    others = [*refused_earlier(survey, diagnosis.lasting), *await examine_settings(survey, credentials)]
+    return observer, [*diagnosis.lasting, *(with_sentences(each, survey) for each in others)]
 
 
 def _as_json(finding: Finding) -> Json:

@@ -104,9 +104,11 @@ def _mark_omitted_seed(command: ArgumentParser, args: list[str]) -> list[str]:
     An optional positional would not do: argparse skips it if an option stands between the two.
     """
     positionals = _positionals(command)
-    if len(positionals) != 2 or not (found := _positional_indexes(command, args)):
+    if len(positionals) != 2:
         return args
     first, second = positionals
+    if not (found := _positional_indexes(command, args)):
+        return args if first.default is None else [first.default, OMITTED_SEED, *args]  # as in `shoal why`
     word = args[found[0]]
     if second.nargs == REMAINDER:
         is_omitted = word[:1].isalpha() and ":" not in word  # the name of a command

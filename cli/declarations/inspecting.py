@@ -25,8 +25,12 @@ _CALL_FLAGS = {
 
 class Check(Command):
     name = "check"
-    summary = "check that a cluster is healthy; exit status 1 if not"
-    examples = "  shoal check 127.0.0.1:7000\n  shoal check 127.0.0.1:7000 --json"
+    summary = "check a cluster; exit status 1 if its slots are not in order"
+    examples = (
+        "  shoal check 127.0.0.1:7000             passes while a node is down, if others serve its slots\n"
+        "  shoal check 127.0.0.1:7000 --strict    before and after each step of maintenance\n"
+        "  shoal check 127.0.0.1:7000 --json"
+    )
 
     def add_options(self, parser: ArgumentParser) -> None:
         add_seed(parser)
@@ -35,6 +39,12 @@ class Check(Command):
             "search-multiple-owners",
             action="store_true",
             help="look for slots claimed by several nodes",
+        )
+        parser.add_argument(
+            "--strict",
+            action="store_true",
+            help="also exit with 1 if a node is down, a replica is not connected, or nodes differ in users, "
+            "functions, persistence or eviction",
         )
 
     def bind(self, options: Namespace, credentials: Credentials, printer: Printer) -> Work:
@@ -46,6 +56,7 @@ class Check(Command):
             credentials,
             printer,
             search_multiple_owners=options.search_multiple_owners,
+            strict=options.strict,
         )
 
 

@@ -92,6 +92,9 @@ class AddNode(Command):
             metavar="DIR",
             help="the --dir of shoal up, if it had one",
         )
+        parser.add_argument(
+            "--own-settings", action="store_true", help="do not give it the cluster's users and directives"
+        )
         add_option(parser, "yes", action="store_true", help=argparse.SUPPRESS)
 
     def bind(self, options: Namespace, credentials: Credentials, printer: Printer) -> Work:
@@ -110,6 +113,7 @@ class AddNode(Command):
             replica=options.replica,
             primary_id=options.primary_id,
             start_in=start_in,
+            own_settings=options.own_settings,
         )
 
 

@@ -91,17 +91,21 @@ class Events(Command):
 
 class Why(Command):
     name = "why"
-    summary = "explain the state of a node, slot or key; exit status 1 if it has a problem"
+    summary = "explain a cluster, node, slot or key; exit status 1 if it has a problem"
     examples = (
+        "  shoal why                             all problems of what shoal up started\n"
         "  shoal why 7001                        why is this node down, or not replaced?\n"
         "  shoal why user:1000 10.0.0.1:7000     why is this key redirected or refused?\n"
         "  shoal why 7001 --as slot\n"
-        "  shoal why cluster                     all problems"
+        "  shoal why cluster 10.0.0.1:7000       all problems of that cluster"
     )
 
     def add_options(self, parser: ArgumentParser) -> None:
         parser.add_argument(
-            "subject", metavar="NODE|SLOT|KEY|cluster", help="a node can be named by its port, address or id"
+            "subject",
+            default="cluster",
+            metavar="NODE|SLOT|KEY|cluster",
+            help="a node can be named by its port, address or id; default: cluster",
         )
         add_seed(parser, alone=False)
         parser.add_argument(

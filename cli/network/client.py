@@ -144,7 +144,7 @@ async def connect(address: Address, credentials: Credentials, *, timeout: float 
     try:
         if credentials.tls is not None:
             await connection.start_tls(credentials.tls, timeout)
-        await _authenticate(connection, credentials, timeout)
+        await authenticate(connection, credentials, timeout)
     except BaseException:
         await trio.aclose_forcefully(stream)
         raise
@@ -161,7 +161,7 @@ async def connected(address: Address, credentials: Credentials) -> AsyncIterator
         await connection.aclose()
 
 
-async def _authenticate(connection: Client, credentials: Credentials, timeout: float) -> None:
+async def authenticate(connection: Client, credentials: Credentials, timeout: float = CALL_TIMEOUT) -> None:
     command: Command = ("PING",)
     if credentials.password is not None:
         user = [credentials.user] if credentials.user is not None else []

@@ -55,6 +55,11 @@ def test_why_takes_the_named_node_as_its_subject():
     assert parse("why -p 7001").subject == "127.0.0.1:7001"
 
 
+@pytest.mark.parametrize("line", ["why", "why --json -a secret"])
+def test_why_alone_is_about_the_local_cluster(line):
+    assert (parse(line).subject, parse(line).seeds) == ("cluster", ())
+
+
 def test_keys_of_a_script_are_not_addresses():
     assert parse("cli --eval script.lua user:1000 7000").argv == ["user:1000", "7000"]
 

@@ -9,7 +9,7 @@ import subprocess
 import pytest
 
 from shoal.cli.local.state import require_state
-from tests.cli.conftest import ask, eventually, shoal, shoal_command, shoal_process
+from tests.cli.conftest import ask, client, eventually, shoal, shoal_command, shoal_process
 from tests.cli.test_local import ALONE
 from tests.cli.test_local_safety import local as local
 from tests.patience import DEADLINE_SECONDS
@@ -63,11 +63,37 @@ def test_a_secured_durable_cluster_grows_and_shrinks_despite_interruptions(local
     assert len(require_state(local.directory).alive) == len(list(local.directory.glob("[0-9]*"))) == 2
 
 
+def test_a_new_shard_gets_what_was_changed_in_memory_and_all_keep_it(local):
+    def on_all(*command: object) -> list[object]:
+        done = shoal("call", "--json", *admin, local.port, *command)
+        assert done.status == 0, done
+        return [reply["reply"] for reply in done.document["replies"]]
+
+    admin = ("--user", "admin", "-a", "hush-admin")
+    local.succeeds("up", *ALONE, "-a", "hush/1")
+    with client(local.address(0), password="hush/1") as first:
+        first.execute_command("ACL SETUSER", "former", "on", ">hush-former")
+        first.config_rewrite()
+        first.execute_command("ACL DELUSER", "former")
+        first.execute_command("ACL SETUSER", "admin", "on", ">hush-admin", "~*", "&*", "+@all")
+        first.config_set("requirepass", "hush/2", "masterauth", "hush/2", "appendonly", "yes")
+        users = first.acl_list()
+    done = shoal_process(*local.argv("scale", "--primaries", 2, *admin))
+    assert done.status == 0 and "hush" not in done.out + done.err, done
+    assert done.out.count("[WARNING]") == 1 and "They save them now" in done.out
+    local.succeeds("down")
+    local.succeeds("up", "--detach", "-a", "hush/2")
+    assert on_all("ACL", "LIST") == [users, users]
+    assert on_all("CONFIG", "GET", "appendonly") == [["appendonly", "yes"]] * 2
+    assert {path.stat().st_mode & 0o077 for path in local.directory.glob("*/server.conf")} == {0}
+
+
 def test_the_first_node_stays_when_all_replicas_go(local):
     local.succeeds("up", "--detach", "--single-shard", "--replicas", 0)
     local.ask("SET", "key", "value")
     assert "Not confirmed" in local.fails("scale", "--primaries", 2)
     assert scale(local, "--replicas", 1, run=shoal_process) == [(0, "primary"), (1, "replica")]
+    assert "CONFIG REWRITE" not in (local.home / "server.conf").read_text()
     ask(local.address(1), "CLUSTER FAILOVER")
     eventually(lambda: local.ask("ROLE")[0] == "slave", "the replica takes over")
     assert scale(local, "--replicas", 0) == [(0, "primary")]

@@ -1,0 +1,180 @@
+"""Gives a new node the functions, directives and users of a member, before it joins.
+
+Whatever the node refuses is a warning, because the tool's user may lack CONFIG or ACL.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, field
+
+import trio
+
+from shoal.cli.console.output import Printer, text_of
+from shoal.cli.errors import ReplyError
+from shoal.cli.network.client import Client, Command, Credentials, connected
+from shoal.cli.settings.differences import Comparison
+from shoal.cli.settings.directives import (
+    Directives,
+    is_about_data,
+    is_default,
+    is_shared,
+    may_show,
+    meaning,
+    shown,
+)
+from shoal.cli.settings.reading import Settings, reason_of
+from shoal.cli.settings.users import DEFAULT, Catalog, User
+from shoal.cli.tasks import POLL_SECONDS
+from shoal.cli.topology.info_fields import parse_info
+from shoal.cli.topology.views import LiveNode
+
+_AOF_SECONDS = 15.0
+_REPLICATION_LOGIN = {"masteruser", "masterauth"}
+
+
+def most_typical_primary(comparison: Comparison) -> LiveNode:
+    """The primary with slots that differs least from most nodes. Ties go to the first."""
+    minorities = (variant for each in comparison.differences() for variant in each.variants[1:])
+    oddities = Counter(node.id for variant in minorities for node in variant.nodes)
+    primaries = (node for node in comparison.nodes if node.is_primary)
+    return min(primaries, key=lambda node: (not node.line.ranges, oddities[node.id]))
+
+
+@dataclass(slots=True)
+class Copier:
+    """Changes the node behind `link`, which had the settings `own`, to be like `model`."""
+
+    link: Client
+    own: Settings
+    model: Settings
+    printer: Printer
+    keeps_choices: bool
+    """Whether an operator has configured the node. Then only what has its default changes."""
+    changed: set[str] = field(default_factory=set)
+    """Has "directives" and "users", if any were copied."""
+
+    async def copy_functions(self) -> None:
+        """Call this first: `maxmemory` or `min-replicas-to-write` can make the node refuse them."""
+        if self.model.functions is None:
+            self._warn_unread("functions")
+        for name, code in (self.model.functions or {}).items():
+            if code == (self.own.functions or {}).get(name):
+                continue
+            (reply,) = await self.link.call_many([("FUNCTION", "LOAD", code)])
+            if isinstance(reply, ReplyError):
+                raise ReplyError(
+                    f"{self.own.address} does not take the cluster's functions ({reply}); FUNCTION FLUSH it"
+                )
+            self.printer.line(f"   function library {text_of(name)}: loaded")
+
+    async def copy_directives(self, *, is_witness: bool) -> None:
+        own, wanted = self.own.directives, self.model.directives
+        if own is None or wanted is None:
+            self._warn_unread("directives")
+            return
+        names = [name for name in _differing(own, wanted) if not (is_witness and is_about_data(name))]
+        chosen = {name for name in names if self.keeps_choices and not is_default(name, own[name])}
+        if chosen & _REPLICATION_LOGIN:  # half of each login would be none
+            chosen |= _REPLICATION_LOGIN
+        kept = []
+        for name in names:
+            if name in chosen:
+                values = f" {shown(own[name])} (not {shown(wanted[name])})" if may_show(name) else ""
+                kept.append(name + values)
+            elif await self._change("directives", name, [("CONFIG", "SET", name, wanted[name])]):
+                values = f"{shown(own[name])} -> {shown(wanted[name])}" if may_show(name) else "copied"
+                self.printer.line(f"   {name}: {values}")
+        self._warn_kept(kept, "CONFIG SET")
+        if own.get("appendonly") != wanted.get("appendonly") == b"yes":
+            await self._wait_for_aof()
+
+    async def copy_users(self, catalog: Catalog, login: Credentials, credentials: Credentials) -> None:
+        """`link` has used `login`, and the tool uses `credentials` for the other nodes.
+
+        The user of `link` changes last, because it may lose its permissions. If the tool will need another
+        one, that must work before. So an interruption or a refusal never locks the tool out.
+        """
+        own, wanted = self.own.users, self.model.users
+        if own is None or wanted is None:
+            self._warn_unread("users")
+            return
+        current, kept = _user_name(login), []
+        for name in sorted(own.keys() | wanted.keys(), key=lambda name: (name == current, name)):
+            old, new, subject = own.get(name), wanted.get(name), f"user {text_of(name)}"
+            if old and new and old.meaning(catalog) == new.meaning(catalog):
+                continue
+            if old and self.keeps_choices and not self._is_unconfigured(old, wanted):
+                kept.append(subject)
+                continue
+            if name == current != _user_name(credentials):
+                async with connected(self.link.address, credentials):
+                    pass
+            if await self._change("users", subject, self._user_commands(name, new)):
+                self.printer.line(
+                    f"   {subject}: {'deleted' if not new else 'replaced' if old else 'created'}"
+                )
+        self._warn_kept(kept, "ACL SETUSER or ACL DELUSER")
+
+    def _is_unconfigured(self, user: User, wanted: Mapping[bytes, User]) -> bool:
+        """Whether it is the default user, with no password or one of the cluster's."""
+        is_initial = user.is_initial(self.own.value("requirepass"))
+        return is_initial and DEFAULT in wanted and user.hashes <= wanted[DEFAULT].hashes
+
+    def _user_commands(self, name: bytes, user: User | None) -> list[Command]:
+        if user is None:
+            return [("ACL", "DELUSER", name)]
+        commands: list[Command] = [("ACL", "SETUSER", name, *user.rules)]
+        password = self.model.value("requirepass")
+        if name == DEFAULT and self.model.directives and password != self.own.value("requirepass"):
+            commands.insert(0, ("CONFIG", "SET", "requirepass", password))  # it resets the user's passwords
+        return commands
+
+    async def _change(self, kind: str, subject: str, commands: Sequence[Command]) -> bool:
+        """The last of the commands decides."""
+        *_, reply = await self.link.call_many(commands)
+        if not isinstance(reply, ReplyError):
+            self.changed.add(kind)
+            return True
+        reason = reason_of(reply) if kind == "users" or may_show(subject) else reply.code
+        self.printer.warning(
+            f"{self.own.address} did not take the {subject} of {self.model.address} ({reason}). "
+            "Configure it yourself before it gets keys."
+        )
+        return False
+
+    async def _wait_for_aof(self) -> None:
+        """Until its first rewrite has ended, a new AOF protects nothing."""
+        deadline = trio.current_time() + _AOF_SECONDS
+        while True:
+            (reply,) = await self.link.call_many([("INFO", "persistence")])
+            state = parse_info(text_of(reply)) if isinstance(reply, bytes) else {}
+            if state.get("aof_last_bgrewrite_status") == "err" or trio.current_time() > deadline:
+                self.printer.warning(f"{self.own.address} has not written its AOF yet; see its log.")
+                return
+            if "1" not in (state.get("aof_rewrite_in_progress"), state.get("aof_rewrite_scheduled")):
+                return
+            await trio.sleep(POLL_SECONDS)
+
+    def _warn_unread(self, kind: str) -> None:
+        reason = self.model.refusals.get(kind) or self.own.refusals[kind]
+        self.printer.warning(f"No {kind} were copied, because {reason}. Give {self.own.address} the same.")
+
+    def _warn_kept(self, subjects: Sequence[str], command: str) -> None:
+        if subjects:
+            self.printer.warning(
+                f"{self.own.address} differs from {self.model.address}, and keeps its own "
+                f"{', '.join(subjects)}. If that is a mistake, use {command}."
+            )
+
+
+def _differing(own: Directives, wanted: Directives) -> list[str]:
+    """A directive that only one of the two servers has is left out."""
+    names = sorted(filter(is_shared, own.keys() & wanted.keys()))
+    return [name for name in names if meaning(name, own[name]) != meaning(name, wanted[name])]
+
+
+def _user_name(credentials: Credentials) -> bytes:
+    is_named = credentials.user is not None and credentials.password is not None
+    return (credentials.user or "").encode("utf-8", "surrogateescape") if is_named else DEFAULT

@@ -1,0 +1,176 @@
+"""Where nodes differ in users, functions, persistence or eviction.
+
+Some differences are usual, and are not reported:
+
+- A witness has no data, so only its users count.
+- A replica gets its functions from its primary.
+- A replica that never takes over may store and evict as it likes.
+- A replica may keep an AOF or snapshots in place of its primary.
+- Shards may have different amounts of memory, as long as all or none have a limit.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Hashable, Iterator, Mapping, Sequence
+from dataclasses import dataclass
+
+from shoal.cli.console.output import Json, text_of
+from shoal.cli.console.wording import count
+from shoal.cli.network.client import Client
+from shoal.cli.settings.directives import PERSISTENCE, meaning, shown
+from shoal.cli.settings.reading import Settings, read_all, read_catalog
+from shoal.cli.settings.users import Catalog, User
+from shoal.cli.topology.views import LiveNode
+
+_NODES_NAMED = 3
+_CONFIG_REMEDY = "Send the same CONFIG SET to all nodes, and then CONFIG REWRITE."
+_REMEDIES = {
+    "users": "See ACL GETUSER. Send the same ACL SETUSER or ACL DELUSER to all nodes, and save the users.",
+    "functions": "Send the same FUNCTION LOAD REPLACE or FUNCTION DELETE to all primaries.",
+}
+
+
+@dataclass(frozen=True, slots=True)
+class Variant:
+    description: str
+    nodes: Sequence[LiveNode]
+
+    def __str__(self) -> str:
+        names = ", ".join(str(node.address) for node in self.nodes[:_NODES_NAMED])
+        others = len(self.nodes) - _NODES_NAMED
+        more = f" and {count(others, 'other node')}" if others > 0 else ""
+        return f"{self.description} on {names}{more}"
+
+
+@dataclass(frozen=True, slots=True)
+class Difference:
+    kind: str
+    subject: str
+    variants: Sequence[Variant]
+    """The most common comes first."""
+
+    def __str__(self) -> str:
+        return f"{self.summary[:-1]}: {'; '.join(map(str, self.variants))}. {self.advice}"
+
+    @property
+    def summary(self) -> str:
+        return f"The nodes differ in {self.subject}."
+
+    @property
+    def advice(self) -> str:
+        return _REMEDIES.get(self.kind, _CONFIG_REMEDY)
+
+    def describe(self) -> Json:
+        variants: list[Json] = [
+            {"value": each.description, "nodes": [str(node.address) for node in each.nodes]}
+            for each in self.variants
+        ]
+        return {"kind": self.kind, "subject": self.subject, "variants": variants, "advice": self.advice}
+
+
+@dataclass(frozen=True, slots=True)
+class Comparison:
+    """`settings` has those of each of the `nodes`, by id."""
+
+    nodes: Sequence[LiveNode]
+    settings: Mapping[str, Settings]
+    catalog: Catalog
+
+    @property
+    def refusals(self) -> dict[str, str]:
+        """For each thing that some node did not tell, one reason."""
+        return {subject: text for each in self.settings.values() for subject, text in each.refusals.items()}
+
+    def differences(self) -> list[Difference]:
+        found = (*self._users(), *self._functions(), *self._persistence(), *self._eviction())
+        return [each for each in found if len(each.variants) > 1]
+
+    def _users(self) -> Iterator[Difference]:
+        known = [(node, users) for node in self.nodes if (users := self.settings[node.id].users) is not None]
+        for name in sorted({name for _, users in known for name in users}):
+            values = [(node, self._meaning(users.get(name))) for node, users in known]
+            yield Difference("users", f"the user {text_of(name)}", _numbered(values))
+
+    def _meaning(self, user: User | None) -> Hashable:
+        return None if user is None else user.meaning(self.catalog)
+
+    def _functions(self) -> Iterator[Difference]:
+        primaries = [(node, self.settings[node.id].functions) for node in self.nodes if node.is_primary]
+        known = [(node, libraries) for node, libraries in primaries if libraries is not None]
+        for name in sorted({name for _, libraries in known for name in libraries}):
+            values = [(node, libraries.get(name)) for node, libraries in known]
+            yield Difference("functions", f"the function library {text_of(name)}", _numbered(values))
+
+    def _persistence(self) -> Iterator[Difference]:
+        for name in PERSISTENCE:
+            switch = "save" if name == "save" else "appendonly"
+            nodes = [
+                node
+                for node in self._writers()
+                if node.is_primary or self._has_on(node.line.primary_id, switch)
+                if name != "appendfsync" or self._has_on(node.id, switch)
+            ]
+            yield self._directive("persistence", name, nodes)
+
+    def _eviction(self) -> Iterator[Difference]:
+        writers = self._writers()
+        limited = [node for node in writers if self._has_on(node.id, "maxmemory")]
+        shards: dict[str, list[LiveNode]] = {}
+        for node in writers:
+            shards.setdefault(node.line.primary_id or node.id, []).append(node)
+        for nodes in shards.values() if len(limited) == len(writers) else [writers]:
+            yield self._directive("eviction", "maxmemory", nodes)
+        yield self._directive("eviction", "maxmemory-policy", writers)
+
+    def _writers(self) -> list[LiveNode]:
+        """The nodes that accept writes now, or after a failover."""
+
+        def may_take_over(own: Settings) -> bool:
+            return (
+                own.value("cluster-replica-no-failover") != b"yes" and own.value("replica-priority") != b"0"
+            )
+
+        return [
+            node
+            for node in self.nodes
+            if not node.is_witness and self.settings[node.id].directives
+            if node.is_primary or may_take_over(self.settings[node.id])
+        ]
+
+    def _has_on(self, node_id: str | None, directive: str) -> bool:
+        settings = self.settings.get(node_id or "")
+        return settings is not None and settings.value(directive) not in (b"", b"0", b"no")
+
+    def _directive(self, kind: str, name: str, nodes: Sequence[LiveNode]) -> Difference:
+        def value(node: LiveNode) -> bytes:
+            return self.settings[node.id].value(name)
+
+        groups = _grouped(nodes, lambda node: meaning(name, value(node)))
+        return Difference(kind, name, [Variant(shown(value(group[0])), group) for group in groups])
+
+
+async def compare(nodes: Sequence[LiveNode], links: Mapping[str, Client]) -> Comparison:
+    """`links` has a connection for the id of each node."""
+    settings = await read_all(links)
+    return Comparison(nodes, settings, await read_catalog(links.values(), settings.values()))
+
+
+def _grouped(nodes: Sequence[LiveNode], key: Callable[[LiveNode], Hashable]) -> list[list[LiveNode]]:
+    groups: dict[Hashable, list[LiveNode]] = {}
+    for node in nodes:
+        groups.setdefault(key(node), []).append(node)
+    return sorted(groups.values(), key=len, reverse=True)
+
+
+def _numbered(values: Sequence[tuple[LiveNode, Hashable]]) -> list[Variant]:
+    """Variants of something that is secret or long. None means that the node lacks it."""
+    by_id = {node.id: value for node, value in values}
+    groups = _grouped([node for node, _ in values], lambda node: by_id[node.id])
+    present = [group for group in groups if by_id[group[0].id] is not None]
+
+    def description(group: list[LiveNode]) -> str:
+        if group not in present:
+            return "missing"
+        return "present" if len(present) == 1 else f"version {present.index(group) + 1}"
+
+    return [Variant(description(group), group) for group in groups]

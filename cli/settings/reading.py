@@ -1,0 +1,109 @@
+"""Reads the users, functions and directives of running nodes."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping, Sequence
+from contextlib import suppress
+from dataclasses import dataclass, field
+
+from shoal.cli.console.output import text_of
+from shoal.cli.errors import ConnectionLostError, ReplyError
+from shoal.cli.network.addresses import Address
+from shoal.cli.network.client import Client
+from shoal.cli.network.replies import Reply
+from shoal.cli.settings.directives import Directives
+from shoal.cli.settings.users import Catalog, User
+from shoal.cli.tasks import for_each
+
+_QUESTIONS = {
+    "users": ("ACL", "LIST"),
+    "functions": ("FUNCTION", "LIST", "WITHCODE"),
+    "directives": ("CONFIG", "GET", "*"),
+}
+_MAX_CATEGORIES = 64
+
+
+@dataclass(frozen=True, slots=True)
+class Settings:
+    """None means that the node does not tell."""
+
+    address: Address
+    users: Mapping[bytes, User] | None = field(default=None, repr=False)
+    functions: Mapping[bytes, bytes] | None = None
+    """The code of each library."""
+    directives: Directives | None = field(default=None, repr=False)
+    refusals: Mapping[str, str] = field(default_factory=dict)
+    """Why it does not tell, by the name of the field."""
+
+    def value(self, directive: str) -> bytes:
+        return (self.directives or {}).get(directive, b"")
+
+
+async def read_settings(link: Client) -> Settings:
+    replies = await link.call_many(list(_QUESTIONS.values()))
+    users, functions, directives = (each if isinstance(each, list) else None for each in replies)
+    return Settings(
+        link.address,
+        None if users is None else {user.name: user for user in map(User.parse, _strings(users))},
+        None if functions is None else dict(map(_library, functions)),
+        None if directives is None else {text_of(name): value for name, value in _pairs(directives).items()},
+        {
+            subject: f"{link.address} refuses {' '.join(command[:2])} ({reason_of(reply)})"
+            for (subject, command), reply in zip(_QUESTIONS.items(), replies, strict=True)
+            if not isinstance(reply, list)
+        },
+    )
+
+
+async def read_all(links: Mapping[str, Client]) -> dict[str, Settings]:
+    """Both have node ids as keys. A node that has just gone down tells nothing."""
+
+    async def read(link: Client) -> Settings:
+        try:
+            return await read_settings(link)
+        except ConnectionLostError as failure:
+            return Settings(link.address, refusals=dict.fromkeys(_QUESTIONS, str(failure)))
+
+    return dict(zip(links, await for_each(list(links.values()), read), strict=True))
+
+
+async def read_catalog(links: Iterable[Client], nodes: Iterable[Settings]) -> Catalog:
+    """What it takes to compare the users of these nodes: nothing, if their command rules read the same.
+
+    Otherwise the categories of the node with the fewest commands, which is the oldest version.
+    """
+    spellings = {(user.name, user.command_rules) for node in nodes for user in (node.users or {}).values()}
+    if len(spellings) == len(dict(spellings)):
+        return {}
+    catalogs = filter(None, await for_each(list(links), _read_categories))
+    return min(catalogs, key=lambda each: len(each[b"all"]), default={})
+
+
+async def _read_categories(link: Client) -> Catalog:
+    with suppress(ConnectionLostError, ReplyError):
+        names = _strings(await link.call("ACL", "CAT"))[:_MAX_CATEGORIES]
+        lists = [_strings(each) for each in await link.call_many([("ACL", "CAT", name) for name in names])]
+        commands = frozenset(command for each in lists for command in each)
+        commands -= {command.partition(b"|")[0] for command in commands if b"|" in command}
+        if commands:
+            return {b"all": commands, **dict(zip(names, map(commands.intersection, lists), strict=True))}
+    return {}
+
+
+def reason_of(reply: Reply) -> str:
+    """The error, without the arguments that the error about an unknown command quotes."""
+    return str(reply).partition(", with args")[0] if isinstance(reply, ReplyError) else "unexpected answer"
+
+
+def _strings(reply: Reply) -> list[bytes]:
+    return [each for each in reply if isinstance(each, bytes)] if isinstance(reply, list) else []
+
+
+def _pairs(items: Sequence[Reply]) -> dict[bytes, bytes]:
+    pairs = zip(items[::2], items[1::2], strict=False)
+    return {name: value for name, value in pairs if isinstance(name, bytes) and isinstance(value, bytes)}
+
+
+def _library(reply: Reply) -> tuple[bytes, bytes]:
+    fields = _pairs(reply if isinstance(reply, list) else ())
+    return fields.get(b"library_name", b""), fields.get(b"library_code", b"")

@@ -1,0 +1,89 @@
+"""Which differences between nodes are reported, and which directives a new node may take."""
+
+from __future__ import annotations
+
+import pytest
+
+from shoal.cli.diagnosis.settings import loopback_addresses
+from shoal.cli.network.addresses import Address
+from shoal.cli.settings.defaults import DEFAULTS
+from shoal.cli.settings.differences import Comparison
+from shoal.cli.settings.directives import is_shared, may_show
+from shoal.cli.settings.reading import Settings
+from shoal.cli.settings.users import User
+from shoal.cli.topology.views import LiveNode, parse_cluster_nodes
+from shoal.node.server.config.config import DIRECTIVES, Config
+
+CATALOG = {b"all": frozenset({b"get", b"set", b"config|get", b"config|set"}), b"read": frozenset({b"get"})}
+
+
+def two_shards(*changes: dict[str, str], host: str = "127.0.0.1") -> Comparison:
+    """A primary, its replica, another primary and its replica, with these changes to the defaults."""
+    nodes, settings = [], {}
+    for index, change in enumerate(changes):
+        role = f"slave {index - 1:040}" if index % 2 else "master -"
+        (line,) = parse_cluster_nodes(f"{index:040} {host}:{7000 + index} myself,{role} 0 0 0 connected")
+        nodes.append(LiveNode(line, Address(host, line.port), 0, (line,)))
+        directives = {name: value.encode() for name, value in (DEFAULTS | change).items()}
+        settings[line.id] = Settings(nodes[-1].address, directives=directives)
+    return Comparison(nodes, settings, {})
+
+
+AOF, SMALL, LARGE = {"appendonly": "yes"}, {"maxmemory": "1"}, {"maxmemory": "2"}
+
+
+@pytest.mark.parametrize(
+    ("changes", "subjects"),
+    [
+        ((AOF, AOF, {}, {}), ["appendonly"]),
+        ((AOF, {}, AOF, AOF), ["appendonly"]),
+        (({}, AOF, {}, {}), []),
+        ((AOF, {"replica-priority": "0"}, AOF, {"cluster-replica-no-failover": "yes"}), []),
+        (({"appendfsync": "always"}, {}, {}, {}), []),
+        ((AOF | {"appendfsync": "always"}, AOF, AOF, AOF), ["appendfsync"]),
+        (({"save": "60 10000 300 100 3600 1"}, {}, {}, {}), []),
+        (({}, {"save": ""}, {}, {}), ["save"]),
+        ((SMALL, SMALL, LARGE, LARGE), []),
+        ((SMALL, SMALL, {}, {}), ["maxmemory"]),
+        ((LARGE, SMALL, LARGE, LARGE), ["maxmemory"]),
+    ],
+)
+def test_only_differences_that_put_data_at_risk_are_reported(changes, subjects):
+    assert [each.subject for each in two_shards(*changes).differences()] == subjects
+
+
+@pytest.mark.parametrize(
+    ("first", "second", "is_same"),
+    [
+        ("on #1 #2 ~a ~b +@all", "on sanitize-payload #2 #1 ~b ~a resetchannels +@all", True),
+        ("on -@all +@read +set", "on +@all -config", True),
+        ("on -@all (~a) +get) (~b +set)", "on -@all (~b +set) (~a) +@read)", True),
+        ("on #1 +@all", "on #2 +@all", False),
+        ("on +@all", "off +@all", False),
+        ("on +@all", "on +@all -config|set", False),
+        ("on +@all", "on +@all -json.get", False),
+        ("on -@all (~a +get)", "on -@all (%R~a +get)", False),
+    ],
+)
+def test_users_are_compared_by_what_they_may_do(first, second, is_same):
+    one, other = (User.parse(f"user (a {rules}".encode()).meaning(CATALOG) for rules in (first, second))
+    assert (one == other) == is_same
+
+
+@pytest.mark.parametrize(
+    ("host", "bind", "warns"),
+    [("127.0.0.1", "* -::*", 1), ("::1", "0.0.0.0", 1), ("127.0.0.1", "127.0.0.1", 0), ("10.0.0.1", "*", 0)],
+)
+def test_a_loopback_address_is_a_risk_if_the_node_listens_on_all(host, bind, warns):
+    assert len(list(loopback_addresses(two_shards({"bind": bind}, host=host)))) == warns
+
+
+def test_the_tool_knows_the_defaults_of_the_server():
+    assert {name: Config().shown(name) for name in DEFAULTS} == DEFAULTS
+    assert all(is_shared(name) and DIRECTIVES[name].mutable for name in DEFAULTS)
+
+
+def test_no_alias_is_copied_and_no_secret_is_shown():
+    for name, directive in DIRECTIVES.items():
+        assert name == directive.name or directive.hidden or not is_shared(name), name
+        assert not (directive.sensitive and may_show(name)) or name == "masteruser", name
