@@ -18,7 +18,13 @@ from shoal.cli.topology.discovery import open_cluster
 from shoal.cli.topology.durability import needed_replicas
 from shoal.cli.topology.health import check
 from shoal.cli.topology.readiness import read_state, wait_until_ready, why_not_ready
-from shoal.cli.topology.rejoin import are_one_cluster, read_gaps, reconnect, wait_for_newcomers
+from shoal.cli.topology.rejoin import (
+    are_one_cluster,
+    make_idle_primaries_replicas,
+    read_gaps,
+    reconnect,
+    wait_for_newcomers,
+)
 from shoal.cli.topology.reports import describe, describe_health, report
 from shoal.cli.topology.single_shard import DURABLE_WITNESS, TWO_NODES, require_directives
 from shoal.cli.topology.slot_plans import SAFE_PRIMARIES, Shard, plan_cluster
@@ -60,6 +66,9 @@ async def run_create(
             await form_cluster(links, shards)
         with trio.move_on_after(READY_TIMEOUT) as waiting:
             await wait_until_ready(links)
+            if single_shard and (idle := await make_idle_primaries_replicas(links)):
+                printer.step(f"Waiting for {', '.join(map(str, idle))}, which joined without a role...")
+                await wait_until_ready(links)
         for reason in await why_not_ready(addresses, credentials) if waiting.cancelled_caught else ():
             printer.error(f"The cluster was not ready within {READY_TIMEOUT:g} seconds: {reason}")
         seconds = time.monotonic() - started

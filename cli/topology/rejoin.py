@@ -13,7 +13,7 @@ from shoal.cli.tasks import POLL_SECONDS, for_each
 from shoal.cli.topology.agreement import meet_command
 from shoal.cli.topology.discovery import read_node
 from shoal.cli.topology.lost_nodes import Gaps, find_gaps
-from shoal.cli.topology.views import LiveNode
+from shoal.cli.topology.views import LiveNode, Topology
 
 NEWCOMER_TIMEOUT = 60.0
 """At the default node timeout, a failover alone can take half of this."""
@@ -48,6 +48,21 @@ async def wait_for_newcomers(links: Links, gaps: Gaps) -> None:
             )
         await _meet_disconnected(links, last_met)
         await trio.sleep(_NEWCOMER_POLL_SECONDS)
+
+
+async def make_idle_primaries_replicas(links: Links) -> list[Address]:
+    """Make each empty primary of a single shard a replica. Returns their addresses.
+
+    A MEET that was meant for a lost node can reach the empty one at its address before the invitation does.
+    That node then joins as a primary without slots, and would answer plain clients with MOVED for ever.
+    """
+    nodes = await for_each(list(links.values()), read_node)
+    if (owner := Topology(nodes[0].address, tuple(nodes)).single_shard) is None:
+        return []
+    idle = [node.address for node in nodes if node.is_primary and not (node.line.ranges or node.keys)]
+    for address in idle:
+        await links[address].call("CLUSTER", "REPLICATE", owner.id)
+    return idle
 
 
 async def reconnect(links: Links) -> None:

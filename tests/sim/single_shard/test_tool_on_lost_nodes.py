@@ -39,6 +39,16 @@ def test_create_if_needed_waits_for_the_empty_nodes(witness, lost) -> None:
     assert all(key_count(node) or node.view.myself.is_witness for node in newcomers)
 
 
+@pytest.mark.parametrize("lost", [0, 1])
+def test_create_if_needed_gives_a_role_to_a_node_that_a_late_meet_has_reached(lost) -> None:
+    shard = LosingShard(cluster_durable_replicas=1)
+    new = shard.wipe(shard.nodes[lost])
+    shard.ask(shard.nodes[2], "CLUSTER", "MEET", *new.address)
+    assert create(shard, "--single-shard", "--if-needed") == 0
+    assert new.view.myself.is_replica and key_count(new) == 1
+    shard.run_until(shard.is_whole, "the lost id is forgotten")
+
+
 def test_create_says_why_a_node_does_not_rejoin() -> None:
     shard = LosingShard()
     new = shard.wipe(shard.nodes[1], cluster_databases=2)
