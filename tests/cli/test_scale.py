@@ -67,7 +67,7 @@ def test_a_new_shard_gets_what_was_changed_in_memory_and_all_keep_it(local):
     def on_all(*command: object) -> list[object]:
         done = shoal("call", "--json", *admin, local.port, *command)
         assert done.status == 0, done
-        return [reply["reply"] for reply in done.document["replies"]]
+        return list(done.document["replies"].values())
 
     admin = ("--user", "admin", "-a", "hush-admin")
     local.succeeds("up", *ALONE, "-a", "hush/1")
