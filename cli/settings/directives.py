@@ -25,6 +25,8 @@ _OWN = re.compile(
     | always-show-logo | disable-thp | ignore-warnings | hash-seed | availability-zone
     # Its part in the cluster.
     | replicaof | replica-priority | cluster-replica-no-failover | cluster-witness | import-mode
+    # Without effect in cluster mode, where servers report different values.
+    | databases
     """,
     re.VERBOSE,
 )
