@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import re
 import shutil
 from contextlib import suppress
 from dataclasses import replace
@@ -11,7 +10,7 @@ from pathlib import Path
 import trio
 
 from shoal.cli.errors import CliError, ConnectionLostError, ReplyError
-from shoal.cli.local.directives import merge, values_of
+from shoal.cli.local.directives import effective_values, merge
 from shoal.cli.local.folders import delete_node, require_unused
 from shoal.cli.local.nodes import LocalNodes, ServerCommand, stop_processes
 from shoal.cli.local.plug_ins import search_path
@@ -30,7 +29,6 @@ from shoal.cli.local.storage_switch import switch
 from shoal.cli.network.addresses import BUS_PORT_OFFSET, MAX_PORT, Address
 from shoal.cli.network.client import Credentials, connected
 from shoal.cli.tasks import POLL_SECONDS, first_of
-from shoal.node.resp.inline import UnbalancedQuotes, split_words
 
 
 def require_restartable(cluster: LocalCluster) -> None:
@@ -91,13 +89,9 @@ async def start_new_node(directory: Path, address: Address, seed_port: int, cred
 
 def configured_password(directory: Path, port: int) -> str | None:
     """The `requirepass` that a node starts with. CONFIG SET may have given the running ones another."""
-    password = values_of(require_state(directory).directives).get("requirepass")
-    if password is None:
-        with suppress(OSError, UnbalancedQuotes):
-            text = (node_directory(directory, port) / SETTINGS_FILE).read_bytes()
-            for line in re.findall(rb"(?mi)^requirepass\s.*", text):
-                password = split_words(line)[-1].decode("utf-8", "surrogateescape")
-    return password or None
+    cluster = require_state(directory)
+    values = effective_values(node_directory(directory, port), cluster.directives, cluster.include_folder)
+    return values.get("requirepass") or None
 
 
 def unused_port(directory: Path, cluster: LocalCluster) -> int:
