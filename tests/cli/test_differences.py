@@ -84,6 +84,10 @@ def test_the_tool_knows_the_defaults_of_the_server():
 
 
 def test_no_alias_is_copied_and_no_secret_is_shown():
+    """Other tests may have added the directives of plug-ins."""
+    built_in = {attribute for group in Config.__bases__ for attribute in vars(group)}
     for name, directive in DIRECTIVES.items():
+        if directive.attribute not in built_in:
+            continue
         assert name == directive.name or directive.hidden or not is_shared(name), name
         assert not (directive.sensitive and may_show(name)) or name == "masteruser", name
