@@ -5,6 +5,8 @@ SET, DELEX, DELIFEQ and EXEC share them.
 
 from __future__ import annotations
 
+from xxhash import xxh3_64_hexdigest
+
 from shoal.lazy_dataclasses import dataclass
 from shoal.node.commands.spec import Arg
 from shoal.node.dataset.database import WRONG_TYPE
@@ -56,6 +58,4 @@ def comparison_args(since: str | None = None) -> tuple[Arg, ...]:
 
 def string_digest(value: StringValue) -> bytes:
     """The XXH3 hash of a string, 64 bits in hexadecimal digits."""
-    from xxhash import xxh3_64_hexdigest  # imported lazily for a faster startup
-
     return xxh3_64_hexdigest(value).encode()

@@ -11,7 +11,7 @@ from typing import NamedTuple, TypeAlias
 
 from shoal.lazy_dataclasses import dataclass
 from shoal.node.dataset.storage.records import StringBatch
-from shoal.node.dataset.types.module_values import DATA_CLASSES, ModuleData, import_type
+from shoal.node.dataset.types.module_values import DATA_CLASSES, ModuleData
 from shoal.node.dataset.types.values import Value, is_empty, type_name
 from shoal.node.implementation import IS_COMPILED
 from shoal.node.persistence import rdb_format as rdb
@@ -19,7 +19,7 @@ from shoal.node.persistence.crc64 import crc64
 from shoal.node.persistence.errors import NeedMore, RdbError, UnknownModuleError
 from shoal.node.persistence.module_encoding import AFTER_KEYS, SavedReader, decode_id, skip_item
 from shoal.node.persistence.rdb_source import RdbSource
-from shoal.node.persistence.rdb_values import ValueReader
+from shoal.node.persistence.rdb_values import ValueReader, load_type
 
 if IS_COMPILED:
     from shoal.node.persistence.native.rdb_decoding import decode_batch
@@ -304,7 +304,7 @@ class RdbReader:
         """Data of an unknown module is skipped, because the keys can be used without it."""
         name, version = decode_id(source.length())
         _, when = source.length(), source.length()
-        import_type(name)
+        load_type(name)
         cls = DATA_CLASSES.get((name, when == AFTER_KEYS))
         if cls is None or (cls.skips_other_versions and version not in cls.versions):
             self._events.append(SkippedData(name))

@@ -86,10 +86,18 @@ class ValueReader:
         return _BUILDERS[kind](items)
 
 
+def load_type(name: str) -> None:
+    """Import a lazy type. If that fails, the data is refused and the node goes on."""
+    try:
+        import_type(name)
+    except ImportError as error:
+        raise RdbError(f"cannot load the code of the type {name}: {error}") from None
+
+
 def _module_reader(source: RdbSource) -> SavedReader[ModuleValue]:
     name, version = decode_id(source.length())
     if name not in VALUE_CLASSES:
-        import_type(name)
+        load_type(name)
     if name not in VALUE_CLASSES:
         raise UnknownModuleError(name)
     return SavedReader(VALUE_CLASSES[name], version)

@@ -6,7 +6,6 @@ on every use, such as `tcp-keepalive` or `dbfilename`, needs no hook.
 
 from __future__ import annotations
 
-import os
 from contextlib import suppress
 
 from shoal.node.runtime.disk.aof import AppendOnlyFile
@@ -14,6 +13,7 @@ from shoal.node.runtime.network.client_listeners import ClientListeners
 from shoal.node.runtime.network.cluster_bus import Bus
 from shoal.node.runtime.network.sockets import ListeningFailed
 from shoal.node.runtime.network.tls.certificates import Certificates
+from shoal.node.runtime.process import working_directory
 from shoal.node.runtime.process.crash_report import CrashReport
 from shoal.node.runtime.process.file_limit import allow_clients
 from shoal.node.runtime.process.log import Log
@@ -99,10 +99,9 @@ def _apply_tls_replication(server: Server) -> None:
 
 def _apply_dir(config: Config) -> None:
     try:
-        os.chdir(config.dir)
+        config.dir = working_directory.enter(config.dir)
     except OSError as error:
         raise DirectiveError(error.strerror) from None
-    config.dir = os.getcwd()
 
 
 def _apply_port(config: Config, listeners: ClientListeners, log: Log) -> None:

@@ -18,6 +18,7 @@ from shoal.node.runtime.process.crash_report import CrashReport
 from shoal.node.runtime.process.heap import heap_meter
 from shoal.node.runtime.process.memory import peak_resident_bytes, resident_bytes, system_memory_bytes
 from shoal.node.runtime.process.trimming import trim_heap
+from shoal.node.runtime.process.working_directory import located
 from shoal.node.server.state.host import ProcessFacts
 from shoal.text_files import read_text
 
@@ -70,14 +71,14 @@ class RealHost:
         self._crash_report.fault()
 
     def read_file(self, path: str) -> str:
-        return read_text(path)
+        return read_text(located(Path(path)))
 
     def random_bytes(self, size: int) -> bytes:
         return secrets.token_bytes(size)
 
     def rewrite_file(self, path: str, change: Callable[[str], str]) -> str:
         """Replace the file atomically and durably, keeping its permissions."""
-        target = Path(path)
+        target = located(Path(path))
         text = change(read_text(target) if target.exists() else "")
         temporary = target.with_name(f"{target.name}.{os.getpid()}.tmp")
 

@@ -44,9 +44,11 @@ def preload() -> None:
     """Do the part of a node's startup that does not depend on its configuration."""
     main.import_node()
     from shoal.node.commands.registry import COMMANDS
+    from shoal.node.runtime.process import installation
     from shoal.node.server.acl.catalog import Catalog
 
     Catalog(COMMANDS)  # caches each command's ACL categories
+    installation.hold()
 
 
 def _become(request: Request) -> None:

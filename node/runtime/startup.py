@@ -29,7 +29,7 @@ from shoal.node.runtime.network.free_ports import choose_free_ports
 from shoal.node.runtime.network.sockets import ListeningFailed, open_sockets
 from shoal.node.runtime.network.tls.certificates import Certificates
 from shoal.node.runtime.node import NodeRuntime
-from shoal.node.runtime.process import plug_ins, systemd, title
+from shoal.node.runtime.process import installation, plug_ins, systemd, title, working_directory
 from shoal.node.runtime.process.clock import unix_ms, unix_us
 from shoal.node.runtime.process.crash_report import CrashReport
 from shoal.node.runtime.process.daemon import DEFAULT_PIDFILE, detach, pidfile
@@ -73,14 +73,14 @@ def serve(config: Config) -> int:
     except (plug_ins.PlugInError, ConfigFileError) as error:
         print(error, file=sys.stderr)
         return 1
+    installation.hold()
     log = Log(config.logfile, config.loglevel)
     log.set_format(config.log_format, config.log_timestamp_format)
     try:
-        os.chdir(config.dir)
+        config.dir = working_directory.enter(config.dir)
     except OSError as error:
         print(f"Can't chdir to '{config.dir}': {error.strerror}", file=sys.stderr)
         return 1
-    config.dir = os.getcwd()
     try:
         log.check()
         if config.renamed_commands:

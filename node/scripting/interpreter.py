@@ -59,6 +59,8 @@ FILES = (
     "watch",
 )
 """The modules that `lua/sandbox.lua` assembles."""
+_SOURCES = {name: get_data(__package__, f"lua/{name}.lua") for name in (*FILES, "sandbox")}
+"""Read at the start, because the installation may have changed by the time of the first script."""
 
 Script = Any
 """A compiled script; only the interpreter that made it can run it."""
@@ -210,9 +212,7 @@ class Interpreter:
         vars(self).clear()
 
     def _load(self, name: str) -> Callable[..., Any]:
-        source = get_data(__package__, f"lua/{name}.lua")
-        assert source is not None
-        chunk: Callable[..., Any] = self._lua.compile(source, name=b"=lib")
+        chunk: Callable[..., Any] = self._lua.compile(_SOURCES[name], name=b"=lib")
         return chunk
 
     @property

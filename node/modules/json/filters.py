@@ -119,9 +119,10 @@ def _matches(text: Node, pattern: Node, search: Search) -> bool:
         return False
     try:
         compiled = _compiled(bytes(pattern))
-    except ModuleNotFoundError as error:  # it is not installed where it has no wheel
+    except ImportError as error:  # it is not installed where it has no wheel
+        message = NEEDS_RE2 if isinstance(error, ModuleNotFoundError) else f"ERR {error}"
         # A write from the primary or the AOF must not be skipped, so it stops the node.
-        raise (RuntimeError if search.is_replay else CommandError)(NEEDS_RE2) from error
+        raise (RuntimeError if search.is_replay else CommandError)(message) from error
     states = 0 if compiled is None else compiled.programsize
     search.spend(1 + (len(text) + len(pattern)) * (1 + states // STATES_PER_STEP) // BYTES_PER_STEP)
     return compiled is not None and compiled.search(string_of(bytes(text))) is not None

@@ -11,6 +11,7 @@ from shoal.node.runtime.disk.aof_appender import AofAppender, Clock, Incremental
 from shoal.node.runtime.disk.aof_directory import AofDirectory
 from shoal.node.runtime.disk.aof_rewrite import AofRewrite
 from shoal.node.runtime.disk.disk import Disk
+from shoal.node.runtime.disk.file_writer import describe
 from shoal.node.runtime.process.oom_score import score_writer
 from shoal.node.server.config.directive_types import DirectiveError
 from shoal.node.server.config.portability import data_hint
@@ -216,7 +217,7 @@ class AppendOnlyFile:
                 raise OSError(0, f"{aof.unwritten_bytes} bytes could not be appended yet")
             self.directory.make_directory()
             rewrite = AofRewrite(self.server, self.directory, self.appender)
-            process = rewrite.start()
+            writer = rewrite.start()
         except OSError as error:
             self.log.warning(f"Can't rewrite append only file in background: {error}")
             aof.last_rewrite_ok = False
@@ -224,12 +225,13 @@ class AppendOnlyFile:
             aof.rewrite_scheduled = aof.state is AofMode.WAITING
             return False
         self._rewrite = rewrite
-        score_writer(self.server, process.pid, self.log)
+        if writer.is_process:
+            score_writer(self.server, writer.pid, self.log)
         aof.rewrites += 1
         self.server.statistics.snapshots_begun += 1
-        self.server.statistics.last_writer_start_us = process.start_us
+        self.server.statistics.last_writer_start_us = writer.start_us
         aof.rewriting_since = self.directory.disk.system.steady_ms() // 1000
-        self.log.notice(f"Background append only file rewriting started by pid {process.pid}")
+        self.log.notice(f"Background append only file rewriting started by {describe(writer)}")
         if hint := data_hint(self.server.keyspace, as_rdb=self.server.config.aof_use_rdb_preamble):
             self.log.notice(hint)
         self._start_soon(lambda: self._run(rewrite))

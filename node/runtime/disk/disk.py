@@ -13,8 +13,9 @@ from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import BinaryIO
 
-from shoal.node.runtime.disk.file_writer import Writer, WriterProcess
+from shoal.node.runtime.disk.file_writer import Writer, start_writer
 from shoal.node.runtime.disk.file_writer_program import NOT_SUPPORTED, sync_file
+from shoal.node.runtime.process.working_directory import located
 from shoal.node.runtime.system import SYSTEM, System
 
 LARGE_FILE_BYTES = 1024 * 1024
@@ -88,19 +89,19 @@ class Disk:
 
     def make_directory(self, path: Path) -> None:
         """Create a directory unless it exists."""
-        path.mkdir(mode=0o755, exist_ok=True)
+        located(path).mkdir(mode=0o755, exist_ok=True)
 
     def exists(self, path: Path) -> bool:
-        return path.exists()
+        return located(path).exists()
 
     def size(self, path: Path) -> int:
-        return path.stat().st_size
+        return located(path).stat().st_size
 
     def read(self, path: Path) -> bytes:
-        return path.read_bytes()
+        return located(path).read_bytes()
 
     def open_to_read(self, path: Path) -> BinaryIO:
-        return path.open("rb")
+        return located(path).open("rb")
 
     def read_at(self, file: BinaryIO, size: int, offset: int) -> bytes:
         """Read up to `size` bytes at `offset`. The result is empty at the end of the file."""
@@ -108,22 +109,24 @@ class Disk:
 
     def open_to_append(self, path: Path) -> int:
         """Open a file for appending, creating it if necessary."""
-        return os.open(path, os.O_WRONLY | os.O_APPEND | os.O_CREAT | os.O_CLOEXEC, 0o644)
+        return os.open(located(path), os.O_WRONLY | os.O_APPEND | os.O_CREAT | os.O_CLOEXEC, 0o644)
 
     def create(self, path: Path, mode: int = 0o644) -> int:
         """Create or truncate a file, and open it for appending."""
-        return os.open(path, os.O_WRONLY | os.O_APPEND | os.O_TRUNC | os.O_CREAT | os.O_CLOEXEC, mode)
+        return os.open(
+            located(path), os.O_WRONLY | os.O_APPEND | os.O_TRUNC | os.O_CREAT | os.O_CLOEXEC, mode
+        )
 
     def open_to_overwrite(self, path: Path) -> int:
         """Open a file without truncating it, to reuse the space that it occupies."""
-        return os.open(path, os.O_WRONLY | os.O_CLOEXEC)
+        return os.open(located(path), os.O_WRONLY | os.O_CLOEXEC)
 
     def duplicate(self, fd: int) -> int:
         return os.dup(fd)
 
     def start_writer(self, sync_every: int) -> Writer:
         """Start a background writer that fsyncs every `sync_every` bytes, or only at the end if 0."""
-        return WriterProcess(sync_every)
+        return start_writer(sync_every)
 
     def write(self, fd: int, data: bytes | memoryview) -> int:
         """Return the number of bytes written. A short write usually means that the disk is full."""
@@ -134,19 +137,19 @@ class Disk:
         sync_file(fd)
 
     def truncate(self, target: int | Path, size: int) -> None:
-        os.truncate(target, size)
+        os.truncate(target if isinstance(target, int) else located(target), size)
 
     def close(self, fd: int) -> None:
         os.close(fd)
 
     def rename(self, old: Path, new: Path) -> None:
         """Rename a file, atomically replacing `new`."""
-        with _freed_in_background(new):
-            old.rename(new)
+        with _freed_in_background(new := located(new)):
+            located(old).rename(new)
 
     def remove(self, path: Path) -> None:
         """Delete a file if it exists."""
-        with _freed_in_background(path):
+        with _freed_in_background(path := located(path)):
             path.unlink(missing_ok=True)
 
     def sync_directory(self, path: Path) -> None:
@@ -155,7 +158,7 @@ class Disk:
         Some file systems (SMB, 9p, directories shared with a virtual machine) cannot sync a directory.
         Nothing more can be done there, so that is no failure.
         """
-        fd = os.open(path, os.O_RDONLY | os.O_DIRECTORY)
+        fd = os.open(located(path), os.O_RDONLY | os.O_DIRECTORY)
         try:
             os.fsync(fd)
         except OSError as error:

@@ -2,6 +2,9 @@
 
 As with redis-server's child, killing it fails only that file. Unlike that child, it has no copy of the
 dataset: it receives the file's bytes over a socket.
+
+The process needs Python and its program from the disk. If they have changed since the node started, a thread
+of the node runs the same code. It is slower under load, because it shares the interpreter with the clients.
 """
 
 from __future__ import annotations
@@ -11,24 +14,33 @@ import signal
 import socket
 import subprocess
 import sys
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
+from threading import Lock, Thread
 from time import perf_counter_ns
 from typing import Protocol
 
 import trio
 
 from shoal.node.runtime.disk import file_writer_program
+from shoal.node.runtime.process.held_file import identity
 
 BATCH_BYTES = 64 * 1024
 """Bytes are sent in batches, because each one wakes the process and occupies a core."""
+_PROGRAM_FILES = {
+    path: identity(path) for path in (sys.executable, socket.__file__, file_writer_program.__file__)
+}
 
 
 class Writer(Protocol):
     """Writes one file in the background. Only the async methods wait for the disk."""
 
     @property
-    def pid(self) -> int: ...
+    def pid(self) -> int:
+        """The id of its process or thread."""
+
+    @property
+    def is_process(self) -> bool: ...
 
     @property
     def start_us(self) -> int:
@@ -56,20 +68,79 @@ class Writer(Protocol):
         """Stop a writer that was never given any bytes."""
 
 
-class WriterProcess:
-    """A `Writer` that runs `file_writer_program.py`. Raises OSError if the process cannot start."""
+def start_writer(sync_every: int) -> Writer:
+    """Raises OSError if the writer cannot start."""
+    is_installed = all(known and identity(path) == known for path, known in _PROGRAM_FILES.items())
+    return _SocketWriter(_start_process if is_installed else _WriterThread, sync_every)
 
-    def __init__(self, sync_every: int) -> None:
+
+def describe(writer: Writer) -> str:
+    """For the log. It does not give a thread's id, because a signal to that would hit the node."""
+    return f"pid {writer.pid}" if writer.is_process else "a thread, because the installation has changed"
+
+
+class _Worker(Protocol):
+    """The part of `subprocess.Popen` that a writer needs."""
+
+    @property
+    def pid(self) -> int: ...
+
+    def kill(self) -> None: ...
+
+    def wait(self) -> int: ...
+
+
+def _start_process(source: socket.socket, sync_every: int) -> _Worker:
+    program = (sys.executable, "-I", "-S", file_writer_program.__file__, str(sync_every))
+    return subprocess.Popen(program, stdin=source.fileno())
+
+
+class _WriterThread:
+    """A thread cannot be killed. It loses its socket instead, and ends when the disk lets it."""
+
+    def __init__(self, source: socket.socket, sync_every: int) -> None:
+        self._source = source.dup()
+        self._lock = Lock()
+        """Keeps `kill` from using a descriptor that is being closed."""
+        self._status = 0
+        thread = Thread(target=self._run, args=(sync_every,), name="writer", daemon=True)
+        try:
+            thread.start()
+        except RuntimeError as error:
+            self._source.close()
+            raise OSError(str(error)) from None
+        self.pid = thread.native_id or 0
+
+    def _run(self, sync_every: int) -> None:
+        try:
+            file_writer_program.serve(self._source, sync_every)
+        finally:
+            with self._lock:
+                self._source.close()
+
+    def kill(self) -> None:
+        self._status = -signal.SIGKILL
+        with self._lock, suppress(OSError):
+            self._source.shutdown(socket.SHUT_RDWR)
+
+    def wait(self) -> int:
+        return self._status
+
+
+class _SocketWriter:
+    """A `Writer` that sends the file to a worker, which runs `file_writer_program.py`."""
+
+    def __init__(self, start: Callable[[socket.socket, int], _Worker], sync_every: int) -> None:
         started_ns = perf_counter_ns()
         self._socket, child_end = socket.socketpair()
         with child_end, _block_shutdown_signals():
-            program = (sys.executable, "-I", "-S", file_writer_program.__file__, str(sync_every))
             try:
-                self._process = subprocess.Popen(program, stdin=child_end.fileno())
+                self._worker = start(child_end, sync_every)
             except OSError:
                 self._socket.close()
                 raise
         self._socket.setblocking(False)
+        self.is_process = start is _start_process
         self.start_us = (perf_counter_ns() - started_ns) // 1000
         self._unsent = bytearray()
         self._answer = b""
@@ -77,7 +148,7 @@ class WriterProcess:
 
     @property
     def pid(self) -> int:
-        return self._process.pid
+        return self._worker.pid
 
     def take(self, fd: int) -> None:
         try:
@@ -139,7 +210,7 @@ class WriterProcess:
             if not self._read_answer():
                 break
         self._socket.close()
-        status = await trio.to_thread.run_sync(self._process.wait)
+        status = await trio.to_thread.run_sync(self._worker.wait)
         if not self._answer:
             how = f"terminated by signal {-status}" if status < 0 else f"gone, with exit status {status}"
             raise OSError(f"the process that writes it was {how}")
@@ -147,11 +218,11 @@ class WriterProcess:
             raise OSError(number, os.strerror(number))
 
     def kill(self) -> None:
-        self._process.kill()
+        self._worker.kill()
 
     def dismiss(self) -> None:
-        self._process.kill()
-        self._process.wait()  # quick, since the process has no I/O in progress
+        self._worker.kill()
+        self._worker.wait()  # quick, since the process has no I/O in progress
         self._socket.close()
 
 

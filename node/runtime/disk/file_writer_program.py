@@ -43,16 +43,28 @@ def write_file(source: socket.socket, sync_every: int) -> None:
     _, descriptors, _, _ = socket.recv_fds(source, 1, 1)
     if not descriptors:
         return  # the node cancelled the file
-    fd, unsynced = descriptors[0], 0
-    while data := source.recv(CHUNK_BYTES):
-        view = memoryview(data)
-        while view:
-            view = view[os.write(fd, view) :]
-        unsynced += len(data)
-        if 0 < sync_every <= unsynced:
-            sync_file(fd)
-            unsynced = 0
-    sync_file(fd)
+    with open(descriptors[0], "wb", buffering=0) as file:
+        fd, unsynced = file.fileno(), 0
+        while data := source.recv(CHUNK_BYTES):
+            view = memoryview(data)
+            while view:
+                view = view[os.write(fd, view) :]
+            unsynced += len(data)
+            if 0 < sync_every <= unsynced:
+                sync_file(fd)
+                unsynced = 0
+        sync_file(fd)
+
+
+def serve(source: socket.socket, sync_every: int) -> None:
+    """Write one file, and answer."""
+    try:
+        write_file(source, sync_every)
+        answer = 0
+    except OSError as error:
+        answer = error.errno or -1
+    with suppress(ConnectionError):  # the node has died, or has cancelled the file
+        source.sendall(b"%d\n" % answer)
 
 
 def _run_as_batch_job() -> None:
@@ -65,14 +77,7 @@ def main() -> None:
     """Standard input is the socket. The only argument is `sync_every`."""
     with suppress(OSError):  # a sandbox may forbid it
         _run_as_batch_job()
-    source = socket.socket(fileno=os.dup(0))
-    try:
-        write_file(source, int(sys.argv[1]))
-        answer = 0
-    except OSError as error:
-        answer = error.errno or -1
-    with suppress(ConnectionError):  # the node has died, or has cancelled the file
-        source.sendall(b"%d\n" % answer)
+    serve(socket.socket(fileno=os.dup(0)), int(sys.argv[1]))
 
 
 if __name__ == "__main__":

@@ -21,6 +21,7 @@ from shoal.node.runtime.disk.disk import Disk
 from shoal.node.runtime.disk.rdb_saver import RdbSaver
 from shoal.node.runtime.disk.slices import Slices, after_loading, bytes_to_load
 from shoal.node.runtime.process.log import Log
+from shoal.node.runtime.process.working_directory import located
 from shoal.node.runtime.system import System
 from shoal.node.server.config.config import Config
 from shoal.node.server.index_filling import fill_indexes
@@ -173,7 +174,7 @@ def _merge_rdb(server: Server, path: Path, *, replace: bool) -> None:
     """Add the file's contents to the dataset, all or nothing."""
     with closing(server.keyspace.empty_copy()) as loaded:
         loader = RdbLoader(loaded, verify_checksum=server.config.rdbchecksum)
-        loader.feed(path.read_bytes())
+        loader.feed(located(path).read_bytes())
         if not loader.reader.finished:
             raise RdbError("the file is cut short")
         if not replace and server.keyspace.shares_keys_with(loaded):

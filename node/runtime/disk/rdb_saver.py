@@ -12,6 +12,7 @@ from shoal.cluster.state.history import Kind
 from shoal.node.dataset.copies import CopyJob
 from shoal.node.persistence.snapshot_encoder import SnapshotEncoder
 from shoal.node.resp.replies import OK, CommandError, Reply
+from shoal.node.runtime.disk.file_writer import describe
 from shoal.node.runtime.disk.slices import SLICE_BYTES
 from shoal.node.runtime.disk.snapshot_file import SnapshotFile
 from shoal.node.runtime.process.oom_score import score_writer
@@ -83,9 +84,10 @@ class RdbSaver:
         server.keyspace.copies.add(self._running, CopyJob.SAVE)
         self._limit = CopyLimit(server.context, CopyJob.SAVE)
         writer = self._running.writer
-        score_writer(server, writer.pid, self.log)
+        if writer.is_process:
+            score_writer(server, writer.pid, self.log)
         server.statistics.last_writer_start_us = writer.start_us
-        self.log.notice(f"Background saving started by pid {writer.pid}")
+        self.log.notice(f"Background saving started by {describe(writer)}")
         self._log_portability()
         return self._running
 

@@ -5,6 +5,7 @@
   `garbage_collector.py`, `oom_score.py`.
 - Running as a service: `daemon.py`, `systemd.py`, `title.py`, `file_limit.py`.
 - Commands from other packages: `plug_ins.py`.
+- Files that move while the node runs: `installation.py`, `held_file.py`, `working_directory.py`.
 
 May import the pure packages, but nothing else in `runtime`.
 """

@@ -8,6 +8,7 @@ from contextlib import contextmanager, suppress
 from pathlib import Path
 
 from shoal.node.runtime.process.log import Log
+from shoal.node.runtime.process.working_directory import located
 
 DEFAULT_PIDFILE = "/var/run/redis.pid"
 
@@ -36,5 +37,6 @@ def pidfile(path: str, log: Log) -> Iterator[None]:
         yield
     finally:
         with suppress(OSError):
+            file = located(file)
             if file.read_bytes() == b"%d\n" % os.getpid():  # servers may share the default path
                 file.unlink()

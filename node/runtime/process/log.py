@@ -7,12 +7,14 @@ for a primary and S for a replica. The mark is the level: `.` debug, `-` verbose
 
 from __future__ import annotations
 
+import json
 import os
 import sys
 from datetime import datetime
 from pathlib import Path
 
 from shoal.cluster.effects import Level
+from shoal.node.runtime.process.working_directory import located
 
 _MARKS = {Level.DEBUG: ".", Level.VERBOSE: "-", Level.NOTICE: "*", Level.WARNING: "#"}
 _ORDER = [Level.DEBUG, Level.VERBOSE, Level.NOTICE, Level.WARNING]
@@ -52,7 +54,7 @@ class Log:
         line = self._line(level, text, datetime.now().astimezone())
         try:
             if self.path:
-                with Path(self.path).open("a", encoding="utf-8", errors="replace") as file:
+                with located(Path(self.path)).open("a", encoding="utf-8", errors="replace") as file:
                     file.write(line)
             else:
                 sys.stdout.buffer.write(line.encode("utf-8", "replace"))
@@ -72,8 +74,6 @@ class Log:
             "message": text,
         }
         if self.format == "json":
-            import json  # most nodes never need it
-
             return json.dumps(fields, separators=(",", ":"), ensure_ascii=False) + "\n"
         fields["timestamp"], fields["message"] = f'"{time}"', f'"{text.translate(_AS_LOGFMT)}"'
         return " ".join(f"{name}={value}" for name, value in fields.items()) + "\n"

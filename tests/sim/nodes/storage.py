@@ -174,6 +174,7 @@ class BackgroundWriter:
     """Stands in for the writer process."""
 
     start_us = 0
+    is_process = True
 
     def __init__(self, disk: MemoryDisk, pid: int) -> None:
         self._disk, self.pid = disk, pid

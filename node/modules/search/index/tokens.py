@@ -6,6 +6,8 @@ import re
 from collections.abc import Iterator
 from functools import cache
 
+import Stemmer
+
 MIN_STEMMED_LENGTH = 4
 STEM_MARK = b"\2"
 """Starts a stem in the index. No word has a control character, so a stem is never taken for one."""
@@ -44,8 +46,6 @@ class Stems(dict[bytes, bytes]):
     """For a word, the term of its stem, or nothing if the word is its own stem. Recent words are cached."""
 
     def __init__(self, language: bytes) -> None:
-        import Stemmer
-
         name = language.decode()
         self._snowball = Stemmer.Stemmer(name, 0) if name in Stemmer.algorithms() else None
 

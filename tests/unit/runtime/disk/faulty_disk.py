@@ -154,6 +154,7 @@ class WriterOnFaultyDisk:
     """An in-process `Writer`, so that faults also reach background saves."""
 
     start_us = 0
+    is_process = True
 
     def __init__(self, disk: FaultyDisk) -> None:
         self.pid = next(_pids)

@@ -14,6 +14,7 @@ import trio
 import trio.testing
 
 from shoal.node.persistence.snapshot_encoder import SnapshotEncoder
+from shoal.node.runtime.disk import file_writer
 from shoal.node.runtime.disk.disk import Disk
 from shoal.node.runtime.disk.snapshot_file import SnapshotFile
 from shoal.node.server.config.config import Config
@@ -148,4 +149,25 @@ async def test_abandoning_a_file_kills_a_hung_writer(tmp_path: Path, sample: Sam
             assert not sample.encoder.done, "a socket holds less than that"
             file.abandon()
     assert is_gone(file.writer.pid)
+    assert os.listdir(tmp_path) == []
+
+
+@pytest.fixture
+def without_program(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setitem(file_writer._PROGRAM_FILES, str(tmp_path / "deleted"), (1, 2, 3, 4))
+
+
+@pytest.mark.usefixtures("without_program")
+async def test_a_thread_writes_the_same_file(tmp_path: Path, sample: Sample) -> None:
+    file = snapshot_file(sample, tmp_path)
+    await file.write(Config())
+    assert not file.writer.is_process and file.temporary.read_bytes() == sample.expected
+
+
+@pytest.mark.usefixtures("without_program")
+async def test_a_thread_can_be_stopped(tmp_path: Path, sample: Sample) -> None:
+    file = snapshot_file(sample, tmp_path)
+    file.writer.kill()
+    with pytest.raises(OSError, match="terminated by signal 9"):
+        await file.write(Config())
     assert os.listdir(tmp_path) == []
