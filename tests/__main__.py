@@ -9,7 +9,7 @@
 
 The compiled modules are rebuilt first if they are out of date. The full run then repeats the unit
 tests in pure Python, and some process tests without Linux's features.
-Without a C compiler, set SHOAL_PURE=1.
+Without a C compiler, everything runs in pure Python. With CI=true, that is an error instead.
 
 `quick` also leaves out the tests that search many generated inputs. With your own arguments, pytest uses one
 process unless you add `-n`.
@@ -25,8 +25,10 @@ import hashlib
 import os
 import random
 import shlex
+import shutil
 import subprocess
 import sys
+import sysconfig
 import time
 from collections.abc import Sequence
 from concurrent.futures import ThreadPoolExecutor
@@ -121,6 +123,18 @@ STATIC_CHECKS = {
 }
 
 
+def can_compile() -> bool:
+    compiler = shlex.split(os.environ.get("CC") or sysconfig.get_config_var("CC"))[0]
+    return bool(shutil.which(compiler)) and Path(sysconfig.get_path("include"), "Python.h").exists()
+
+
+def runs_pure() -> bool:
+    """Whether the user has chosen pure Python, or has no other choice. CI must test the compiled modules."""
+    may_fall_back = implementation.MAY_FALL_BACK and os.environ.get("CI") != "true"
+    lacks_modules = implementation.FALLBACK_REASON is not None and not can_compile()
+    return implementation.WANTS_PURE or (may_fall_back and lacks_modules)
+
+
 def usual_stages(pytest: Sequence[str]) -> Stages:
     """What `python -m tests` runs."""
     left_out = [f"--deselect={test}" for test in ONLY_IN_THE_LONG_RUN]
@@ -129,7 +143,7 @@ def usual_stages(pytest: Sequence[str]) -> Stages:
         "simulator": _simulator(0, SEEDS),
         "pytest": Stage((*pytest, *ALL_TESTS, *left_out)),
     }
-    if not implementation.WANTS_PURE:
+    if not runs_pure():
         stages["pure"] = Stage((*pytest, *PURE_TESTS, "-m", f"not ({SEARCHES})"), {"SHOAL_PURE": "1"})
     if sys.platform == "linux":
         stand_in = str(ROOT / "tests/without_linux")
@@ -146,7 +160,7 @@ def remaining_stages(pytest: Sequence[str]) -> Stages:
         "slow": Stage((*pytest, "-n", "3", *BY_FILE, *slow)),
         "planted-bugs": Stage((*pytest, "-n", "2", PLANTED_BUGS)),
     }
-    if not implementation.WANTS_PURE:
+    if not runs_pure():
         stages["pure-searches"] = Stage((*pytest, *PURE_TESTS, "-m", SEARCHES), {"SHOAL_PURE": "1"})
     return stages
 
@@ -203,7 +217,11 @@ def main(arguments: list[str]) -> int:
     stages = chosen_stages(arguments, seed)
     print(f"== SHOAL_TEST_SEED={seed}", flush=True)
     os.environ |= {"PYTHONHASHSEED": seed, "SHOAL_REQUIRE_COMPILED": "1"}
-    if implementation.FALLBACK_REASON and _run("build", Stage(BUILD)).status:
+    if runs_pure():
+        if not implementation.WANTS_PURE:
+            print("== Testing pure Python only, because a C compiler or Python's header files are missing.")
+        os.environ["SHOAL_PURE"] = "1"
+    elif implementation.FALLBACK_REASON and _run("build", Stage(BUILD)).status:
         print("FAILED: build. To test only the pure Python version, set SHOAL_PURE=1.")
         return 1
     with ThreadPoolExecutor(1) as background:

@@ -5,6 +5,8 @@ from pathlib import Path
 
 import pytest
 
+from tests.optional import only_with
+
 ROOT = Path(os.environ.get("SHOAL_PEERS", "/opt/peers"))
 
 REDIS7_SERVER = ROOT / "redis7" / "bin" / "redis-server"
@@ -40,10 +42,6 @@ VALKEY9_FILE = ROOT / "valkey9" / "root" / "etc" / "valkey" / "valkey.conf"
 
 
 def needs(*programs: Path) -> pytest.MarkDecorator:
-    """Return a mark that skips a test unless every program is installed.
-
-    In CI the test runs anyway and fails, so that a missing program cannot hide a failure.
-    """
+    """Return a mark that skips a test unless every program is installed, except in CI."""
     missing = [str(program) for program in programs if not program.exists()]
-    in_ci = os.environ.get("CI") == "true"
-    return pytest.mark.skipif(bool(missing) and not in_ci, reason=f"real server not installed: {missing}")
+    return only_with(", ".join(missing), not missing)

@@ -25,7 +25,7 @@ jobs:
       - uses: actions/setup-python@v6
         with:
           python-version: ${{ matrix.python }}
-      - run: pip install -e '.[dev]'
+      - run: pip install -e '.[all]'
       # With CI set, a test that lacks a server or a program would fail instead of being skipped.
       - run: env -u CI python -m tests
       - if: ${{ !cancelled() && matrix.python == '3.11' }}
@@ -41,5 +41,5 @@ jobs:
       - uses: actions/setup-python@v6
         with:
           python-version: "3.11"
-      - run: pip install -e '.[dev]'
+      - run: pip install -e '.[all]'
       - run: env -u CI python -m tests.sanitize short

@@ -6,7 +6,6 @@ import os
 import shutil
 import subprocess
 import sys
-import sysconfig
 import tarfile
 from collections.abc import Callable
 from pathlib import Path
@@ -14,11 +13,13 @@ from pathlib import Path
 import pytest
 
 from shoal.node.build_record import RECORD, SUFFIX
+from tests.__main__ import can_compile
 from tests.architecture.source_index import PRODUCT, ROOT
+from tests.optional import only_with
 
 pytestmark = [
     pytest.mark.processes,
-    pytest.mark.skipif(not shutil.which(sysconfig.get_config_var("CC").split()[0]), reason="no C compiler"),
+    only_with("a C compiler and Python's header files", can_compile()),
 ]
 
 NATIVE = "node/resp/native"

@@ -7,6 +7,7 @@ import subprocess
 import pytest
 
 from tests import __main__ as runner
+from tests.optional import needs_program
 
 
 def test_the_long_run_is_the_usual_one_and_the_rest():
@@ -26,6 +27,7 @@ def test_the_long_run_has_200_different_seeds():
     assert len(seeds) == len(set(seeds)) == 200 and sum(seed >= 150 for seed in seeds) == 50
 
 
+@needs_program("git")
 def test_the_new_seeds_follow_from_the_commit(tmp_path):
     def commit():
         identity = ["-c", "user.name=Test", "-c", "user.email=test@example.com", "-c", "commit.gpgsign=false"]
@@ -49,3 +51,13 @@ def test_without_git_they_follow_from_the_sources(tmp_path, monkeypatch):
 def test_an_unknown_stage_is_an_error():
     with pytest.raises(SystemExit, match="new-seeds"):
         runner.chosen_stages(["only", "simulater"], "1")
+
+
+@pytest.mark.parametrize(("in_ci", "is_pure"), [("", True), ("true", False)])
+def test_without_a_compiler_only_ci_insists_on_the_compiled_modules(monkeypatch, in_ci, is_pure):
+    for name, value in {"WANTS_PURE": False, "MAY_FALL_BACK": True, "FALLBACK_REASON": "not built"}.items():
+        monkeypatch.setattr(runner.implementation, name, value)
+    monkeypatch.setenv("CC", "no-such-compiler")
+    monkeypatch.setenv("CI", in_ci)
+    assert runner.runs_pure() == is_pure
+    assert ("pure" in runner.chosen_stages([], "1")) != is_pure

@@ -3,15 +3,15 @@
 from __future__ import annotations
 
 import importlib
-import os
 import shutil
 from pathlib import Path
 from types import ModuleType
 
 import pytest
 
+from tests.optional import IN_CI, only_with
+
 HERE = Path(__file__).parent
-IN_CI = os.environ.get("CI") == "true"
 
 
 def python_client(name: str) -> ModuleType:
@@ -27,4 +27,4 @@ def needs_javascript_client(package: str) -> pytest.MarkDecorator:
     missing = [] if shutil.which("node") else ["node"]
     if not (HERE / "node_modules" / package).is_dir():
         missing.append(f"{package} (npm ci in tests/clients)")
-    return pytest.mark.skipif(bool(missing) and not IN_CI, reason=f"not installed: {', '.join(missing)}")
+    return only_with(", ".join(missing), not missing)

@@ -11,6 +11,7 @@ from typing import Any
 import pytest
 
 from tests.clients.packages import python_client
+from tests.optional import require
 from tests.patience import DEADLINE_SECONDS
 from tests.processes.nodes import HOST, Node
 
@@ -147,8 +148,7 @@ QUEUES = {
 
 @pytest.mark.parametrize("package", QUEUES)
 def test_queues_do_their_jobs(package: str, node: Node) -> None:
-    if find_spec(package) is None:
-        pytest.skip(f"the Python package {package} is not installed")
+    require(f"the Python package {package}", find_spec(package))
     program, printed = QUEUES[package]
     command = [sys.executable, "-W", "ignore", "-c", program, str(node.port)]
     done = subprocess.run(command, capture_output=True, text=True, timeout=DEADLINE_SECONDS, check=False)

@@ -10,6 +10,7 @@ from pathlib import Path
 import pytest
 
 from tests.embedded.projects import run_pytest, run_python
+from tests.optional import require
 
 pytestmark = pytest.mark.processes
 
@@ -45,8 +46,8 @@ def test_the_example_program_runs(tmp_path: Path) -> None:
 def test_type_checkers_accept_the_example_and_find_mistakes(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, checker: tuple[str, ...]
 ) -> None:
-    if checker[0] == "pyright" and not shutil.which("node"):
-        pytest.skip("pyright needs Node.js")
+    if checker[0] == "pyright":
+        require("Node.js", shutil.which("node"))
     monkeypatch.setenv("PYRIGHT_PYTHON_IGNORE_WARNINGS", "1")  # it would look for a newer version
     extract("python-api.md", tmp_path)
     (tmp_path / "wrong.py").write_text("import shoal\nshoal.Cluster().kill(7000)\nshoal.Sever()\n")

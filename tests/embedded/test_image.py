@@ -11,11 +11,14 @@ from pathlib import Path
 
 import pytest
 
+from tests.optional import needs_program
+
 pytestmark = pytest.mark.processes
 
 DEPLOY = Path(__file__).resolve().parents[2] / "deploy"
 
 
+@needs_program("redis-cli")
 @pytest.mark.parametrize(
     ("command", "protected"),
     [

@@ -6,7 +6,7 @@ import os
 import shutil
 import subprocess
 
-import pytest
+from tests.optional import require
 
 ISOLATED = ("unshare", "--map-root-user", "--net", "--pid", "--mount-proc", "--kill-child")
 """A prefix for a command line. The namespaces end with that command."""
@@ -20,8 +20,7 @@ def can_isolate() -> bool:
 
 
 def require_namespaces() -> None:
-    if os.environ.get("CI") != "true" and not can_isolate():
-        pytest.skip("needs unshare, ip and permission to create network namespaces")
+    require("unshare, ip and permission to create network namespaces", can_isolate())
 
 
 def ip(*commands: str, namespace: str = "") -> None:

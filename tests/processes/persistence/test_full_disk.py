@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import random
 import resource
+import shutil
 import subprocess
 from collections.abc import Iterator
 from contextlib import ExitStack
@@ -15,6 +16,7 @@ from pathlib import Path
 import hiredis
 import pytest
 
+from tests.optional import require
 from tests.patience import DEADLINE_SECONDS
 from tests.processes.nodes import SHOAL, Node, form_cluster, running_node, wait_until
 
@@ -115,8 +117,8 @@ SMALL_DISK = 'mount -t tmpfs -o size=1m none "$0" && exec "$@"'
 def on_small_disk(directory: Path) -> tuple[str, ...]:
     """The command line of a node whose directory is a private 1 MB file system."""
     alone = ("unshare", "--mount", "--map-root-user")
-    if subprocess.run([*alone, "true"], capture_output=True, check=False).returncode:
-        pytest.skip("this user may not mount anything")
+    require("unshare", shutil.which("unshare"))
+    require("permission to mount", subprocess.run([*alone, "true"], capture_output=True).returncode == 0)
     return (*alone, "sh", "-c", SMALL_DISK, str(directory), *SHOAL)
 
 

@@ -10,9 +10,10 @@ from shoal.node.persistence.errors import RdbError
 from shoal.node.persistence.lzf import CAN_COMPRESS, compress, decompress, decompress_in_python
 from shoal.node.persistence.rdb_primitives import encode_compressed
 from shoal.node.persistence.rdb_source import RdbSource
+from tests.optional import only_with
 
 READERS = pytest.mark.parametrize("read", [decompress, decompress_in_python])
-needs_library = pytest.mark.skipif(not CAN_COMPRESS, reason="python-lzf is not installed")
+needs_library = only_with("python-lzf", CAN_COMPRESS)
 
 
 @READERS

@@ -5,7 +5,6 @@ from __future__ import annotations
 import os
 from pathlib import Path
 
-import pytest
 import trio
 
 from shoal.node.persistence.lzf import CAN_COMPRESS
@@ -14,6 +13,7 @@ from shoal.node.runtime.disk.rdb_saver import GIVEN_UP, RdbSaver
 from shoal.node.runtime.disk.slices import SLICE_BYTES
 from shoal.node.runtime.process.log import Log
 from shoal.node.server.state.client_state import Blocked, BlockReason
+from tests.optional import only_with
 from tests.unit.server.client import World
 
 
@@ -54,7 +54,7 @@ async def test_a_save_can_be_aborted_before_its_task_starts(tmp_path: Path) -> N
     assert "rdb_last_bgsave_status:ok" in client("INFO", "persistence"), "nothing has failed"
 
 
-@pytest.mark.skipif(not CAN_COMPRESS, reason="python-lzf is not installed")
+@only_with("python-lzf", CAN_COMPRESS)
 def test_rdbcompression_controls_compression(tmp_path: Path) -> None:
     world = World(dir=str(tmp_path))
     client = world.client()
