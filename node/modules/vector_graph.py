@@ -14,12 +14,12 @@ from __future__ import annotations
 
 from array import array
 from collections.abc import Callable
-from importlib import import_module
 from typing import Any, NamedTuple, TypeAlias
 from weakref import WeakKeyDictionary
 
 import numpy as np
 from numpy.typing import NDArray
+from usearch.index import Index
 
 from shoal.plugin import KeyIndex
 
@@ -53,7 +53,7 @@ class _Generation:
     """One index of usearch, whose keys number the nodes in the order of their arrival."""
 
     def __init__(self, shape: Shape, size: int) -> None:
-        self.index: Any = import_module("usearch.index").Index(
+        self.index: Any = Index(
             ndim=shape.dimensions, metric=shape.metric, dtype=shape.element, connectivity=shape.links,
             expansion_search=1, enable_key_lookups=False,
         )  # fmt: skip
@@ -105,7 +105,6 @@ class Graph:
     """Follows the rows of its owner. `vector_at` must not refer to the owner, as that would be a cycle."""
 
     def __init__(self, shape: Shape, vector_at: Callable[[int], NDArray[Any]], size: int = 0) -> None:
-        import_module("usearch.index")  # it is slow, so it comes with the first use and not under load
         self._shape = shape._replace(links=min(max(shape.links, 2), MAX_LINKS))
         self._vector_at, self.size = vector_at, size
         self._generations: list[_Generation] = []
