@@ -10,6 +10,7 @@ from pathlib import Path
 import pytest
 
 from tests.differential.executor import RealServer, real_redis
+from tests.optional import require
 from tests.peers import STACK74_SERVER, STACK88_SERVER
 
 MAX_BYTES = 2 << 30
@@ -17,6 +18,7 @@ MAX_BYTES = 2 << 30
 
 
 def _limited(program: Path) -> Iterator[RealServer]:
+    require(str(program), program.exists())
     with real_redis(program, "--enable-debug-command", "yes") as server:
         pid = int(re.search(rb"process_id:(\d+)", server.run("INFO", "server").value)[1])
         resource.prlimit(pid, resource.RLIMIT_DATA, (MAX_BYTES, MAX_BYTES))

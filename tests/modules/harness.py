@@ -23,6 +23,7 @@ from shoal.node.resp.writer import encode_commands
 from tests.differential.executor import Argument, RealServer, to_argv
 from tests.differential.twin import Ours, Theirs, payloads_of
 from tests.differential.typed_replies import Reply, parse_all
+from tests.optional import require
 from tests.peers import STACK74_SERVER
 from tests.ports import HOST
 from tests.processes.nodes import Node, wait_for_replica, wait_until
@@ -145,6 +146,7 @@ def check_files_and_replica(
 
     Then Shoal loads the oracle's file and, with `back`, the oracle loads Shoal's. All answer `reads` alike.
     """
+    require(str(program), program.exists())
     primary = Node(directory / "primary", command=(str(program),))
     replica = Node(directory / "replica", directives=("--replicaof", HOST, str(primary.port)))
     with _running(primary) as theirs:
