@@ -9,13 +9,12 @@ from shoal.node.scripting.native.lua cimport State, add_function, lua
 
 import sys
 
-from shoal.node.scripting.native.lua import is_loaded, link
+from shoal.node.scripting.native.lua import link
 
 
 def path_for(lua_module):
     """The path of this module, or None if it cannot work with the Lua in that Python module."""
-    own, of_lua = _encoded(__file__), _encoded(lua_module.__file__)
-    return own if is_loaded(own) and is_loaded(of_lua) and link(of_lua) else None
+    return _encoded(__file__) if link(_encoded(lua_module.__file__)) else None
 
 
 cdef bytes _encoded(path):

@@ -3,15 +3,6 @@
 from posix.dlfcn cimport RTLD_NOW, dlopen, dlsym
 
 
-cdef extern from "<dlfcn.h>":
-    const int RTLD_NOLOAD
-
-
-def is_loaded(bytes library not None):
-    """Whether the path leads to a loaded library. With musl, it does not after the file was replaced."""
-    return dlopen(library, RTLD_NOW | RTLD_NOLOAD) is not NULL
-
-
 def link(bytes library not None):
     """Fill in `lua`. Returns False if the library does not export the API."""
     cdef void* handle = dlopen(library, RTLD_NOW)

@@ -14,8 +14,9 @@ from shoal.node.persistence.module_encoding import ItemReader
 from shoal.node.persistence.rdb_primitives import compressed_head
 from shoal.node.persistence.rdb_source import RdbSource
 from shoal.type_kit.nodes import Node, rest_of
+from tests.optional import only_with
 
-pytestmark = pytest.mark.skipif(not CAN_COMPRESS, reason="needs liblzf")
+pytestmark = only_with("python-lzf", CAN_COMPRESS)
 
 
 @pytest.mark.parametrize("create", [("BF.RESERVE", "a", 0.001, 5_000_000), ("CF.RESERVE", "a", 8_000_000)])
