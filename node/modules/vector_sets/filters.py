@@ -7,21 +7,33 @@ Source: Redis's "Filter expressions" page.
 
 from __future__ import annotations
 
-import operator
 import re
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator, Sequence
+from itertools import compress
 from typing import Any, NamedTuple
 
 import msgspec
 import numpy as np
 
-from shoal.plugin import CommandError
+from shoal.node.modules.vector_sets.filter_columns import (
+    Choices,
+    Column,
+    Operation,
+    Value,
+    are_equal,
+    are_in,
+    from_json,
+    on_numbers,
+    on_truths,
+)
+from shoal.plugin import Budget, CommandError
 
 MAX_BYTES = 100_000
+MAX_ATTRIBUTES_BYTES = 4 << 20
+"""Decoded, they can take a hundred times as much."""
 
-Value = float | bytes | list[Any] | None
-
-_NUMBER = rb"-?\d+\.?\d*(?:[eE]\d+)?(?![\d.eE])"
+_UNITS_PER_STEP = 5
+_NUMBER = rb"-?\d++\.?+\d*+(?:[eE]\d++)?+(?![\d.eE])"
 _STRING = rb"""\"(?:[^"\\]|\\.)*+"|'(?:[^'\\]|\\.)*+'"""
 _LITERAL = re.compile(b"%b|%b" % (_NUMBER, _STRING), re.DOTALL)
 _OPERAND = re.compile(
@@ -30,106 +42,88 @@ _OPERAND = re.compile(
     re.DOTALL,
 )
 _OPERATOR = re.compile(rb"\s*+(\*\*|[<>=!]=|&&|\|\||and|or|in|[-+*/%<>)])")
-_TOKENS = re.compile(rb"""(?:%b|[][\w\s.,"'()*/%%<>=!&|+-])*+""" % _STRING, re.DOTALL)
-
-
-def _number(value: Value) -> float:
-    if type(value) is float:
-        return value
-    try:
-        return float(value) if type(value) is bytes and b"_" not in value else 0.0
-    except ValueError:
-        return 0.0
-
-
-def _is_true(value: Value) -> bool:
-    return type(value) is list or bool(value)
-
-
-def _is_equal(left: Value, right: Value) -> bool:
-    if left is None or right is None or (type(left) is bytes and type(right) is bytes):
-        return left == right
-    return _number(left) == _number(right)
-
-
-def _is_in(left: Value, right: Value) -> bool:
-    if type(right) is list:
-        return any(_is_equal(left, _from_json(each)) for each in right)
-    return type(left) is bytes and type(right) is bytes and left in right
-
-
-def _on_numbers(function: Callable[[float, float], Any]) -> Callable[[Value, Value], Any]:
-    return lambda left, right: function(_number(left), _number(right))
-
-
-def _as_in_c(function: Callable[[float, float], Any]) -> Callable[[Value, Value], Any]:
-    """A division by zero or an overflow gives infinity or NaN, and not an exception."""
-    return _on_numbers(np.errstate(all="ignore")(function))
+_TOKENS = re.compile(rb"""(?:%b|["'].*|[][\w\s.,()*/%%<>=!&|+-])*+""" % _STRING, re.DOTALL)
 
 
 class _Operator(NamedTuple):
     precedence: int
-    apply: Callable[..., Any]
+    apply: Operation
 
 
-class _Field(NamedTuple):
-    name: str
-
-
-_OR = _Operator(0, lambda left, right: _is_true(left) or _is_true(right))
-_AND = _Operator(1, lambda left, right: _is_true(left) and _is_true(right))
-_POWER = _Operator(5, _as_in_c(lambda left, right: np.power(left, right)))
-_NOT = _Operator(6, lambda value: not _is_true(value))
-_PARENTHESIS = _Operator(-1, float)
+_OR = _Operator(0, on_truths(np.logical_or))
+_AND = _Operator(1, on_truths(np.logical_and))
+_POWER = _Operator(5, on_numbers(np.power))
+_NOT = _Operator(6, lambda value, same, budget: ~value.truths)
+_PARENTHESIS = _NOT._replace(precedence=-1)
 _BINARY = {
     b"or": _OR,
     b"||": _OR,
     b"and": _AND,
     b"&&": _AND,
-    b"==": _Operator(2, _is_equal),
-    b"!=": _Operator(2, lambda left, right: not _is_equal(left, right)),
-    b"in": _Operator(2, _is_in),
-    b"<": _Operator(2, _on_numbers(operator.lt)),
-    b"<=": _Operator(2, _on_numbers(operator.le)),
-    b">": _Operator(2, _on_numbers(operator.gt)),
-    b">=": _Operator(2, _on_numbers(operator.ge)),
-    b"+": _Operator(3, _on_numbers(operator.add)),
-    b"-": _Operator(3, _on_numbers(operator.sub)),
-    b"*": _Operator(4, _on_numbers(operator.mul)),
-    b"/": _Operator(4, _as_in_c(lambda left, right: np.divide(left, right))),
-    b"%": _Operator(4, _as_in_c(lambda left, right: np.fmod(left, right))),
+    b"==": _Operator(2, are_equal),
+    b"!=": _Operator(2, lambda left, right, budget: ~are_equal(left, right, budget)),
+    b"in": _Operator(2, are_in),
+    b"<": _Operator(2, on_numbers(np.less)),
+    b"<=": _Operator(2, on_numbers(np.less_equal)),
+    b">": _Operator(2, on_numbers(np.greater)),
+    b">=": _Operator(2, on_numbers(np.greater_equal)),
+    b"+": _Operator(3, on_numbers(np.add)),
+    b"-": _Operator(3, on_numbers(np.subtract)),
+    b"*": _Operator(4, on_numbers(np.multiply)),
+    b"/": _Operator(4, on_numbers(np.divide)),
+    b"%": _Operator(4, on_numbers(np.fmod)),
     b"**": _POWER,
 }
 
+_Step = Column | str | _Operator
+"""A literal, the name of a field, or an operator."""
+
 
 class Filter:
-    def __init__(self, text: bytes) -> None:
+    def __init__(self, text: bytes, budget: Budget) -> None:
         if len(text) > MAX_BYTES:
             raise CommandError(f"ERR a FILTER expression has at most {MAX_BYTES} bytes")
+        budget.spend(_UNITS_PER_STEP * len(text))
         try:
             self._steps = list(_postfix(text.rstrip()))
         except ValueError:
             near = _TOKENS.sub(b"", text, count=1) or text  # as in Redis, only a stray character is located
             raise CommandError(b"ERR syntax error in FILTER expression near: " + near) from None
+        self._names, self._budget = {step for step in self._steps if type(step) is str}, budget
 
-    def accepts(self, attributes: bytes) -> bool:
+    def passing(self, rows: Sequence[int], attributes: Sequence[bytes]) -> Iterator[int]:
         """An element never passes without attributes, or if a field is missing or holds an object."""
-        if not attributes:
-            return False
-        fields = _decoded(attributes)
-        stack: list[Value] = []
+        texts = [attributes[row] for row in rows]
+        size = sum(map(len, texts))
+        if size > MAX_ATTRIBUTES_BYTES:
+            if len(rows) == 1:
+                raise CommandError(f"ERR FILTER reads attributes of at most {MAX_ATTRIBUTES_BYTES} bytes")
+            yield from self.passing(rows[: len(rows) // 2], attributes)
+            yield from self.passing(rows[len(rows) // 2 :], attributes)
+            return
+        self._budget.spend(2 * len(rows), size)
+        objects = {row: _decoded(text) for row, text in zip(rows, texts, strict=True) if text}
+        for name in self._names:
+            objects = {row: each for row, each in objects.items() if type(each.get(name, each)) is not dict}
+        if objects:
+            self._budget.spend(_UNITS_PER_STEP * len(self._steps) + len(self._names) * len(objects))
+            fields = {
+                name: Column.of([from_json(each[name]) for each in objects.values()]) for name in self._names
+            }
+            passes = self._evaluate(fields).truths.tolist()
+            yield from compress(objects, passes if len(passes) > 1 else passes * len(objects))
+
+    @np.errstate(all="ignore")
+    def _evaluate(self, fields: dict[str, Column]) -> Column:
+        stack: list[Column] = []
         for step in self._steps:
-            if step is _NOT:
-                stack[-1] = float(_NOT.apply(stack[-1]))
-            elif isinstance(step, _Operator):
-                stack[-2:] = [float(step.apply(*stack[-2:]))]
-            elif not isinstance(step, _Field):
-                stack.append(step)
-            elif step.name in fields and type(fields[step.name]) is not dict:
-                stack.append(_from_json(fields[step.name]))
+            if isinstance(step, _Operator):
+                right = stack.pop()
+                left = right if step is _NOT else stack.pop()
+                stack.append(Column(step.apply(left, right, self._budget).astype(np.float64, copy=False)))
             else:
-                return False
-        return _is_true(stack[0])
+                stack.append(fields[step] if isinstance(step, str) else step)
+        return stack[0]
 
 
 def _decoded(attributes: bytes) -> dict[str, Any]:
@@ -140,15 +134,7 @@ def _decoded(attributes: bytes) -> dict[str, Any]:
     return fields if type(fields) is dict else {}
 
 
-def _from_json(value: Any) -> Value:
-    if type(value) is str:
-        return value.encode()
-    if isinstance(value, int):
-        return float(str(int(value)))  # a huge one becomes infinity
-    return None if type(value) is dict else value
-
-
-def _postfix(text: bytes) -> Iterator[Value | _Field | _Operator]:
+def _postfix(text: bytes) -> Iterator[_Step]:
     """Dijkstra's shunting yard. Raises ValueError for a syntax error."""
     waiting: list[_Operator] = []
     position, wants_operand = 0, True
@@ -177,12 +163,12 @@ def _postfix(text: bytes) -> Iterator[Value | _Field | _Operator]:
     yield from reversed(waiting)
 
 
-def _operand(token: re.Match[bytes]) -> Value | _Field:
+def _operand(token: re.Match[bytes]) -> Column | str:
     if token["field"]:
-        return _Field(token["field"].decode())
+        return token["field"].decode()
     if token["list"] is not None:
-        return [_literal(text) for text in _LITERAL.findall(token["list"])]
-    return None if token["null"] else _literal(token["literal"])
+        return Column.of([Choices(map(_literal, _LITERAL.findall(token["list"])))])
+    return Column.of([None if token["null"] else _literal(token["literal"])])
 
 
 def _literal(text: bytes) -> Value:

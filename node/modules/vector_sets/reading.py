@@ -7,9 +7,12 @@ from itertools import islice
 from shoal.node.modules.vector_sets.arguments import MAX_INTEGER, bounded, wrong_arity
 from shoal.node.modules.vector_sets.records import Quantization
 from shoal.node.modules.vector_sets.vector_set import VectorSet
-from shoal.plugin import NULL_ARRAY, Call, CommandError, Pairs, Reply, Status, require_integer
+from shoal.plugin import NULL_ARRAY, Budget, Call, CommandError, Pairs, Reply, Status, require_integer
 
 MAX_REPEATED_MEMBERS = 10_000_000
+MAX_REPEATED_BYTES = 128 << 20
+
+_TOO_LARGE = f"ERR value is out of range, the sample would exceed {MAX_REPEATED_BYTES} bytes"
 
 
 def size(call: Call, key: bytes) -> Reply:
@@ -80,7 +83,9 @@ def random_members(call: Call, key: bytes, *args: bytes) -> Reply:
         return [*call.rng.sample(vectors.names, min(count, len(vectors)))]
     if -count > MAX_REPEATED_MEMBERS:
         raise CommandError("ERR value is out of range")
-    return [*call.rng.choices(vectors.names, k=-count)] if call.may_answer_with(-count) else []
+    names = call.rng.choices(vectors.names, k=-count) if call.may_answer_with(-count) else []
+    Budget.for_read(call, size=MAX_REPEATED_BYTES, error=_TOO_LARGE).hold(sum(map(len, names)))
+    return [*names]
 
 
 def range_(call: Call, key: bytes, start: bytes, end: bytes, *args: bytes) -> Reply:

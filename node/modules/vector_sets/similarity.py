@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field
 
 from shoal.node.modules.vector_sets.arguments import (
@@ -16,9 +16,14 @@ from shoal.node.modules.vector_sets.arguments import (
 from shoal.node.modules.vector_sets.filters import Filter
 from shoal.node.modules.vector_sets.records import project
 from shoal.node.modules.vector_sets.vector_set import VectorSet
-from shoal.plugin import Call, CommandError, Reply, require_float
+from shoal.plugin import Budget, Call, CommandError, Reply, require_float
 
 DEFAULT_COUNT, DEFAULT_EFFORT, FILTERED_PER_RESULT = 10, 100, 100
+
+_SPARE_WORK, _WORK_PER_ELEMENT = 1_500_000, 16
+"""A filter may read the whole set and apply a few terms to it. Beyond that, it gets about half a second."""
+_TOO_MUCH_WORK = "ERR the FILTER expression needs too much work, shorten it or lower FILTER-EF"
+_MAX_BATCH_ROWS = 512
 
 _FLAGS = (b"WITHSCORES", b"WITHATTRIBS", b"TRUTH", b"NOTHREAD")
 
@@ -41,7 +46,8 @@ def similar(call: Call, key: bytes, *args: bytes) -> Reply:
     if vectors is None:
         return []
     query, rest = _parse_query(vectors, args)
-    options = _parse_options(rest)
+    work = _SPARE_WORK + _WORK_PER_ELEMENT * len(vectors) + vectors.text_bytes // 16
+    options = _parse_options(rest, Budget.for_read(call, work=work, error=_TOO_MUCH_WORK))
     matches = [match for match in _search(vectors, query, options) if match[1] / 2 <= options.epsilon]
     columns: list[list[Reply]] = []
     if b"WITHSCORES" in options.flags:
@@ -71,7 +77,7 @@ def _parse_query(vectors: VectorSet, args: Sequence[bytes]) -> tuple[bytes, Sequ
     return vectors.layout.encode(vector), rest
 
 
-def _parse_options(args: Sequence[bytes]) -> _Options:
+def _parse_options(args: Sequence[bytes], budget: Budget) -> _Options:
     options, words = _Options(), iter(args)
     for text in words:
         word = text.upper()
@@ -86,7 +92,7 @@ def _parse_options(args: Sequence[bytes]) -> _Options:
         elif word == b"FILTER-EF" and value is not None:
             options.filter_effort = bounded(value, "ERR invalid FILTER-EF")
         elif word == b"FILTER" and value is not None:
-            options.filter = Filter(value)
+            options.filter = Filter(value, budget)
         elif word == b"EPSILON" and value is not None:
             options.epsilon = require_float(value, "ERR invalid EPSILON")
             if options.epsilon <= 0:
@@ -97,27 +103,46 @@ def _parse_options(args: Sequence[bytes]) -> _Options:
 
 
 def _search(vectors: VectorSet, query: bytes, options: _Options) -> Matches:
-    """A filter tests ever more of the nearest elements. By default, it may test all of a small set."""
     effort = None if b"TRUTH" in options.flags else options.effort
     if options.filter is None:
         return list(zip(*vectors.nearest(query, options.count, effort), strict=True))
-    wanted = most = len(vectors)
-    if effort is not None and (options.filter_effort or vectors.is_approximate(1)):
-        most = max(options.filter_effort or options.count * FILTERED_PER_RESULT, options.count)
-        wanted = min(max(effort, 2 * options.count), most)
-    passes: dict[int, bool] = {}
-    while True:
-        matches: Matches = []
-        for row, distance in zip(*vectors.nearest(query, wanted, effort), strict=True):
-            if row not in passes:
-                passes[row] = options.filter.accepts(vectors.attributes[row])
-            if passes[row]:
-                matches.append((row, distance))
-            if len(matches) == options.count:
-                return matches
-        if wanted >= min(most, len(vectors)):
-            return matches
-        wanted = min(4 * wanted, most)
+    passed: list[int] = []
+    tested: set[int] = set()
+    batch = min(2 * options.count, _MAX_BATCH_ROWS)
+    for proposed in _rows_to_test(vectors, query, options, effort):
+        rows = [row for row in proposed if row not in tested] if tested else proposed
+        start = 0
+        while start < len(rows) and len(passed) < options.count:
+            passed += options.filter.passing(rows[start : start + batch], vectors.attributes)
+            start, batch = start + batch, min(4 * batch, _MAX_BATCH_ROWS)
+        if len(passed) >= options.count:
+            break
+        tested.update(rows)
+    return list(zip(*vectors.nearest_of(query, passed, options.count), strict=True))
+
+
+def _rows_to_test(
+    vectors: VectorSet, query: bytes, options: _Options, effort: int | None
+) -> Iterator[Sequence[int]]:
+    """Yield ever more rows for a filter, nearest first.
+
+    Redis visits FILTER-EF nodes, and tests the up to 2 M neighbors of each. So this yields that many rows.
+    Where the graph cannot propose them all, a scan would be slow, and any other rows make up the number.
+    """
+    visits = max(options.filter_effort or options.count * FILTERED_PER_RESULT, options.count)
+    most, limit = visits * 2 * vectors.links, vectors.graph.max_candidates
+    wanted = max(options.effort, 2 * options.count)
+    while effort is not None and vectors.is_approximate(wanted):
+        yield vectors.nearest(query, wanted, effort)[0]
+        if wanted >= most:
+            return
+        if wanted == limit:
+            if visits > limit or most >= len(vectors):
+                break
+            yield range(most - wanted)
+            return
+        wanted = min(8 * wanted, most, limit)
+    yield vectors.nearest(query, len(vectors), None)[0]
 
 
 def links(call: Call, key: bytes, name: bytes, *options: bytes) -> Reply:

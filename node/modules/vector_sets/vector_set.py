@@ -35,7 +35,7 @@ class VectorSet(ModuleValue):
         self.attributes: list[bytes] = []
         """JSON texts, which are empty for none."""
         self.sorted_names = SortedList()
-        self.attribute_count = self.last_id = self._text_bytes = 0
+        self.attribute_count = self.last_id = self.text_bytes = 0
         self.graph = self._new_graph()
 
     def _new_graph(self) -> Graph:
@@ -71,19 +71,19 @@ class VectorSet(ModuleValue):
         self.records.append(record)
         self.attributes.append(b"")
         self.sorted_names.add(name)
-        self._text_bytes += len(name)
+        self.text_bytes += len(name)
 
     def set_attributes(self, row: int, text: bytes) -> None:
         old, self.attributes[row] = self.attributes[row], text
         self.attribute_count += bool(text) - bool(old)
-        self._text_bytes += len(text) - len(old)
+        self.text_bytes += len(text) - len(old)
 
     def remove(self, name: bytes) -> None:
         """The last row takes the element's place."""
         row, last = self.rows.pop(name), len(self) - 1
         self.set_attributes(row, b"")
         self.sorted_names.remove(name)
-        self._text_bytes -= len(name)
+        self.text_bytes -= len(name)
         for column in (self.names, self.records, self.attributes):
             column[row] = column[last]
             column.pop()
@@ -103,11 +103,11 @@ class VectorSet(ModuleValue):
         if effort is not None and self.is_approximate(max(count, effort)):
             found = self.graph.candidates(self.layout.for_graph(query), max(count, effort), count)
         if found is None:
-            return self._nearest_of(query, range(len(self)), count)
+            return self.nearest_of(query, range(len(self)), count)
         # The graph has less precision than the records, so a few more are measured.
-        return self._nearest_of(query, found[: 2 * count].tolist() + self.graph.unlinked().tolist(), count)
+        return self.nearest_of(query, found[: 2 * count].tolist() + self.graph.unlinked().tolist(), count)
 
-    def _nearest_of(self, query: bytes, rows: Sequence[int], count: int) -> tuple[list[int], list[float]]:
+    def nearest_of(self, query: bytes, rows: Sequence[int], count: int) -> tuple[list[int], list[float]]:
         step, records = max(_SCANNED_BYTES // self.layout.record_bytes, 1), self.records
         parts = [
             self.layout.distances(query, [records[row] for row in rows[start : start + step]])
@@ -122,7 +122,7 @@ class VectorSet(ModuleValue):
         if self.graph.linked > MIN_ROWS:
             found = self.graph.candidates(self.layout.for_graph(record), _LINK_EFFORT)
             return [] if found is None else found[:LINKS].tolist()
-        return self._nearest_of(record, range(max(len(self) - MIN_ROWS, 0), len(self)), LINKS)[0]
+        return self.nearest_of(record, range(max(len(self) - MIN_ROWS, 0), len(self)), LINKS)[0]
 
     # --- as a value --------------------------------------------------------------------------------
 
@@ -135,13 +135,13 @@ class VectorSet(ModuleValue):
         copy.names, copy.records, copy.attributes = self._contents()[-3:]
         copy.rows, copy.sorted_names = self.rows.copy(), self.sorted_names.copy()
         copy.attribute_count, copy.last_id = self.attribute_count, self.last_id
-        copy._text_bytes = self._text_bytes
+        copy.text_bytes = self.text_bytes
         copy.graph = copy._new_graph()
         return copy
 
     def memory_bytes(self) -> int:
         size = _EMPTY_BYTES + len(self) * (_ROW_BYTES + self.layout.record_bytes)
-        size += self._text_bytes + self.attribute_count * _ATTRIBUTES_BYTES
+        size += self.text_bytes + self.attribute_count * _ATTRIBUTES_BYTES
         return size + self.graph.memory + (0 if self.projection is None else self.projection.nbytes)
 
     def effort(self) -> int:
@@ -176,7 +176,7 @@ class VectorSet(ModuleValue):
         assert list(self.sorted_names) == sorted(self.names)
         assert len(self.records) == len(self.attributes) == len(self) > 0
         assert self.attribute_count == sum(map(bool, self.attributes))
-        assert self._text_bytes == sum(map(len, chain(self.names, self.attributes)))
+        assert self.text_bytes == sum(map(len, chain(self.names, self.attributes)))
         assert self.graph.size == len(self)
         self.graph.check()
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import math
 from collections.abc import Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 
 from shoal.node.modules.vector_sets.arguments import (
     INVALID_VECTOR,
@@ -31,6 +31,8 @@ class _Options:
     links: int = DEFAULT_LINKS
     effort: int = DEFAULT_EFFORT
     attributes: bytes | None = None
+    words: list[bytes] = field(default_factory=list)
+    """All but CAS, which means nothing here. Redis 8.8 crashes on an AOF that has it."""
 
 
 def add(call: Call, key: bytes, *args: bytes) -> Reply:
@@ -56,6 +58,8 @@ def add(call: Call, key: bytes, *args: bytes) -> Reply:
     if existing is None:
         call.db.set(key, vectors)
     call.db.changed(key, "vadd")
+    if len(options.words) < len(rest) - 1:
+        call.propagate(b"VADD", key, *args[: len(args) - len(rest)], name, *options.words)
     return is_new
 
 
@@ -63,7 +67,8 @@ def _parse_options(args: Sequence[bytes]) -> _Options:
     options, position = _Options(), 0
     while position < len(args):
         word, value = args[position].upper(), args[position + 1] if position + 1 < len(args) else None
-        position += 1 if word == b"CAS" or word in _QUANTIZATIONS else 2
+        start, position = position, position + (1 if word == b"CAS" or word in _QUANTIZATIONS else 2)
+        options.words += () if word == b"CAS" else args[start:position]
         if word in _QUANTIZATIONS:
             options.quantization = _QUANTIZATIONS[word]
         elif word == b"EF" and value is not None:

@@ -187,3 +187,34 @@ def test_redis_finds_the_nearest_elements_with_the_links_that_shoal_saves(oracle
         ]
         found = sum(len({*ask(server, *query)} & {*ask(server, *query, "TRUTH")}) for query in queries)
         assert found >= 0.95 * 10 * len(queries)
+
+
+def test_selective_filters_find_as_many_elements_as_in_redis(oracle88):
+    ours, theirs, size = Ours(), Theirs(oracle88), 2500
+    replies(theirs, [("RESET",), ("FLUSHALL",)])
+    for server in (ours, theirs):
+        replies(server, [*adding("q", range(size), "EF", 30)])
+    graph = ours.server.keyspace.databases[0].stored(b"q").graph
+    while graph.is_incomplete:
+        graph.link_next()
+    cases = [
+        (10, 100, ()),
+        (2, 300, ()),
+        (1, 1000, ()),
+        (10, 100, ("FILTER-EF", 100)),
+        (5, 20, ("FILTER-EF", 10)),
+    ]
+    for count, period, effort in cases:
+        queries = [
+            ("VSIM", "q", "FP32", command[3], "COUNT", count, "FILTER", f".n % {period} == {at}", *effort)
+            for at, command in enumerate(adding("q", range(size, size + 20)))
+        ]
+        best = [{*ask(ours, *query, "TRUTH")} for query in queries]
+        hits = [
+            sum(
+                len(each & {*ask(server, *query, "NOTHREAD")})
+                for each, query in zip(best, queries, strict=True)
+            )
+            for server in (ours, theirs)
+        ]
+        assert hits[0] >= 0.95 * hits[1] > 0, (count, period, effort)

@@ -10,7 +10,8 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from shoal.node.modules.vector_sets.filters import Filter
-from shoal.plugin import CommandError
+from shoal.node.resp.writer import encode_command
+from shoal.plugin import Budget, CommandError
 from shoal.type_kit import check_type
 from shoal.type_kit.nodes import Node
 from tests.differential.twin import Ours
@@ -79,15 +80,19 @@ def test_the_graph_of_a_set_is_completed_wherever_the_set_goes():
 
 
 def test_a_filter_on_a_large_set_tests_as_many_elements_as_it_is_allowed():
-    server = Ours()
-    replies(
-        server, [("VADD", "v", "FP32", blob(n), n, "EF", 20, "SETATTR", f'{{"n": {n}}}') for n in range(1500)]
-    )
-    query = "VSIM", "v", "ELE", 0, "FILTER", ".n % 100 == 0"
-    exact = ask(server, *query, "TRUTH")
-    assert len(exact) == 10
-    assert ask(server, *query, "FILTER-EF", 1500) == exact
-    assert len(ask(server, *query, "FILTER-EF", 100)) < 10
+    node = Node(1)
+    for n in range(1500):
+        node("VADD", "v", "FP32", blob(n), n, "EF", 20, "SETATTR", f'{{"n": {n}}}')
+    for _ in range(12):
+        node.turn()
+    query = "VSIM", "v", "ELE", 7, "FILTER", ".n % 70 == 0"
+    exact = node(*query, "TRUTH")
+    assert len(exact) == 10 and node(*query) == exact
+    assert len(node(*query, "FILTER-EF", 10)) < 10
+    # Beyond the candidates of the graph, other elements make up the number.
+    node.keyspace.databases[0].stored(b"v").graph.max_candidates = 120
+    assert len(node(*query, "FILTER-EF", 10)) < 10 == len(node(*query, "FILTER-EF", 30))
+    assert node(*query, "FILTER-EF", 121) == exact
 
 
 def test_a_refused_vector_changes_nothing():
@@ -144,13 +149,25 @@ PIECES = [*"()[]!,'\"\\-.e 01%/", ".a", ".b", "**", " in ", " or ", "==", "null"
 @given(st.lists(st.sampled_from(PIECES), max_size=10).map("".join))
 def test_any_text_is_a_filter_or_a_syntax_error(text):
     try:
-        expression = Filter(text.encode())
+        expression = Filter(text.encode(), Budget())
     except CommandError as error:
         assert b"syntax error" in error.text
     else:
-        for attributes in (b'{"a": [{}, [1]], "b": 1%b}' % (b"0" * 400), b'{"a": "\xff"}', b"[" * 5000):
-            assert expression.accepts(attributes) in (True, False)
+        texts = [b'{"a": [{}, [1]], "b": 1%b}' % (b"0" * 400), b'{"a": "\xff"}', b"[" * 5000]
+        texts += [b'{"a": 1, "b": "x"}', b'{"a": "1", "b": null}']
+        alone = [row for row in range(len(texts)) if [*expression.passing([row], texts)]]
+        assert [*expression.passing(range(len(texts)), texts)] == alone
 
 
 def test_a_filter_may_be_nested_deeply():
-    assert Filter(b"(" * 9000 + b".a" + b" + 1)" * 9000 + b" == 9001").accepts(b'{"a": 1}')
+    expression = Filter(b"(" * 9000 + b".a" + b" + 1)" * 9000 + b" == 9001", Budget())
+    assert [*expression.passing([0, 1], [b'{"a": 2}', b'{"a": 1}'])] == [1]
+
+
+def test_cas_is_not_propagated():
+    node = Node(1)
+    node.start_aof()
+    node("VADD", "v", "REDUCE", 1, "VALUES", 2, 1, 0, "cas", "CAS", "SETATTR", "CAS", "cas", "BIN")
+    assert node.take_aof().endswith(
+        encode_command(b"VADD v REDUCE 1 VALUES 2 1 0 cas SETATTR CAS BIN".split())
+    )
