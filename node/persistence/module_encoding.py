@@ -11,7 +11,7 @@ from __future__ import annotations
 from collections.abc import Callable, Generator, Iterable, Iterator
 from functools import cache
 from itertools import chain, islice
-from struct import pack, unpack
+from struct import Struct, pack, unpack
 from typing import Generic, TypeVar
 
 from shoal.node.dataset.types.module_values import MAX_VERSION, Float32, Item, Loading, Pages, Saved
@@ -29,6 +29,7 @@ PIECE_ITEMS = 1000
 _ALPHABET = "ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_"
 _KIND_NAMES = ("its end", "an integer", "an integer", "a float", "a double", "a string")
 _WORD = 1 << 64
+_unpack_32_bits = Struct(">I").unpack_from
 _ZEROS = bytes(PIECE_BYTES)
 _ZEROS_PER_PAUSE = 16
 
@@ -172,6 +173,26 @@ class ItemReader:
 
     def unsigned(self) -> Loading[int]:
         return self._item(UNSIGNED, RdbSource.length)
+
+    def unsigneds(self, count: int) -> Loading[list[int]]:
+        numbers: list[int] = []
+        while len(numbers) < count:
+            # The lengths of up to 32 bits are inlined, which is five times as fast.
+            data, at = self.source.data, self.source.position
+            for _ in range(min(count - len(numbers), (len(data) - at) // 6)):
+                if data[at] != UNSIGNED or (first := data[at + 1]) > 0x80:
+                    break
+                if first < 0x40:
+                    number, at = first, at + 2
+                elif first < 0x80:
+                    number, at = (first & 0x3F) << 8 | data[at + 2], at + 3
+                else:
+                    number, at = _unpack_32_bits(data, at + 2)[0], at + 6
+                numbers.append(number)
+            self.source.position = at
+            if len(numbers) < count:
+                numbers.append((yield from self.unsigned()))
+        return numbers
 
     def signed(self) -> Loading[int]:
         number = yield from self.unsigned()

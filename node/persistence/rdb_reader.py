@@ -123,6 +123,11 @@ class RdbReader:
         """The input that followed the end of the RDB data."""
         self.offset = 0
         """The end of the last complete item. After RdbError, this locates the problem."""
+        self.keeps_encodings = False
+        """Whether to fill `encodings`."""
+        self.encodings: dict[bytes, list[bytes]] = {}
+        """By key: the type byte and the input of each complete value of a module. The caller removes them."""
+        self._encoding: list[bytes] | None = None
         self._verify_checksum = verify_checksum
         self._skips_unknown_types = skips_unknown_types
         self._checksum = 0
@@ -199,6 +204,7 @@ class RdbReader:
             self._read_batch(source)
             return
         self._key = key
+        self._encoding = [bytes((kind,))] if self.keeps_encodings and kind == rdb.MODULE else None
         try:
             self._value = ValueReader(rdb.object_type(kind, self.version))
         except RdbError as error:
@@ -206,6 +212,7 @@ class RdbReader:
         self._read_value(source, self._value)
 
     def _read_value(self, source: RdbSource, reader: ValueReader) -> None:
+        start = source.position
         try:
             value = reader.read(source)
         except RdbError as error:
@@ -215,6 +222,11 @@ class RdbReader:
             self._value, self._is_skipping = None, True
             self._reset_attributes()
             return
+        finally:
+            if self._encoding is not None:
+                self._encoding.append(source.data[start : source.position])
+        if self._encoding is not None:
+            self.encodings[self._key] = self._encoding
         self._value = None
         if is_empty(value):
             self._events.append(EmptyKey(self._database, self._key))

@@ -57,6 +57,9 @@ class Items(Protocol):
     def float32(self) -> Loading[float]: ...
     def string(self) -> Loading[bytes]: ...
 
+    def unsigneds(self, count: int) -> Loading[list[int]]:
+        """Read several unsigned integers, much faster than one by one."""
+
     def string_parts(self, size: int, shared: bytearray | None = None) -> Loading[list[bytearray]]:
         """Read a long string as it arrives, in parts of `size` bytes. The last one may be shorter.
 

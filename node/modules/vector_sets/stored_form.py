@@ -117,9 +117,8 @@ def load_element(items: Items, header: Header) -> Loading[tuple[bytes, bytes, by
     """Return the name, the attributes, the record and the id."""
     name = yield from items.string()
     attributes = (yield from items.string()) if header.has_attributes else b""
-    code, numbers = (yield from items.string()), []
-    for _ in range((yield from items.unsigned())):
-        numbers.append((yield from items.unsigned()))  # noqa: PERF401
+    code = yield from items.string()
+    numbers = yield from items.unsigneds((yield from items.unsigned()))
     # The id, the level, each layer with its number of links, its capacity and the links, and the scales
     if len(code) != header.layout.code_bytes or len(numbers) < 5 or not 0 <= numbers[0] < _MAX_ID:
         raise ValueError("an element of a vector set is damaged")

@@ -9,11 +9,12 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from shoal.node.modules.vector_sets import stored_form
 from shoal.node.modules.vector_sets.filters import Filter
 from shoal.node.resp.writer import encode_command
 from shoal.plugin import Budget, CommandError
 from shoal.type_kit import check_type
-from shoal.type_kit.nodes import Node
+from shoal.type_kit.nodes import Node, rest_of
 from tests.differential.twin import Ours
 from tests.modules.harness import ask, replies, run_example
 from tests.modules.search.support import Searcher
@@ -171,3 +172,20 @@ def test_cas_is_not_propagated():
     assert node.take_aof().endswith(
         encode_command(b"VADD v REDUCE 1 VALUES 2 1 0 cas SETATTR CAS BIN".split())
     )
+
+
+def test_the_target_of_a_migration_propagates_a_set_without_encoding_it_again(monkeypatch):
+    source, target, reloaded = Node(1), Node(2), Node(3)
+    for key, size in ("large", 300), ("small", 2):
+        for number in range(size):
+            source("VADD", key, "FP32", blob(number, 200), number, "SETATTR", "{}")
+    source("PEXPIRE", "large", 10**6)
+    source("SET", "string", 1)
+    export = rest_of(source.start_export())
+    target.start_aof()
+    with monkeypatch.context() as patch:
+        patch.delattr(stored_form, "save")
+        target.load_export(export)
+    reloaded.load_aof(target.take_aof())
+    assert source("DEBUG", "DIGEST") == target("DEBUG", "DIGEST") == reloaded("DEBUG", "DIGEST")
+    assert reloaded("PEXPIRETIME", "large") == source("PEXPIRETIME", "large")

@@ -153,6 +153,27 @@ class Bitmap(Toy):
         yield from super().save()
 
 
+@pytest.mark.parametrize("step", [1, 7, 1000])
+def test_a_run_of_integers_is_read_from_input_in_any_parts(step):
+    numbers = [0, 63, 64, 16383, 16384, (1 << 32) - 1, 1 << 32, (1 << 64) - 1, 5] * 3
+
+    class Numbers(Toy):
+        def save(self):
+            yield from (*numbers, 9)
+
+        @classmethod
+        def load(cls, items):
+            return cls([*(yield from items.unsigneds(len(numbers))), (yield from items.unsigned())])
+
+    toys.declare(Numbers)
+    node, loaded = Node(1), Node(2)
+    node("TOY.ADD", "k")
+    data, loader = rest_of(node.start_snapshot()), RdbLoader(loaded.keyspace)
+    for start in range(0, len(data), step):
+        loader.feed(data[start : start + step])
+    assert loaded.keyspace.databases[0].stored(b"k").entries == [*numbers, 9]
+
+
 def test_one_large_item_is_saved_and_migrated_in_steps():
     toys.declare(Bitmap)
     source = Node(1)

@@ -4,9 +4,11 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
 
-from shoal.node.persistence.aof_writer import commands_for
+from shoal.node.persistence.aof_writer import commands_for, with_expiry
+from shoal.node.persistence.codecs import codec_of
 from shoal.node.persistence.errors import RdbError
 from shoal.node.persistence.rdb_loader import RdbLoader
+from shoal.node.persistence.rdb_primitives import seal
 from shoal.node.persistence.rdb_reader import EntryBatch, RdbEntry
 from shoal.node.resp.parser import Arguments
 from shoal.node.resp.replies import CommandError
@@ -45,15 +47,18 @@ class SlotLoader:
 
     def load(self, part: bytes) -> int:
         """Load the next part of the snapshot, and return its number of keys."""
-        before = self._rdb.loaded
+        before, reader = self._rdb.loaded, self._rdb.reader
+        reader.keeps_encodings = self._propagation.is_wanted
         try:
-            events = [each for each in self._rdb.reader.feed(part) if isinstance(each, RdbEntry | EntryBatch)]
+            events = [each for each in reader.feed(part) if isinstance(each, RdbEntry | EntryBatch)]
             self._rdb.apply(events)
         except RdbError as error:
             raise MigrationError(f"The snapshot cannot be loaded: {error}") from None
         self._keyspace.changes += self._rdb.loaded - before
         if events and self._propagation.is_wanted:
-            self._propagation.send_encoded(0, encode_commands(list(_commands(events))), [self._session])
+            commands = list(_commands(events, reader.encodings))
+            self._propagation.send_encoded(0, encode_commands(commands), [self._session])
+        reader.encodings.clear()
         return self._rdb.loaded - before
 
     def end_snapshot(self) -> None:
@@ -80,7 +85,14 @@ class SlotLoader:
             raise MigrationError(f"Failed to process {name!r} during slot migration: {error}") from None
 
 
-def _commands(events: Iterable[RdbEntry | EntryBatch]) -> Iterator[tuple[bytes, ...]]:
+def _commands(
+    events: Iterable[RdbEntry | EntryBatch], encodings: dict[bytes, list[bytes]]
+) -> Iterator[tuple[bytes, ...]]:
+    """A value that needs RESTORE goes on as it came. Encoding it again could take seconds, in one step."""
     for event in events:
-        for entry in (event,) if isinstance(event, RdbEntry) else event.entries():
-            yield from commands_for(entry.key, entry.value, entry.expiry_ms)
+        for _, key, value, expiry_ms, _, _ in (event,) if isinstance(event, RdbEntry) else event.entries():
+            if key in encodings and codec_of(value).commands(key, value) is None:
+                restore = b"RESTORE", key, b"0", seal(b"".join(encodings.pop(key)))
+                yield from with_expiry(iter([restore]), key, expiry_ms)
+            else:
+                yield from commands_for(key, value, expiry_ms)
