@@ -196,18 +196,36 @@ def test_an_index_is_complete_after_a_restart(monkeypatch):
     assert indexed == [False] and definitions(node) == {"docs": 3}
 
 
+@pytest.mark.parametrize("pause_ms", [1200, 5000])
 @pytest.mark.parametrize("flushed", [2, 3])
-def test_a_flush_drops_the_indexes_only_if_it_reaches_all_shards(flushed):
+def test_a_flush_drops_the_indexes_only_if_it_reaches_all_shards(flushed, pause_ms):
     cluster = filled((1, 0, 0))
     primaries = [primary for primary, *_ in cluster.shards]
     cluster.ask_all(primaries[0], [CREATE, ("FT.ALIASADD", "alias", "docs")])
     for node in primaries[:flushed]:
         cluster.ask(node, "FLUSHALL")
-        cluster.run(1200)
+        cluster.run(pause_ms)
     wait_for(cluster, {} if flushed == 3 else {"docs": 3, "alias": "docs"})
     if flushed == 3:
         cluster.ask(primaries[1], *CREATE)
     assert cluster.ask(primaries[0], *COUNT) == [len(primaries[2].server.keyspace)]
+
+
+@pytest.mark.parametrize("reason", ["created later", "has a document", "an older release"])
+def test_an_index_outlives_a_slow_flush_of_all_shards(reason):
+    cluster = filled((0, 0))
+    first, second = (primary for primary, *_ in cluster.shards)
+    cluster.ask(first, *CREATE)
+    cluster.ask(first, "FLUSHALL")
+    wait_for(cluster, {"docs": 3})
+    if reason == "created later":
+        cluster.ask_all(first, [("FT.DROPINDEX", "docs"), CREATE])
+    elif reason == "has a document":
+        cluster.ask(first, "HSET", tag_of(0), "n", 1)
+    else:
+        del second.server.table.entries[b"ft._flushed"]
+    cluster.ask(second, "FLUSHALL")
+    wait_for(cluster, {"docs": 3})
 
 
 def test_only_the_newest_dropped_names_are_remembered(monkeypatch):

@@ -27,6 +27,7 @@ from shoal.node.modules.search.cluster.versions import (
     all_records,
     contents,
     digest_of,
+    flushed_indexes,
     keep_stamps,
     next_stamp,
     read_records,
@@ -145,7 +146,35 @@ def compare_with_shards(call: Call, execute: Execute) -> None:
     versions.next_comparison_ms = now_ms + WAIT_MS
     part = partial(digest_of, call)
     call.ask_shards(ShardQuery((b"FT._DIGEST",), part, merge, WAIT_MS, allows_partial=True, by_slot=False))
+    _drop_if_all_are_flushed(call)
 
 
 def ft_digest(call: Call) -> Reply:
     return digest_of(call)
+
+
+# --- a flush of all shards ---------------------------------------------------------------------------
+
+
+def _drop_if_all_are_flushed(call: Call) -> None:
+    """A shard that is down, or too old to know FT._FLUSHED, fails the query, and so keeps the indexes."""
+    entries = call.module_data(Catalog).entries
+    own = {name: stamp for name, stamp in flushed_indexes(call).items() if name in entries}
+
+    def merge(answers: Answers) -> Reply:
+        # The least stamp that wins, so that an index that has been created again stays.
+        records = [
+            Record(INDEX, name, stamp + 1)
+            for name, stamp in own.items()
+            if all(answer.get(name) == stamp for answer in answers)
+        ]
+        return _send(call, records, NOW, lambda answers: OK) if records else None
+
+    if own:
+        call.ask_shards(
+            ShardQuery((b"FT._FLUSHED",), partial(ft_flushed, call), merge, WAIT_MS, by_slot=False)
+        )
+
+
+def ft_flushed(call: Call) -> Reply:
+    return {**flushed_indexes(call)}

@@ -26,8 +26,8 @@ NOW, LATE, STAMPS = MODES = b"NOW", b"LATE", b"STAMPS"
 INDEX, ALIAS = KINDS = b"INDEX", b"ALIAS"
 MAX_DROPPED = 10_000
 """Only the newest records of dropped names are kept."""
-FLUSH_MS = 3000
-"""How long a client may take to flush all shards."""
+RETURN_MS = 3000
+"""A flushed shard gets the indexes back no sooner, so that none reappears amid a flush of all shards."""
 
 Key = tuple[bytes, bytes]
 """A kind and a name."""
@@ -73,21 +73,24 @@ class Versions(ModuleData):
         self.late: set[bytes] = set()
         """The indexes that came later than on other shards, and may still lack keys that clients expect."""
         self.next_comparison_ms = 0
+        self.at_flush: dict[Key, int] | None = None
+        """The stamps at the last flush. They are not saved: a node that forgets a flush keeps its indexes."""
         self._is_newly_flushed, self._flush_ends_ms = False, 0
 
     def flushed(self) -> bool:
         """A flush empties the catalog and keeps the stamps, so its records lose to those of other shards.
 
-        Flushing one shard must not drop the indexes of all. But a client flushes a cluster one shard after
-        another, so the others must not bring the indexes back at once.
+        Flushing one shard must not drop the indexes of all. `spreading.py` drops an index once every primary
+        has it among its `flushed_indexes`, however long the client takes from one shard to the next.
         """
+        self.at_flush = self.stamps.copy()
         self.digest, self._is_newly_flushed = None, True
         return False
 
     def awaits_other_flushes(self, now_ms: int) -> bool:
         """The wait begins with the first call after a flush."""
         if self._is_newly_flushed:
-            self._is_newly_flushed, self._flush_ends_ms = False, now_ms + FLUSH_MS
+            self._is_newly_flushed, self._flush_ends_ms = False, now_ms + RETURN_MS
         return now_ms < self._flush_ends_ms
 
     def is_empty(self) -> bool:
@@ -136,6 +139,30 @@ def digest_of(call: Call) -> bytes:
     if versions.digest is None:
         versions.digest = digest(to_words(all_records(call)))
     return versions.digest
+
+
+def flushed_indexes(call: Call) -> dict[bytes, int]:
+    """Return the stamps of the indexes that precede this node's last flush, and have no documents here.
+
+    Documents may have come since, even all those of a shard that was never flushed and has left.
+    """
+    versions, entries = call.module_data(Versions), call.module_data(Catalog).entries
+
+    def is_unused(name: bytes) -> bool:
+        if (entry := entries.get(name)) is None:
+            return not len(call.db)
+        return call.db.index_progress(entry) == 1 and not call.db.index_of(entry).ids
+
+    if (at_flush := versions.at_flush) is None:
+        return {}
+    stamps = dict.fromkeys(entries, 0) | {
+        name: stamp for (kind, name), stamp in versions.stamps.items() if kind == INDEX
+    }
+    return {
+        name: stamp
+        for name, stamp in stamps.items()
+        if at_flush.get((INDEX, name), 0) == stamp and is_unused(name)
+    }
 
 
 def next_stamp(call: Call, kind: bytes, name: bytes) -> int:
