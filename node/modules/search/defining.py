@@ -2,9 +2,12 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
+
 from shoal.node.modules.search.catalog import Catalog, Entry
 from shoal.node.modules.search.create_arguments import parse_definition, with_fields
 from shoal.node.modules.search.definition import Definition
+from shoal.node.modules.search.documents import usual_path
 from shoal.node.modules.search.words import Words, shown
 from shoal.plugin import OK, Call, CommandError, Reply
 
@@ -18,7 +21,11 @@ def ft_create(call: Call, *arguments: bytes) -> Reply:
     if arguments[0] in catalog.entries:
         raise CommandError("Index already exists")
     _check_room(call)
-    create_index(call, parse_definition(arguments, is_strict=not call.obeys_stream))
+    typed = parse_definition(arguments, is_strict=not call.obeys_stream)
+    definition = _with_usual_paths(call, typed, 0)
+    create_index(call, definition)
+    if definition != typed:
+        call.propagate(b"FT.CREATE", *definition.arguments())
     return OK
 
 
@@ -29,6 +36,14 @@ def ft_restore(call: Call, *arguments: bytes) -> Reply:
         _check_room(call)
     create_index(call, definition)
     return OK
+
+
+def _with_usual_paths(call: Call, definition: Definition, kept: int) -> Definition:
+    """Only a client's new fields change. In a stored definition, `$kind` has always named that member."""
+    if call.obeys_stream or not definition.is_json:
+        return definition
+    added = (replace(field, path=usual_path(field.path)) for field in definition.fields[kept:])
+    return replace(definition, fields=(*definition.fields[:kept], *added))
 
 
 def _check_room(call: Call) -> None:
@@ -52,7 +67,13 @@ def ft_alter(call: Call, name: bytes, *arguments: bytes) -> Reply:
         raise CommandError("Unknown action passed to ALTER SCHEMA")
     if not words:
         raise CommandError("No fields provided")
-    extend_index(call, entry, with_fields(entry.definition, words, not call.obeys_stream), reads_keys)
+    typed, kept = with_fields(entry.definition, words, not call.obeys_stream), len(entry.definition.fields)
+    definition = _with_usual_paths(call, typed, kept)
+    extend_index(call, entry, definition, reads_keys)
+    if definition != typed:
+        head = arguments[: 2 if reads_keys else 3]
+        added = (word for field in definition.fields[kept:] for word in field.arguments())
+        call.propagate(b"FT.ALTER", name, *head, *added)
     return OK
 
 

@@ -84,11 +84,18 @@ def json_path(text: bytes) -> json.Path | None:
         return None
 
 
+def usual_path(text: bytes) -> bytes:
+    """Search reads `$kind` as `$.kind`. To the JSON commands, it is a member whose name has the dollar."""
+    return b"$." + text[1:] if text[:1] == b"$" and text[1:2] not in (b"", b".", b"[") else text
+
+
 def source_of(definition: Definition, name: bytes) -> tuple[bytes, bool] | None:
     """Return the path that RETURN or LOAD means by a name, if any, and whether it has a number."""
     if field := definition.by_name.get(name):
         return field.path, field.kind == NUMERIC
-    return None if definition.is_json and not name.startswith(b"$") else (name, False)
+    if not definition.is_json:
+        return name, False
+    return (usual_path(name), False) if name.startswith(b"$") else None
 
 
 class JsonDocument:

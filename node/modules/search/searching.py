@@ -34,6 +34,7 @@ Row: TypeAlias = Sequence[Any]
 KEY, SCORE, SORT_VALUE, AGE, DISTANCE, PAYLOAD, CONTENT = range(7)
 """The columns of a row. `CONTENT` has alternating names and values."""
 
+_KEY_NAME = b"__key"
 _ROWS_PER_CHECK = 64
 _MAX_CACHED_BYTES = 1024
 
@@ -196,6 +197,8 @@ class Search(Request):
             return payloads, contents
         returned, as_array = self._returned(distances), self.dialect >= 3
         db, is_json, is_whole = call.db, definition.is_json, options.returned is None
+        hidden = None if is_json else definition.payload_field
+        returned = [each for each in returned if each[1] != hidden]
         needs_documents = is_whole or bool(returned) or options.with_payloads
         for number in range(skipped, len(keys)):
             if number % _ROWS_PER_CHECK == _ROWS_PER_CHECK - 1:
@@ -210,8 +213,10 @@ class Search(Request):
             for name, path, is_numeric in returned:
                 if (text := document.text(path, as_array)) is not None:
                     content += name, _normalized(text) if is_numeric and not text.isdigit() else text
+                elif path == _KEY_NAME:
+                    content += name, keys[number]
             if is_whole:
-                content += document.everything(as_array)
+                content += _without(hidden, document.everything(as_array))
             if definition.payload_field is not None:
                 payloads[number] = document.text(definition.payload_field, False)
         return payloads, contents
@@ -230,6 +235,8 @@ class Search(Request):
         for path, name in wanted:
             if path not in distances and (source := source_of(self.definition, path)):
                 result[name] = name, *source
+            elif path == _KEY_NAME:
+                result[name] = name, path, False
         return list(result.values())
 
     # --- on the node that was asked ----------------------------------------------------------------
@@ -292,6 +299,14 @@ def result_map(total: int, results: list[Reply]) -> dict[bytes, Reply]:
         b"results": results,
         b"warning": [],
     }
+
+
+def _without(name: bytes | None, content: list[bytes]) -> list[bytes]:
+    """Remove a field from alternating names and values."""
+    if name is not None and name in (names := content[::2]):
+        start = 2 * names.index(name)
+        del content[start : start + 2]
+    return content
 
 
 def _normalized(text: bytes) -> bytes:

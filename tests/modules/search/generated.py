@@ -10,9 +10,9 @@ from functools import cache
 from tests.modules.search.support import blob
 
 STEMS = {"run": "run", "runs": "run", "running": "run", "world": "world", "worlds": "world", "word": "word"}
-STEMS |= {word: word for word in ("tea", "team", "green", "greet", "x1", "42", "foo_bar")}
+STEMS |= {word: word for word in ("tea", "team", "green", "greet", "x1", "42", "foo_bar", "süß", "茶")}
 WORDS = list(STEMS)
-TAGS = ["red", "Red", "reddish", "dark red", "a-b", "blue", "7", "x.y"]
+TAGS = ["red", "Red", "reddish", "dark red", "a-b", "blue", "7", "x.y", "ΠΑΣΤΑ", "ΠΑΣ", "thé"]
 NUMBERS = [-3, -0.5, 0, 1, 2, 2.5, 7, 100]
 POINTS = [(13.4, 52.5), (13.5, 52.52), (2.35, 48.86), (179.99, 10), (-179.99, 10), (0, 0)]
 
@@ -75,7 +75,7 @@ def make_query(rng, dialect, depth=3):
     if kind < 0.5:
         text, matches = make_query(rng, dialect, depth - 1)
         return f"-({text})", lambda document: not matches(document)
-    leaves = [_text, _text, _tags, _range, _circle] + [_special] * (dialect == 2)
+    leaves = [_text, _text, _tags, _range, _circle] + [_special] * (dialect > 1)
     return rng.choice(leaves)(rng, dialect)
 
 
@@ -89,6 +89,14 @@ def _text(rng, dialect):
     def some_word(accepts):
         return lambda document: any(accepts(name, each) for name, words in values(document) for each in words)
 
+    def some_term(accepts):
+        """Redis lists a stem with a plus before it."""
+        return some_word(
+            lambda name, each: (
+                accepts(each) or (name == "t" and STEMS[each] != each and accepts(f"+{STEMS[each]}"))
+            )
+        )
+
     def is_form(name, each):
         if scope == "u":
             return each == word
@@ -101,15 +109,15 @@ def _text(rng, dialect):
     if kind == 0 and scope != "tu":
         return f'{prefix}"{word} {other}"', has_phrase
     if kind == 1:
-        pattern = rng.choice(["ru*", "wor*", "te*", "*ds", "*ee*", "*or*"])
-        return prefix + pattern, some_word(lambda _, each: fnmatchcase(each, pattern))
-    if kind == 2 and dialect == 2:
-        pattern = rng.choice(["gree?", "w*d", "*e*a*", "r?n*"])
-        return f"{prefix}w'{pattern}'", some_word(lambda _, each: fnmatchcase(each, pattern))
+        pattern = rng.choice(["ru*", "wor*", "te*", "*ds", "*ee*", "*or*", "*un", "*ld", "sü*"])
+        return prefix + pattern, some_term(lambda each: fnmatchcase(each, pattern))
+    if kind == 2 and dialect > 1:
+        pattern = rng.choice(["gree?", "w*d", "*e*a*", "r?n*", "*un"])
+        return f"{prefix}w'{pattern}'", some_term(lambda each: fnmatchcase(each, pattern))
     if kind == 3:
-        target, limit = rng.choice(["teas", "worl", "greed"]), rng.randint(1, 2)
-        return prefix + "%" * limit + target + "%" * limit, some_word(
-            lambda _, each: _edits(each, target) <= limit
+        target, limit = rng.choice(["teas", "worl", "greed", "run"]), rng.randint(1, 2)
+        return prefix + "%" * limit + target + "%" * limit, some_term(
+            lambda each: _edits(each, target) <= limit
         )
     if scope == "u":
         word = STEMS[word]  # Redis Stack would also find the stem of a word in a field with NOSTEM
@@ -128,8 +136,11 @@ def _edits(a, b):
 
 
 def _tags(rng, dialect):
-    name, patterns = rng.choice("gh"), rng.sample([*TAGS, "re*", "*red", "none"], rng.choice([1, 1, 2, 7]))
-    fold = str.lower if name == "g" else str
+    name, patterns = (
+        rng.choice("gh"),
+        rng.sample([*TAGS, "re*", "*red", "none", "ΠΑΣ*", "*ΑΣ"], rng.choice([1, 1, 2, 7])),
+    )
+    fold = str.casefold if name == "g" else str
     text = " | ".join("".join(f"\\{c}" if c in " -." else c for c in pattern) for pattern in patterns)
 
     def matches(document):

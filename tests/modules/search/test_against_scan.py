@@ -47,7 +47,7 @@ def change(rng, node, documents, is_json, deletes):
 
 
 def check_query(rng, node, documents):
-    dialect = rng.choice([1, 2, 2])
+    dialect = rng.randint(1, 4)
     text, matches = make_query(rng, dialect)
     expected = {key for key, document in documents.items() if matches(document)}
     order = rng.choice([(), ("SORTBY", "n"), ("SORTBY", "h", "DESC"), ("SORTBY", "m", "DESC")])
@@ -62,7 +62,7 @@ def check_query(rng, node, documents):
     page = node("FT.SEARCH", "i", text, *options, "LIMIT", offset, count)
     assert page[b"total_results"] == len(expected)
     assert [row[b"id"].decode() for row in page[b"results"]] == found[offset : offset + count], text
-    if dialect == 2:
+    if dialect > 1:
         squares = {
             key: sum(x * x for x in documents[key]["v"][0]) for key in expected if "v" in documents[key]
         }

@@ -68,16 +68,22 @@ ORACLE_FAULTS = re.compile(
 
 
 def make_command(rng):
-    dialect, kind = rng.choice([1, 2, 2]), rng.randrange(5)
+    dialect, kind = rng.randint(1, 4), rng.randrange(5)
     while ORACLE_FAULTS.search(text := make_query(rng, dialect, depth=2)[0]):
         pass
+    if kind == 3:
+        dialect = min(dialect, 3)  # in dialect 4, the oracle does not sort groups
     common = (*ORIGIN, "DIALECT", dialect)
+    if dialect == 4:
+        common += ("WITHCOUNT",)  # otherwise the oracle stops counting early
     page = ("LIMIT", rng.randrange(4), rng.randrange(1, 12))
     if kind == 0:
         return "FT.SEARCH", "i", text, *common, "SCORER", "DOCSCORE", *page
     if kind == 1:
         order = rng.choice("nh"), rng.choice(["ASC", "DESC"])
-        return "FT.SEARCH", "i", text, *common, "SORTBY", *order, "RETURN", 4, order[0], "u", "AS", "x", *page
+        # From dialect 3 on, the oracle shows the field by which it sorts without its array.
+        returned = order[0] if dialect < 3 else "m", "__key", "u", "AS", "x"
+        return "FT.SEARCH", "i", text, *common, "SORTBY", *order, "RETURN", 5, *returned, *page
     if kind == 2:
         return "FT.SEARCH", "i", text, *common, "LIMIT", 0, 0
     if kind == 3:
@@ -126,6 +132,11 @@ JSON.SET k:2 $ '{{"n":2,"a":[],"t":["eins zwei","drei"],"v":[[2,3]]}}'
 JSON.SET j:3 $ '{{"n":9}}'
 JSON.SET j:4 $ '{{"n":1,"t":1}}'
 FT.ALIASADD a i
+FT.CREATE p PREFIX 1 p: PAYLOAD_FIELD secret SCHEMA t TEXT g TAG
+HSET p:1 t "brewed x\\-1" secret opaque g x-1,ΠΑΣΤΑ
+HSET p:2 t brown g "x\\-1" __key own
+FT.CREATE q ON JSON PREFIX 1 q: SCHEMA $.kind AS kind TAG
+JSON.SET q:1 $ '{{"kind":"tea","$kind":"other","o":{{"a":"x"}}}}'
 """
 READS = """
 FT.INFO i
@@ -189,6 +200,25 @@ FT.SEARCH i "@v:[VECTOR_RANGE 3 $q]=>{$YIELD_DISTANCE_AS: d}|zebra" PARAMS 2 q v
 FT.SEARCH j "@n:[0 1]" RETURN 8 t a n b $.o $.zz $ o
 FT.SEARCH j @b:{true} RETURN 3 t a $.o DIALECT 3
 FT.SEARCH j * SORTBY n
+FT.SEARCH j kind RETURN 3 __key AS id DIALECT 3
+FT.SEARCH p brewed WITHPAYLOADS
+FT.SEARCH p brewed RETURN 2 secret __key
+FT.SEARCH p brown RETURN 1 __key
+FT.SEARCH p %brew% NOCONTENT
+FT.SEARCH p %brow% NOCONTENT
+FT.SEARCH p *rew NOCONTENT
+FT.SEARCH p "w'*rew'" NOCONTENT DIALECT 2
+FT.SEARCH p @g:{ΠΑΣ*} NOCONTENT
+FT.SEARCH p "@g:{$c} @t:$c" PARAMS 2 c 'x\\-1' NOCONTENT DIALECT 2
+FT.SEARCH p @g:{$c*} PARAMS 2 c 'x\\-' NOCONTENT DIALECT 3
+FT.SEARCH p @g:{$c} PARAMS 2 c 'x\\\\-1' NOCONTENT DIALECT 4
+FT.SEARCH q * RETURN 2 $kind $o.a
+FT.CREATE r ON JSON PREFIX 1 r: SCHEMA $kind AS kind TAG
+JSON.SET r:1 $ '{"kind":"tea","$kind":"other"}'
+FT.SEARCH r @kind:{tea} RETURN 1 kind
+FT.DROPINDEX r
+FT.DROPINDEX q
+FT.DROPINDEX p
 FT.SEARCH j '"zwei drei"'
 FT.SEARCH i * FOO
 FT.SEARCH i * LIMIT 0 2000000

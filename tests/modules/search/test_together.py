@@ -6,6 +6,7 @@ import pytest
 
 from shoal.node.modules.search.catalog import Catalog
 from shoal.node.persistence.module_encoding import encode_id
+from shoal.node.resp.writer import encode_command
 from shoal.type_kit.nodes import rest_of
 from tests.modules.search.support import Searcher, blob
 
@@ -167,6 +168,30 @@ def test_definitions_reach_snapshots_the_aof_and_replicas(node):
     assert state(node)[2:] == (["d:1", "d:3"], 4)
     for copy in (from_aof, from_snapshot, from_commands, replica):
         assert state(copy) == state(node)
+
+
+def test_a_path_without_a_dot_keeps_the_meaning_with_which_it_was_stored():
+    node, old, copy = Searcher(), Searcher(2), Searcher(3)
+    node.start_aof()
+    node.run("FT.CREATE i ON JSON SCHEMA $a AS a TAG")
+    node.run("FT.ALTER i SCHEMA ADD $b AS b TAG")
+    copy.load_aof(node.take_aof())
+    old.load_aof(encode_command(b"FT.CREATE i ON JSON SCHEMA $a AS a TAG $b AS b TAG".split()))
+    old.run("FT.ALTER i SCHEMA ADD $c AS c TAG")
+    reloaded = Searcher(4)
+    reloaded.load_snapshot(rest_of(old.start_snapshot()))
+    for each, found in ((node, "plain"), (copy, "plain"), (old, "dollar"), (reloaded, "dollar")):
+        each("JSON.SET", "plain", "$", '{"a": "x", "b": "x"}')
+        each("JSON.SET", "dollar", "$", '{"$a": "x", "$b": "x"}')
+        assert each.keys("@a:{x} @b:{x}") == [found]
+
+
+@pytest.mark.parametrize("query", ["ΠΑΣ*", "πασ*", "*ΑΣ*", "w'ΠΑΣ*'", "@g:{ΠΑΣ*}"])
+def test_a_pattern_finds_both_forms_of_a_sigma(node, query):
+    node.run("HSET d:7 t ΠΑΣ.ΛΩ g ΠΑΣ")
+    node.run("HSET d:8 t ΠΑΣΤΑ g ΠΑΣΤΑ")
+    assert sorted(node.keys(query)) == ["d:7", "d:8"]
+    assert node.keys("πας", "VERBATIM") == ["d:7"]
 
 
 def test_the_keys_of_a_snapshot_with_newer_definitions_load(node):

@@ -36,10 +36,9 @@ def unescaped(text: bytes) -> bytes:
 
 def split_words(text: bytes) -> list[bytes]:
     """Return the words in lower case. A backslash makes the next character part of its word."""
-    text = lowered(text)
-    if _BACKSLASH not in text:
-        return text.translate(_TO_SPACES).split()
-    return [b"".join(_ESCAPE.split(word)) for word in _ESCAPED_WORD.findall(text)]
+    if _BACKSLASH not in text:  # lowered last, because a sigma's form depends on where its word ends
+        return lowered(text.translate(_TO_SPACES)).split()
+    return [lowered(b"".join(_ESCAPE.split(word))) for word in _ESCAPED_WORD.findall(text)]
 
 
 class Stems(dict[bytes, bytes]):

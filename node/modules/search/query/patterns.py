@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable, Iterable, Iterator
-from itertools import islice
+from itertools import compress, islice, repeat
 
 from shoal.node.modules.search.index.postings import Postings
-from shoal.node.modules.search.index.tokens import STEM_MARK
+from shoal.node.modules.search.index.tokens import lowered
 from shoal.node.modules.search.query.nodes import Pattern
 from shoal.plugin import CommandError
 
@@ -15,30 +15,44 @@ MIN_AFFIX_LENGTH = 2
 MAX_PATTERN_LENGTH = 1024
 
 _BATCH = 1024
+_SIGMA, _FINAL_SIGMA = "\u03c3".encode(), "\u03c2".encode()
 _WILDCARD_PIECE = re.compile(r"\\.|.", re.DOTALL)
 
 
 def matching_terms(
-    pattern: Pattern, text: bytes, postings: Postings, check: Callable[[], None]
+    pattern: Pattern, postings: Postings, check: Callable[[], None], *, keeps_case: bool = False
 ) -> list[bytes]:
-    """`text` is the pattern's, in the case that the index has. Without a fixed start, all terms are read."""
-    if pattern.kind in ("FUZZY", "WILDCARD") and len(text) > MAX_PATTERN_LENGTH:
+    """Without a fixed start, all terms are read. As in Redis, a stem with its mark is a term too."""
+    kind, text = pattern.kind, pattern.text if keeps_case else lowered(pattern.text)
+    if kind in ("FUZZY", "WILDCARD") and len(text) > MAX_PATTERN_LENGTH:
         raise CommandError(f"The pattern is longer than {MAX_PATTERN_LENGTH} bytes")
-    if pattern.kind == "FUZZY":
-        terms = list(_similar_terms(_decoded(text), pattern.distance, postings, check))
-    elif pattern.kind == "WILDCARD":
-        start, matches = re.split(rb"[*?\\]", text, maxsplit=1)[0], _wildcard(_decoded(text)).fullmatch
-        batches = _batches(postings.starting_with(start), check)
-        terms = [term for batch in batches for term in batch if matches(_decoded(term))]
-    elif len(text) < MIN_AFFIX_LENGTH:
-        terms = []
-    elif pattern.kind == "PREFIX":
-        terms = [term for batch in _batches(postings.starting_with(text), check) for term in batch]
-    elif pattern.kind == "SUFFIX":
-        terms = [term for batch in _batches(postings.lists, check) for term in batch if term.endswith(text)]
-    else:
-        terms = [term for batch in _batches(postings.lists, check) for term in batch if term.find(text) >= 0]
-    return [term for term in terms if not term.startswith(STEM_MARK)] if postings.shift else terms
+    if kind == "FUZZY":
+        return list(_similar_terms(_decoded(text), pattern.distance, postings, check))
+    if kind != "WILDCARD" and len(text) < MIN_AFFIX_LENGTH:
+        return []
+    start = re.split(rb"[*?\\]", text, maxsplit=1)[0] if kind == "WILDCARD" else text * (kind == "PREFIX")
+    # A sigma has its own form at the end of a word, and a pattern does not tell where the word ends.
+    has_sigma = not keeps_case and _SIGMA in _with_one_sigma(text)
+    if has_sigma:
+        text, start = _with_one_sigma(text), _with_one_sigma(start).partition(_SIGMA)[0]
+    select, terms = _selector(kind, text), []
+    for batch in _batches(postings.starting_with(start) if start else postings.lists, check):
+        terms += compress(batch, select(list(map(_with_one_sigma, batch)) if has_sigma else batch))
+    return terms
+
+
+def _selector(kind: str, text: bytes) -> Callable[[list[bytes]], Iterable[object]]:
+    """Return a function that tells for each term whether it matches."""
+    if kind == "WILDCARD":
+        matches = _wildcard(_decoded(text)).fullmatch
+        return lambda terms: map(matches, map(_decoded, terms))
+    if kind == "INFIX":
+        return lambda terms: [term.find(text) >= 0 for term in terms]
+    return lambda terms: map(bytes.startswith if kind == "PREFIX" else bytes.endswith, terms, repeat(text))
+
+
+def _with_one_sigma(text: bytes) -> bytes:
+    return text.replace(_FINAL_SIGMA, _SIGMA)
 
 
 def _decoded(text: bytes) -> str:

@@ -134,7 +134,7 @@ class Planner:
 
     def _terms_of(self, node: nodes.Word | nodes.Pattern, fields: Sequence[TextField]) -> list[bytes]:
         if isinstance(node, nodes.Pattern):
-            return matching_terms(node, lowered(node.text), self._index.text.postings, self._check)
+            return matching_terms(node, self._index.text.postings, self._check)
         if self._options.is_verbatim or not node.text:
             return [node.text]
         if not any(field.is_stemmed for field in fields):
@@ -233,12 +233,10 @@ class Planner:
             return NOTHING
         terms: list[bytes] = []
         for value in node.values:
-            text = value if isinstance(value, bytes) else value.text
-            text = text if index.keeps_case else lowered(text)
             if isinstance(value, nodes.Pattern):
-                terms += matching_terms(value, text, index.postings, self._check)
-            elif text or b"INDEXEMPTY" in index.field.flags:
-                terms.append(text)
+                terms += matching_terms(value, index.postings, self._check, keeps_case=index.keeps_case)
+            elif value or b"INDEXEMPTY" in index.field.flags:
+                terms.append(value if index.keeps_case else lowered(value))
             else:
                 raise CommandError(_NEEDS_INDEXEMPTY)
         return self._any_term(index.postings, list(dict.fromkeys(terms)) if len(terms) > 1 else terms, 0)

@@ -108,10 +108,12 @@ class Scanner:
         return unescaped(self.take()[1:])
 
     def parameter(self) -> tuple[bytes, bytes]:
-        """Read `$name`, and return the name and its value."""
+        """Read `$name`, and return the name and its value, which may be binary."""
         if self.token[0] != DOLLAR:
             raise self.error()
-        return self.token[1:], self.word()
+        if not self.is_at_word():
+            raise self.error()
+        return self.token[1:], self._parameter(self.take())
 
     def number(self, complaint: str = "Invalid numeric value") -> float:
         sign = 1
@@ -139,7 +141,7 @@ class Scanner:
             return None
         if token.startswith(b"w'"):
             text = self.take()[2:-1]
-            return Pattern("WILDCARD", self._value(text) if text.startswith(b"$") else text, fields)
+            return Pattern("WILDCARD", self._parameter(text) if text.startswith(b"$") else text, fields)
         leads, trails = token[0] == STAR, _ends_with_star(token)
         if not leads and not trails:
             return None
@@ -148,8 +150,9 @@ class Scanner:
         return Pattern("PREFIX" if not leads else "INFIX" if trails else "SUFFIX", text, fields)
 
     def _value(self, token: bytes) -> bytes:
-        if token[0] != DOLLAR:
-            return unescaped(token)
+        return unescaped(self._parameter(token) if token[0] == DOLLAR else token)
+
+    def _parameter(self, token: bytes) -> bytes:
         if self.dialect == 1:
             raise self.error()
         value = self._parameters.get(token[1:])
