@@ -25,7 +25,7 @@ class ConnectionLostError(UnavailableError):
 
 
 class NotInClusterModeError(CliError):
-    """A command that needs a cluster was given a plain node."""
+    """A command that needs a cluster was given a standalone server."""
 
 
 class OutputError(CliError):

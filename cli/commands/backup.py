@@ -1,4 +1,4 @@
-"""`shoal backup`: save a snapshot of each primary and the slot map, or a snapshot of a plain node."""
+"""`shoal backup`: save a snapshot of each primary and the slot map, or a snapshot of a standalone server."""
 
 from __future__ import annotations
 
@@ -23,15 +23,15 @@ from shoal.cli.topology.discovery import open_cluster
 from shoal.cli.topology.health import Health, check
 from shoal.cli.topology.migrations import wait_for_migrations
 from shoal.cli.topology.placement import Placement, read_placement
-from shoal.cli.topology.plain_nodes import find_plain_node, plain_entry
 from shoal.cli.topology.reports import report
+from shoal.cli.topology.standalone import find_standalone, standalone_entry
 from shoal.cli.topology.views import LiveNode, Topology
 
 _MIGRATION_TIMEOUT = 5.0
 _ATTEMPTS = 5
 _SETTLE_TIMEOUT = 60.0
 _QUIET_SECONDS = 0.5
-_PLAIN_NODE_ID = "standalone"
+_STANDALONE_ID = "standalone"
 
 
 async def run_backup(
@@ -42,8 +42,8 @@ async def run_backup(
         raise CliError(
             f"{directory} holds a backup; load it with shoal restore, name another folder, or add --replace"
         )
-    if await find_plain_node(seed, credentials):
-        return await _back_up_plain_node(seed, credentials, printer, directory)
+    if await find_standalone(seed, credentials):
+        return await _back_up_standalone(seed, credentials, printer, directory)
     backup = Backup(seed, credentials, printer, directory, pauses=pauses)
     files = await backup.run()
     view, health = backup.view, check(backup.view)
@@ -68,12 +68,12 @@ async def run_backup(
     return 1 if missing else 0
 
 
-async def _back_up_plain_node(
+async def _back_up_standalone(
     address: Address, credentials: Credentials, printer: Printer, directory: Path
 ) -> int:
     """One snapshot has all databases. nodes.json lists it as the only shard, even if a replica gave it."""
     _make_folder(directory)
-    line = dataclasses.replace(plain_entry(address, None), id=_PLAIN_NODE_ID)
+    line = dataclasses.replace(standalone_entry(address, None), id=_STANDALONE_ID)
     name = snapshot_name(address, line.id)
     printer.step(f"Node {address} -> Saving RDB...")
     size = await save_snapshot(address, credentials, directory / name)

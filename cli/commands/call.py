@@ -11,7 +11,7 @@ from shoal.cli.network.client import Credentials
 from shoal.cli.network.replies import Reply
 from shoal.cli.tasks import for_each
 from shoal.cli.topology.placement import read_placement
-from shoal.cli.topology.plain_nodes import open_any
+from shoal.cli.topology.standalone import open_any
 from shoal.cli.topology.views import LiveNode
 
 _COVER_ALL_KEYS = frozenset({"BGSAVE", "DBSIZE", "FLUSHALL", "FLUSHDB", "KEYS", "SAVE"})

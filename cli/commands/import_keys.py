@@ -19,8 +19,8 @@ from shoal.cli.search_indexes import IndexCopier
 from shoal.cli.topology.discovery import Cluster, expect_text
 from shoal.cli.topology.health import check
 from shoal.cli.topology.info_fields import keys_by_database, parse_info
-from shoal.cli.topology.plain_nodes import PlainGroup, open_any
 from shoal.cli.topology.reports import report
+from shoal.cli.topology.standalone import StandaloneGroup, open_any
 
 _KEYS_NAMED = 10
 _FULL = "the target is full."
@@ -40,7 +40,7 @@ async def run_import(
 ) -> int:
     """Send each key to the owner of its slot, if that has its database. Returns 1 unless all arrived."""
     async with open_any(seed, credentials) as cluster, connected(source, source_credentials) as link:
-        kind = "server" if isinstance(cluster, PlainGroup) else "cluster"
+        kind = "server" if isinstance(cluster, StandaloneGroup) else "cluster"
         printer.step(f"Importing data from {source} to {kind} {seed}")
         info = await _read_info(link)
         _check_both_ends(cluster, info, printer)
@@ -82,7 +82,7 @@ async def _read_info(link: Client) -> dict[str, str]:
 
 
 def _check_both_ends(cluster: Cluster, source_info: Mapping[str, str], printer: Printer) -> None:
-    if isinstance(cluster, PlainGroup):
+    if isinstance(cluster, StandaloneGroup):
         if "run_id" in source_info and source_info["run_id"] == cluster.node.info.get("run_id"):
             raise CliError(f"{cluster.seed} is the source itself; name another server as the target")
         if primary := cluster.node.primary:
@@ -158,7 +158,7 @@ def _report_conflicts(conflicts: list[bytes], kind: str, printer: Printer) -> No
 
 
 def _database_limit(cluster: Cluster) -> str:
-    if isinstance(cluster, PlainGroup):
+    if isinstance(cluster, StandaloneGroup):
         return f"{cluster.seed} has fewer databases"
     databases = cluster.view.databases
     return "a cluster has one database" if databases == 1 else f"this shard has {databases} databases"

@@ -1,4 +1,4 @@
-"""`shoal info`: show the keys, slots and replicas of each primary, or the databases of a plain node."""
+"""`shoal info`: show each primary's keys, slots and replicas, or a standalone server's databases."""
 
 from __future__ import annotations
 
@@ -8,15 +8,15 @@ from shoal.cli.network.addresses import Address
 from shoal.cli.network.client import Credentials
 from shoal.cli.topology.discovery import open_cluster
 from shoal.cli.topology.health import check
-from shoal.cli.topology.plain_nodes import PlainNode, find_plain_node
 from shoal.cli.topology.reports import describe, format_ranges, print_summary
+from shoal.cli.topology.standalone import StandaloneNode, find_standalone
 from shoal.cli.topology.views import Topology
 
 
 async def run_info(seed: Address, credentials: Credentials, printer: Printer) -> int:
     """Print the summary. Returns 1 if a node is unreachable or lacks its data, or a slot is uncovered."""
-    if node := await find_plain_node(seed, credentials):
-        _report_plain_node(node, printer)
+    if node := await find_standalone(seed, credentials):
+        _report_standalone(node, printer)
     else:
         async with open_cluster(seed, credentials) as cluster:
             _report_cluster(cluster.view, printer)
@@ -41,9 +41,11 @@ def _report_cluster(view: Topology, printer: Printer) -> None:
     )
 
 
-def _report_plain_node(node: PlainNode, printer: Printer) -> None:
+def _report_standalone(node: StandaloneNode, printer: Printer) -> None:
     role = f"a replica of {node.primary}" if node.primary else "a primary"
-    printer.line(f"{node.address} is a plain node: {role}, with {count(len(node.replicas), 'replica')}.")
+    printer.line(
+        f"{node.address} is a standalone server: {role}, with {count(len(node.replicas), 'replica')}."
+    )
     for index, keys in node.keys.items():
         printer.line(f"   db{index}: {count(keys, 'key')}")
     for replica in node.replicas:

@@ -1,4 +1,4 @@
-"""`shoal restore`: load a backup into a plain node, or into a cluster with any number of shards.
+"""`shoal restore`: load a backup into a standalone server, or into a cluster with any number of shards.
 
 A temporary server reads each snapshot, so this accepts every file that a node accepts. The keys then travel
 through the tool as DUMP payloads. Existing values are kept by default, so a restore can be repeated.
@@ -33,8 +33,8 @@ from shoal.cli.snapshot_server import loaded, read_formats
 from shoal.cli.topology.discovery import Cluster, expect_integer, expect_ok
 from shoal.cli.topology.health import check
 from shoal.cli.topology.info_fields import keys_by_database, parse_info
-from shoal.cli.topology.plain_nodes import PlainGroup, open_any
 from shoal.cli.topology.reports import report
+from shoal.cli.topology.standalone import StandaloneGroup, open_any
 from shoal.cluster.slot_sets import ALL_SLOTS
 from shoal.cluster.slots import SLOT_COUNT, key_slot
 from shoal.cluster.state.handoff_records import HANDOFFS_FIELD, YIELDING, Stage, parse_handoffs
@@ -100,7 +100,7 @@ async def _measure(part: Part, databases: Sequence[int], room: Room) -> None:
 
 
 def _require_writable(cluster: Cluster, printer: Printer) -> None:
-    if isinstance(cluster, PlainGroup):
+    if isinstance(cluster, StandaloneGroup):
         if primary := cluster.node.primary:
             raise CliError(f"{cluster.seed} is a replica; restore into its primary, {primary}")
         return
@@ -117,7 +117,7 @@ async def _fitting(path: Path, keys: Mapping[int, int], cluster: Cluster, printe
         printer.error(
             f"{path} has keys in {', '.join(f'db{index}' for index in others)}, which {cluster.seed} lacks. "
             f"Leaving out {count(sum(keys[index] for index in others), 'key')}; "
-            f"to keep all, restore into a plain node with at least {max(others) + 1} databases."
+            f"to keep all, restore into a standalone server with at least {max(others) + 1} databases."
         )
     return fitting
 

@@ -81,10 +81,10 @@ class Import(Command):
 
 class Backup(Command):
     name = "backup"
-    summary = "save a snapshot of each primary, or of a plain node, in a directory"
+    summary = "save a snapshot of each primary, or of a standalone server, in a directory"
     examples = (
         "  shoal backup 127.0.0.1:7000 /var/backups/cluster\n"
-        "  shoal backup 6379 /var/backups/cache          a plain node, with all its databases\n"
+        "  shoal backup 6379 /var/backups/cache          a standalone server, with all its databases\n"
         "Writes redis-node-HOST-PORT-ID.rdb for each primary, and nodes.json. shoal restore reads them.\n"
         "Writes pause until every snapshot has begun, so that the backup shows one moment of all shards."
     )
@@ -113,7 +113,7 @@ class Backup(Command):
 
 class Restore(Command):
     name = "restore"
-    summary = "load a backup or a snapshot into a cluster or a plain node"
+    summary = "load a backup or a snapshot into a cluster or a standalone server"
     examples = (
         "  shoal restore 127.0.0.1:7000 /var/backups/cluster\n"
         "  shoal restore 6379 dump.rdb --dry-run\n"

@@ -62,7 +62,7 @@ class Check(Command):
 
 class Info(Command):
     name = "info"
-    summary = "show keys, slots and replicas of each primary, or the databases of a plain node"
+    summary = "show keys, slots and replicas of each primary, or the databases of a standalone server"
     examples = "  shoal info 127.0.0.1:7000"
 
     def add_options(self, parser: ArgumentParser) -> None:
@@ -76,7 +76,7 @@ class Info(Command):
 
 class Call(Command):
     name = "call"
-    summary = "send one command to every node, or to a plain node and its replicas"
+    summary = "send one command to every node, or to a standalone server and its replicas"
     examples = (
         "  shoal call 127.0.0.1:7000 DBSIZE\n"
         "  shoal call --only-primaries 127.0.0.1:7000 CONFIG SET maxmemory 1gb"

@@ -24,10 +24,10 @@ if TYPE_CHECKING:
 class Up(Command):
     name = "up"
     starts_nodes = True
-    summary = "start a cluster or one plain server on this machine, or restart the one that ran before"
+    summary = "start a cluster or a standalone server on this machine, or restart the one that ran before"
     examples = (
         "  shoal up                               3 primaries and 3 replicas on ports 7000-7005\n"
-        "  shoal up --standalone                  one plain server on port 6379, for any client\n"
+        "  shoal up --standalone                  a standalone server on port 6379, for any client\n"
         "  shoal up --ensure                      for scripts: start whatever is not running\n"
         "  shoal up --primaries 5 --replicas 0 --port 7100\n"
         "  shoal up --detach && shoal status && shoal down\n"

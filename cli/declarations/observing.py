@@ -1,4 +1,4 @@
-"""The commands that watch and explain a cluster or a plain node."""
+"""The commands that watch and explain a cluster or a standalone server."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ if TYPE_CHECKING:
 
 class Dashboard(Command):
     name = "dashboard"
-    summary = "serve a live, read-only web page about a cluster or a plain node"
+    summary = "serve a live, read-only web page about a cluster or a standalone server"
     examples = "  shoal dashboard\n  shoal dashboard 10.0.0.1:7000 --port 9000"
 
     def add_options(self, parser: ArgumentParser) -> None:

@@ -106,7 +106,7 @@ def _role(survey: Survey, member: Member) -> str:
         return f"{member} is a primary without slots."
     replicas = listing(survey.replicas_of(member))
     backup = f"It is replicated by {replicas}." if replicas else "It has no replica."
-    role = f"the primary of {slot_names(member.slots)}" if survey.is_cluster else "a plain primary"
+    role = f"the primary of {slot_names(member.slots)}" if survey.is_cluster else "a standalone primary"
     return f"{member} is {role}. {backup}"
 
 

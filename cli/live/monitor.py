@@ -97,7 +97,7 @@ def _description(survey: Survey) -> str:
         shape = f"Cluster of {count(len(members), 'node')} in {count(len(survey.owners), 'shard')}"
     else:
         replicas = sum(bool(each.line.primary_id) for each in members)
-        shape = f"Plain node with {count(replicas, 'replica') if replicas else 'no replicas'}"
+        shape = f"Standalone server with {count(replicas, 'replica') if replicas else 'no replicas'}"
     servers = listing(sorted({server_name(each) for each in survey.live.values()} - {""}))
     return f"{shape}, {servers}" if servers else shape
 

@@ -92,7 +92,7 @@ class Screen:
         owner = self._overview.owner_of(slot)
         place = f"slot {slot} on {owner.address if owner else 'no node'}"
         if not self._overview.is_cluster:
-            place = "a plain node has no slots"
+            place = "a standalone server has no slots"
         return _line(_text(f"Key: {key}_", "bold"), _text(place if key else ""), _text("(Esc closes)", "dim"))
 
     def _summary(self, rows: list[NodeRow], selected: NodeRow | None, events: int) -> list[RenderableType]:

@@ -41,7 +41,7 @@ class Client:
 
     def __init__(self, address: Address, stream: trio.SocketStream) -> None:
         self.address = address
-        self._plain = stream
+        self._standalone = stream
         self._stream: trio.abc.Stream = stream
         self._parser = ReplyParser()
         self._lock = trio.Lock()
@@ -53,7 +53,7 @@ class Client:
     @property
     def peer_ip(self) -> str:
         """The server's IP address. CLUSTER MEET needs it, because nodes do not resolve names."""
-        return str(self._plain.socket.getpeername()[0])
+        return str(self._standalone.socket.getpeername()[0])
 
     async def start_tls(self, tls: TlsOptions, timeout: float) -> None:
         """Encrypt the connection before its first command. Raises CliError."""
@@ -61,7 +61,7 @@ class Client:
         try:
             # `https_compatible` accepts an EOF without `close_notify`. Replies carry their own lengths.
             self._stream = trio.SSLStream(
-                self._plain, tls.context, server_hostname=name, https_compatible=True
+                self._standalone, tls.context, server_hostname=name, https_compatible=True
             )
             with trio.fail_after(timeout):
                 await self._stream.do_handshake()

@@ -1,4 +1,4 @@
-"""Finds the nodes of a cluster, or the replicas of a plain node, and keeps reading them.
+"""Finds the nodes of a cluster, or the replicas of a standalone server, and keeps reading them.
 
 Unlike `topology.discovery.Cluster`, it does not wait for a node that hangs, and it outlives any failure.
 """
@@ -16,9 +16,9 @@ from shoal.cli.errors import CliError
 from shoal.cli.network.addresses import Address
 from shoal.cli.network.client import Credentials
 from shoal.cli.observe.events import NodeEvent, derive_notes
-from shoal.cli.observe.plain import PlainNodes, plain_notes
 from shoal.cli.observe.probe import Probe
 from shoal.cli.observe.reading import Reading
+from shoal.cli.observe.standalone import StandaloneNodes, standalone_notes
 from shoal.cli.observe.survey import Member, Survey, cluster_members
 from shoal.cli.observe.timeline import Timeline
 from shoal.cluster.state.changes import state_changed
@@ -45,7 +45,7 @@ class Observer:
         self.timeline = Timeline()
         self._seed, self._credentials, self._nursery = seed, credentials, nursery
         self._with_traffic, self._local = with_traffic, local
-        self._plain = PlainNodes(seed)
+        self._standalone = StandaloneNodes(seed)
         self._probes: dict[Address, Probe] = {}
         self._recorded: dict[str, Reading] = {}
         """By node id, the last reading whose events are in the timeline."""
@@ -87,7 +87,7 @@ class Observer:
             if member.reading is not None:
                 self._add_start(member, member.reading)
             if not self.survey.is_cluster and (before := self._last_members.get(member.id)):
-                for note in plain_notes(before, member):
+                for note in standalone_notes(before, member):
                     self.timeline.add(_WITNESS, NodeEvent(note, time.time(), time.time()))
         self._last_members = self.survey.members
         self._recorded = {key: each for key, each in self._recorded.items() if key in self.survey.members}
@@ -131,7 +131,9 @@ class Observer:
     def _survey(self, root: Reading) -> Survey:
         results = {address: probe.result for address, probe in self._probes.items()}
         now = trio.current_time()
-        members = cluster_members(root, results) if root.is_cluster else self._plain.members(results, now)
+        members = (
+            cluster_members(root, results) if root.is_cluster else self._standalone.members(results, now)
+        )
         for member in members:
             member.is_late = member.reading is not None and self._probes[member.reading.node.address].is_late
             member.is_local = member.announced in self._local

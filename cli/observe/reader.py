@@ -20,7 +20,7 @@ from shoal.cli.observe.slow_log import SlowLog, parse_spikes
 from shoal.cli.observe.traffic import KeyMeter, SlotMeter
 from shoal.cli.topology.info_fields import keys_by_database, parse_info
 from shoal.cli.topology.migrations import Dialect, parse_migration
-from shoal.cli.topology.plain_nodes import PlainNode
+from shoal.cli.topology.standalone import StandaloneNode
 from shoal.cli.topology.views import LiveNode, parse_cluster_nodes
 from shoal.cluster.slots import key_slot
 from shoal.cluster.state.history import CAPACITY
@@ -92,7 +92,7 @@ class Reader:
         if isinstance(info, ReplyError) and info.code == "ERR":  # before Redis 7, INFO takes one section
             (info,) = await self._requests.send(("INFO", "all"))
         if not isinstance(needed := others[0] if is_cluster else info, bytes):
-            # A plain node that refuses INFO was taken for a cluster node, so that error comes first.
+            # A standalone server that refuses INFO was taken for a cluster node, so that error comes first.
             errors = (each for each in (info, needed) if isinstance(each, ReplyError))
             raise next(errors, CliError(f"{self._address} answered with something other than text"))
         fields = self._settings | _parse_fields([info])
@@ -101,7 +101,7 @@ class Reader:
             view, state = tuple(parse_cluster_nodes(text_of(needed))), _parse_fields([others[1]])
             node = LiveNode(next(line for line in view if line.is_myself), self._address, keys, view, state)
         else:
-            node = PlainNode(self._address, fields).as_live_node()
+            node = StandaloneNode(self._address, fields).as_live_node()
         fields |= node.state
         reading = Reading(node, fields, started + round_trip / 2, round_trip, _parse_time(clock) or None)
         reading.counts = parse_counts(fields, others[-1] if self._with_traffic else None)

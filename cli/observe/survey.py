@@ -29,7 +29,7 @@ class Member:
     """The id of another node that answers there."""
     slots: int = 0
     is_linked: bool = False
-    """For a plain node: whether its primary or a replica has a working link to it."""
+    """For a standalone server: whether its primary or a replica has a working link to it."""
     is_late: bool = False
     """Whether its reading is too old to tell what it does now."""
     is_local: bool = False
@@ -50,7 +50,7 @@ class Member:
 
 
 class Survey:
-    """The cluster that `root` belongs to, or a plain node with its primary and replicas.
+    """The cluster that `root` belongs to, or a standalone server with its primary and replicas.
 
     If no node answers, `root` is an old reading. No result was asked for more than `age` rounds ago.
     """

@@ -23,7 +23,7 @@ from shoal.cli.topology.views import LiveNode, parse_cluster_nodes
 JOIN_TIMEOUT = 30.0
 _FULL_MESH_UP_TO = 32
 _REPEAT_MEET_SECONDS = 1.0
-_PLAIN_NODE_ADVICE = (
+_STANDALONE_ADVICE = (
     "Start a new, empty node with cluster-enabled yes. Leave a node that plain clients use as it is,",
     "because they would fail in a cluster. shoal import can copy its keys.",
 )
@@ -36,7 +36,7 @@ async def require_empty(links: Sequence[Client]) -> list[LiveNode]:
         try:
             node = await read_node(link)
         except NotInClusterModeError as problem:
-            raise CliError(str(problem), _PLAIN_NODE_ADVICE) from problem
+            raise CliError(str(problem), _STANDALONE_ADVICE) from problem
         if len(node.view) > 1 or node.keys or node.line.ranges:
             raise CliError(
                 f"Node {link.address} is not empty: it knows {count(len(node.view) - 1, 'other node')}, owns "

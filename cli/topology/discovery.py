@@ -151,13 +151,13 @@ async def open_cluster(seed: Address, credentials: Credentials) -> AsyncIterator
 
 
 async def read_node(connection: Client) -> LiveNode:
-    """Read one node's view and key count. Raises NotInClusterModeError for a plain node."""
+    """Read one node's view and key count. Raises NotInClusterModeError for a standalone server."""
     nodes, keys, info = await connection.call_many([("CLUSTER", "NODES"), ("DBSIZE",), ("CLUSTER", "INFO")])
     if isinstance(nodes, ReplyError):
         if "cluster support disabled" in str(nodes):
             raise NotInClusterModeError(
                 f"{connection.address} is not in cluster mode, and this command needs a cluster",
-                ["These work on a plain node: shoal info, call, backup, restore, dashboard, top and why."],
+                ["Without a cluster, use shoal info, call, backup, restore, import, dashboard, top or why."],
             )
         raise nodes
     view = parse_cluster_nodes(expect_text(nodes))

@@ -2,7 +2,7 @@
 
 It times the way from `kill -9` of the primary to the first write that redis-py's Sentinel client gets
 accepted. It counts the acknowledged writes that are lost when the primary's machine is cut off from the other
-two. And it compares the primary's CPU time with that of a plain Shoal primary that also has two replicas.
+two. And it compares the primary's CPU time with that of a standalone primary with two replicas.
 
 It needs permission to create network namespaces.
 """
@@ -143,7 +143,7 @@ def measure_cpu(options: Namespace) -> list[str]:
             fill(server.port, range(KEYS))
         rows = compare(servers, cases, options.rounds)
     missed = []
-    print("\n| CPU µs per request | Plain primary | Single shard | Ratio |\n|---|--:|--:|--:|")
+    print("\n| CPU µs per request | Standalone primary | Single shard | Ratio |\n|---|--:|--:|--:|")
     for row in rows:
         plain_us, single_us = row.medians("cpu_us").values()
         print(f"| {row.label} | {plain_us:.2f} | {single_us:.2f} | {single_us / plain_us:.2f} |")

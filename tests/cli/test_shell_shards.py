@@ -110,7 +110,7 @@ def test_statistics_add_up_the_primaries(cli, nodes):
     assert "(+0)" in first and "(+0)" not in second
 
 
-def test_the_plain_node_of_shoal_up_is_found(tmp_path, monkeypatch, capsysbinary):
+def test_the_standalone_of_shoal_up_is_found(tmp_path, monkeypatch, capsysbinary):
     monkeypatch.setenv("XDG_STATE_HOME", str(tmp_path))
     assert shoal_process("up", "--standalone", "--detach", "--port", 0).status == 0
     try:

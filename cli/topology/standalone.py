@@ -1,4 +1,4 @@
-"""Read a plain node, which is not in cluster mode, from its INFO.
+"""Read a standalone server, which is not in cluster mode, from its INFO.
 
 Commands that work on both kinds of server see it as a cluster whose one primary owns every slot.
 """
@@ -29,7 +29,7 @@ class ListedReplica(NamedTuple):
 
 
 @dataclass(frozen=True, slots=True)
-class PlainNode:
+class StandaloneNode:
     address: Address
     info: Mapping[str, str]
 
@@ -57,21 +57,21 @@ class PlainNode:
         return keys_by_database(self.info)
 
     def as_live_node(self) -> LiveNode:
-        line = plain_entry(self.address, self.primary)
+        line = standalone_entry(self.address, self.primary)
         return LiveNode(line, self.address, sum(self.keys.values()), (line,))
 
 
-async def read_plain_node(link: Client) -> PlainNode | None:
+async def read_standalone(link: Client) -> StandaloneNode | None:
     """Returns None unless the node says that it is not in cluster mode."""
     (reply,) = await link.call_many([("INFO",)])
     info = parse_info(text_of(reply)) if isinstance(reply, bytes) else {}
-    return PlainNode(link.address, info) if info.get("cluster_enabled") == "0" else None
+    return StandaloneNode(link.address, info) if info.get("cluster_enabled") == "0" else None
 
 
-class PlainGroup(Cluster):
-    """A plain node and, on request, its replicas. A replica's primary is never included: nobody named it."""
+class StandaloneGroup(Cluster):
+    """A standalone server and, on request, its replicas. Never its primary: nobody named that."""
 
-    def __init__(self, node: PlainNode, credentials: Credentials, *, with_replicas: bool) -> None:
+    def __init__(self, node: StandaloneNode, credentials: Credentials, *, with_replicas: bool) -> None:
         super().__init__(node.address, credentials)
         self.node = node
         self._with_replicas = with_replicas
@@ -98,11 +98,11 @@ class PlainGroup(Cluster):
         await self.select(0)
         return True
 
-    async def _read(self, address: Address) -> PlainNode:
+    async def _read(self, address: Address) -> StandaloneNode:
         if str(address) not in self._connections:
             self._connections[str(address)] = await connect(address, self.credentials)
-        if (node := await read_plain_node(self.connection(str(address)))) is None:
-            raise ConnectionLostError(f"{address} does not answer INFO as a plain node")
+        if (node := await read_standalone(self.connection(str(address)))) is None:
+            raise ConnectionLostError(f"{address} does not answer INFO as a standalone server")
         return node
 
     async def _read_replica(self, listed: ListedReplica) -> LiveNode | Unreachable:
@@ -114,30 +114,30 @@ class PlainGroup(Cluster):
             reason = f"the server at this address has no copy of {self.seed}"
         except (ConnectionLostError, ReplyError) as failure:
             reason = str(failure)
-        return Unreachable(plain_entry(listed.address, self.seed), reason)
+        return Unreachable(standalone_entry(listed.address, self.seed), reason)
 
 
-async def find_plain_node(address: Address, credentials: Credentials) -> PlainNode | None:
+async def find_standalone(address: Address, credentials: Credentials) -> StandaloneNode | None:
     async with connected(address, credentials) as link:
-        return await read_plain_node(link)
+        return await read_standalone(link)
 
 
 @asynccontextmanager
 async def open_any(
     seed: Address, credentials: Credentials, *, with_replicas: bool = False
 ) -> AsyncIterator[Cluster]:
-    """Like `open_cluster`, but a plain node gives a `PlainGroup`."""
-    if (node := await find_plain_node(seed, credentials)) is None:
+    """Like `open_cluster`, but a standalone server gives a `StandaloneGroup`."""
+    if (node := await find_standalone(seed, credentials)) is None:
         async with open_cluster(seed, credentials) as cluster:
             yield cluster
     else:
-        async with aclosing(PlainGroup(node, credentials, with_replicas=with_replicas)) as group:
+        async with aclosing(StandaloneGroup(node, credentials, with_replicas=with_replicas)) as group:
             await group.load()
             yield group
 
 
-def plain_entry(address: Address, primary: Address | None) -> NodeEntry:
-    """A plain node has no lasting id, so its address serves as one."""
+def standalone_entry(address: Address, primary: Address | None) -> NodeEntry:
+    """A standalone server has no lasting id, so its address serves as one."""
     return NodeEntry(
         id=str(address),
         host=address.host,

@@ -1,7 +1,7 @@
-"""Finds the primary and the replicas of a plain node, from INFO replication. No I/O.
+"""Finds the primary and the replicas of a standalone server, from INFO replication. No I/O.
 
-A plain node has no id, so its address stands for it. A node that dies vanishes from the INFO of its primary,
-so the nodes are remembered.
+A standalone server has no id, so its address stands for it. A node that dies vanishes from the INFO of
+its primary, so the nodes are remembered.
 """
 
 from __future__ import annotations
@@ -12,15 +12,15 @@ from shoal.cli.errors import CliError
 from shoal.cli.network.addresses import Address
 from shoal.cli.observe.reading import Reading
 from shoal.cli.observe.survey import Member
-from shoal.cli.topology.plain_nodes import PlainNode, plain_entry
+from shoal.cli.topology.standalone import StandaloneNode, standalone_entry
 from shoal.cluster.state.changes import recovered
 from shoal.cluster.state.history import Kind, Note
 
 FORGET_SECONDS = 600
 
 
-def plain_notes(before: Member, after: Member) -> Iterator[Note]:
-    """What has changed for a plain node from one round to the next."""
+def standalone_notes(before: Member, after: Member) -> Iterator[Note]:
+    """What has changed for a standalone server from one round to the next."""
     node, primary = after.id, after.line.primary_id
     if before.reading is not None and after.reading is None:
         yield Note(Kind.FAIL, node, f"{node} stopped answering")
@@ -36,10 +36,10 @@ def plain_notes(before: Member, after: Member) -> Iterator[Note]:
                 yield Note(Kind.RECOVERED, node, f"{node} is in sync with its primary")
 
 
-class PlainNodes:
+class StandaloneNodes:
     def __init__(self, seed: Address) -> None:
         self._seed = seed
-        self._lines = {seed: plain_entry(seed, None)}
+        self._lines = {seed: standalone_entry(seed, None)}
         self._named_at: dict[Address, float] = {}
         """When each node last answered, or was named by one that did."""
         self._run_ids: dict[Address, str] = {}
@@ -78,14 +78,14 @@ class PlainNodes:
 
     def _learn(self, address: Address, reading: Reading, now: float) -> set[Address]:
         """Record a node and those that it names. Returns those to which it has a working link."""
-        node = PlainNode(address, reading.fields)
+        node = StandaloneNode(address, reading.fields)
         primary = self._usual(node.primary) if node.primary else None
-        self._lines[address] = plain_entry(address, primary)
+        self._lines[address] = standalone_entry(address, primary)
         links = {self._usual(replica.address): replica.state == "online" for replica in node.replicas}
         if primary:
             links[primary] = not reading.is_link_down
         for other in links:
-            self._lines.setdefault(other, plain_entry(other, None if other == primary else address))
+            self._lines.setdefault(other, standalone_entry(other, None if other == primary else address))
         self._named_at |= dict.fromkeys((address, *links), now)
         return {other for other, is_up in links.items() if is_up}
 

@@ -111,7 +111,7 @@ async def test_a_primary_and_its_replicas_are_found_and_remembered(tmp_path):
         wait_until(lambda: primary.ask("INFO", "replication").count("state=online") == 2, "both are in sync")
         assert "3 of 3 nodes answer" in (await tool("why", "cluster", first.address)).out
         async with monitoring(f"localhost:{primary.port}") as monitor:
-            assert monitor.overview.description.startswith("Plain node with 2 replicas")
+            assert monitor.overview.description.startswith("Standalone server with 2 replicas")
             first.kill()
             second.ask("REPLICAOF", "NO", "ONE")
             overview = await update_until(monitor, lambda overview: overview.problems and overview.cautions)

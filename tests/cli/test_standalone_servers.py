@@ -74,7 +74,7 @@ def assert_holds(node: Node, data, *, with_other_database: bool = True) -> None:
 def test_info_shows_databases_and_replicas(primary, pair):
     fill(primary, BASICS)
     assert shoal("info", "-p", primary.port).lines == [
-        f"{primary.address} is a plain node: a primary, with 1 replica.",
+        f"{primary.address} is a standalone server: a primary, with 1 replica.",
         "   db0: 2 keys",
         "   db9: 1 key",
         f"   replica {pair[1].address}: online",
@@ -129,7 +129,7 @@ def test_a_backup_from_a_replica_is_restored_into_the_primary(primary, pair, tmp
     assert_holds(primary, data)
 
 
-def test_backups_go_from_a_plain_node_to_a_cluster_and_back(primary, tmp_path):
+def test_backups_go_from_a_standalone_to_a_cluster_and_back(primary, tmp_path):
     fill(primary, BASICS)
     assert shoal("backup", primary.address, tmp_path / "backup").status == 0
     with running_cluster(tmp_path / "cluster", 2, 0, *QUICK_SYNC) as nodes:
@@ -165,7 +165,7 @@ def test_a_real_server_is_backed_up_and_restored(program, data, tmp_path):
         assert_holds(node, data)
 
 
-def test_commands_that_need_a_cluster_do_not_advise_turning_a_plain_node_into_one(primary):
+def test_commands_that_need_a_cluster_do_not_advise_turning_a_standalone_into_one(primary):
     for command in ("check", "fix", "rebalance"):
         tried = shoal(command, primary.address)
         assert (tried.status, "needs a cluster" in tried.err) == (1, True)
