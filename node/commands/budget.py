@@ -24,12 +24,22 @@ class Budget:
     A limit of 0 means none. `error` replaces the texts for too much work and too much memory.
     """
 
-    __slots__ = ("_check_at", "_clock", "_deadline_ns", "_error", "_max_size", "_max_work", "size", "work")
+    __slots__ = (
+        "_check_at",
+        "_clock",
+        "_deadline_ns",
+        "_error",
+        "_late",
+        "_max_size",
+        "_max_work",
+        "size",
+        "work",
+    )
 
     def __init__(self, *, work: int = 0, size: int = 0, error: str | None = None) -> None:
         self._max_work, self._max_size, self._error = work or math.inf, size or math.inf, error
         self._clock: Callable[[], int] | None = None
-        self._deadline_ns = 0
+        self._deadline_ns, self._late = 0, TIMED_OUT
         self._check_at = min(CHECK_EVERY, self._max_work)
         self.work = 0
         """The units that have been spent."""
@@ -42,8 +52,7 @@ class Budget:
     ) -> Budget:
         """The time starts now."""
         budget = cls(work=work, size=size, error=error)
-        if timeout_ms:
-            budget._clock, budget._deadline_ns = call.clock_ns, call.clock_ns() + timeout_ms * 1_000_000
+        budget.limit_time(call, timeout_ms * 1_000_000)
         return budget
 
     @classmethod
@@ -53,6 +62,11 @@ class Budget:
         A write from the primary or the AOF has no limits: it was accepted, maybe by a release with others.
         """
         return cls() if call.obeys_stream else cls(work=work, size=size, error=error)
+
+    def limit_time(self, call: Call, nanoseconds: int, error: str = TIMED_OUT) -> None:
+        """Give a read this much time from now on, as for its next step."""
+        self._clock, self._late = call.clock_ns if nanoseconds else None, error
+        self._deadline_ns = call.clock_ns() + nanoseconds if nanoseconds else 0
 
     def spend(self, work: int = 1, size: int = 0) -> bool:
         """Count units of work, and that of reading `size` bytes.
@@ -70,7 +84,7 @@ class Budget:
         if self.work > self._max_work:
             raise CommandError(self._error or TOO_MUCH_WORK)
         if self._clock is not None and self._clock() > self._deadline_ns:
-            raise CommandError(TIMED_OUT)
+            raise CommandError(self._late)
         self._check_at = min(self.work + CHECK_EVERY, self._max_work)
 
     def hold(self, size: int) -> None:

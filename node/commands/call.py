@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Collection, Generator, Mapping, Sequence
 from random import Random
-from typing import Any, TypeVar, cast
+from typing import Any, NamedTuple, TypeAlias, TypeVar, cast
 
 from shoal.lazy_dataclasses import dataclass
 from shoal.node.commands.shard_query import Answers, ShardQuery
@@ -16,6 +16,19 @@ from shoal.node.dataset.types.module_values import DATA_CLASSES, ModuleData
 from shoal.node.resp.replies import NULL_ARRAY, CommandError, Reply
 
 D = TypeVar("D", bound=ModuleData)
+
+Steps: TypeAlias = Generator[None, None, Reply]
+"""A command's work. It yields where other clients may run, and returns the reply."""
+
+
+class KeyLimits(NamedTuple):
+    """The parts of `Call.key_filter`, for an index that tests many keys at once. A key must pass all."""
+
+    permits: Callable[[bytes], bool] | None = None
+    """The client's ACL rules, or None if they permit all keys in question."""
+    slots: int | None = None
+    """A bit for each slot that counts, or None if all do."""
+    left_out: Collection[bytes] = ()
 
 
 @dataclass(slots=True)
@@ -167,6 +180,26 @@ class Call:
         this node answers for its slot.
         """
         return None
+
+    def key_limits(self, prefixes: Sequence[bytes]) -> KeyLimits:
+        """Return what keeps the command from reading some of the keys with these prefixes."""
+        return KeyLimits()
+
+    def run_in_steps(self, steps: Steps) -> Reply:
+        """Run a long read between other clients' commands. The command must return the result.
+
+        Where a client cannot wait, as in a transaction or a script, the steps follow each other at once.
+        """
+        try:
+            while True:
+                next(steps)
+        except StopIteration as end:
+            return cast(Reply, end.value)
+
+    @property
+    def can_wait(self) -> bool:
+        """Whether other clients may run between the steps of this command."""
+        return False
 
     def ask_shards(self, query: ShardQuery) -> Reply:
         """Run a query on all shards and merge their answers. The command must return the result."""

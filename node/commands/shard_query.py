@@ -35,3 +35,7 @@ class ShardQuery:
     """Whether to merge what has arrived if a shard fails or is late. Otherwise the reply is an error."""
     by_slot: bool = True
     """If False, each primary runs `command` once, even one without slots, and its reply is the answer."""
+    may_be_long: bool = False
+    """Whether the shards answer in steps. Other queries then do not wait behind it."""
+    former: tuple[str, Sequence[bytes]] | None = None
+    """The error with which an earlier release refuses `command`, and the command that such a shard gets."""

@@ -117,6 +117,15 @@ class Database(StoredKeys):
         value = self.read_fields(key, deletes_all=True)
         return value.copied() if isinstance(value, LiveFields) else value
 
+    def read_hashes(self, keys: Sequence[bytes]) -> list[HashValue | None]:
+        """`read_hash` for each key, with a fast path for when none is missing or has fields that expire."""
+        values = list(map(self.store.touch, keys))
+        kinds = set(map(type, values))
+        if not all(issubclass(kind, HashValue) and not issubclass(kind, ExpiringHash) for kind in kinds):
+            return list(map(self.read_hash, keys))
+        self.keyspace.hits += len(keys)
+        return cast(list[HashValue | None], values)
+
     def read_fields(self, key: bytes, *, deletes_all: bool = False) -> HashValue | LiveFields | None:
         """Read a hash to use a part of it. A view hides any expired fields, and can be empty.
 

@@ -37,6 +37,7 @@ class StoredKeys:
         self.store = KeyStore(keyspace)
         self.indexes = Indexes(keyspace, self._index_factories())
         self._hidden: frozenset[int] = frozenset()
+        self.hidden_bits = 0
 
     def exchange_keys(self, other: StoredKeys) -> None:
         """Swap all keys with another database. Snapshots and indexes follow them; hidden slots do not."""
@@ -173,6 +174,7 @@ class StoredKeys:
         Their keys are saved and can be reached by name. But clients cannot list or count them, and neither
         active expiry nor eviction picks them.
         """
+        self.hidden_bits = bits
         self._hidden = frozenset(bitmap_to_slots(bits.to_bytes(SLOT_COUNT // 8, "little")))
         self._apply_hidden()
 
@@ -202,6 +204,13 @@ class StoredKeys:
 
     def may_have_expired_keys(self) -> bool:
         return bool(self._hidden) or self.store.next_expiry(self.keyspace.now_ms) is not None
+
+    def expired_keys(self, limit: int) -> list[bytes] | None:
+        """Return the visible keys that have expired and are still stored, or None if there are too many.
+
+        It takes time for those keys alone. Some of the hidden ones may be among them.
+        """
+        return self.store.due_keys(self.keyspace.now_ms, limit) if self.may_have_expired_keys() else []
 
     def next_slot(self, slot: int) -> int | None:
         """Return the first visible slot with keys from this one on."""

@@ -128,6 +128,7 @@ class NodeRuntime:
         self.oom_score = OomScore(server.config, log)
         self.exit_status = 0
         self._cron_wanted = self.system.Event()
+        self._is_stepping = False
         self._deferred_saves: deque[Session] = deque()
         """Clients whose SAVE waits for a script to end."""
         self.config_saves: NodesFileSaves | None = None
@@ -227,6 +228,19 @@ class NodeRuntime:
     def finish_turn(self) -> None:
         """Finish a turn that started outside the reactor."""
         self.reactor.finish_turn()
+        self._keep_stepping()
+
+    def _keep_stepping(self) -> None:
+        """The reactor may be waiting for input while a long command is ready for its next step."""
+        if self.server.stepping.wants_turn and not self._is_stepping:
+            self._is_stepping = True
+            self.nursery.start_soon(self._step)
+
+    async def _step(self) -> None:
+        while self.server.stepping.wants_turn:
+            self.reactor.turn([])
+            await self.system.checkpoint()
+        self._is_stepping = False
 
     # --- effects -----------------------------------------------------------------------------------
 
@@ -339,6 +353,7 @@ class NodeRuntime:
             while self._has_work_without_clients() and not self.server.cron_is_paused:
                 await self.system.checkpoint()
                 self.reactor.turn([])
+            self._keep_stepping()
             self.shutdown.tick()
             self.append_only.tick()
             if self._boot_note is not None:

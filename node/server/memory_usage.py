@@ -46,10 +46,11 @@ class MemoryUsage:
         return self.client_bytes() + self.job_bytes()
 
     def job_bytes(self) -> int:
-        """The memory for replication, the AOF, copies and remembered pops."""
+        """The memory for replication, the AOF, copies, remembered pops and the unfinished work of modules."""
         outputs = [output_bytes(each.session) for each in self._replication.attached if each.is_online]
         for_replicas = max([self.backlog_bytes, *outputs])  # the chunks are shared
         held = self._keyspace.copies.held_bytes + self._context.pops.memory_bytes
+        held += sum(data.held_bytes() for data in self._keyspace.module_data.values())
         return for_replicas + self._aof.unwritten_bytes + held
 
     def client_bytes(self) -> int:

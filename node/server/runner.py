@@ -150,7 +150,7 @@ class CommandRunner:
         entry.failed_calls += 1
         if not error.counted:
             self._context.statistics.count_error(error)
-        return error
+        return error.with_traceback(None)  # or a cycle would keep all that the command had built
 
     def stop(self, entry: CommandEntry, error: Exception) -> NoReturn:
         """Stop the node, because a command may have changed more than it has recorded."""

@@ -77,6 +77,7 @@ from shoal.node.server.state.context import ServerContext
 from shoal.node.server.state.effects import ReplaceSnapshot, ServerEffect
 from shoal.node.server.state.host import Host
 from shoal.node.server.state.session import Session
+from shoal.node.server.stepping import Stepping
 from shoal.node.server.timers import Timers
 from shoal.node.server.writes.pop_log import PopLog, leave_pops_to_python
 from shoal.node.server.writes.propagation import Propagation
@@ -154,6 +155,7 @@ class Server:
         self.runner = CommandRunner(
             context, self.timer, propagation, self.replies, self.blocked_on_keys, self.monitors
         )
+        self.stepping = Stepping(context, self.blocked, self.runner)
         self.keys_in_flight = KeysInFlight(context, self.runner, self.blocked, self.blocked_on_keys)
         self.imported_keys = ImportedKeys(context)
 
@@ -270,6 +272,8 @@ class Server:
             self.blocked_on_keys.retry_due()
         if self.blocked_on_keys.ready:
             self.runner.serve_blocked()
+        if self.stepping.sessions and self.stepping.wants_turn:
+            self.stepping.run()
         if self.runnable or self.input.busy:
             self.input.run_left_over()
 
@@ -283,6 +287,7 @@ class Server:
             or self.suspension.wants_turn
             or self.active_expiry.is_behind
             or self.timers.is_behind
+            or (bool(self.stepping.sessions) and self.stepping.wants_turn)
             or bool(self.pop_returns.round)
             or self.keyspace.fills_indexes
         )

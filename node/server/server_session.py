@@ -9,12 +9,20 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping, Sequence
 from typing import TYPE_CHECKING, Any
 
-from shoal.node.commands.call import KeyWait
+from shoal.cluster.slot_sets import ALL_SLOTS
+from shoal.node.commands.call import KeyLimits, KeyWait, Steps
 from shoal.node.commands.registry import find
 from shoal.node.commands.shard_query import ShardQuery
 from shoal.node.commands.spec import CommandSpec
 from shoal.node.resp.replies import NO_REPLY, CommandError, Reply
-from shoal.node.server.acl.permissions import EVERY_KEY, AccessRequest, KeyTest, key_patterns, key_test
+from shoal.node.server.acl.permissions import (
+    EVERY_KEY,
+    AccessRequest,
+    KeyTest,
+    key_patterns,
+    key_test,
+    permits_all,
+)
 from shoal.node.server.acl.selectors import Access
 from shoal.node.server.acl.users import default_user
 from shoal.node.server.clients.pubsub import PubSub
@@ -130,14 +138,36 @@ class ServerSession(Session):
         request = AccessRequest(self.permitted_as(self.last_entry.spec), (), self.server.acl.catalog)
         return key_patterns(self.user, request, access)
 
-    def key_filter(self, *, writes: bool = False) -> KeyTest | None:
-        patterns, db = self._key_patterns(Access.WRITE if writes else Access.READ), self.db
+    def _client_patterns(self, access: Access) -> Sequence[bytes]:
+        """Those of the client that has sent the command, maybe to another node."""
+        patterns = self._key_patterns(access)
         if self.scope is None:
-            return key_test(patterns, (lambda key: not db.is_hidden(key)) if db.has_hidden_slots else None)
+            return patterns
         if EVERY_KEY not in patterns:  # the answer would lack keys, and nobody would know
             raise CommandError("NOPERM A query for all shards needs access to all keys")
-        patterns = list(self.scope.writable if writes else self.scope.readable)
+        return self.scope.writable if access is Access.WRITE else self.scope.readable
+
+    def key_filter(self, *, writes: bool = False) -> KeyTest | None:
+        patterns, db = self._client_patterns(Access.WRITE if writes else Access.READ), self.db
+        if self.scope is None:
+            return key_test(patterns, (lambda key: not db.is_hidden(key)) if db.has_hidden_slots else None)
         return key_test(patterns, self.scope.key_test(self.server.context))
+
+    def key_limits(self, prefixes: Sequence[bytes]) -> KeyLimits:
+        patterns, scope, context = self._client_patterns(Access.READ), self.scope, self.server.context
+        permits = None if permits_all(patterns, prefixes) else key_test(patterns, None)
+        if scope is not None and scope.key_test(context) is not None:
+            return KeyLimits(permits, scope.covered(context), scope.answered_keys)
+        if scope is None and self.db.has_hidden_slots:
+            return KeyLimits(permits, ALL_SLOTS ^ self.db.hidden_bits)
+        return KeyLimits(permits)
+
+    @property
+    def can_wait(self) -> bool:
+        return not (self.in_exec or self.is_primary_link)
+
+    def run_in_steps(self, steps: Steps) -> Reply:
+        return self.server.stepping.begin(self, steps) if self.can_wait else super().run_in_steps(steps)
 
     def ask_shards(self, query: ShardQuery) -> Reply:
         if self.scope is not None:
@@ -151,7 +181,7 @@ class ServerSession(Session):
         return self.server.context.clock_ns()
 
     def wait_for_keys(self, wait: KeyWait) -> Reply:
-        if self.in_exec or self.is_primary_link:
+        if not self.can_wait:
             return wait.no_wait_reply
         self.server.blocked_on_keys.block(self, wait)
         return NO_REPLY

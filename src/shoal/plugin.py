@@ -4,8 +4,9 @@ A plug-in is a module that a node imports at startup. It declares commands, type
 timers with the functions here.
 """
 
+from shoal.cluster.slots import key_slot
 from shoal.node.commands.budget import Budget
-from shoal.node.commands.call import Call, KeyWait
+from shoal.node.commands.call import Call, KeyLimits, KeyWait, Steps
 from shoal.node.commands.lazy_functions import lazy
 from shoal.node.commands.registry import command, container, describe_plug_in
 from shoal.node.commands.shard_query import Answers, ShardQuery
@@ -50,8 +51,11 @@ from shoal.node.resp.replies import (
     SetReply,
     Status,
 )
-from shoal.node.server.config.directive_types import Choice, DirectiveError, Integer, Text, YesNo
+from shoal.node.resp.writer import encode as _encode
+from shoal.node.server.config.directive_types import Choice, DirectiveError, Integer, Memory, Text, YesNo
 from shoal.node.server.extensions import Execute, directive, subscribe, timer
+
+encode_reply = _encode
 
 __all__ = [
     # commands
@@ -59,18 +63,19 @@ __all__ = [
     "one_key", "all_keys", "key_at", "counted_keys", "Arg", "key_arg", "token", "one_of", "block",
     "require_integer", "require_float",
     # long commands
-    "Budget",
+    "Budget", "Steps",
     # commands for all shards
-    "ShardQuery", "Answers",
+    "ShardQuery", "Answers", "KeyLimits", "key_slot",
     # replies
     "Reply", "CommandError", "OK", "NO_REPLY", "NULL_ARRAY", "Status", "SetReply", "Pairs", "Encodable",
+    "encode_reply",
     # types
     "data_type", "ModuleValue", "ModuleData", "Item", "Items", "Loading", "Float32", "Value", "HashValue",
     "Pages",
     # observers
     "subscribe", "KeyIndex", "KeyObserver", "KeyEvent", "Change",
     # directives and timers
-    "directive", "Integer", "YesNo", "Text", "Choice", "DirectiveError", "timer", "Execute",
+    "directive", "Integer", "Memory", "YesNo", "Text", "Choice", "DirectiveError", "timer", "Execute",
     # code that is imported on first use
     "lazy", "lazy_type",
     # compiled code

@@ -46,8 +46,10 @@ class Ours:
         server.receive(session, data)
         found = session.out[:]
         session.out.clear()
-        while session.has_input:
+        while session.has_input or server.stepping.wants_turn:
             session.out_bytes = 0
+            if server.stepping.wants_turn:
+                server.stepping.run()
             server.run_pending(session)
             found += session.out
             session.out.clear()

@@ -93,6 +93,12 @@ class ExpiryIndex:
                 heapreplace(order, (found[0], group))
         return None
 
+    def due(self, now_ms: int) -> Iterator[bytes]:
+        """Yield the expired keys, in any order. The index must not change meanwhile."""
+        for heap in self.heaps:
+            if heap is not None and heap.may_have_due(now_ms):
+                yield from heap.due(now_ms)
+
     def pop_due(self, now_ms: int) -> bytes | None:
         """Remove and return an expired key, if there is one."""
         found = self.next(now_ms)

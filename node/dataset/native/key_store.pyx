@@ -34,7 +34,7 @@ from shoal.node.dataset.native.key_table cimport (
 from shoal.node.dataset.native.slot_keys cimport DiscardedKeys, Slot, disown, scheduled_slot
 from shoal.node.dataset.native.slots cimport slot_of
 from shoal.node.dataset.native.string_batch cimport UNKNOWN, StringBatch, StringRecord
-from shoal.node.dataset.native.timer_heap cimport Timer, timer_at
+from shoal.node.dataset.native.timer_heap cimport Timer, TimerHeap, timer_at
 from shoal.node.resp.native.buffer cimport Slice, slice_of, to_bytes
 
 from shoal.node.dataset.types.sizes import value_bytes
@@ -191,6 +191,17 @@ cdef class KeyStore:
         cdef Timer* timer = timer_at(&scheduled_slot(timer_at(&self.table.schedule, 0)).expiries, 0)
         at_ms, key = <object>timer.at_ms, to_bytes(key_of(entry_of(timer)))
         return (at_ms, key) if at_ms <= until_ms else None
+
+    def due_keys(self, int64_t until_ms, Py_ssize_t limit, /):
+        cdef Slot* slot
+        keys = []
+        for slot_position in _due_positions(&self.table.schedule, until_ms, limit):
+            slot = scheduled_slot(timer_at(&self.table.schedule, slot_position))
+            for position in _due_positions(&slot.expiries, until_ms, limit - len(keys)):
+                keys.append(to_bytes(key_of(entry_of(timer_at(&slot.expiries, position)))))
+            if len(keys) > limit:
+                return None
+        return keys
 
     def pause_expiry(self, slots, /):
         cdef uint32_t[GROUP_COUNT] paused
@@ -394,3 +405,15 @@ cdef int _load_record(
         entry.frequency = record.frequency
     elif not is_lfu and record.idle_seconds != UNKNOWN:
         entry.last_access_ms -= 1000 * record.idle_seconds
+
+
+cdef list _due_positions(const TimerHeap* heap, int64_t until_ms, Py_ssize_t limit):
+    """Return the positions of the timers that are due, up to one more than `limit`. They are at the top."""
+    cdef size_t position
+    cdef list due = [], waiting = [0]
+    while waiting and len(due) <= limit:
+        position = waiting.pop()
+        if position < heap.size and timer_at(heap, position).at_ms <= until_ms:
+            due.append(position)
+            waiting += (2 * position + 1, 2 * position + 2)
+    return due

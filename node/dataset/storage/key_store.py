@@ -222,6 +222,14 @@ class KeyStore:
         """Return the earliest expiry and its key, or None if there is none up to `until_ms`."""
         return self.expiries.next(until_ms)
 
+    def due_keys(self, until_ms: int, limit: int, /) -> list[bytes] | None:
+        """Return the keys that expire up to `until_ms`, or None if more than `limit` do.
+
+        It may skip those in paused slots.
+        """
+        keys = list(islice(self.expiries.due(until_ms), limit + 1))
+        return keys if len(keys) <= limit else None
+
     def pause_expiry(self, slots: Set[int], /) -> None:
         """Set the slots that `next_expiry` skips. It may skip their whole groups."""
         self.expiries.pause(slots)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterator
 from heapq import heapify, heappop, heappush
 from random import Random
 
@@ -47,7 +48,13 @@ class ExpiryHeap:
         return heap[0] if heap else None
 
     def count_due(self, now_ms: int) -> int:
-        """Count the expired names. Visits only the top of the heap, where they are."""
+        return sum(1 for _ in self.due(now_ms))
+
+    def may_have_due(self, now_ms: int) -> bool:
+        return bool(self._heap) and self._heap[0][0] <= now_ms
+
+    def due(self, now_ms: int) -> Iterator[bytes]:
+        """Yield the expired names. Visits only the top of the heap, where they are."""
         heap, at = self._heap, self.at
         due: set[bytes] = set()  # a name can have several entries with the same time
         positions = [0]
@@ -55,10 +62,10 @@ class ExpiryHeap:
             position = positions.pop()
             if position < len(heap) and heap[position][0] <= now_ms:
                 at_ms, name = heap[position]
-                if at.get(name) == at_ms:
+                if at.get(name) == at_ms and name not in due:
                     due.add(name)
+                    yield name
                 positions += (2 * position + 1, 2 * position + 2)
-        return len(due)
 
     def random_names(self, rng: Random, count: int) -> list[bytes]:
         """Sample up to `count` names, possibly with repeats. Fast, but not quite uniform.

@@ -185,6 +185,10 @@ class ModuleData(Saved):
         """
         return ()
 
+    def held_bytes(self) -> int:
+        """Return the memory of its unfinished work, such as cursors. `used_memory` counts it."""
+        return 0
+
     def flushed(self) -> bool:
         """Called after FLUSHALL, and after FLUSHDB in database 0. Return True if the data has changed."""
         return False

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Callable, Sequence
 from enum import IntEnum
 from functools import cache, cached_property
@@ -14,6 +15,7 @@ from shoal.node.server.acl.selectors import Access, Selector
 from shoal.node.server.acl.users import User
 
 EVERY_KEY = b"*"
+_MAY_HIDE_A_STAR = re.compile(rb"\[|\\\*$")
 
 KeyTest = Callable[[bytes], bool]
 
@@ -122,7 +124,20 @@ def key_test(patterns: Sequence[bytes], also: KeyTest | None) -> KeyTest | None:
     if EVERY_KEY in patterns:
         return also
     matchers = list(map(compile_glob, patterns))
+    if len(matchers) == 1 and also is None:
+        return matchers[0]
     return lambda key: any(matches(key) for matches in matchers) and (also is None or also(key))
+
+
+def permits_all(patterns: Sequence[bytes], prefixes: Sequence[bytes]) -> bool:
+    """Whether the patterns match every key that has one of the prefixes.
+
+    A pattern that ends with a star matches all that begins with a text that it matches.
+    """
+    if EVERY_KEY in patterns:
+        return True
+    open_ended = [each for each in patterns if each.endswith(b"*") and not _MAY_HIDE_A_STAR.search(each)]
+    return all(any(glob_match(pattern, prefix) for pattern in open_ended) for prefix in prefixes)
 
 
 @cache

@@ -6,7 +6,7 @@ client sent in the meantime run afterwards.
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 
 from shoal.node.resp.replies import CommandError, Reply
 from shoal.node.server.clients.block_timeouts import BlockTimeouts
@@ -35,6 +35,10 @@ class BlockedClients:
     def waiting_for(self, reason: BlockReason) -> list[Session]:
         """The clients that are blocked for this reason, oldest first."""
         return list(self._sessions[reason].values())
+
+    def by_reason(self, reason: BlockReason) -> Mapping[int, Session]:
+        """Like `waiting_for`, but by id, and it stays current."""
+        return self._sessions[reason]
 
     def block(self, session: Session, blocked: Blocked) -> None:
         """Block a client. Its later commands wait too."""

@@ -174,8 +174,9 @@ class DurableMode:
         if self.confirmations is not None:
             self._stream.needs_marker |= not self._context.gates.awaits_command
             self._disconnect_waiting_clients()
-            for session in self._blocked.waiting_for(BlockReason.SCRIPT):
-                self._context.drop(session)
+            for reason in (BlockReason.SCRIPT, BlockReason.STEPS):  # they may have read unconfirmed writes
+                for session in self._blocked.waiting_for(reason):
+                    self._context.drop(session)
         self._open_gates()
 
     def turn_off(self) -> None:

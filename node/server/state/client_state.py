@@ -41,9 +41,10 @@ class BlockReason(Enum):
     RUNTIME = "runtime"
     KEYS = "keys"
     SCRIPT = "script"
+    SHARDS = "shards"
+    STEPS = "steps"
 
     __hash__ = object.__hash__  # that of `Enum` is written in Python
-    SHARDS = "shards"
 
 
 @dataclass(slots=True)

@@ -13,6 +13,9 @@ from shoal.node.server.cluster.shard_queries.gathering import Request, address_o
 from shoal.node.server.cluster.shard_queries.scope import Scope
 from shoal.node.server.state.context import ServerContext
 
+READS, WRITES = -1, -2
+LONG_LANES = range(16)
+
 
 class Channel:
     """One connection. Each request is two commands: its scope, and the query.
@@ -33,15 +36,16 @@ class Channel:
         self._greeting_replies = len(greeting)
         self.link.send(encode_commands(greeting))
 
+    def __len__(self) -> int:
+        return len(self._requests)
+
     def ask(self, request: Request) -> None:
         self._requests.append((request, self._context.keyspace.steady_ms))
         if not self._greeting_replies:
             self._send(request)
 
     def _send(self, request: Request) -> None:
-        self.link.send(
-            encode_commands((request.scope.command(self._node.id), request.gathering.query.command))
-        )
+        self.link.send(encode_commands((request.scope.command(self._node.id), request.command)))
 
     def advance(self) -> bool:
         """Pass on the replies. Returns False if the connection has failed, and its requests with it."""
@@ -94,22 +98,31 @@ class Channel:
             return f"ERR The answer of {address} exceeds client-query-buffer-limit"
         if self._requests:
             oldest, asked_ms = self._requests[0]
+            if oldest.gathering.is_abandoned and oldest.gathering.query.may_be_long and len(self) == 1:
+                return "TRYAGAIN The query has ended"  # closing the connection ends the shard's work
             if oldest.gathering.is_abandoned and now_ms - asked_ms > reply_timeout_ms(context):
                 return f"TRYAGAIN {address} does not reply"
         return None
 
 
 class Channels:
-    """Writes have their own connection to each node, because a pause holds them and all that follows."""
+    """The connections to each node are its lanes.
+
+    Writes have their own, because a pause holds them and all that follows. A long query takes one that is
+    idle, if there is any.
+    """
 
     def __init__(self, context: ServerContext, links: PeerLinks) -> None:
         self._context, self._links = context, links
-        self._channels: dict[tuple[Node, bool], Channel] = {}
+        self._channels: dict[tuple[Node, int], Channel] = {}
 
     def ask(self, request: Request, *, is_write: bool) -> None:
-        if (request.node, is_write) not in self._channels:
-            self._channels[request.node, is_write] = Channel(self._context, self._links, request.node)
-        self._channels[request.node, is_write].ask(request)
+        node, lane = request.node, WRITES if is_write else READS
+        if request.gathering.query.may_be_long and not is_write:
+            lane = min(LONG_LANES, key=lambda each: len(self._channels.get((node, each), ())))
+        if (node, lane) not in self._channels:
+            self._channels[node, lane] = Channel(self._context, self._links, node)
+        self._channels[node, lane].ask(request)
 
     def advance(self) -> None:
         for key, channel in list(self._channels.items()):

@@ -29,6 +29,7 @@ class Request(NamedTuple):
     gathering: Gathering
     node: Node
     scope: Scope
+    command: Sequence[bytes]
 
 
 class Gathering:
@@ -51,6 +52,8 @@ class Gathering:
         self._targets: dict[int, str] = {}
         """The unasked slots whose source has just answered, each with the id of its target."""
         self._answered_keys: dict[int, list[bytes]] = {}
+        self._commands: dict[Node, Sequence[bytes]] = {}
+        """For the nodes that need the command of an earlier release."""
         self._problem = ""
         """Why the last request has to be repeated."""
 
@@ -109,7 +112,8 @@ class Gathering:
     def _take(self, node: Node, slots: int, *, is_asking: bool = False) -> Request:
         self._unasked = without(self._unasked, slots)
         answered = [key for slot, keys in self._answered_keys.items() if slots >> slot & 1 for key in keys]
-        return Request(self, node, Scope(slots, is_asking, *self._patterns, answered))
+        scope = Scope(slots, is_asking, *self._patterns, answered)
+        return Request(self, node, scope, self._commands.get(node, self.query.command))
 
     # --- outcomes ----------------------------------------------------------------------------------
 
@@ -137,7 +141,11 @@ class Gathering:
     def failed(self, request: Request, error: str, now_ms: int) -> None:
         """Take the error reply of a shard, or one that describes a problem of its connection."""
         self._asked.remove(request.node)
-        if error.startswith(TRANSIENT_ERRORS) and self.query.by_slot and not self.query.allows_partial:
+        former = self.query.former
+        if former and self.query.by_slot and error == former[0] and request.command is self.query.command:
+            self._commands[request.node] = former[1]
+            self._retry(request.scope.slots, error, now_ms)
+        elif error.startswith(TRANSIENT_ERRORS) and self.query.by_slot and not self.query.allows_partial:
             self._retry(request.scope.slots, error.removeprefix("TRYAGAIN "), now_ms)
         else:
             self._give_up(CommandError(error))

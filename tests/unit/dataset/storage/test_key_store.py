@@ -92,6 +92,19 @@ def test_keys_expire_in_order():
     assert expired == sorted(TAGGED, key=lambda key: (expiries[key], key))
 
 
+@pytest.mark.parametrize("tags", [1, 300])
+def test_the_expired_keys_are_listed_up_to_a_limit(tags):
+    rng, database = Random(tags), database_with([])
+    expiries = {b"{%d}%d" % (number % tags, number): rng.randrange(1, 500) for number in range(1000)}
+    for key, at_ms in expiries.items():
+        database.set_until(key, b"v", rng.randrange(1, 500))
+        database.set_expiry(key, at_ms)
+    for now_ms in (0, 1, 20, 250, 500):
+        database.keyspace.now_ms, due = now_ms, [key for key in expiries if expiries[key] <= now_ms]
+        assert sorted(database.expired_keys(len(due))) == sorted(due)
+        assert not due or database.expired_keys(len(due) - 1) is None
+
+
 @pytest.mark.parametrize("grows", [False, True])
 def test_a_scan_returns_each_lasting_key_once_while_its_slot_is_resized(grows):
     lasting, others = TAGGED[:600], TAGGED[600:]

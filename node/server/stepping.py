@@ -1,0 +1,85 @@
+"""Runs long commands in steps, between the commands of other clients. See `Call.run_in_steps`."""
+
+from __future__ import annotations
+
+from shoal.lazy_dataclasses import dataclass
+from shoal.node.commands.call import Steps
+from shoal.node.resp.replies import NO_REPLY, Reply
+from shoal.node.server.clients.blocked_clients import BlockedClients
+from shoal.node.server.runner import CommandRunner
+from shoal.node.server.state.client_state import Blocked, BlockReason
+from shoal.node.server.state.context import ServerContext
+from shoal.node.server.state.session import Session
+
+SLICE_NS = 2_000_000
+MAX_STEPS_PER_SLICE = 64
+"""Ends a slice where the clock stands still, as in the simulator."""
+
+
+@dataclass(slots=True, kw_only=True)
+class Paused(Blocked):
+    """The state of a client between two slices. Its steps end with it."""
+
+    steps: Steps
+    spent_ns: int = 0
+
+
+class Stepping:
+    """Each turn runs one slice of one command, and the commands take turns."""
+
+    def __init__(self, context: ServerContext, blocked: BlockedClients, runner: CommandRunner) -> None:
+        self._context, self._blocked, self._runner = context, blocked, runner
+        self.sessions = blocked.by_reason(BlockReason.STEPS)
+
+    @property
+    def wants_turn(self) -> bool:
+        """A suspended script is atomic, and a dataset that loads is incomplete."""
+        gates = self._context.gates
+        return bool(self.sessions) and not (gates.is_script_suspended or gates.loading)
+
+    def begin(self, session: Session, steps: Steps) -> Reply:
+        """Return the reply, or block the client if its first slice is not enough."""
+        earlier = self._blocked.forget(session)  # set if the merge of a query for all shards goes on in steps
+        reply = self._run_slice(session, steps)
+        if earlier is not None and session.blocked is not None:
+            session.blocked.argv = earlier.argv
+        return reply
+
+    def _run_slice(self, session: Session, steps: Steps) -> Reply:
+        clock_ns = self._context.clock_ns
+        ends_ns = clock_ns() + SLICE_NS
+        try:
+            for _ in range(MAX_STEPS_PER_SLICE):
+                next(steps)
+                if clock_ns() > ends_ns:
+                    break
+        except StopIteration as end:
+            reply: Reply = end.value
+            return reply
+        self._blocked.block(session, Paused(BlockReason.STEPS, steps=steps))
+        return NO_REPLY
+
+    def run(self) -> None:
+        """The client is not blocked during its slice, so that its last step can begin another wait."""
+        runner, session = self._runner, next(iter(self.sessions.values()))
+        paused, entry = self._blocked.forget(session), session.last_entry
+        assert isinstance(paused, Paused) and entry is not None
+        changes, began_ns = self._context.keyspace.changes, self._context.clock_ns()
+        try:
+            reply = runner.plug_ins.call(session, lambda: self._run_slice(session, paused.steps))
+        except Exception as error:
+            reply = runner.failed(entry, error)
+        if self._context.keyspace.changes != changes:
+            runner.stop(entry, RuntimeError("it has changed a key after its first step"))
+        runner.propagation.propagate_each()  # the expired keys that it came across
+        elapsed_ns = self._context.clock_ns() - began_ns
+        entry.nanoseconds += elapsed_ns
+        if session.blocked is None:
+            runner.timer.record_slow(session, entry, paused.argv, (paused.spent_ns + elapsed_ns) // 1000)
+        else:
+            session.blocked.argv = paused.argv
+            if isinstance(session.blocked, Paused):
+                session.blocked.spent_ns = paused.spent_ns + elapsed_ns
+        runner.finish(session, entry, paused.argv, reply)
+        if session.blocked is None and (session.has_input or session.parser.error is not None):
+            self._context.run_later(session)
