@@ -58,8 +58,8 @@ class Race:
                 seconds.append(cpu_seconds(server.pid) - before)
         self.report(name, [each * 1e6 / count for each in seconds], "µs", WRITE_TARGET)
 
-    def queries(self, name: str, commands: list[Command]) -> list[list[Any]]:
-        """Queries are sent one at a time, as libraries do. Returns the replies of each server."""
+    def timed(self, commands: list[Command]) -> tuple[list[float], list[list[Any]]]:
+        """Queries are sent one at a time, as libraries do. Returns the seconds and replies of each server."""
         seconds, replies = [], []
         for server in self.servers:
             with connected(server.port) as connection:
@@ -70,6 +70,10 @@ class Race:
                     found.append(read_reply(connection, reader))
                 seconds.append(cpu_seconds(server.pid) - before)
                 replies.append(found)
+        return seconds, replies
+
+    def queries(self, name: str, commands: list[Command]) -> list[list[Any]]:
+        seconds, replies = self.timed(commands)
         matches = sum(reply[0] for reply in replies[0]) / len(commands)
         figures = [each * 1e6 / len(commands) for each in seconds]
         self.report(f"{name} ({matches:,.0f} found)", figures, "µs", QUERY_TARGET)

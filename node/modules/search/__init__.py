@@ -6,7 +6,7 @@ goes through four stages:
 1. Parse: `options.py` reads the arguments, and `query/parser.py` the query.
 2. Plan: `query/planner.py` looks its terms up, and orders the steps by their cost.
 3. Run: `matching.py` runs the steps on one shard.
-4. Reply: `searching.py` or `aggregating.py` merges the rows of all shards.
+4. Reply: `searching.py` or `aggregating.py` merges the rows of all shards. An aggregation runs in steps.
 
 `cluster/` takes definitions and queries to the other shards.
 """

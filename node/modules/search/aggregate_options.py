@@ -2,20 +2,16 @@
 
 from __future__ import annotations
 
-from collections.abc import Container
+from collections.abc import Container, Sequence
 from random import Random
 
 from shoal.node.modules.search.aggregation.cursors import DEFAULT_COUNT, MAX_IDLE_MS
 from shoal.node.modules.search.aggregation.expressions import Expression, parse_expression
-from shoal.node.modules.search.aggregation.pipeline import (
-    DEFAULT_SORTED_ROWS,
-    Apply,
-    Arrange,
-    Filter,
-    Group,
-    Stage,
-)
+from shoal.node.modules.search.aggregation.grouping import Group
+from shoal.node.modules.search.aggregation.pipeline import Apply, Filter, Reveal, Stage
 from shoal.node.modules.search.aggregation.reducers import parse_reducer
+from shoal.node.modules.search.aggregation.sorting import DEFAULT_SORTED_ROWS, Arrange
+from shoal.node.modules.search.definition import NUMERIC, Definition
 from shoal.node.modules.search.options import (
     COMMON_READERS,
     COMMON_SWITCHES,
@@ -25,11 +21,16 @@ from shoal.node.modules.search.options import (
     read_limit,
 )
 from shoal.node.modules.search.words import Words, bad_arguments, shown
-from shoal.plugin import CommandError
+from shoal.plugin import Budget, CommandError
 
 MAX_STAGES = 128
 """Each GROUPBY can nest arrays one level deeper, so this also bounds their depth."""
 MAX_SORT_KEYS = 8
+MAX_TOKENS = 20_000
+"""Of the whole pipeline, which is parsed without a pause. A long text counts once for each 64 bytes."""
+
+HIDDEN = b"\0load "
+"""Begins the name of a column that a `Reveal` stage renames."""
 
 _NOT_IN_PIPELINE = "Property `%s` not loaded nor in pipeline"
 
@@ -39,66 +40,121 @@ class AggregateOptions(Options):
     cursor: tuple[int, int] | None = None
     """The rows per read, and the milliseconds that it may be idle."""
 
-    def __init__(self, words: Words, rng: Random) -> None:
-        self._rng = rng
+    def __init__(self, words: Sequence[bytes], rng: Random, budget: Budget) -> None:
+        self._rng, self._budget = rng, budget
+        self._size = Budget(work=MAX_TOKENS, error=f"The pipeline has more than {MAX_TOKENS} tokens")
         self.loads: dict[bytes, bytes] = {}
         """The path or field that gives each name."""
+        self.implied: set[bytes] = set()
+        """The names that stages use before any LOAD. A SORTABLE field then has the value that it sorts by."""
         self.stages: list[Stage] = []
-        self._computed: set[bytes] = set()
-        self._is_grouped = False
+        self.computed: set[bytes] = set()
+        """The names that a reply shows even where they are null."""
+        self.is_grouped = False
         self._unresolved: dict[bytes, str] = {}
         """Names that must come from the documents, with the error if they do not."""
-        self.read(words, _READERS, _SWITCHES)
-        if len(self.stages) > MAX_STAGES:
-            raise CommandError(f"The pipeline has more than {MAX_STAGES} steps")
+        self.read(Words(words), _READERS, _SWITCHES)
         arranged = [stage for stage in self.stages if isinstance(stage, Arrange)]
         if arranged and arranged[-1].limit is None:
             arranged[-1].limit = DEFAULT_SORTED_ROWS
 
-    def resolve(self, schema: Container[bytes], provided: Container[bytes]) -> None:
+    def resolve(self, definition: Definition, provided: Container[bytes]) -> None:
         """Load the fields of the schema that the stages use. The query itself gives those in `provided`."""
+        self.loads = {name: path for name, path in self.loads.items() if name != path or name not in provided}
         for name, error in self._unresolved.items():
             if name in self.loads or name in provided:
                 continue
-            if name not in schema and not self.loads_all:
+            if name not in definition.by_name and not self.loads_all:
                 raise CommandError(error % shown(name))
             self.loads[name] = name
+            if definition.is_json:
+                self.implied.add(name)  # there, LOAD * does not load single fields
+        if self.is_grouped:
+            self.loads = {name: path for name, path in self.loads.items() if name in self._unresolved}
+        self.stages = [
+            each for each in self.stages if type(each) is not Reveal or self._hides(each, definition)
+        ]
+        has_filter = False
+        for stage in self.stages:
+            has_filter |= isinstance(stage, Filter)
+            if isinstance(stage, Arrange):
+                stage.reads_all = has_filter
+
+    def _hides(self, stage: Reveal, definition: Definition) -> bool:
+        """Whether the value in the index can differ from the one that LOAD gives."""
+        field = definition.by_name.get(stage.name)
+        if field is None:
+            differs = False
+        elif definition.is_json:
+            differs = field.kind == NUMERIC or b"SORTABLE" in field.flags
+        else:
+            differs = field.kind != NUMERIC and b"SORTABLE" in field.flags and b"UNF" not in field.flags
+        if differs:
+            self.loads[stage.hidden] = stage.name
+            return True
+        self.implied.discard(stage.name)
+        return False
+
+    def _add(self, stage: Stage) -> None:
+        self.stages.append(stage)
+        if type(stage) is not Reveal and sum(type(each) is not Reveal for each in self.stages) > MAX_STAGES:
+            raise CommandError(f"The pipeline has more than {MAX_STAGES} steps")
+
+    def _counted(self, words: Words, option: str) -> Sequence[bytes]:
+        some = words.counted(option)
+        self._size.spend(len(some) + 2)
+        self._size.spend(0, sum(map(len, some)))
+        return some
 
     def _use(self, word: bytes, error: str) -> bytes:
         name = word.removeprefix(b"@")
-        if name not in self._computed:
-            if self._is_grouped:
+        if name not in self.computed:
+            if self.is_grouped:
                 raise CommandError(error % shown(name))
             self._unresolved.setdefault(name, error)
+            if name not in self.loads and not self.loads_all:
+                self.implied.add(name)
         return name
 
     def _expression(self, text: bytes) -> Expression:
-        expression = parse_expression(text)
+        self._size.spend(0, len(text))
+        expression = parse_expression(text, self._budget)
+        self._size.spend(expression.token_count)
         for name in expression.names:
             self._use(name, _NOT_IN_PIPELINE)
         return expression
 
     def read_load(self, words: Words) -> None:
-        if self._is_grouped:
+        if self.is_grouped:
             raise CommandError("LOAD cannot be applied after projectors or reducers")
         if words.skip(b"*"):
             self.loads_all = True
+            for name in [name for name in self._unresolved if name not in self.loads]:
+                self._load(name, name)
             return
-        for path, name in read_aliased(words, "LOAD"):
-            self.loads[name.removeprefix(b"@")] = path.removeprefix(b"@")
+        paths = self._counted(words, "LOAD")
+        for path, name in read_aliased(Words([b"%d" % len(paths), *paths]), "LOAD"):
+            self._load(name.removeprefix(b"@"), path.removeprefix(b"@"))
+
+    def _load(self, name: bytes, path: bytes) -> None:
+        if name in self.implied and name not in self.loads and name not in self.computed and name == path:
+            self._add(Reveal(HIDDEN + name, name))
+        elif name != path or name not in self.loads:
+            self.implied.discard(name)
+        self.loads[name] = path
 
     def read_apply(self, words: Words) -> None:
         text = words.take("APPLY")
         stage = Apply(self._expression(text), words.take("AS") if words.skip(b"AS") else text)
-        self.stages.append(stage)
-        self._computed.add(stage.name)
+        self._add(stage)
+        self.computed.add(stage.name)
 
     def read_filter(self, words: Words) -> None:
-        self.stages.append(Filter(self._expression(words.take("FILTER"))))
+        self._add(Filter(self._expression(words.take("FILTER"))))
 
     def read_group(self, words: Words) -> None:
-        stage = Group([], {})
-        for word in words.counted("GROUPBY"):
+        stage = Group()
+        for word in self._counted(words, "GROUPBY"):
             if not word.startswith(b"@"):
                 raise bad_arguments(
                     "GROUPBY", f"Unknown property `{shown(word)}`. Did you mean `@{shown(word)}`?"
@@ -106,21 +162,21 @@ class AggregateOptions(Options):
             stage.names.append(self._use(word, "No such property `%s`"))
         while words.skip(b"REDUCE"):
             kind = words.take("REDUCE")
-            arguments = words.counted(shown(kind))
+            arguments = self._counted(words, shown(kind))
             generated = b"__generated_alias" + kind + b",".join(word.lstrip(b"@") for word in arguments)
             name = words.take("AS") if words.skip(b"AS") else generated.lower()
             if name in stage.reducers or name in stage.names:
                 raise CommandError(f"Property `{shown(name)}` specified more than once")
             stage.reducers[name] = parse_reducer(kind, arguments, self._use_in_reducer, self._rng)
-        self.stages.append(stage)
-        self._computed, self._is_grouped = {*stage.names, *stage.reducers}, True
+        self._add(stage)
+        self.computed, self.is_grouped = {*stage.names, *stage.reducers}, True
 
     def _use_in_reducer(self, word: bytes) -> bytes:
         return self._use(word, "Property `%s` not present in document or pipeline")
 
     def read_sort(self, words: Words) -> None:
         keys: list[tuple[bytes, bool]] = []
-        for word in words.counted("SORTBY"):
+        for word in self._counted(words, "SORTBY"):
             if word.startswith(b"@"):
                 keys.append((self._use(word, "Property `%s` not loaded nor in schema"), False))
             elif keys and word.upper() in (b"ASC", b"DESC"):
@@ -132,9 +188,9 @@ class AggregateOptions(Options):
         stage = self._open_arrangement()
         if stage is None or stage.keys:
             stage = Arrange()
-        else:
-            self.stages.remove(stage)  # as in Redis, a LIMIT before a SORTBY applies after it
-        self.stages.append(stage)
+        else:  # as in Redis, a LIMIT before a SORTBY applies after it
+            self.stages = [each for each in self.stages if each is not stage]
+        self._add(stage)
         stage.keys = keys
         if words.skip(b"MAX"):
             stage.limit = words.count("MAX") or None
@@ -142,12 +198,12 @@ class AggregateOptions(Options):
     def read_limit(self, words: Words) -> None:
         stage = self._open_arrangement()
         if stage is None:
-            self.stages.append(stage := Arrange())
+            self._add(stage := Arrange())
         stage.offset, stage.limit = read_limit(words)
 
     def _open_arrangement(self) -> Arrange | None:
         """Return the last SORTBY or LIMIT, unless a later stage changes the number of rows."""
-        last = next((stage for stage in reversed(self.stages) if not isinstance(stage, Apply)), None)
+        last = next((stage for stage in reversed(self.stages) if not isinstance(stage, Apply | Reveal)), None)
         return last if isinstance(last, Arrange) else None
 
     def read_cursor(self, words: Words) -> None:

@@ -1,28 +1,48 @@
-"""FT.AGGREGATE and FT.CURSOR. Each shard loads its rows, and the node that was asked runs the stages."""
+"""FT.AGGREGATE: joins the matches of all shards and the stages into one stream. `paging.py` pulls from it.
+
+A shard runs the leading stages that treat each row by itself. If the next one is a GROUPBY or has a limit,
+the shard sends only its subtotals or its best rows. The node that was asked does the rest.
+"""
 
 from __future__ import annotations
 
-from collections.abc import Sequence
-from typing import Any, TypeAlias
+from collections.abc import Generator, Sequence
+from dataclasses import dataclass, replace
+from itertools import takewhile
+from typing import Any
 
 import numpy as np
 
 from shoal.node.modules.search.aggregate_options import AggregateOptions
-from shoal.node.modules.search.aggregation.cursors import Cursor
-from shoal.node.modules.search.aggregation.pipeline import Arrange, checked
-from shoal.node.modules.search.aggregation.values import Row, as_reply
+from shoal.node.modules.search.aggregation.batches import MAX_ROWS, Batch, Stream
+from shoal.node.modules.search.aggregation.cursors import QueryBudget
+from shoal.node.modules.search.aggregation.grouping import Group, Subtotals
+from shoal.node.modules.search.aggregation.pipeline import run_stages, total_after
+from shoal.node.modules.search.aggregation.sorting import Arrange
 from shoal.node.modules.search.catalog import Catalog
-from shoal.node.modules.search.documents import read_document, source_of
-from shoal.node.modules.search.index.parts import Ids
-from shoal.node.modules.search.matching import Matches, Request, find_matches
-from shoal.node.modules.search.options import MAX_RESULTS
-from shoal.node.modules.search.ranking import first_by_number
-from shoal.node.modules.search.searching import result_map
-from shoal.node.modules.search.words import Words, to_count, to_number
-from shoal.plugin import OK, Call, CommandError, Execute, Reply
+from shoal.node.modules.search.cluster.rows import Answer, FormerAnswer, read_answer, unpacked
+from shoal.node.modules.search.declarations import MAX_AGGREGATE_MEMORY
+from shoal.node.modules.search.loading import EVERYTHING, Loader
+from shoal.node.modules.search.matching import Request, find_matches
+from shoal.node.modules.search.reading import Reader
+from shoal.node.modules.search.words import shown
+from shoal.plugin import Answers, Call, CommandError
 
-Part: TypeAlias = list[Any]
-"""What one shard has found: the number of its matches, and their rows, ages and keys, oldest first."""
+SCORE = b"__score"
+ALL_ROWS = 1 << 62
+STEP_UNITS = 2048
+KEYS_PER_ROUND = 4096
+MIN_MEMORY = 16 << 20
+"""What aggregations get however low `maxmemory` is."""
+MIN_CURSOR_BATCH = 64
+
+
+@dataclass
+class Ask:
+    """An item of the stream: the reply needs the shards. `answers` is None if this node has all documents."""
+
+    options: Sequence[bytes]
+    answers: Answers | None = None
 
 
 class Aggregation(Request):
@@ -30,151 +50,201 @@ class Aggregation(Request):
         """`words` are the query and the options."""
         if not words:
             raise CommandError("No query string provided")
-        options = self.options = AggregateOptions(Words(words[1:]), call.rng)
-        super().__init__(call, name, words[0], options)
-        options.resolve(self.definition.by_name, self.distance_names + [b"__score"] * options.adds_scores)
+        began_ns, memory = call.clock_ns(), call.module_data(Catalog).cursors.memory
+        memory.limit = _memory_limit(call)
+        budget = QueryBudget(memory)
+        options = self.options = AggregateOptions(words[1:], call.rng, budget)
+        super().__init__(call, name, words[0], options, budget)
+        self.words, self.call = words, call
+        self.page_size = options.cursor[0] if options.cursor else ALL_ROWS
+        self._provided = self.distance_names + [SCORE] * options.adds_scores
+        options.resolve(self.definition, self._provided)
+        by_row = takewhile(lambda stage: not isinstance(stage, Group | Arrange), options.stages)
+        self.leading = [] if self.nearest else list(by_row)
+        self._others = options.stages[len(self.leading) :]
+        self._next = None if self.nearest or not self._others else self._others[0]
+        self._reader: Reader | None = None
+        self.matches = 0
+        """Those of the rounds that have ended. A shard's count is that after its leading stages."""
+        self.first_key = b""
+        self.is_complete = True
+        self.shard_profiles: list[dict[bytes, Any]] = []
+        self.parsing_ns = self.spent_ns = call.clock_ns() - began_ns
 
-    # --- on each shard -----------------------------------------------------------------------------
+    @property
+    def found(self) -> int:
+        return self.matches + (self._reader.total if self._reader else 0)
 
-    def part(self, call: Call) -> Part:
-        matches = find_matches(call, self, self.options, self.options.adds_scores)
-        index, total = matches.index, len(matches.ids)
-        wanted = min(self._needed_rows(total), total)
-        if wanted > MAX_RESULTS:
-            raise CommandError(f"The query matches more than {MAX_RESULTS} documents")
-        if not wanted:
-            return [total, [], [], []]
-        ages = index.ages[matches.ids]
-        positions = first_by_number(None, ages, wanted)
-        ids = matches.ids[positions]
-        keys = list(map(index.keys.__getitem__, ids.tolist()))
-        rows: list[Row] = [{} for _ in keys]
-        for name, column in matches.distances.items():
-            self._fill(rows, name, column[positions].tolist())
-        if self.options.adds_scores:
-            self._fill(
-                rows, b"__score", np.broadcast_to(matches.scores, total)[positions].astype(float).tolist()
-            )
-        self._load(call, matches, ids, keys, rows)
-        return [total, rows, ages[positions].tolist(), keys]
+    @property
+    def total(self) -> int:
+        return total_after(self.options.stages, self.found)
 
-    def _needed_rows(self, total: int) -> int:
-        first = self.options.stages[0] if self.options.stages else None
-        if isinstance(first, Arrange) and not first.keys and first.limit is not None and not self.nearest:
-            return first.offset + first.limit
-        return total
+    def profile(self) -> dict[bytes, Any]:
+        times = {b"Total profile time": self.spent_ns / 1e6, b"Parsing time": self.parsing_ns / 1e6}
+        return {**times, b"Matches": self.found}
 
-    def _fill(self, rows: list[Row], name: bytes, values: Sequence[Any]) -> None:
-        self.check()
-        for row, value in zip(rows, values, strict=True):
-            if value is not None and value == value:
-                row[name] = value
+    # --- steps -------------------------------------------------------------------------------------
 
-    def _load(self, call: Call, matches: Matches, ids: Ids, keys: list[bytes], rows: list[Row]) -> None:
-        """Take each field from the index if it has the value, and otherwise from the document."""
-        index, definition, as_array = matches.index, self.definition, self.dialect >= 3
-        columns: dict[bytes, Sequence[Any]] = {}
-        for name, source in self.options.loads.items():
-            self.check()
-            if source == b"__key":
-                columns[name] = keys
-            elif source in index.numbers:
-                columns[name] = index.numbers[source].firsts[ids].tolist()
-            elif source in index.sort_values:
-                columns[name] = list(map(index.sort_values[source].values.__getitem__, ids.tolist()))
-        # Reading a document can delete it, so the index is not used from here on.
-        needs_documents = self.options.loads_all or len(columns) < len(self.options.loads)
-        reading = checked(keys if needs_documents else (), self.check)
-        documents = [read_document(call.db, key, definition.is_json) for key in reading]
-        for name, source in self.options.loads.items():
-            if name not in columns:
-                if (stored := source_of(definition, source)) is None:
-                    continue
-                path, is_numeric = stored
-                found = checked(documents, self.check)
-                values = [
-                    each and (each.text(path, True) if as_array else each.first(path)) for each in found
-                ]
-                columns[name] = [
-                    to_number(each) if is_numeric and type(each) is bytes else each for each in values
-                ]
-            self._fill(rows, name, columns.pop(name))
-        for row, document in checked(zip(rows, documents, strict=False), self.check):
-            pairs = iter(document.everything(as_array) if document and self.options.loads_all else ())
-            for name, value in zip(pairs, pairs, strict=True):
-                row.setdefault(name, value)
+    def pull(self, stream: Stream) -> Generator[None, None, Any]:
+        """Return the next item that is not a pause. Only the query's own steps count for its timeout."""
+        call, budget, timeout_ns = self.call, self.budget, self.timeout_ms * 1_000_000
+        if not call.can_wait:
+            self.limit_time(call, timeout_ns)
+        units = 4 * STEP_UNITS  # a small query has no pause
+        while True:
+            self._check_index()
+            began_ns, pause_at = call.clock_ns(), budget.work + units
+            if call.can_wait:
+                self.limit_time(call, timeout_ns and max(timeout_ns - self.spent_ns, 1))
+            while (item := next(stream)) is None and budget.work < pause_at:
+                pass
+            self.spent_ns += call.clock_ns() - began_ns
+            if item is not None:
+                return item
+            budget.check()
+            units = STEP_UNITS
+            yield
 
-    # --- on the node that was asked ----------------------------------------------------------------
+    def _check_index(self) -> None:
+        name = self.definition.name
+        entry = self.call.module_data(Catalog).entries.get(name)
+        if entry is None:
+            raise CommandError(f"{shown(name)}: no such index")
+        if entry is not self.entry or (self._reader and self.db.index_of(entry) is not self._reader.index):
+            raise CommandError(f"TRYAGAIN The index {shown(name)} was replaced during the query")
 
-    def merge(self, call: Call, parts: Sequence[Part]) -> Reply:
-        if call.is_clustered:
-            self.restart_clock(call)
-        total, rows = parts[0][:2] if len(parts) == 1 else self._merged(parts)
-        for stage in self.options.stages:
-            before, rows = len(rows), stage.run(rows, self.check)
-            if not isinstance(stage, Arrange) and len(rows) != before:
-                total = len(rows)
-        if self.options.cursor is None:
-            return _reply(call, total, list(checked(rows, self.check)))
-        rows.reverse()
-        return _read(call, Cursor(self.definition.name, rows, total, *self.options.cursor), 0)
+    def close(self) -> None:
+        self._stop_reading()
+        self.budget.release(self.budget.size)
 
-    def _merged(self, parts: Sequence[Part]) -> tuple[int, list[Row]]:
-        total = sum(part[0] for part in parts)
-        found = [entry for _, rows, ages, keys in parts for entry in zip(ages, keys, rows, strict=True)]
+    def _stop_reading(self) -> None:
+        if self._reader is not None:
+            self._reader.index.readers.remove(self._reader.changed)
+            self.matches, self._reader = self.found, None
+
+    # --- this node's documents ---------------------------------------------------------------------
+
+    def own_rows(self, set_aside: list[bytes], *, oldest_first: bool, chooses: bool = True) -> Stream:
+        """Yield the rows of one round. The matching happens before the first pause."""
+        options, reader = self.options, self._start_reading()
+        loader = Loader(self.db, reader.index, options, self.dialect, self.budget)
+        first = self._next if isinstance(self._next, Arrange) and chooses and not self.leading else None
+        most = MAX_ROWS
+        if first is not None and not first.keys and first.wanted is not None:
+            most = max(first.wanted, 1)
+        elif options.cursor is not None and not isinstance(self._next, Group) and not (first and first.keys):
+            most = max(options.cursor[0] + 1, MIN_CURSOR_BATCH)
+        yield from reader.rows(loader, oldest_first=oldest_first and not self.nearest, most=most, first=first)
+        set_aside += reader.finish()
+        self._stop_reading()
+
+    def _start_reading(self) -> Reader:
+        call, options = self.call, self.options
+        matches = find_matches(call, self, options, options.adds_scores, keeps_invisible=True)
+        index, ids, given = matches.index, matches.ids, dict[bytes, Any](matches.distances)
+        self.budget.spend(len(options.in_keys or ()))
+        if options.adds_scores:
+            given[SCORE] = np.broadcast_to(matches.scores, len(ids))
         if self.nearest is not None:
-            name = self.distance_names[-1]
-            found = sorted(found, key=lambda entry: (entry[2][name], entry[1]))[: self.nearest.count]
-            total = len(found)
-        found.sort(key=lambda entry: entry[:2])
-        return total, [row for _, _, row in found]
+            order = np.lexsort((index.ages[ids], given[self.distance_names[-1]]))
+            ids, given = ids[order], {name: numbers[order] for name, numbers in given.items()}
+        self.first_key = index.keys[ids[0]] if len(ids) else b""
+        reader = Reader(index, ids, matches.visibility, self.budget, follows_moves=call.is_clustered)
+        for name, numbers in given.items():
+            reader.give(name, numbers)
+        index.readers.append(reader.changed)
+        self._reader = reader
+        return reader
+
+    @property
+    def _needs_order(self) -> bool:
+        if isinstance(self._next, Group):
+            return self._next.needs_order
+        return not (isinstance(self._next, Arrange) and self._next.keys)
+
+    def shard_rows(self, set_aside: list[bytes]) -> Stream:
+        """Yield what this shard sends to the node that was asked."""
+        stage = self._next
+        is_cut = isinstance(stage, Arrange) and stage.limit is not None
+        rows = self.own_rows(set_aside, oldest_first=is_cut and self._needs_order)
+        rows = run_stages(self.leading, rows, self.budget)
+        if isinstance(stage, Arrange) and is_cut:
+            return replace(stage, offset=0, limit=stage.wanted, keeps_ranks=True).run(rows, self.budget)
+        if isinstance(stage, Group) and stage.has_subtotals:
+            return stage.run(rows, self.budget, gives_subtotals=True)
+        return rows
+
+    def former_rows(self) -> Stream:
+        """Like `shard_rows`, for a node of an earlier release, which runs all stages itself."""
+        rows, stage = self.own_rows([], oldest_first=True, chooses=False), self._next
+        if isinstance(stage, Arrange) and not stage.keys and not self.leading:
+            return Arrange(limit=stage.wanted).run(rows, self.budget)
+        return rows
+
+    # --- all documents -----------------------------------------------------------------------------
+
+    def rows(self) -> Stream:
+        """Yield the rows of the reply."""
+        return run_stages(self._others, self._rounds(), self.budget)
+
+    def _rounds(self) -> Stream:
+        set_aside: list[bytes] = []
+        answers: list[Answer | FormerAnswer] = []
+        ask = Ask(())
+        while True:
+            if self.call.is_clustered:
+                yield ask
+            if ask.answers is None:
+                rows = self.own_rows(set_aside, oldest_first=self._needs_order)
+                yield from run_stages(self.leading, rows, self.budget)
+            else:
+                self.is_complete &= ask.answers.is_complete
+                answers += (new := sorted(map(read_answer, ask.answers), key=lambda each: each.first_key))
+                set_aside += [key for each in new if isinstance(each, Answer) for key in each.set_aside]
+                ask.answers.clear()
+            if not set_aside:
+                break
+            self.options.in_keys = keys = set_aside[:KEYS_PER_ROUND]
+            del set_aside[:KEYS_PER_ROUND]
+            ask = Ask((b"INKEYS", b"%d" % len(keys), *keys))
+        if answers:
+            yield from self._merged(answers)
+
+    def _merged(self, answers: list[Answer | FormerAnswer]) -> Stream:
+        rows, total = self._answered(answers), sum(answer.total for answer in answers)
+        if self.nearest is not None:
+            total = min(total, self.nearest.count or 0)
+            rows = Arrange([(self.distance_names[-1], False)], limit=total).run(rows, self.budget)
+        elif self._needs_order:
+            rows = Arrange().sorted(rows, self.budget)
+        self.matches += total
+        return rows
+
+    def _answered(self, answers: list[Answer | FormerAnswer]) -> Stream:
+        options, are_subtotals = self.options, isinstance(self._next, Group) and self._next.has_subtotals
+        names = [
+            *self._provided,
+            *options.loads,
+            *[EVERYTHING] * (options.loads_all and not options.is_grouped),
+        ]
+        while answers:
+            answer = answers.pop(0)
+            if isinstance(answer, FormerAnswer):
+                self.shard_profiles.append({b"Matches": answer.total})
+                yield from run_stages(self.leading, self._paid(answer.batches(names)), self.budget)
+                continue
+            self.shard_profiles.append(answer.profile)
+            batches = (unpacked(answer.batches.pop(0)) for _ in range(len(answer.batches)))
+            for batch in self._paid(batches):
+                yield Subtotals(batch) if are_subtotals and type(batch) is Batch else batch
+
+    def _paid(self, batches: Stream) -> Stream:
+        for batch in batches:
+            self.budget.spend(batch.work + len(batch))
+            yield batch
+            yield None
 
 
-def _reply(call: Call, total: int, rows: list[Row]) -> Reply:
-    if call.protocol == 3:
-        shown = ({name: as_reply(value) for name, value in row.items()} for row in rows)
-        return result_map(total, [{b"extra_attributes": row, b"values": []} for row in shown])
-    return [
-        total,
-        *([each for name, value in row.items() for each in (name, as_reply(value))] for row in rows),
-    ]
-
-
-def _read(call: Call, cursor: Cursor, id_: int) -> Reply:
-    """Return the next rows and the cursor's id, which is 0 at the end. A new cursor has none yet."""
-    cursors = call.module_data(Catalog).cursors
-    if len(cursor.rows) <= cursor.count:
-        cursors.by_id.pop(id_, None)
-        id_ = 0
-    elif not id_:
-        id_ = cursors.add(cursor, call.rng)
-    cursor.expiry_ms = call.now_ms + cursor.idle_ms
-    rows = [cursor.rows.pop() for _ in range(min(cursor.count, len(cursor.rows)))]
-    return [_reply(call, cursor.total, rows), id_]
-
-
-def ft_cursor(call: Call, action: bytes, name: bytes, number: bytes, *options: bytes) -> Reply:
-    catalog, id_ = call.module_data(Catalog), to_count(number)
-    if id_ is None:
-        raise CommandError("Bad cursor ID")
-    catalog.cursors.drop_idle(call.now_ms)
-    cursor, entry = catalog.cursors.by_id.get(id_), catalog.find(name)
-    if cursor is not None and (entry is None or entry.definition.name != cursor.index):
-        cursor = None
-    if action.upper() == b"DEL":
-        if cursor is None:
-            raise CommandError("Cursor does not exist")
-        del catalog.cursors.by_id[id_]
-        return OK
-    if action.upper() != b"READ":
-        raise CommandError("Unknown subcommand")
-    if cursor is None:
-        raise CommandError("Cursor not found")
-    if words := Words(options):
-        words.choice("FT.CURSOR READ", (b"COUNT",))
-        cursor.count = words.count("COUNT") or cursor.count
-    return _read(call, cursor, id_)
-
-
-def drop_idle_cursors(call: Call, execute: Execute) -> None:
-    call.module_data(Catalog).cursors.drop_idle(call.now_ms)
+def _memory_limit(call: Call) -> int:
+    limit, maxmemory = MAX_AGGREGATE_MEMORY(call), call.directive_values.get("maxmemory", 0)
+    return min(limit or 1 << 62, max(maxmemory, MIN_MEMORY)) if maxmemory else limit

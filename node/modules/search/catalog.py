@@ -57,6 +57,9 @@ class Catalog(ModuleData):
             self.drop(name)
         return bool(names)
 
+    def held_bytes(self) -> int:
+        return self.cursors.memory.size
+
     def indexes(self) -> Iterable[Entry]:
         return self.entries.values()
 

@@ -1,6 +1,6 @@
 """The commands and directives of search. A node imports only this file until one of the commands runs."""
 
-from shoal.plugin import Flag, Integer, command, describe_plug_in, directive, lazy, lazy_type, timer
+from shoal.plugin import Flag, Integer, Memory, command, describe_plug_in, directive, lazy, lazy_type, timer
 
 _PACKAGE = "shoal.node.modules.search"
 
@@ -11,11 +11,12 @@ timer(every_ms=250, for_types=["ft_index0", "shoal-ftv"])(
     lazy(f"{_PACKAGE}.cluster.spreading", "compare_with_shards")
 )
 timer(every_ms=100, for_types=["ft_index0"])(lazy(f"{_PACKAGE}.catalog", "extend_graphs"))
-timer(every_ms=5000, for_types=["ft_index0"])(lazy(f"{_PACKAGE}.aggregating", "drop_idle_cursors"))
+timer(every_ms=5000, for_types=["ft_index0"])(lazy(f"{_PACKAGE}.paging", "drop_idle_cursors"))
 
 DEFAULT_DIALECT = directive("search-default-dialect", Integer(1, minimum=1, maximum=4))
 TIMEOUT = directive("search-timeout", Integer(500, minimum=0))
 MAX_TIMEOUT = directive("search-max-timeout", Integer(1000, minimum=0))
+MAX_AGGREGATE_MEMORY = directive("search-max-aggregate-memory", Memory(256 << 20, maximum=1 << 62))
 
 _READ, _WRITE, _GROW = Flag.READONLY, Flag.WRITE, Flag.WRITE | Flag.DENYOOM
 _CONSTANT = "O(1)"
@@ -49,7 +50,7 @@ _declare("FT.INFO", 2, _READ, "commands.ft_info", _CONSTANT, "Returns an index's
 _declare("FT.SEARCH", -2, _READ, "commands.ft_search", _BY_MATCHES, "Returns documents that match a query.")
 _declare("FT.AGGREGATE", -2, _READ, "commands.ft_aggregate", _BY_MATCHES,
          "Groups, transforms and sorts the documents that match a query.")
-_declare("FT.CURSOR", -4, _READ, "aggregating.ft_cursor", "O(N) for N rows.",
+_declare("FT.CURSOR", -4, _READ, "paging.ft_cursor", "O(N) for N rows.",
          "Reads further rows of an aggregation, or discards them.")
 _declare("FT.PROFILE", -5, _READ, "commands.ft_profile", _BY_MATCHES, "Runs a query, and reports its time.")
 _declare("FT.EXPLAIN", -3, _READ, "commands.ft_explain", _CONSTANT, "Returns the tree of a query.")

@@ -104,6 +104,13 @@ class JsonDocument:
     def __init__(self, value: json.Document) -> None:
         self._root = value.root()
 
+    def head(self, path: bytes) -> tuple[Scalar, bool]:
+        """Like `first`, but looks into an array. Also returns whether that value is all that the path has."""
+        matches = self._matches(path)
+        if matches and type(matches[0]) is list:
+            return _scalar(matches[0]), False
+        return _scalar(matches), len(matches) == 1
+
     def _matches(self, text: bytes) -> list[Any]:
         path = json_path(text)
         return [] if path is None else path.values(self._root)
@@ -142,13 +149,7 @@ class JsonDocument:
         return matches
 
     def first(self, path: bytes) -> Scalar:
-        matches = self._matches(path)
-        if not matches or matches[0] is None:
-            return None
-        first = matches[0]
-        if isinstance(first, str):
-            return _encoded(first)
-        return float(first) if isinstance(first, int | float) else json.to_text(first)
+        return _scalar(self._matches(path))
 
     def text(self, path: bytes, as_array: bool) -> bytes | None:
         parsed = json_path(path)
@@ -165,6 +166,15 @@ class JsonDocument:
     def everything(self, as_array: bool) -> list[bytes]:
         text = bytes(self._root)
         return [b"$", b"[%s]" % text if as_array else text]
+
+
+def _scalar(matches: list[Any]) -> Scalar:
+    if not matches or matches[0] is None:
+        return None
+    first = matches[0]
+    if isinstance(first, str):
+        return _encoded(first)
+    return float(first) if isinstance(first, int | float) else json.to_text(first)
 
 
 def _encoded(text: str) -> bytes:

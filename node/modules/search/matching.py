@@ -19,20 +19,21 @@ from shoal.node.modules.search.query.nodes import And, Node, Similar
 from shoal.node.modules.search.query.parser import parse_query
 from shoal.node.modules.search.query.planner import Planner, query_vector
 from shoal.node.modules.search.query.scoring import Scorer, Scores
+from shoal.node.modules.search.visibility import Visibility
 from shoal.node.modules.search.words import shown
 from shoal.plugin import Budget, Call, CommandError
-
-_BATCH = 8192
 
 
 class Request:
     """A parsed query, with the index that it names and the time that it may take."""
 
-    def __init__(self, call: Call, name: bytes, text: bytes, options: Options) -> None:
+    def __init__(
+        self, call: Call, name: bytes, text: bytes, options: Options, budget: Budget | None = None
+    ) -> None:
         found = call.module_data(Catalog).find(name)
         if found is None:
             raise CommandError(f"{shown(name)}: no such index")
-        self.entry = found
+        self.entry, self.db = found, call.db
         self.definition: Definition = found.definition
         self.dialect = options.dialect or DEFAULT_DIALECT(call)
         stop_words = () if options.keeps_stop_words else self.definition.stop_words
@@ -41,9 +42,10 @@ class Request:
         self.nearest = root if isinstance(root, Similar) and root.count is not None else None
         self.distance_names = self._distance_names(query.similar) if query.similar else []
         """KNN's is the last."""
-        wanted, limit = TIMEOUT(call) if options.timeout_ms is None else options.timeout_ms, MAX_TIMEOUT(call)
-        self.timeout_ms = min(wanted, limit) if wanted and limit else wanted or limit
-        self.restart_clock(call)
+        self.timeout_ms = TIMEOUT(call) if options.timeout_ms is None else options.timeout_ms
+        self.budget = budget or Budget()
+        self.check = self.budget.check
+        self.limit_time(call, self.timeout_ms * 1_000_000)
 
     def _distance_names(self, searches: list[Similar]) -> list[bytes]:
         names = [search.alias for search in searches if search.alias is not None]
@@ -62,9 +64,14 @@ class Request:
         elif self.root is not None:
             self.root = And([self.root, *filters])
 
-    def restart_clock(self, call: Call) -> None:
-        self.budget = Budget.for_read(call, timeout_ms=self.timeout_ms)
-        self.check = self.budget.check
+    def limit_time(self, call: Call, wanted_ns: int) -> None:
+        """Limit the work from now until the next pause. The node serves nobody else meanwhile."""
+        most_ms = MAX_TIMEOUT(call)
+        if most_ms and not 0 < wanted_ns <= most_ms * 1_000_000:
+            error = f"Timeout limit was reached: search-max-timeout allows {most_ms} ms without a pause"
+            self.budget.limit_time(call, most_ms * 1_000_000, error)
+        else:
+            self.budget.limit_time(call, wanted_ns)
 
 
 @dataclass(slots=True)
@@ -74,14 +81,19 @@ class Matches:
     scores: Scores
     distances: dict[bytes, Vector]
     """For each vector search, the distance of each match, or NaN if that search has not found it."""
+    visibility: Visibility
 
 
-def find_matches(call: Call, request: Request, options: Options, needs_scores: bool) -> Matches:
-    index = call.db.index_of(request.entry)
+def find_matches(
+    call: Call, request: Request, options: Options, needs_scores: bool, *, keeps_invisible: bool = False
+) -> Matches:
+    """With `keeps_invisible`, the caller must apply `Matches.visibility`."""
+    index = request.db.index_of(request.entry)
     index.uses[request.dialect] += 1
     scorer = options.scorer(index) if needs_scores else Scorer(index)
     planner = Planner(index, options, scorer, request.check)
-    nearest, accept = request.nearest, _visibility(call, request, index)
+    nearest, visibility = request.nearest, Visibility(call, request.db, index, request.budget)
+    accept = visibility.accept if visibility.hides_some else None
     node = request.root if nearest is None else nearest.filter
     step = None if node is None else planner.plan(node)
     if options.in_keys is not None and request.root is not None:
@@ -93,14 +105,14 @@ def find_matches(call: Call, request: Request, options: Options, needs_scores: b
         scores = step.test(ids)[1] if step is not None and needs_scores else 0.0
     else:
         ids, scores = (step or steps.NOTHING).find()
-        if accept is not None:
+        if accept is not None and not keeps_invisible:
             mask = accept(ids)
             ids, scores = ids[mask], steps.picked(scores, mask)
     distances = {}
     for name in request.distance_names:
         is_knn = nearest is not None and name == nearest.alias
         distances[name] = nearness if is_knn else _distances_of(ids, planner.distances.get(name))
-    return Matches(index, ids, scorer.final(ids, scores), distances)
+    return Matches(index, ids, scorer.final(ids, scores), distances, visibility)
 
 
 def _distances_of(ids: Ids, found: Neighbors | None) -> Vector:
@@ -122,35 +134,3 @@ def _nearest(
     effort = int(node.settings.get(b"ef_runtime", vectors.options.ef_runtime))
     ids = None if among is None else among.find()[0]
     return vectors.nearest(query, node.count, effort, ids, accept, request.check)
-
-
-def key_test(call: Call) -> Callable[[bytes], bool] | None:
-    """Return whether a key may be in a result, or None if all may.
-
-    An index also lists keys that have expired, that are in a slot on its way here, or that the client may not
-    read.
-    """
-    allows, db, now_ms = call.key_filter(), call.db, call.now_ms
-    if not db.may_have_expired_keys():
-        return allows
-
-    def is_visible(key: bytes) -> bool:
-        expiry = db.expiry(key)  # `peek` would delete the key, and so change the index during the query
-        return (expiry is None or expiry > now_ms) and (allows is None or allows(key))
-
-    return is_visible
-
-
-def _visibility(call: Call, request: Request, index: SearchIndex) -> Callable[[Ids], Mask] | None:
-    is_visible = key_test(call)
-    if is_visible is None:
-        return None
-
-    def accept(ids: Ids) -> Mask:
-        results: list[bool] = []
-        for start in range(0, len(ids), _BATCH):
-            request.check()
-            results += map(is_visible, map(index.keys.__getitem__, ids[start : start + _BATCH].tolist()))
-        return np.array(results, np.bool_)
-
-    return accept

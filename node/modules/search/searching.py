@@ -171,7 +171,7 @@ class Search(Request):
             positions = first_by_number(-numbers if self.options.is_descending else numbers, ages, count)
             return positions, [number if number == number else None for number in numbers[positions].tolist()]
         if name in index.sort_values:
-            values: list[Any] = list(map(index.sort_values[name].values.__getitem__, ids.tolist()))
+            values: list[Any] = index.sort_values[name].of(ids)
         else:
             values = self._stored_values(call, list(map(index.keys.__getitem__, ids.tolist())), name)
         positions = first_by_value(values, ages, count, self.options.is_descending)
@@ -290,7 +290,7 @@ class Search(Request):
         return result
 
 
-def result_map(total: int, results: list[Reply]) -> dict[bytes, Reply]:
+def result_map(total: int, results: Reply) -> dict[bytes, Reply]:
     """Return the reply to a query in RESP3."""
     return {
         b"attributes": [],

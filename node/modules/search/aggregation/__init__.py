@@ -1,1 +1,1 @@
-"""What FT.AGGREGATE does with its rows: `pipeline.py` has the stages."""
+"""What FT.AGGREGATE does with its rows. They flow through the stages in `batches.py`: start there."""

@@ -1,46 +1,77 @@
-"""The rows that clients have not read yet, after FT.AGGREGATE WITHCURSOR."""
+"""The aggregations that wait for FT.CURSOR, and the memory that they share with those that run."""
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from dataclasses import dataclass
 from random import Random
 
-from shoal.node.modules.search.aggregation.values import Row
-from shoal.plugin import CommandError
+from shoal.plugin import Budget, Call, CommandError, Steps
 
 MAX_CURSORS = 128
 """For each index."""
-MAX_HELD_ROWS = 1_000_000
-"""No further cursor is opened while the others hold more."""
 MAX_IDLE_MS = 300_000
 DEFAULT_COUNT = 1000
+ALWAYS_GRANTED_BYTES = 2 << 20
+"""What a query gets although others have taken all memory. It cannot open a cursor then."""
+
+NO_MEMORY = "Aggregations and cursors need more memory than search-max-aggregate-memory or maxmemory allows"
+
+
+class SharedMemory:
+    size = 0
+    limit = 0
+    """0 means none."""
+
+    @property
+    def is_used_up(self) -> bool:
+        return 0 < self.limit < self.size
+
+
+class QueryBudget(Budget):
+    """Its bytes count for the memory of all aggregations."""
+
+    def __init__(self, shared: SharedMemory) -> None:
+        super().__init__()
+        self.shared = shared
+
+    def hold(self, size: int) -> None:
+        self.size += size
+        self.shared.size += size
+        if self.size > ALWAYS_GRANTED_BYTES and self.shared.is_used_up:
+            raise CommandError(NO_MEMORY)
+
+    def release(self, size: int) -> None:
+        self.size -= size
+        self.shared.size -= size
 
 
 @dataclass
 class Cursor:
+    """Dropping it ends its query, which then releases its memory."""
+
     index: bytes
-    rows: list[Row]
-    """In reverse order, so that reading frees them."""
-    total: int
-    count: int
-    idle_ms: int
-    expiry_ms: int = 0
+    read: Callable[[Call, int, int], Steps]
+    """Takes the cursor's id, and a new size for its pages or 0."""
+    expiry_ms: int
 
 
 class Cursors:
     def __init__(self) -> None:
         self.by_id: dict[int, Cursor] = {}
+        """A cursor is not among them while it is being read."""
+        self.memory = SharedMemory()
 
     def count_of(self, index: bytes) -> int:
         return sum(cursor.index == index for cursor in self.by_id.values())
 
-    def add(self, cursor: Cursor, rng: Random) -> int:
-        held_rows = sum(len(each.rows) for each in self.by_id.values())
-        if self.count_of(cursor.index) >= MAX_CURSORS or held_rows > MAX_HELD_ROWS:
+    def new_id(self, index: bytes, rng: Random) -> int:
+        if self.count_of(index) >= MAX_CURSORS:
             raise CommandError("Too many cursors allocated for index")
+        if self.memory.is_used_up:
+            raise CommandError(NO_MEMORY)
         while (id_ := rng.randrange(1, 1 << 48)) in self.by_id:  # small enough for JavaScript
             pass
-        self.by_id[id_] = cursor
         return id_
 
     def drop_all(self, index: bytes) -> None:

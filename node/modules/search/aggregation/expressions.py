@@ -1,6 +1,7 @@
 """Compiles the expressions of APPLY and FILTER into functions of a row.
 
 A missing field is null. Arithmetic with null gives null, and null is neither less nor greater than anything.
+An expression of numbers alone also gets a form for whole columns, which numpy computes.
 """
 
 from __future__ import annotations
@@ -11,16 +12,19 @@ import re
 from collections.abc import Callable
 from typing import Any, NamedTuple, TypeAlias
 
+import numpy as np
+
 from shoal.node.modules.search.aggregation.functions import FUNCTIONS
-from shoal.node.modules.search.aggregation.values import ReadOnlyRow, Value, as_number, comparable
+from shoal.node.modules.search.aggregation.values import Row, Value, are_alike, as_number, comparable, size_of
 from shoal.node.modules.search.index.tokens import unescaped
 from shoal.node.modules.search.words import shown, to_number, unsupported
-from shoal.plugin import CommandError
+from shoal.plugin import Budget, CommandError
 
 MAX_TOKENS = 10_000
 MAX_DEPTH = 64
 
-Evaluate: TypeAlias = Callable[[ReadOnlyRow], Value]
+Evaluate: TypeAlias = Callable[[Row], Value]
+OfColumns: TypeAlias = Callable[[Row], Any]
 Operator: TypeAlias = Callable[[Value, Value], Value]
 
 _TOKEN = re.compile(
@@ -34,6 +38,14 @@ class Expression(NamedTuple):
     evaluate: Evaluate
     names: list[bytes]
     """The fields that it reads."""
+    of_columns: OfColumns | None
+    """Takes arrays of numbers without a null. Its result holds only if numpy signals no error."""
+    token_count: int
+
+
+class _Term(NamedTuple):
+    evaluate: Evaluate
+    of_columns: OfColumns | None = None
 
 
 def _arithmetic(compute: Callable[[float, float], float]) -> Operator:
@@ -60,46 +72,51 @@ def _ordering(compare: Callable[[Any, Any], bool]) -> Operator:
 
 
 def _equals(left: Value, right: Value) -> float:
-    if type(left) is type(right) or left is None or right is None:
+    if type(left) is type(right) or left is None or right is None or are_alike(left, right):
         return float(left == right)
     return float(as_number(left) == as_number(right))
 
 
-_OPERATORS: dict[bytes, tuple[int, Operator | None]] = {
-    b"||": (1, None),
-    b"&&": (2, None),
-    b"==": (4, _equals),
-    b"!=": (4, lambda left, right: 1 - _equals(left, right)),
-    b"<": (4, _ordering(operator.lt)),
-    b"<=": (4, _ordering(operator.le)),
-    b">": (4, _ordering(operator.gt)),
-    b">=": (4, _ordering(operator.ge)),
-    b"+": (5, _arithmetic(operator.add)),
-    b"-": (5, _arithmetic(operator.sub)),
-    b"*": (6, _arithmetic(operator.mul)),
-    b"/": (6, _arithmetic(operator.truediv)),
-    b"%": (6, _arithmetic(math.fmod)),
-    b"^": (7, _arithmetic(math.pow)),
+_OPERATORS: dict[bytes, tuple[int, Operator | None, np.ufunc | None]] = {
+    b"||": (1, None, np.logical_or),
+    b"&&": (2, None, np.logical_and),
+    b"==": (4, _equals, np.equal),
+    b"!=": (4, lambda left, right: 1 - _equals(left, right), np.not_equal),
+    b"<": (4, _ordering(operator.lt), np.less),
+    b"<=": (4, _ordering(operator.le), np.less_equal),
+    b">": (4, _ordering(operator.gt), np.greater),
+    b">=": (4, _ordering(operator.ge), np.greater_equal),
+    b"+": (5, _arithmetic(operator.add), np.add),
+    b"-": (5, _arithmetic(operator.sub), np.subtract),
+    b"*": (6, _arithmetic(operator.mul), np.multiply),
+    b"/": (6, _arithmetic(operator.truediv), np.divide),
+    b"%": (6, _arithmetic(math.fmod), np.fmod),
+    b"^": (7, _arithmetic(math.pow), None),  # numpy's last digit can differ
 }
-"""How tightly each binds, and what it computes."""
+"""How tightly each binds, and what it computes for two values and for two columns."""
 _NOT, _SIGN = 3, 8
 _NEGATE = _arithmetic(operator.mul)
+_SHORT = 256
+"""The number of tokens already accounts for the work on shorter strings."""
 
 
-def parse_expression(text: bytes) -> Expression:
-    parser = _Parser(text)
-    evaluate = parser.expression(1)
+def parse_expression(text: bytes, budget: Budget | None = None) -> Expression:
+    """An evaluation spends the budget on long strings and on arrays."""
+    parser = _Parser(text, budget or Budget())
+    term = parser.expression(1)
     parser.expect(b"")
-    return Expression(evaluate, list(parser.names))
+    return Expression(term.evaluate, list(parser.names), term.of_columns, parser.token_count)
 
 
 class _Parser:
-    def __init__(self, text: bytes) -> None:
+    def __init__(self, text: bytes, budget: Budget) -> None:
+        self._budget = budget
         self._tokens: list[tuple[bytes, int]] = []
         for match in _TOKEN.finditer(text):
             self._tokens.append((match[0], match.start()))
             if len(self._tokens) > MAX_TOKENS:
                 raise CommandError(f"The expression has more than {MAX_TOKENS} tokens")
+        self.token_count = len(self._tokens)
         self._tokens = [(b"", len(text)), *reversed(self._tokens)]
         self._depth = 0
         self.names: dict[bytes, None] = {}
@@ -119,7 +136,7 @@ class _Parser:
         if not self._skip(symbol):
             raise self._error()
 
-    def expression(self, level: int) -> Evaluate:
+    def expression(self, level: int) -> _Term:
         """Parse operands with the operators that bind at least so tightly."""
         self._depth += 1
         if self._depth > MAX_DEPTH:
@@ -127,11 +144,11 @@ class _Parser:
         first, rest = self._operand(), []
         while self._token in _OPERATORS and _OPERATORS[self._token][0] >= level:
             symbol = self._tokens.pop()[0]
-            rest.append((symbol, _OPERATORS[symbol][1], self.expression(_OPERATORS[symbol][0] + 1)))
+            rest.append((symbol, self.expression(_OPERATORS[symbol][0] + 1)))
         self._depth -= 1
-        return _chain(first, rest) if rest else first
+        return _Term(_chain(first, rest), _chain_of_columns(first, rest)) if rest else first
 
-    def _operand(self) -> Evaluate:
+    def _operand(self) -> _Term:
         token = self._token
         if self._skip(b"("):
             inner = self.expression(1)
@@ -139,25 +156,26 @@ class _Parser:
             return inner
         if self._skip(b"!"):
             negated = self.expression(_NOT)
-            return lambda row: float(not negated(row))
+            return _Term(lambda row: float(not negated.evaluate(row)), _mapped(np.logical_not, negated))
         if self._skip(b"-") or self._skip(b"+"):
             signed, sign = self.expression(_SIGN), -1.0 if token == b"-" else 1.0
-            return lambda row: _NEGATE(signed(row), sign)
+            of_columns = _mapped(np.negative if sign < 0 else np.positive, signed)
+            return _Term(lambda row: _NEGATE(signed.evaluate(row), sign), of_columns)
         if len(token) > 1 and token.startswith(b"@"):
             name = unescaped(self._tokens.pop()[0][1:])
             self.names[name] = None
-            return lambda row: row.get(name)
+            return _Term(_field(name, self._budget), operator.itemgetter(name))
         constant: Value = (
             unescaped(token[1:-1]) if len(token) > 1 and token[0] in b"\"'" else to_number(token)
         )
         if constant is not None or token.upper() == b"NULL":
             self._tokens.pop()
-            return lambda row: constant
+            return _Term(lambda row: constant, (lambda row: constant) if type(constant) is float else None)
         if token[:1].isalpha() and self._tokens[-2][0] == b"(":
             return self._call()
         raise self._error()
 
-    def _call(self) -> Evaluate:
+    def _call(self) -> _Term:
         name = self._tokens.pop()[0]
         if name.lower() in (b"parsetime", b"matched_terms"):
             raise unsupported(name)
@@ -171,15 +189,48 @@ class _Parser:
         self.expect(b")")
         if not function.fewest <= len(arguments) <= function.most:
             raise CommandError(f"Invalid number of arguments for function '{shown(name)}'")
-        return lambda row: function.run(*[argument(row) for argument in arguments])
+        of_columns = None if function.of_column is None else _mapped(function.of_column, arguments[0])
+        return _Term(_called(function.run, [each.evaluate for each in arguments], self._budget), of_columns)
 
 
-def _chain(first: Evaluate, rest: list[tuple[bytes, Operator | None, Evaluate]]) -> Evaluate:
+def _is_large(value: Any) -> bool:
+    return value is not None and not isinstance(value, float) and (len(value) > _SHORT or type(value) is list)
+
+
+def _field(name: bytes, budget: Budget) -> Evaluate:
+    def evaluate(row: Row) -> Value:
+        value: Value = row.get(name)
+        if type(value) is not float and _is_large(value):
+            budget.spend(0, size_of(value))
+        return value
+
+    return evaluate
+
+
+def _called(run: Callable[..., Value], arguments: list[Evaluate], budget: Budget) -> Evaluate:
+    def evaluate(row: Row) -> Value:
+        values, held = [], 0
+        for argument in arguments:
+            values.append(value := argument(row))
+            if _is_large(value):
+                held += (size := size_of(value))
+                budget.hold(size)
+        if held:
+            budget.spend(0, held)
+            budget.release(held)
+        return run(*values)
+
+    return evaluate
+
+
+def _chain(first: _Term, rest: list[tuple[bytes, _Term]]) -> Evaluate:
     """Apply operators from left to right. A loop keeps a long chain off the stack."""
+    links = [(symbol, _OPERATORS[symbol][1], term.evaluate) for symbol, term in rest]
+    start = first.evaluate
 
-    def evaluate(row: ReadOnlyRow) -> Value:
-        value = first(row)
-        for symbol, compute, operand in rest:
+    def evaluate(row: Row) -> Value:
+        value = start(row)
+        for symbol, compute, operand in links:
             if compute is not None:
                 value = compute(value, operand(row))
             elif symbol == b"&&":
@@ -189,3 +240,22 @@ def _chain(first: Evaluate, rest: list[tuple[bytes, Operator | None, Evaluate]])
         return value
 
     return evaluate
+
+
+def _chain_of_columns(first: _Term, rest: list[tuple[bytes, _Term]]) -> OfColumns | None:
+    links: list[Any] = [(_OPERATORS[symbol][2], term.of_columns) for symbol, term in rest]
+    if (start := first.of_columns) is None or any(None in link for link in links):
+        return None
+
+    def of_columns(columns: Row) -> Any:
+        value = start(columns)
+        for compute, operand in links:
+            value = np.asarray(compute(value, operand(columns)), np.float64)
+        return value
+
+    return of_columns
+
+
+def _mapped(compute: Callable[[Any], Any], term: _Term) -> OfColumns | None:
+    inner = term.of_columns
+    return inner and (lambda columns: np.asarray(compute(inner(columns)), np.float64))

@@ -27,6 +27,7 @@ class Function(NamedTuple):
     fewest: int = 1
     most: int = 1
     """The number of arguments."""
+    of_column: Callable[[Any], Any] | None = None
 
 
 def _of_number(compute: Callable[[Any], Any]) -> Function:
@@ -37,7 +38,7 @@ def _of_number(compute: Callable[[Any], Any]) -> Function:
         with np.errstate(all="ignore"):
             return float(compute(number))
 
-    return Function(run)
+    return Function(run, of_column=compute)
 
 
 def _moment(value: Value) -> Any:

@@ -1,30 +1,73 @@
-"""The stages of FT.AGGREGATE. Each takes all rows and returns the new ones."""
+"""The stages of FT.AGGREGATE that treat each row by itself, and the running of all stages."""
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Iterator
-from dataclasses import dataclass, field
-from itertools import islice, product
-from typing import TypeAlias, TypeVar
+import math
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass
+from typing import Any, TypeAlias
 
+import numpy as np
+
+from shoal.node.modules.search.aggregation.batches import (
+    CALL_UNITS,
+    ROWS_PER_UNIT,
+    Batch,
+    Column,
+    Stream,
+    values_of,
+)
 from shoal.node.modules.search.aggregation.expressions import Expression
-from shoal.node.modules.search.aggregation.reducers import Reduce
-from shoal.node.modules.search.aggregation.values import Row, hashable, sort_key
+from shoal.node.modules.search.aggregation.grouping import Group
+from shoal.node.modules.search.aggregation.sorting import Arrange
+from shoal.node.modules.search.aggregation.values import VALUE_BYTES, Value, size_of
+from shoal.plugin import Budget
 
-T = TypeVar("T")
-Check: TypeAlias = Callable[[], None]
-
-DEFAULT_SORTED_ROWS = 10
-
-_BATCH = 64
+_MAX_NUMBERS_AT_ONCE = 1 << 20
+"""Rows times tokens."""
+_MAX_BYTES_AT_ONCE = 1 << 20
 
 
-def checked(items: Iterable[T], check: Check) -> Iterator[T]:
-    """Yield the items, and check the timeout now and then."""
-    remaining = iter(items)
-    while batch := list(islice(remaining, _BATCH)):
-        check()
-        yield from batch
+def _evaluated(expression: Expression, batch: Batch, budget: Budget) -> Iterator[tuple[Batch, Any]]:
+    """Yield the batch in pieces of a moment's work, each with its results."""
+    count = max(_MAX_NUMBERS_AT_ONCE // expression.token_count, 1)
+    for start in range(0, len(batch), count):
+        piece = batch.sliced(start, start + count)
+        if (numbers := _of_columns(expression, piece, budget)) is not None:
+            yield piece, numbers
+        else:
+            yield from _row_by_row(expression, piece, budget)
+
+
+def _of_columns(expression: Expression, batch: Batch, budget: Budget) -> Column | None:
+    """Return None where the rules for null, strings or a division by zero may apply."""
+    columns: list[Any] = [batch.columns[name] for name in expression.names]
+    are_numbers = all(type(each) is np.ndarray and not np.isnan(each).any() for each in columns)
+    if expression.of_columns is None or not are_numbers:
+        return None
+    budget.spend(expression.token_count * (CALL_UNITS + len(batch) // (8 * ROWS_PER_UNIT)))
+    try:
+        with np.errstate(all="raise"):
+            return np.broadcast_to(expression.of_columns(batch.columns), len(batch))
+    except FloatingPointError:
+        return None
+
+
+def _row_by_row(expression: Expression, batch: Batch, budget: Budget) -> Iterator[tuple[Batch, Column]]:
+    evaluate, names, units = expression.evaluate, expression.names, expression.token_count + 2
+    rows = zip(*(values_of(batch.columns[name]) for name in names), batch.ranks.tolist(), strict=True)
+    results: list[Value] = []
+    start = size = 0
+    for stop, values in enumerate(rows, 1):
+        result = evaluate(dict(zip(names, values, strict=False)))
+        results.append(result if result == result else math.nan)  # as one object, so that it forms one group
+        size += VALUE_BYTES if type(result) is float else size_of(result)
+        if budget.spend(units) or size > _MAX_BYTES_AT_ONCE or stop == len(batch):
+            budget.spend(0, size)
+            budget.hold(size)
+            yield batch.sliced(start, stop), results
+            budget.release(size)
+            start, size, results = stop, 0, []
 
 
 @dataclass
@@ -32,77 +75,71 @@ class Apply:
     expression: Expression
     name: bytes
 
-    def run(self, rows: list[Row], check: Check) -> list[Row]:
-        evaluate = self.expression.evaluate
-        for row in checked(rows, check):
-            row[self.name] = evaluate(row)
-        return rows
+    def run(self, rows: Stream, budget: Budget) -> Stream:
+        for batch in rows:
+            if type(batch) is not Batch:
+                yield batch
+                continue
+            for piece, results in _evaluated(self.expression, batch, budget):
+                yield Batch(piece.ranks, {**piece.columns, self.name: results})
+                yield None
 
 
 @dataclass
 class Filter:
     expression: Expression
+    passed: int = 0
+    dropped: int = 0
 
-    def run(self, rows: list[Row], check: Check) -> list[Row]:
-        return list(filter(self.expression.evaluate, checked(rows, check)))
-
-
-@dataclass
-class Group:
-    names: list[bytes]
-    reducers: dict[bytes, Reduce]
-
-    def run(self, rows: list[Row], check: Check) -> list[Row]:
-        groups: dict[tuple[object, ...], list[Row]] = {}
-        for row in checked(rows, check):
-            values = tuple(map(row.get, self.names))
-            if list not in map(type, values):
-                groups.setdefault(values, []).append(row)
+    def run(self, rows: Stream, budget: Budget) -> Stream:
+        for batch in rows:
+            if type(batch) is not Batch:
+                yield batch
                 continue
-            # A row is in the group of each element of an array.
-            choices = [
-                map(hashable, value or [None]) if isinstance(value, list) else [value] for value in values
-            ]
-            for choice in checked(product(*choices), check):
-                groups.setdefault(choice, []).append(row)
-        results = [
-            dict(zip(self.names, map(_listed, values), strict=True)) for values in checked(groups, check)
-        ]
-        for name, reduce in self.reducers.items():
-            for result, members in checked(zip(results, groups.values(), strict=True), check):
-                result[name] = reduce(members)
-        return results
-
-
-def _listed(value: object) -> object:
-    return list(map(_listed, value)) if isinstance(value, tuple) else value
+            for piece, results in _evaluated(self.expression, batch, budget):
+                kept = np.flatnonzero(list(map(bool, results)) if isinstance(results, list) else results)
+                self.passed += len(kept)
+                self.dropped += len(piece) - len(kept)
+                budget.spend(piece.work)
+                if len(kept):
+                    yield piece if len(kept) == len(piece) else piece.taken(kept)
+                yield None
 
 
 @dataclass
-class Arrange:
-    """SORTBY and LIMIT."""
+class Reveal:
+    """A LOAD of what earlier stages took from the index. The value of the document came along unseen."""
 
-    keys: list[tuple[bytes, bool]] = field(default_factory=list)
-    """Each name, and whether its order is descending."""
-    offset: int = 0
-    limit: int | None = None
+    hidden: bytes
+    name: bytes
 
-    def run(self, rows: list[Row], check: Check) -> list[Row]:
-        if self.keys and self.keys[-1][1]:
-            rows.reverse()  # as in Redis, the last direction also decides among equal rows
-        for name, is_descending in reversed(self.keys):
-            rows = _sorted(rows, name, is_descending, check)
-        return rows[self.offset : None if self.limit is None else self.offset + self.limit]
-
-
-def _sorted(rows: list[Row], name: bytes, is_descending: bool, check: Check) -> list[Row]:
-    """Rows without the value are last in both directions."""
-    present = [row for row in checked(rows, check) if row.get(name) is not None]
-    values = [row[name] for row in present]
-    if set(map(type, values)) not in ({bytes}, {float}) or any(value != value for value in values):
-        values = list(map(sort_key, checked(values, check)))
-    order = sorted(range(len(present)), key=values.__getitem__, reverse=is_descending)
-    return [*map(present.__getitem__, order), *(row for row in rows if row.get(name) is None)]
+    def run(self, rows: Stream, budget: Budget) -> Stream:
+        for batch in rows:
+            if type(batch) is Batch:
+                columns = dict(batch.columns)
+                columns[self.name] = columns.pop(self.hidden)
+                yield Batch(batch.ranks, columns)
+            else:
+                yield batch
 
 
-Stage: TypeAlias = Apply | Filter | Group | Arrange
+Stage: TypeAlias = Apply | Filter | Reveal | Group | Arrange
+
+
+def run_stages(stages: Sequence[Stage], rows: Stream, budget: Budget) -> Stream:
+    for stage in stages:
+        rows = stage.run(rows, budget)
+    return rows
+
+
+def total_after(stages: Sequence[Stage], matches: int) -> int:
+    """Return the count that a reply begins with. LIMIT does not lower it."""
+    total, is_limited = matches, False
+    for stage in stages:
+        if isinstance(stage, Group):
+            total, is_limited = stage.count, False
+        elif isinstance(stage, Arrange):
+            is_limited = True
+        elif isinstance(stage, Filter) and stage.dropped:
+            total = stage.passed if is_limited else total - stage.dropped
+    return total

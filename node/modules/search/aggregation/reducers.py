@@ -1,98 +1,328 @@
-"""The functions of REDUCE. Each computes one value from the rows of a group."""
+"""The functions of REDUCE. Each takes rows in batches, and keeps only what it needs for each group."""
 
 from __future__ import annotations
 
 import math
-from collections.abc import Callable, Sequence
+from array import array
+from collections.abc import Callable, Generator, Sequence
 from random import Random
-from typing import TypeAlias
+from typing import Any, ClassVar, TypeAlias
 
 import numpy as np
 
-from shoal.node.modules.search.aggregation.values import Row, Value, as_number, hashable, sort_key
+from shoal.node.modules.search.aggregation.batches import (
+    CALL_UNITS,
+    ROWS_PER_UNIT,
+    Batch,
+    Column,
+    as_column,
+    numbers_of,
+    values_of,
+)
+from shoal.node.modules.search.aggregation.values import Value, as_number, hashable, size_of, sort_key
+from shoal.node.modules.search.index.parts import Ids, Numbers, grown
 from shoal.node.modules.search.words import Words, shown, unsupported
-from shoal.plugin import CommandError
+from shoal.plugin import Budget, CommandError
 
 MAX_SAMPLE = 1000
 
-Reduce: TypeAlias = Callable[[list[Row]], Value]
+Results: TypeAlias = Generator[None, None, Column]
+
+_STATE_BYTES = 240
+_ENTRY_BYTES = 48
 
 
-def _numbers(rows: list[Row], name: bytes) -> list[float]:
-    return [number for row in rows if (number := as_number(row.get(name))) is not None]
+class Reducer:
+    needs_order: ClassVar[bool] = False
+    """Whether the order of the rows shows in the result."""
+
+    def __init__(self, name: bytes = b"") -> None:
+        self.name = name
+
+    def grow(self, capacity: int, budget: Budget) -> None:
+        """Make room for groups with numbers below `capacity`."""
+        raise NotImplementedError
+
+    def add(self, groups: Ids, batch: Batch, budget: Budget) -> None:
+        raise NotImplementedError
+
+    def results(self, groups: Ids, budget: Budget) -> Results:
+        raise NotImplementedError
 
 
-def _present(rows: list[Row], name: bytes) -> list[Value]:
-    return [value for row in rows if (value := row.get(name)) is not None]
+# --- a few numbers for each group ------------------------------------------------------------------
 
 
-def _deviation(numbers: list[float]) -> float:
-    with np.errstate(all="ignore"):
-        return float(np.std(numbers, ddof=1)) if len(numbers) > 1 else 0.0
+class Folding(Reducer):
+    """A row is a group of one, so adding rows and merging the states of shards are the same operation."""
+
+    blanks: ClassVar[tuple[float, ...]] = (0.0,)
+    """The state of a group without rows."""
+    fold: ClassVar[np.ufunc] = np.add
+
+    def __init__(self, name: bytes = b"") -> None:
+        super().__init__(name)
+        self._states: list[Numbers] = [np.empty(0) for _ in self.blanks]
+
+    def grow(self, capacity: int, budget: Budget) -> None:
+        budget.hold(8 * len(self.blanks) * (capacity - len(self._states[0])))
+        self._states = [
+            grown(each, capacity, blank) for each, blank in zip(self._states, self.blanks, strict=True)
+        ]
+
+    def add(self, groups: Ids, batch: Batch, budget: Budget) -> None:
+        column = batch.columns[self.name]
+        if not isinstance(column, np.ndarray):
+            budget.spend(len(column))
+        numbers, is_number = numbers_of(column)
+        if not is_number.all():
+            groups, numbers = groups[is_number], numbers[is_number]
+        self.merge(groups, self._of_rows(numbers), budget)
+
+    def _of_rows(self, numbers: Numbers) -> Sequence[Any]:
+        return (numbers,)
+
+    def merge(self, groups: Ids, states: Sequence[Any], budget: Budget) -> None:
+        budget.spend(CALL_UNITS + len(groups) // ROWS_PER_UNIT)
+        with np.errstate(all="ignore"):
+            for own, more in zip(self._states, states, strict=False):
+                self.fold.at(own, groups, more)
+
+    def states(self, groups: Ids) -> list[Numbers]:
+        return [state[groups] for state in self._states]
+
+    def results(self, groups: Ids, budget: Budget) -> Results:
+        yield
+        with np.errstate(all="ignore"):
+            return as_column(self._result(*self.states(groups)))
+
+    def _result(self, *states: Numbers) -> Numbers:
+        return states[0]
 
 
-def _distinct_elements(values: list[Value]) -> Value:
-    elements = (each for value in values for each in (value if isinstance(value, list) else [value]))
-    return list({hashable(each): each for each in elements}.values())
+class Count(Folding):
+    def add(self, groups: Ids, batch: Batch, budget: Budget) -> None:
+        self.merge(groups, (1.0,), budget)
 
 
-_OF_NUMBERS: dict[bytes, Callable[[list[float]], float]] = {
-    b"SUM": lambda numbers: sum(numbers, 0.0),
-    b"AVG": lambda numbers: sum(numbers) / len(numbers) if numbers else math.nan,
-    b"MIN": lambda numbers: min(numbers, default=math.inf),
-    b"MAX": lambda numbers: max(numbers, default=-math.inf),
-    b"STDDEV": _deviation,
-}
-_OF_VALUES: dict[bytes, Callable[[list[Value]], Value]] = {
-    b"COUNT_DISTINCT": lambda values: float(len(set(map(hashable, values)))),
-    b"COUNT_DISTINCTISH": lambda values: float(len(set(map(hashable, values)))),
-    b"TOLIST": _distinct_elements,
+class Minimum(Folding):
+    blanks, fold = (math.inf,), np.minimum
+
+
+class Maximum(Folding):
+    blanks, fold = (-math.inf,), np.maximum
+
+
+class Average(Folding):
+    blanks = (0.0, 0.0)
+
+    def _of_rows(self, numbers: Numbers) -> Sequence[Any]:
+        return numbers, 1.0
+
+    def _result(self, *states: Numbers) -> Numbers:
+        return states[0] / states[1]
+
+
+class Deviation(Folding):
+    """It sums the distances from a pivot and their squares. The squares of the numbers would lose digits.
+
+    The state is the count, these two sums, and the pivot, which is one of the group's numbers.
+    """
+
+    blanks = (0.0, 0.0, 0.0, 0.0)
+
+    def _of_rows(self, numbers: Numbers) -> Sequence[Any]:
+        return np.ones(len(numbers)), 0.0, 0.0, numbers
+
+    def merge(self, groups: Ids, states: Sequence[Any], budget: Budget) -> None:
+        counts, sums, squares, pivots = states
+        is_new = self._states[0][groups] == 0
+        self._states[3][groups[is_new]] = pivots[is_new]
+        with np.errstate(all="ignore"):
+            shifts = pivots - self._states[3][groups]
+            moved = counts, sums + counts * shifts, squares + shifts * (2 * sums + counts * shifts)
+        super().merge(groups, moved, budget)
+
+    def _result(self, *states: Numbers) -> Numbers:
+        counts, sums, squares, _ = states
+        variances = np.maximum(squares - sums * sums / counts, 0) / (counts - 1)
+        return np.where(counts > 1, np.sqrt(variances), 0.0)
+
+
+# --- values for each group -------------------------------------------------------------------------
+
+
+class Collecting(Reducer):
+    """Counts the distinct values. Subclasses keep other things."""
+
+    def __init__(self, name: bytes) -> None:
+        super().__init__(name)
+        self._states: list[Any] = []
+
+    def grow(self, capacity: int, budget: Budget) -> None:
+        budget.hold(8 * (capacity - len(self._states)))
+        self._states += [None] * (capacity - len(self._states))
+
+    def add(self, groups: Ids, batch: Batch, budget: Budget) -> None:
+        states, added = self._states, 0
+        for group, value in zip(groups.tolist(), values_of(batch.columns[self.name]), strict=True):
+            if value is not None:
+                if states[group] is None:
+                    states[group], added = self._blank(), added + _STATE_BYTES
+                if type(value) is list:
+                    budget.spend(len(value))
+                added += self._collect(states[group], value)
+        budget.spend(2 * len(batch))
+        budget.hold(added)
+
+    def results(self, groups: Ids, budget: Budget) -> Results:
+        results = []
+        for group in groups.tolist():
+            state = self._blank() if self._states[group] is None else self._states[group]
+            results.append(self._result(state))
+            if budget.spend(CALL_UNITS + len(state) // ROWS_PER_UNIT):
+                yield
+        return results
+
+    def _blank(self) -> Any:
+        return {}
+
+    def _collect(self, state: Any, value: Value) -> int:
+        """Returns the bytes by which the state has grown."""
+        key = hashable(value)
+        if key in state:
+            return 0
+        state[key] = value
+        return _ENTRY_BYTES + size_of(value)
+
+    def _result(self, state: Any) -> Value:
+        return float(len(state))
+
+
+class ToList(Collecting):
+    needs_order = True
+
+    def _collect(self, state: Any, value: Value) -> int:
+        collect = super()._collect
+        return sum(collect(state, each) for each in value) if type(value) is list else collect(state, value)
+
+    def _result(self, state: Any) -> Value:
+        return list(state.values())
+
+
+class Quantile(Collecting):
+    def __init__(self, name: bytes, fraction: float) -> None:
+        super().__init__(name)
+        self._fraction = fraction
+
+    def _blank(self) -> Any:
+        return array("d")
+
+    def _collect(self, state: Any, value: Value) -> int:
+        if (number := as_number(value)) is None:
+            return 0
+        state.append(number)
+        return 9
+
+    def _result(self, state: Any) -> Value:
+        place = max(math.ceil(self._fraction * len(state)) - 1, 0)
+        return float(np.partition(state, place)[place]) if state else math.nan
+
+
+class RandomSample(Collecting):
+    """Reservoir sampling. The state is the number of values so far, and the sample."""
+
+    def __init__(self, name: bytes, size: int, rng: Random) -> None:
+        super().__init__(name)
+        self._size, self._rng = size, rng
+
+    def _blank(self) -> Any:
+        return [0, []]
+
+    def _collect(self, state: Any, value: Value) -> int:
+        state[0] += 1
+        place, sample = int(self._rng.random() * state[0]), state[1]
+        if len(sample) < self._size:
+            sample.insert(place, value)
+            return size_of(value)
+        if place >= self._size:
+            return 0
+        replaced, sample[place] = sample[place], value
+        return size_of(value) - size_of(replaced)
+
+    def _result(self, state: Any) -> Value:
+        return list(state[1])
+
+
+class FirstValue(Collecting):
+    """The state is the sort key of the best row so far, or None if it has none, and that row's value."""
+
+    needs_order = True
+
+    def __init__(self, name: bytes, by: bytes | None, is_descending: bool) -> None:
+        super().__init__(name)
+        self._by, self._is_descending = by, is_descending
+
+    def add(self, groups: Ids, batch: Batch, budget: Budget) -> None:
+        states, added, values = self._states, 0, values_of(batch.columns[self.name])
+        criteria = [None] * len(batch) if self._by is None else values_of(batch.columns[self._by])
+        for group, value, criterion in zip(groups.tolist(), values, criteria, strict=True):
+            key, best = None if criterion is None else sort_key(criterion), states[group]
+            if best is None or (key is not None and self._is_better(key, best[0])):
+                size = _STATE_BYTES + size_of(value) + size_of(criterion)
+                states[group], added = (key, value, size), added + size - (best[2] if best else 0)
+        budget.spend(2 * len(batch))
+        budget.hold(added)
+
+    def _is_better(self, key: Any, best: Any) -> bool:
+        return bool(best is None or (key > best if self._is_descending else key < best))
+
+    def _result(self, state: Any) -> Value:
+        value: Value = state[1]
+        return value
+
+
+_OF_ONE_FIELD: dict[bytes, Callable[[bytes], Reducer]] = {
+    b"SUM": Folding,
+    b"AVG": Average,
+    b"MIN": Minimum,
+    b"MAX": Maximum,
+    b"STDDEV": Deviation,
+    b"COUNT_DISTINCT": Collecting,
+    b"COUNT_DISTINCTISH": Collecting,
+    b"TOLIST": ToList,
 }
 
 
 def parse_reducer(
     kind: bytes, arguments: Sequence[bytes], use: Callable[[bytes], bytes], rng: Random
-) -> Reduce:
+) -> Reducer:
     """`use` checks the name of a field that the reducer reads, and returns it without `@`."""
     words, option, keyword = Words(arguments), shown(kind), kind.upper()
     if keyword == b"COUNT":
-        reduce: Reduce = lambda rows: float(len(rows))  # noqa: E731
-    elif keyword in (*_OF_NUMBERS, *_OF_VALUES, b"QUANTILE", b"RANDOM_SAMPLE", b"FIRST_VALUE"):
-        reduce = _of_field(keyword, use(words.take(option)), words, use, rng)
+        reducer: Reducer = Count()
+    elif keyword in (*_OF_ONE_FIELD, b"QUANTILE", b"RANDOM_SAMPLE", b"FIRST_VALUE"):
+        reducer = _of_field(keyword, use(words.take(option)), words, use, rng)
     else:
         raise unsupported(kind) if keyword == b"COLLECT" else CommandError(f"No such reducer: {option}")
     if words:
         raise CommandError(f"Unknown argument `{shown(words.take(option))}` for {option}")
-    return reduce
+    return reducer
 
 
-def _of_field(kind: bytes, name: bytes, words: Words, use: Callable[[bytes], bytes], rng: Random) -> Reduce:
-    if kind in _OF_NUMBERS:
-        return lambda rows: _OF_NUMBERS[kind](_numbers(rows, name))
-    if kind in _OF_VALUES:
-        return lambda rows: _OF_VALUES[kind](_present(rows, name))
+def _of_field(kind: bytes, name: bytes, words: Words, use: Callable[[bytes], bytes], rng: Random) -> Reducer:
+    if kind in _OF_ONE_FIELD:
+        return _OF_ONE_FIELD[kind](name)
     if kind == b"QUANTILE":
         fraction = words.number("QUANTILE")
         if not 0 <= fraction <= 1:
             raise CommandError("Percentage must be between 0.0 and 1.0")
         if words:
             words.count("QUANTILE")  # a resolution, which an exact result does not need
-        return lambda rows: _quantile(sorted(_numbers(rows, name)), fraction)
+        return Quantile(name, fraction)
     if kind == b"RANDOM_SAMPLE":
-        size = words.count("RANDOM_SAMPLE", 0, MAX_SAMPLE)
-        return lambda rows: rng.sample(values := _present(rows, name), min(size, len(values)))
+        return RandomSample(name, words.count("RANDOM_SAMPLE", 0, MAX_SAMPLE), rng)
     if not words.skip(b"BY"):
-        return lambda rows: rows[0].get(name)
+        return FirstValue(name, None, False)
     by = use(words.take("FIRST_VALUE"))
-    best = max if not words.skip(b"ASC") and words.skip(b"DESC") else min
-
-    def first_value(rows: list[Row]) -> Value:
-        ranked = [row for row in rows if row.get(by) is not None] or rows
-        first: Value = best(ranked, key=lambda row: sort_key(row.get(by))).get(name)
-        return first
-
-    return first_value
-
-
-def _quantile(numbers: list[float], fraction: float) -> float:
-    return numbers[max(math.ceil(fraction * len(numbers)) - 1, 0)] if numbers else math.nan
+    return FirstValue(name, by, not words.skip(b"ASC") and words.skip(b"DESC"))

@@ -10,9 +10,38 @@ from shoal.node.modules.search.words import rounded, shown, to_number
 from shoal.plugin import CommandError, Reply
 
 Value: TypeAlias = "bytes | float | list[Value] | None"
-Row: TypeAlias = dict[bytes, Any]
-"""A document that lacks a field has no entry for it."""
-ReadOnlyRow: TypeAlias = Mapping[bytes, Any]
+Row: TypeAlias = Mapping[bytes, Any]
+
+VALUE_BYTES = 44
+"""What a value and its place in a list take, apart from any text."""
+
+
+class Shown:
+    """From dialect 3 on, a JSON path has two faces: stages use its first value, and a reply shows all."""
+
+    text: bytes
+
+
+class ShownText(Shown, bytes):
+    pass
+
+
+class ShownNumber(Shown, float):
+    pass
+
+
+def shown_as(value: bytes | float, text: bytes) -> Value:
+    result = ShownText(value) if isinstance(value, bytes) else ShownNumber(value)
+    result.text = text
+    return result
+
+
+def size_of(value: Value) -> int:
+    if isinstance(value, Shown):
+        return 8 * VALUE_BYTES + 2 * len(value.text)
+    if isinstance(value, bytes):
+        return VALUE_BYTES + len(value)
+    return 2 * VALUE_BYTES + sum(map(size_of, value)) if isinstance(value, list) else VALUE_BYTES
 
 
 def as_number(value: Value) -> float | None:
@@ -28,6 +57,8 @@ def as_text(value: Value) -> bytes:
 
 
 def as_reply(value: Value) -> Reply:
+    if isinstance(value, Shown):
+        return value.text
     if isinstance(value, float):
         return rounded(value)
     return [as_reply(each) for each in value] if isinstance(value, list) else value
@@ -42,13 +73,18 @@ def sort_key(value: Value) -> tuple[int, Any]:
     if isinstance(value, float):
         return (0, value) if value == value else (0, -math.inf)
     if isinstance(value, list):
-        return 2, [sort_key(each) for each in value]
+        return 2, tuple(map(sort_key, value))
     return (3, 0) if value is None else (1, value)
+
+
+def are_alike(left: Value, right: Value) -> bool:
+    """Whether both are numbers, or both strings."""
+    return isinstance(right, float if isinstance(left, float) else bytes) and isinstance(left, float | bytes)
 
 
 def comparable(left: Value, right: Value) -> tuple[Any, Any]:
     """Prepare two values for `<`. A string is converted if the other one is a number."""
-    if type(left) is type(right) and not isinstance(left, list):
+    if are_alike(left, right):
         return left, right
     if isinstance(left, list) or isinstance(right, list):
         return sort_key(left), sort_key(right)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
+from dataclasses import replace
 from typing import Any
 
 from shoal.node.modules.search.catalog import Catalog, Entry
@@ -16,6 +17,7 @@ NETWORK_MS = 500
 """How much longer than a query's TIMEOUT the shards are waited for."""
 
 _DEFAULTS = Options()
+_UNKNOWN_COMMAND = "Bad arguments for the command: Unknown argument"
 
 
 def ask_shards(
@@ -25,8 +27,9 @@ def ask_shards(
     part: Callable[[], Any],
     merge: Callable[[Answers], Reply],
     options: Options = _DEFAULTS,
+    former: Sequence[bytes] | None = None,
 ) -> Reply:
-    """`command` lacks the name of the index."""
+    """`command` lacks the name of the index. One that runs in steps has a `former` one for older shards."""
     if not call.is_clustered:
         return merge(Answers([part()]))
 
@@ -37,10 +40,13 @@ def ask_shards(
             results[b"warning"] = [PARTIAL_WARNING]
         return reply
 
-    for_shards = b"FT._SHARD", *version_words(call, entry), *command
+    head = b"FT._SHARD", *version_words(call, entry)
     timeout_ms = options.timeout_ms + NETWORK_MS if options.timeout_ms else 0
     allows_partial = options.allows_some_shards and not options.needs_all_shards
-    return call.ask_shards(ShardQuery(for_shards, part, merge_and_warn, timeout_ms, allows_partial))
+    query = ShardQuery((*head, *command), part, merge_and_warn, timeout_ms, allows_partial)
+    if former is not None:
+        query = replace(query, may_be_long=True, former=(_UNKNOWN_COMMAND, (*head, *former)))
+    return call.ask_shards(query)
 
 
 def version_words(call: Call, entry: Entry) -> tuple[bytes, ...]:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from array import array
 from typing import Any, Protocol, TypeAlias
 
 import numpy as np
@@ -18,6 +19,8 @@ Numbers: TypeAlias = NDArray[np.float64]
 NO_IDS: Ids = np.empty(0, np.int64)
 BYTES_OVERHEAD = 40
 """What a `bytes` object takes beyond its length, on average."""
+_CODE_BYTES = 4
+_TEXT_BYTES = BYTES_OVERHEAD + 90
 
 
 class Part(Protocol):
@@ -55,34 +58,72 @@ def grow_list(column: list[Any], capacity: int) -> None:
 
 
 class SortValues:
-    """The first string of a SORTABLE field, so that sorting need not read the documents."""
+    """The first string of a SORTABLE field, so that sorting and grouping need not read the documents.
 
-    def __init__(self, field: Field) -> None:
+    Each distinct string is stored once. So the strings of a GROUPBY stay in the CPU's cache.
+    """
+
+    def __init__(self, field: Field, is_json: bool) -> None:
         self._field = field
-        self._keeps_case = b"UNF" in field.flags
-        self.values: list[bytes | None] = []
+        self.keeps_case = is_json or b"UNF" in field.flags
+        self._codes = np.empty(0, np.int32)
+        """By id. 0 stands for no value."""
+        self._texts: list[bytes | None] = [None]
+        """By code, like `_uses`."""
+        self._uses = array("i", [0])
+        self._code_of: dict[bytes, int] = {}
+        self._free_codes = array("i")
         self.memory = 0
 
     def read(self, document: Document) -> bytes | None:
         strings = document.tags(self._field)
         if not strings:
             return None
-        return strings[0] if self._keeps_case else lowered(strings[0])
+        return strings[0] if self.keeps_case else lowered(strings[0])
 
     def put(self, id_: int, content: bytes | None) -> bool:
-        old = self.values[id_]
-        if old == content:
+        code = self._codes.item(id_)
+        if (old := self._texts[code]) == content:
             return False
-        self.values[id_] = content
-        self.memory += _size(content) - _size(old)
+        if old is not None:
+            self._uses[code] -= 1
+            self.memory -= _CODE_BYTES
+            if not self._uses[code]:
+                self._texts[code] = None
+                self._free_codes.append(self._code_of.pop(old))
+                self.memory -= _TEXT_BYTES + len(old)
+        self._codes[id_] = 0 if content is None else self._use(content)
         return True
 
+    def _use(self, text: bytes) -> int:
+        code = self._code_of.get(text)
+        if code is None:
+            if not self._free_codes:
+                self._free_codes.append(len(self._texts))
+                self._texts.append(None)
+                self._uses.append(0)
+            code = self._code_of[text] = self._free_codes.pop()
+            self._texts[code] = text
+            self.memory += _TEXT_BYTES + len(text)
+        self._uses[code] += 1
+        self.memory += _CODE_BYTES
+        return code
+
     def grow(self, capacity: int) -> None:
-        grow_list(self.values, capacity)
+        self._codes = grown(self._codes, capacity)
 
+    def of(self, ids: Ids) -> list[Any]:
+        """Return the string of each document, or None."""
+        texts = self._texts
+        return [texts[code] for code in self._codes[ids].tolist()]
 
-def _size(text: bytes | None) -> int:
-    return 0 if text is None else 8 + BYTES_OVERHEAD + len(text)
+    def coded(self, ids: Ids) -> tuple[Ids, list[Any]]:
+        """Return the distinct results of `of`, after the position of each document's among them."""
+        codes = self._codes[ids].astype(np.int64)
+        present = distinct(codes) if len(self._texts) > len(ids) else np.bincount(codes).nonzero()[0]
+        places = np.empty(len(self._texts), np.int64)
+        places[present] = np.arange(len(present))
+        return places[codes], [self._texts[code] for code in present.tolist()]
 
 
 class MissingValues:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from array import array
 from collections import Counter
+from collections.abc import Callable
 from dataclasses import dataclass
 
 import numpy as np
@@ -29,7 +30,7 @@ from shoal.node.modules.search.index.text import TextIndex
 from shoal.node.modules.search.index.vectors import VectorIndex
 from shoal.node.modules.search.words import to_number
 from shoal.node.modules.vector_graph import Backlog
-from shoal.plugin import CommandError, HashValue, KeyIndex, Value
+from shoal.plugin import CommandError, HashValue, KeyIndex, Value, key_slot
 
 _DOCUMENT_BYTES = BYTES_OVERHEAD + 110
 
@@ -76,6 +77,8 @@ class SearchIndex(KeyIndex):
         self.uses: Counter[int] = Counter()
         """The number of queries in each dialect."""
         self.writes = 0
+        self.readers: list[Callable[[int, bytes, bool], None]] = []
+        """Queries in progress. Each gets the id and key of a changed document, and whether it is gone."""
         self._clear()
 
     def _clear(self) -> None:
@@ -85,6 +88,8 @@ class SearchIndex(KeyIndex):
         """By id. Those of free ids are not valid."""
         self.ages: Ids = np.empty(0, np.int64)
         """By id: the value of `writes` when the document last changed, or 0 for a free id. It breaks ties."""
+        self.slots = np.empty(0, np.uint16)
+        """By id: the hash slot."""
         self._free_ids = array("q")
         self.key_bytes = 0
         self.text = TextIndex(definition)
@@ -121,7 +126,7 @@ class SearchIndex(KeyIndex):
                 if graph := self.vectors[name].graph:
                     graph.join(self._backlog, self.definition.name)
             if b"SORTABLE" in field.flags and field.kind != NUMERIC:
-                self.sort_values[name] = SortValues(field)
+                self.sort_values[name] = SortValues(field, self.definition.is_json)
             if b"INDEXMISSING" in field.flags:
                 self.missing[name] = MissingValues(field)
         self._parts: list[Part] = [self.text] if self.text.fields else []
@@ -150,12 +155,16 @@ class SearchIndex(KeyIndex):
         if has_changed:
             self.writes += 1
             self.ages[id_] = self.writes
+            for reader in self.readers:
+                reader(id_, key, False)
         return None
 
     def remove(self, key: bytes) -> None:
         id_ = self.ids.pop(key, None)
         if id_ is None:
             return
+        for reader in self.readers:
+            reader(id_, key, True)
         if not self.ids:
             self._clear()
             return
@@ -183,13 +192,13 @@ class SearchIndex(KeyIndex):
             self._grow(used + used // 8 + 16)
             self._free_ids.extend(range(len(self.keys) - 1, used - 1, -1))
         id_ = self.ids[key] = self._free_ids.pop()
-        self.keys[id_] = key
+        self.keys[id_], self.slots[id_] = key, key_slot(key)
         self.key_bytes += _DOCUMENT_BYTES + len(key)
         return id_
 
     def _grow(self, capacity: int) -> None:
         grow_list(self.keys, capacity)
-        self.ages = grown(self.ages, capacity)
+        self.ages, self.slots = grown(self.ages, capacity), grown(self.slots, capacity)
         for part in self._parts:
             part.grow(capacity)
 

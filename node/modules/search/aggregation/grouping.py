@@ -1,0 +1,182 @@
+"""GROUPBY. It numbers the groups as they appear, and the reducers keep a state for each number."""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Iterator
+from dataclasses import dataclass
+from itertools import count, islice, product
+from typing import Any
+
+import numpy as np
+
+from shoal.node.modules.search.aggregation.batches import (
+    CALL_UNITS,
+    ROWS_PER_UNIT,
+    Batch,
+    Coded,
+    Column,
+    Stream,
+    column_size,
+    picked,
+    rows_per_batch,
+    values_of,
+)
+from shoal.node.modules.search.aggregation.reducers import Folding, Reducer
+from shoal.node.modules.search.aggregation.values import Value, hashable
+from shoal.node.modules.search.index.parts import Ids, grown
+from shoal.plugin import Budget
+
+_GROUP_BYTES = 120
+_LAST_RANK = np.iinfo(np.int64).max
+
+
+@dataclass(slots=True)
+class Subtotals:
+    """One shard's groups. In place of each result, the batch has the reducer's states."""
+
+    batch: Batch
+
+
+class Group:
+    def __init__(self) -> None:
+        self.names: list[bytes] = []
+        self.reducers: dict[bytes, Reducer] = {}
+        self._numbers: dict[Any, int] = defaultdict(count().__next__)
+        self._keys: list[Any] = []
+        """By number. A key is one value, or a tuple unless there is exactly one name."""
+        self._ranks: Ids = np.empty(0, np.int64)
+        """The lowest in each group. The groups leave in this order."""
+        self._has_arrays = False
+
+    @property
+    def count(self) -> int:
+        return len(self._keys)
+
+    @property
+    def has_subtotals(self) -> bool:
+        """Whether each shard can reduce its own rows."""
+        return all(isinstance(reducer, Folding) for reducer in self.reducers.values())
+
+    @property
+    def needs_order(self) -> bool:
+        return any(reducer.needs_order for reducer in self.reducers.values())
+
+    def run(self, rows: Stream, budget: Budget, *, gives_subtotals: bool = False) -> Stream:
+        for item in rows:
+            if type(item) is Batch:
+                for batch, groups in self._numbered(item, budget):
+                    for reducer in self.reducers.values():
+                        reducer.add(groups, batch, budget)
+                        yield None
+                    yield None
+            elif type(item) is Subtotals:
+                yield from self._merge(item.batch, budget)
+            else:
+                yield item
+        self._numbers.clear()
+        order, size = self._ranks[: self.count].argsort(kind="stable"), rows_per_batch(len(self.reducers) + 8)
+        for start in range(0, len(order), size):
+            groups = order[start : start + size]
+            columns = self._key_columns(groups)
+            for number, (name, reducer) in enumerate(self.reducers.items()):
+                if gives_subtotals:
+                    assert isinstance(reducer, Folding)
+                    columns |= zip(_state_names(number, reducer), reducer.states(groups), strict=True)
+                else:
+                    columns[name] = yield from reducer.results(groups, budget)
+            batch = Batch(self._ranks[groups] if gives_subtotals else np.arange(len(groups)) + start, columns)
+            budget.spend(batch.work + len(groups))
+            yield batch
+            yield None
+
+    def _merge(self, batch: Batch, budget: Budget) -> Stream:
+        groups = self._groups_of(
+            batch, [list(map(hashable, values_of(batch.columns[n]))) for n in self.names], budget
+        )
+        for number, reducer in enumerate(self.reducers.values()):
+            assert isinstance(reducer, Folding)
+            states = [np.asarray(batch.columns[name]) for name in _state_names(number, reducer)]
+            reducer.merge(groups, states, budget)
+            yield None
+
+    def _numbered(self, batch: Batch, budget: Budget) -> Iterator[tuple[Batch, Ids]]:
+        """Yield rows with the numbers of their groups. A row is in the group of each element of an array."""
+        if len(self.names) == 1 and isinstance(coded := batch.columns[self.names[0]], Coded):
+            yield batch, self._groups_of_codes(batch, coded, budget)
+            return
+        columns = [values_of(batch.columns[name]) for name in self.names]
+        try:
+            groups = self._groups_of(batch, columns, budget)
+        except TypeError:  # an array cannot be hashed. Looking for one first would slow every GROUPBY down.
+            pass
+        else:
+            yield batch, groups
+            return
+        choices = (
+            (position, *choice)
+            for position, values in enumerate(zip(*columns, strict=True))
+            for choice in product(*map(_elements, values))
+        )
+        while some := list(islice(choices, rows_per_batch(8 * len(columns) + len(batch.columns)))):
+            positions, *keys = map(list, zip(*some, strict=True))
+            piece = batch.taken(np.array(positions))
+            budget.spend(piece.work + len(some))
+            yield piece, self._groups_of(piece, keys, budget)
+
+    def _groups_of(self, batch: Batch, columns: list[list[Any]], budget: Budget) -> Ids:
+        numbers = self._numbers
+        if columns:
+            keys = columns[0] if len(columns) == 1 else zip(*columns, strict=True)
+            groups = np.fromiter(map(numbers.__getitem__, keys), np.int64, len(batch))
+        else:
+            groups = np.full(len(batch), numbers[()])
+        budget.spend(len(batch) * len(columns) // 4)
+        return self._noted(batch, groups, budget)
+
+    def _groups_of_codes(self, batch: Batch, coded: Coded, budget: Budget) -> Ids:
+        present = np.bincount(coded.codes).nonzero()[0]  # a filter may have dropped all rows of a string
+        by_code = np.empty(len(coded.texts), np.int64)
+        by_code[present] = [self._numbers[coded.texts[code]] for code in present.tolist()]
+        budget.spend(len(present))
+        return self._noted(batch, by_code[coded.codes], budget)
+
+    def _noted(self, batch: Batch, groups: Ids, budget: Budget) -> Ids:
+        if added := len(self._numbers) - self.count:
+            self._add_groups(list(islice(reversed(self._numbers), added))[::-1], budget)
+        budget.spend(CALL_UNITS + len(batch) // ROWS_PER_UNIT)
+        np.minimum.at(self._ranks, groups, batch.ranks)
+        return groups
+
+    def _add_groups(self, keys: list[Any], budget: Budget) -> None:
+        values = keys if len(self.names) == 1 else [value for key in keys for value in key]
+        if tuple in map(type, values):
+            self._has_arrays, values = True, list(map(_listed, values))
+        size = column_size(values)
+        budget.hold(size + _GROUP_BYTES * len(keys))
+        budget.spend(len(keys), size)
+        self._keys += keys
+        if self.count > len(self._ranks):
+            capacity = self.count + self.count // 2
+            self._ranks = grown(self._ranks, capacity, _LAST_RANK)
+            for reducer in self.reducers.values():
+                reducer.grow(capacity, budget)
+
+    def _key_columns(self, groups: Ids) -> dict[bytes, Column]:
+        keys = picked(self._keys, groups.tolist())
+        columns = [keys] if len(self.names) == 1 else list(map(list, zip(*keys, strict=True)))
+        if self._has_arrays:
+            columns = [list(map(_listed, column)) for column in columns]
+        return dict(zip(self.names, columns, strict=True))
+
+
+def _state_names(number: int, reducer: Folding) -> list[bytes]:
+    return [b"\0%d.%d" % (number, state) for state in range(len(reducer.blanks))]
+
+
+def _elements(value: Value) -> list[Any]:
+    return list(map(hashable, value or [None])) if isinstance(value, list) else [value]
+
+
+def _listed(value: Any) -> Any:
+    return list(map(_listed, value)) if isinstance(value, tuple) else value

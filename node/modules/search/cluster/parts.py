@@ -1,0 +1,80 @@
+"""A shard's part of an aggregation that another node has taken."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Any
+
+from shoal.node.modules.search.aggregating import Aggregation
+from shoal.node.modules.search.aggregation.batches import Batch, Stream, values_of
+from shoal.node.modules.search.aggregation.pipeline import total_after
+from shoal.node.modules.search.cluster.queries import ask_shards
+from shoal.node.modules.search.cluster.rows import Answer, FormerAnswer, former_rows, packed
+from shoal.node.modules.search.loading import KEY
+from shoal.plugin import Call, Encodable, Reply, Steps, encode_reply
+
+PART = b"AGGREGATE-PART"
+"""The word in FT._SHARD. A node of an earlier release sends FT.AGGREGATE there, and gets a `FormerAnswer`."""
+
+_KEYS = b"\0key"
+_ROW_BYTES = 400
+
+
+def encoded_array(count: int, parts: list[bytes]) -> Encodable:
+    return Encodable(lambda protocol: b"".join([b"*%d\r\n" % count, *parts]))
+
+
+def answer_in_steps(call: Call, name: bytes, *words: bytes) -> Reply:
+    """The reply names the slots that this shard has at the matching. The steps then fill in its answer."""
+    query, answers = Aggregation(call, name, words), list[list[Any]]()
+
+    def part() -> list[Any]:
+        answers.append([])
+        return answers[0]
+
+    reply = ask_shards(call, query.entry, (PART, *words), part, list, query.options)
+    return call.run_in_steps(_filled(query, answers[0], reply)) if answers else reply
+
+
+def _filled(query: Aggregation, answer: list[Any], reply: Reply) -> Steps:
+    try:
+        answer += yield from query.pull(_answer(query))
+    finally:
+        query.close()
+    return reply
+
+
+def _answer(query: Aggregation) -> Stream:
+    parts, set_aside = list[bytes](), list[bytes]()
+    for batch in query.shard_rows(set_aside):
+        if type(batch) is Batch:
+            query.budget.hold(size := batch.size())
+            query.budget.spend(batch.work + len(batch), size)
+            parts.append(encode_reply(packed(batch), 3))
+            query.budget.release(size - len(parts[-1]))
+        yield None
+    total, batches = total_after(query.leading, query.found), encoded_array(len(parts), parts)
+    yield Answer(total, query.first_key, set_aside, query.profile(), batches)
+
+
+def former_part(query: Aggregation) -> list[Any]:
+    """It cannot name keys for another round, so it has no pauses."""
+    query.options.loads[_KEYS] = KEY
+    rows, ages, keys = list[dict[bytes, Any]](), list[int](), list[Any]()
+    try:
+        for batch in query.former_rows():
+            if type(batch) is Batch:
+                query.budget.hold(size := batch.size() + _ROW_BYTES * len(batch))
+                query.budget.spend(len(batch) * len(batch.columns), size)
+                keys += values_of(batch.columns.pop(_KEYS))
+                ages += batch.ranks.tolist()
+                rows += former_rows(batch)
+        return list(FormerAnswer(query.found, rows, ages, keys))
+    finally:
+        query.close()
+
+
+def answer_at_once(call: Call, name: bytes, *words: bytes) -> Reply:
+    query = Aggregation(call, name, words)
+    command: Sequence[bytes] = b"FT.AGGREGATE", *words
+    return ask_shards(call, query.entry, command, lambda: former_part(query), list, query.options)

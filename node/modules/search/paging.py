@@ -1,0 +1,165 @@
+"""Pulls the rows of an aggregation in steps, and replies with all of them or with a cursor's next page."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Generator, Sequence
+from dataclasses import dataclass, field
+from typing import Any
+
+from shoal.node.modules.search.aggregating import Aggregation, Ask
+from shoal.node.modules.search.aggregation.batches import Batch, rows_per_batch, values_of
+from shoal.node.modules.search.aggregation.cursors import Cursor
+from shoal.node.modules.search.aggregation.values import as_reply
+from shoal.node.modules.search.catalog import Catalog
+from shoal.node.modules.search.cluster.parts import PART, encoded_array
+from shoal.node.modules.search.cluster.queries import PARTIAL_WARNING, ask_shards
+from shoal.node.modules.search.loading import EVERYTHING
+from shoal.node.modules.search.searching import result_map
+from shoal.node.modules.search.words import Words, to_count
+from shoal.plugin import OK, Answers, Call, CommandError, Execute, Reply, Steps, encode_reply
+
+_HERE = object()
+"""The answer of a node that has all documents, and so needs no network."""
+
+
+@dataclass
+class _Page:
+    count: int = 0
+    parts: list[bytes] = field(default_factory=list)
+    """The encoded rows."""
+    is_last: bool = False
+
+
+class Pager:
+    """Nothing that it refers to refers back to it. So its query ends as soon as it is dropped."""
+
+    def __init__(self, query: Aggregation, finish: Callable[[Reply], Reply] = lambda reply: reply) -> None:
+        self._query, self._finish = query, finish
+        self._stream = _pages(query)
+
+    def read(self, call: Call, id_: int = 0, size: int = 0) -> Steps:
+        self._query.call, self._query.page_size = call, size or self._query.page_size
+        if id_:
+            self._query.spent_ns = 0  # each page has the whole timeout
+        return self._go_on(call, id_)
+
+    def _go_on(self, call: Call, id_: int) -> Steps:
+        try:
+            item = yield from self._query.pull(self._stream)
+            return self._ask(call, id_, item) if isinstance(item, Ask) else self._reply(call, id_, item)
+        except BaseException:  # also when the client has left
+            self._stream.close()
+            raise
+
+    def _ask(self, call: Call, id_: int, ask: Ask) -> Reply:
+        def merge(answers: Answers) -> Reply:
+            ask.answers = None if answers and answers[0] is _HERE else answers
+            return call.run_in_steps(self._go_on(call, id_))
+
+        query, words = self._query, (*self._query.words, *ask.options)
+        former = b"FT.AGGREGATE", *words
+        return ask_shards(call, query.entry, (PART, *words), lambda: _HERE, merge, query.options, former)
+
+    def _reply(self, call: Call, id_: int, page: _Page) -> Reply:
+        query = self._query
+        if call.protocol == 3:
+            results = result_map(query.total, encoded_array(page.count, page.parts))
+            results[b"warning"] = [] if query.is_complete else [PARTIAL_WARNING]
+            reply: Reply = results
+        else:
+            reply = encoded_array(page.count + 1, [encode_reply(query.total, 2), *page.parts])
+        page.parts = []  # the stream still has the page
+        if page.is_last or query.options.cursor is None:
+            self._stream.close()
+            return self._finish(reply if query.options.cursor is None else [reply, 0])
+        cursors, name = call.module_data(Catalog).cursors, query.definition.name
+        id_ = id_ or cursors.new_id(name, call.rng)
+        cursors.by_id[id_] = Cursor(name, self.read, call.now_ms + query.options.cursor[1])
+        finish, self._finish = self._finish, lambda reply: reply
+        return finish([reply, id_])
+
+
+def _pages(query: Aggregation) -> Generator[Any, None, None]:
+    """A full page waits for one more row, so that the last page can say that it is."""
+    page, budget, held = _Page(), query.budget, 0
+    try:
+        for batch in query.rows():
+            if type(batch) is not Batch:
+                yield batch
+                continue
+            start, most = 0, rows_per_batch(16 * len(batch.columns)) // 4
+            while start < len(batch):
+                if page.count >= query.page_size:
+                    budget.release(held)
+                    yield page
+                    page, held = _Page(), 0
+                piece = batch.sliced(start, start + min(query.page_size - page.count, most))
+                most_bytes = piece.size() + len(piece) * sum(len(name) + 16 for name in piece.columns)
+                budget.hold(most_bytes)
+                budget.spend(2 * len(piece) * (len(piece.columns) + 1), most_bytes)
+                page.parts.append(_encoded(piece, query))
+                budget.release(most_bytes - len(page.parts[-1]))
+                page.count, start, held = (
+                    page.count + len(piece),
+                    start + len(piece),
+                    held + len(page.parts[-1]),
+                )
+                yield None
+        page.is_last = True
+        yield page
+    finally:
+        query.close()
+
+
+def _encoded(batch: Batch, query: Aggregation) -> bytes:
+    """A field that a document lacks is left out. A null that a stage has computed is shown."""
+    rows: list[dict[bytes, Any]] = [{} for _ in range(len(batch))]
+    for name, column in batch.columns.items():
+        shows_null = name in query.options.computed
+        for row, value in zip(rows, values_of(column), strict=True):
+            if name == EVERYTHING:
+                _add_missing(row, value or ())
+            elif value is not None or shows_null:
+                row[name] = value if type(value) is bytes else as_reply(value)
+    if query.call.protocol == 3:
+        return b"".join([encode_reply({b"extra_attributes": row, b"values": []}, 3) for row in rows])
+    return b"".join([encode_reply(row, 2) for row in rows])
+
+
+def _add_missing(row: dict[bytes, Any], words: Any) -> None:
+    pairs = iter(words)
+    for name, value in zip(pairs, pairs, strict=True):
+        row.setdefault(name, value)
+
+
+def ft_cursor(call: Call, action: bytes, name: bytes, number: bytes, *options: bytes) -> Reply:
+    catalog, id_ = call.module_data(Catalog), to_count(number)
+    if id_ is None:
+        raise CommandError("Bad cursor ID")
+    catalog.cursors.drop_idle(call.now_ms)
+    cursor, entry = catalog.cursors.by_id.get(id_), catalog.find(name)
+    if cursor is not None and (entry is None or entry.definition.name != cursor.index):
+        cursor = None
+    if action.upper() == b"DEL":
+        if cursor is None:
+            raise CommandError("Cursor does not exist")
+        del catalog.cursors.by_id[id_]
+        return OK
+    if action.upper() != b"READ":
+        raise CommandError("Unknown subcommand")
+    if cursor is None:
+        raise CommandError("Cursor not found")
+    size = _page_size(options)
+    del catalog.cursors.by_id[id_]
+    return call.run_in_steps(cursor.read(call, id_, size))
+
+
+def _page_size(options: Sequence[bytes]) -> int:
+    if not (words := Words(options)):
+        return 0
+    words.choice("FT.CURSOR READ", (b"COUNT",))
+    return words.count("COUNT")
+
+
+def drop_idle_cursors(call: Call, execute: Execute) -> None:
+    call.module_data(Catalog).cursors.drop_idle(call.now_ms)

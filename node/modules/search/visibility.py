@@ -1,0 +1,81 @@
+"""Which documents of an index a query may find.
+
+An index also lists keys that have expired, that are in a slot for which this node does not answer, or that
+the client may not read. Only ACL rules that permit a part of the index need a test of each key.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable
+
+import numpy as np
+
+from shoal.node.modules.search.index.parts import Ids, Mask
+from shoal.node.modules.search.index.search_index import SearchIndex
+from shoal.plugin import Budget, Call, Database, key_slot
+
+_BATCH = 4096
+_SLOT_BYTES = 2048
+
+
+class Visibility:
+    def __init__(self, call: Call, db: Database, index: SearchIndex, budget: Budget) -> None:
+        self._call, self._db, self._index, self._budget = call, db, index, budget
+        self._permits, slots, left_out = call.key_limits(index.definition.prefixes)
+        self._left_out = frozenset(left_out)
+        self._slots: Mask | None = None
+        if slots is not None:
+            bitmap = np.frombuffer(slots.to_bytes(_SLOT_BYTES, "little"), np.uint8)
+            self._slots = np.unpackbits(bitmap, bitorder="little").view(np.bool_)
+        self._is_left_out = self._by_id(left_out) if left_out else None
+
+    @property
+    def hides_some(self) -> bool:
+        has_limits = self._permits is not None or self._slots is not None or bool(self._left_out)
+        return has_limits or self._db.may_have_expired_keys()
+
+    def covers(self, key: bytes) -> bool:
+        """Whether this query answers for a key, which need not exist."""
+        is_in_slots = self._slots is None or bool(self._slots[key_slot(key)])
+        return is_in_slots and key not in self._left_out and (self._permits is None or self._permits(key))
+
+    def shows(self, key: bytes) -> bool:
+        return self._is_alive(key) and self.covers(key)
+
+    def accept(self, ids: Ids) -> Mask:
+        """`shows` for documents that the index had when this object was made."""
+        self._budget.spend(len(ids) // 64)
+        mask = self.unexpired(ids)
+        if self._slots is not None:
+            mask &= self._slots[self._index.slots[ids]]
+        if self._is_left_out is not None:
+            mask &= ~self._is_left_out[ids]
+        if self._permits is not None:
+            mask &= self._each(self._permits, ids)
+        return mask
+
+    def unexpired(self, ids: Ids) -> Mask:
+        """Look up the expired keys among the documents, or the reverse if that is less work."""
+        expired = self._db.expired_keys(len(ids) // 2)
+        if expired is None:
+            return self._each(self._is_alive, ids)
+        self._budget.spend(len(expired))
+        indexed = [key for key in expired if key in self._index.ids]
+        return ~self._by_id(indexed)[ids] if indexed else np.ones(len(ids), np.bool_)
+
+    def _is_alive(self, key: bytes) -> bool:
+        expiry = self._db.expiry(key)  # `peek` would delete the key, and so change the index during the query
+        return expiry is None or expiry > self._call.now_ms
+
+    def _by_id(self, keys: Iterable[bytes]) -> Mask:
+        mask = np.zeros(len(self._index.keys), np.bool_)
+        mask[[id_ for id_ in map(self._index.ids.get, keys) if id_ is not None]] = True
+        return mask
+
+    def _each(self, test: Callable[[bytes], bool], ids: Ids) -> Mask:
+        mask, keys = np.empty(len(ids), np.bool_), self._index.keys
+        for start in range(0, len(ids), _BATCH):
+            some = ids[start : start + _BATCH].tolist()
+            self._budget.spend(len(some))
+            mask[start : start + _BATCH] = list(map(test, map(keys.__getitem__, some)))
+        return mask

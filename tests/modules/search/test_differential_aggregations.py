@@ -1,0 +1,98 @@
+"""Compares generated aggregations with Redis Stack's: on hashes and JSON, and in every dialect.
+
+Each document has every field, because Redis stops at a missing one. Its count is inexact, and ignored.
+"""
+
+from __future__ import annotations
+
+import json
+from random import Random
+
+import pytest
+
+from tests.modules.harness import Pair
+from tests.modules.search.support import blob
+from tests.modules.search.test_differential import VECTOR, by_name, plain
+
+pytestmark = pytest.mark.peers
+
+DOCUMENTS, QUERIES = 24, 150
+NAMES = ["Paris", "paris", "PARIS", "Ada Byron", "zug", "Zürich", "Élan", "été", "Ωμέγα", "東京"]
+TEXTS = {
+    "tag": "TAG",
+    "stag": "TAG SORTABLE",
+    "utag": "TAG SORTABLE UNF",
+    "text": "TEXT",
+    "stext": "TEXT SORTABLE",
+}
+NUMBERS = {"n": "NUMERIC", "sn": "NUMERIC SORTABLE"}
+ARRAYS = {"tags": "TAG", "stags": "TAG SORTABLE", "ns": "NUMERIC"}
+
+
+def setup_commands(rng, is_json):
+    fields = {**TEXTS, **NUMBERS, "id": "NUMERIC SORTABLE", "v": f"{VECTOR} L2"}
+    schema = [f"{'$.' * is_json}{name} AS {name} {kind}" for name, kind in fields.items()]
+    schema += [f"$.{name}[*] AS {name} {kind}" for name, kind in ARRAYS.items() if is_json]
+    yield f"FT.CREATE i ON {'JSON' if is_json else 'HASH'} SCHEMA {' '.join(schema)}".split()
+    for number, place in enumerate(rng.sample(range(100), DOCUMENTS)):
+        document = {name: rng.choice(NAMES) for name in TEXTS}
+        document |= {name: rng.choice([-3, 0.5, 4, 6, 100]) for name in (*NUMBERS, "extra")} | {"id": number}
+        if is_json:
+            document |= {name: rng.sample(NAMES, rng.randint(1, 3)) for name in ("tags", "stags")}
+            document |= {"ns": rng.sample(range(9), rng.randint(1, 3)), "v": [place, 0]}
+            yield "JSON.SET", f"d:{number}", "$", json.dumps(document)
+        else:
+            yield (
+                "HSET",
+                f"d:{number}",
+                "v",
+                blob(place, 0),
+                *(word for pair in document.items() for word in pair),
+            )
+
+
+def make_command(rng, is_json):
+    text = rng.choice([*TEXTS, *["tags", "stags"] * is_json])
+    number = rng.choice([*NUMBERS, "extra", *["ns"] * is_json])
+    load_number = f"LOAD 3 {'$.' * is_json}extra AS extra" if number == "extra" else f"LOAD 1 @{number}"
+    load, by_id = f"LOAD 1 @{text} {load_number}", "SORTBY 2 @id ASC MAX 30"
+    reducer = rng.choice(["SUM", "MIN", "MAX", "AVG", "STDDEV", "COUNT_DISTINCT"])
+    single = rng.choice(list(TEXTS))
+    string = f"format('%s',@{text})"  # from dialect 3 on, Redis's own comparison and strlen need this
+    maybe_load = rng.choice(["", f"LOAD 1 @{single}"])
+    reducers = f"REDUCE {reducer} 1 @{number} REDUCE MIN 1 @id AS id"
+    stages = rng.choice(
+        [
+            f"{load} {by_id}",
+            f"{by_id} {load}",
+            f"{load} APPLY @{number}*2 AS x APPLY strlen({string}) AS y APPLY @{text} AS z {by_id}",
+            f"{load} FILTER {string}=='Paris'||@{number}>4 {by_id}",
+            f"{maybe_load} {load_number} GROUPBY 1 @{single} {reducers} {by_id}",
+            f"{maybe_load} SORTBY 4 @{single} {rng.choice(['ASC', 'DESC'])} @id ASC",
+            f"{load_number} SORTBY 4 @{number} DESC @id ASC LIMIT 2 5",
+            "FILTER @stag=='paris' LOAD 1 @stag " + by_id,
+        ]
+    )
+    last_dialect = 3 if "SORTBY 4" in stages else 4  # there, Redis refuses a second key
+    if rng.random() < 0.75:
+        return "FT.AGGREGATE", "i", "*", *stages.split(), "DIALECT", rng.randint(1, last_dialect)
+    query = rng.choice(["*", "(@sn:[0 inf])"]) + f"=>[KNN {rng.randint(1, 8)} @v $q AS d]"
+    stages = rng.choice([stages, load, f"{load} LIMIT 1 2", "GROUPBY 0 REDUCE FIRST_VALUE 1 @d"])
+    near = "PARAMS", 2, "q", blob(rng.randrange(100) + 0.25, 0)
+    return "FT.AGGREGATE", "i", query, *near, *stages.split(), "DIALECT", rng.randint(2, last_dialect)
+
+
+def same_rows(command, ours, theirs):
+    if command[0] != b"FT.AGGREGATE":
+        return ours == theirs
+    return ours[0] == theirs[0] == b"*" and by_name(plain(ours)[1:]) == by_name(plain(theirs)[1:])
+
+
+@pytest.mark.parametrize("seed", range(4))
+def test_generated_aggregations_agree(oracle, seed):
+    rng, is_json, pair = Random(seed), bool(seed % 2), Pair(oracle, same_rows)
+    pair.reset(2)
+    assert pair.first_difference(list(setup_commands(rng, is_json))) is None
+    commands = [make_command(rng, is_json) for _ in range(QUERIES)]
+    differences = [(command, found[1]) for command in commands if (found := pair.first_difference([command]))]
+    assert not differences, "\n".join(f"{command}\n{text}" for command, text in differences[:5])

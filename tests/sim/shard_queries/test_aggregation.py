@@ -1,0 +1,174 @@
+"""FT.AGGREGATE in a cluster, where each shard answers in steps."""
+
+from __future__ import annotations
+
+from array import array
+
+import pytest
+
+from shoal.node.modules.search import commands
+from shoal.node.modules.search.catalog import Catalog
+from shoal.node.modules.search.cluster import parts
+from shoal.node.modules.search.cluster.queries import version_words
+from shoal.node.server.stepping import Stepping
+from tests.modules.search.test_aggregation import use_small_steps
+from tests.sim.nodes.cluster import Cluster, tag_of
+from tests.sim.shard_queries.test_queries import open_slot
+from tests.sim.shard_queries.test_search import COUNT, CREATE, documents, filled
+from tests.unit.server.client import World
+
+SIZE = 200
+NEAR = "PARAMS", 2, "p", array("f", [500, 500]).tobytes(), "DIALECT", 2
+SUMS = "REDUCE COUNT 0 REDUCE AVG 1 @n REDUCE MIN 1 @n REDUCE STDDEV 1 @n"
+QUERIES = [
+    ("*", *stages.split())
+    for stages in (
+        f"FILTER @n%7 GROUPBY 1 @color {SUMS} SORTBY 1 @color",
+        "APPLY split(format('%s,x',@color)) AS c GROUPBY 1 @c REDUCE SUM 1 @n SORTBY 1 @c",
+        "GROUPBY 1 @color REDUCE QUANTILE 2 @n 0.5 REDUCE COUNT_DISTINCT 1 @n SORTBY 1 @color",
+        "APPLY log(@n-50) AS x GROUPBY 0 REDUCE MAX 1 @n REDUCE SUM 1 @x",
+        "FILTER @n>20 SORTBY 4 @color ASC @n DESC LIMIT 50 30 LOAD 1 @__key",
+        "LOAD * SORTBY 2 @n DESC MAX 3",
+        "SORTBY 1 @n APPLY 1/@n AS x FILTER @x<0.1 SORTBY 1 @x",
+        "FILTER @n<30 LIMIT 0 0",
+    )
+] + [("*=>[KNN 5 @v $p AS d]", "LOAD", 1, "@n", "LIMIT", 1, 3, *NEAR)]
+KEYS = "FT.AGGREGATE", "docs", "*", "LOAD", 1, "@__key"
+
+
+@pytest.fixture(autouse=True)
+def small_steps(monkeypatch):
+    use_small_steps(monkeypatch)
+
+
+@pytest.fixture
+def held(monkeypatch):
+    """On the servers in this list, the query of `start` gets no slice after its first."""
+    servers, run = [], Stepping.run
+
+    def is_held(session):
+        return session.server in servers and session.blocked.argv[-1] == b"30000"
+
+    def run_another(stepping):
+        for session in list(filter(is_held, stepping.sessions.values())):
+            stepping.sessions[session.id] = stepping.sessions.pop(session.id)  # to the end of the line
+        run(stepping)
+
+    monkeypatch.setattr(Stepping, "run", run_another)
+    monkeypatch.setattr(
+        Stepping, "wants_turn", property(lambda it: not all(map(is_held, it.sessions.values())))
+    )
+    return servers
+
+
+def unordered(reply):
+    """The order of the fields in a row means nothing."""
+    return [reply[0], *(dict(zip(row[::2], row[1::2], strict=True)) for row in reply[1:])]
+
+
+def expected_replies():
+    world = World()
+    single = world.client()
+    for command in (
+        *documents(SIZE),
+        CREATE,
+        ("MULTI",),
+        *(("FT.AGGREGATE", "docs", *each) for each in QUERIES),
+    ):
+        single(*command)
+    return list(map(unordered, single("EXEC")))
+
+
+@pytest.mark.parametrize("older", [0, 1, 3])
+def test_the_reply_is_that_of_a_single_node_also_with_shards_of_an_earlier_release(monkeypatch, older):
+    cluster = filled(size=SIZE)
+    cluster.ask(cluster.nodes[0], *CREATE)
+    refusing = [node.server for node in cluster.nodes[:older]]
+
+    def answer(call, *arguments):
+        if call.server in refusing:
+            head = version_words(call, call.module_data(Catalog).entries[b"docs"])
+            return commands.ft_shard(call, *head, b"A WORD THAT IT DOES NOT KNOW")
+        return parts.answer_in_steps(call, *arguments)
+
+    monkeypatch.setitem(commands._FOR_SHARDS, parts.PART, (answer, range(1000)))
+    replies = cluster.ask_all(cluster.nodes[2], [("FT.AGGREGATE", "docs", *each) for each in QUERIES])
+    assert list(map(unordered, replies)) == expected_replies()
+
+
+@pytest.mark.parametrize("order", [(), ("SORTBY", 2, "@color", "DESC")])
+def test_pages_neither_overlap_nor_leave_gaps(order):
+    cluster = filled(size=60)
+    cluster.ask(cluster.nodes[0], *CREATE)
+    query, keys = ("FT.AGGREGATE", "docs", "*", "LOAD", 1, "@__key", *order, "LIMIT"), []
+    for page in range(9):
+        keys += [row[1] for row in cluster.ask(cluster.nodes[page % 3], *query, 7 * page, 7)[1:]]
+    assert sorted(keys) == sorted(command[1] for command in documents(60))
+
+
+def with_one_slot(replicas):
+    cluster = Cluster(1, replicas)
+    cluster.ask(cluster.nodes[0], *CREATE)
+    cluster.ask_all(cluster.owner_of(0), list(documents(SIZE, tag_of(0))))
+    return cluster, cluster.owner_of(0), sorted(command[1] for command in documents(SIZE, tag_of(0)))
+
+
+def start(cluster, node, shard, held):
+    """Return the client and the list that gets its reply, once the shard is held amid its steps."""
+    client, replies = cluster.connect(node), []
+    held.append(shard.server)
+    client.exchange([(*KEYS, "TIMEOUT", 30_000)], replies.extend, timeout_ms=60_000)
+    cluster.run_until(lambda: shard.server.stepping.sessions, "the shard runs the query")
+    return client, replies
+
+
+@pytest.mark.parametrize("is_atomic", [False, True])
+def test_a_document_that_moves_during_the_steps_counts_once(held, is_atomic):
+    cluster, source, keys = with_one_slot((0, 0))
+    target = next(node for node in cluster.nodes if node is not source)
+    _, replies = start(cluster, target, source, held)
+    if is_atomic:
+        cluster.ask(source, "CLUSTER", "MIGRATESLOTS", "SLOTSRANGE", 0, 0, "NODE", target.id)
+    else:
+        open_slot(cluster, 0, source, target)
+        cluster.ask(source, "MIGRATE", *target.address, "", 0, 1000, "KEYS", *keys[::2])
+    cluster.run_until(lambda: len(source.server.keyspace) < SIZE, "the documents leave")
+    assert source.server.stepping.sessions
+    held.clear()
+    cluster.run_until(lambda: replies, "the reply arrives")
+    assert replies[0][0] == SIZE and sorted(row[1] for row in replies[0][1:]) == keys
+
+
+def test_the_cursor_of_a_single_shard_follows_documents_to_a_new_one():
+    cluster, first, keys = with_one_slot((0,))
+    page, cursor = cluster.ask(first, *KEYS, "WITHCURSOR", "COUNT", 10)
+    new = cluster.add_node("10.0.9.9")
+    cluster.ask(new, "CLUSTER", "MEET", *first.address)
+    cluster.run_until(lambda: all(len(node.view.nodes) == 2 for node in cluster.nodes), "the nodes meet")
+    cluster.run_until(cluster.is_settled, "the cluster is up")
+    cluster.ask(first, "CLUSTER", "MIGRATESLOTS", "SLOTSRANGE", 0, 0, "NODE", new.id)
+    cluster.run_until(lambda: not len(first.server.keyspace), "the documents leave")
+    rows = page[1:]
+    while cursor:
+        page, cursor = cluster.ask(first, "FT.CURSOR", "READ", "docs", cursor)
+        rows += page[1:]
+    assert sorted(key for _, key in rows) == keys
+
+
+def test_other_queries_pass_a_long_one_which_ends_when_its_client_leaves(held):
+    cluster, shard, _ = with_one_slot((0, 0))
+    other = next(node for node in cluster.nodes if node is not shard)
+    client, _ = start(cluster, other, shard, held)
+    assert cluster.ask(other, *COUNT) == cluster.ask(other, "FT.AGGREGATE", *COUNT[1:]) == [SIZE]
+    client.socket.close()
+    cluster.run_until(lambda: not shard.server.stepping.sessions, "the shard stops")
+    assert not any(node.server.keyspace.module_data[Catalog].held_bytes() for node in cluster.nodes)
+
+
+def test_a_failover_during_the_steps_repeats_the_part(held):
+    cluster, shard, keys = with_one_slot((1, 0, 0))
+    cluster.run(100)
+    _, replies = start(cluster, cluster.nodes[-1], shard, held)
+    shard.kill()
+    cluster.run_until(lambda: replies, "the reply arrives")
+    assert sorted(row[1] for row in replies[0][1:]) == keys
