@@ -53,6 +53,10 @@ def encode(reply: Reply, resp: int) -> bytes:
         return _error(CommandError(f"ERR internal error: a reply that cannot be encoded: {error!r}"))
 
 
+encode_reply = encode
+"""Its name for plug-ins."""
+
+
 def allow_as_reply(kinds: Iterable[type[T]], to_reply: Callable[[T], Reply]) -> None:
     """Let commands return instances of these classes from a higher layer."""
     for kind in kinds:

@@ -51,11 +51,9 @@ from shoal.node.resp.replies import (
     SetReply,
     Status,
 )
-from shoal.node.resp.writer import encode as _encode
+from shoal.node.resp.writer import encode_reply
 from shoal.node.server.config.directive_types import Choice, DirectiveError, Integer, Memory, Text, YesNo
 from shoal.node.server.extensions import Execute, directive, subscribe, timer
-
-encode_reply = _encode
 
 __all__ = [
     # commands
