@@ -5,7 +5,16 @@ from __future__ import annotations
 from collections.abc import Container, Sequence
 
 from shoal.node.modules.json.document import Document
-from shoal.node.modules.json.limits import MAX_BYTES, MAX_DEPTH, MAX_STORED_DEPTH, TOO_DEEP, TOO_LARGE
+from shoal.node.modules.json.limits import (
+    MAX_BYTES,
+    MAX_DEPTH,
+    MAX_STORED_DEPTH,
+    PRINTED_BYTES_PER_UNIT,
+    TOO_DEEP,
+    TOO_LARGE,
+    TOO_MANY_COPIES,
+    budget_for,
+)
 from shoal.node.modules.json.nodes import ARRAY, OBJECT, Route, kind_of
 from shoal.node.modules.json.paths import Match, Path
 from shoal.node.modules.json.syntax_errors import NOT_UTF8, JsonError
@@ -14,6 +23,9 @@ from shoal.plugin import Call, CommandError, require_integer
 
 WRONG_TYPE = "Existing key has wrong Redis type"
 NO_KEY = "ERR could not perform this operation on a key that doesn't exist"
+NO_ROOM = "OOM the value would not fit within 'maxmemory'"
+SMALL_BYTES = 1 << 20
+"""Like any other write, copies of this size may take a node beyond `maxmemory`."""
 
 
 def read(call: Call, key: bytes) -> Document | None:
@@ -75,9 +87,12 @@ def targets_of(matches: Sequence[Match], kinds: Container[int], path: Path, othe
 
 
 def check_growth(
-    call: Call, document: Document, routes: Sequence[Route], value: bytes, extra: int = 0
+    call: Call, document: Document, routes: Sequence[Route], value: bytes, extra: int = 0, work: int = 0
 ) -> None:
-    """Refuse to put a value at these routes if the document would exceed a limit."""
+    """Refuse to put a value at these routes if the document would exceed a limit.
+
+    `extra` is further growth, and `work` is what each copy takes besides its bytes.
+    """
     if not routes:
         return
     room = (MAX_STORED_DEPTH if call.obeys_stream else MAX_DEPTH) - max(map(len, routes))
@@ -85,13 +100,28 @@ def check_growth(
         raise CommandError(TOO_DEEP)
     if len(document.node) + len(routes) * len(value) + extra > MAX_BYTES and not call.obeys_stream:
         raise CommandError(TOO_LARGE)
+    if copies := len(routes) - 1:
+        size = copies * len(value)
+        budget = budget_for(2 * len(document.node), call.obeys_stream, error=TOO_MANY_COPIES)
+        budget.hold(size)
+        budget.spend(copies * work + size // (PRINTED_BYTES_PER_UNIT if value[0] in (OBJECT, ARRAY) else 64))
+        if size > SMALL_BYTES and not call.has_room_for(size, len(document.node)):
+            raise CommandError(NO_ROOM)
 
 
 def outermost(routes: Sequence[Route]) -> list[Route]:
     """Drop repeated routes, and those that lead through another."""
     if len(routes) < 2:
         return list(routes)
-    unique, lengths = dict.fromkeys(routes), sorted(set(map(len, routes)))
-    return [
-        route for route in unique if not any(route[:size] in unique for size in lengths if size < len(route))
-    ]
+    unique, is_covered = dict.fromkeys(routes), dict[Route, bool]()
+
+    def is_inner(route: Route) -> bool:
+        if not route:
+            return False
+        if (answer := is_covered.get(parent := route[:-1])) is None:
+            answer = is_covered[parent] = parent in unique or is_inner(parent)
+        return answer
+
+    if len(set(map(len, unique))) == 1:
+        return list(unique)
+    return [route for route in unique if not is_inner(route)]

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 from contextlib import suppress
+from functools import partial
 
 from shoal.node.modules.json.arguments import (
     check_growth,
@@ -18,6 +19,7 @@ from shoal.node.modules.json.arguments import (
     wrong_kind,
 )
 from shoal.node.modules.json.document import Document
+from shoal.node.modules.json.limits import PYTHON_STEP, budget_for
 from shoal.node.modules.json.nodes import (
     ARRAY,
     NUMBERS,
@@ -26,8 +28,10 @@ from shoal.node.modules.json.nodes import (
     Node,
     are_equal,
     as_array,
+    count_of,
     follow,
     kind_of,
+    packed,
 )
 from shoal.node.modules.json.path_parser import path_of
 from shoal.node.modules.json.paths import Match, Path
@@ -39,7 +43,8 @@ from shoal.node.modules.json.reading import (
     for_each,
     type_name,
 )
-from shoal.plugin import Call, CommandError, Reply
+from shoal.node.modules.json.text import as_values, text_loops
+from shoal.plugin import Budget, Call, CommandError, Reply
 
 NOT_AN_ARRAY = b"not an array"
 
@@ -47,14 +52,14 @@ NOT_AN_ARRAY = b"not an array"
 def json_arrlen(call: Call, key: bytes, written: bytes = b".", *ignored: bytes) -> Reply:
     path, document = path_of(written), read(call, key)
     if not path.is_legacy:
-        return for_each(path, existing(document), ARRAY, lambda node: as_array(node).count)
+        return for_each(path, existing(document), ARRAY, count_of)
     if document is None:
         return None
-    if not (matches := path.find(document.node)):
+    if not (matches := path.select(document.node)):
         raise no_such_path(written)
-    if kind_of(matches[0][1]) != ARRAY:
+    if kind_of(matches[0]) != ARRAY:
         raise no_such_path(written, NOT_AN_ARRAY)
-    return as_array(matches[0][1]).count
+    return count_of(matches[0])
 
 
 def json_arrindex(call: Call, key: bytes, written: bytes, text: bytes, *limits: bytes) -> Reply:
@@ -65,21 +70,50 @@ def json_arrindex(call: Call, key: bytes, written: bytes, text: bytes, *limits: 
     value, document = value_of(call, text, "ERR "), read(call, key)
     if document is None:
         raise no_such_path(written)
+    budget = budget_for(3 * len(document.node))
+    index = partial(_Sought(value, budget).index, start, stop)
     if not path.is_legacy:
-        return for_each(path, document, ARRAY, lambda node: _index(as_array(node), value, start, stop))
-    if kind_of(node := first_of(path.find(document.node), path)) != ARRAY:
+        return for_each(path, document, ARRAY, index, budget)
+    if kind_of(node := first_of(path.select(document.node), path)) != ARRAY:
         raise wrong_kind(b"array", type_name(node))
-    return _index(as_array(node), value, start, stop)
+    return index(node)
 
 
-def _index(array: Array, value: bytes, start: int, stop: int) -> int:
-    start, stop = _clamped(start, array), slice(stop or None).indices(array.count)[1]
-    is_zero_or_huge = value[0] in NUMBERS and not 0 < abs(float(value)) < 1 << 63
-    has_one_spelling = value[0] not in (OBJECT, ARRAY) and not is_zero_or_huge
-    for index, element in enumerate(array.elements(start, stop), start):
-        if element == value if has_one_spelling else are_equal(element, value, integers_differ=True):
-            return index
-    return -1
+class _Sought:
+    """The value of JSON.ARRINDEX. Most scalars have one spelling, so their text is compared."""
+
+    def __init__(self, text: bytes, budget: Budget) -> None:
+        self._text, self._spend = text, budget.spend
+        (self._value,) = as_values(text)
+        self._spellings: tuple[bytes, ...] = (b"0.0", b"-0.0") if text in (b"0.0", b"-0.0") else (text,)
+        if text[0] in (OBJECT, ARRAY) or (text[0] in NUMBERS and abs(self._value) >= 1 << 63):
+            self._spellings = ()
+
+    def index(self, start: int, stop: int, node: Node) -> int:
+        array = as_array(node)
+        self._spend(2 * PYTHON_STEP)
+        start, stop = _clamped(start, array), slice(stop or None).indices(array.count)[1]
+        for run, count in array.cut(start, stop):
+            self._spend(PYTHON_STEP, 8 * len(run))
+            if (at := self._position(run)) is not None:
+                return start + at
+            start += count
+        return -1
+
+    def _position(self, run: Node) -> int | None:
+        if self._spellings:
+            if not isinstance(run, bytes) or self._spellings[0] not in run:
+                return None
+            texts = text_loops.split(run, 0, len(run))
+            self._spend(len(texts))
+            return min((texts.index(each) for each in self._spellings if each in texts), default=None)
+        self._spend(len(run) // 2)
+        values = as_values(run := bytes(run))
+        if self._value in values:  # Python also takes 1 for 1.0 and for true
+            for at, text in enumerate(text_loops.split(run, 0, len(run))):
+                if values[at] == self._value and are_equal(packed(text), self._text, self._spend, True):
+                    return at
+        return None
 
 
 def _clamped(index: int, array: Array) -> int:
@@ -121,7 +155,7 @@ def _insert(
     targets = [(route, node) for route, node in matches if kind_of(node) == ARRAY]
     if path.is_legacy and not targets:
         raise no_such_path(path.written if index is None else path.text, NOT_AN_ARRAY)
-    if index is not None and any(abs(index) > as_array(node).count for _, node in targets):
+    if index is not None and any(abs(index) > count_of(node) for _, node in targets):
         raise CommandError("ERR index out of bounds")
     check_growth(call, document, [route for route, _ in targets], b"[%b]" % b",".join(values))
 

@@ -11,7 +11,7 @@ from io import BytesIO
 from typing import Any
 
 from shoal.node.modules.json.limits import MAX_STORED_DEPTH
-from shoal.node.modules.json.narrow_floats import shortest
+from shoal.node.modules.json.narrow_floats import as_written
 from shoal.node.modules.json.text import encode
 
 _UNSIGNED, _NEGATIVE, _BYTES, _TEXT, _ARRAY, _MAP, _TAG, _SIMPLE = range(8)
@@ -84,4 +84,4 @@ def _typed_array(tag: int, data: bytes) -> list[Any]:
     numbers = struct.unpack(f"<{count}{code}", data)
     if tag == _BFLOAT16:  # the upper half of a float
         numbers = struct.unpack(f"<{count}f", struct.pack(f"<{count}I", *(bits << 16 for bits in numbers)))
-    return [shortest(number, _NARROW[tag]) for number in numbers] if tag in _NARROW else list(numbers)
+    return [as_written(number, _NARROW[tag]) for number in numbers] if tag in _NARROW else list(numbers)

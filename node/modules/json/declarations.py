@@ -6,10 +6,12 @@ from shoal.plugin import (
     Arg,
     Flag,
     KeyUse,
+    YesNo,
     all_keys,
     block,
     command,
     describe_plug_in,
+    directive,
     key_arg,
     key_at,
     lazy,
@@ -23,6 +25,8 @@ PACKAGE = "shoal.node.modules.json"
 
 describe_plug_in(PACKAGE, name="ReJSON", version=20803)
 lazy_type("ReJSON-RL", f"{PACKAGE}.document")
+
+DELETES_EMPTY = directive("json.delete-empty-documents", YesNo(False))
 
 _READS, _WRITES, _GROWS = Flag.READONLY, Flag.WRITE, Flag.WRITE | Flag.DENYOOM
 _READ, _UPDATE = KeyUse.RO | KeyUse.ACCESS, KeyUse.RW | KeyUse.ACCESS | KeyUse.UPDATE

@@ -1,12 +1,15 @@
-"""The expressions in `[?(...)]`."""
+"""The expressions in `[?(...)]`. Each tests a batch of values at once."""
 
 from __future__ import annotations
 
+import math
 import operator
-from collections.abc import Callable, Sequence
-from functools import lru_cache
-from typing import Any, TypeAlias
+from collections.abc import Callable, Iterator, Sequence
+from functools import lru_cache, partial
+from itertools import chain, islice, repeat
+from typing import Any, NamedTuple, TypeAlias
 
+from shoal.node.modules.json.limits import PYTHON_STEP
 from shoal.node.modules.json.nodes import (
     ARRAY,
     BOOLEANS,
@@ -14,97 +17,192 @@ from shoal.node.modules.json.nodes import (
     OBJECT,
     STRING,
     Node,
-    Route,
     are_equal,
-    children_of,
-    follow,
+    follow_each,
     kind_of,
 )
-from shoal.node.modules.json.paths import BYTES_PER_STEP, Match, Path, Search, Selector
-from shoal.node.modules.json.text import as_number, string_of
+from shoal.node.modules.json.paths import Batch, Search, Selector, route_of, select_children
+from shoal.node.modules.json.text import as_number, as_values, string_of
 from shoal.plugin import CommandError
 
 NEEDS_RE2 = "ERR the operator =~ needs the Python package google-re2 on the server"
 MAX_PATTERN_BYTES = 4096
-STATES_PER_STEP = 100
+STATES_PER_PASS, MATCHED_BYTES_PER_UNIT = 32, 16
 """At worst, matching takes time in proportion to both the text and the compiled pattern."""
+KEPT_COLUMNS = 8
+_COMPILING, _FAILED_COMPILING = 100, 10_000
 
-Term: TypeAlias = Callable[[Node, Search], "Node | None"]
-"""A literal or a path. The result is None unless it has exactly one value."""
-Test: TypeAlias = Callable[[Node, Search], bool]
+_OPERATORS = {
+    b"==": operator.eq, b"!=": operator.ne,
+    b"<": operator.lt, b"<=": operator.le, b">": operator.gt, b">=": operator.ge,
+}  # fmt: skip
+_MIRRORED = {b"<": b">", b"<=": b">=", b">": b"<", b">=": b"<="}
+
+Column: TypeAlias = "Sequence[Node | None]"
 
 
-def select_passing(test: Test, route: Route, node: Node, search: Search) -> list[Match]:
+class Term(NamedTuple):
+    """A literal or a path. Its value is None unless it has exactly one."""
+
+    text: bytes
+    selectors: Sequence[Selector] = ()
+
+    @property
+    def is_literal(self) -> bool:
+        return not self.text.startswith((b"@", b"$"))
+
+    @property
+    def is_constant(self) -> bool:
+        return not self.text.startswith(b"@")
+
+    def constant(self, search: Search) -> Node | None:
+        if self.is_literal:
+            return self.text
+        if self.text not in search.from_root:
+            search.from_root[self.text] = self._only_match(search.root, search)
+        return search.from_root[self.text]
+
+    def values(self, nodes: list[Node], search: Search) -> Column:
+        if self.is_constant:
+            return [self.constant(search)] * len(nodes)
+        search.spend(len(self.selectors) * PYTHON_STEP)
+        if (route := route_of(self.selectors)) is None:
+            return [self._only_match(node, search) for node in nodes]
+        search.scan(nodes)
+        return follow_each(nodes, route) if route else nodes
+
+    def _only_match(self, node: Node, search: Search) -> Node | None:
+        batches = search.batches(self.selectors, Batch([node], None))
+        matches = list(islice(chain.from_iterable(batch.nodes for batch in batches), 2))
+        return matches[0] if len(matches) == 1 else None
+
+
+class Candidates:
+    """The values to test, with those of the latest terms."""
+
+    def __init__(self, nodes: list[Node], search: Search) -> None:
+        self.nodes, self.search = nodes, search
+        self._values: dict[bytes, Column] = {}
+        self._numbers: dict[bytes, list[float]] = {}
+
+    def values(self, term: Term) -> Column:
+        self.search.spend(3 * PYTHON_STEP + len(self.nodes))
+        if term.text not in self._values:
+            if len(self._values) >= KEPT_COLUMNS:
+                self._values.clear()
+                self._numbers.clear()
+            self._values[term.text] = term.values(self.nodes, self.search)
+        return self._values[term.text]
+
+    def numbers(self, term: Term) -> list[float]:
+        """NaN stands for any other value, since it passes only `!=`."""
+        values = self.values(term)
+        if term.text not in self._numbers:
+            self.search.spend(2 * len(values))
+            texts = [each if type(each) is bytes and each[0] in NUMBERS else b"null" for each in values]
+            self._numbers[term.text] = [math.nan if n is None else n for n in as_values(b",".join(texts))]
+        return self._numbers[term.text]
+
+
+Test: TypeAlias = Callable[[Candidates], list[bool]]
+
+
+def select_passing(test: Test, batch: Batch, search: Search) -> Iterator[Batch]:
     """The children that pass a test. A value that is no container is tested itself."""
-    if kind_of(node) not in (OBJECT, ARRAY):
-        return [(route, node)] if test(node, search) else []
-    return [((*route, step), child) for step, child in children_of(node) if test(child, search)]
-
-
-def literal(text: bytes) -> Term:
-    return lambda node, search: text
-
-
-def from_current(selectors: list[Selector]) -> Term:
-    route = Path(b"", b"", selectors).route
-    if route is not None:
-        return lambda node, search: follow(node, route)
-
-    def only_match(node: Node, search: Search) -> Node | None:
-        matches = search.select(selectors, node)
-        return matches[0][1] if len(matches) == 1 else None
-
-    return only_match
-
-
-def from_root(selectors: list[Selector]) -> Term:
-    term = from_current(selectors)
-
-    def remembered(node: Node, search: Search) -> Node | None:
-        if term not in search.from_root:
-            search.from_root[term] = term(search.root, search)
-        return search.from_root[term]
-
-    return remembered
+    for each in select_children(batch, search, keeps_scalars=True):
+        if each.nodes:
+            search.scan(each.nodes)
+            yield each.only(test(Candidates(each.nodes, search)))
 
 
 def exists(term: Term) -> Test:
-    def test(node: Node, search: Search) -> bool:
-        search.spend(1)
-        return term(node, search) is not None
-
-    return test
+    return lambda candidates: [value is not None for value in candidates.values(term)]
 
 
 def any_of_all(alternatives: Sequence[Sequence[Test]]) -> Test:
-    """`a && b || c && d`."""
-    if len(alternatives) == len(alternatives[0]) == 1:
-        return alternatives[0][0]
-    return lambda node, search: any(all(test(node, search) for test in tests) for tests in alternatives)
+    """`a && b || c && d`. Alternatives such as `@.a == 1 || @.a == 2` become one lookup."""
+    tests: list[Test] = []
+    choices: dict[bytes, _OneOf] = {}
+    for first, *rest in alternatives:
+        if rest:
+            tests.append(partial(_combined, False, [first, *rest]))
+        elif isinstance(first, Comparison) and first.sign == b"==" and first.right.is_literal:
+            if first.left.text not in choices:
+                tests.append(choices.setdefault(first.left.text, _OneOf(first.left)))
+            choices[first.left.text].add(first.right.text)
+        else:
+            tests.append(first)
+    return tests[0] if len(tests) == 1 else partial(_combined, True, tests)
 
 
-def comparison(left: Term, sign: bytes, right: Term) -> Test:
-    def test(node: Node, search: Search) -> bool:
-        first, second = left(node, search), right(node, search)
+def _combined(decisive: bool, tests: Sequence[Test], candidates: Candidates) -> list[bool]:
+    """`||` or `&&`: one `decisive` result decides. The later tests skip the decided values once most are."""
+    results = [not decisive] * len(candidates.nodes)
+    for done, test in enumerate(tests, 1):
+        candidates.search.spend(3 * PYTHON_STEP)
+        results = list(map(operator.or_ if decisive else operator.and_, results, test(candidates)))
+        if done < len(tests) and 2 * results.count(decisive) > len(results):
+            left = [
+                node for node, result in zip(candidates.nodes, results, strict=True) if result != decisive
+            ]
+            later = iter(
+                _combined(decisive, tests[done:], Candidates(left, candidates.search)) if left else ()
+            )
+            return [result if result == decisive else next(later) for result in results]
+    return results
+
+
+class _OneOf:
+    def __init__(self, term: Term) -> None:
+        self._term, self._numbers, self._texts = term, set[float](), set[bytes]()
+
+    def add(self, literal: bytes) -> None:
+        if literal[0] in NUMBERS:
+            self._numbers.add(as_number(literal))
+        else:
+            self._texts.add(literal)
+
+    def __call__(self, candidates: Candidates) -> list[bool]:
+        results = [value in self._texts for value in candidates.values(self._term)]
+        if not self._numbers:
+            return results
+        return list(
+            map(operator.or_, results, map(self._numbers.__contains__, candidates.numbers(self._term)))
+        )
+
+
+class Comparison:
+    def __init__(self, left: Term, sign: bytes, right: Term) -> None:
+        if left.is_constant and sign != b"=~":
+            left, sign, right = right, _MIRRORED.get(sign, sign), left
+        self.left, self.sign, self.right = left, sign, right
+
+    def __call__(self, candidates: Candidates) -> list[bool]:
+        search, compare = candidates.search, _OPERATORS.get(self.sign)
+        constant = self.right.constant(search) if self.right.is_constant else None
+        if compare is not None and isinstance(constant, bytes):
+            if constant[0] in NUMBERS:
+                return list(map(compare, candidates.numbers(self.left), repeat(as_number(constant))))
+            if constant[0] not in (OBJECT, ARRAY) and self.sign not in _MIRRORED:  # it has one spelling
+                search.spend(0, len(constant))
+                return list(map(compare, candidates.values(self.left), repeat(constant)))
+        pairs = zip(candidates.values(self.left), candidates.values(self.right), strict=True)
+        return [self._holds(first, second, search) for first, second in pairs]
+
+    def _holds(self, first: Node | None, second: Node | None, search: Search) -> bool:
         if first is None or second is None:
-            search.spend(1)
-            return sign == b"!="
-        if sign == b"=~":
+            return self.sign == b"!="
+        if self.sign == b"=~":
             return _matches(first, second, search)
-        search.spend(1 + min(len(first), len(second)) // BYTES_PER_STEP)
-        if sign in _ORDERS:
-            return _is_ordered(first, _ORDERS[sign], second)
-        return are_equal(first, second) == (sign == b"==")
-
-    return test
+        if self.sign in _MIRRORED:
+            return _is_ordered(first, _OPERATORS[self.sign], second, search)
+        return are_equal(first, second, search.spend) == (self.sign == b"==")
 
 
-_ORDERS = {b"<": operator.lt, b"<=": operator.le, b">": operator.gt, b">=": operator.ge}
-
-
-def _is_ordered(first: Node, order: Callable[[Any, Any], bool], second: Node) -> bool:
+def _is_ordered(first: Node, order: Callable[[Any, Any], bool], second: Node, search: Search) -> bool:
     if not (isinstance(first, bytes) and isinstance(second, bytes)):
         return False
+    search.spend(PYTHON_STEP, 4 * (len(first) + len(second)))
     if first[0] in NUMBERS and second[0] in NUMBERS:
         return order(as_number(first), as_number(second))
     if first[0] == second[0] == STRING:
@@ -115,7 +213,6 @@ def _is_ordered(first: Node, order: Callable[[Any, Any], bool], second: Node) ->
 
 def _matches(text: Node, pattern: Node, search: Search) -> bool:
     if not (kind_of(text) == kind_of(pattern) == STRING) or len(pattern) > MAX_PATTERN_BYTES:
-        search.spend(1)
         return False
     try:
         compiled = _compiled(bytes(pattern))
@@ -124,7 +221,10 @@ def _matches(text: Node, pattern: Node, search: Search) -> bool:
         # A write from the primary or the AOF must not be skipped, so it stops the node.
         raise (RuntimeError if search.is_replay else CommandError)(message) from error
     states = 0 if compiled is None else compiled.programsize
-    search.spend(1 + (len(text) + len(pattern)) * (1 + states // STATES_PER_STEP) // BYTES_PER_STEP)
+    if pattern != search.last_pattern:  # the cache must not decide what a write may do
+        search.last_pattern = pattern
+        search.spend(_COMPILING + (3 * states or _FAILED_COMPILING))
+    search.spend(2 * PYTHON_STEP + len(text) * (1 + states // STATES_PER_PASS) // MATCHED_BYTES_PER_UNIT)
     return compiled is not None and compiled.search(string_of(bytes(text))) is not None
 
 

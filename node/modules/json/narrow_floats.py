@@ -28,11 +28,32 @@ def rounded(number: float, kind: str) -> float:
 
 
 def shortest(number: float, kind: str) -> float:
-    """Return the double with the fewest digits that rounds to this number: 0.1 for 0.10000000149."""
+    """Return the double with the fewest digits that rounds to this number: 0.1 for 0.10000000149.
+
+    As in Redis, a whole number of 16 bits stays as it is.
+    """
+    if kind != "F32" and number.is_integer():
+        return number
     for digits in range(_FEWEST_DIGITS[kind], 10):
         if rounded(short := float(f"{number:.{digits}g}"), kind) == number:
             return short
     return number
+
+
+def as_written(number: float, kind: str) -> float:
+    """Return the number that a client has probably sent. A file does not tell whether it was rounded.
+
+    Redis narrows an array by itself if that loses nothing. So a short or a whole number is taken as exact,
+    except for a whole one that is the nearest to a short one, such as 3e10.
+    """
+    if _is_short(number):
+        return number
+    short = shortest(number, kind)
+    return number if number.is_integer() and not _is_short(short) else short
+
+
+def _is_short(number: float) -> bool:
+    return float(f"{number:.6g}") == number
 
 
 def narrowed(value: Any, kind: str) -> Any:

@@ -12,11 +12,13 @@ A branch acts like its text where that is useful: `len`, `bytes` and `__sizeof__
 
 from __future__ import annotations
 
+from array import array
 from bisect import bisect_right
 from collections.abc import Callable, Iterable, Iterator, Sequence
-from itertools import accumulate, chain
+from itertools import accumulate, chain, islice
 from typing import Any, TypeAlias
 
+from shoal.node.modules.json.limits import PYTHON_STEP
 from shoal.node.modules.json.text import as_number, text_loops
 
 PIECE_BYTES = 1024
@@ -30,7 +32,7 @@ NUMBERS, BOOLEANS = b"-0123456789", b"tf"
 _EMPTY_BYTES = b"".__sizeof__()
 _BRANCH_BYTES = 112
 """A branch without its containers, and their headers for the garbage collector."""
-_INDEX_BYTES = 32
+_MEMBERS_PER_PART = 256
 
 Node: TypeAlias = "bytes | Object | Array"
 Step: TypeAlias = bytes | int
@@ -38,6 +40,9 @@ Step: TypeAlias = bytes | int
 Route: TypeAlias = tuple[Step, ...]
 Change: TypeAlias = Callable[[Node], Node]
 """Returns a node's replacement, which may be text of any length. It may also modify a branch in place."""
+
+Children: TypeAlias = "tuple[Sequence[Step], Sequence[Node]]"
+"""Some children of a value, with their names or indexes."""
 
 Place: TypeAlias = tuple[Any, Step, int]
 """Where a branch has a child: its dict or list, the key in that, and how many values of a run come first."""
@@ -152,15 +157,14 @@ class Array(Branch):
 
     __slots__ = ("_ends", "runs")
 
-    def __init__(self, runs: list[Node], ends: list[int]) -> None:
+    def __init__(self, runs: list[Node], ends: Iterable[int]) -> None:
         super().__init__(sum(map(len, runs)) + len(runs), sum([run.__sizeof__() for run in runs]))
         self.runs = runs
-        self._ends = ends
+        self._ends = array("q", ends)
         """For each run, the index after its last element."""
 
     def __sizeof__(self) -> int:
-        lists = self.runs.__sizeof__() + self._ends.__sizeof__() + len(self._ends) * _INDEX_BYTES
-        return _BRANCH_BYTES + lists + self._size
+        return _BRANCH_BYTES + self.runs.__sizeof__() + self._ends.__sizeof__() + self._size
 
     @property
     def count(self) -> int:
@@ -173,16 +177,30 @@ class Array(Branch):
         return self.runs, at, step - ends[at - 1] if at else step
 
     def elements(self, start: int, stop: int) -> Iterator[Node]:
-        for run, count in self._cut(start, stop):
-            yield from text_loops.split(run, 0, len(run)) if count > 1 and isinstance(run, bytes) else (run,)
+        return chain.from_iterable(run for _, run in self.parts(start, stop))
+
+    def parts(self, start: int, stop: int) -> Iterator[tuple[range, Sequence[Node]]]:
+        """Yield the elements of a range, a run at a time, with their indexes."""
+        for run, count in self.cut(start, stop):
+            texts = text_loops.split(run, 0, len(run)) if count > 1 and isinstance(run, bytes) else None
+            yield range(start, start + count), texts or (run,)
+            start += count
 
     def update(self, index: Step, change: Change) -> None:
         assert type(index) is int
         at = bisect_right(self._ends, index)
-        if self._ends[at] - self._start_of(at) == 1:
-            self.runs[at] = self._changed(self.runs[at], change)
+        run, begin = self.runs[at], self._start_of(at)
+        if self._ends[at] - begin == 1 or not isinstance(run, bytes):
+            self.runs[at] = self._changed(run, change)
+            return
+        start = text_loops.skip(run, index - begin)
+        end = text_loops.next_value(run, start) - 1
+        element = change(run[start:end])
+        if len(run) + (growth := len(element) - (end - start)) < PIECE_BYTES:
+            self.runs[at] = b"".join((run[:start], bytes(element), run[end:]))
+            self._grow(growth)
         else:
-            self.splice(index, index + 1, [change(next(self._cut(index, index + 1))[0])])
+            self.splice(index, index + 1, [element])
 
     def splice(self, start: int, stop: int, elements: Iterable[Node]) -> None:
         """Replace a range of elements. The runs around it are joined if they fit, so that none stays tiny."""
@@ -190,15 +208,15 @@ class Array(Branch):
         first, last = max(bisect_right(ends, start - 1) - 1, 0), min(bisect_right(ends, stop) + 2, len(ends))
         begin, end = self._start_of(first), self._start_of(last)
         added = ((packed(element), 1) for element in elements)
-        runs, counts = _joined(chain(self._cut(begin, start), added, self._cut(stop, end)))
+        runs, counts = _joined(chain(self.cut(begin, start), added, self.cut(stop, end)))
         for run in self.runs[first:last]:
             self._count(run, -1)
         for run in runs:
             self._count(run, 1)
         self.runs[first:last] = runs
         if growth := sum(counts) - (end - begin):
-            ends[last:] = [each + growth for each in ends[last:]]
-        ends[first:last] = list(accumulate(counts, initial=begin))[1:]
+            text_loops.shift(ends, last, growth)
+        ends[first:last] = array("q", accumulate(counts, initial=begin))[1:]
 
     def extend(self, elements: Sequence[bytes]) -> None:
         """Like `splice` at the end, but quicker if the last run has room."""
@@ -213,7 +231,7 @@ class Array(Branch):
     def _start_of(self, run: int) -> int:
         return self._ends[run - 1] if run else 0
 
-    def _cut(self, start: int, stop: int) -> Iterator[tuple[Node, int]]:
+    def cut(self, start: int, stop: int) -> Iterator[tuple[Node, int]]:
         """Yield the runs of a range, or their parts in it, each with its number of elements."""
         at = bisect_right(self._ends, start)
         while start < stop:
@@ -227,7 +245,7 @@ class Array(Branch):
             start, at = end, at + 1
 
     def copied(self) -> Array:
-        return Array(list(map(copied, self.runs)), self._ends.copy())
+        return Array(list(map(copied, self.runs)), self._ends)
 
     def _joined_text(self) -> bytes:
         return b"[%b]" % b",".join(map(bytes, self.runs))
@@ -262,7 +280,7 @@ def packed(node: Node) -> Node:
     """Return the form in which a value is stored."""
     if not isinstance(node, bytes):
         return bytes(node) if len(node) < PIECE_BYTES else node
-    return node if len(node) < PIECE_BYTES else _read_long(node, 0)[0]
+    return node if len(node) < PIECE_BYTES or node[0] == STRING else _read_long(node, 0)[0]
 
 
 def as_object(node: Node) -> Object:
@@ -365,6 +383,30 @@ def children_of(node: Node) -> Iterable[tuple[Step, Node]]:
     return enumerate(elements_of(node)) if kind == ARRAY else ()
 
 
+def children_in_parts(node: Node) -> Iterable[Children]:
+    """Like `children_of`, in parts that are never long."""
+    if isinstance(node, Array):
+        return node.parts(0, node.count)
+    if isinstance(node, Object):
+        names, members = iter(node.members), iter(node.members.values())
+        size, starts = _MEMBERS_PER_PART, range(0, len(node.members), _MEMBERS_PER_PART)
+        return ((list(islice(names, size)), list(islice(members, size))) for _ in starts)
+    texts = text_loops.split(node, 1, len(node) - 1)
+    return ((texts[::2], texts[1::2]) if node[0] == OBJECT else (range(len(texts)), texts),)
+
+
+def count_of(node: Node) -> int:
+    """The number of elements or members."""
+    if isinstance(node, bytes):
+        return len(text_loops.split(node, 1, len(node) - 1)) >> (node[0] == OBJECT)
+    return node.count if isinstance(node, Array) else len(node.members)
+
+
+def follow_each(nodes: Iterable[Node], route: Route) -> list[Node | None]:
+    part = text_loops.part
+    return [part(node, 0, route, 0) if type(node) is bytes else follow(node, route) for node in nodes]
+
+
 def follow(node: Node, route: Route) -> Node | None:
     """Return the node at the end of a route."""
     at = skipped = 0
@@ -373,7 +415,11 @@ def follow(node: Node, route: Route) -> Node | None:
             return None
         holder, key, skipped = place
         node, at = holder[key], at + 1
-    return text_loops.part(node, skipped, route, at) if route and isinstance(node, bytes) else node
+    if not (route and isinstance(node, bytes)):
+        return node
+    if len(node) >= PIECE_BYTES and node[0] == STRING:  # it shares its run with no other value
+        return node if at == len(route) else None
+    return text_loops.part(node, skipped, route, at)
 
 
 def overwritten(root: Node, route: Route, text: bytes) -> Node | None:
@@ -386,6 +432,8 @@ def overwritten(root: Node, route: Route, text: bytes) -> Node | None:
         branches.append(node)
         holder, key, skipped = place
         node = holder[key]
+    if len(text) >= PIECE_BYTES:
+        return None
     piece = text_loops.with_part(node, skipped, route, len(branches), text)
     if piece is None or len(piece) >= PIECE_BYTES:
         return None
@@ -411,25 +459,30 @@ def updated(node: Node, route: Route, change: Change, at: int = 0) -> Node:
     return text
 
 
-def are_equal(first: Node, second: Node, *, integers_differ: bool = False) -> bool:
+def are_equal(
+    first: Node, second: Node, spend: Callable[[int, int], object], integers_differ: bool = False
+) -> bool:
     """The order of members does not count. With `integers_differ`, 1 is not 1.0."""
+    spend(PYTHON_STEP // 2, min(len(first), len(second)))
     if first == second:
         return True
     kind = kind_of(first)
     if kind in NUMBERS and kind_of(second) in NUMBERS:
         one, other = as_number(bytes(first)), as_number(bytes(second))
         return one == other and not (integers_differ and type(one) is not type(other))
-    if kind != kind_of(second) or kind not in (OBJECT, ARRAY) or _count_of(first) != _count_of(second):
+    if kind != kind_of(second) or kind not in (OBJECT, ARRAY):
+        return False
+    count, other_count = count_of(first), count_of(second)
+    spend(
+        PYTHON_STEP + (3 * count if count == other_count else min(count + other_count, PIECE_BYTES) // 2), 0
+    )
+    if count != other_count:
         return False
     others = dict(children_of(second))
     for step, node in children_of(first):
-        if step not in others or not are_equal(node, others[step], integers_differ=integers_differ):
+        if step not in others or not are_equal(node, others[step], spend, integers_differ):
             return False
     return True
-
-
-def _count_of(node: Node) -> int:
-    return len(members_of(node)) if kind_of(node) == OBJECT else as_array(node).count
 
 
 def check(node: Node) -> None:
@@ -441,6 +494,6 @@ def check(node: Node) -> None:
     assert node._size == sum(each.__sizeof__() for each in held), "a branch has a wrong size"
     if isinstance(node, Array):
         counts = [len(text_loops.split(run, 0, len(run))) if isinstance(run, bytes) else 1 for run in held]
-        assert node._ends == list(accumulate(counts)), "an array has wrong indexes"
+        assert list(node._ends) == list(accumulate(counts)), "an array has wrong indexes"
     for each in held:
         check(each)

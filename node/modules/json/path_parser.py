@@ -246,20 +246,20 @@ class _Parser:
             return inner
         left = self.term(_TEST)
         sign = self.match(_SIGN, *_SIGNS)
-        return filters.comparison(left, sign, self.term(*_TERMS)) if sign else filters.exists(left)
+        return filters.Comparison(left, sign, self.term(*_TERMS)) if sign else filters.exists(left)
 
     def term(self, *what: str) -> Term:
-        if self.take(b"@"):
-            return filters.from_current(self.inner_path())
-        if self.take(b"$"):
-            return filters.from_root(self.inner_path())
+        start = self.position()
+        if self.take(b"@") or self.take(b"$"):
+            selectors = self.inner_path()
+            return Term(self.text[start : self.at].rstrip(), selectors)
         if number := self.match(_DECIMAL):
             is_integer = b"." not in number and len(number) <= 20 and int(number) in INT64
-            return filters.literal(encode(int(number) if is_integer else float(number)))
+            return Term(encode(int(number) if is_integer else float(number)))
         text = self.string() or self.match(_CONSTANT, *what)
         if text is None:
             raise _MismatchError
-        return filters.literal(text)
+        return Term(text)
 
     def inner_path(self) -> list[Selector]:
         first = self.bare_segment()

@@ -1,61 +1,127 @@
-"""A parsed path, and the values that it selects. Where Redis and RFC 9535 differ, this follows Redis."""
+"""A parsed path, and the values that it selects. Where Redis and RFC 9535 differ, this follows Redis.
+
+Values pass from one segment to the next in batches. So Python runs once for many of them, and only the
+final matches are held. Only a write needs to know where they are.
+"""
 
 from __future__ import annotations
 
-import math
-from collections.abc import Callable, Sequence
-from typing import Any, TypeAlias
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from itertools import compress, repeat
+from typing import Any, NamedTuple, TypeAlias
 
-from shoal.node.modules.json.limits import FREE_STEPS, STEPS_PER_BYTE, TOO_MUCH_WORK
+from shoal.node.modules.json import limits
+from shoal.node.modules.json.limits import PYTHON_STEP
 from shoal.node.modules.json.nodes import (
     ARRAY,
+    OBJECT,
+    Children,
     Node,
     Route,
     as_array,
-    children_of,
+    children_in_parts,
+    count_of,
     follow,
+    follow_each,
     kind_of,
 )
-from shoal.node.modules.json.text import decode
-from shoal.plugin import CommandError
+from shoal.node.modules.json.text import decode, text_loops
+from shoal.plugin import Budget, CommandError
 
-BYTES_PER_STEP = 32
-"""Printing or comparing this much text counts as one step."""
+BATCH_VALUES = 1024
 
 Match: TypeAlias = tuple[Route, Node]
-Selector: TypeAlias = Callable[[Route, Node, "Search"], list[Match]]
-"""One segment of a path. It returns what it selects from a value."""
+
+
+class Batch(NamedTuple):
+    nodes: list[Node]
+    routes: list[Route] | None
+
+    def only(self, is_kept: Sequence[bool]) -> Batch:
+        routes = None if self.routes is None else list(compress(self.routes, is_kept))
+        return Batch(list(compress(self.nodes, is_kept)), routes)
+
+    def add(self, route: Route, node: Node) -> None:
+        self.nodes.append(node)
+        if self.routes is not None:
+            self.routes.append(route)
+
+    def emptied(self) -> Batch:
+        return Batch([], None if self.routes is None else [])
+
+    def matches(self) -> Iterator[Match]:
+        return zip(self.routes or repeat(()), self.nodes, strict=False)
+
+
+Selector: TypeAlias = Callable[[Batch, "Search"], Iterator[Batch]]
+"""One segment of a path. It yields what it selects from some values."""
 
 
 class Search:
     """One evaluation of a path."""
 
-    __slots__ = ("_steps_left", "from_root", "is_replay", "root")
+    __slots__ = ("from_root", "is_replay", "last_pattern", "root", "spend")
 
-    def __init__(self, root: Node, is_replay: bool = False) -> None:
-        self.root = root
-        self.is_replay = is_replay
+    def __init__(self, root: Node, budget: Budget, is_replay: bool = False) -> None:
+        self.root, self.spend, self.is_replay = root, budget.spend, is_replay
         self.from_root: dict[object, Node | None] = {}
         """The results of the filters' paths that begin with `$`."""
-        self._steps_left = math.inf if is_replay else FREE_STEPS + STEPS_PER_BYTE * len(root)
+        self.last_pattern: Node = b""
 
-    def spend(self, steps: int) -> None:
-        self._steps_left -= steps
-        if self._steps_left < 0:
-            raise CommandError(TOO_MUCH_WORK)
+    def scan(self, nodes: Sequence[Node | None]) -> None:
+        """Pay for one pass over the text of some values."""
+        self.spend(PYTHON_STEP + len(nodes), sum([len(node) for node in nodes if type(node) is bytes]))
 
-    def select(self, selectors: Sequence[Selector], start: Node) -> list[Match]:
-        matches: list[Match] = [((), start)]
-        for selector in selectors:
-            found: list[Match] = []
-            for route, node in matches:
-                selected = selector(route, node, self)
-                self.spend(1 + len(selected))
-                found += selected
-            if not found:
-                return found
-            matches = found
-        return matches
+    def batches(self, selectors: Sequence[Selector], start: Batch) -> Iterator[Batch]:
+        waiting = [iter((start,))]
+        while waiting:
+            if (batch := next(waiting[-1], None)) is None:
+                waiting.pop()
+                continue
+            self.scan(batch.nodes)
+            self.spend(4 * PYTHON_STEP)
+            if batch.routes:
+                self.spend(2 * len(batch.routes), 8 * sum(map(len, batch.routes)))
+            if len(waiting) > len(selectors):
+                yield batch
+            elif batch.nodes:
+                waiting.append(selectors[len(waiting) - 1](batch, self))
+
+
+def _gathered(
+    batch: Batch, search: Search, select: Callable[[Node], Iterable[Children]], keeps_scalars: bool = False
+) -> Iterator[Batch]:
+    """Yield the children that a function selects from each object and array."""
+    found = batch.emptied()
+    for route, node in batch.matches():
+        if type(node) is bytes and node[0] not in (OBJECT, ARRAY):
+            if keeps_scalars:
+                found.add(route, node)
+            continue
+        search.spend(PYTHON_STEP)
+        for steps, children in select(node):
+            found.nodes.extend(children)
+            if found.routes is not None:
+                found.routes.extend([(*route, step) for step in steps])
+            if len(found.nodes) >= BATCH_VALUES:
+                yield found
+                found = batch.emptied()
+    yield found
+
+
+def _followed(batch: Batch, step: bytes | int) -> Batch:
+    children = follow_each(batch.nodes, (step,))
+    nodes = [child for child in children if child is not None]
+    if batch.routes is None:
+        return Batch(nodes, None)
+    return Batch(nodes, [(*route, step) for route in compress(batch.routes, children)])
+
+
+def _listed(node: Node, steps: Iterable[bytes | int], search: Search) -> Iterator[Children]:
+    for step in steps:
+        search.spend(PYTHON_STEP, len(node) if type(node) is bytes else 0)
+        if (child := follow(node, (step,))) is not None:
+            yield (step,), [child]
 
 
 class Names:
@@ -64,10 +130,10 @@ class Names:
     def __init__(self, names: list[bytes]) -> None:
         self.steps = names
 
-    def __call__(self, route: Route, node: Node, search: Search) -> list[Match]:
-        if len(self.steps) > 1:
-            search.spend(len(self.steps))
-        return [((*route, name), child) for name in self.steps if (child := follow(node, (name,)))]
+    def __call__(self, batch: Batch, search: Search) -> Iterator[Batch]:
+        if len(self.steps) == 1:
+            return iter((_followed(batch, self.steps[0]),))
+        return _gathered(batch, search, lambda node: _listed(node, self.steps, search))
 
 
 class Indexes:
@@ -76,42 +142,83 @@ class Indexes:
     def __init__(self, indexes: list[int]) -> None:
         self.steps = indexes
 
-    def __call__(self, route: Route, node: Node, search: Search) -> list[Match]:
-        if kind_of(node) != ARRAY:
-            return []
-        search.spend(len(self.steps) - 1)
-        array = as_array(node)
-        indexes = (index if index >= 0 else max(index + array.count, 0) for index in self.steps)
-        return [((*route, index), child) for index in indexes if (child := follow(array, (index,)))]
+    def __call__(self, batch: Batch, search: Search) -> Iterator[Batch]:
+        if len(self.steps) == 1 and self.steps[0] >= 0:
+            return iter((_followed(batch, self.steps[0]),))
+
+        def select(node: Node) -> Iterable[Children]:
+            if kind_of(node) != ARRAY:
+                return ()
+            count = count_of(node)
+            return _listed(node, (at if at >= 0 else max(at + count, 0) for at in self.steps), search)
+
+        return _gathered(batch, search, select)
 
 
-def select_slice(part: slice, route: Route, node: Node, search: Search) -> list[Match]:
+def select_slice(part: slice, batch: Batch, search: Search) -> Iterator[Batch]:
     """`[start:stop:step]`."""
-    if kind_of(node) != ARRAY:
-        return []
-    array = as_array(node)
-    start, stop, step = part.indices(array.count)
-    search.spend(max(stop - start, 0) // BYTES_PER_STEP)
-    elements = list(array.elements(start, stop))[::step]
-    return [((*route, index), child) for index, child in zip(range(start, stop, step), elements, strict=True)]
+
+    def select(node: Node) -> Iterator[Children]:
+        if kind_of(node) != ARRAY:
+            return
+        if isinstance(node, bytes):
+            elements = text_loops.split(node, 1, len(node) - 1)
+            search.spend(len(elements) // 2)
+            yield range(len(elements))[part], elements[part]
+            return
+        start, stop, step = part.indices(as_array(node).count)
+        for indexes, run in as_array(node).parts(start, stop):
+            search.spend(2 * PYTHON_STEP + len(run) // 2)
+            skipped = (start - indexes.start) % step
+            yield indexes[skipped::step], run[skipped::step]
+
+    return _gathered(batch, search, select)
 
 
-def select_children(route: Route, node: Node, search: Search) -> list[Match]:
+def select_children(batch: Batch, search: Search, keeps_scalars: bool = False) -> Iterator[Batch]:
     """`*`."""
-    return [((*route, step), child) for step, child in children_of(node)]
+    return _gathered(batch, search, children_in_parts, keeps_scalars)
 
 
-def select_descendants(hint: bytes, route: Route, node: Node, search: Search) -> list[Match]:
-    """`..`: a value and all within it, parents first. Text without the `hint` cannot match what follows."""
-    found, waiting = [], [(route, node)]
+def select_descendants(hint: bytes, batch: Batch, search: Search) -> Iterator[Batch]:
+    """`..`: each value and all within it, parents first. Text without the `hint` cannot match later."""
+    found, waiting = batch.emptied(), [batch.matches()]
     while waiting:
-        found.append(match := waiting.pop())
-        children = list(children_of(match[1]))
-        search.spend(len(children))
-        for step, child in reversed(children):
-            if not isinstance(child, bytes) or hint in child:
-                waiting.append(((*match[0], step), child))
-    return found
+        for route, node in waiting[-1]:
+            if isinstance(node, bytes):
+                text_loops.descend(node, hint, route, found.nodes, found.routes)
+            else:
+                found.add(route, node)
+                waiting.append(_children_with(hint, None if found.routes is None else route, node, search))
+                break
+            if len(found.nodes) >= BATCH_VALUES:
+                yield found
+                found = batch.emptied()
+        else:
+            waiting.pop()
+    yield found
+
+
+def _children_with(hint: bytes, route: Route | None, branch: Node, search: Search) -> Iterator[Match]:
+    search.spend(4 * PYTHON_STEP)
+    for steps, children in children_in_parts(branch):
+        search.scan(children)
+        for step, child in zip(steps, children, strict=True):
+            if type(child) is not bytes or hint in child:
+                yield () if route is None else (*route, step), child
+
+
+def route_of(selectors: Sequence[Selector]) -> Route | None:
+    """Return where the match of some segments is, if that does not depend on the document."""
+    steps = _single_steps(selectors)
+    is_fixed = len(steps) == len(selectors) and all(isinstance(step, bytes) or step >= 0 for step in steps)
+    return steps if is_fixed else None
+
+
+def _single_steps(selectors: Sequence[Selector]) -> Route:
+    return tuple(
+        each.steps[0] for each in selectors if isinstance(each, Names | Indexes) and len(each.steps) == 1
+    )
 
 
 class Path:
@@ -127,31 +234,50 @@ class Path:
         self.error = error
         """Why the path is invalid. Commands report that only once they have found their key."""
         self.is_legacy = written != text
-        steps = [
-            each.steps[0] for each in selectors if isinstance(each, Names | Indexes) and len(each.steps) == 1
-        ]
-        self.is_static = len(steps) == len(selectors) and not error
+        self.is_static = len(_single_steps(selectors)) == len(selectors) and not error
         """Whether it has at most one match."""
-        is_fixed = self.is_static and all(isinstance(step, bytes) or step >= 0 for step in steps)
-        self.route: Route | None = tuple(steps) if is_fixed else None
-        """Where its match is, if that does not depend on the document."""
+        self.route = None if error else route_of(selectors)
 
-    def find(self, root: Node, is_replay: bool = False) -> list[Match]:
-        """A replica lifts the limit on the work, because its primary has accepted the write."""
+    def select(self, root: Node, budget: Budget | None = None) -> list[Node]:
+        """Return the matches for a read. A command with several paths or keys passes one budget for all."""
+        if self.route is not None and budget is None:
+            node = follow(root, self.route)
+            return [] if node is None else [node]
+        budget, nodes = budget or limits.budget_for(len(root)), []
+        for batch in self._batches(Search(root, budget), None):
+            size = sum(map(len, batch.nodes))
+            budget.spend(size // limits.PRINTED_BYTES_PER_UNIT)
+            budget.hold(size + limits.BYTES_PER_VALUE * len(batch.nodes))
+            nodes += batch.nodes
+        return nodes
+
+    def find(self, root: Node, is_replay: bool = False, budget: Budget | None = None) -> list[Match]:
+        """Return the matches for a write. A replay has no limits, because the write was accepted before."""
         if self.route is not None:
             node = follow(root, self.route)
             return [] if node is None else [(self.route, node)]
+        budget, matches = budget or limits.budget_for(len(root), is_replay), list[Match]()
+        for batch in self._batches(Search(root, budget, is_replay), [()]):
+            texts = sum([len(node) for node in batch.nodes if type(node) is bytes])
+            steps = sum(map(len, batch.routes or ()))
+            budget.hold(texts + 8 * steps + limits.BYTES_PER_MATCH * len(batch.nodes))
+            matches += batch.matches()
+        if len(matches) > 1:
+            budget.spend(limits.REPEATED_WRITE * (len(matches) - len(dict(matches))))
+        return matches
+
+    def _batches(self, search: Search, routes: list[Route] | None) -> Iterable[Batch]:
         if self.error:
             raise CommandError(self.error)
-        search = Search(root, is_replay)
-        matches = search.select(self.selectors, root)
-        search.spend(sum(len(node) for _, node in matches) // BYTES_PER_STEP)
-        return matches
+        if self.route is not None and routes is None:
+            node = follow(search.root, self.route)
+            return () if node is None else (Batch([node], None),)
+        return search.batches(self.selectors, Batch([search.root], routes))
 
     def texts(self, root: Node) -> list[bytes]:
         """Return the matches as JSON."""
-        return [bytes(node) for _, node in self.find(root)]
+        return list(map(bytes, self.select(root)))
 
     def values(self, root: Node) -> list[Any]:
         """Return the matches as dicts, lists, strings, numbers, booleans and None."""
-        return [decode(bytes(node)) for _, node in self.find(root)]
+        return [decode(bytes(node)) for node in self.select(root)]

@@ -3,11 +3,18 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
+from functools import partial
 from typing import NamedTuple
 
 from shoal.node.modules.json.arguments import existing, no_such_path, read, wrong_arity, wrong_kind
 from shoal.node.modules.json.document import Document
-from shoal.node.modules.json.limits import MAX_BYTES, TOO_LARGE_REPLY
+from shoal.node.modules.json.limits import (
+    MAX_BYTES,
+    PYTHON_STEP,
+    TOO_LARGE_REPLY,
+    TOO_MUCH_LAYOUT,
+    budget_for,
+)
 from shoal.node.modules.json.nodes import (
     ARRAY,
     BOOLEANS,
@@ -15,16 +22,17 @@ from shoal.node.modules.json.nodes import (
     OBJECT,
     STRING,
     Node,
+    count_of,
     elements_of,
     follow,
     kind_of,
     members_of,
 )
 from shoal.node.modules.json.path_parser import path_of
-from shoal.node.modules.json.paths import Match, Path
+from shoal.node.modules.json.paths import Path
 from shoal.node.modules.json.syntax_errors import NOT_UTF8, is_utf8
-from shoal.node.modules.json.text import as_number, decode, encode, indented, string_of
-from shoal.plugin import Call, CommandError, Reply, Status
+from shoal.node.modules.json.text import as_number, decode, encode, indented, string_of, text_loops
+from shoal.plugin import Budget, Call, CommandError, Reply, Status
 
 WRONG_FORMAT = "ERR wrong reply format"
 NO_FORMAT_IN_RESP2 = "ERR FORMAT argument is not supported on RESP2"
@@ -37,6 +45,9 @@ _TYPE_NAMES = {
     **dict.fromkeys(BOOLEANS, b"boolean"),
 }
 _OPTIONS = frozenset({b"INDENT", b"NEWLINE", b"SPACE", b"FORMAT", b"NOESCAPE"})
+_CONVERTING = 2
+"""The work for each byte that becomes the types of RESP."""
+_JOINED_AT_ONCE = 4096
 _HELP = (b"MEMORY <key> [path] - reports memory usage", b"HELP                - this message")
 
 
@@ -47,9 +58,11 @@ class Layout(NamedTuple):
     newline: bytes = b""
     space: bytes = b""
     format: bytes = b"STRING"
+    spacing: Budget | None = None
+    """What the first three may add to the reply, if there are any."""
 
     def text(self, text: bytes) -> bytes:
-        return indented(text, *self[:3]) if any(self[:3]) else text
+        return text if self.spacing is None else indented(text, *self[:3], self.spacing)
 
     def expanded(self, node: Node) -> Reply:
         """EXPAND gives a value in the types of RESP3. EXPAND1 does that only for numbers and constants."""
@@ -77,26 +90,29 @@ def json_get(call: Call, key: bytes, written: bytes = b".", *rest: bytes) -> Rep
 def _text_at(path: Path, root: Node) -> bytes:
     if path.route is not None and (node := follow(root, path.route)) is not None:
         return bytes(node) if path.is_legacy else b"[%b]" % bytes(node)
-    matches = path.find(root)
+    matches = path.select(root)
     if not path.is_legacy:
         return _as_list(matches)
     return bytes(first_of(matches, path))
 
 
-def _as_list(matches: Sequence[Match]) -> bytes:
+def _as_list(matches: Sequence[Node]) -> bytes:
     _check_size(matches)
-    return b"[%b]" % b",".join([bytes(node) for _, node in matches])
+    parts = [b"["]
+    for at in range(0, len(matches), _JOINED_AT_ONCE):  # `join` needs 80 bytes for each item
+        parts += (b",".join(map(bytes, matches[at : at + _JOINED_AT_ONCE])), b",")
+    return b"".join([*parts[:-1], b"]"]) if matches else b"[]"
 
 
-def _check_size(matches: Sequence[Match]) -> None:
-    if sum(len(node) for _, node in matches) > MAX_BYTES:
+def _check_size(matches: Sequence[Node]) -> None:
+    if sum(map(len, matches)) > MAX_BYTES:
         raise CommandError(TOO_LARGE_REPLY)
 
 
-def first_of(matches: Sequence[Match], path: Path) -> Node:
+def first_of(matches: Sequence[Node], path: Path) -> Node:
     if not matches:
         raise no_such_path(path.text)
-    return matches[0][1]
+    return matches[0]
 
 
 def _get_with_options(call: Call, key: bytes, arguments: Sequence[bytes]) -> Reply:
@@ -105,19 +121,30 @@ def _get_with_options(call: Call, key: bytes, arguments: Sequence[bytes]) -> Rep
     if document is None:
         return None
     is_expanded = call.protocol == 3 and layout.format != b"STRING"
+    if any(layout[:3]):
+        layout = layout._replace(spacing=budget_for(4 * len(document.node), error=TOO_MUCH_LAYOUT))
     if len(paths) == 1 and not is_expanded:
         return layout.text(_text_at(paths[0], document.node))
-    found = {path.written: path.find(document.node) for path in paths if not path.error}
-    _check_size([match for path in paths for match in found.get(path.written, ())])
+    budget = budget_for(len(document.node), paths=len(paths))
     if is_expanded:
-        return [[layout.expanded(node) for _, node in found.get(path.written, ())] for path in paths]
+        each = [[] if path.error else _to_convert(path, document, budget) for path in paths]
+        return [list(map(layout.expanded, matches)) for matches in each]
+    distinct = {path.written: path for path in paths if not path.error}
+    found = {written: path.select(document.node, budget) for written, path in distinct.items()}
+    _check_size([match for matches in found.values() for match in matches])
     is_legacy, members = all(path.is_legacy for path in paths), []
     for written, matches in found.items():
         if is_legacy and not matches:
             raise no_such_path(written)
-        text = bytes(matches[0][1]) if is_legacy else _as_list(matches)
+        text = bytes(matches[0]) if is_legacy else _as_list(matches)
         members.append(b"%b:%b" % (encode(written.decode()), text))
     return layout.text(b"{%b}" % b",".join(members))
+
+
+def _to_convert(path: Path, document: Document, budget: Budget) -> list[Node]:
+    matches = path.select(document.node, budget)
+    budget.spend(_CONVERTING * sum(map(len, matches)))
+    return matches
 
 
 def _get_options(call: Call, arguments: Sequence[bytes]) -> tuple[list[Path], Layout]:
@@ -136,27 +163,30 @@ def _get_options(call: Call, arguments: Sequence[bytes]) -> tuple[list[Path], La
             if name == b"FORMAT" and value not in (b"STRING", b"EXPAND1", b"EXPAND"):
                 raise CommandError(WRONG_FORMAT)
             options[name.lower().decode()] = value
-    return paths or [path_of(b".")], Layout(**options)
+    return paths or [path_of(b".")], Layout(**options, spacing=None)
 
 
 def json_mget(call: Call, *arguments: bytes) -> Reply:
     path, values = path_of(arguments[-1]), map(call.db.read, arguments[:-1])
-    found = [_valid_matches(path, value) if isinstance(value, Document) else None for value in values]
+    documents = [value if isinstance(value, Document) else None for value in values]
+    distinct = set(filter(None, documents))
+    budget = budget_for(sum(len(each.node) for each in distinct), paths=len(distinct))
+    found = [_valid_matches(path, document, budget) for document in documents]
     _check_size([match for matches in found for match in matches or ()])
     if path.is_legacy:
-        return [bytes(matches[0][1]) if matches else None for matches in found]
+        return [bytes(matches[0]) if matches else None for matches in found]
     return [None if matches is None else _as_list(matches) for matches in found]
 
 
-def _valid_matches(path: Path, document: Document | None) -> list[Match] | None:
+def _valid_matches(path: Path, document: Document | None, budget: Budget | None = None) -> list[Node] | None:
     """For the commands that treat an invalid path like a missing key."""
-    return None if document is None or path.error else path.find(document.node)
+    return None if document is None or path.error else path.select(document.node, budget)
 
 
 def type_name(node: Node) -> bytes:
     if name := _TYPE_NAMES.get(kind_of(node)):
         return name
-    return b"integer" if type(decode(bytes(node))) is int else b"number"
+    return b"integer" if bytes(node).lstrip(b"-").isdigit() else b"number"
 
 
 def json_type(call: Call, key: bytes, written: bytes = b".", *ignored: bytes) -> Reply:
@@ -164,27 +194,38 @@ def json_type(call: Call, key: bytes, written: bytes = b".", *ignored: bytes) ->
     reply: Reply
     if document is None or path.is_legacy:
         matches = _valid_matches(path, document)
-        reply = type_name(matches[0][1]) if matches else None
+        reply = type_name(matches[0]) if matches else None
     else:
-        reply = [type_name(node) for _, node in path.find(document.node)]
+        reply = for_each(path, document, None, type_name)
     return [reply] if call.protocol == 3 else reply
 
 
-def for_each(path: Path, document: Document, kind: int, answer: Callable[[Node], Reply]) -> Reply:
-    """Answer for each match of a kind, and with a null for the others."""
-    return [answer(node) if kind_of(node) == kind else None for _, node in path.find(document.node)]
+def for_each(
+    path: Path,
+    document: Document,
+    kind: int | None,
+    answer: Callable[[Node], Reply],
+    budget: Budget | None = None,
+) -> Reply:
+    """Answer for each match, or for each of a kind and with a null for the others."""
+    if path.route is None:
+        budget = budget or budget_for(2 * len(document.node))
+    matches = path.select(document.node, budget)
+    if budget is not None:
+        budget.spend(PYTHON_STEP * len(matches))
+    return [answer(node) if kind in (None, kind_of(node)) else None for node in matches]
 
 
 def json_strlen(call: Call, key: bytes, written: bytes = b".", *ignored: bytes) -> Reply:
     path, document = path_of(written), read(call, key)
     if not path.is_legacy:
-        return for_each(path, existing(document), STRING, lambda node: len(string_of(bytes(node))))
+        return for_each(path, existing(document), STRING, lambda node: text_loops.string_length(bytes(node)))
     if document is None:
         return None
-    node = first_of(path.find(document.node), path)
+    node = first_of(path.select(document.node), path)
     if kind_of(node) != STRING:
         raise wrong_kind(b"string", type_name(node))
-    return len(string_of(bytes(node)))
+    return text_loops.string_length(bytes(node))
 
 
 def json_objlen(call: Call, key: bytes, written: bytes = b".", *ignored: bytes) -> Reply:
@@ -192,37 +233,40 @@ def json_objlen(call: Call, key: bytes, written: bytes = b".", *ignored: bytes) 
     if not path.is_legacy:
         if document is None:
             raise no_such_path(path.text, b"not an object")
-        return for_each(path, document, OBJECT, lambda node: len(members_of(node)))
+        return for_each(path, document, OBJECT, count_of)
     if not (matches := _valid_matches(path, document)):
         return None
-    if kind_of(node := matches[0][1]) != OBJECT:
+    if kind_of(node := matches[0]) != OBJECT:
         raise wrong_kind(b"object", type_name(node))
-    return len(members_of(node))
+    return count_of(node)
 
 
 def json_objkeys(call: Call, key: bytes, written: bytes = b".", *ignored: bytes) -> Reply:
     path, document = path_of(written), read(call, key)
     if not path.is_legacy:
-        return for_each(path, existing(document), OBJECT, _names)
+        budget = budget_for(2 * len(existing(document).node))
+        return for_each(path, existing(document), OBJECT, partial(_names, budget), budget)
     if not (matches := _valid_matches(path, document)):
         return None
-    if kind_of(matches[0][1]) != OBJECT:
+    if kind_of(matches[0]) != OBJECT:
         raise no_such_path(path.text, b"not an object")
-    return _names(matches[0][1])
+    return _names(Budget(), matches[0])
 
 
-def _names(node: Node) -> Reply:
+def _names(budget: Budget, node: Node) -> Reply:
+    budget.spend(PYTHON_STEP * count_of(node))
     return list(map(string_of, members_of(node)))
 
 
 def json_resp(call: Call, key: bytes, written: bytes = b".", *ignored: bytes) -> Reply:
     path, document = path_of(written), read(call, key)
-    return None if document is None else _first_or_each(path, document, _as_resp)
+    if document is None:
+        return None
+    return _first_or_each(path, _to_convert(path, document, budget_for(len(document.node))), _as_resp)
 
 
-def _first_or_each(path: Path, document: Document, answer: Callable[[Node], Reply]) -> Reply:
-    matches = path.find(document.node)
-    return answer(first_of(matches, path)) if path.is_legacy else [answer(node) for _, node in matches]
+def _first_or_each(path: Path, matches: list[Node], answer: Callable[[Node], Reply]) -> Reply:
+    return answer(first_of(matches, path)) if path.is_legacy else [answer(node) for node in matches]
 
 
 def _as_resp(node: Node) -> Reply:
@@ -250,4 +294,4 @@ def json_debug(call: Call, subcommand: bytes, *arguments: bytes) -> Reply:
     path, document = path_of(arguments[1] if len(arguments) > 1 else b"."), read(call, arguments[0])
     if document is None:
         return 0 if path.is_legacy else []
-    return _first_or_each(path, document, lambda node: node.__sizeof__())
+    return _first_or_each(path, path.select(document.node), lambda node: node.__sizeof__())

@@ -19,7 +19,7 @@ from shoal.node.modules.json.document import Document
 from shoal.node.modules.json.nodes import BOOLEANS, NUMBERS, STRING, Route, kind_of
 from shoal.node.modules.json.path_parser import path_of
 from shoal.node.modules.json.paths import Match
-from shoal.node.modules.json.text import INT64, as_number, encode, string_of
+from shoal.node.modules.json.text import INT64, as_number, encode, text_loops
 from shoal.plugin import Call, CommandError, Reply
 
 NOT_A_NUMBER = "ERR result is not a number"
@@ -122,8 +122,8 @@ def json_strappend(call: Call, key: bytes, *arguments: bytes) -> Reply:
     if (suffix := value_of(call, text, "ERR "))[0] != STRING:
         raise wrong_kind(b"string", text)
     check_growth(call, document, [route for route, _ in targets], suffix)
-    results = _rewrite(document, matches, (STRING,), lambda old: old[:-1] + suffix[1:])
+    results = _rewrite(document, matches, (STRING,), lambda old: b"".join((memoryview(old)[:-1], suffix[1:])))
     call.db.changed(key, "json.strappend")
     if path.is_legacy:
-        return len(string_of(_last(results)))
-    return [result and len(string_of(result)) for result in results]
+        return text_loops.string_length(_last(results))
+    return [result and text_loops.string_length(result) for result in results]

@@ -12,14 +12,24 @@ import msgspec
 
 from shoal.node.modules.json.limits import MAX_BYTES, TOO_LARGE_REPLY
 from shoal.node.modules.json.syntax_errors import JsonError, find_error
-from shoal.plugin import IS_COMPILED, CommandError
+from shoal.plugin import IS_COMPILED, Budget, CommandError
 
 if IS_COMPILED and not TYPE_CHECKING:
     from shoal.node.modules.json.native import text_loops
 else:
     from shoal.node.modules.json import text_loops
 
-__all__ = ["INT64", "as_number", "canonical", "decode", "encode", "indented", "string_of", "text_loops"]
+__all__ = [
+    "INT64",
+    "as_number",
+    "as_values",
+    "canonical",
+    "decode",
+    "encode",
+    "indented",
+    "string_of",
+    "text_loops",
+]
 
 INT64 = range(-(1 << 63), 1 << 63)
 
@@ -28,7 +38,6 @@ encode = msgspec.json.Encoder().encode
 
 _STRING = rb'"(?:[^"\\]++|\\.)*+"'
 _STRING_OR_NUMBER = re.compile(_STRING + rb"|(-?\d++)([.eE][-+.eE\d]*+)?")
-_TOKEN = re.compile(_STRING + rb'|\[\]|\{\}|[^][{},:"]+|.')
 
 
 def canonical(text: bytes, max_depth: int) -> bytes:
@@ -63,24 +72,22 @@ def string_of(text: bytes) -> bytes:
     return string
 
 
-def indented(text: bytes, indent: bytes, newline: bytes, space: bytes) -> bytes:
+def as_values(texts: bytes) -> list[Any]:
+    """Decode values with commas between them. Their numbers are those of `as_number`."""
+    text = b"[%b]" % texts
+    values: list[Any] = decode(_STRING_OR_NUMBER.sub(_signed, text) if text_loops.survey(text)[1] else text)
+    return values
+
+
+def _signed(found: re.Match[bytes]) -> bytes:
+    return found[0] if found[1] is None or found[2] or int(found[1]) in INT64 else found[1] + b".0"
+
+
+def indented(text: bytes, indent: bytes, newline: bytes, space: bytes, budget: Budget) -> bytes:
     """Lay out a text as the options of JSON.GET ask."""
-    parts: list[bytes] = []
-    lines: dict[int, bytes] = {}
-    depth, size, colon = 0, len(text), b":" + space
-    for token in _TOKEN.findall(text):
-        if token == b":":
-            token, size = colon, size + len(space)
-        elif token in (b"[", b"{", b",", b"]", b"}"):
-            depth += (token in b"[{") - (token in b"]}")
-            size += len(newline) + len(indent) * depth
-            if size > MAX_BYTES:
-                break
-            if depth not in lines:
-                lines[depth] = newline + indent * depth
-            parts += (lines[depth], token) if token in b"]}" else (token, lines[depth])
-            continue
-        parts.append(token)
+    size = text_loops.lay_out(text, indent, newline, space, bytearray())
     if size > MAX_BYTES:
         raise CommandError(TOO_LARGE_REPLY)
-    return b"".join(parts)
+    budget.hold(size - len(text))
+    text_loops.lay_out(text, indent, newline, space, result := bytearray(size))
+    return bytes(result)

@@ -4,9 +4,11 @@
 Except for `survey`, the text is canonical: valid, and without spaces. See `text.py`.
 """
 
+from array import array
 from typing import Any
 
 QUOTE, BACKSLASH, COMMA, COLON, MINUS, DOT, ZERO, NINE, LOWER_E, UPPER_E = b'"\\,:-.09eE'
+LOWER_U = ord("u")
 OPEN_ARRAY, CLOSE_ARRAY, OPEN_OBJECT, CLOSE_OBJECT = b"[]{}"
 SAFE_DIGITS = 18
 """An integer with no more digits fits in 64 bits."""
@@ -102,6 +104,79 @@ def split(text: bytes, start: int, stop: int) -> list[bytes]:
         values.append(text[start : end - 1])
         start = end
     return values
+
+
+def descend(text: bytes, hint: bytes, route: tuple[Any, ...], nodes: list[Any], routes: Any) -> None:
+    """Append a value and all within it, parents first. With a `hint`, only the containers that have it."""
+    is_object = text[0] == OPEN_OBJECT
+    is_container = is_object or text[0] == OPEN_ARRAY
+    if hint and not (is_container and hint in text):
+        return
+    nodes.append(text)
+    if routes is not None:
+        routes.append(route)
+    at, index = 1, 0
+    while is_container and at < len(text) - 1:
+        start = next_value(text, at) if is_object else at
+        end = next_value(text, start)
+        if not hint or text[start] in (OPEN_ARRAY, OPEN_OBJECT):
+            inner = route if routes is None else (*route, text[at : start - 1] if is_object else index)
+            descend(text[start : end - 1], hint, inner, nodes, routes)
+        at, index = end, index + 1
+
+
+def shift(numbers: "array[int]", start: int, amount: int) -> None:
+    """Add to the numbers from a position on."""
+    view = numbers
+    for at in range(start, len(numbers)):
+        view[at] += amount
+
+
+def string_length(text: bytes) -> int:
+    """Return the number of bytes in a string. Only control characters have an escape with `u`."""
+    data, stop = text, len(text) - 1
+    at, length = 1, 0
+    if b"\\" not in text:
+        return stop - 1
+    while at < stop:
+        at += 1 if data[at] != BACKSLASH else 6 if data[at + 1] == LOWER_U else 2
+        length += 1
+    return length
+
+
+def lay_out(text: bytes, indent: bytes, newline: bytes, space: bytes, into: bytearray) -> int:
+    """Return the size of a text with JSON.GET's spacing. Write it too, if `into` has exactly that size."""
+    data, stop, out = text, len(text), into
+    at = size = depth = 0
+    writes = len(into) > 0
+    while at < stop:
+        byte, end, breaks = data[at], at + 1, False
+        if byte == QUOTE:
+            end = min(closing_quote(data, end, stop) + 1, stop)
+        elif byte in (OPEN_ARRAY, OPEN_OBJECT):
+            breaks = data[end] not in (CLOSE_ARRAY, CLOSE_OBJECT)
+            depth, end = depth + breaks, min(end + (not breaks), stop)
+        elif byte in (CLOSE_ARRAY, CLOSE_OBJECT):
+            depth -= 1
+            size = _repeat(out, _repeat(out, size, newline, 1, writes), indent, depth, writes)
+        if writes:
+            for each in range(end - at):
+                out[size + each] = data[at + each]
+        size, at = size + end - at, end
+        if breaks or byte == COMMA:
+            size = _repeat(out, _repeat(out, size, newline, 1, writes), indent, depth, writes)
+        elif byte == COLON:
+            size = _repeat(out, size, space, 1, writes)
+    return size
+
+
+def _repeat(out: bytearray, at: int, text: bytes, times: int, writes: bool) -> int:
+    data, size = text, len(text)
+    if writes and size:
+        for time in range(times):
+            for each in range(size):
+                out[at + time * size + each] = data[each]
+    return at + times * size
 
 
 def skip(text: bytes, count: int) -> int:

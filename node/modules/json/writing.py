@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections import defaultdict
 from collections.abc import Sequence
-from contextlib import suppress
 from functools import partial
 from typing import NamedTuple
 
@@ -18,8 +17,16 @@ from shoal.node.modules.json.arguments import (
     value_of,
     wrong_arity,
 )
+from shoal.node.modules.json.declarations import DELETES_EMPTY
 from shoal.node.modules.json.document import Document
-from shoal.node.modules.json.limits import MAX_BYTES, MAX_DEPTH
+from shoal.node.modules.json.limits import (
+    MAX_BYTES,
+    MAX_DEPTH,
+    PRINTED_BYTES_PER_UNIT,
+    PYTHON_STEP,
+    TOO_MUCH_WORK,
+    budget_for,
+)
 from shoal.node.modules.json.nodes import (
     ARRAY,
     NUMBERS,
@@ -36,15 +43,17 @@ from shoal.node.modules.json.nodes import (
     packed,
 )
 from shoal.node.modules.json.path_parser import path_of
-from shoal.node.modules.json.paths import Names, Path, Search
+from shoal.node.modules.json.paths import Names, Path
 from shoal.node.modules.json.syntax_errors import JsonError
 from shoal.node.modules.json.text import canonical, decode, encode, text_loops
-from shoal.plugin import OK, Call, CommandError, Reply
+from shoal.plugin import OK, Budget, Call, CommandError, Reply
 
 NOT_AT_ROOT = "ERR new objects must be created at the root"
 SYNTAX_ERROR = "ERR syntax error"
 FEW_DELETIONS = 32
 """With more in one array, rebuilding the range between them is faster."""
+MERGING = 60
+"""The work for a member of a patch."""
 
 
 class Places(NamedTuple):
@@ -131,7 +140,13 @@ def _document(call: Call, key: bytes, path: Path) -> Document | None:
 
 
 def _set(
-    call: Call, key: bytes, document: Document | None, path: Path, value: bytes, condition: bytes | None
+    call: Call,
+    key: bytes,
+    document: Document | None,
+    path: Path,
+    value: bytes,
+    condition: bytes | None,
+    budget: Budget | None = None,
 ) -> bool:
     """Return whether anything was set."""
     if path.route == ():
@@ -141,7 +156,9 @@ def _set(
         return True
     if document is None:
         raise CommandError(NOT_AT_ROOT)
-    places = _places(call, document, path, condition)
+    places = _places(call, document, path, condition, budget)
+    if budget is not None and len(places.routes) > 1:
+        budget.spend(len(places.routes) * _work_of_copy(value))
     check_growth(call, document, places.routes, value, places.growth)
     for route in places.routes:
         if places.are_new:
@@ -151,8 +168,10 @@ def _set(
     return bool(places.routes)
 
 
-def _places(call: Call, document: Document, path: Path, condition: bytes | None = None) -> Places:
-    matches = path.find(document.node, call.obeys_stream)
+def _places(
+    call: Call, document: Document, path: Path, condition: bytes | None = None, budget: Budget | None = None
+) -> Places:
+    matches = path.find(document.node, call.obeys_stream, budget)
     if matches and condition != b"NX":
         return Places(outermost([route for route, _ in matches]), False, -len(matches[0][1]))
     if condition != b"XX" and not path.is_static:
@@ -162,7 +181,7 @@ def _places(call: Call, document: Document, path: Path, condition: bytes | None 
     *leading, last = path.selectors
     if not isinstance(last, Names):
         raise CommandError("ERR array index out of range")
-    (name,), parents = last.steps, Search(document.node).select(leading, document.node)
+    (name,), parents = last.steps, Path(b"", b"", leading).find(document.node, True)
     routes = [(*route, name) for route, parent in parents if kind_of(parent) == OBJECT]
     return Places(routes, True, len(name) + 2)
 
@@ -177,6 +196,7 @@ def _with_member(name: Step, value: bytes, node: Node) -> Node:
 def json_mset(call: Call, *arguments: bytes) -> Reply:
     writes = []
     growth: dict[bytes, int] = defaultdict(int)
+    budget = _budget_of_many(call, arguments, 1)
     for at in range(0, len(arguments), 3):
         key, *rest = arguments[at : at + 3]
         if len(rest) < 2:
@@ -185,21 +205,46 @@ def json_mset(call: Call, *arguments: bytes) -> Reply:
         document = _document(call, key, path)
         if document is None and path.route != ():
             raise CommandError(NOT_AT_ROOT)
-        places = None if document is None or path.route == () else _places(call, document, path)
+        places = None if document is None or path.route == () else _places(call, document, path, None, budget)
         value = value_of(call, rest[1])
         if document is not None and places is not None:
             check_growth(call, document, places.routes, value, places.growth + growth[key])
         growth[key] += len(value) if places is None else len(places.routes) * len(value) + places.growth
         writes.append((key, path, value))
+        if places is not None and len(places.routes) > 1:
+            budget.spend(len(places.routes) * _work_of_copy(value))
+    return _set_all(call, writes, _budget_of_many(call, arguments, 2))
+
+
+def _work_of_copy(value: bytes) -> int:
+    return PYTHON_STEP + len(value) // PRINTED_BYTES_PER_UNIT
+
+
+def _budget_of_many(call: Call, arguments: Sequence[bytes], factor: int) -> Budget:
+    """The values count too, since a later path may search an earlier one."""
+    documents = (call.db.peek(key) for key in set(arguments[::3]))
+    size = sum(len(each.node) for each in documents if type(each) is Document) + sum(
+        map(len, arguments[2::3])
+    )
+    return budget_for(factor * size, call.obeys_stream, factor * len(arguments) // 3)
+
+
+def _set_all(call: Call, writes: list[tuple[bytes, Path, bytes]], budget: Budget) -> Reply:
+    """The budget can end here only if the earlier writes have made the later paths far more costly."""
     applied: list[bytes] = []
+    reply: Reply = OK
     for key, path, value in writes:
-        with suppress(CommandError):  # an earlier write to the same key has changed the place
-            if _set(call, key, _document(call, key, path), path, value, None):
+        try:
+            if _set(call, key, _document(call, key, path), path, value, None, budget):
                 call.db.changed(key, "json.mset")
                 applied += (key, path.written, value)
-    if 0 < len(applied) < len(arguments):  # a replica has wider limits, and might apply more
+        except CommandError as error:  # otherwise an earlier write to the same key has changed the place
+            if error.text == TOO_MUCH_WORK.encode():
+                reply = CommandError(TOO_MUCH_WORK)
+                break
+    if 0 < len(applied) < 3 * len(writes):  # a replica has wider limits, and might apply more
         call.propagate(b"JSON.MSET", *applied)
-    return OK
+    return reply
 
 
 def json_merge(call: Call, key: bytes, written: bytes, text: bytes, *options: bytes) -> Reply:
@@ -210,7 +255,7 @@ def json_merge(call: Call, key: bytes, written: bytes, text: bytes, *options: by
     if document is None or places is None or places.are_new:
         is_changed = _set(call, key, document, path, value, None)
     else:
-        check_growth(call, document, places.routes, value)
+        check_growth(call, document, places.routes, value, work=MERGING * value.count(b'":'))
         merge = partial(_merged, packed(value))
         for route in places.routes:
             document.update(route, merge)
@@ -252,8 +297,17 @@ def json_del(call: Call, key: bytes, written: bytes = b".", *ignored: bytes) -> 
     for parent in sorted(by_parent, key=len, reverse=True):
         document.update(parent, partial(_without, by_parent[parent]))
     if by_parent:
+        if len(document.node) == len(b"{}"):
+            _emptied(call, key)
         call.db.changed(key, "json.del")
     return sum(map(len, by_parent.values()))
+
+
+def _emptied(call: Call, key: bytes) -> None:
+    """Redis 8 deletes such a key, and Redis Stack keeps it. So propagate a command on which they agree."""
+    if DELETES_EMPTY(call):
+        call.db.delete(key)
+    call.propagate(b"JSON.DEL" if DELETES_EMPTY(call) else b"JSON.CLEAR", key, b"$")
 
 
 def _without(steps: list[Step], node: Node) -> Node:

@@ -10,12 +10,14 @@ from random import Random
 import hiredis
 import pytest
 
-from shoal.node.modules.json import document, nodes
+from shoal.node.modules.json import document, limits, nodes, paths
+from shoal.node.modules.json.path_parser import path_of
 from shoal.node.modules.json.syntax_errors import JsonError, find_error
 from shoal.node.modules.json.text import canonical
 from shoal.node.persistence.crc64 import crc64
 from shoal.node.persistence.module_encoding import encode_id
 from shoal.node.persistence.rdb_primitives import encode_length
+from shoal.node.resp.writer import encode_commands
 from shoal.type_kit import check_type
 from shoal.type_kit.nodes import Node, rest_of
 from tests.differential.twin import Ours
@@ -285,3 +287,83 @@ def test_no_path_breaks_a_write(monkeypatch, seed=0, count=2000):
         commands.append(command)
     assert not [text for kind, text in replies(server, commands) if kind == b"-" and b"internal" in text]
     assert ask(server, "DEBUG", "CHECK-DATASET") == b"OK"
+
+
+@pytest.mark.parametrize(
+    ("tag", "code", "numbers"),
+    [
+        (84, "e", [1024.0, 8192.0, 16384.0, 32768.0, 65504.0, 300.25, -0.0]),
+        (85, "f", [2.0**31, 2.0**40, 16777215.0, 123456.5]),
+    ],
+)
+def test_an_array_that_redis_has_narrowed_without_loss_keeps_its_numbers(tag, code, numbers):
+    server, data = Ours(), struct.pack(f"<{len(numbers)}{code}", *numbers)
+    ask(server, "RESTORE", "k", 0, payload(4, bytes([0xD8, tag, 0x40 + len(data)]) + data))
+    assert ask(server, "JSON.GET", "k") == compact(numbers)
+
+
+@pytest.mark.parametrize("is_set", [False, True])
+@pytest.mark.parametrize(("text", "path"), [('{"a":1}', "$.a"), ("[1,2]", "$[*]")])
+def test_a_replica_follows_the_primary_in_keeping_or_deleting_an_emptied_document(is_set, text, path):
+    primary, replica = Node(1), Node(2)
+    for node, deletes in ((primary, is_set), (replica, not is_set)):
+        node("CONFIG", "SET", "json.delete-empty-documents", "yes" if deletes else "no")
+    catch_up = replica.follow(primary)
+    primary("JSON.SET", "k", "$", text)
+    primary("EXPIRE", "k", 1000)
+    catch_up()
+    assert primary("JSON.DEL", "k", path)
+    catch_up()
+    for node in (primary, replica):
+        assert node("JSON.GET", "k") == (None if is_set else (text[0] + text[-1]).encode())
+        assert node("TTL", "k") != -1
+
+
+@pytest.mark.parametrize(("setting", "left"), [("no", b"{}"), ("yes", None)])
+def test_the_directive_decides_about_a_replayed_deletion_of_the_last_member(setting, left):
+    node = Node(1)
+    node("CONFIG", "SET", "json.delete-empty-documents", setting)
+    node.load_aof(encode_commands([b'JSON.SET k $ {"a":1}'.split(), b"JSON.DEL k $.a".split()]))
+    assert node("JSON.GET", "k") == left
+
+
+@pytest.mark.parametrize(
+    ("term", "count", "passes"),
+    [("@=={0}", 5000, lambda n: n % 2 == 0), ("@>{0}&&@<{0}.5||@=={0}", 25, lambda n: n % 2 == 0 and n < 50)],
+)
+def test_a_filter_with_many_alternatives_is_answered(term, count, passes):
+    server, numbers = Ours(), range(10_000)
+    ask(server, "JSON.SET", "k", "$", compact(list(numbers)))
+    path = "$[?(" + "||".join(term.format(2 * n) for n in range(count)) + ")]"
+    assert ask(server, "JSON.GET", "k", path) == compact(list(filter(passes, numbers)))
+
+
+def test_a_replayed_write_has_no_limit_on_its_path(monkeypatch):
+    monkeypatch.setattr(limits, "FREE_WORK", 1)
+    node, command = Node(1), [b"JSON.NUMINCRBY", b"k", b"$[" + b"0," * 99 + b"0]", b"1"]
+    node.load_aof(encode_commands([b"JSON.SET k $ [0]".split(), command]))
+    with pytest.raises(AssertionError, match="too often"):
+        node(*command)
+    assert node("JSON.GET", "k") == b"[100]"
+
+
+def test_copies_of_a_value_must_fit_within_maxmemory():
+    server = Ours()
+    ask(server, "JSON.SET", "k", "$", text := compact([0] * 1000))
+    ask(server, "CONFIG", "SET", "maxmemory", "50mb")
+    assert str(ask(server, "JSON.SET", "k", "$[*]", compact("x" * 60_000))).startswith("OOM")
+    assert ask(server, "JSON.GET", "k") == text
+
+
+@pytest.mark.parametrize("size", [20, 1024])
+def test_a_read_and_a_write_find_the_same_values_and_the_routes_lead_to_them(monkeypatch, size):
+    monkeypatch.setattr(nodes, "PIECE_BYTES", size)
+    monkeypatch.setattr(paths, "BATCH_VALUES", 2)
+    rng = Random(size)
+    for _ in range(1500):
+        text = canonical(generators.document(rng).encode(), 128)
+        root, path = nodes.packed(text), path_of((generators.path(rng) + rng.choice(("", "..*"))).encode())
+        if not path.error:
+            matches = path.find(root)
+            assert [bytes(node) for _, node in matches] == path.texts(root) == path.texts(text)
+            assert [bytes(nodes.follow(root, route)) for route, _ in matches] == path.texts(root)

@@ -3,10 +3,12 @@
 cimport cython
 from libc.stdint cimport uint8_t
 
-cdef uint8_t QUOTE, BACKSLASH, COMMA, COLON, MINUS, DOT, ZERO, NINE, LOWER_E, UPPER_E
+cdef uint8_t QUOTE, BACKSLASH, COMMA, COLON, MINUS, DOT, ZERO, NINE, LOWER_E, UPPER_E, LOWER_U
 cdef uint8_t OPEN_ARRAY, CLOSE_ARRAY, OPEN_OBJECT, CLOSE_OBJECT
 cdef Py_ssize_t SAFE_DIGITS
 cdef dict COMMON
+
+ctypedef long long[::1] Numbers
 
 cdef Py_ssize_t closing_quote(const uint8_t* data, Py_ssize_t at, Py_ssize_t stop) noexcept
 
@@ -35,6 +37,32 @@ cpdef bytes with_part(bytes text, Py_ssize_t skipped, tuple route, Py_ssize_t fi
 
 @cython.locals(end=Py_ssize_t)
 cpdef list split(bytes text, Py_ssize_t start, Py_ssize_t stop)
+
+
+@cython.locals(
+    is_object=bint, is_container=bint, at=Py_ssize_t, index=Py_ssize_t, start=Py_ssize_t, end=Py_ssize_t,
+    inner=tuple,
+)
+cpdef void descend(bytes text, bytes hint, tuple route, list nodes, list routes) except *
+
+
+@cython.locals(view=Numbers, at=Py_ssize_t)
+cpdef void shift(numbers, Py_ssize_t start, long long amount) except *
+
+
+@cython.locals(data=cython.p_uchar, stop=Py_ssize_t, at=Py_ssize_t, length=Py_ssize_t)
+cpdef Py_ssize_t string_length(bytes text) except -2
+
+
+@cython.locals(
+    data=cython.p_uchar, out=cython.p_uchar, stop=Py_ssize_t, at=Py_ssize_t, size=Py_ssize_t, depth=Py_ssize_t,
+    end=Py_ssize_t, each=Py_ssize_t, byte=uint8_t, writes=bint, breaks=bint,
+)
+cpdef Py_ssize_t lay_out(bytes text, bytes indent, bytes newline, bytes space, bytearray into) except -2
+
+
+@cython.locals(data=cython.p_uchar, size=Py_ssize_t, time=Py_ssize_t, each=Py_ssize_t)
+cdef Py_ssize_t _repeat(uint8_t* out, Py_ssize_t at, bytes text, Py_ssize_t times, bint writes) except -2
 
 
 @cython.locals(at=Py_ssize_t, _=Py_ssize_t)
