@@ -69,6 +69,7 @@ class Term(NamedTuple):
         if (route := route_of(self.selectors)) is None:
             return [self._only_match(node, search) for node in nodes]
         search.scan(nodes)
+        search.spend(len(nodes) * bool(route))
         return follow_each(nodes, route) if route else nodes
 
     def _only_match(self, node: Node, search: Search) -> Node | None:

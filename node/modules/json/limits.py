@@ -12,7 +12,7 @@ MAX_BYTES = 512 * 1024 * 1024
 MAX_PATH_BYTES = 64 * 1024
 MAX_FILTER_DEPTH = 32
 
-FREE_WORK, WORK_PER_BYTE, WORK_PER_PATH = 4_000_000, 4, 500
+FREE_WORK, WORK_PER_BYTE, WORK_PER_PATH = 2_500_000, 4, 500
 """For the paths of one command. Repeated indexes or `..` would otherwise multiply their work without end.
 
 A unit is about a tenth of a microsecond: one value in a loop that runs in C.

@@ -186,6 +186,12 @@ class Array(Branch):
             yield range(start, start + count), texts or (run,)
             start += count
 
+    def parts_with(self, text: bytes) -> Iterator[tuple[range, Sequence[Node]]]:
+        """Like `parts`, for the runs that may have a text."""
+        for at, run in enumerate(self.runs):
+            if not isinstance(run, bytes) or run.find(text) >= 0:
+                yield from self.parts(self._start_of(at), self._ends[at])
+
     def update(self, index: Step, change: Change) -> None:
         assert type(index) is int
         at = bisect_right(self._ends, index)

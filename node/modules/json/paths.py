@@ -15,6 +15,7 @@ from shoal.node.modules.json.limits import PYTHON_STEP
 from shoal.node.modules.json.nodes import (
     ARRAY,
     OBJECT,
+    Array,
     Children,
     Node,
     Route,
@@ -201,10 +202,15 @@ def select_descendants(hint: bytes, batch: Batch, search: Search) -> Iterator[Ba
 
 def _children_with(hint: bytes, route: Route | None, branch: Node, search: Search) -> Iterator[Match]:
     search.spend(4 * PYTHON_STEP)
-    for steps, children in children_in_parts(branch):
+    if isinstance(branch, Array):
+        search.spend(4 * len(branch.runs), 4 * sum([len(run) for run in branch.runs if type(run) is bytes]))
+    for steps, children in (
+        branch.parts_with(hint) if isinstance(branch, Array) else children_in_parts(branch)
+    ):
         search.scan(children)
+        search.spend(2 * len(children))
         for step, child in zip(steps, children, strict=True):
-            if type(child) is not bytes or hint in child:
+            if type(child) is not bytes or child.find(hint) >= 0:
                 yield () if route is None else (*route, step), child
 
 

@@ -110,7 +110,7 @@ def descend(text: bytes, hint: bytes, route: tuple[Any, ...], nodes: list[Any], 
     """Append a value and all within it, parents first. With a `hint`, only the containers that have it."""
     is_object = text[0] == OPEN_OBJECT
     is_container = is_object or text[0] == OPEN_ARRAY
-    if hint and not (is_container and hint in text):
+    if hint and not (is_container and text.find(hint) >= 0):
         return
     nodes.append(text)
     if routes is not None:

@@ -127,6 +127,10 @@ class BloomFilter(loops.Bloom, Filter):
     def scales(self) -> bool:
         return not self.options & NONSCALING
 
+    def work_per_item(self) -> int:
+        """The number of hashes grows with each layer, so it bounds theirs too."""
+        return 50 * self.newest.hashes
+
     def next_shape(self) -> Shape | None:
         """Return the layer that a full filter needs, or None if there can be no such layer."""
         capacity, error = self.newest.capacity * self.expansion, self.newest.error * TIGHTENING

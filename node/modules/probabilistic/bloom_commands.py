@@ -13,16 +13,26 @@ from shoal.node.modules.probabilistic.bloom import (
     Header,
     Shape,
 )
-from shoal.node.modules.probabilistic.filters import EXISTS, NOT_FOUND, TOO_LARGE, UNKNOWN_ARGUMENT, store
+from shoal.node.modules.probabilistic.filters import (
+    EXISTS,
+    NOT_FOUND,
+    TOO_LARGE,
+    UNKNOWN_ARGUMENT,
+    lacks_memory,
+    store,
+)
 from shoal.node.modules.probabilistic.sketch import (
     INT64_MAX,
     MAX_FILTER_BYTES,
+    TOO_MUCH_WORK,
     UINT32_MAX,
     as_info,
     loops,
     position_of,
     refusal,
     require_room,
+    require_work,
+    work_allowed,
     wrong_count,
 )
 from shoal.plugin import OK, Call, CommandError, Reply, require_float, require_integer
@@ -38,6 +48,8 @@ INFO_FIELDS = {
     b"EXPANSION": "Expansion rate",
 }
 CANNOT_GROW, BAD_DATA = "ERR problem inserting into filter", "ERR received bad data"
+FAILED_GROWTH = 20_000
+"""Units of work."""
 MAX_ERROR_RATE = 0.25
 """Redis 8 lowers a higher rate to this. Redis Stack does not."""
 
@@ -158,18 +170,26 @@ def _create(call: Call, key: bytes, plan: Plan) -> BloomFilter:
 
 def _add_all(call: Call, key: bytes, bloom: BloomFilter, items: Sequence[bytes]) -> list[Reply]:
     """Replicas get only the added items, so they add no layer that was refused here."""
+    if error := lacks_memory(call, bloom.newest, len(items) * bloom.newest.hashes):
+        raise error
     replies: list[Reply] = []
     added = []
+    left, work = work_allowed(call, len(items)), bloom.work_per_item()
     for item in items:
+        if (left := left - work) < 0:
+            replies += [CommandError(TOO_MUCH_WORK)] * (len(items) - len(replies))
+            break
         outcome = bloom.add(item)
         if outcome == FULL:
             if not bloom.scales:
                 replies.append(CommandError("ERR non scaling filter is full"))
                 break
-            if error := _grow(call, key, bloom):
+            left -= 10 * work
+            if error := _grow(call, key, bloom, len(items) - len(replies)):
                 replies.append(error)
+                left -= FAILED_GROWTH
                 continue
-            outcome = bloom.add(item)
+            outcome, work = bloom.add(item), bloom.work_per_item()
         replies.append(outcome == ADDED)
         if outcome == ADDED:
             added.append(item)
@@ -179,12 +199,14 @@ def _add_all(call: Call, key: bytes, bloom: BloomFilter, items: Sequence[bytes])
     return replies
 
 
-def _grow(call: Call, key: bytes, bloom: BloomFilter) -> CommandError | None:
+def _grow(call: Call, key: bytes, bloom: BloomFilter, items: int) -> CommandError | None:
     if (shape := bloom.next_shape()) is None:
         return CommandError(CANNOT_GROW)
-    error = refusal(call, shape.size, MAX_FILTER_BYTES, CANNOT_GROW, bloom.size)
-    if error is None:
-        bloom.append(loops.Layer(*shape))
+    if error := refusal(call, shape.size, MAX_FILTER_BYTES, CANNOT_GROW, bloom.size):
+        return error
+    layer = loops.Layer(*shape)
+    if (error := lacks_memory(call, layer, items * layer.hashes)) is None:
+        bloom.append(layer)
         call.db.changed(key, None)
     return error
 
@@ -197,7 +219,10 @@ def exists(call: Call, key: bytes, item: bytes) -> Reply:
 
 def mexists(call: Call, key: bytes, *items: bytes) -> Reply:
     value = call.db.read(key)
-    return list(map(value.contains, items)) if type(value) is BloomFilter else [False] * len(items)
+    if type(value) is not BloomFilter:
+        return [False] * len(items)
+    require_work(call, items, value.work_per_item())
+    return list(map(value.contains, items))
 
 
 def card(call: Call, key: bytes) -> Reply:

@@ -61,11 +61,11 @@ class Estimates:
     def __init__(self, view: Callable[[], Centroids], total: float, minimum: float, maximum: float) -> None:
         self._view, self._total, self._minimum, self._maximum = view, total, minimum, maximum
 
-    @property
+    @cached_property
     def _means(self) -> Sequence[float]:
         return self._view().means
 
-    @property
+    @cached_property
     def _weights(self) -> Sequence[float]:
         return self._view().weights
 
@@ -88,7 +88,8 @@ class Estimates:
             return self._maximum
         if rest <= weights[-1] / 2:
             return self._maximum - (rest - 1) / (weights[-1] / 2 - 1) * (self._maximum - means[-1])
-        right = bisect_right(range(len(means) - 1), position, key=self._center)
+        left = min(bisect_right(self._before, position) - 1, len(means) - 1)  # the centroid at the position
+        right = min(left + (self._center(left) <= position), len(means) - 1)
         return self._between(right - 1, right, position)
 
     def _between(self, left: int, right: int, position: float) -> float:

@@ -11,11 +11,16 @@ from shoal.node.modules.probabilistic.sketch import (
     MAX_SKETCH_BYTES,
     UINT32_MAX,
     as_info,
+    budget_for,
     position_of,
     require_room,
+    require_work,
     wrong_count,
 )
 from shoal.plugin import OK, Call, CommandError, Reply, require_float, require_integer
+
+PER_ROW, PER_MERGED_COUNTER = 25, 8
+"""Units of work."""
 
 
 def _existing(sketch: CountMinSketch | None) -> CountMinSketch:
@@ -75,6 +80,7 @@ def incrby(call: Call, key: bytes, *pairs: bytes) -> Reply:
         raise wrong_count("cms.incrby")
     sketch = _existing(call.db.change_as(key, CountMinSketch))
     amounts = list(map(_amount, pairs[1::2]))
+    require_work(call, pairs[::2], PER_ROW * sketch.depth, sketch.depth)
     counts = list(map(sketch.add, pairs[::2], amounts))
     call.db.changed_in_place(key, "cms.incrby")
     return [count if count < UINT32_MAX else CommandError("CMS: INCRBY overflow") for count in counts]
@@ -87,7 +93,9 @@ def _amount(text: bytes) -> int:
 
 
 def query(call: Call, key: bytes, *items: bytes) -> Reply:
-    return list(map(_existing(call.db.read_as(key, CountMinSketch)).count, items))
+    sketch = _existing(call.db.read_as(key, CountMinSketch))
+    require_work(call, items, PER_ROW * sketch.depth, sketch.depth)
+    return list(map(sketch.count, items))
 
 
 def merge(call: Call, key: bytes, numkeys: bytes, *arguments: bytes) -> Reply:
@@ -107,6 +115,8 @@ def merge(call: Call, key: bytes, numkeys: bytes, *arguments: bytes) -> Reply:
             raise CommandError("CMS: width/depth is not equal")
         blocks.append(source.counters)
         total += source.total * weights[-1]
+    repeats = len(blocks) - len(set(blocks))
+    budget_for(call, count).spend(repeats * PER_MERGED_COUNTER * sketch.width * sketch.depth)
     if not 0 <= total <= INT64_MAX or not sketch.set_to_sum(blocks, weights):
         raise CommandError("CMS: MERGE overflow")
     sketch.total = total

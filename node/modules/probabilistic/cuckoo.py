@@ -79,6 +79,12 @@ class CuckooFilter(loops.Cuckoo, Filter):
         sizes = len(self.tables), first.bucket_size
         return Header(self.items, first.buckets, self.deletes, *sizes, self.max_iterations, self.expansion)
 
+    def work_per_item(self) -> int:
+        return len(self.tables) * (30 + 14 * self.tables[0].bucket_size)
+
+    def work_if_full(self) -> int:
+        return self.max_iterations * (50 + 7 * self.tables[0].bucket_size)
+
     def copied(self) -> CuckooFilter:
         tables = [filled_from(loops.Table(table.buckets, table.bucket_size), table) for table in self.tables]
         return self.describe().build(tables)

@@ -14,14 +14,24 @@ from shoal.node.modules.probabilistic.cuckoo import (
     Header,
     next_power_of_two,
 )
-from shoal.node.modules.probabilistic.filters import EXISTS, NOT_FOUND, TOO_LARGE, UNKNOWN_ARGUMENT, store
+from shoal.node.modules.probabilistic.filters import (
+    EXISTS,
+    NOT_FOUND,
+    TOO_LARGE,
+    UNKNOWN_ARGUMENT,
+    lacks_memory,
+    store,
+)
 from shoal.node.modules.probabilistic.sketch import (
     MAX_FILTER_BYTES,
+    TOO_MUCH_WORK,
     as_info,
     loops,
     position_of,
     refusal,
     require_room,
+    require_work,
+    work_allowed,
     wrong_count,
 )
 from shoal.plugin import OK, Call, CommandError, Reply, require_integer
@@ -29,6 +39,8 @@ from shoal.plugin import OK, Call, CommandError, Reply, require_integer
 ADDED, PRESENT, FULL = loops.ADDED, loops.PRESENT, loops.FULL
 REPORTED_FILTER_BYTES, REPORTED_TABLE_BYTES = 40, 16
 """What CF.INFO adds to the size of the buckets."""
+GROWING = 10_000
+"""Units of work."""
 TABLES_IN_ONE_COMMAND = 1024
 """As in Redis, `cf-max-expansions` is checked before a command. This bounds what one command can add."""
 
@@ -137,12 +149,22 @@ def _add_all(
     call: Call, key: bytes, cuckoo: CuckooFilter, items: Sequence[bytes], is_unique: bool
 ) -> list[int | CommandError]:
     """Replicas get only the added items, so they add no table that was refused here."""
+    if error := lacks_memory(call, cuckoo.tables[-1], len(items)):
+        raise error
     outcomes: list[int | CommandError] = []
     added = []
+    left, work = work_allowed(call, len(items)), cuckoo.work_per_item()
     for item in items:
+        if (left := left - work) < 0:
+            outcomes += [CommandError(TOO_MUCH_WORK)] * (len(items) - len(outcomes))
+            break
         outcome: int | CommandError = PRESENT if is_unique and cuckoo.count(item) else cuckoo.add(item)
-        if outcome == FULL and cuckoo.expansion:
-            outcome = _grow(call, key, cuckoo) or cuckoo.add(item)
+        if outcome == FULL:
+            left -= cuckoo.work_if_full()
+            if cuckoo.expansion:
+                outcome = _grow(call, key, cuckoo, len(items) - len(outcomes)) or cuckoo.add(item)
+                work = cuckoo.work_per_item()
+                left -= GROWING + work
         outcomes.append(outcome)
         if outcome == ADDED:
             added.append(item)
@@ -152,15 +174,17 @@ def _add_all(
     return outcomes
 
 
-def _grow(call: Call, key: bytes, cuckoo: CuckooFilter) -> CommandError | None:
+def _grow(call: Call, key: bytes, cuckoo: CuckooFilter, items: int) -> CommandError | None:
     limit = MAX_TABLES if call.obeys_stream else max(defaults.cf_max_expansions(call), TABLES_IN_ONE_COMMAND)
     if len(cuckoo.tables) >= min(limit, MAX_TABLES):
         return CommandError(TOO_MANY_TABLES)
     last = cuckoo.tables[-1]
     size = last.size * cuckoo.expansion
-    error = refusal(call, size, MAX_FILTER_BYTES, "Memory allocation failure", cuckoo.size)
-    if error is None:
-        cuckoo.tables += (loops.Table(last.buckets * cuckoo.expansion, last.bucket_size),)
+    if error := refusal(call, size, MAX_FILTER_BYTES, "Memory allocation failure", cuckoo.size):
+        return error
+    table = loops.Table(last.buckets * cuckoo.expansion, last.bucket_size)
+    if (error := lacks_memory(call, table, items)) is None:
+        cuckoo.tables += (table,)
         call.db.changed(key, None)
     return error
 
@@ -177,7 +201,10 @@ def exists(call: Call, key: bytes, item: bytes) -> Reply:
 
 def mexists(call: Call, key: bytes, *items: bytes) -> Reply:
     value = call.db.read(key)
-    return [type(value) is CuckooFilter and value.count(item) > 0 for item in items]
+    if type(value) is not CuckooFilter:
+        return [False] * len(items)
+    require_work(call, items, value.work_per_item())
+    return [value.count(item) > 0 for item in items]
 
 
 def _to_change(call: Call, key: bytes, missing: str) -> CuckooFilter:

@@ -11,9 +11,11 @@ from collections.abc import Iterator
 from typing import ClassVar
 
 from shoal.node.modules.probabilistic.sketch import Sketch, loops
-from shoal.plugin import Call
+from shoal.plugin import Call, CommandError
 
 DUMP_CHUNK_BYTES, COMMAND_CHUNK_BYTES = 16 << 20, 64 << 10
+PROBED_BYTES = 64 << 20
+NO_MEMORY = "OOM the system has no memory for these items"
 
 NOT_FOUND, EXISTS = "ERR not found", "ERR item exists"
 TOO_LARGE = "ERR Insufficient memory to create filter"
@@ -55,6 +57,19 @@ class Filter(Sketch):
                 end = start + len(chunk)
                 yield self.load_command, key, b"%d" % (cursor + end), chunk
             cursor += block.size
+
+
+def lacks_memory(call: Call, block: loops.Block, writes: int) -> CommandError | None:
+    """Return an error if the pages for so many writes cannot be allocated, as under `ulimit -v`.
+
+    A block gets its pages on first use, and a failure in the middle of a write would stop the node.
+    """
+    if min(block.size, writes * loops.PAGE_BYTES) > PROBED_BYTES and not call.obeys_stream:
+        try:
+            bytes(min(block.shared_bytes(), writes * loops.PAGE_BYTES) + PROBED_BYTES)  # it touches no memory
+        except MemoryError:
+            return CommandError(NO_MEMORY)
+    return None
 
 
 def store(call: Call, key: bytes, created: Filter, event: str | None) -> None:

@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+import math
 from abc import abstractmethod
 from collections.abc import Iterable, Iterator, Sequence
 from typing import TYPE_CHECKING, TypeVar
 
 from shoal.plugin import (
     IS_COMPILED,
+    Budget,
     Call,
     CommandError,
     Item,
@@ -37,8 +39,14 @@ MAX_REPLAYED_BYTES = 256 << 30
 SMALL_BYTES = 1 << 20
 """Like any other write, a value of this size may take a node beyond `maxmemory`."""
 PAGES_PER_PIECE = 32
+FREE_WORK, ORDINARY_WORK = 400_000_000, 2000
+"""What a command may take, and each of its items besides. A unit is about a nanosecond in a compiled loop.
+
+An item takes more only in a value of an extreme shape, such as thousands of rows or layers.
+"""
 
 NO_ROOM = "OOM the value would not fit within 'maxmemory'"
+TOO_MUCH_WORK = "ERR too many items at once for a value of this shape"
 
 B = TypeVar("B", bound=loops.Block)
 
@@ -94,6 +102,21 @@ def refusal(call: Call, size: float, limit: int, too_large: str, kept: int = 0) 
 def require_room(call: Call, size: float, limit: int, too_large: str) -> None:
     if error := refusal(call, size, limit, too_large):
         raise error
+
+
+def budget_for(call: Call, items: int) -> Budget:
+    return Budget.for_write(call, work=FREE_WORK + ORDINARY_WORK * items, error=TOO_MUCH_WORK)
+
+
+def require_work(call: Call, items: Sequence[bytes], per_item: int, per_byte: int = 0) -> None:
+    """Refuse a command whose items would stall the node."""
+    if per_item > ORDINARY_WORK:
+        budget_for(call, len(items)).spend(per_item * len(items) + per_byte * sum(map(len, items)))
+
+
+def work_allowed(call: Call, items: int) -> float:
+    """Return the work for a command that learns its cost as it goes, and refuses its further items."""
+    return math.inf if call.obeys_stream else FREE_WORK + ORDINARY_WORK * items
 
 
 def wrong_count(command: str) -> CommandError:

@@ -3,8 +3,8 @@
 
 Every step matches Redis's, because a sketch that moves between the servers must find its items again.
 
-In the compiled module, `data` is a C pointer. Only the hashes and `Layer` use one, and a layer checks its
-size when it is created. All other accesses are checked.
+In the compiled module, `data` is a C pointer. Only the hashes, `Layer` and the scan of a heap use one, and a
+layer checks its size when it is created. All other accesses are checked.
 """
 
 import math
@@ -80,6 +80,10 @@ class Block:
 
     def pages(self) -> list[bytearray]:
         return [*self._pages, self._last]
+
+    def shared_bytes(self) -> int:
+        """The memory that writes may still have to allocate."""
+        return self._owned.count(0) * PAGE_BYTES if self._pages else 0
 
     def take(self, pages: list[bytearray]) -> None:
         """Replace the contents. `ZEROS` may be among them."""
@@ -436,20 +440,33 @@ class CountMin:
     def set_to_sum(self, sources: list[Block], weights: list[int]) -> bool:
         """Returns False, and changes nothing, if a counter would overflow or be negative."""
         result = Block(self.counters.size)
-        for cell in range(self.width * self.depth):
-            total = 0
+        for start in range(0, result.size, PAGE_BYTES):
+            used, factors = [], []
             for index in range(len(sources)):
-                source, weight = sources[index], weights[index]
-                count = source.word(cell)
-                if math.fabs(total) + math.fabs(weight) * count > _LARGEST_TERM:
-                    return False
-                total += count * weight
-            if total >> 32:
+                source = sources[index]
+                if source._page(start) is not _ZEROS:
+                    used.append(source)
+                    factors.append(weights[index])
+            if used and not _sum_page(result, start, used, factors):
                 return False
-            if total:
-                result.set_word(cell, total)
         self.counters = result
         return True
+
+
+def _sum_page(result: Block, start: int, sources: list[Block], weights: list[int]) -> bool:
+    for cell in range(start >> 2, min(start + _IN_PAGE + 1, result.size) >> 2):
+        total = 0
+        for index in range(len(sources)):
+            source, weight = sources[index], weights[index]
+            count = source.word(cell)
+            if math.fabs(total) + math.fabs(weight) * count > _LARGEST_TERM:
+                return False
+            total += count * weight
+        if total >> 32:
+            return False
+        if total:
+            result.set_word(cell, total)
+    return True
 
 
 class HeavyKeeper:
@@ -530,9 +547,18 @@ class HeavyKeeper:
         return ((state ^ state >> 31) >> 11) * _SMALLEST_CHANCE
 
     def _entry_of(self, item: bytes, fingerprint: int) -> int:
-        for entry in range(len(self.names) - 1, -1, -1):
-            if self.heap.word(2 * entry) == fingerprint and self.names[entry] == item:
-                return entry
+        """Look at one byte of each fingerprint first, from the last entry on."""
+        end, low = self.heap.size, fingerprint & 255
+        while end:
+            start = end - 1 >> _PAGE_SHIFT << _PAGE_SHIFT
+            page = self.heap._page(start)
+            data = page
+            for at in range(len(page) - 8, -1, -8):
+                if data[at] == low:
+                    entry = start + at >> 3
+                    if self.heap.word(2 * entry) == fingerprint and self.names[entry] == item:
+                        return entry
+            end = start
         return -1
 
     def _sink(self, start: int, fingerprint: int, count: int) -> None:

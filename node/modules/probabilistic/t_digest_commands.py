@@ -8,6 +8,7 @@ from collections.abc import Sequence
 from shoal.node.modules.probabilistic.sketch import (
     MAX_SKETCH_BYTES,
     as_info,
+    budget_for,
     position_of,
     require_room,
     wrong_count,
@@ -16,6 +17,8 @@ from shoal.node.modules.probabilistic.t_digest import CENTROID_BYTES, MAX_OBSERV
 from shoal.plugin import OK, Call, CommandError, Reply, require_float, require_integer
 
 DEFAULT_COMPRESSION, MAX_COMPRESSION = 100, 100_000
+PER_CENTROID = 300
+"""The work of merging."""
 REPORTED_BYTES = 8
 """What TDIGEST.INFO adds to the size of the centroids."""
 
@@ -104,7 +107,13 @@ def merge(call: Call, key: bytes, numkeys: bytes, *arguments: bytes) -> Reply:
     digest = _new(call, compression, "allocation of destination digest failed")
     if sum(source.centroids.total for source in sources) > MAX_OBSERVATIONS:
         raise _error("overflow detected")
+    budget, seen = budget_for(call, 20 * len(set(sources))), set()
     for source in sources:
+        size = len(source.viewed().means)  # a source pays for itself once, and for a result of its own size
+        budget.spend(
+            PER_CENTROID * max(len(digest.centroids.means) + (size + 40 if source in seen else -4 * size), 0)
+        )
+        seen.add(source)
         digest.compress()
         digest.add(source.viewed().means, source.viewed().weights)
     call.db.set(key, digest)

@@ -2,7 +2,18 @@
 
 from __future__ import annotations
 
-from shoal.node.modules.probabilistic.sketch import MAX_SKETCH_BYTES, as_info, require_room, wrong_count
+from collections.abc import Sequence
+
+from shoal.node.modules.probabilistic.sketch import (
+    MAX_SKETCH_BYTES,
+    TOO_MUCH_WORK,
+    UINT32_MAX,
+    as_info,
+    require_room,
+    require_work,
+    work_allowed,
+    wrong_count,
+)
 from shoal.node.modules.probabilistic.top_k import BUCKET_BYTES, TopK
 from shoal.plugin import OK, Call, CommandError, Reply, require_float, require_integer
 
@@ -10,6 +21,8 @@ MAX_K, MAX_INCREMENT = 1_000_000, 100_000
 DEFAULTS = b"8", b"7", b"0.9"
 """The width, the depth and the decay."""
 ENTRY_BYTES = 24
+PER_ROW, PER_DRAW = 50, 8
+"""Units of work."""
 
 BAD_DECAY = "TopK: invalid decay value. must be '<= 1' & '> 0'"
 BAD_INCREMENT = (
@@ -21,6 +34,12 @@ TOO_LARGE = "ERR Insufficient memory to create topk data structure"
 def _existing(sketch: TopK | None) -> TopK:
     if sketch is None:
         raise CommandError("TopK: key does not exist")
+    return sketch
+
+
+def _for_items(call: Call, sketch: TopK | None, items: Sequence[bytes]) -> TopK:
+    sketch = _existing(sketch)
+    require_work(call, items, PER_ROW * sketch.depth + len(sketch.names) // 2, sketch.depth)
     return sketch
 
 
@@ -48,7 +67,7 @@ def reserve(call: Call, key: bytes, topk: bytes, *options: bytes) -> Reply:
 
 
 def add(call: Call, key: bytes, *items: bytes) -> Reply:
-    sketch = _existing(call.db.change_as(key, TopK))
+    sketch = _for_items(call, call.db.change_as(key, TopK), items)
     expelled = [sketch.add(item, 1) for item in items]
     call.db.changed(key, "topk.add", len(items))
     return expelled
@@ -58,14 +77,19 @@ def incrby(call: Call, key: bytes, *pairs: bytes) -> Reply:
     """As in Redis, the items before a bad increment count."""
     if len(pairs) % 2:
         raise wrong_count("topk.incrby")
-    sketch = _existing(call.db.change_as(key, TopK))
+    sketch = _for_items(call, call.db.change_as(key, TopK), pairs[::2])
+    left = work_allowed(call, len(pairs) // 2)
     replies: list[Reply] = []
     refused: list[Reply] = []
     try:
         for item, increment in zip(pairs[::2], pairs[1::2], strict=True):
-            replies.append(sketch.add(item, _in_range(increment, 0, MAX_INCREMENT, BAD_INCREMENT)))
-    except CommandError:
-        refused.append(CommandError(BAD_INCREMENT))
+            amount, draws = _in_range(increment, 0, MAX_INCREMENT, BAD_INCREMENT), sketch.draws
+            if PER_DRAW * amount * sketch.depth > left:  # it may wear down a count in each row
+                raise CommandError(TOO_MUCH_WORK)
+            replies.append(sketch.add(item, amount))
+            left -= PER_DRAW * (sketch.draws - draws & UINT32_MAX)
+    except CommandError as error:
+        refused.append(CommandError(error.text))
     if replies:
         call.db.changed(key, "topk.incrby", len(replies))
         if refused:
@@ -74,11 +98,11 @@ def incrby(call: Call, key: bytes, *pairs: bytes) -> Reply:
 
 
 def query(call: Call, key: bytes, *items: bytes) -> Reply:
-    return list(map(_existing(call.db.read_as(key, TopK)).contains, items))
+    return list(map(_for_items(call, call.db.read_as(key, TopK), items).contains, items))
 
 
 def count(call: Call, key: bytes, *items: bytes) -> Reply:
-    return list(map(_existing(call.db.read_as(key, TopK)).count, items))
+    return list(map(_for_items(call, call.db.read_as(key, TopK), items).count, items))
 
 
 def list_items(call: Call, key: bytes, *options: bytes) -> Reply:

@@ -200,6 +200,26 @@ def height_at(at: int, time: int, value: float, other_time: int, other_value: fl
     return value + _span(time, at) * (other_value - value) / _span(time, other_time)
 
 
+def mean_heights(
+    ends: array[int],
+    duration: int,
+    low: int,
+    high: int,
+    time: int,
+    value: float,
+    later_time: int,
+    later_value: float,
+) -> array[float]:
+    """Return the mean height of the line through two samples in each bucket, between `low` and `high`."""
+    heights = array("d", [0]) * len(ends)
+    end_at, height_of = sample_casts.words(ends), sample_casts.doubles(heights)
+    for index in range(len(ends)):
+        end = end_at[index]
+        first = height_at(max(end - min(duration, end), low), time, value, later_time, later_value)
+        height_of[index] = (first + height_at(min(end, high), time, value, later_time, later_value)) / 2
+    return heights
+
+
 def _area(edge: int, time: int, value: float, outer_time: int, outer_value: float) -> float:
     """Return the area between a sample and the edge of its bucket."""
     return (height_at(edge, time, value, outer_time, outer_value) + value) * abs(_span(time, edge)) / 2

@@ -92,11 +92,5 @@ def _interpolated(reader: Reader, query: RangeQuery, edges: range) -> array[floa
     after = reader.first_number(min(max(edges[0], edges[-1]) + duration, high + 1), MAX_TIME)
     if before is None or after is None:
         return array("d", [nan]) * len(edges)
-    line, height_at = (*before, *after), bucket_loops.height_at
-    return array(
-        "d",
-        (
-            (height_at(max(edge, low), *line) + height_at(min(edge + duration, high), *line)) / 2
-            for edge in edges
-        ),
-    )
+    ends = array("Q", range(edges.start + duration, edges.stop + duration, edges.step))
+    return bucket_loops.mean_heights(ends, duration, low, high, *before, *after)

@@ -6,12 +6,15 @@ from collections.abc import Collection, Sequence
 from functools import partial
 from typing import Any, NamedTuple, TypeAlias
 
-from shoal.plugin import CommandError, KeyIndex
+from shoal.plugin import Budget, CommandError, KeyIndex
 
 Labels: TypeAlias = tuple[tuple[bytes, bytes], ...]
 """Names with their values, in the order given. A name may repeat."""
 
 _BYTES_PER_KEY, _BYTES_PER_ENTRY, _BYTES_PER_SET = 100, 60, 270
+FREE_LABELS, FREE_FILTERS = 2_000_000, 64
+"""A query may test so many labels, and all labels of its candidates so many times."""
+_TOO_MANY_FILTERS = "ERR TSDB: too many filters for so many series"
 _BAD_FILTER = "ERR TSDB: failed parsing labels"
 
 
@@ -34,7 +37,7 @@ class Filter(NamedTuple):
 
 
 def parse_filters(texts: Sequence[bytes]) -> list[Filter]:
-    filters = [_parse_filter(text) for text in texts]
+    filters = [_parse_filter(text) for text in dict.fromkeys(texts)]
     if not any(each.is_matcher for each in filters):
         raise CommandError("ERR TSDB: please provide at least one matcher")
     return filters
@@ -98,6 +101,9 @@ class LabelIndex(KeyIndex):
         matchers = [(self._sets_of(each), each) for each in filters if each.is_matcher]
         sets, narrowest = min(matchers, key=lambda matcher: sum(map(len, matcher[0])))
         keys: Collection[bytes] = set().union(*sets)
+        if len(filters) > FREE_FILTERS:
+            labels = sum(len(self._labels[key]) + 1 for key in keys)
+            Budget(work=FREE_LABELS, error=_TOO_MANY_FILTERS).spend((len(filters) - FREE_FILTERS) * labels)
         for each in filters:
             if each is not narrowest:
                 keys = [key for key in keys if each.allows(self._labels[key])]

@@ -21,17 +21,24 @@ from shoal.node.modules.time_series.reading import last_sample
 from shoal.node.modules.time_series.replies import by_key, labels_reply, sample_reply, samples_reply
 from shoal.node.modules.time_series.series import Series, SeriesIndex
 from shoal.node.modules.time_series.timeline import Samples
-from shoal.plugin import Answers, Call, CommandError, Reply, SetReply, ShardQuery
+from shoal.plugin import Answers, Budget, Call, CommandError, Reply, SetReply, ShardQuery
 
 MAX_SELECTED_LABELS = 50
+FREE_NAME_BYTES, MAX_NAME_BYTES = 2048, 64 << 20
+"""The names of SELECTED_LABELS are repeated for each series. Beyond the first size, they count together."""
 _AFTER_SELECTED_LABELS = frozenset(
     b"WITHLABELS AGGREGATION GROUPBY REDUCE FILTER FILTER_BY_VALUE FILTER_BY_TS COUNT ALIGN LATEST".split()
 )
 
 
-def _matching(call: Call, filters: list[Filter]) -> Iterator[tuple[bytes, Series]]:
+def _matching(
+    call: Call, filters: list[Filter], shown: Sequence[bytes] = ()
+) -> Iterator[tuple[bytes, Series]]:
     db, allows = call.db, call.key_filter()
-    for key in db.use_index(SeriesIndex).matching(filters):
+    keys = db.use_index(SeriesIndex).matching(filters)
+    budget = Budget(size=MAX_NAME_BYTES, error="ERR TSDB: SELECTED_LABELS would add too much to the reply")
+    budget.hold(len(keys) * (sum(map(len, shown)) - FREE_NAME_BYTES))
+    for key in keys:
         if (allows is None or allows(key)) and type(series := db.touch(key)) is Series:
             yield key, series
 
@@ -91,7 +98,7 @@ def get_many(call: Call, *words: bytes) -> Reply:
     def part() -> list[Any]:
         return [
             (key, shown.of(series.labels), last_sample(call.db, series, has_latest=b"LATEST" in options))
-            for key, series in _matching(call, filters)
+            for key, series in _matching(call, filters, shown.names)
         ]
 
     def merge(answers: Answers) -> Reply:
@@ -137,7 +144,7 @@ def _ranges(call: Call, command: str, words: Sequence[bytes], *, is_reversed: bo
 
     def part() -> list[Any]:
         rows, empty_buckets = [], EmptyBuckets()
-        for key, series in _matching(call, filters):
+        for key, series in _matching(call, filters, shown.names):
             labels = shown.of(series.labels) if grouping is None else _group_of(series, grouping)
             if labels is not None:
                 times, values = read(call.db, series, query, empty_buckets)

@@ -31,8 +31,8 @@ class RangeQuery:
     count: int = MAX_TIME
     aggregation: Aggregation | None = None
     value_range: tuple[float, float] | None = None
-    times: list[int] | None = None
-    """Those of FILTER_BY_TS, in the order of the reply."""
+    times: frozenset[int] | None = None
+    """Those of FILTER_BY_TS that are in the range."""
 
 
 def parse_interval(start: bytes, end: bytes) -> tuple[int, int]:
@@ -55,7 +55,8 @@ def parse_range(start: bytes, end: bytes, options: Options, is_reversed: bool) -
             require_float(high, "ERR TSDB: Couldn't parse MAX"),
         )
     if b"FILTER_BY_TS" in options:
-        query.times = sorted(_parse_times(options.after(b"FILTER_BY_TS")), reverse=is_reversed)
+        times = _parse_times(options.after(b"FILTER_BY_TS"))
+        query.times = frozenset(time for time in times if query.low <= time <= query.high)
     return query
 
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from array import array
 from collections.abc import Iterator
 from dataclasses import replace
-from itertools import chain
+from itertools import chain, compress
 
 from shoal.node.modules.time_series.compaction import open_bucket
 from shoal.node.modules.time_series.empty_buckets import EmptyBuckets
@@ -14,6 +14,8 @@ from shoal.node.modules.time_series.range_query import Aggregation, RangeQuery
 from shoal.node.modules.time_series.series import Series
 from shoal.node.modules.time_series.timeline import MAX_TIME, Reader, Sample, Samples, no_samples
 from shoal.plugin import Database
+
+_SCANNED_PER_LOOKUP = 32
 
 
 def read_range(db: Database, series: Series, query: RangeQuery, empty_buckets: EmptyBuckets) -> Samples:
@@ -38,13 +40,18 @@ def read_range(db: Database, series: Series, query: RangeQuery, empty_buckets: E
 
 
 def _filtered(reader: Reader, query: RangeQuery, latest: Sample | None) -> Iterator[Samples]:
-    intervals = [(query.low, query.high)]
-    if query.times is not None:
-        intervals = [(time, time) for time in query.times if query.low <= time <= query.high]
-    batches: Iterator[Samples] = chain.from_iterable(
-        reader.batches(low, high, query.is_reversed) for low, high in intervals
-    )
-    if latest is not None and any(low <= latest[0] <= high for low, high in intervals):
+    batches, wanted = reader.batches(query.low, query.high, query.is_reversed), query.times
+    if wanted is not None and len(wanted) * _SCANNED_PER_LOOKUP > reader.count_near(query.low, query.high):
+        batches = (_only(wanted, *batch) for batch in batches)
+    elif wanted is not None:
+        batches = chain.from_iterable(
+            reader.batches(at, at) for at in sorted(wanted, reverse=query.is_reversed)
+        )
+    if (
+        latest is not None
+        and query.low <= latest[0] <= query.high
+        and (wanted is None or latest[0] in wanted)
+    ):
         last = [(array("Q", [latest[0]]), array("d", [latest[1]]))]
         batches = chain(last, batches) if query.is_reversed else chain(batches, last)
     for times, values in batches:
@@ -52,6 +59,11 @@ def _filtered(reader: Reader, query: RangeQuery, latest: Sample | None) -> Itera
             bucket_loops.keep_between(times, values, *query.value_range)
         if times:
             yield times, values
+
+
+def _only(wanted: frozenset[int], times: array[int], values: array[float]) -> Samples:
+    is_kept = list(map(wanted.__contains__, times))
+    return array("Q", compress(times, is_kept)), array("d", compress(values, is_kept))
 
 
 def _noting_span(batches: Iterator[Samples], span: list[int]) -> Iterator[Samples]:
@@ -96,7 +108,7 @@ def read_for_group(db: Database, series: Series, query: RangeQuery, empty_bucket
     """Like `read_range`, but buckets get their samples in rising order even for TS.MREVRANGE, as in Redis."""
     if not query.is_reversed or query.aggregation is None:
         return read_range(db, series, query, empty_buckets)
-    rising = replace(query, is_reversed=False, count=MAX_TIME, times=query.times and query.times[::-1])
+    rising = replace(query, is_reversed=False, count=MAX_TIME)
     times, values = read_range(db, series, rising, empty_buckets)
     return times[-query.count :], values[-query.count :]
 
@@ -109,11 +121,15 @@ def reduced(parts: list[Samples], kind: int, query: RangeQuery) -> Samples:
         values += part_values
     starts, results = no_samples()
     if times:
-        order = sorted(range(len(times)), key=times.__getitem__, reverse=query.is_reversed)
+        if len(parts) > 1 or query.is_reversed:
+            order = sorted(range(len(times)), key=times.__getitem__, reverse=query.is_reversed)
+            times, values = (
+                array("Q", map(times.__getitem__, order)),
+                array("d", map(values.__getitem__, order)),
+            )
         bucket = bucket_loops.Bucket(kind, 1, 0)
         bucket.reports_empty = True
-        bucket.move_to(times[order[0]])
-        times, values = array("Q", map(times.__getitem__, order)), array("d", map(values.__getitem__, order))
+        bucket.move_to(times[0])
         bucket.aggregate(times, values, starts, results)
         starts.append(bucket.start)
         results.append(bucket.result())

@@ -192,6 +192,11 @@ class Reader:
             return near
         return next((each for each in self.samples(low, high, is_reversed) if not isnan(each[1])), None)
 
+    def count_near(self, low: int, high: int) -> int:
+        """Return the number of samples in the chunks of a range, which is what reading it costs."""
+        chunks = self._timeline.chunks
+        return sum(chunks[index].count for index in self._indexes(low, high))
+
     def count(self) -> int:
         index = self._timeline.index_of(self.earliest)
         expired = bisect_left(self._decoded(index)[0], self.earliest) if self.earliest else 0

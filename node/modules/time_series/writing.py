@@ -12,6 +12,7 @@ from shoal.node.modules.time_series.options import Options, wrong_arity
 from shoal.node.modules.time_series.range_query import parse_interval
 from shoal.node.modules.time_series.series import COUNTED_BITS, Series, as_series, changed_series
 from shoal.node.modules.time_series.timeline import Sample
+from shoal.node.modules.time_series.write_limit import check_samples
 from shoal.plugin import Call, CommandError, Reply, Value, require_float, require_integer
 
 _NOT_A_SERIES = "ERR TSDB: the key is not a TSDB key"
@@ -123,6 +124,7 @@ def add_many(call: Call, *words: bytes) -> Reply:
     """Each sample succeeds or fails by itself. Replicas get those that were stored."""
     if len(words) % 3:
         raise wrong_arity("ts.madd")
+    check_samples(call, words[::3], words[1::3])
     db, stored, policies = call.db, [], []
     replies: list[Reply] = []
     needs_policies = False

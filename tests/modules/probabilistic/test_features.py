@@ -7,6 +7,7 @@ from random import Random
 
 import pytest
 
+from shoal.node.modules.probabilistic import sketch
 from shoal.node.resp.writer import encode_command, encode_commands
 from shoal.type_kit.nodes import Node
 from tests.differential.twin import Ours
@@ -260,3 +261,33 @@ def test_the_cap_on_the_error_rate_never_changes_a_filter_that_shoal_has_made(wh
     node("BF.RESERVE", "client", 0.5, 100, "NONSCALING")
     rates = [float(node("BF.DEBUG", key)[1].split(b":")[-1]) for key in ("shoal", "client", "redis")]
     assert rates == [0.5, of_client, of_redis]
+
+
+@pytest.mark.parametrize(
+    ("create", "write"),
+    [
+        (("BF.RESERVE", "a", 1e-100, 100), ("BF.MADD", "a", *range(40))),
+        (
+            ("CF.RESERVE", "a", 2, "BUCKETSIZE", 1, "MAXITERATIONS", 999),
+            ("CF.INSERT", "a", "ITEMS", *"x" * 40),
+        ),
+        (("TOPK.RESERVE", "a", 1, 1, 1, 0.9), ("TOPK.INCRBY", "a", "x", 300, *("y", 9000) * 9)),
+    ],
+)
+def test_a_replica_gets_only_the_items_before_the_limit_on_work(monkeypatch, create, write):
+    monkeypatch.setattr(sketch, "FREE_WORK", 100_000)
+    primary, replica = Node(1), Node(2)
+    catch_up = replica.follow(primary)
+    catch_up()
+    primary(*create)
+    first, *_, last = primary(*write)
+    assert not isinstance(first, Exception) and "too many items" in str(last)
+    catch_up()
+    assert replica("DEBUG", "DIGEST") == primary("DEBUG", "DIGEST")
+
+
+def test_a_sketch_of_an_extreme_depth_refuses_many_items_before_any_change():
+    server = Ours()
+    ask(server, "CMS.INITBYDIM", "a", 1, 1_000_000)
+    assert "too many items" in str(ask(server, "CMS.INCRBY", "a", *("x", 1) * 100))
+    assert ask(server, "CMS.INFO", "a")[-1] == 0

@@ -13,6 +13,7 @@ from hiredis import ReplyError
 
 from shoal.node.dataset.dataset_check import check_dataset
 from shoal.node.modules.time_series import chunk_loops as pure_chunks
+from shoal.node.modules.time_series import write_limit
 from shoal.node.modules.time_series.empty_buckets import MAX_EMPTY_BUCKETS
 from shoal.node.modules.time_series.loops import chunk_loops, sample_text_loops
 from shoal.node.modules.time_series.timeline import MAX_TIME
@@ -185,3 +186,28 @@ def check_damaged_payloads(rounds, seed=4):
 
 def test_damaged_payloads():
     check_damaged_payloads(400)
+
+
+# --- limits on the work --------------------------------------------------------------------------------
+
+
+@pytest.mark.parametrize(("chunk_size", "is_refused"), [(4096, False), (1 << 20, True)])
+def test_many_late_samples_are_refused_at_once_only_if_the_chunks_are_large(
+    monkeypatch, chunk_size, is_refused
+):
+    monkeypatch.setattr(write_limit, "FREE_WORK", 1)
+    server = Ours()
+    ask(server, "TS.CREATE", "a", "CHUNK_SIZE", chunk_size)
+    ask(server, "TS.MADD", *(word for time in range(100, 21_000) for word in ("a", time, 1)))
+    reply = ask(server, "TS.MADD", *(word for time in range(9) for word in ("a", time, 1)))
+    assert ("too many samples" in str(reply)) == is_refused
+    assert len(ask(server, "TS.RANGE", "a", 0, 99)) == (0 if is_refused else 9)
+
+
+@pytest.mark.parametrize("wanted", [[7, 3, 5000], list(range(0, 400, 3))])
+def test_few_and_many_timestamps_filter_alike(wanted):
+    server = Ours()
+    ask(server, "TS.CREATE", "a", "CHUNK_SIZE", 48)
+    ask(server, "TS.MADD", *(word for time in range(300) for word in ("a", time, time)))
+    found = ask(server, "TS.REVRANGE", "a", 1, "+", "FILTER_BY_TS", *wanted)
+    assert [time for time, _ in found] == sorted((time for time in wanted if 0 < time < 300), reverse=True)

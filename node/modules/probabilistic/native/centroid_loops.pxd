@@ -14,6 +14,6 @@ cpdef void compress(list means, list weights, double total, double compression) 
 
 
 @cython.locals(pivot=double, mean=double, border=Py_ssize_t, index=Py_ssize_t)
-cdef void _quicksort(list means, list weights, Py_ssize_t first, Py_ssize_t last) except *
+cdef void _quicksort(list means, list weights, Py_ssize_t first, Py_ssize_t last, double floor) except *
 
 cdef int _swap(list means, list weights, Py_ssize_t one, Py_ssize_t other) except -1

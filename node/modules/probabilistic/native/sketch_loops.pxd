@@ -165,11 +165,12 @@ cdef class CountMin:
     @cython.locals(least=uint64_t, row=Py_ssize_t, cell=Py_ssize_t, count=uint64_t)
     cpdef int64_t add(self, bytes item, uint64_t amount) except -1
 
-    @cython.locals(
-        result=Block, source=Block, cell=Py_ssize_t, index=Py_ssize_t, total=int64_t, weight=int64_t,
-        count=int64_t,
-    )
+    @cython.locals(result=Block, source=Block, start=Py_ssize_t, index=Py_ssize_t, used=list, factors=list)
     cpdef bint set_to_sum(self, list sources, list weights) except -1
+
+
+@cython.locals(source=Block, cell=Py_ssize_t, index=Py_ssize_t, total=int64_t, weight=int64_t, count=int64_t)
+cdef bint _sum_page(Block result, Py_ssize_t start, list sources, list weights) except -1
 
 
 cdef class HeavyKeeper:
@@ -192,7 +193,9 @@ cdef class HeavyKeeper:
     @cython.locals(state=uint64_t)
     cdef double _draw(self) noexcept
 
-    @cython.locals(entry=Py_ssize_t)
+    @cython.locals(
+        entry=Py_ssize_t, start=Py_ssize_t, end=Py_ssize_t, at=Py_ssize_t, low=uint8_t, page=bytearray, data=Input
+    )
     cdef Py_ssize_t _entry_of(self, bytes item, uint64_t fingerprint) except -2
 
     @cython.locals(heap=Block, names=list, entry=Py_ssize_t, child=Py_ssize_t, below=uint64_t)

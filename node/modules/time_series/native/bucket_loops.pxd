@@ -68,5 +68,12 @@ cdef double _area(
 ) noexcept
 
 
+@cython.locals(end_at=Words, height_of=Doubles, index=Py_ssize_t, end=uint64_t, first=double)
+cpdef mean_heights(
+    ends, uint64_t duration, uint64_t low, uint64_t high, uint64_t time, double value, uint64_t later_time,
+    double later_value,
+)
+
+
 @cython.locals(time_at=Words, value_at=Doubles, kept=Py_ssize_t, index=Py_ssize_t)
 cpdef void keep_between(times, values, double low, double high) except *
