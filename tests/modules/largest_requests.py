@@ -207,7 +207,8 @@ def capped_node(directory: Path) -> Iterator[tuple[Node, Callable[[Command], str
             connection.sendall(encode_command(to_argv(command)))
             reader = hiredis.Reader()
             while (reply := reader.gets()) is False:
-                assert (data := connection.recv(1 << 20)), f"{command[0]!s} ended the node:\n{node.log_tail}"
+                data = connection.recv(1 << 20)
+                assert data, f"{command[0]!s} ended the node:\n{node.log_tail}"
                 reader.feed(data)
             last = reply[-1] if isinstance(reply, list) and reply else reply
             return str(last) if isinstance(last, hiredis.ReplyError) else ""

@@ -32,7 +32,7 @@ STATES_PER_PASS, MATCHED_BYTES_PER_UNIT = 32, 16
 KEPT_COLUMNS = 8
 _COMPILING, _FAILED_COMPILING = 100, 10_000
 
-_OPERATORS = {
+_OPERATORS: dict[bytes, Callable[[Any, Any], bool]] = {
     b"==": operator.eq, b"!=": operator.ne,
     b"<": operator.lt, b"<=": operator.le, b">": operator.gt, b">=": operator.ge,
 }  # fmt: skip

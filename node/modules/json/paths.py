@@ -82,7 +82,7 @@ class Search:
             self.scan(batch.nodes)
             self.spend(4 * PYTHON_STEP)
             if batch.routes:
-                self.spend(2 * len(batch.routes), 8 * sum(map(len, batch.routes)))
+                self.spend(3 * len(batch.routes), 20 * sum(map(len, batch.routes)))
             if len(waiting) > len(selectors):
                 yield batch
             elif batch.nodes:

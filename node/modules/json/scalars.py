@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import math
 import operator
+from collections import Counter
 from collections.abc import Callable, Container, Sequence
 from typing import Any
 
@@ -122,8 +123,16 @@ def json_strappend(call: Call, key: bytes, *arguments: bytes) -> Reply:
     if (suffix := value_of(call, text, "ERR "))[0] != STRING:
         raise wrong_kind(b"string", text)
     check_growth(call, document, [route for route, _ in targets], suffix)
-    results = _rewrite(document, matches, (STRING,), lambda old: b"".join((memoryview(old)[:-1], suffix[1:])))
+    added, lengths = text_loops.string_length(suffix), dict[Route, int]()
+    results: list[int | None] = []
+    for route, node in matches:
+        if kind_of(node) == STRING:
+            lengths[route] = (
+                lengths[route] if route in lengths else text_loops.string_length(bytes(node))
+            ) + added
+        results.append(lengths.get(route))
+    repeats = Counter(route for route, _ in targets)
+    for route, node in dict(targets).items():
+        document.replace(route, b"".join((memoryview(bytes(node))[:-1], suffix[1:-1] * repeats[route], b'"')))
     call.db.changed(key, "json.strappend")
-    if path.is_legacy:
-        return text_loops.string_length(_last(results))
-    return [result and text_loops.string_length(result) for result in results]
+    return lengths[targets[-1][0]] if path.is_legacy else list(results)
