@@ -104,7 +104,7 @@ def check_growth(
         size = copies * len(value)
         budget = budget_for(2 * len(document.node), call.obeys_stream, error=TOO_MANY_COPIES)
         budget.hold(size)
-        budget.spend(copies * work + size // (PRINTED_BYTES_PER_UNIT if value[0] in (OBJECT, ARRAY) else 64))
+        budget.spend(copies * work + size // PRINTED_BYTES_PER_UNIT)
         if size > SMALL_BYTES and not call.has_room_for(size, len(document.node)):
             raise CommandError(NO_ROOM)
 

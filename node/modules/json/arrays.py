@@ -157,7 +157,13 @@ def _insert(
         raise no_such_path(path.written if index is None else path.text, NOT_AN_ARRAY)
     if index is not None and any(abs(index) > count_of(node) for _, node in targets):
         raise CommandError("ERR index out of bounds")
-    check_growth(call, document, [route for route, _ in targets], b"[%b]" % b",".join(values))
+    check_growth(
+        call,
+        document,
+        [route for route, _ in targets],
+        b"[%b]" % b",".join(values),
+        work=PYTHON_STEP * (len(values) - 1),
+    )
 
     def insert(array: Array) -> int:
         if index is None:

@@ -128,8 +128,8 @@ class BloomFilter(loops.Bloom, Filter):
         return not self.options & NONSCALING
 
     def work_per_item(self) -> int:
-        """The number of hashes grows with each layer, so it bounds theirs too."""
-        return 50 * self.newest.hashes
+        """The number of hashes grows with each layer, so it bounds theirs too. Many also miss the cache."""
+        return 40 * self.newest.hashes + self.newest.hashes**2 // 8
 
     def next_shape(self) -> Shape | None:
         """Return the layer that a full filter needs, or None if there can be no such layer."""

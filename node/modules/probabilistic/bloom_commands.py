@@ -48,8 +48,6 @@ INFO_FIELDS = {
     b"EXPANSION": "Expansion rate",
 }
 CANNOT_GROW, BAD_DATA = "ERR problem inserting into filter", "ERR received bad data"
-FAILED_GROWTH = 20_000
-"""Units of work."""
 MAX_ERROR_RATE = 0.25
 """Redis 8 lowers a higher rate to this. Redis Stack does not."""
 
@@ -184,12 +182,11 @@ def _add_all(call: Call, key: bytes, bloom: BloomFilter, items: Sequence[bytes])
             if not bloom.scales:
                 replies.append(CommandError("ERR non scaling filter is full"))
                 break
-            left -= 10 * work
-            if error := _grow(call, key, bloom, len(items) - len(replies)):
+            if error := error or _grow(call, key, bloom, len(items) - len(replies)):
                 replies.append(error)
-                left -= FAILED_GROWTH
                 continue
             outcome, work = bloom.add(item), bloom.work_per_item()
+            left -= 10 * work
         replies.append(outcome == ADDED)
         if outcome == ADDED:
             added.append(item)

@@ -39,8 +39,6 @@ from shoal.plugin import OK, Call, CommandError, Reply, require_integer
 ADDED, PRESENT, FULL = loops.ADDED, loops.PRESENT, loops.FULL
 REPORTED_FILTER_BYTES, REPORTED_TABLE_BYTES = 40, 16
 """What CF.INFO adds to the size of the buckets."""
-GROWING = 10_000
-"""Units of work."""
 TABLES_IN_ONE_COMMAND = 1024
 """As in Redis, `cf-max-expansions` is checked before a command. This bounds what one command can add."""
 
@@ -162,9 +160,8 @@ def _add_all(
         if outcome == FULL:
             left -= cuckoo.work_if_full()
             if cuckoo.expansion:
-                outcome = _grow(call, key, cuckoo, len(items) - len(outcomes)) or cuckoo.add(item)
-                work = cuckoo.work_per_item()
-                left -= GROWING + work
+                error = error or _grow(call, key, cuckoo, len(items) - len(outcomes))
+                outcome, work = error or cuckoo.add(item), cuckoo.work_per_item()
         outcomes.append(outcome)
         if outcome == ADDED:
             added.append(item)
