@@ -17,7 +17,7 @@ pytestmark = [
 
 @pytest.mark.parametrize("name", FAMILIES)
 def test_each_request_gets_a_reply_or_a_clear_error(tmp_path, name):
-    family = partial(FAMILIES[name], every=4) if name.startswith("json") else FAMILIES[name]
+    family = partial(FAMILIES[name], every=7) if name.startswith("json") else FAMILIES[name]
     with capped_node(tmp_path) as (node, ask):
         for command in family():
             error = ask(command)

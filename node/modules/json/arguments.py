@@ -102,11 +102,11 @@ def check_growth(
         raise CommandError(TOO_LARGE)
     if copies := len(routes) - 1:
         size = copies * len(value)
+        if size > SMALL_BYTES and not call.has_room_for(size, len(document.node)):
+            raise CommandError(NO_ROOM)
         budget = budget_for(2 * len(document.node), call.obeys_stream, error=TOO_MANY_COPIES)
         budget.hold(size)
         budget.spend(copies * work + size // PRINTED_BYTES_PER_UNIT)
-        if size > SMALL_BYTES and not call.has_room_for(size, len(document.node)):
-            raise CommandError(NO_ROOM)
 
 
 def outermost(routes: Sequence[Route]) -> list[Route]:
