@@ -196,6 +196,7 @@ class AggregateOptions(Options):
             stage.limit = words.count("MAX") or None
 
     def read_limit(self, words: Words) -> None:
+        self._size.spend(3)
         stage = self._open_arrangement()
         if stage is None:
             self._add(stage := Arrange())

@@ -300,6 +300,15 @@ def test_the_clock_is_read_within_one_large_row():
     )
 
 
+@pytest.mark.parametrize(
+    "stage", ["GROUPBY 5000" + " @city" * 5000, f"APPLY '{'1' * 200_000}'+@m GROUPBY 0"], ids=len
+)
+def test_a_wide_stage_pauses_within_a_batch(monkeypatch, stage):
+    monkeypatch.setattr(stepping, "MAX_STEPS_PER_SLICE", 1)
+    shop = Shop()
+    shop.start_and_pause(f"FT.AGGREGATE i * {stage}", turns=20)
+
+
 # --- cursors and memory ----------------------------------------------------------------------------
 
 

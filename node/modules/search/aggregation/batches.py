@@ -133,4 +133,4 @@ def joined(batches: Sequence[Batch]) -> Batch:
 
 
 def rows_per_batch(columns: int) -> int:
-    return max(min(MAX_ROWS, 4 * MAX_ROWS // (columns + 1)), 16)
+    return max(min(MAX_ROWS, 4 * MAX_ROWS // (columns + 1)), 4)

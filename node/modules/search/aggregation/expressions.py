@@ -116,7 +116,7 @@ class _Parser:
             self._tokens.append((match[0], match.start()))
             if len(self._tokens) > MAX_TOKENS:
                 raise CommandError(f"The expression has more than {MAX_TOKENS} tokens")
-        self.token_count = len(self._tokens)
+        self.token_count = len(self._tokens) + len(text) // _SHORT  # a long constant is work too
         self._tokens = [(b"", len(text)), *reversed(self._tokens)]
         self._depth = 0
         self.names: dict[bytes, None] = {}

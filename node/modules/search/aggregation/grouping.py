@@ -65,17 +65,16 @@ class Group:
     def run(self, rows: Stream, budget: Budget, *, gives_subtotals: bool = False) -> Stream:
         for item in rows:
             if type(item) is Batch:
-                for batch, groups in self._numbered(item, budget):
-                    for reducer in self.reducers.values():
-                        reducer.add(groups, batch, budget)
-                        yield None
-                    yield None
+                yield from self._add(item, budget)
             elif type(item) is Subtotals:
                 yield from self._merge(item.batch, budget)
             else:
                 yield item
         self._numbers.clear()
-        order, size = self._ranks[: self.count].argsort(kind="stable"), rows_per_batch(len(self.reducers) + 8)
+        order, size = (
+            self._ranks[: self.count].argsort(kind="stable"),
+            rows_per_batch(len(self.names) + len(self.reducers) + 8),
+        )
         for start in range(0, len(order), size):
             groups = order[start : start + size]
             columns = self._key_columns(groups)
@@ -89,6 +88,15 @@ class Group:
             budget.spend(batch.work + len(groups))
             yield batch
             yield None
+
+    def _add(self, rows: Batch, budget: Budget) -> Stream:
+        size = rows_per_batch(len(self.names) + len(self.reducers) // 8)
+        for start in range(0, len(rows), size):
+            for batch, groups in self._numbered(rows.sliced(start, start + size), budget):
+                for reducer in self.reducers.values():
+                    reducer.add(groups, batch, budget)
+                    yield None
+                yield None
 
     def _merge(self, batch: Batch, budget: Budget) -> Stream:
         groups = self._groups_of(
