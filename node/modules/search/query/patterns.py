@@ -35,7 +35,7 @@ def matching_terms(
     has_sigma = not keeps_case and _SIGMA in _with_one_sigma(text)
     if has_sigma:
         text, start = _with_one_sigma(text), _with_one_sigma(start).partition(_SIGMA)[0]
-    select, terms = _selector(kind, text), []
+    select, terms = _selector(kind, text), list[bytes]()
     for batch in _batches(postings.starting_with(start) if start else postings.lists, check):
         terms += compress(batch, select(list(map(_with_one_sigma, batch)) if has_sigma else batch))
     return terms
