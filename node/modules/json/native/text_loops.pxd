@@ -55,8 +55,8 @@ cpdef Py_ssize_t string_length(bytes text) except -2
 
 
 @cython.locals(
-    data=cython.p_uchar, out=cython.p_uchar, stop=Py_ssize_t, at=Py_ssize_t, size=Py_ssize_t, depth=Py_ssize_t,
-    end=Py_ssize_t, each=Py_ssize_t, byte=uint8_t, writes=bint, breaks=bint,
+    data=cython.p_uchar, out=cython.p_uchar, stop=Py_ssize_t, at=Py_ssize_t, size=Py_ssize_t,
+    depth=Py_ssize_t, end=Py_ssize_t, each=Py_ssize_t, byte=uint8_t, writes=bint, breaks=bint,
 )
 cpdef Py_ssize_t lay_out(bytes text, bytes indent, bytes newline, bytes space, bytearray into) except -2
 

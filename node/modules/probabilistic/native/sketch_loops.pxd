@@ -194,7 +194,8 @@ cdef class HeavyKeeper:
     cdef double _draw(self) noexcept
 
     @cython.locals(
-        entry=Py_ssize_t, start=Py_ssize_t, end=Py_ssize_t, at=Py_ssize_t, low=uint8_t, page=bytearray, data=Input
+        entry=Py_ssize_t, start=Py_ssize_t, end=Py_ssize_t, at=Py_ssize_t, low=uint8_t, page=bytearray,
+        data=Input,
     )
     cdef Py_ssize_t _entry_of(self, bytes item, uint64_t fingerprint) except -2
 
