@@ -18,7 +18,13 @@ from shoal.cli.topology.discovery import open_cluster
 from shoal.cli.topology.slot_plans import Move
 from shoal.cli.topology.views import LiveNode, Topology
 from shoal.cli.torture.options import OVERLAPPING_FAULTS, SYNC_FAULTS, FaultKind
-from shoal.cli.torture.overlapping_faults import empty_primary, empty_replica, lagging_replica, stale_replica
+from shoal.cli.torture.overlapping_faults import (
+    empty_primary,
+    empty_replica,
+    lagging_replica,
+    stale_replica,
+    wait_for_members,
+)
 from shoal.cli.torture.plan import Fault
 from shoal.cli.torture.proxies import Direction
 from shoal.cli.torture.testbed import NO_LOGIN, Node, Testbed
@@ -79,7 +85,12 @@ def _prepare_overlap(testbed: Testbed, primary: Node, replicas: list[Node], faul
     else:
         description, inject = f"empty primary {primary.name}, pause its replicas", empty_primary
     seconds = max(fault.seconds, _ELECTION_TIMEOUTS * testbed.settings.node_timeout_ms / 1000)
-    return description, partial(inject, testbed, primary, [chosen, *replicas], seconds)
+
+    async def inject_when_ready() -> None:
+        await wait_for_members([primary, chosen, *replicas], seconds)
+        await inject(testbed, primary, [chosen, *replicas], seconds)
+
+    return description, inject_when_ready
 
 
 def _prepare_sync(testbed: Testbed, primary: Node, replicas: list[Node], fault: Fault) -> Injection:

@@ -17,13 +17,21 @@ from pathlib import Path
 import trio
 
 from shoal.cli.local.state import CONFIG_FILE
-from shoal.cli.network.client import Client, connected
+from shoal.cli.network.client import Client, connected, open_links
 from shoal.cli.topology.discovery import expect_text
 from shoal.cli.topology.info_fields import parse_info
+from shoal.cli.topology.readiness import wait_until
 from shoal.cli.torture.testbed import NO_LOGIN, Node, Testbed
 
 _LAG_SECONDS = 1.0
 """How long the clients write before the primary fails, while a replica receives nothing."""
+
+
+async def wait_for_members(shard: Sequence[Node], seconds: float) -> None:
+    """A replica confirms no write before it is a member, which may be a second after its sync."""
+    with trio.move_on_after(seconds):
+        async with open_links([node.address for node in shard], NO_LOGIN) as links:
+            await wait_until(links, lambda state: int(state.get("durable_members", len(shard))) >= len(shard))
 
 
 async def lagging_replica(testbed: Testbed, primary: Node, replicas: Sequence[Node], seconds: float) -> None:

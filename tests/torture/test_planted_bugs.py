@@ -22,12 +22,25 @@ def broken_server(directory, bug):
     return program
 
 
+def elections(directory):
+    """What the nodes have logged about them, in the order of time."""
+    lines = [
+        f"{line.split()[4]} {log.parent.name} {line.split(maxsplit=6)[6]}"
+        for log in directory.glob("*/*/node.log")
+        for line in log.read_text().splitlines()
+        if any(word in line for word in ("Durable mode", "election", "failover"))
+    ]
+    return "\n".join(sorted(lines))
+
+
 @pytest.mark.parametrize(
     ("bug", "fault", "replicas"),
     [
         ("replies-do-not-wait", "lagging-replica", 1),
         ("any-node-wins-a-term", "lagging-replica", 2),
-        ("a-restarted-node-is-complete", "stale-replica", 1),
+        # With one replica, nobody confirms the wrong winner's term. The paused primary may then win the
+        # next one when it resumes, and nothing is lost.
+        ("a-restarted-node-is-complete", "stale-replica", 2),
     ],
 )
 def test_a_server_that_lacks_a_rule_loses_writes(tmp_path, bug, fault, replicas):
@@ -35,7 +48,7 @@ def test_a_server_that_lacks_a_rule_loses_writes(tmp_path, bug, fault, replicas)
     # The long interval gives the wrong node six node timeouts to win, also on a busy machine.
     options = f"--seconds 1 --interval 10 --faults {fault} --replicas {replicas} --server {server}"
     status, output = torture(tmp_path, f"{SHORT} {options} --logs {tmp_path}")
-    assert status == 1, f"The logs are in {tmp_path}. {output}"
+    assert status == 1, f"{output}\n{elections(tmp_path)}"
     assert json.loads(output)["counts"]["lost"] > 0, output
 
 
