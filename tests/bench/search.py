@@ -140,6 +140,7 @@ def measure_documents(contest: Race, count: int, queries: int) -> None:
         "Two words": lambda: search(" ".join(rng.sample(words[:300], 2))),
         "Any of three words": lambda: search("|".join(rng.sample(words[:3000], 3))),
         "Phrase": lambda: search('"{} {}"'.format(*rng.sample(words[:50], 2))),
+        "Phrase with SLOP": lambda: search(" ".join(rng.sample(words[:50], 2)), "SLOP", 2, "INORDER"),
         "Prefix": lambda: search(rng.choice(words)[:3] + "*"),
     }
     for name, make in cases.items():

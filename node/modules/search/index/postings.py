@@ -94,8 +94,7 @@ class Postings:
                 self._term_bytes += _ARRAY_BYTES
             else:
                 lists[term] = entry
-                self.terms.add(term)
-                self._term_bytes += _TERM_BYTES + len(term)
+                self._term_changed(term, 1)
 
     def remove(self, id_: int, terms: Mapping[bytes, int]) -> None:
         """Remove a document from terms that have it."""
@@ -114,8 +113,12 @@ class Postings:
                     lists[term] = array("q", b"".join(found.arrays))
             else:
                 del lists[term]
-                self.terms.remove(term)
-                self._term_bytes -= _TERM_BYTES + len(term)
+                self._term_changed(term, -1)
+
+    def _term_changed(self, term: bytes, sign: int) -> None:
+        """A term is new, or with a negative sign gone."""
+        (self.terms.add if sign > 0 else self.terms.remove)(term)
+        self._term_bytes += sign * (_TERM_BYTES + len(term))
 
     def count(self, term: bytes) -> int:
         found = self.lists.get(term)

@@ -15,7 +15,7 @@ from shoal.node.modules.search.definition import LANGUAGES, Definition, Field
 from shoal.node.modules.search.documents import Document
 from shoal.node.modules.search.index.parts import BYTES_OVERHEAD, grow_list, grown
 from shoal.node.modules.search.index.postings import Postings
-from shoal.node.modules.search.index.tokens import split_words, stem_terms
+from shoal.node.modules.search.index.tokens import STEM_MARK, split_words, stem_terms, stems_of
 
 ID_SHIFT = 32
 FIELD_SHIFT = 16
@@ -26,7 +26,7 @@ MAX_FREQUENCY = (1 << FIELD_SHIFT) - 1
 BETWEEN_WORDS = b"\0"
 BETWEEN_VALUES = b"\1"
 """A word of its own, which keeps a phrase within one element of a JSON array."""
-_SLOP_BETWEEN_VALUES = 99
+_IRREGULAR_BYTES = 150
 
 Content = tuple[bytes, list[bytes | None]]
 """A document's language, and the words of each field."""
@@ -57,11 +57,34 @@ class TextField:
         return joined(words) if words else None
 
 
+class WordPostings(Postings):
+    """Also knows the words that have a stem. Most start with it, so only the others are listed."""
+
+    def __init__(self, language: bytes) -> None:
+        super().__init__(ID_SHIFT)
+        self._language = language
+        self._irregular: dict[bytes, tuple[bytes, ...]] = {}
+
+    def forms(self, stem_term: bytes) -> list[bytes]:
+        stems, regular = stems_of(self._language), self.starting_with(stem_term.removeprefix(STEM_MARK))
+        return [word for word in regular if stems[word] == stem_term] + [*self._irregular.get(stem_term, ())]
+
+    def _term_changed(self, term: bytes, sign: int) -> None:
+        super()._term_changed(term, sign)
+        stem = b"" if term.startswith(STEM_MARK) else stems_of(self._language)[term]
+        if not term.startswith(stem[1:]):
+            others = tuple(word for word in self._irregular.pop(stem, ()) if word != term)
+            if words := others + (term,) * (sign > 0):
+                self._irregular[stem] = words
+            self._term_bytes += sign * _IRREGULAR_BYTES
+
+
 class TextIndex:
     def __init__(self, definition: Definition) -> None:
         self._definition = definition
         self.fields: dict[bytes, TextField] = {}
-        self.postings = Postings(ID_SHIFT)
+        self.postings = WordPostings(definition.language)
+        self.has_one_language = definition.language_field is None
         self.languages: list[bytes | None] = []
         self.lengths = np.empty(0, np.float64)
         """By id: the sum of the frequencies of its words."""
@@ -130,18 +153,6 @@ class TextIndex:
                         entries[term] |= field.bit
             top_frequency = max(top_frequency, field.weight)
         return entries, length, top_frequency
-
-    def positions(self, id_: int, fields: Iterable[TextField]) -> dict[bytes, list[int]]:
-        """Return where each term stands in these fields. As in Redis, a field goes on where the last ends."""
-        positions: dict[bytes, list[int]] = {}
-        language, position = self.languages[id_] or b"", 0
-        for field in fields:
-            text = field.words[id_]
-            for word in text[1:-1].split(BETWEEN_WORDS) if text else ():
-                position += _SLOP_BETWEEN_VALUES if word == BETWEEN_VALUES else 1
-                for term in (word, *stem_terms([word], language)) if field.is_stemmed else (word,):
-                    positions.setdefault(term, []).append(position)
-        return positions
 
     def grow(self, capacity: int) -> None:
         grow_list(self.languages, capacity)

@@ -18,7 +18,7 @@ from shoal.node.modules.search.index.vectors import to_vector
 from shoal.node.modules.search.options import Options
 from shoal.node.modules.search.query import nodes, steps
 from shoal.node.modules.search.query.patterns import matching_terms
-from shoal.node.modules.search.query.proximity import are_close
+from shoal.node.modules.search.query.proximity import Proximity
 from shoal.node.modules.search.query.scoring import Scorer, Scores
 from shoal.node.modules.search.query.steps import NOTHING, Step
 from shoal.node.modules.search.words import shown, to_count, to_number, unsupported
@@ -209,17 +209,8 @@ class Planner:
     def _with_positions(
         self, step: Step, places: list[set[bytes]], fields: Sequence[TextField], slop: float, in_order: bool
     ) -> Step:
-        text, check = self._index.text, self._check
-
-        def matches(id_: int) -> bool:
-            check()
-            found = text.positions(id_, fields)
-            positions = [
-                sorted(at for term in found.keys() & terms for at in found[term]) for terms in places
-            ]
-            return are_close(positions, slop, in_order, check)
-
-        return steps.Verified(step, lambda ids: list(map(matches, ids)), check)
+        proximity = Proximity(self._index.text, fields, places, slop, in_order, self._check)
+        return steps.Verified(step, proximity.test, self._check)
 
     def _require_offsets(self) -> None:
         if b"NOOFFSETS" in self._index.definition.options:

@@ -1,25 +1,175 @@
-"""Decides whether words stand close enough together, for SLOP and INORDER."""
+"""Decides whether words stand close enough together, for SLOP and INORDER.
+
+The index has the words of each document as one string. These strings are joined for many documents, and
+searched with numpy. A *spot* is the number of a document and a position in it, as one integer.
+"""
 
 from __future__ import annotations
 
-from bisect import bisect_left
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Sequence, Set
+
+import numpy as np
+
+from shoal.node.modules.search.index.parts import NO_IDS, Ids, Mask
+from shoal.node.modules.search.index.text import BETWEEN_VALUES, BETWEEN_WORDS, TextField, TextIndex
+from shoal.node.modules.search.index.tokens import STEM_MARK, stems_of
+
+MAX_JOINED_BYTES = 1 << 20
+
+_SLOP_BETWEEN_VALUES = 99
+_AFTER_DOCUMENT = b"\3"
+"""A word of its own, like `BETWEEN_VALUES`."""
+_POSITION_BITS = 42
+_MAX_DISTANCE = 1 << (_POSITION_BITS - 1)
+_HEAD_BYTES = 8
+_HEAD_MASKS = np.array([(1 << 8 * size) - 1 for size in range(_HEAD_BYTES + 1)], np.uint64)
 
 
-def are_close(positions: Sequence[list[int]], slop: float, in_order: bool, check: Callable[[], None]) -> bool:
-    """Whether one position can be taken from each sorted list, with at most `slop` other words among them."""
-    if not all(positions):
-        return False
-    widest = slop + len(positions) - 1
-    starts = positions[0] if in_order else sorted({start for each in positions for start in each})
-    for start in starts:
-        check()
-        end = start
-        for number, each in enumerate(positions):
-            index = bisect_left(each, end + (number > 0) if in_order else start)
-            if index == len(each):
-                return False
-            end = max(end, each[index])
-        if end - start <= widest:
-            return True
-    return False
+class _Words:
+    """Any of these may stand at one place of the query."""
+
+    def __init__(self, words: Set[bytes]) -> None:
+        self.words = words
+        self.heads = np.array([int.from_bytes(word[:_HEAD_BYTES], "little") for word in words], np.uint64)
+        self.initials = np.zeros(256, np.bool_)
+        self.initials[self.heads.astype(np.uint8)] = True
+
+
+class _Text:
+    """One field of several documents."""
+
+    def __init__(self, texts: list[bytes]) -> None:
+        self._data = data = _AFTER_DOCUMENT.join([*texts, BETWEEN_WORDS + b"\xff" * _HEAD_BYTES])
+        letters = np.frombuffer(data, np.uint8)
+        self._starts = (letters == BETWEEN_WORDS[0]).nonzero()[0] + 1
+        self._initials = letters.take(self._starts[:-1])
+        self._gaps = (self._initials == BETWEEN_VALUES[0]).nonzero()[0]
+        self._ends = (self._initials == _AFTER_DOCUMENT[0]).nonzero()[0]
+        ends = self._positions(self._ends)
+        self._firsts = np.concatenate(([0], ends[:-1] + 1))
+        self.lengths = ends - self._firsts
+
+    def _positions(self, numbers: Ids) -> Ids:
+        if not len(self._gaps):
+            return numbers
+        return numbers + self._gaps.searchsorted(numbers) * (_SLOP_BETWEEN_VALUES - 1)
+
+    def find(self, wanted: _Words, origins: Ids) -> Ids:
+        """Return the spots in order. `origins` has the spot at which each document's field starts."""
+        data, numbers = self._data, wanted.initials.take(self._initials).nonzero()[0]
+        starts = self._starts[numbers]
+        sizes = self._starts[numbers + 1] - 1 - starts
+        heads = np.ndarray(len(data) - _HEAD_BYTES + 1, "<u8", data, strides=(1,))[starts]
+        mask = np.isin(heads & _HEAD_MASKS.take(sizes, mode="clip"), wanted.heads)
+        unsure = (mask & (sizes >= _HEAD_BYTES)).nonzero()[0]
+        spans = zip(starts[unsure].tolist(), (starts + sizes)[unsure].tolist(), strict=True)
+        mask[unsure] = [data[start:end] in wanted.words for start, end in spans]
+        numbers = numbers[mask]
+        return self._positions(numbers) + (origins - self._firsts)[self._ends.searchsorted(numbers)]
+
+
+class Proximity:
+    """Whether a document has a term of each place, with at most `slop` other words among them.
+
+    As in Redis, a field goes on where the one before it ends.
+    """
+
+    def __init__(
+        self,
+        index: TextIndex,
+        fields: Sequence[TextField],
+        places: Sequence[Set[bytes]],
+        slop: float,
+        in_order: bool,
+        check: Callable[[], None],
+    ) -> None:
+        self._index, self._fields, self._places, self._check = index, fields, places, check
+        self._widest, self._in_order = int(min(slop + len(places) - 1, _MAX_DISTANCE)), in_order
+        self._words: dict[tuple[int, bool], _Words] = {}
+        """By the number of the place, and by whether the field is stemmed."""
+
+    def test(self, ids: list[int]) -> Mask:
+        index = self._index
+        if index.has_one_language:
+            return self._test(ids, None)
+        mask, languages = np.zeros(len(ids), np.bool_), [index.languages[id_] for id_ in ids]
+        for language in set(languages) - {None}:
+            numbers = [number for number, each in enumerate(languages) if each == language]
+            mask[numbers] = self._test([ids[number] for number in numbers], language)
+        return mask
+
+    def _test(self, ids: list[int], language: bytes | None) -> Mask:
+        """Without a language, the index knows the words for each stem."""
+        self._check()
+        columns = [[field.words[id_] or BETWEEN_WORDS for id_ in ids] for field in self._fields]
+        if len(ids) > 1 and sum([sum(map(len, column)) for column in columns]) > MAX_JOINED_BYTES:
+            halves = ids[: len(ids) // 2], ids[len(ids) // 2 :]
+            return np.concatenate([self._test(half, language) for half in halves])
+        texts, origins = [], np.arange(len(ids)) << _POSITION_BITS
+        for column in columns:
+            texts.append((text := _Text(column), origins))
+            origins = origins + text.lengths
+        forms = self._index.postings.forms if language is None else _forms_among(columns, language)
+        if language is not None:
+            self._words.clear()
+
+        def spots(place: int) -> Ids:
+            self._check()
+            found = [
+                text.find(self._wanted(place, field.is_stemmed, forms), first)
+                for field, (text, first) in zip(self._fields, texts, strict=True)
+            ]
+            return found[0] if len(found) == 1 else np.sort(np.concatenate([NO_IDS, *found]))
+
+        mask = np.zeros(len(ids), np.bool_)
+        mask[self._close_starts(spots) >> _POSITION_BITS] = True
+        return mask
+
+    def _wanted(self, place: int, is_stemmed: bool, forms: Callable[[bytes], list[bytes]]) -> _Words:
+        if (place, is_stemmed) not in self._words:
+            words = set()
+            for term in self._places[place]:
+                if not term.startswith(STEM_MARK):
+                    words.add(term)
+                elif is_stemmed:
+                    self._check()
+                    words.update(forms(term))
+            self._words[place, is_stemmed] = _Words(words - {BETWEEN_VALUES, _AFTER_DOCUMENT})
+        return self._words[place, is_stemmed]
+
+    def _close_starts(self, spots: Callable[[int], Ids]) -> Ids:
+        """Return the first spot of each match.
+
+        In order, a match starts with the first place. Otherwise it has a spot of the first place near its
+        start, so only the spots near those are kept, and any of them may be the start.
+        """
+        starts = ends = first = spots(0)
+        others = map(spots, range(1, len(self._places)))
+        if self._in_order:
+            for each in others:
+                ends = _following(each, ends + 1)
+                is_close = ends - starts <= self._widest
+                starts, ends = starts[is_close], ends[is_close]
+            return starts
+        near = [
+            first,
+            *(each[_following(first, each - self._widest) - each <= self._widest] for each in others),
+        ]
+        starts = np.concatenate(near)
+        for each in near:
+            self._check()
+            starts = starts[_following(each, starts) - starts <= self._widest]
+        return starts
+
+
+def _following(spots: Ids, lowest: Ids) -> Ids:
+    """Return the first spot from each of `lowest` on, or one that is far beyond all."""
+    return np.append(spots, 1 << 62)[spots.searchsorted(lowest)]
+
+
+def _forms_among(columns: list[list[bytes]], language: bytes) -> Callable[[bytes], list[bytes]]:
+    forms: dict[bytes, list[bytes]] = {}
+    stems = stems_of(language)
+    for word in set(b"".join(map(b"".join, columns)).split(BETWEEN_WORDS)):
+        forms.setdefault(stems[word], []).append(word)
+    return lambda stem: forms.get(stem, [])

@@ -254,7 +254,7 @@ class Weighted(Step):
 class Verified(Step):
     """Keeps those matches of its child that `verify` accepts. That is for checks of the words' order."""
 
-    def __init__(self, child: Step, verify: Callable[[list[int]], list[bool]], check: Check) -> None:
+    def __init__(self, child: Step, verify: Callable[[list[int]], list[bool] | Mask], check: Check) -> None:
         self._child, self._verify, self._check, self.estimate = child, verify, check, child.estimate
 
     def find(self) -> Found:
@@ -268,8 +268,8 @@ class Verified(Step):
         return mask, scores
 
     def _verified(self, ids: Ids) -> Mask:
-        results: list[bool] = []
+        results = np.empty(len(ids), np.bool_)
         for start in range(0, len(ids), _BATCH):
             self._check()
-            results += self._verify(ids[start : start + _BATCH].tolist())
-        return np.array(results, np.bool_)
+            results[start : start + _BATCH] = self._verify(ids[start : start + _BATCH].tolist())
+        return results
