@@ -207,6 +207,17 @@ class ItemReader:
     def string(self) -> Loading[bytes]:
         return self._item(STRING, RdbSource.string)
 
+    def rest(self) -> Loading[list[Item]]:
+        readers: dict[int, Callable[[], Loading[Item]]] = {
+            SIGNED: self.unsigned, UNSIGNED: self.unsigned, FLOAT: self.float32, DOUBLE: self.double
+        }  # fmt: skip
+        items: list[Item] = []
+        while True:
+            yield from self._await(1)
+            if (kind := self.source.data[self.source.position]) == END:
+                return items
+            items.append((yield from readers.get(kind, self.string)()))
+
     def string_parts(self, size: int, shared: bytearray | None = None) -> Loading[list[bytearray]]:
         head, parts = (yield from self._item(STRING, RdbSource.start_string)), _Parts(size, shared)
         if isinstance(head, bytes):

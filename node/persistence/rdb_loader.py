@@ -20,6 +20,8 @@ from shoal.node.persistence.rdb_reader import (
     SkippedData,
 )
 
+_SKIPPING = "RDB: skipping the data of the module type"
+
 
 class RdbLoader:
     """Stores the events of an `RdbReader` in a keyspace, which should be empty.
@@ -39,8 +41,8 @@ class RdbLoader:
         self.auxiliary: dict[bytes, bytes] = {}
         self.empty_keys: list[bytes] = []
         """Keys that were skipped because a corrupt file gave them an empty container."""
-        self.skipped_modules: list[str] = []
-        """The unknown module types whose data outside of keys was skipped."""
+        self.warnings: list[str] = []
+        """For the log: the data outside of keys that was skipped."""
         self._keyspace = keyspace
         self._keep_expired = keep_expired
 
@@ -64,8 +66,9 @@ class RdbLoader:
             elif type(event) is EmptyKey:
                 self.empty_keys.append(event.key)
             elif type(event) is SkippedData:
-                self.skipped_modules.append(event.type_name)
+                self.warnings.append(f"{_SKIPPING} {event.type_name}, which no loaded plug-in supports")
             elif isinstance(event, ModuleData):
+                self.warnings += [f"{_SKIPPING} {event.type_name} {part}" for part in event.left_out]
                 self._keyspace.set_module_data(self._keyspace.module_data | {type(event): event})
 
     def _add_batch(self, batch: EntryBatch) -> None:

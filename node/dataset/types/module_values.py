@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import re
 from abc import ABC, abstractmethod
-from collections.abc import Callable, Generator, Iterable, Iterator
+from collections.abc import Callable, Generator, Iterable, Iterator, Sequence
 from importlib import import_module
 from typing import Any, ClassVar, Protocol, Self, TypeAlias, TypeVar
 
@@ -59,6 +59,9 @@ class Items(Protocol):
 
     def unsigneds(self, count: int) -> Loading[list[int]]:
         """Read several unsigned integers, much faster than one by one."""
+
+    def rest(self) -> Loading[list[Item]]:
+        """Read all remaining items, for a format that may not be known. Integers are unsigned."""
 
     def string_parts(self, size: int, shared: bytearray | None = None) -> Loading[list[bytearray]]:
         """Read a long string as it arrives, in parts of `size` bytes. The last one may be shorter.
@@ -169,6 +172,8 @@ class ModuleData(Saved):
     """Whether a file with an unknown version of it loads without this data. Otherwise it is refused."""
     is_optional: ClassVar[bool] = False
     """Whether to save it as an auxiliary field, which Redis skips. It refuses the data of unknown modules."""
+    left_out: Sequence[str] = ()
+    """What `load` could not read. Each goes to the log, after the name of the type."""
 
     @abstractmethod
     def commands(self) -> Iterator[Command]:

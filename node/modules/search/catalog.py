@@ -8,7 +8,8 @@ from typing import Self
 from shoal.node.modules.search.aggregation.cursors import Cursors
 from shoal.node.modules.search.definition import Definition
 from shoal.node.modules.search.index.search_index import SearchIndex
-from shoal.node.modules.search.stored_form import load_definition, save_definition
+from shoal.node.modules.search.newer_forms import read_definitions
+from shoal.node.modules.search.stored_form import NEWER_VERSIONS, VERSION, load_definition, save_definition
 from shoal.node.modules.vector_graph import Backlog
 from shoal.plugin import Call, Execute, Item, Items, Loading, ModuleData, data_type
 
@@ -23,9 +24,9 @@ class Entry:
         return SearchIndex(self.definition, self._backlog)
 
 
-@data_type("ft_index0", version=23)
+@data_type("ft_index0", version=VERSION, also_loads=NEWER_VERSIONS)
 class Catalog(ModuleData):
-    skips_other_versions = True  # the keys in a snapshot of Redis 8 must still load
+    skips_other_versions = True  # the keys in an older snapshot must still load
 
     def __init__(self) -> None:
         self.entries: dict[bytes, Entry] = {}
@@ -79,9 +80,13 @@ class Catalog(ModuleData):
 
     @classmethod
     def load(cls, items: Items) -> Loading[Self]:
-        catalog = cls()
-        for _ in range((yield from items.unsigned())):
-            definition, aliases = yield from load_definition(items)
+        catalog, loaded = cls(), []
+        if items.version == VERSION:
+            for _ in range((yield from items.unsigned())):
+                loaded.append((yield from load_definition(items)))  # noqa: PERF401
+        else:
+            loaded, catalog.left_out = read_definitions((yield from items.rest()), items.version)
+        for definition, aliases in loaded:
             catalog.add(definition)
             catalog.aliases |= dict.fromkeys(aliases, definition.name)
         return catalog

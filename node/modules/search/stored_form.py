@@ -1,11 +1,14 @@
-"""A definition as Redis Stack saves it in a snapshot: version 23 of the type `ft_index0`."""
+"""A definition as Redis Stack saves it in a snapshot: version 23 of the type `ft_index0`.
+
+The versions of Redis 8 are only loaded. 24 adds INDEXALL, and 25 has other items for vectors.
+"""
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping, Sequence
-from typing import TypeVar
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from typing import Protocol, TypeVar
 
-from shoal.node.modules.search.create_arguments import MAX_EF, parse_definition
+from shoal.node.modules.search.create_arguments import MAX_EF, MAX_LINKS, parse_definition
 from shoal.node.modules.search.definition import (
     ELEMENT_BYTES,
     GEO,
@@ -21,9 +24,12 @@ from shoal.node.modules.search.definition import (
     VectorOptions,
 )
 from shoal.node.modules.search.documents import json_path
-from shoal.plugin import CommandError, Item, Items, Loading
+from shoal.plugin import CommandError, Item, Loading
 
 T = TypeVar("T")
+
+VERSION, NEWER_VERSIONS = 23, range(24, 1024)
+_INDEXALL_VERSION, _SVS_VERSION = 24, 25
 
 _UNLESS_OPTION = {b"NOOFFSETS": 0x1, b"NOFIELDS": 0x2, b"NOFREQS": 0x10, b"NOHL": 0x40}
 _OPTIONS = {b"MAXTEXTFIELDS": 0x80, b"SKIPINITIALSCAN": 0x1_0000}
@@ -37,10 +43,21 @@ _FLAGS = {
     b"WITHSUFFIXTRIE": 0x40, b"INDEXEMPTY": 0x100, b"INDEXMISSING": 0x200,
 }  # fmt: skip
 _TAG_DEFAULTS, _CASE_SENSITIVE = 0x6, 0x1
-_FLAT, _HNSW, _TIERED = range(3)
+_FLAT, _HNSW, _TIERED, _SVS = range(4)
 _BLOCK_SIZE = 1024
 _NO_TEXT_NUMBER = 0xFFFF
 _NO_TIMEOUT = -1000
+
+
+class Source(Protocol):
+    """The part of `Items` that a definition needs."""
+
+    @property
+    def version(self) -> int: ...
+    def unsigned(self) -> Loading[int]: ...
+    def signed(self) -> Loading[int]: ...
+    def double(self) -> Loading[float]: ...
+    def string(self) -> Loading[bytes]: ...
 
 
 def save_definition(definition: Definition, aliases: Sequence[bytes]) -> Iterator[Item]:
@@ -122,18 +139,23 @@ def _strings(texts: Sequence[bytes], ending: bytes) -> list[Item]:
     return [len(texts), *(text + ending for text in texts)]
 
 
-def load_definition(items: Items) -> Loading[tuple[Definition, list[bytes]]]:
+def load_definition(
+    items: Source, after_field: Callable[[], None] | None = None
+) -> Loading[tuple[Definition, list[bytes]]]:
     """Return a definition and its aliases. Synonyms and the timeout of a temporary index are left out."""
     name, bits = (yield from _load_name(items)), (yield from items.unsigned())
     fields = []
     for _ in range((yield from items.unsigned())):
-        fields.append((yield from _load_field(items)))  # noqa: PERF401
+        fields.append((yield from _load_field(items)))
+        if after_field:
+            after_field()
     is_json = (yield from _load_name(items)).upper() == b"JSON"
     prefixes = yield from _load_strings(items, b"\0")
     texts = []
     for _ in range(4):
         texts.append((yield from _load_optional(items)))  # noqa: PERF401
     score, language = (yield from items.double()), (yield from _load_choice(items, LANGUAGES))
+    yield from _load_numbers(items, items.version >= _INDEXALL_VERSION)
     stop_words = frozenset((yield from _load_strings(items, b""))) if bits & _HAS_STOP_WORDS else None
     for _ in range((yield from items.unsigned()) if bits & _HAS_SYNONYMS else 0):
         yield from items.string()
@@ -152,7 +174,7 @@ def load_definition(items: Items) -> Loading[tuple[Definition, list[bytes]]]:
         raise ValueError(f"the index {name!r} is invalid: {error}") from None
 
 
-def _load_field(items: Items) -> Loading[Field]:
+def _load_field(items: Source) -> Loading[Field]:
     name, path = (yield from _load_name(items)), (yield from _load_optional(items))
     kind = {bit: kind for kind, bit in _KINDS.items()}.get((yield from items.unsigned()))
     if kind is None:
@@ -173,16 +195,26 @@ def _load_field(items: Items) -> Loading[Field]:
     return Field(name, name if path is None else path, kind, flags, weight, separator, vector)
 
 
-def _load_vector(items: Items) -> Loading[VectorOptions]:
-    yield from items.unsigned()
-    is_flat = (yield from items.unsigned()) == _FLAT
-    yield from _load_numbers(items, 0 if is_flat else 2)
+def _load_vector(items: Source) -> Loading[VectorOptions]:
+    """A graph of SVS-VAMANA becomes one of HNSW, whose lowest layer has twice M links."""
+    _, algorithm = yield from _load_numbers(items, 2)
+    if algorithm == _TIERED:
+        algorithm, _ = yield from _load_numbers(items, 2)
     element = yield from _load_choice(items, tuple(ELEMENT_BYTES))
     dimensions, metric = (yield from items.unsigned()), (yield from _load_choice(items, METRICS))
-    if is_flat:
-        yield from _load_numbers(items, 3)
+    if algorithm not in (_FLAT, _HNSW, _SVS):
+        raise ValueError("a vector field has an unknown option")
+    has_capacity = items.version < _SVS_VERSION
+    if algorithm == _FLAT:
+        yield from _load_numbers(items, 3 if has_capacity else 1)
         return VectorOptions(b"FLAT", element, dimensions, metric)
-    _, _, links, ef_construction, ef_runtime = yield from _load_numbers(items, 5)
+    if algorithm == _SVS:
+        _, _, degree, ef_construction, _, ef_runtime = yield from _load_numbers(items, 6)
+        links = min(max(degree // 2, 2), MAX_LINKS)
+    else:
+        *_, links, ef_construction, ef_runtime = yield from _load_numbers(items, 4 + has_capacity)
+    if not has_capacity:
+        yield from items.double()
     return VectorOptions(
         b"HNSW", element, dimensions, metric, links, min(ef_construction, MAX_EF), ef_runtime
     )
@@ -192,29 +224,29 @@ def _names(bits: Mapping[bytes, int], value: int) -> frozenset[bytes]:
     return frozenset(name for name, bit in bits.items() if value & bit)
 
 
-def _load_name(items: Items) -> Loading[bytes]:
+def _load_name(items: Source) -> Loading[bytes]:
     return (yield from items.string()).removesuffix(b"\0")
 
 
-def _load_optional(items: Items) -> Loading[bytes | None]:
+def _load_optional(items: Source) -> Loading[bytes | None]:
     return (yield from _load_name(items)) if (yield from items.unsigned()) else None
 
 
-def _load_choice(items: Items, choices: Sequence[T]) -> Loading[T]:
+def _load_choice(items: Source, choices: Sequence[T]) -> Loading[T]:
     number = yield from items.unsigned()
     if number >= len(choices):
         raise ValueError("an index has an unknown option")
     return choices[number]
 
 
-def _load_numbers(items: Items, count: int) -> Loading[list[int]]:
+def _load_numbers(items: Source, count: int) -> Loading[list[int]]:
     numbers = []
     for _ in range(count):
         numbers.append((yield from items.unsigned()))  # noqa: PERF401
     return numbers
 
 
-def _load_strings(items: Items, ending: bytes) -> Loading[list[bytes]]:
+def _load_strings(items: Source, ending: bytes) -> Loading[list[bytes]]:
     texts = []
     for _ in range((yield from items.unsigned())):
         texts.append((yield from items.string()).removesuffix(ending))  # noqa: PERF401

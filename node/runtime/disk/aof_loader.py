@@ -120,6 +120,8 @@ class AofLoader:
                         yield rdb.feed(chunk)
                         if not rdb.reader.finished:
                             continue
+                        for text in rdb.warnings:
+                            self._log.warning(text)
                         self._server.replication.markers.load(rdb.auxiliary)
                         self._server.pop_log.load(rdb.auxiliary)
                         self._server.replication.provenance.load(rdb.auxiliary)

@@ -79,8 +79,8 @@ def _load_last_snapshot(server: Server, log: Log, disk: Disk, *, is_replica: boo
         for key in loader.empty_keys:
             log.notice(f"RDB: skipping empty key: {key.decode('utf-8', 'replace')}")
         counts += f", empty keys skipped: {len(loader.empty_keys)}"
-    for name in loader.skipped_modules:
-        log.warning(f"RDB: skipping the data of the module type {name}, which no loaded plug-in supports")
+    for text in loader.warnings:
+        log.warning(text)
     log.notice(f"Done loading RDB, {counts}.")
     log.notice(f"DB loaded from disk: {disk.system.monotonic() - started:.3f} seconds")
 

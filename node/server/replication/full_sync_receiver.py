@@ -93,6 +93,8 @@ class FullSyncReceiver:
             context.effects.append(RestartAof())
         self._stream.history.adopt(self._replid, self._offset)
         self._stream.keep_backlog()
+        for text in self.loader.warnings:
+            context.log(Level.WARNING, text)
         self._on_full_sync(auxiliary)
         database = auxiliary.get(b"repl-stream-db", b"")
         index = int(database) if database.isdigit() else 0

@@ -194,8 +194,11 @@ def test_a_pattern_finds_both_forms_of_a_sigma(node, query):
     assert node.keys("πας", "VERBATIM") == ["d:7"]
 
 
-def test_the_keys_of_a_snapshot_with_newer_definitions_load(node):
-    saved = rest_of(node.start_snapshot()).replace(encode_id("ft_index0", 23), encode_id("ft_index0", 25))
+@pytest.mark.parametrize("version", [17, 25])
+def test_the_keys_of_a_snapshot_with_unreadable_definitions_load(node, version):
+    saved = rest_of(node.start_snapshot()).replace(
+        encode_id("ft_index0", 23), encode_id("ft_index0", version)
+    )
     copy = Searcher(2)
     copy.load_snapshot(saved[:-8] + bytes(8))
     assert (copy("DBSIZE"), list(copy("FT._LIST"))) == (5, [])
