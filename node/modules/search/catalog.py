@@ -7,6 +7,7 @@ from typing import Self
 
 from shoal.node.modules.search.aggregation.cursors import Cursors
 from shoal.node.modules.search.definition import Definition
+from shoal.node.modules.search.index.doomed import Drop
 from shoal.node.modules.search.index.search_index import SearchIndex
 from shoal.node.modules.search.newer_forms import read_definitions
 from shoal.node.modules.search.stored_form import NEWER_VERSIONS, VERSION, load_definition, save_definition
@@ -31,6 +32,8 @@ class Catalog(ModuleData):
     def __init__(self) -> None:
         self.entries: dict[bytes, Entry] = {}
         self.aliases: dict[bytes, bytes] = {}
+        self.drops: list[Drop] = []
+        """They are not saved. See `dropping.py`."""
         self.backlog = Backlog()
         self.cursors = Cursors()
         """They are not saved, and end with the dataset that they have read."""
@@ -61,8 +64,8 @@ class Catalog(ModuleData):
     def held_bytes(self) -> int:
         return self.cursors.memory.size
 
-    def indexes(self) -> Iterable[Entry]:
-        return self.entries.values()
+    def indexes(self) -> Iterable[Entry | Drop]:
+        return [*self.entries.values(), *self.drops]
 
     def is_empty(self) -> bool:
         return not self.entries

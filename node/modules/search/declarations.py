@@ -12,6 +12,7 @@ timer(every_ms=250, for_types=["ft_index0", "shoal-ftv"])(
 )
 timer(every_ms=100, for_types=["ft_index0"])(lazy(f"{_PACKAGE}.catalog", "extend_graphs"))
 timer(every_ms=5000, for_types=["ft_index0"])(lazy(f"{_PACKAGE}.paging", "drop_idle_cursors"))
+timer(every_ms=100, for_types=["ft_index0"])(lazy(f"{_PACKAGE}.dropping", "go_on"))
 
 DEFAULT_DIALECT = directive("search-default-dialect", Integer(1, minimum=1, maximum=4))
 TIMEOUT = directive("search-timeout", Integer(500, minimum=0))
@@ -79,6 +80,10 @@ _declare("FT._ALIASDELIFX", 2, _WRITE, "cluster.spreading.ft_aliasdel_if_present
 _declare("FT._SHARD", -6, _READ, "commands.ft_shard", _BY_MATCHES, "Runs a shard's part of a query.", "psync")
 _declare("FT._DELETEDOCS", 5, _WRITE, "cluster.spreading.ft_deletedocs", "O(N) for N documents.",
          "Deletes a shard's documents of an index.", "psync")
+_declare("FT._DOOMED", 1, _READ, "dropping.ft_doomed", _CONSTANT,
+         "Returns the number of documents that are still to be deleted.", "psync")
+_declare("FT._DROPSTEP", 1, _WRITE, "dropping.ft_dropstep", _CONSTANT,
+         "Deletes some documents of a dropped index.", "psync")
 _declare("FT._SYNC", -2, _WRITE, "cluster.spreading.ft_sync", "O(N) for N definitions.",
          "Applies the definitions that are newer than this node's.", "psync")
 _declare("FT._DIGEST", 1, _READ, "cluster.spreading.ft_digest", _CONSTANT,

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from dataclasses import replace
 
+from shoal.node.modules.search import dropping
 from shoal.node.modules.search.catalog import Catalog, Entry
 from shoal.node.modules.search.create_arguments import parse_definition, with_fields
 from shoal.node.modules.search.definition import Definition
@@ -89,26 +90,30 @@ def extend_index(call: Call, entry: Entry, definition: Definition, reads_keys: b
 
 def ft_dropindex(call: Call, name: bytes, *options: bytes) -> Reply:
     catalog = call.module_data(Catalog)
-    entry = catalog.find(name)
+    entry, modes = catalog.find(name), modes_of(options)
+    if call.obeys_stream and modes == [dropping.END]:
+        dropping.end(call)
+        return OK
     if entry is None:
         raise CommandError("Unknown Index name")
-    modes = [option.upper() for option in options if option]  # redis-py sends an empty word for none
+    if call.obeys_stream and modes == [dropping.BEGIN]:
+        dropping.begin(call, entry)
+        return OK
     if modes not in ([], [b"DD"], [b"_FORCEKEEPDOCS"]):
         raise CommandError(f"Unknown argument `{shown(options[-1])}`")
-    keys = list(call.db.index_of(entry).ids) if modes == [b"DD"] else []
+    in_steps = modes == [b"DD"] and dropping.needs_steps(call, entry)
+    keys = list(call.db.index_of(entry).ids) if modes == [b"DD"] and not in_steps else []
+    if in_steps:
+        dropping.begin(call, entry)
     catalog.drop(entry.definition.name)
     call.module_data_changed()
     call.propagate(b"FT.DROPINDEX", entry.definition.name)
-    delete_documents(call, keys)
-    return OK
+    dropping.delete_documents(call, keys)
+    return call.run_in_steps(dropping.until_deleted(call)) if in_steps else OK
 
 
-def delete_documents(call: Call, keys: list[bytes]) -> None:
-    """Replicas get each deletion, because their index may be incomplete, and they know no client's rules."""
-    for key in filter(call.key_filter(writes=True) or (lambda key: True), keys):
-        if call.db.delete(key):
-            call.db.changed(key, "del")
-            call.propagate(b"DEL", key)
+def modes_of(options: tuple[bytes, ...]) -> list[bytes]:
+    return [option.upper() for option in options if option]  # redis-py sends an empty word for none
 
 
 def ft_aliasadd(call: Call, alias: bytes, name: bytes) -> Reply:
@@ -148,10 +153,6 @@ def ft_alter_if_new(call: Call, name: bytes, *arguments: bytes) -> Reply:
         if not error.text.startswith(b"Duplicate field"):
             raise
     return OK
-
-
-def ft_dropindex_if_present(call: Call, name: bytes, *options: bytes) -> Reply:
-    return OK if call.module_data(Catalog).find(name) is None else ft_dropindex(call, name, *options)
 
 
 def ft_aliasadd_if_new(call: Call, alias: bytes, name: bytes) -> Reply:

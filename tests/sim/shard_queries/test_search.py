@@ -9,6 +9,7 @@ import pytest
 from hiredis import ReplyError
 
 from shoal.cluster.slots import key_slot
+from shoal.node.modules.search import dropping
 from shoal.node.modules.search.catalog import Catalog
 from shoal.node.modules.search.cluster import versions
 from shoal.node.server import index_filling
@@ -240,7 +241,9 @@ def test_only_the_newest_dropped_names_are_remembered(monkeypatch):
         assert [name for _, name in stamps] == [b"docs", b"c", b"d"]
 
 
-def test_dropindex_dd_deletes_the_documents_that_its_user_may_write_on_all_shards():
+@pytest.mark.parametrize("at_once", [0, dropping.MAX_BYTES_AT_ONCE])
+def test_dropindex_dd_deletes_the_documents_that_its_user_may_write_on_all_shards(at_once, monkeypatch):
+    monkeypatch.setattr(dropping, "MAX_BYTES_AT_ONCE", at_once)
     cluster = filled((1, 0, 0))
     source, replica, target, third = cluster.nodes
     cluster.ask_all(source, list(documents(4, f"{tag_of(0)}doc:2")))
@@ -253,6 +256,18 @@ def test_dropindex_dd_deletes_the_documents_that_its_user_may_write_on_all_shard
     assert sum(len(node.server.keyspace) for node in (source, target, third)) == 30 - 11
     wait_for(cluster, {})
     assert len(replica.server.keyspace) == len(source.server.keyspace)
+
+
+@pytest.mark.parametrize("replicas", [(1,), (1, 0, 0)])
+def test_dropindex_dd_replies_when_all_shards_have_taken_their_steps(replicas, monkeypatch):
+    monkeypatch.setattr(dropping, "MAX_BYTES_AT_ONCE", 0)
+    monkeypatch.setattr(dropping, "MAX_KEYS_PER_STEP", 2)
+    cluster = filled(replicas)
+    assert cluster.ask_all(cluster.nodes[0], [CREATE, ("FT.DROPINDEX", "docs", "DD")]) == ["OK", "OK"]
+    assert not any(len(primary.server.keyspace) for primary, *_ in cluster.shards)
+    wait_for(cluster, {})
+    assert not len(cluster.nodes[1].server.keyspace)
+    assert not any(node.server.keyspace.module_data[Catalog].drops for node in cluster.nodes)
 
 
 def test_one_shard_searches_and_drops_in_a_transaction():

@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from functools import partial
 
-from shoal.node.modules.search import defining
+from shoal.node.modules.search import defining, dropping
 from shoal.node.modules.search.catalog import Catalog, Entry
 from shoal.node.modules.search.cluster.queries import check_caught_up, check_version, version_words
 from shoal.node.modules.search.cluster.versions import (
@@ -68,7 +68,6 @@ ft_aliasupdate = partial(_define, defining.ft_aliasupdate)
 ft_aliasdel = partial(_define, defining.ft_aliasdel)
 ft_create_if_new = partial(_define, defining.ft_create_if_new)
 ft_alter_if_new = partial(_define, defining.ft_alter_if_new)
-ft_dropindex_if_present = partial(_define, defining.ft_dropindex_if_present)
 ft_aliasadd_if_new = partial(_define, defining.ft_aliasadd_if_new)
 ft_aliasdel_if_present = partial(_define, defining.ft_aliasdel_if_present)
 
@@ -90,27 +89,37 @@ def ft_sync(call: Call, *arguments: bytes) -> Reply:
     return OK
 
 
-# --- FT.DROPINDEX DD: the documents go first, because the shards find them through the index ---------
+# --- FT.DROPINDEX DD: the shards list the documents, drop the index, and are waited for ---------------
 
 
 def ft_dropindex(call: Call, name: bytes, *options: bytes) -> Reply:
-    entry = call.module_data(Catalog).find(name)
-    deletes_documents = [option.upper() for option in options if option] == [b"DD"]
-    if entry is None or not deletes_documents or not call.is_clustered or call.obeys_stream:
-        return _define(defining.ft_dropindex, call, name, *options)
-    return _delete_documents(call, entry, lambda answers: _drop_everywhere(call, entry.definition.name))
+    entry, drop = call.module_data(Catalog).find(name), partial(_define, defining.ft_dropindex, call, name)
+    if entry is None or defining.modes_of(options) != [b"DD"] or not call.is_clustered or call.obeys_stream:
+        return drop(*options)
+    command = b"FT._DELETEDOCS", *version_words(call, entry)
+    if not call.can_wait:  # a single shard, or an error
+        return call.ask_shards(
+            ShardQuery(command, partial(check_caught_up, call, entry), lambda _: drop(b"DD"))
+        )
+    part = partial(_begin_deleting, call, entry)
+    return call.ask_shards(ShardQuery(command, part, lambda _: _drop_everywhere(call, entry.definition.name)))
+
+
+def ft_dropindex_if_present(call: Call, name: bytes, *options: bytes) -> Reply:
+    return OK if call.module_data(Catalog).find(name) is None else ft_dropindex(call, name, *options)
 
 
 def ft_deletedocs(call: Call, *version: bytes) -> Reply:
-    return _delete_documents(call, check_version(call, Words(version)), lambda answers: OK)
+    part = partial(_begin_deleting, call, check_version(call, Words(version)))
+    return call.ask_shards(ShardQuery((b"FT._DELETEDOCS", *version), part, lambda answers: OK))
 
 
-def _delete_documents(call: Call, entry: Entry, merge: Callable[[Answers], Reply]) -> Reply:
-    def part() -> None:
-        check_caught_up(call, entry)
-        defining.delete_documents(call, list(call.db.index_of(entry).ids))
-
-    return call.ask_shards(ShardQuery((b"FT._DELETEDOCS", *version_words(call, entry)), part, merge))
+def _begin_deleting(call: Call, entry: Entry) -> None:
+    check_caught_up(call, entry)
+    if dropping.needs_steps(call, entry):
+        dropping.begin(call, entry)
+    else:
+        dropping.delete_documents(call, list(call.db.index_of(entry).ids))
 
 
 def _drop_everywhere(call: Call, name: bytes) -> Reply:
@@ -119,10 +128,22 @@ def _drop_everywhere(call: Call, name: bytes) -> Reply:
     def merge(answers: Answers) -> Reply:
         if not answers:
             raise CommandError("TRYAGAIN The documents are deleted, but no shard could drop the index")
-        return OK
+        return _await_deletions(call)
 
     keys = [(INDEX, name), *((ALIAS, alias) for alias in call.module_data(Catalog).aliases_of(name))]
     return _send(call, [Record(*key, next_stamp(call, *key)) for key in keys], NOW, merge)
+
+
+def _await_deletions(call: Call) -> Reply:
+    """A shard that fails now goes on by itself. An earlier release is done, and refuses the question."""
+
+    def merge(counts: Answers) -> Reply:
+        if None in counts:  # from `part`, which runs if this node is alone
+            return call.run_in_steps(dropping.until_deleted(call))
+        return _await_deletions(call) if any(counts) else OK
+
+    query = ShardQuery((b"FT._DOOMED",), lambda: None, merge, WAIT_MS, allows_partial=True, by_slot=False)
+    return call.ask_shards(query)
 
 
 # --- shards that have missed a change ----------------------------------------------------------------

@@ -1,0 +1,110 @@
+"""Deletes the documents of FT.DROPINDEX DD in steps.
+
+How it arises: a million deletions take seconds, and far longer while the index still follows them.
+The rule: the command only lists the documents, and drops the index. A timer deletes them, and propagates each
+deletion. The client waits for that, but the work does not depend on the client.
+After a failover: replicas and the AOF get the start and the end. So they have the list too, and can go on.
+They know no client's rules, so a drop that is limited to some keys stays on its node.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from contextlib import suppress
+
+from shoal.node.modules.search.catalog import Catalog, Entry
+from shoal.node.modules.search.index.doomed import Drop
+from shoal.plugin import OK, Call, CommandError, Database, Execute, Reply, Steps
+
+BEGIN, END = b"_BEGINDD", b"_ENDDD"
+"""Options of FT.DROPINDEX in the stream. An older replica skips those, but would stop at a new command."""
+MAX_BYTES_AT_ONCE = 64 << 10
+"""The documents of an index of this size are deleted by the command itself."""
+STEP_NS, MAX_KEYS_PER_STEP = 2_000_000, 256
+
+
+def needs_steps(call: Call, entry: Entry) -> bool:
+    is_large = call.db.index_of(entry).memory_bytes() > MAX_BYTES_AT_ONCE
+    return is_large and call.can_wait and not call.obeys_stream
+
+
+def delete_documents(call: Call, keys: Iterable[bytes]) -> None:
+    """Replicas get each deletion, because their index may be incomplete, and they know no client's rules."""
+    for key in filter(call.key_filter(writes=True) or (lambda key: True), keys):
+        _delete(call, call.db, key)
+
+
+def _delete(call: Call, db: Database, key: bytes) -> None:
+    if db.delete(key):
+        db.changed(key, "del")
+        call.propagate(b"DEL", key)
+
+
+def begin(call: Call, entry: Entry) -> None:
+    index = call.db.index_of(entry)
+    drop = Drop(index, None if call.obeys_stream else call.key_filter(writes=True))
+    call.module_data(Catalog).drops.append(drop)
+    call.module_data_changed()
+    call.db.index_of(drop).keys = index.ids.copy()
+    call.propagated = call.propagated or []
+    if drop.permits is None:
+        call.propagate(b"FT.DROPINDEX", entry.definition.name, BEGIN)
+
+
+def end(call: Call) -> None:
+    call.module_data(Catalog).drops.clear()
+    call.module_data_changed()
+    call.propagate(b"FT.DROPINDEX", b"", END)
+
+
+def _unfinished(call: Call) -> list[tuple[Drop, Database]]:
+    drops = call.module_data(Catalog).drops
+    return [(drop, db) for drop in drops for db in call.databases_with(drop) if db.index_of(drop).keys]
+
+
+def ft_doomed(call: Call) -> int:
+    return sum(len(db.index_of(drop).keys) for drop, db in _unfinished(call))
+
+
+def until_deleted(call: Call) -> Steps:
+    while call.is_primary:
+        if not _unfinished(call):
+            return OK
+        yield
+    raise CommandError(
+        "TRYAGAIN The index is dropped, but this node has become a replica during the deletions"
+    )
+
+
+def go_on(call: Call, execute: Execute) -> bool:
+    """The timer. A step is refused while writes are paused, and is then tried again."""
+    if not call.module_data(Catalog).drops:
+        return False
+    unfinished = _unfinished(call)
+    if not call.is_primary:
+        for drop, db in unfinished:
+            if drop.permits is not None:  # the new primary knows nothing of it, so it must not resume later
+                db.index_of(drop).keys = {}
+        return False
+    if unfinished:
+        call.db = unfinished[0][1]
+    with suppress(CommandError):
+        execute(b"FT._DROPSTEP")
+        return True
+    return False
+
+
+def ft_dropstep(call: Call) -> Reply:
+    unfinished = _unfinished(call)
+    if not unfinished:
+        end(call)
+        return OK
+    (drop, db), ends_ns = unfinished[0], call.clock_ns() + STEP_NS
+    keys = db.index_of(drop).keys
+    for _ in range(min(len(keys), MAX_KEYS_PER_STEP) if db is call.db else 0):
+        key, _ = keys.popitem()
+        if drop.permits is None or drop.permits(key):
+            _delete(call, db, key)
+        if not keys or call.clock_ns() > ends_ns:
+            break
+    return OK

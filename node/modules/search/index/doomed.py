@@ -1,0 +1,39 @@
+"""The documents that FT.DROPINDEX DD has yet to delete."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+
+from shoal.node.modules.search.index.search_index import SearchIndex
+from shoal.plugin import KeyIndex, Value
+
+
+class Doomed(KeyIndex):
+    """A key leaves when it is written, so that a newer document stays. SWAPDB takes the list along."""
+
+    reads_existing_keys = False
+
+    def __init__(self, drop: Drop) -> None:
+        self.prefixes, self.types = drop.prefixes, drop.types
+        self.keys: dict[bytes, int] = {}
+
+    def put(self, key: bytes, value: Value) -> None:
+        self.keys.pop(key, None)
+
+    def remove(self, key: bytes) -> None:
+        self.keys.pop(key, None)
+
+    def pieces(self) -> list[object]:
+        return [self.keys]
+
+
+class Drop:
+    """Creates the `Doomed` of each database, and identifies it."""
+
+    def __init__(self, index: SearchIndex, permits: Callable[[bytes], bool] | None) -> None:
+        self.prefixes, self.types = index.prefixes, index.types
+        self.permits = permits
+        """Tests the keys that the client may delete, unless it may delete all."""
+
+    def __call__(self) -> Doomed:
+        return Doomed(self)
