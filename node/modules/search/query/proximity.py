@@ -52,7 +52,8 @@ class _Text:
     def _positions(self, numbers: Ids) -> Ids:
         if not len(self._gaps):
             return numbers
-        return numbers + self._gaps.searchsorted(numbers) * (_SLOP_BETWEEN_VALUES - 1)
+        gaps: Ids = self._gaps.searchsorted(numbers)
+        return numbers + gaps * (_SLOP_BETWEEN_VALUES - 1)
 
     def find(self, wanted: _Words, origins: Ids) -> Ids:
         """Return the spots in order. `origins` has the spot at which each document's field starts."""
@@ -65,7 +66,8 @@ class _Text:
         spans = zip(starts[unsure].tolist(), (starts + sizes)[unsure].tolist(), strict=True)
         mask[unsure] = [data[start:end] in wanted.words for start, end in spans]
         numbers = numbers[mask]
-        return self._positions(numbers) + (origins - self._firsts)[self._ends.searchsorted(numbers)]
+        shifts: Ids = (origins - self._firsts)[self._ends.searchsorted(numbers)]
+        return self._positions(numbers) + shifts
 
 
 class Proximity:
