@@ -76,6 +76,8 @@ class Stepping:
         entry.nanoseconds += elapsed_ns
         if session.blocked is None:
             runner.timer.record_slow(session, entry, paused.argv, (paused.spent_ns + elapsed_ns) // 1000)
+            if entry.is_write:  # it has waited for the writes of a timer, and WAIT must cover those
+                session.write_offset = runner.propagation.stream.history.offset
         else:
             session.blocked.argv = paused.argv
             if isinstance(session.blocked, Paused):

@@ -96,15 +96,15 @@ def ft_dropindex(call: Call, name: bytes, *options: bytes) -> Reply:
         return OK
     if entry is None:
         raise CommandError("Unknown Index name")
-    if call.obeys_stream and modes == [dropping.BEGIN]:
-        dropping.begin(call, entry)
+    if call.obeys_stream and modes[:1] == [dropping.BEGIN]:
+        dropping.begin(call, entry, Words(options[1:]).count("the time"))
         return OK
     if modes not in ([], [b"DD"], [b"_FORCEKEEPDOCS"]):
         raise CommandError(f"Unknown argument `{shown(options[-1])}`")
     in_steps = modes == [b"DD"] and dropping.needs_steps(call, entry)
     keys = list(call.db.index_of(entry).ids) if modes == [b"DD"] and not in_steps else []
     if in_steps:
-        dropping.begin(call, entry)
+        dropping.begin(call, entry, call.now_ms)
     catalog.drop(entry.definition.name)
     call.module_data_changed()
     call.propagate(b"FT.DROPINDEX", entry.definition.name)

@@ -5,6 +5,8 @@ The rule: the command only lists the documents, and drops the index. A timer del
 deletion. The client waits for that, but the work does not depend on the client.
 After a failover: replicas and the AOF get the start and the end. So they have the list too, and can go on.
 They know no client's rules, so a drop that is limited to some keys stays on its node.
+A list that nobody works on expires: the end never comes from a primary that has lost its own list, and a
+failover weeks later must not delete what users have seen survive.
 """
 
 from __future__ import annotations
@@ -21,6 +23,7 @@ BEGIN, END = b"_BEGINDD", b"_ENDDD"
 MAX_BYTES_AT_ONCE = 64 << 10
 """The documents of an index of this size are deleted by the command itself."""
 STEP_NS, MAX_KEYS_PER_STEP = 2_000_000, 256
+RESUMES_WITHIN_MS = 600_000
 
 
 def needs_steps(call: Call, entry: Entry) -> bool:
@@ -40,15 +43,15 @@ def _delete(call: Call, db: Database, key: bytes) -> None:
         call.propagate(b"DEL", key)
 
 
-def begin(call: Call, entry: Entry) -> None:
+def begin(call: Call, entry: Entry, began_ms: int) -> None:
     index = call.db.index_of(entry)
-    drop = Drop(index, None if call.obeys_stream else call.key_filter(writes=True))
+    drop = Drop(index, None if call.obeys_stream else call.key_filter(writes=True), began_ms)
     call.module_data(Catalog).drops.append(drop)
     call.module_data_changed()
     call.db.index_of(drop).keys = index.ids.copy()
     call.propagated = call.propagated or []
     if drop.permits is None:
-        call.propagate(b"FT.DROPINDEX", entry.definition.name, BEGIN)
+        call.propagate(b"FT.DROPINDEX", entry.definition.name, BEGIN, b"%d" % began_ms)
 
 
 def end(call: Call) -> None:
@@ -80,13 +83,15 @@ def go_on(call: Call, execute: Execute) -> bool:
     """The timer. A step is refused while writes are paused, and is then tried again."""
     if not call.module_data(Catalog).drops:
         return False
-    unfinished = _unfinished(call)
+    for drop, db in _unfinished(call):
+        is_private = drop.permits is not None and not call.is_primary  # the new primary knows nothing of it
+        if is_private or call.now_ms > drop.active_ms + RESUMES_WITHIN_MS:
+            db.index_of(drop).keys = {}
+        elif call.is_primary:
+            drop.active_ms = call.now_ms
     if not call.is_primary:
-        for drop, db in unfinished:
-            if drop.permits is not None:  # the new primary knows nothing of it, so it must not resume later
-                db.index_of(drop).keys = {}
         return False
-    if unfinished:
+    if unfinished := _unfinished(call):
         call.db = unfinished[0][1]
     with suppress(CommandError):
         execute(b"FT._DROPSTEP")

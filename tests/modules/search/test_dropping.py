@@ -77,6 +77,26 @@ def test_a_promoted_replica_and_a_restarted_node_finish_the_drop(node):
     assert finish(replica) == finish(from_aof) == [b"d:0"]
 
 
+def test_a_late_failover_does_not_resume_a_drop_that_the_primary_forgot(node):
+    replica = Searcher(2)
+    catch_up = replica.follow(node)
+    catch_up()
+    begin(node)
+    catch_up()
+    left = sorted(replica("KEYS", "*"))
+    replica.run("REPLICAOF NO ONE")
+    replica.keyspace.now_ms += dropping.RESUMES_WITHIN_MS
+    assert left and finish(replica) == left
+
+
+def test_wait_covers_the_deletions(node):
+    Searcher(2).follow(node)()
+    client = begin(node)
+    offset = node.server.replication.stream.history.offset
+    finish(node)
+    assert client.write_offset > offset + COUNT // 2 * len(b"DEL d:0")
+
+
 def test_the_drop_goes_on_without_its_client_and_follows_its_database(node):
     node.run("SELECT 1")
     node.run("HSET d:0 t other")

@@ -117,7 +117,7 @@ def ft_deletedocs(call: Call, *version: bytes) -> Reply:
 def _begin_deleting(call: Call, entry: Entry) -> None:
     check_caught_up(call, entry)
     if dropping.needs_steps(call, entry):
-        dropping.begin(call, entry)
+        dropping.begin(call, entry, call.now_ms)
     else:
         dropping.delete_documents(call, list(call.db.index_of(entry).ids))
 

@@ -30,10 +30,12 @@ class Doomed(KeyIndex):
 class Drop:
     """Creates the `Doomed` of each database, and identifies it."""
 
-    def __init__(self, index: SearchIndex, permits: Callable[[bytes], bool] | None) -> None:
+    def __init__(self, index: SearchIndex, permits: Callable[[bytes], bool] | None, began_ms: int) -> None:
         self.prefixes, self.types = index.prefixes, index.types
         self.permits = permits
         """Tests the keys that the client may delete, unless it may delete all."""
+        self.active_ms = began_ms
+        """When the drop began, or this node last worked on it."""
 
     def __call__(self) -> Doomed:
         return Doomed(self)
