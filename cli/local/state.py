@@ -314,12 +314,16 @@ def is_saving(directory: Path, within_seconds: float) -> bool:
 
 def read_log(home: Path) -> str:
     """Return a node's output, which explains an exit before the log was open, and then its log."""
-    paths = (home / OUTPUT_FILE, home / LOG_FILE)
-    return "".join(path.read_text(errors="replace") for path in paths if path.exists())
+    return "".join(_read_files(home, OUTPUT_FILE, LOG_FILE))
 
 
 def log_tail(home: Path, lines: int = 15) -> list[str]:
-    return read_log(home).splitlines()[-lines:]
+    """The end of the log, and then that of the output. The log may be that of an earlier start."""
+    return [line for text in _read_files(home, LOG_FILE, OUTPUT_FILE) for line in text.splitlines()[-lines:]]
+
+
+def _read_files(home: Path, *names: str) -> list[str]:
+    return [(home / name).read_text(errors="replace") for name in names if (home / name).exists()]
 
 
 def require_state(directory: Path) -> LocalCluster:

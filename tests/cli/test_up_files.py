@@ -10,8 +10,8 @@ import pytest
 from shoal.cli.errors import CliError
 from shoal.cli.local.directives import effective_values, values_of
 from shoal.cli.local.input_files import keeping_place, with_absolute_files
-from shoal.cli.local.state import require_state
-from tests.cli.conftest import shoal_process
+from shoal.cli.local.state import LOG_FILE, require_state
+from tests.cli.conftest import SHOAL_SERVER, shoal_process
 from tests.cli.test_local_safety import ALONE
 from tests.cli.test_local_safety import local as local
 
@@ -142,3 +142,29 @@ def test_an_exported_password_is_named_when_it_becomes_that_of_a_new_server(loca
     assert warnings() == []
     local.succeeds("down", "--delete")
     assert warnings("-a", "secret") == []
+
+
+@pytest.mark.processes
+def test_an_old_log_does_not_hide_why_a_later_start_failed(local, project):
+    (project / "mine.py").touch()
+    local.succeeds("up", *STANDALONE, "--", "--load-commands", "mine.py")
+    local.succeeds("down")
+    with (local.home / LOG_FILE).open("a") as log:
+        log.write("an earlier line\n" * 100)
+    (project / "mine.py").unlink()
+    refused = local.run("up", "--detach")
+    assert refused.status == 1 and "mine.py): FileNotFoundError" in refused.err.splitlines()[-1]
+
+
+@pytest.mark.processes
+def test_restart_leaves_a_node_running_if_its_program_is_gone(local, project):
+    (program := project / "shoal-server").symlink_to(SHOAL_SERVER)
+    local.succeeds("up", *STANDALONE, "--server", program)
+    local.ask("SET", "key", "value")
+    program.unlink()
+    refused = local.on_node("restart")
+    assert refused.status == 1 and "is gone, so no node can start; run shoal down" in refused.err
+    assert local.ask("GET", "key") == "value"
+    local.succeeds("down")
+    local.succeeds("up", "--detach")
+    assert local.ask("GET", "key") == "value"
