@@ -17,6 +17,7 @@ from pathlib import Path
 import hiredis
 import pytest
 
+from tests.optional import only_with
 from tests.ports import free_port
 from tests.processes.launcher import run
 from tests.processes.nodes import HOST, SHOAL, Node, ask, running_node, running_nodes, wait_until
@@ -174,6 +175,7 @@ def _timer_of(port: int, peer_port: int) -> int:
     raise AssertionError("no such connection")
 
 
+@only_with("a limit of 4096 open files", not 0 <= resource.getrlimit(resource.RLIMIT_NOFILE)[1] < 4096)
 def test_the_limit_of_open_files_follows_the_limit_of_clients(tmp_path: Path) -> None:
     with running_node(
         tmp_path, "--maxclients", "500", command=("prlimit", "--nofile=200:4096", *SHOAL)
