@@ -8,6 +8,7 @@ import sys
 
 import pytest
 
+import shoal
 from tests.clients.packages import HERE, needs_javascript_client
 from tests.patience import DEADLINE_SECONDS
 
@@ -26,7 +27,17 @@ NODE = ["node", "--input-type=module", "--eval"]
     ],
 )
 def test_an_example_greets(name, interpreter, cluster):
-    source = EXAMPLES[name].replace("7000", str(cluster[0].port))
+    assert_greets(interpreter, EXAMPLES[name].replace("7000", str(cluster[0].port)))
+
+
+def test_the_example_for_a_single_shard_greets():
+    with shoal.SingleShard() as shard:
+        ports = (str(node.port) for node in shard.nodes)
+        source = re.sub(r"710\d", lambda _: next(ports), EXAMPLES["sentinel.py"])
+        assert_greets([sys.executable, "-c"], source)
+
+
+def assert_greets(interpreter: list[str], source: str) -> None:
     done = subprocess.run(
         [*interpreter, source], cwd=HERE, capture_output=True, text=True, timeout=DEADLINE_SECONDS
     )
