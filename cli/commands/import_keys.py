@@ -24,6 +24,7 @@ from shoal.cli.topology.standalone import StandaloneGroup, open_any
 
 _KEYS_NAMED = 10
 _FULL = "the target is full."
+_UNCONFIRMED = "the target refuses EXISTS for them, so it may not hold them."
 _NO_SCRIPTS = "a move into a cache needs EVAL, DUMP, PTTL and DEL there: "
 
 
@@ -65,7 +66,12 @@ async def run_import(
     written = 0 if copy or why_kept else max(left - len(importer.conflicts), 0)
     if why_kept:
         printer.warning(f"{source} keeps {count(left, 'key')}, because {why_kept}")
-    if written:
+    if written and importer.deletes_later:
+        printer.warning(
+            f"{source} keeps {count(written, 'key')} that changed or came meanwhile; the target has an older "
+            "value or none. Run this again with --replace to import them."
+        )
+    elif written:
         printer.warning(f"{source} got {count(written, 'key')} meanwhile; run this again to import the rest.")
     if others := [f"db{index}" for index in all_sizes if index not in sizes]:
         printer.warning(f"{source} has keys in {', '.join(others)}; {_database_limit(cluster)}: these stay.")
@@ -144,7 +150,7 @@ async def _finish(
         why_kept = "" if await importer.delete_copied(linked) else _FULL
     except ReplyError as error:
         why_kept = _NO_SCRIPTS + str(error)
-    return await arrivals.count(), why_kept
+    return await arrivals.count(), why_kept or (_UNCONFIRMED if importer.unconfirmed else "")
 
 
 def _report_conflicts(conflicts: list[bytes], kind: str, printer: Printer) -> None:

@@ -4,12 +4,16 @@ How it arises: MIGRATE deletes a key as soon as the target has accepted it. A ta
 key, and makes room by dropping earlier ones.
 The rule: only if no primary may evict does MIGRATE move the keys. Otherwise it copies them, and they are
 deleted from the source at the end, provided that the target holds them all and has evicted nothing.
+
+A target without a limit cannot evict yet, but its operator may set one at any time. So its policy alone
+decides, unless the source cannot delete the copied keys.
 """
 
 from __future__ import annotations
 
 import time
 from collections.abc import Collection, Sequence
+from contextlib import suppress
 from itertools import compress
 
 import trio
@@ -21,12 +25,22 @@ from shoal.cli.migration.batches import BatchSize
 from shoal.cli.migration.capacity import Memory, read_memory
 from shoal.cli.migration.key_mover import MigrateOptions, is_busy, migrate_command
 from shoal.cli.migration.progress import ProgressDisplay
-from shoal.cli.migration.source_keys import Scan, by_owner, delete_unchanged, take_fingerprints
+from shoal.cli.migration.source_keys import (
+    Scan,
+    by_owner,
+    can_delete,
+    delete_equal,
+    delete_unchanged,
+    take_fingerprints,
+)
 from shoal.cli.migration.value_comparison import find_differing
 from shoal.cli.network.client import CALL_TIMEOUT, Client
 from shoal.cli.network.replies import Reply
 from shoal.cli.topology.discovery import Cluster
 from shoal.cli.topology.info_fields import parse_info
+
+_UNKNOWN = Memory(1, 1, "unknown")
+"""A node that refuses INFO may be a cache."""
 
 
 class Importer:
@@ -50,14 +64,17 @@ class Importer:
         self.deletes_later = False
         self.script_refusal = ""
         """Why the source cannot delete the copied keys."""
+        self.unconfirmed = 0
+        """How many keys stay on the source because the target does not say whether it holds them."""
 
     async def begin(self) -> None:
         await self._arrivals.begin()
         if not self._copy:
-            self.deletes_later = any(
-                [await self._may_evict(node.id) for node in self._cluster.view.primaries]
+            memories = [await self._memory(node.id) for node in self._cluster.view.primaries]
+            has_policy = any(memory.policy != "noeviction" for memory in memories)
+            self._copy = self.deletes_later = any(map(_evicts, memories)) or (
+                has_policy and await can_delete(self._source)
             )
-            self._copy = self.deletes_later
 
     async def send(self, database: int, progress: ProgressDisplay) -> set[bytes]:
         """Send the database that is selected on both sides. Returns its conflicts."""
@@ -67,9 +84,9 @@ class Importer:
             known = len(self.conflicts)
             # SCAN may return a key twice. A moved key is gone by then, but a conflicting one is not.
             for owner, names in by_owner((key for key in keys if key not in conflicts), self._owners).items():
-                if not self._copy and await self._may_evict(owner):
+                if not self._copy and _evicts(await self._memory(owner)):
                     raise CliError(
-                        f"{self._cluster.connection(owner).address} got a maxmemory-policy that evicts, so "
+                        f"{self._cluster.connection(owner).address} has become a cache that evicts, so "
                         "the import has stopped; run this again for the rest"
                     )
                 await self._send_all(owner, names)
@@ -186,35 +203,41 @@ class Importer:
             answers = await self._arrivals.look_up(batch)
             if await self._is_full(batch.owner):
                 return False
+            self.unconfirmed += answers.count(None)
             waiting, together = list[Sent](), last.setdefault(batch.database, [])
             for sent in compress(batch.keys, answers):
                 (together if (batch.database, sent.key) in linked else waiting).append(sent)
             while waiting:
                 keys, waiting = waiting[: self._batch.keys], waiting[self._batch.keys :]
-                await self._delete(batch.database, keys)
+                unordered = await self._delete(batch.database, keys)
+                with suppress(ReplyError):  # without WATCH or MULTI, they stay
+                    target = self._cluster.connection(batch.owner)
+                    await delete_equal(self._source, target, unordered, self._timeout)
         for database, keys in last.items():
             await self._delete(database, keys)
         return True
 
-    async def _delete(self, database: int, keys: Sequence[Sent]) -> None:
+    async def _delete(self, database: int, keys: Sequence[Sent]) -> dict[bytes, bytes]:
+        """Return the fingerprints of the hashes and sets that stay."""
         await self._source.select(database)
-        started = trio.current_time()
-        await delete_unchanged(self._source, {sent.key: sent.fingerprint for sent in keys}, self._timeout)
+        prints, started = {sent.key: sent.fingerprint for sent in keys}, trio.current_time()
+        unordered = await delete_unchanged(self._source, prints, self._timeout)
         self._batch.adapt(len(keys), trio.current_time() - started)
+        return {key: prints[key] for key in unordered}
 
     async def _is_full(self, owner: str) -> bool:
         memory = await self._memory(owner)
         return 0 < memory.limit < memory.used or bool(await self._arrivals.evictions(owner))
 
-    async def _may_evict(self, owner: str) -> bool:
-        """The policy alone decides, because the limit is what an operator changes in a hurry."""
-        return (await self._memory(owner)).policy != "noeviction"
-
     async def _memory(self, owner: str) -> Memory:
         try:
             return await read_memory(self._cluster.connection(owner))
         except ReplyError:
-            return Memory(0, 0, "unknown")
+            return _UNKNOWN
+
+
+def _evicts(memory: Memory) -> bool:
+    return memory.limit > 0 and memory.policy != "noeviction"
 
 
 async def _deliveries(target: Client) -> list[str] | None:

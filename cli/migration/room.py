@@ -15,7 +15,7 @@ from shoal.cli.console.output import Printer, text_of
 from shoal.cli.errors import CliError, ReplyError
 from shoal.cli.migration.capacity import Memory, megabytes, read_memory
 from shoal.cli.migration.source_keys import Scan, by_owner
-from shoal.cli.network.client import Client
+from shoal.cli.network.client import Client, Command
 from shoal.cli.topology.discovery import Cluster, expect_integer
 from shoal.cli.topology.info_fields import parse_info
 from shoal.cluster.slot_sets import ALL_SLOTS
@@ -108,7 +108,7 @@ class Room:
         target = self._cluster.connection(owner)
         if self._owners[key_slot(name)][0] != owner or await target.call_many([("MULTI",)]) != [b"OK"]:
             return 0
-        commands = [("RESTORE", name, 0, payload), ("MEMORY", "USAGE", name), ("DEL", name), ("EXEC",)]
+        commands = [("RESTORE", name, 0, payload), _usage(name), ("DEL", name), ("EXEC",)]
         match (await target.call_many(commands))[-1]:
             case [b"OK", int() as size, 1]:
                 return size - (len(name) - len(key))
@@ -133,8 +133,13 @@ class Room:
             printer.warning(f"The keys will not fit: {shortage}")
 
 
+def _usage(key: bytes) -> Command:
+    """By default, Redis judges a collection by five elements, which can be wrong by a factor of hundreds."""
+    return ("MEMORY", "USAGE", key, "SAMPLES", 0)
+
+
 async def _sizes(node: Client, keys: Sequence[bytes]) -> list[int]:
-    replies = await node.call_many([("MEMORY", "USAGE", key) for key in keys])
+    replies = await node.call_many(list(map(_usage, keys)))
     return [expect_integer(reply or 0, f"measuring a key on {node.address}") for reply in replies]
 
 

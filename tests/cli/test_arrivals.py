@@ -6,9 +6,10 @@ from collections.abc import Callable, Iterator
 
 import pytest
 
-from shoal.cli.migration import importer
+from shoal.cli.migration import importer, source_keys
 from shoal.cli.migration.arrivals import Arrivals
 from shoal.cli.migration.key_mover import migrate_command
+from shoal.cli.migration.value_comparison import compare_values
 from shoal.cli.network.addresses import Address
 from tests.cli.conftest import Outcome, client, shoal
 from tests.peers import REDIS7_SERVER, needs
@@ -169,6 +170,23 @@ def test_a_source_that_cannot_delete_safely_keeps_its_keys(source, target, lacki
     assert (done.status, "keeps 1 key" in done.out, sizes(source, target)) == (0, True, [1, 1])
 
 
+@pytest.mark.parametrize("rules", ["+info +scan +migrate", "+@all -del"])
+def test_a_move_into_a_target_without_a_limit_needs_no_scripts(source, target, rules):
+    source.ask("SET", "key", 1)
+    source.ask("ACL", "SETUSER", "mover", "reset", "on", ">secret", "~*", *rules.split())
+    limit(target, "0")
+    done = move(source, target, "--from-user", "mover", "--from-pass", "secret")
+    assert (done.status, "keeps" in done.out, sizes(source, target)) == (0, False, [0, 1])
+
+
+def test_the_source_keeps_the_keys_that_a_cache_does_not_confirm(source, target):
+    source.ask("SET", "key", 1)
+    target.ask("ACL", "SETUSER", "mover", "reset", "on", ">secret", "~*", "+@all", "-exists")
+    limit(target, "10mb")
+    done = move(source, target, "--user", "mover", "-a", "secret")
+    assert ("refuses EXISTS" in done.out, sizes(source, target)) == (True, [1, 1])
+
+
 @pytest.mark.parametrize("policy", ["allkeys-lru", "noeviction"])
 def test_a_standalone_target_gets_all_databases_and_linked_series(source, target, policy):
     limit(target, "10mb", policy)
@@ -226,3 +244,47 @@ def test_another_kind_of_server_measures_the_keys_itself(target, tmp_path):
         assert ("will not fit" in move(redis, target).err, sizes(target)) == (True, [0])
         limit(target, "4mb")
         assert (move(redis, target).status, sizes(redis, target)) == (0, [0, 1000])
+
+
+@pytest.mark.peers
+@needs(REDIS7_SERVER)
+def test_a_list_is_not_judged_by_its_first_elements(target, tmp_path):
+    with running_node(tmp_path, command=(str(REDIS7_SERVER),)) as redis:
+        redis.ask("RPUSH", "list", *["x" * 100_000] * 5, *["y" * 3000] * 400)
+        limit(target, "10mb", "noeviction")
+        assert redis.ask("MEMORY", "USAGE", "list") > 10 << 20
+        assert (move(redis, target).status, sizes(redis, target)) == (0, [0, 1])
+
+
+@pytest.mark.peers
+@needs(REDIS7_SERVER)
+def test_a_table_that_was_only_read_meanwhile_leaves_the_source(target, tmp_path, monkeypatch):
+    """A table of Redis begins to grow at 1024 elements, and each read then reorders it."""
+    members = [f"member:{number}" for number in range(1030)]
+
+    def use():
+        payloads = [redis.ask("DUMP", key) for key in ("read", "hash")]
+        for key in ("read", "written", "lasting", "late"):
+            redis.ask("SMISMEMBER", key, *members)
+        redis.ask("HMGET", "hash", *members)
+        assert not {redis.ask("DUMP", key) for key in ("read", "hash")} & set(payloads)
+        redis.ask("SADD", "written", "new")
+        redis.ask("EXPIRE", "lasting", 200_000)
+
+    async def compare_and_write(*arguments):
+        outcomes = await compare_values(*arguments)
+        if "late" in map(bytes.decode, outcomes):
+            redis.ask("SADD", "late", "new")
+        return outcomes
+
+    with running_node(tmp_path, command=(str(REDIS7_SERVER),)) as redis:
+        for key in ("read", "written", "lasting", "late"):
+            redis.ask("SADD", key, *members)
+        redis.ask("HSET", "hash", *(word for member in members for word in (member, 1)))
+        redis.ask("EXPIRE", "lasting", 100_000)
+        limit(target, "10mb")
+        before(monkeypatch, importer.Importer, "delete_copied", use)
+        monkeypatch.setattr(source_keys, "compare_values", compare_and_write)
+        assert "keeps 3 keys that changed" in move(redis, target, "--pipeline", "10").out
+        assert sorted(redis.ask("KEYS", "*")) == ["lasting", "late", "written"]
+        assert (move(redis, target, "--replace").status, sizes(redis, target)) == (0, [0, 5])
