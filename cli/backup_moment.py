@@ -129,7 +129,8 @@ class _Source:
         self._needs_idle = not (skips_delay and is_diskless)
         if is_diskless and not skips_delay:
             delay = await self._directive("repl-diskless-sync-delay")
-            self.head_start = max((int(delay) if delay.isdigit() else assumed_delay) - _EARLY_SECONDS, 0)
+            margin = _EARLY_SECONDS + (self._lease - _LEASES[0]) / 2  # the pause of an earlier try came late
+            self.head_start = max((int(delay) if delay.isdigit() else assumed_delay) - margin, 0)
         if self.head_start:  # its pause is long anyway, and each renewal of a short lease could come too late
             self._lease = max(self._lease, _LEASES[1])
 
