@@ -14,6 +14,7 @@ import trio
 from shoal.cli.console.output import Printer, text_of
 from shoal.cli.errors import ReplyError
 from shoal.cli.network.client import Client, Command, Credentials, connected
+from shoal.cli.network.replies import Reply
 from shoal.cli.settings.differences import Comparison
 from shoal.cli.settings.directives import (
     Directives,
@@ -30,7 +31,7 @@ from shoal.cli.tasks import POLL_SECONDS
 from shoal.cli.topology.info_fields import parse_info
 from shoal.cli.topology.views import LiveNode
 
-_AOF_SECONDS = 15.0
+_AOF_SECONDS = 60.0
 _REPLICATION_LOGIN = {"masteruser", "masterauth"}
 
 
@@ -55,19 +56,36 @@ class Copier:
     changed: set[str] = field(default_factory=set)
     """Has "directives" and "users", if any were copied."""
 
-    async def copy_functions(self) -> None:
-        """Call this first: `maxmemory` or `min-replicas-to-write` can make the node refuse them."""
+    async def copy_functions(self, member: Client) -> None:
+        """Call this first: `maxmemory` or `min-replicas-to-write` can make the node refuse them.
+
+        Every version can load the code, but not the dump of a later one. So the dump is only for a user who
+        may not read or load the code.
+        """
         if self.model.functions is None:
-            self._warn_unread("functions")
+            await self._restore_functions(member)
         for name, code in (self.model.functions or {}).items():
             if code == (self.own.functions or {}).get(name):
                 continue
             (reply,) = await self.link.call_many([("FUNCTION", "LOAD", code)])
-            if isinstance(reply, ReplyError):
-                raise ReplyError(
-                    f"{self.own.address} does not take the cluster's functions ({reply}); FUNCTION FLUSH it"
-                )
+            if isinstance(reply, ReplyError) and reply.code == "NOPERM":
+                await self._restore_functions(member)
+                return
+            self._require_taken(reply)
             self.printer.line(f"   function library {text_of(name)}: loaded")
+
+    async def _restore_functions(self, member: Client) -> None:
+        (dump,) = await member.call_many([("FUNCTION", "DUMP")])
+        if isinstance(dump, bytes):
+            self._require_taken(*await self.link.call_many([("FUNCTION", "RESTORE", dump)]))
+            self.printer.line("   function libraries: restored")
+        else:
+            self._warn_not_copied("functions", f"{member.address} refuses FUNCTION DUMP ({reason_of(dump)})")
+
+    def _require_taken(self, reply: Reply) -> None:
+        if isinstance(reply, ReplyError):
+            cure = "allow FUNCTION LIST and LOAD" if reply.code == "NOPERM" else "FUNCTION FLUSH it"
+            raise ReplyError(f"{self.own.address} does not take the cluster's functions ({reply}); {cure}")
 
     async def copy_directives(self, *, is_witness: bool) -> None:
         own, wanted = self.own.directives, self.model.directives
@@ -158,7 +176,9 @@ class Copier:
             await trio.sleep(POLL_SECONDS)
 
     def _warn_unread(self, kind: str) -> None:
-        reason = self.model.refusals.get(kind) or self.own.refusals[kind]
+        self._warn_not_copied(kind, self.model.refusals.get(kind) or self.own.refusals[kind])
+
+    def _warn_not_copied(self, kind: str, reason: str) -> None:
         self.printer.warning(f"No {kind} were copied, because {reason}. Give {self.own.address} the same.")
 
     def _warn_kept(self, subjects: Sequence[str], command: str) -> None:

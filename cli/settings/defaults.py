@@ -1,8 +1,9 @@
 """The defaults of the directives that a new node can take from its cluster.
 
 No command tells whether a value was configured, so the tool takes any other value for an operator's choice.
-A directive that is missing here always counts as chosen. `cluster-durable-replicas` is left out for that
-reason: a shard in durable mode refuses writes until it has its replicas.
+A directive that is missing here always counts as chosen. `cluster-durable-replicas` and
+`min-replicas-to-write` are left out for that reason: with them, a new shard refuses writes until it has its
+replicas.
 """
 
 from __future__ import annotations
@@ -42,7 +43,7 @@ _NAMES_BY_VALUE = {
     """,
     "0": """
         cluster-compatibility-sample-ratio cluster-link-sendbuf-limit latency-monitor-threshold
-        list-compress-depth maxmemory maxmemory-clients maxmemory-copies min-replicas-to-write
+        list-compress-depth maxmemory maxmemory-clients maxmemory-copies
         repl-diskless-sync-max-replicas replica-full-sync-buffer-limit
         slot-migration-max-failover-repl-bytes timeout
     """,

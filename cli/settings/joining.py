@@ -74,7 +74,7 @@ async def pass_on_settings(
         printer.warning(str(difference))
     copier = Copier(new.link, own, model, printer, keeps_choices=not local_ids)
     if primary is None and node.is_primary:  # a replica gets them by replication
-        await copier.copy_functions()
+        await copier.copy_functions(links[source.id])
     if only_functions:
         return
     await copier.copy_directives(is_witness=node.is_witness)

@@ -82,6 +82,13 @@ def test_what_the_operator_gave_the_new_node_stays_and_is_named(nodes):
     assert ask(untouched, "ACL USERS") == ["default"]
 
 
+@only_shoal
+def test_a_new_primary_does_not_begin_to_need_replicas(nodes):
+    seed, (new,) = one_shard(nodes, "--min-replicas-to-write", "1"), nodes.start(1)
+    assert "keeps its own min-replicas-to-write" in succeeds("add-node", new, seed)
+    assert ask(new, "CONFIG GET", "min-replicas-to-write") == {"min-replicas-to-write": "0"}
+
+
 def test_a_user_without_config_and_acl_gets_warnings(nodes):
     seed, (new,) = one_shard(nodes), nodes.start(1)
     for address in (seed, new):
@@ -90,6 +97,20 @@ def test_a_user_without_config_and_acl_gets_warnings(nodes):
     assert "No directives were copied" in said and "No users were copied" in said
     assert "Not all users were compared" in succeeds("check", seed, "--strict", *AS_ADMIN)
     assert "WARNING" not in succeeds("check", seed, *AS_ADMIN)
+
+
+@only_shoal
+def test_functions_reach_a_new_primary_by_any_means_that_the_user_has(nodes):
+    seed, newcomers = one_shard(nodes), nodes.start(3)
+    ask(seed, "FUNCTION LOAD", LIBRARY)
+    cases = ("-function|load", "-function|list", "-function +function|list")
+    for new, lacking in zip(newcomers, cases, strict=True):
+        for address in (seed, *newcomers):
+            ask(address, "ACL SETUSER", "admin", *ADMIN, *lacking.split())
+        is_told = "No functions were copied" in succeeds("add-node", new, seed, *AS_ADMIN)
+        assert (is_told, len(ask(new, "FUNCTION LIST"))) == (
+            (True, 0) if lacking == cases[-1] else (False, 1)
+        )
 
 
 @only_shoal
