@@ -8,6 +8,7 @@ The rule: at one instant, writes are paused on all primaries. Each stays paused 
 The pause is a short lease, which is renewed as needed and then runs out. So a tool that is killed leaves no
 pause behind. CLIENT UNPAUSE is never sent, because it would also end the pause of an operator or of another
 backup. If a lease runs out too early, the snapshots are discarded, and the next try has a longer one.
+They are also discarded if a node's statistics show that another client has sent CLIENT UNPAUSE.
 """
 
 from __future__ import annotations
@@ -21,7 +22,7 @@ import trio
 from shoal.cli.console.output import Printer, text_of
 from shoal.cli.errors import CliError, ReplyError
 from shoal.cli.network.addresses import Address
-from shoal.cli.network.client import Client, Credentials, open_links
+from shoal.cli.network.client import Client, Credentials, connected, open_links
 from shoal.cli.network.snapshot_download import (
     negotiate,
     receive_beginning,
@@ -68,7 +69,7 @@ async def save_one_moment(
             open_links(list(paths), credentials) as controls,
             open_links(list(paths), credentials) as links,
         ):
-            sources = [_Source(controls[address], links[address], lease) for address in paths]
+            sources = [_Source(controls[address], links[address], credentials, lease) for address in paths]
             try:
                 await _begin(sources, printer, assumed_delay=assumed_delay)
             except MomentMissedError as problem:
@@ -88,11 +89,13 @@ async def _begin(sources: Sequence[_Source], printer: Printer, *, assumed_delay:
     try:
         await for_each(sources, lambda source: source.prepare(assumed_delay))
         await _wait_until_idle(sources, printer)
+        await for_each(sources, _Source.note_unpauses)
         pause_at = trio.current_time() + max(source.head_start for source in sources)
         await for_each(sources, lambda source: source.pause(pause_at), at_most=len(sources))
         for source in sources:
             source.check_paused()
         await for_each(sources, _Source.hold_until_begun, at_most=len(sources))
+        await for_each(sources, _Source.check_not_unpaused)
     except ReplyError as error:
         raise _RefusedError(f"{error} (the user needs CLIENT PAUSE, PSYNC and INFO)") from error
 
@@ -110,17 +113,24 @@ async def _wait_until_idle(sources: Sequence[_Source], printer: Printer) -> None
         await trio.sleep(_POLL_SECONDS)
 
 
+async def _read_unpauses(node: Client) -> str:
+    info = parse_info(expect_text(await node.call("INFO", "commandstats")))
+    return info.get("cmdstat_client|unpause", "")
+
+
 class _Source:
     """One primary. `control` pauses it, and `link` receives its snapshot."""
 
-    def __init__(self, control: Client, link: Client, lease: float) -> None:
+    def __init__(self, control: Client, link: Client, credentials: Credentials, lease: float) -> None:
         self.address = link.address
         self._control, self._link, self._lease = control, link, lease
+        self._credentials = credentials
         self.head_start = 0.0
         """The seconds by which the request precedes the pause, so that its delay passes while writes run."""
         self._needs_idle = True
         self._paused_until = 0.0
         self._paused_info: Mapping[str, str] = {}
+        self._unpauses = ""
         self._received = b""
 
     async def prepare(self, assumed_delay: int) -> None:
@@ -129,7 +139,7 @@ class _Source:
         self._needs_idle = not (skips_delay and is_diskless)
         if is_diskless and not skips_delay:
             delay = await self._directive("repl-diskless-sync-delay")
-            margin = _EARLY_SECONDS + (self._lease - _LEASES[0]) / 2  # the pause of an earlier try came late
+            margin = _EARLY_SECONDS + (self._lease - _LEASES[0]) / 4  # the pause of an earlier try came late
             self.head_start = max((int(delay) if delay.isdigit() else assumed_delay) - margin, 0)
         if self.head_start:  # its pause is long anyway, and each renewal of a short lease could come too late
             self._lease = max(self._lease, _LEASES[1])
@@ -145,6 +155,15 @@ class _Source:
         info = parse_info(expect_text(await self._control.call("INFO", "persistence")))
         running = (info.get("rdb_bgsave_in_progress"), info.get("aof_rewrite_in_progress"))
         return self._needs_idle and "1" in running
+
+    async def note_unpauses(self) -> None:
+        self._unpauses = await _read_unpauses(self._control)
+
+    async def check_not_unpaused(self) -> None:
+        """This needs a new connection, because `control` may have been cancelled during a renewal."""
+        async with connected(self.address, self._credentials) as node:
+            if await _read_unpauses(node) != self._unpauses:
+                raise MomentMissedError(f"another client sent CLIENT UNPAUSE to {self.address}")
 
     async def pause(self, at: float) -> None:
         if self.head_start:

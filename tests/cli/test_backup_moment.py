@@ -12,7 +12,7 @@ import pytest
 import trio
 
 from shoal.cli import backup_moment
-from shoal.cli.network.snapshot_download import request_snapshot, write_snapshot
+from shoal.cli.network.snapshot_download import receive_beginning, request_snapshot, write_snapshot
 from tests.cli.conftest import shoal, shoal_process
 from tests.patience import DEADLINE_SECONDS
 from tests.peers import REDIS7_SERVER, VALKEY9_SERVER, needs
@@ -134,6 +134,47 @@ def test_a_backup_whose_pause_ran_out_does_not_claim_one_moment(shards, reader, 
     assert all(saved_counters(reader, tmp_path))
 
 
+def test_a_pause_that_another_client_ends_is_taken_again(shards, reader, tmp_path, monkeypatch):
+    first, last = shards[0], shards[-1]
+    has_begun, has_written = trio.Event(), trio.Event()
+
+    async def receive(link):
+        beginning = await receive_beginning(link)
+        if link.address.port == first.port:
+            has_begun.set()
+        return beginning
+
+    async def request_the_last_after_writes(link):
+        if link.address.port == last.port and not has_written.is_set():
+            await has_begun.wait()
+            for node, key in zip(shards, COUNTERS, strict=True):  # no renewal can run meanwhile
+                node.ask("CLIENT", "UNPAUSE")
+                node.ask("INCR", key)
+            has_written.set()
+        await request_snapshot(link)
+
+    for node, key in zip(shards, COUNTERS, strict=True):
+        node.ask("SET", key, 0)
+    monkeypatch.setattr(backup_moment, "_LEASES", (DEADLINE_SECONDS, DEADLINE_SECONDS + 1))
+    monkeypatch.setattr(backup_moment, "receive_beginning", receive)
+    monkeypatch.setattr(backup_moment, "request_snapshot", request_the_last_after_writes)
+    try:
+        done = shoal("backup", first.address, tmp_path)
+    finally:
+        for node in shards:
+            node.ask("CLIENT", "UNPAUSE")
+    assert ("sent CLIENT UNPAUSE" in done.out, "WARNING" in done.out) == (True, False), done.out
+    assert saved_counters(reader, tmp_path) == [1, 1, 1]
+
+
+def test_a_renewal_may_be_unanswered_when_the_snapshot_begins(shards, tmp_path, monkeypatch):
+    async def renew_slowly(source):
+        await source._control.call("WAIT", 1, 0, timeout=DEADLINE_SECONDS)  # no shard has a replica
+
+    monkeypatch.setattr(backup_moment._Source, "_renew", renew_slowly)
+    assert shoal("backup", shards[0].address, tmp_path, "--json").document["one_moment"]
+
+
 def test_an_interrupted_backup_leaves_no_pause(shards, tmp_path, monkeypatch):
     async def crash(link):
         raise SystemExit
@@ -216,5 +257,6 @@ def test_a_snapshot_that_began_before_the_pause_is_not_used(command, reader, tmp
 
         increment(nodes)
         monkeypatch.setattr(backup_moment, "_wait_until_idle", wait_and_start_another)
-        assert shoal("backup", first.address, tmp_path / "backup", "--json").document["one_moment"]
+        done = shoal("backup", first.address, tmp_path / "backup")
+        assert (done.status, "WARNING" in done.out) == (0, False), done.out + done.err
     assert saved_counters(reader, tmp_path / "backup") == [3, 3, 3]
