@@ -13,6 +13,7 @@ from shoal.cluster.slot_sets import bits_of, ranges_to_bits
 from shoal.cluster.slots import SLOT_COUNT
 
 NODES_FILE = "nodes.json"
+SNAPSHOT_PATTERN = "redis-node-*.rdb"
 _UNSAFE_IN_NAME = re.compile(r"[^0-9A-Za-z.:_-]")
 
 
@@ -31,7 +32,7 @@ def snapshot_name(address: Address, node_id: str) -> str:
 
 
 def holds_backup(directory: Path) -> bool:
-    return (directory / NODES_FILE).exists() or any(directory.glob("redis-node-*.rdb"))
+    return (directory / NODES_FILE).exists() or any(directory.glob(SNAPSHOT_PATTERN))
 
 
 def find_snapshots(source: Path) -> list[Snapshot]:

@@ -3,13 +3,13 @@
 from __future__ import annotations
 
 import dataclasses
-from collections.abc import Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from contextlib import suppress
 from pathlib import Path
 
 import trio
 
-from shoal.cli.backup_files import NODES_FILE, holds_backup, snapshot_name
+from shoal.cli.backup_files import NODES_FILE, SNAPSHOT_PATTERN, holds_backup, snapshot_name
 from shoal.cli.backup_moment import MomentMissedError, save_one_moment
 from shoal.cli.console.output import Json, Printer
 from shoal.cli.errors import CliError, ReplyError, UnavailableError
@@ -59,6 +59,7 @@ async def run_backup(
         printer.error(f"The keys of {address} are missing from this backup.")
     for target in missing_targets(view):
         printer.warning(f"Keys that have migrated to node {target} may be missing from this backup.")
+    _warn_of_outdated(directory, files, printer)
     if pauses and not backup.is_one_moment:
         printer.warning(f"Each shard was saved at its own moment: {backup.why_not}")
     if not missing:
@@ -78,9 +79,17 @@ async def _back_up_standalone(
     printer.step(f"Node {address} -> Saving RDB...")
     size = await save_snapshot(address, credentials, directory / name)
     _write_nodes(directory, [_describe(LiveNode(line, address, 0, (line,)), 0)])
+    _warn_of_outdated(directory, [name], printer)
     printer.ok(f"Backup created into: {directory}")
     printer.document({"directory": str(directory), "files": {name: size}, "one_moment": True})
     return 0
+
+
+def _warn_of_outdated(directory: Path, names: Collection[str], printer: Printer) -> None:
+    """They are not deleted, because one may be the last copy of another server's keys."""
+    for path in sorted(directory.glob(SNAPSHOT_PATTERN)):
+        if path.name not in names:
+            printer.warning(f"{path} is of an earlier backup. shoal restore ignores it; you may delete it.")
 
 
 def _make_folder(directory: Path) -> None:

@@ -136,7 +136,8 @@ def test_backups_go_from_a_standalone_to_a_cluster_and_back(primary, tmp_path):
         done = shoal("restore", nodes[0].address, tmp_path / "backup")
         assert (done.status, [node.ask("DBSIZE") for node in nodes]) == (1, [1, 1])
         assert "has keys in db9" in done.out and "Leaving out 1 key;" in done.out
-        assert shoal("backup", nodes[0].address, tmp_path / "backup", "--replace").status == 0
+        done = shoal("backup", nodes[0].address, tmp_path / "backup", "--replace")
+        assert (done.status, done.out.count("standalone.rdb is of an earlier backup")) == (0, 1)
     empty(primary)
     assert shoal("restore", primary.address, tmp_path / "backup").lines[-1] == "[OK] Restored 2 keys."
     assert_holds(primary, BASICS, with_other_database=False)
