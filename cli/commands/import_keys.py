@@ -73,13 +73,16 @@ async def run_import(
         )
     elif written:
         printer.warning(f"{source} got {count(written, 'key')} meanwhile; run this again to import the rest.")
-    if others := [f"db{index}" for index in all_sizes if index not in sizes]:
-        printer.warning(f"{source} has keys in {', '.join(others)}; {_database_limit(cluster)}: these stay.")
-    print_result(printer, f"Imported {count(tally.held, 'key')}{indexes.report()}.")
+    skipped = {f"db{index}": size for index, size in all_sizes.items() if index not in sizes}
+    result = f"Imported {count(tally.held, 'key')}{indexes.report()}."
+    if skipped:
+        printer.warning(f"{source} has keys in {', '.join(skipped)}; {_database_limit(cluster)}: these stay.")
+        printer.line(f"{result} Left out {count(sum(skipped.values()), 'key')} of other databases.")
+    else:
+        print_result(printer, result)
     conflicts = [text_of(key) for key in importer.conflicts]
-    printer.document(
-        {"imported_keys": tally.held, "conflicts": conflicts, "written_meanwhile": written, **tally.fields()}
-    )
+    fields = {"written_meanwhile": written, "skipped_keys": sum(skipped.values()), **tally.fields()}
+    printer.document({"imported_keys": tally.held, "conflicts": conflicts, **fields})
     return 1 if conflicts or rules.failures or indexes.has_failed or tally.missing else 0
 
 

@@ -25,6 +25,7 @@ _SAMPLES_PER_CLASS = 16
 _LARGEST_SAMPLE = 256 << 10
 _ROOM_FOR_SAMPLES = 4 * _LARGEST_SAMPLE
 """With less, a sample could itself cause an eviction."""
+_SAMPLE_LIFE_MS = 3_600_000
 _KIND_FIELDS = ("shoal_implementation", "valkey_version", "redis_version")
 
 
@@ -100,7 +101,7 @@ class Room:
 
     async def _try_on(self, owner: str, source: Client, key: bytes) -> int:
         """Return the size of a key on its future owner, or 0 if that is unknown."""
-        kind, payload = await source.call_many([("TYPE", key), ("DUMP", key)])
+        kind, payload, life = await source.call_many([("TYPE", key), ("DUMP", key), ("PTTL", key)])
         if not isinstance(payload, bytes) or kind == b"TSDB-TYPE":  # a series may name other keys
             return 0
         # The hash tag puts the sample in the slot of the key. The key's own name could belong to a client.
@@ -108,7 +109,8 @@ class Room:
         target = self._cluster.connection(owner)
         if self._owners[key_slot(name)][0] != owner or await target.call_many([("MULTI",)]) != [b"OK"]:
             return 0
-        commands = [("RESTORE", name, 0, payload), _usage(name), ("DEL", name), ("EXEC",)]
+        life_ms = _SAMPLE_LIFE_MS if isinstance(life, int) and life >= 0 else 0  # an expiry takes room too
+        commands = [("RESTORE", name, life_ms, payload), _usage(name), ("DEL", name), ("EXEC",)]
         match (await target.call_many(commands))[-1]:
             case [b"OK", int() as size, 1]:
                 return size - (len(name) - len(key))

@@ -199,6 +199,15 @@ def test_a_standalone_target_gets_all_databases_and_linked_series(source, target
         assert (other.get("key"), source.info("keyspace")) == ("five", {})
 
 
+def test_keys_of_a_database_that_the_target_lacks_are_counted(source, shards):
+    source.ask("SET", "key", 0)
+    with client(source.address, db=5) as other:
+        other.mset({"a": 1, "b": 2})
+    assert move(source, shards[0], "--copy", "--json").document["skipped_keys"] == 2
+    done = move(source, shards[0])
+    assert (done.status, done.lines[-1]) == (0, "Imported 1 key. Left out 2 keys of other databases.")
+
+
 def test_a_server_is_not_moved_into_itself(source):
     source.ask("SET", "key", 1)
     assert "is the source itself" in shoal("import", source.port, "--from", source.address, "--replace").err
@@ -244,6 +253,21 @@ def test_another_kind_of_server_measures_the_keys_itself(target, tmp_path):
         assert ("will not fit" in move(redis, target).err, sizes(target)) == (True, [0])
         limit(target, "4mb")
         assert (move(redis, target).status, sizes(redis, target)) == (0, [0, 1000])
+
+
+@pytest.mark.peers
+@needs(REDIS7_SERVER)
+def test_a_sample_is_measured_with_its_expiry(target, tmp_path):
+    def needed() -> float:
+        return float(move(redis, target).err.partition("needs about ")[2].split()[0])
+
+    each = "for n = 1, 8000 do redis.call(ARGV[1], 'key:' .. n, ARGV[2]) end"
+    with running_node(tmp_path, command=(str(REDIS7_SERVER),)) as redis:
+        redis.ask("EVAL", each, 0, "SET", "x" * 200)
+        limit(target, "1300kb")
+        lasting = needed()
+        redis.ask("EVAL", each, 0, "EXPIRE", 100_000)
+        assert needed() > lasting
 
 
 @pytest.mark.peers
