@@ -102,9 +102,7 @@ class Importer:
             batch, waiting = waiting[:size], waiting[size:]
             prints = await self._take_fingerprints(batch)
             is_copied = owner not in self._reached and await self._check_route(owner, batch[0])
-            started = trio.current_time()
             differing = await self._send(owner, batch, replace=self._options.replace or is_copied)
-            self._batch.adapt(len(batch), trio.current_time() - started)
             for key, fingerprint in zip(batch, prints, strict=True):
                 if key in differing:
                     self.conflicts.append(key)
@@ -158,7 +156,9 @@ class Importer:
         A batch that got BUSYKEY is retried key by key. Keys that it did transfer are either gone from the
         source or equal on both sides.
         """
+        started = trio.current_time()
         (reply,) = await self._migrate(owner, [keys], copy=self._copy, replace=replace)
+        self._batch.adapt(len(keys), trio.current_time() - started)  # only this holds up the source
         if not is_busy(reply):
             self._check(reply)
             return set()
@@ -188,7 +188,7 @@ class Importer:
             if isinstance(reply, ReplyError):
                 raise ReplyError(
                     f"{self._source.address} replied with error: {reply}",
-                    ["The keys that have not arrived are still on the source."],
+                    ["The keys that have not arrived are still on the source. Run this again for them."],
                 )
 
     async def delete_copied(self, linked: Collection[tuple[int, bytes]]) -> bool:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator
+from types import SimpleNamespace
 
 import pytest
 
@@ -123,6 +124,22 @@ def test_a_target_that_fills_after_the_check_costs_no_key(source, target, monkey
     done = move(source, target, "--json")
     assert (done.status, sizes(source)) == (1, [KEYS])
     assert done.document["imported_keys"] + done.document["missing_keys"] == KEYS
+
+
+def test_slow_comparisons_do_not_shrink_the_batches_of_a_repeated_import(source, target, monkeypatch):
+    """The importer's clock advances by a second with each comparison, and stands still otherwise."""
+    comparisons = []
+
+    async def compare(*arguments):
+        comparisons.append(arguments)
+        return []
+
+    fill(source)
+    fill(target)
+    monkeypatch.setattr(importer, "find_differing", compare)
+    monkeypatch.setattr(importer, "trio", SimpleNamespace(current_time=lambda: len(comparisons)))
+    assert move(source, target, "--copy").lines[-1] == f"[OK] Imported {KEYS} keys."
+    assert len(comparisons) < 10
 
 
 def test_a_move_stops_when_the_target_becomes_a_cache(source, target, monkeypatch):
