@@ -209,6 +209,7 @@ class Database(StoredKeys):
         if kind.stored is not None:
             kind.stored(value, self, key)
         keyspace = self.keyspace
+        keyspace.value_types.add(kind.name)
         if keyspace.snapshots:
             self.save_for_snapshots(key)
         if self.indexes.filters:
@@ -224,6 +225,7 @@ class Database(StoredKeys):
             raise unregistered(value)
         if kind.stored is not None:
             kind.stored(value, self, key)
+        self.keyspace.value_types.add(kind.name)
         if self.keyspace.snapshots:
             self.save_for_snapshots(key)
         if self.indexes.filters:

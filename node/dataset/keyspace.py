@@ -125,6 +125,7 @@ class Keyspace(KeyspaceState):
             database.drop_all(lazily=True)
         self.local_expiries.clear()
         self.functions, self.module_data = other.functions, other.module_data
+        self.value_types |= other.value_types
         for mine, theirs in zip(self.databases, other.databases, strict=True):
             mine.exchange_keys(theirs)
             mine.build_indexes()  # in case one was added or removed during the load

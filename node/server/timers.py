@@ -15,7 +15,6 @@ from shoal.cluster.effects import Level
 from shoal.node.commands.lazy_functions import LazyFunction
 from shoal.node.dataset.database import Database
 from shoal.node.dataset.subscriptions import ObserverError
-from shoal.node.dataset.types.module_values import VALUE_CLASSES
 from shoal.node.resp.replies import CommandError, Reply
 from shoal.node.server.clients.blocked_clients import BlockedClients
 from shoal.node.server.extensions import TIMERS, Timer
@@ -69,9 +68,9 @@ class Timers:
     def _is_awake(self, timer: Timer) -> bool:
         if not timer.for_types:
             return not isinstance(timer.function, LazyFunction) or timer.function.is_imported
-        # Values are not counted by type. But the first one registers its class.
-        return not timer.for_types.isdisjoint(
-            (*VALUE_CLASSES, *(cls.type_name for cls in self._keyspace.module_data))
+        values, data = self._keyspace.value_types, self._keyspace.module_data
+        return any(name.encode() in values for name in timer.for_types) or any(
+            cls.type_name in timer.for_types for cls in data
         )
 
     def _call(self, timer: Timer) -> bool:

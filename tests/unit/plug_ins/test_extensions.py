@@ -21,7 +21,7 @@ from shoal.node.server.config.config_file import (
 from shoal.node.server.config.config_rewrite import rewritten
 from shoal.node.server.state.context import NodeStopped
 from shoal.plugin import CommandError, Flag, KeyUse
-from shoal.type_kit.nodes import Node
+from shoal.type_kit.nodes import Node, rest_of
 from tests.unit.plug_ins.toys import declare_command
 from tests.unit.server.client import World
 
@@ -145,6 +145,20 @@ def test_a_lazy_timer_is_imported_once_the_dataset_has_its_type(tmp_path, monkey
         world.pass_time(1000)
     assert [world.client()("EXISTS", "sweeps") for world in (with_index, other)] == [1, 0]
     del sys.modules["sweeping"]
+
+
+def test_a_timer_wakes_with_the_first_value_of_its_type_however_that_arrives():
+    woken = set()
+    plugin.timer(every_ms=100, for_types=["vectorset"])(lambda call, execute: woken.add(id(call.keyspace)))
+    source, loaded, replica, target, other = nodes = [Node(seed) for seed in range(5)]
+    source("VADD", "v", "VALUES", 1, 1, "e")
+    other("VCARD", "v")
+    loaded.load_snapshot(rest_of(source.start_snapshot()))
+    target.load_export(rest_of(source.start_export()))
+    replica.follow(source)()
+    for node in nodes:
+        node.turn()
+    assert [id(node.keyspace) in woken for node in nodes] == [True, True, True, True, False]
 
 
 def test_a_timer_that_writes_directly_stops_the_node():
