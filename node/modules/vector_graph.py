@@ -32,6 +32,8 @@ MAX_LINKS = 64
 
 _MAX_CANDIDATES, _MAX_COMPARED_BYTES = 10_000, 128 << 20
 """They bound one call of usearch, which cannot be interrupted."""
+_SPARE_BYTES = 256 << 20
+"""A graph is optional, so a new one must leave this much of a limited address space."""
 _NODE_BYTES = 70
 _STEP_NS, _MAX_ROWS_PER_STEP = 1_000_000, 100
 """The number ends a step where the clock stands still, as in the simulator."""
@@ -101,6 +103,15 @@ def _view(numbers: array[int]) -> Rows:
     return np.frombuffer(numbers, np.intc)
 
 
+def _has_room() -> bool:
+    """The array is never touched, so it takes no memory."""
+    try:
+        np.empty(_SPARE_BYTES, np.uint8)
+    except MemoryError:
+        return False
+    return True
+
+
 class Graph:
     """Follows the rows of its owner. `vector_at` must not refer to the owner, as that would be a cycle."""
 
@@ -110,6 +121,7 @@ class Graph:
         self._generations: list[_Generation] = []
         """The newest comes last, and only that one grows."""
         self._backlog: Backlog | None = None
+        self._min_rows = MIN_ROWS
         vector_bytes = shape.dimensions * _BITS[shape.element] // 8
         self._node_bytes = _NODE_BYTES + vector_bytes + 9 * self._shape.links
         most = _MAX_COMPARED_BYTES // (self._shape.links * self._node_bytes)
@@ -149,7 +161,7 @@ class Graph:
     def link(self, row: int, effort: int) -> None:
         """Add a row that the graph lacks."""
         generations = self._generations
-        if len(generations) == 1 and 2 * len(generations[0].rows) > 3 * generations[0].live:
+        if len(generations) == 1 and 2 * len(generations[0].rows) > 3 * generations[0].live and _has_room():
             generations.append(_Generation(self._shape, self.size))
         if self.is_incomplete:
             self._add(row, effort)
@@ -160,9 +172,12 @@ class Graph:
         self._add(row, self._shape.effort)
 
     def _add(self, row: int, effort: int) -> None:
-        if not self._generations:
+        if not self._generations and _has_room():
             self._generations.append(_Generation(self._shape, self.size))
-        self._generations[-1].add(row, self._vector_at(row), min(effort, self.max_candidates))
+        if self._generations:
+            self._generations[-1].add(row, self._vector_at(row), min(effort, self.max_candidates))
+        else:
+            self._min_rows = 2 * self.size
         self._changed()
 
     def _free(self) -> None:
@@ -184,7 +199,7 @@ class Graph:
 
     @property
     def is_incomplete(self) -> bool:
-        return self._generations[-1].live < self.size if self._generations else self.size > MIN_ROWS
+        return self._generations[-1].live < self.size if self._generations else self.size > self._min_rows
 
     @property
     def linked(self) -> int:
