@@ -19,6 +19,8 @@ D = TypeVar("D", bound=ModuleData)
 
 Steps: TypeAlias = Generator[None, None, Reply]
 """A command's work. It yields where other clients may run, and returns the reply."""
+Preparation: TypeAlias = Generator[None, None, Callable[[], Reply]]
+"""Steps that prepare a write, and return it. After a pause, the command must pass all gates again."""
 
 
 class KeyLimits(NamedTuple):
@@ -185,7 +187,7 @@ class Call:
         """Return what keeps the command from reading some of the keys with these prefixes."""
         return KeyLimits()
 
-    def run_in_steps(self, steps: Steps) -> Reply:
+    def run_in_steps(self, steps: Steps | Preparation) -> Reply:
         """Run a long read between other clients' commands. The command must return the result.
 
         Where a client cannot wait, as in a transaction or a script, the steps follow each other at once.
@@ -194,7 +196,7 @@ class Call:
             while True:
                 next(steps)
         except StopIteration as end:
-            return cast(Reply, end.value)
+            return cast(Reply, end.value() if callable(end.value) else end.value)
 
     @property
     def can_wait(self) -> bool:

@@ -6,8 +6,11 @@ little-endian.
 
 from __future__ import annotations
 
+from collections.abc import Generator
 from io import BytesIO
+from itertools import chain
 
+from shoal.node.dataset.snapshot import LARGE_VALUE_ELEMENTS
 from shoal.node.dataset.types.hashes import ExpiringHash
 from shoal.node.dataset.types.module_values import ModuleValue
 from shoal.node.dataset.types.values import Value, is_empty
@@ -29,6 +32,7 @@ INVALID_TTL = "ERR Invalid TTL value, must be >= 0"
 TOO_LARGE = "ERR the payload would be larger than 512 MB and proto-max-bulk-len"
 MAX_BYTES = 512 << 20
 _FOOTER_BYTES = 10
+_STEP_BYTES, _LARGE_BYTES = 8 << 10, 64 << 10
 
 
 def dump(value: Value, *, for_valkey: bool = False, pads_listpacks: bool = False) -> bytes:
@@ -44,16 +48,19 @@ def dump(value: Value, *, for_valkey: bool = False, pads_listpacks: bool = False
     return seal(kind + body, later)
 
 
-def dump_at_most(value: ModuleValue, max_bulk_bytes: int) -> bytes:
+def dump_in_steps(value: ModuleValue, max_bulk_bytes: int) -> Generator[None, None, bytes]:
     """Like `dump`, for a value that may have gigabytes. Raises CommandError if RESTORE could not take it."""
     payload = BytesIO()  # it gives its contents away without a copy
-    payload.write(bytes((rdb.MODULE,)))
-    for piece in encode_saved(value, encode_string):
+    checksum, may_pause = 0, value.saves_while_changing and value.effort() > LARGE_VALUE_ELEMENTS
+    kind, version = bytes((rdb.MODULE,)), rdb.RDB_VERSION.to_bytes(2, "little")
+    for piece in chain([kind], encode_saved(value, encode_string)):
         payload.write(piece)
+        checksum = crc64(piece, checksum)
         if payload.tell() + _FOOTER_BYTES > max(max_bulk_bytes, MAX_BYTES):
             raise CommandError(TOO_LARGE)
-    payload.write(rdb.RDB_VERSION.to_bytes(2, "little"))
-    payload.write(crc64(payload.getvalue()).to_bytes(8, "little"))
+        if may_pause:
+            yield
+    payload.write(version + crc64(version, checksum).to_bytes(8, "little"))
     return payload.getvalue()
 
 
@@ -87,5 +94,30 @@ def read_value(body: bytes, version: int = rdb.RDB_VERSION) -> Value:
     except RdbError as error:
         raise CommandError(BAD_FORMAT) from error
     if is_empty(value) or source.position != len(source.data):
+        raise CommandError(BAD_FORMAT)
+    return value
+
+
+def takes_long(body: bytes) -> bool:
+    """Whether a payload or its body has a large value of a module, which Python code decodes."""
+    return len(body) > _LARGE_BYTES and body[0] == rdb.MODULE
+
+
+def read_in_steps(body: bytes) -> Generator[None, None, Value]:
+    """`read_value` for a body that `takes_long`. The reader gets it in parts, as from a file."""
+    reader, start, needed = ValueReader(rdb.MODULE), 1, 0
+    while True:
+        source = RdbSource(body[start : start + max(needed, _STEP_BYTES)])
+        try:
+            value = reader.read(source)
+            break
+        except NeedMore as more:
+            if start + more.size > len(body):
+                raise CommandError(BAD_FORMAT) from RdbError("the value is cut short")
+            start, needed = start + source.position, more.size - source.position
+        except RdbError as error:
+            raise CommandError(BAD_FORMAT) from error
+        yield
+    if start + source.position != len(body):
         raise CommandError(BAD_FORMAT)
     return value

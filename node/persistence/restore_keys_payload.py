@@ -9,7 +9,7 @@ object type and encoding, as in a DUMP payload. A string is only a marker follow
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from typing import NamedTuple
 
 from shoal.node.dataset.algorithms.numbers import require_integer
@@ -57,8 +57,11 @@ class ReceivedKeys(NamedTuple):
     replace: bool
 
 
-def unpack(arguments: Sequence[bytes]) -> ReceivedKeys:
-    """Decode the arguments after the command name. Raises CommandError if any is corrupt."""
+def unpack(arguments: Sequence[bytes], decoded: Mapping[bytes, Value] = {}) -> ReceivedKeys:
+    """Decode the arguments after the command name. Raises CommandError if any is corrupt.
+
+    `decoded` has the values of some keys already.
+    """
     *covered, checksum = arguments
     if len(arguments) % 3 != _TRAILING_ARGUMENTS or covered[-1] not in (_REPLACE, _KEEP):
         raise CommandError(SYNTAX_ERROR)
@@ -66,7 +69,7 @@ def unpack(arguments: Sequence[bytes]) -> ReceivedKeys:
         raise CommandError(WRONG_CHECKSUM)
     names, ttls, bodies = covered[:-1:3], covered[1::3], covered[2::3]
     values = {
-        name: body[1:] if body[:1] == _STRING_MARK else read_value(body)
+        name: body[1:] if body[:1] == _STRING_MARK else decoded[name] if name in decoded else read_value(body)
         for name, body in zip(names, bodies, strict=True)
     }
     ttls_ms = {name: _parse_ttl(ttl) for name, ttl in zip(names, ttls, strict=True) if ttl != b"0"}

@@ -142,6 +142,10 @@ class GateChecks:
             request_marker(self._context, entry, may_write=may_write)
         return False
 
+    def admits(self, session: Session, entry: CommandEntry, argv: Arguments) -> bool:
+        """`check` and `hold` for a command that is not queued. Returns whether it may run now."""
+        return not self.hold(session, entry, argv, self.check(session, entry, argv), is_queued=False)
+
     def _waits_for_outage(self, session: Session, entry: CommandEntry, flags: int) -> bool:
         if not (self._gates.cannot_confirm or self._gates.delays_clients):
             return False

@@ -114,6 +114,21 @@ class CommandRunner:
                 store.set_last_access(key, *last_access)
         return reply
 
+    def resume(
+        self, session: Session, entry: CommandEntry, argv: Arguments, write: Callable[[], Reply]
+    ) -> Reply:
+        """`call` for the write that a command has prepared in steps."""
+        timer, changes = self.timer, self._keyspace.changes
+        timer.start()
+        self._tracking.running = self._pubsub.running = session
+        try:
+            reply = write() if entry.spec.plug_in is None else self.plug_ins.call(session, write)
+        except Exception as error:
+            reply = self.failed(entry, error)
+        self._tracking.running = self._pubsub.running = None
+        timer.started_ns = self.after_call(session, entry, argv, changes, timer.started_ns, is_resumed=True)
+        return reply
+
     def _retry(self, session: Session, attempt: Callable[[], Reply]) -> bool:
         """Retry the command of a client that is blocked on keys. Returns whether it has finished."""
         entry, blocked, timer = session.last_entry, session.blocked, self.timer

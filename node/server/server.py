@@ -188,6 +188,7 @@ class Server:
         self.memory = MemoryUsage(context, self.replication.stream, self.aof)
         self.eviction = Eviction(context, self.propagation, self.timer)
         checks = GateChecks(context, self.acl, self.scripts, self.eviction, self.tracking, self.blocked)
+        self.stepping.admits = checks.admits
         self.timers = Timers(context, TimerSession(self), table, checks, runner, self.blocked)
         self.pop_returns = PopReturns(context, self.pop_log, self.timers)
         compiled = run_compiled = None

@@ -10,7 +10,7 @@ from collections.abc import Callable, Mapping, Sequence
 from typing import TYPE_CHECKING, Any
 
 from shoal.cluster.slot_sets import ALL_SLOTS
-from shoal.node.commands.call import KeyLimits, KeyWait, Steps
+from shoal.node.commands.call import KeyLimits, KeyWait, Preparation, Steps
 from shoal.node.commands.registry import find
 from shoal.node.commands.shard_query import ShardQuery
 from shoal.node.commands.spec import CommandSpec
@@ -166,8 +166,12 @@ class ServerSession(Session):
     def can_wait(self) -> bool:
         return not (self.in_exec or self.is_primary_link)
 
-    def run_in_steps(self, steps: Steps) -> Reply:
-        return self.server.stepping.begin(self, steps) if self.can_wait else super().run_in_steps(steps)
+    def run_in_steps(self, steps: Steps | Preparation) -> Reply:
+        # An invalidation must not overtake the reply that it makes stale.
+        is_tracked = self.tracker is not None and self.last_entry is not None and self.last_entry.names_keys
+        if self.can_wait and not is_tracked:
+            return self.server.stepping.begin(self, steps)
+        return super().run_in_steps(steps)
 
     def ask_shards(self, query: ShardQuery) -> Reply:
         if self.scope is not None:

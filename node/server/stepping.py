@@ -2,12 +2,17 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
+
 from shoal.lazy_dataclasses import dataclass
-from shoal.node.commands.call import Steps
-from shoal.node.resp.replies import NO_REPLY, Reply
+from shoal.node.commands.call import Preparation, Steps
+from shoal.node.commands.spec import Flag
+from shoal.node.resp.parser import Arguments
+from shoal.node.resp.replies import NO_REPLY, CommandError, Reply
 from shoal.node.server.clients.blocked_clients import BlockedClients
 from shoal.node.server.runner import CommandRunner
 from shoal.node.server.state.client_state import Blocked, BlockReason
+from shoal.node.server.state.command_entry import CommandEntry
 from shoal.node.server.state.context import ServerContext
 from shoal.node.server.state.session import Session
 
@@ -20,12 +25,26 @@ MAX_STEPS_PER_SLICE = 64
 class Paused(Blocked):
     """The state of a client between two slices. Its steps end with it."""
 
-    steps: Steps
+    steps: Steps | Preparation
     spent_ns: int = 0
+
+
+def outlasts_input(session: Session) -> bool:
+    """Whether a client's steps go on after its EOF. Those of a command with keys do, like any RESTORE.
+
+    The source of a migration closes its connection to give up, and may then send a newer value.
+    """
+    entry = session.last_entry
+    if not isinstance(session.blocked, Paused) or entry is None:
+        return False
+    return entry.names_keys and Flag.ASKING not in entry.spec.flags
 
 
 class Stepping:
     """Each turn runs one slice of one command, and the commands take turns."""
+
+    admits: Callable[[Session, CommandEntry, Arguments], bool]
+    """`GateChecks.admits`, which the server sets."""
 
     def __init__(self, context: ServerContext, blocked: BlockedClients, runner: CommandRunner) -> None:
         self._context, self._blocked, self._runner = context, blocked, runner
@@ -37,15 +56,15 @@ class Stepping:
         gates = self._context.gates
         return bool(self.sessions) and not (gates.is_script_suspended or gates.loading)
 
-    def begin(self, session: Session, steps: Steps) -> Reply:
+    def begin(self, session: Session, steps: Steps | Preparation) -> Reply:
         """Return the reply, or block the client if its first slice is not enough."""
         earlier = self._blocked.forget(session)  # set if the merge of a query for all shards goes on in steps
         reply = self._run_slice(session, steps)
         if earlier is not None and session.blocked is not None:
             session.blocked.argv = earlier.argv
-        return reply
+        return reply() if callable(reply) else reply
 
-    def _run_slice(self, session: Session, steps: Steps) -> Reply:
+    def _run_slice(self, session: Session, steps: Steps | Preparation) -> Reply | Callable[[], Reply]:
         clock_ns = self._context.clock_ns
         ends_ns = clock_ns() + SLICE_NS
         try:
@@ -54,7 +73,7 @@ class Stepping:
                 if clock_ns() > ends_ns:
                     break
         except StopIteration as end:
-            reply: Reply = end.value
+            reply: Reply | Callable[[], Reply] = end.value
             return reply
         self._blocked.block(session, Paused(BlockReason.STEPS, steps=steps))
         return NO_REPLY
@@ -74,6 +93,8 @@ class Stepping:
         runner.propagation.propagate_each()  # the expired keys that it came across
         elapsed_ns = self._context.clock_ns() - began_ns
         entry.nanoseconds += elapsed_ns
+        if callable(reply):
+            reply = self._write(session, entry, paused.argv, reply)
         if session.blocked is None:
             runner.timer.record_slow(session, entry, paused.argv, (paused.spent_ns + elapsed_ns) // 1000)
             if entry.is_write:  # it has waited for the writes of a timer, and WAIT must cover those
@@ -85,3 +106,13 @@ class Stepping:
         runner.finish(session, entry, paused.argv, reply)
         if session.blocked is None and (session.has_input or session.parser.error is not None):
             self._context.run_later(session)
+
+    def _write(
+        self, session: Session, entry: CommandEntry, argv: Arguments, write: Callable[[], Reply]
+    ) -> Reply:
+        """Meanwhile the slot may have moved, or memory run out. A command that is held starts anew later."""
+        try:
+            is_admitted = self.admits(session, entry, argv)
+        except CommandError as error:
+            return self._runner.failed(entry, error)
+        return self._runner.resume(session, entry, argv, write) if is_admitted else NO_REPLY

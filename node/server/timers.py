@@ -99,8 +99,7 @@ class Timers:
         if not entry.runs_in_scripts:
             raise CommandError(f"ERR '{entry.spec.full_name}' is not allowed in a timer")
         try:
-            flags = self._checks.check(session, entry, argv)
-            if self._checks.hold(session, entry, argv, flags, is_queued=False):
+            if not self._checks.admits(session, entry, argv):
                 self._blocked.forget(session)
                 raise CommandError(MUST_WAIT)
             reply = self._runner.run(session, entry, argv)

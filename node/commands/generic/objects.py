@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+from functools import partial
+
 from shoal.lazy_dataclasses import dataclass
-from shoal.node.commands.call import Call
+from shoal.node.commands.call import Call, Preparation
 from shoal.node.commands.generic.expiry import has_passed
 from shoal.node.commands.generic.keys import place
 from shoal.node.commands.help import help_command
@@ -14,7 +16,7 @@ from shoal.node.dataset.algorithms.numbers import INT64_MAX, require_integer
 from shoal.node.dataset.eviction.last_access import frequency, idle_seconds, set_frequency, set_idle_seconds
 from shoal.node.dataset.observers import Change
 from shoal.node.dataset.types.module_values import ModuleValue
-from shoal.node.dataset.types.values import encoding_of
+from shoal.node.dataset.types.values import Value, encoding_of
 from shoal.node.persistence import dump_payload
 from shoal.node.persistence.aof_writer import restoring
 from shoal.node.resp.replies import OK, CommandError, Reply
@@ -132,7 +134,8 @@ def dump(call: Call, key: bytes) -> Reply:
     if value is None:
         return None
     if isinstance(value, ModuleValue):
-        return dump_payload.dump_at_most(value, call.directive_values.get("proto_max_bulk_len", 0))
+        most = call.directive_values.get("proto_max_bulk_len", 0)
+        return call.run_in_steps(dump_payload.dump_in_steps(value, most))
     keyspace = call.keyspace
     return dump_payload.dump(
         value, for_valkey=keyspace.saves_for_valkey, pads_listpacks=keyspace.pads_listpacks
@@ -169,6 +172,21 @@ RESTORE_HISTORY = (
     history=RESTORE_HISTORY,
 )
 def restore(call: Call, key: bytes, ttl: bytes, payload: bytes, *args: bytes) -> Reply:
+    return _restore(call, key, ttl, payload, args, None)
+
+
+def _prepare_restore(
+    call: Call, key: bytes, ttl: bytes, payload: bytes, args: tuple[bytes, ...]
+) -> Preparation:
+    body = dump_payload.checked(payload, trusted=call.keyspace.trusts_payloads)
+    value = yield from dump_payload.read_in_steps(body)
+    return partial(_restore, call, key, ttl, payload, args, value)
+
+
+def _restore(
+    call: Call, key: bytes, ttl: bytes, payload: bytes, args: tuple[bytes, ...], value: Value | None
+) -> Reply:
+    """For a large value, this runs again once that is decoded: another client may have created the key."""
     db = call.db
     options = _parse_restore_options(args)
     if not options.replace and db.touch(key) is not None:
@@ -176,7 +194,10 @@ def restore(call: Call, key: bytes, ttl: bytes, payload: bytes, *args: bytes) ->
     ttl_ms = require_integer(ttl)
     if ttl_ms < 0:
         raise CommandError(dump_payload.INVALID_TTL)
-    value = dump_payload.restore(payload, trusted=call.keyspace.trusts_payloads)
+    if value is None:
+        if dump_payload.takes_long(payload) and call.can_wait:
+            return call.run_in_steps(_prepare_restore(call, key, ttl, payload, args))
+        value = dump_payload.restore(payload, trusted=call.keyspace.trusts_payloads)
     expiry = min(ttl_ms + (0 if options.absolute else call.now_ms), INT64_MAX) if ttl_ms else None
     if expiry is not None and has_passed(call, expiry):
         if db.delete(key):

@@ -2,16 +2,32 @@
 
 from __future__ import annotations
 
+from io import BytesIO
 from itertools import islice
 
+import numpy as np
+
+from shoal.node.modules.vector_graph import Rows
 from shoal.node.modules.vector_sets.arguments import MAX_INTEGER, bounded, wrong_arity
 from shoal.node.modules.vector_sets.records import Quantization
 from shoal.node.modules.vector_sets.vector_set import VectorSet
-from shoal.plugin import NULL_ARRAY, Budget, Call, CommandError, Pairs, Reply, Status, require_integer
+from shoal.plugin import (
+    NULL_ARRAY,
+    Budget,
+    Call,
+    CommandError,
+    Encodable,
+    Pairs,
+    Reply,
+    Status,
+    Steps,
+    require_integer,
+)
 
 MAX_REPEATED_MEMBERS = 10_000_000
 MAX_REPEATED_BYTES = 128 << 20
 
+_NAMES_PER_STEP = 4096
 _TOO_LARGE = f"ERR value is out of range, the sample would exceed {MAX_REPEATED_BYTES} bytes"
 
 
@@ -83,9 +99,36 @@ def random_members(call: Call, key: bytes, *args: bytes) -> Reply:
         return [*call.rng.sample(vectors.names, min(count, len(vectors)))]
     if -count > MAX_REPEATED_MEMBERS:
         raise CommandError("ERR value is out of range")
-    names = call.rng.choices(vectors.names, k=-count) if call.may_answer_with(-count) else []
-    Budget.for_read(call, size=MAX_REPEATED_BYTES, error=_TOO_LARGE).hold(sum(map(len, names)))
-    return [*names]
+    if not call.may_answer_with(-count):
+        return []
+    budget = Budget.for_read(call, size=MAX_REPEATED_BYTES, error=_TOO_LARGE)
+    if -count > max(len(vectors), _NAMES_PER_STEP) and call.can_wait:
+        return call.run_in_steps(_long_sample(call, vectors.names[:], -count, budget))
+    names = list(map(vectors.names.__getitem__, _random_rows(call, len(vectors), -count).tolist()))
+    budget.hold(sum(map(len, names)))
+    return names
+
+
+def _random_rows(call: Call, size: int, count: int) -> Rows:
+    return np.frombuffer(call.rng.randbytes(4 * count), "<u4").astype(np.int64) * size >> 32
+
+
+def _long_sample(call: Call, names: list[bytes], count: int, budget: Budget) -> Steps:
+    """The sample is larger than the set, so each name is encoded only once."""
+    encoded, sizes = np.empty(len(names), object), np.empty(len(names), np.int64)
+    for start in range(0, len(names), _NAMES_PER_STEP):
+        some = names[start : (end := start + _NAMES_PER_STEP)]
+        encoded[start:end] = [b"$%d\r\n%b\r\n" % (len(name), name) for name in some]
+        sizes[start:end] = list(map(len, some))
+        yield
+    reply = BytesIO()  # it gives its contents away without a copy
+    reply.write(b"*%d\r\n" % count)
+    for left in range(count, 0, -_NAMES_PER_STEP):
+        rows = _random_rows(call, len(names), min(left, _NAMES_PER_STEP))
+        budget.hold(int(sizes[rows].sum()))
+        reply.write(b"".join(encoded[rows].tolist()))
+        yield
+    return Encodable(lambda protocol: reply.getvalue())
 
 
 def range_(call: Call, key: bytes, start: bytes, end: bytes, *args: bytes) -> Reply:

@@ -37,6 +37,7 @@ from shoal.node.server.client_input import LARGE_READ_BYTES
 from shoal.node.server.clients.client_limits import exceeds_unauthenticated_limit
 from shoal.node.server.server import Server
 from shoal.node.server.state.session import UNIX_SOCKET_PORT, UNKNOWN_ADDRESS, Session
+from shoal.node.server.stepping import outlasts_input
 
 if IS_COMPILED:
     from shoal.node.runtime.native.event_loop import EventLoop
@@ -327,7 +328,7 @@ class Reactor:
         """Resume reading from clients that have caught up. Close those that sent EOF and are done."""
         for connection in list(self.muted):
             if connection.at_eof:
-                if not connection.session.has_input and not connection.session.out_bytes:
+                if _is_done(connection.session):
                     self._close(connection)
             elif len(connection.session.read_ahead) <= _read_ahead_limit(connection.session) // 2:
                 self.muted.discard(connection)
@@ -339,8 +340,8 @@ class Reactor:
         may_acknowledge = session.unreceived_pops is not None and not (connection.at_eof or session.closing)
         if may_acknowledge and not self._system.has_undelivered_output(connection.socket):
             self.server.pop_log.client_closed(session)
-        is_done = not session.has_input and not session.out_bytes
-        if connection.at_eof or session.blocked is not None or is_done:
+        is_waiting = session.blocked is not None and not outlasts_input(session)
+        if connection.at_eof or is_waiting or _is_done(session):
             self._close(connection)
             if session.debugs_scripts and self.server.suspension.wants_turn:
                 self.server.suspension.resume()  # or the rest of this turn's commands would get BUSY
@@ -401,6 +402,10 @@ class Reactor:
         connection = self.by_session.get(session.id)
         if connection is not None:
             self._close(connection)
+
+
+def _is_done(session: Session) -> bool:
+    return not (session.has_input or session.out_bytes or outlasts_input(session))
 
 
 def _read_ahead_limit(session: Session) -> int:

@@ -2,13 +2,17 @@
 
 from __future__ import annotations
 
+from functools import partial
+
 from shoal.cluster.slots import key_slot
+from shoal.node.commands.call import Preparation
 from shoal.node.commands.registry import COMMANDS, command
 from shoal.node.commands.spec import Arg, Flag, KeyUse, block, key_arg, one_key, one_of, token
 from shoal.node.dataset.algorithms.numbers import INT64_MAX
+from shoal.node.dataset.types.module_values import ModuleValue
 from shoal.node.dataset.types.values import Value
 from shoal.node.persistence.aof_writer import restoring
-from shoal.node.persistence.dump_payload import BUSY_KEY, dump, has_deadlines
+from shoal.node.persistence.dump_payload import BUSY_KEY, dump, has_deadlines, read_in_steps, seal, takes_long
 from shoal.node.persistence.restore_keys_payload import unpack
 from shoal.node.resp.replies import OK, CommandError, Reply
 from shoal.node.server.server_session import ServerSession
@@ -40,7 +44,25 @@ def restore_keys(session: ServerSession, *args: bytes) -> Reply:
 
     Routing uses only the first key, so this function checks that the others are in the same slot.
     """
-    arriving = unpack(args)
+    if session.can_wait and any(map(takes_long, args[2::3])):
+        return session.run_in_steps(_prepare(session, args))
+    return _restore(session, args, {})
+
+
+def _prepare(session: ServerSession, args: tuple[bytes, ...]) -> Preparation:
+    decoded = {}
+    for key, body in _bodies(args).items():
+        if takes_long(body):
+            decoded[key] = yield from read_in_steps(body)
+    return partial(_restore, session, args, decoded)
+
+
+def _bodies(args: tuple[bytes, ...]) -> dict[bytes, bytes]:
+    return dict(zip(args[::3], args[2::3], strict=False))
+
+
+def _restore(session: ServerSession, args: tuple[bytes, ...], decoded: dict[bytes, Value]) -> Reply:
+    arriving = unpack(args, decoded)
     values, database = arriving.values, session.db
     slot = key_slot(args[0])
     if set(map(key_slot, values)) != {slot}:
@@ -63,11 +85,11 @@ def restore_keys(session: ServerSession, *args: bytes) -> Reply:
         database.changed(key, "restore")
     arrivals.record(slot, values)
     if session.server.propagation.is_wanted:
-        _propagate(session, values)
+        _propagate(session, values, _bodies(args))
     return OK
 
 
-def _propagate(session: ServerSession, values: dict[bytes, Value]) -> None:
+def _propagate(session: ServerSession, values: dict[bytes, Value], bodies: dict[bytes, bytes]) -> None:
     """Propagate each key as a RESTORE, or as plain commands if a reader might not know its encoding."""
     for key, value in values.items():
         if session.keyspace.restores_as_commands and has_deadlines(value):
@@ -75,4 +97,5 @@ def _propagate(session: ServerSession, values: dict[bytes, Value]) -> None:
                 session.propagate(*argv)
             continue
         expiry = session.db.expiry(key) or 0
-        session.propagate(b"RESTORE", key, b"%d" % expiry, dump(value), b"REPLACE", b"ABSTTL")
+        payload = seal(bodies[key]) if isinstance(value, ModuleValue) else dump(value)  # that would take long
+        session.propagate(b"RESTORE", key, b"%d" % expiry, payload, b"REPLACE", b"ABSTTL")

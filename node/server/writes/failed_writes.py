@@ -13,6 +13,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable
 from functools import partial
 from operator import is_
+from typing import TypeVar
 
 from shoal.node.dataset.database import Database
 from shoal.node.dataset.subscriptions import ObserverError
@@ -26,6 +27,8 @@ from shoal.node.server.writes.propagation import Propagation
 
 INTERNAL_ERROR = "ERR internal error in"
 """How the reply to a command begins whose handler has raised an unexpected exception."""
+
+T = TypeVar("T")
 
 
 def is_fatal(entry: CommandEntry, error: Exception) -> bool:
@@ -59,7 +62,7 @@ class PlugInCalls:
     def _call_handler(self, handler: Callable[..., Reply], session: Session, *arguments: bytes) -> Reply:
         return self.call(session, partial(handler, session, *arguments))
 
-    def call(self, session: Session, work: Callable[[], Reply]) -> Reply:
+    def call(self, session: Session, work: Callable[[], T]) -> T:
         """Return or raise what `work` does."""
         keyspace, marker = self._keyspace, ChangingKeys()
         changes, stores = keyspace.changes, [database.store for database in keyspace.databases]

@@ -58,6 +58,8 @@ class Node:
         """Run a command. An error reply raises AssertionError."""
         words = [word if isinstance(word, bytes) else str(word).encode() for word in argv]
         self.server.receive(self._session, encode_command(words))
+        while self._session.id in self.server.stepping.sessions:
+            self.server.stepping.run()
         reader = hiredis.Reader()
         reader.feed(b"".join(self._session.out))
         self._session.out.clear()

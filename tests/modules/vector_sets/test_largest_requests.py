@@ -81,6 +81,8 @@ def samples():
     yield None, "VRANDMEMBER", "long", -(MAX_REPEATED_BYTES // 100_000)
     yield TOO_LARGE, "VRANDMEMBER", "long", -MAX_REPEATED_MEMBERS - 1
     yield None, "VRANDMEMBER", "long", HUGE
+    yield None, "VADD", "short", "VALUES", 1, 1, "x"
+    yield None, "VRANDMEMBER", "short", -MAX_REPEATED_MEMBERS
 
 
 def vectors():
@@ -106,12 +108,20 @@ def vectors():
     yield None, "DUMP", "equal"
 
 
+def graphs():
+    """Each would reserve 16 MB."""
+    for number in range(80):
+        yield None, "COPY", "v", f"copy {number}"
+        yield None, "VADD", f"copy {number}", "FP32", blob(4), "new"
+        yield None, "VSIM", f"copy {number}", "ELE", "new"
+
+
 @pytest.mark.skipif(sys.platform != "linux", reason="limits the address space of another process")
 def test_each_request_is_answered_and_the_node_lives(tmp_path):
     with running_node(tmp_path) as node, socket.create_connection((HOST, node.port), 120) as connection:
         resource.prlimit(node.pid, resource.RLIMIT_AS, (1 << 30, resource.RLIM_INFINITY))
         reader = hiredis.Reader()
-        for error, *command in (*filters(), *attributes(), *samples(), *vectors()):
+        for error, *command in (*filters(), *attributes(), *samples(), *vectors(), *graphs()):
             connection.sendall(hiredis.pack_command(tuple(command)))
             while (reply := reader.gets()) is False:
                 data = connection.recv(1 << 20)

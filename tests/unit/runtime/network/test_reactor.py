@@ -14,14 +14,17 @@ import pytest
 import trio
 
 from shoal.node import builtin_commands
+from shoal.node.resp.writer import encode_command
 from shoal.node.runtime.network.connection import READ_SIZE
 from shoal.node.runtime.network.reactor import Reactor
 from shoal.node.runtime.network.without_epoll import HAS_EPOLL, READABLE, SelectorPoller
 from shoal.node.runtime.process.garbage_collector import END_OF_TURN_THRESHOLD
+from shoal.node.server import stepping
 from shoal.node.server.clients.client_limits import MAX_UNSENT_BYTES
 from shoal.node.server.config.config import Config
 from shoal.node.server.server import Server
 from shoal.node.server.state.session import CREDIT_BYTES
+from shoal.type_kit.nodes import Node
 
 builtin_commands.load()
 
@@ -92,6 +95,22 @@ async def test_a_client_is_answered_in_order(connect: Connect) -> None:
     await client.send_all(b"SET k v\r\nGET k\r\nINCR n\r\nnonsense\r\n")
     expected = b"+OK\r\n$1\r\nv\r\n:1\r\n-ERR unknown command 'nonsense', with args beginning with: \r\n"
     assert await receive_exactly(client, len(expected)) == expected
+
+
+async def test_a_restore_in_steps_ends_after_the_client_has_sent_eof(
+    reactor: Reactor, connect: Connect, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    source, client = Node(1), connect()
+    for number in range(100):
+        source("VADD", "v", "VALUES", 1, 1, number, "SETATTR", Random(number).randbytes(2000))
+    monkeypatch.setattr(stepping, "MAX_STEPS_PER_SLICE", 1)
+    await client.send_all(encode_command([b"RESTORE", b"v", b"0", source("DUMP", "v")]) + b"VCARD v\r\n")
+    await client.send_eof()
+    with trio.fail_after(60):
+        while reactor.server.sessions:
+            reactor.turn([])
+            await trio.lowlevel.checkpoint()
+    assert await receive_exactly(client, 11) == b"+OK\r\n:100\r\n"
 
 
 async def test_clients_are_served_concurrently(connect: Connect) -> None:
