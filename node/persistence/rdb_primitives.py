@@ -55,3 +55,11 @@ def seal(body: bytes, version: int = RDB_VERSION) -> bytes:
     """Append the footer of a DUMP payload."""
     payload = body + version.to_bytes(2, "little")
     return payload + crc64(payload).to_bytes(8, "little")
+
+
+def seal_parts(parts: list[bytes]) -> bytes:
+    """`seal` for a long body, which it copies only once."""
+    parts, checksum = [*parts, RDB_VERSION.to_bytes(2, "little")], 0
+    for part in parts:
+        checksum = crc64(part, checksum)
+    return b"".join([*parts, checksum.to_bytes(8, "little")])

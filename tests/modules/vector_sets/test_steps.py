@@ -13,6 +13,7 @@ from shoal.node.persistence import dump_payload
 from shoal.node.persistence.restore_keys_payload import MovingKey, pack
 from shoal.node.resp.writer import encode_command
 from shoal.node.server import stepping
+from shoal.node.server.cluster.migration.slot_snapshot import STEP_BYTES
 from shoal.type_kit.nodes import Node
 from tests.unit.server.client import Client
 
@@ -127,6 +128,15 @@ def test_the_target_of_migrate_loads_in_steps_and_does_not_encode_the_set_again(
         assert replies_of(paused(node, *command)) == ["OK"]
     reloaded.load_aof(node.take_aof())
     assert reloaded("VCARD", "v") == SIZE and node("DEBUG", "DIGEST") == reloaded("DEBUG", "DIGEST")
+
+
+def test_an_atomic_migration_sends_a_set_in_messages_that_the_target_loads_quickly():
+    node = Node(1)
+    node("RESTORE", "v", 0, payload())
+    export, sizes = node.start_export(), []
+    while not export.done:
+        sizes.append(len(export.step()))
+    assert sum(sizes) > 2 * STEP_BYTES > max(sizes)
 
 
 def test_a_long_sample_is_even_and_from_the_set_as_it_was():

@@ -8,7 +8,7 @@ from shoal.node.persistence.aof_writer import commands_for, with_expiry
 from shoal.node.persistence.codecs import codec_of
 from shoal.node.persistence.errors import RdbError
 from shoal.node.persistence.rdb_loader import RdbLoader
-from shoal.node.persistence.rdb_primitives import seal
+from shoal.node.persistence.rdb_primitives import seal_parts
 from shoal.node.persistence.rdb_reader import EntryBatch, RdbEntry
 from shoal.node.resp.parser import Arguments
 from shoal.node.resp.replies import CommandError
@@ -92,7 +92,7 @@ def _commands(
     for event in events:
         for _, key, value, expiry_ms, _, _ in (event,) if isinstance(event, RdbEntry) else event.entries():
             if key in encodings and codec_of(value).commands(key, value) is None:
-                restore = b"RESTORE", key, b"0", seal(b"".join(encodings.pop(key)))
+                restore = b"RESTORE", key, b"0", seal_parts(encodings.pop(key))
                 yield from with_expiry(iter([restore]), key, expiry_ms)
             else:
                 yield from commands_for(key, value, expiry_ms)

@@ -142,7 +142,7 @@ class _RdbSink(RdbWriter):
         super().__init__(checksum=False)
         self._commands = commands
         self.has_other_values = False
-        """Whether `add` was called. Short strings come through `add_batch`."""
+        """Whether the step has more than short strings, which come through `add_batch`."""
         self.header({}, RDB_VERSION_OF_EXPIRING_FIELDS)
 
     def add(
@@ -168,8 +168,12 @@ class _RdbSink(RdbWriter):
     ) -> Iterator[int]:
         commands = _pieces(key, value, expiry_ms)
         if commands is None:
-            return super().add_in_pieces(database, key, value, expiry_ms, access)
+            return map(self._note_piece, super().add_in_pieces(database, key, value, expiry_ms, access))
         return self._commands.write_in_pieces(commands)
+
+    def _note_piece(self, size: int) -> int:
+        self.has_other_values = True
+        return size
 
 
 def _is_bulky(value: Value) -> bool:
