@@ -23,7 +23,7 @@ def ft_create(call: Call, *arguments: bytes) -> Reply:
         raise CommandError("Index already exists")
     _check_room(call)
     typed = parse_definition(arguments, is_strict=not call.obeys_stream)
-    definition = _with_usual_paths(call, typed, 0)
+    definition = with_usual_paths(call, typed, 0)
     create_index(call, definition)
     if definition != typed:
         call.propagate(b"FT.CREATE", *definition.arguments())
@@ -39,7 +39,7 @@ def ft_restore(call: Call, *arguments: bytes) -> Reply:
     return OK
 
 
-def _with_usual_paths(call: Call, definition: Definition, kept: int) -> Definition:
+def with_usual_paths(call: Call, definition: Definition, kept: int) -> Definition:
     """Only a client's new fields change. In a stored definition, `$kind` has always named that member."""
     if call.obeys_stream or not definition.is_json:
         return definition
@@ -69,7 +69,7 @@ def ft_alter(call: Call, name: bytes, *arguments: bytes) -> Reply:
     if not words:
         raise CommandError("No fields provided")
     typed, kept = with_fields(entry.definition, words, not call.obeys_stream), len(entry.definition.fields)
-    definition = _with_usual_paths(call, typed, kept)
+    definition = with_usual_paths(call, typed, kept)
     extend_index(call, entry, definition, reads_keys)
     if definition != typed:
         head = arguments[: 2 if reads_keys else 3]

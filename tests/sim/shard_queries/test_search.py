@@ -229,6 +229,22 @@ def test_an_index_outlives_a_slow_flush_of_all_shards(reason):
     wait_for(cluster, {"docs": 3})
 
 
+@pytest.mark.parametrize("is_known", [True, False], ids=["this release", "an older release"])
+def test_an_index_can_be_created_again_right_after_a_slow_flush_of_all_shards(is_known):
+    cluster = filled((0, 0))
+    first, second = (primary for primary, *_ in cluster.shards)
+    cluster.ask_all(first, [CREATE, ("FT.ALIASADD", "alias", "docs"), ("FLUSHALL",)])
+    wait_for(cluster, {"docs": 3, "alias": "docs"})
+    again = [("FT.CREATE", "docs", "SCHEMA", "n", "NUMERIC")]
+    assert "already exists" in str(cluster.ask_all(first, again))
+    if not is_known:
+        del second.server.table.entries[b"ft._flushed"]
+    first.server.keyspace.module_data[versions.Versions].next_comparison_ms += 2000
+    cluster.ask(second, "FLUSHALL")
+    assert ("OK" if is_known else "already exists") in str(cluster.ask_all(first, again))
+    wait_for(cluster, {"docs": 1} if is_known else {"docs": 3, "alias": "docs"})
+
+
 def test_only_the_newest_dropped_names_are_remembered(monkeypatch):
     monkeypatch.setattr(versions, "MAX_DROPPED", 2)
     cluster = Cluster(1, (0, 0))

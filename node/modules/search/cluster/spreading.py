@@ -34,6 +34,7 @@ from shoal.node.modules.search.cluster.versions import (
     record_of,
     to_words,
 )
+from shoal.node.modules.search.create_arguments import parse_definition
 from shoal.node.modules.search.words import Words
 from shoal.plugin import OK, Answers, Call, CommandError, Execute, Reply, ShardQuery
 
@@ -60,7 +61,6 @@ def _define(change: Callable[..., Reply], call: Call, *arguments: bytes) -> Repl
     return _send(call, records, NOW, lambda answers: OK)
 
 
-ft_create = partial(_define, defining.ft_create)
 ft_restore = partial(_define, defining.ft_restore)
 ft_alter = partial(_define, defining.ft_alter)
 ft_aliasadd = partial(_define, defining.ft_aliasadd)
@@ -167,7 +167,8 @@ def compare_with_shards(call: Call, execute: Execute) -> None:
     versions.next_comparison_ms = now_ms + WAIT_MS
     part = partial(digest_of, call)
     call.ask_shards(ShardQuery((b"FT._DIGEST",), part, merge, WAIT_MS, allows_partial=True, by_slot=False))
-    _drop_if_all_are_flushed(call)
+    if returned := _returned_indexes(call):
+        _drop_if_all_are_flushed(call, returned, lambda dropped: None)
 
 
 def ft_digest(call: Call) -> Reply:
@@ -177,24 +178,46 @@ def ft_digest(call: Call) -> Reply:
 # --- a flush of all shards ---------------------------------------------------------------------------
 
 
-def _drop_if_all_are_flushed(call: Call) -> None:
-    """A shard that is down, or too old to know FT._FLUSHED, fails the query, and so keeps the indexes."""
+def ft_create(call: Call, *arguments: bytes) -> Reply:
+    """An index that came back amid a flush of all shards is no obstacle, even before the timer drops it."""
+    name = arguments[0]
+    if call.db.index or not call.can_wait or name not in (returned := _returned_indexes(call)):
+        return _define(defining.ft_create, call, *arguments)
+
+    def create(dropped: list[Record]) -> Reply:
+        if not dropped:
+            raise CommandError("Index already exists")
+        definition = defining.with_usual_paths(call, parse_definition(arguments, is_strict=True), 0)
+        record = Record(INDEX, name, next_stamp(call, INDEX, name), definition.arguments()[1:])
+        return _send(call, [record], NOW, lambda answers: OK)
+
+    return _drop_if_all_are_flushed(call, {name: returned[name]}, create)
+
+
+def _returned_indexes(call: Call) -> dict[bytes, int]:
     entries = call.module_data(Catalog).entries
-    own = {name: stamp for name, stamp in flushed_indexes(call).items() if name in entries}
+    found = flushed_indexes(call) if call.is_clustered else {}
+    return {name: stamp for name, stamp in found.items() if name in entries}
+
+
+def _drop_if_all_are_flushed(
+    call: Call, stamps: dict[bytes, int], then: Callable[[list[Record]], Reply]
+) -> Reply:
+    """A shard that is down, or too old to know FT._FLUSHED, gives no answer, and so keeps the indexes."""
 
     def merge(answers: Answers) -> Reply:
         # The least stamp that wins, so that an index that has been created again stays.
         records = [
             Record(INDEX, name, stamp + 1)
-            for name, stamp in own.items()
-            if all(answer.get(name) == stamp for answer in answers)
+            for name, stamp in stamps.items()
+            if answers.is_complete and all(answer.get(name) == stamp for answer in answers)
         ]
-        return _send(call, records, NOW, lambda answers: OK) if records else None
+        return _send(call, records, NOW, lambda answers: then(records)) if records else then([])
 
-    if own:
-        call.ask_shards(
-            ShardQuery((b"FT._FLUSHED",), partial(ft_flushed, call), merge, WAIT_MS, by_slot=False)
-        )
+    part = partial(ft_flushed, call)
+    return call.ask_shards(
+        ShardQuery((b"FT._FLUSHED",), part, merge, WAIT_MS, allows_partial=True, by_slot=False)
+    )
 
 
 def ft_flushed(call: Call) -> Reply:
