@@ -9,6 +9,7 @@ The first write after the destination's return makes up for both.
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from itertools import groupby
 from math import isnan
 
@@ -98,11 +99,13 @@ def _replace_samples(series: Series, low: int, high: int, samples: dict[int, flo
             series.put(time, value)
 
 
-def follow_change(db: Database, series: Series, previous: int, low: int, high: int) -> None:
-    """Account for a late sample or a deletion, from `low` to `high`. `previous` was the last timestamp."""
+def follow_change(
+    db: Database, series: Series, previous: int, low: int, high: int, names: Iterable[bytes]
+) -> None:
+    """Let some rules account for a late sample or a deletion. `previous` was the last timestamp."""
     tail, reader = series.timeline.tail, series.reader()
-    for name, bucket in series.rules.items():
-        is_in_force = series.destination(db, name) is not None
+    for name in names:
+        bucket, is_in_force = series.rules[name], series.destination(db, name) is not None
         open_start, closed_end = bucket.start_of(tail.last_time), bucket.start_of(previous)
         is_reopened = open_start < closed_end
         if bucket.count and bucket.start <= high and low < bucket.end:

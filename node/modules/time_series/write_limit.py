@@ -1,53 +1,80 @@
-"""Refuses a TS.MADD that would stall the node, before it changes anything.
+"""Refuses a write that would stall the node, before it changes anything.
 
-A late sample rewrites its chunk, and recomputes its bucket for each rule. With large chunks or buckets, a
-short command could do that thousands of times. Work is counted in decoded samples, of about 20 ns each.
+A late sample rewrites its chunk, and recomputes its bucket for each rule. With large chunks, long buckets or
+many rules, a short command could do that thousands of times. Work is counted in decoded samples, of about
+20 ns each.
 """
 
 from __future__ import annotations
 
-from collections import Counter
-from collections.abc import Sequence
+from bisect import bisect_left
+from collections import defaultdict
+from collections.abc import Iterator, Mapping, Sequence
+from itertools import islice
 
-from shoal.node.modules.time_series.loops import sample_text_loops
+from shoal.node.modules.time_series.loops import bucket_loops, sample_text_loops
 from shoal.node.modules.time_series.series import Series
+from shoal.node.modules.time_series.timeline import Reader
 from shoal.plugin import Budget, Call
 
 FREE_WORK = 25_000_000
 FREE_SAMPLES = 8
 """So many are always accepted, as they would be one by one."""
 ORDINARY_REWRITE = 20_000
-"""More than a chunk of the default size can hold. So a backfill without long buckets is never refused."""
+"""More than a chunk of the default size can hold. So a backfill in the order of time is never refused."""
 ORDINARY_RULES, PER_RULE, PER_LATE_RULE = 32, 50, 1000
 SAMPLES_PER_BYTE = 4
 TOO_MUCH_WORK = "ERR TSDB: too many samples at once for such chunks or rules, send fewer"
+TOO_MANY_RULES = "ERR TSDB: too many rules would have to recompute their buckets"
 
 
-def check_samples(call: Call, keys: Sequence[bytes], timestamps: Sequence[bytes]) -> None:
+def check_change(call: Call, series: Series, *times: int) -> None:
+    """For one late sample, or the ends of a deletion."""
+    if len(series.rules) > ORDINARY_RULES:
+        budget, reader = Budget.for_write(call, work=FREE_WORK, error=TOO_MANY_RULES), series.reader()
+        for bucket in islice(series.rules.values(), ORDINARY_RULES, None):
+            for start in set(map(bucket.start_of, times)):
+                budget.spend(_bucket_work(reader, bucket, start, ()))
+
+
+def check_samples(
+    call: Call, found: Mapping[bytes, Series], keys: Sequence[bytes], texts: Sequence[bytes], has_runs: bool
+) -> None:
+    """For TS.MADD, with the series that it has `found`. See `late_runs.py` for runs."""
     if len(keys) <= FREE_SAMPLES or call.obeys_stream:
         return
-    budget, counts = Budget.for_write(call, work=FREE_WORK, error=TOO_MUCH_WORK), Counter(keys)
-    found = {key: series for key in counts if type(series := call.db.peek(key)) is Series}
-    last = {key: series.timeline.tail.last_time for key, series in found.items()}
+    times_of: dict[bytes, list[int]] = defaultdict(list)
+    for key, time in zip(keys, map(sample_text_loops.parse_timestamp, texts), strict=True):
+        times_of[key].append(call.now_ms if time < 0 else time)
+    budget = Budget.for_write(call, work=FREE_WORK, error=TOO_MUCH_WORK)
     for key, series in found.items():
-        budget.spend(max(len(series.rules) - ORDINARY_RULES, 0) * PER_RULE * (counts[key] - 1))
-    rewritten = set()
-    for key, time in zip(keys, map(sample_text_loops.parse_timestamp, timestamps), strict=True):
-        time = call.now_ms if time < 0 else time
-        if time > last.get(key, -1):
-            last[key] = time
-        elif key in rewritten:
-            budget.spend(max(_late_work(found[key], time, counts[key]) - ORDINARY_REWRITE, 0))
-        elif key in found:
-            rewritten.add(key)
+        if len(times := times_of[key]) > 1:
+            budget.spend(max(len(series.rules) - ORDINARY_RULES, 0) * PER_RULE * (len(times) - 1))
+            for work in islice(_late_work(series, times, has_runs), 1, None):
+                budget.spend(max(work - ORDINARY_REWRITE, 0))
 
 
-def _late_work(series: Series, time: int, added: int) -> int:
-    """`added` is the most by which the command itself can fill a chunk or a bucket."""
-    reader = series.reader()
-    work = max(reader.count_near(time, time), min(added, series.chunk_size * SAMPLES_PER_BYTE))
-    for bucket in series.rules.values():
-        start = bucket.start_of(time)
-        samples = reader.count_near(start, start + bucket.duration - 1) + added
-        work += PER_LATE_RULE + min(samples, bucket.duration) // 2
-    return work
+def _late_work(series: Series, times: list[int], has_runs: bool) -> Iterator[int]:
+    """Yield the work for each late sample. The command itself may fill a chunk or a bucket."""
+    reader, last, added = series.reader(), series.timeline.tail.last_time, sorted(times)
+    runs: dict[bytes, tuple[int, int]] = {}
+    for time in times:
+        if time > last:
+            last = time
+            runs.clear()
+            continue
+        work = max(reader.count_near(time, time), min(len(added), series.chunk_size * SAMPLES_PER_BYTE))
+        for name, bucket in series.rules.items():
+            start = bucket.start_of(time)
+            run_start, length = runs.get(name, (start, 0))
+            length = length + 1 if has_runs and start == run_start else 1
+            runs[name] = start, length
+            if length <= 2:
+                work += _bucket_work(reader, bucket, start, added)
+        yield work
+
+
+def _bucket_work(reader: Reader, bucket: bucket_loops.Bucket, start: int, added: Sequence[int]) -> int:
+    end = start + bucket.duration
+    samples = reader.count_near(start, end - 1) + bisect_left(added, end) - bisect_left(added, start)
+    return PER_LATE_RULE + min(samples, bucket.duration) // 2

@@ -6,13 +6,14 @@ from collections.abc import Sequence
 from math import isnan
 
 from shoal.node.modules.time_series.compaction import follow_append, follow_change
+from shoal.node.modules.time_series.late_runs import LateRuns
 from shoal.node.modules.time_series.loops import sample_text_loops
 from shoal.node.modules.time_series.managing import create_for_sample, default_policy
 from shoal.node.modules.time_series.options import Options, wrong_arity
 from shoal.node.modules.time_series.range_query import parse_interval
 from shoal.node.modules.time_series.series import COUNTED_BITS, Series, as_series, changed_series
 from shoal.node.modules.time_series.timeline import Sample
-from shoal.node.modules.time_series.write_limit import check_samples
+from shoal.node.modules.time_series.write_limit import check_change, check_samples
 from shoal.plugin import Call, CommandError, Reply, Value, require_float, require_integer
 
 _NOT_A_SERIES = "ERR TSDB: the key is not a TSDB key"
@@ -42,7 +43,9 @@ def _present_time(call: Call, timestamp: bytes) -> int:
     return call.now_ms
 
 
-def _store(call: Call, series: Series, time: int, value: float, policy: bytes) -> bool:
+def _store(
+    call: Call, series: Series, time: int, value: float, policy: bytes, runs: LateRuns | None = None
+) -> bool:
     """Add a sample, and apply the rules. Returns False if IGNORE drops it."""
     db, tail = call.db, series.timeline.tail
     previous = tail.last_time
@@ -54,6 +57,8 @@ def _store(call: Call, series: Series, time: int, value: float, policy: bytes) -
     ):
         return False
     if time > previous or not tail.count:
+        if runs is not None and series.rules:
+            runs.prepare(series, time)
         series.put(time, value)
         if series.rules:
             follow_append(db, series, previous, time, value)
@@ -64,8 +69,14 @@ def _store(call: Call, series: Series, time: int, value: float, policy: bytes) -
         if isnan(old[1]) and policy in (b"min", b"max", b"sum") and not call.obeys_stream:
             raise CommandError(_DUPLICATE_NAN)
         value = _merged(policy, old[1], value)
-    series.put(time, value)
-    follow_change(db, series, previous, time, time)
+    check_change(call, series, time)
+    if runs is None:
+        series.put(time, value)
+        follow_change(db, series, previous, time, time, series.rules)
+    else:
+        runs.prepare(series, time)
+        series.put(time, value)
+        runs.follow(series, time)
     return True
 
 
@@ -121,32 +132,37 @@ def _add(
 
 
 def add_many(call: Call, *words: bytes) -> Reply:
-    """Each sample succeeds or fails by itself. Replicas get those that were stored."""
+    """Each sample succeeds or fails by itself. Replicas get those that were stored.
+
+    They get them one by one if a series has no policy of its own, or if a rule may write to it in between.
+    """
     if len(words) % 3:
         raise wrong_arity("ts.madd")
-    check_samples(call, words[::3], words[1::3])
-    db, stored, policies = call.db, [], []
+    db, keys, stored, policies = call.db, words[::3], [], []
+    found = {key: each for key in dict.fromkeys(keys) if type(each := db.peek(key)) is Series}
+    is_one_by_one = any(each.policy is None or each.source in found for each in found.values())
+    check_samples(call, found, keys, words[1::3], not is_one_by_one)
+    runs = None if is_one_by_one else LateRuns(db)
     replies: list[Reply] = []
-    needs_policies = False
-    for key, timestamp, text in zip(words[::3], words[1::3], words[2::3], strict=True):
+    for key, timestamp, text in zip(keys, words[1::3], words[2::3], strict=True):
         try:
             time, value = _parse_sample(call, timestamp, text)
             if type(series := db.for_change(key)) is not Series:
                 raise CommandError(_NOT_A_SERIES)
-            if _store(call, series, time, value, policy := series.policy or default_policy(call)):
+            if _store(call, series, time, value, policy := series.policy or default_policy(call), runs):
                 db.changed(key, "ts.add")
                 stored.append((key, b"%d" % time, text))
                 policies.append(policy)
-                needs_policies |= series.policy is None
                 replies.append(time)
             else:
                 replies.append(series.timeline.tail.last_time)
         except CommandError as error:
             replies.append(CommandError(error.text))  # without the traceback, which refers to the list
-    if needs_policies:
+    if runs is None:
         for sample, policy in zip(stored, policies, strict=True):
             call.propagate(b"TS.ADD", *sample, b"ON_DUPLICATE", policy)
     elif stored:
+        runs.finish()
         call.propagate(b"TS.MADD", *(word for sample in stored for word in sample))
     return replies
 
@@ -188,8 +204,9 @@ def delete(call: Call, key: bytes, start: bytes, end: bytes) -> Reply:
         raise CommandError(_BEYOND_RETENTION)
     if low > high:
         return 0
+    check_change(call, series, low, high)
     previous = series.timeline.tail.last_time
     count = series.timeline.delete(low, high)
-    follow_change(db, series, previous, low, high)
+    follow_change(db, series, previous, low, high, series.rules)
     db.changed(key, "ts.del")
     return count

@@ -221,3 +221,30 @@ def test_a_destination_that_returns_keeps_what_has_left_the_retention_period(nod
     bring_back()
     add(node, "raw", 103)
     assert samples(node, "sums") == {0: 2, 10: 1}
+
+
+@pytest.mark.parametrize("name", AGGREGATORS)
+def test_late_samples_in_one_command_give_the_same_as_one_by_one(name):
+    rng, together, apart, replica = Random(name), Node(1), Node(2), Node(3)
+    catch_up = replica.follow(together)
+    for node in (together, apart):
+        for key in ("raw", "short", "long"):
+            node("TS.CREATE", key, "DUPLICATE_POLICY", "SUM", "CHUNK_SIZE", 48)
+        node("TS.CREATERULE", "raw", "short", "AGGREGATION", name, 10, 3)
+        node("TS.CREATERULE", "raw", "long", "AGGREGATION", name, 100)
+    for step in range(20):
+        near = rng.randrange(20 * step + 1)
+        keys = ("raw", "raw", "long") if step % 7 == 6 else ("raw",)
+        batch = [(rng.choice(keys), near + n + rng.randrange(8), rng.randrange(9)) for n in range(30)]
+        away = {node: node("DUMP", "short") for node in (together, apart) if step % 5 == 3}
+        for node in away:
+            node("DEL", "short")
+        together("TS.MADD", *(word for sample in batch for word in sample))
+        for sample in batch:
+            apart("TS.ADD", *sample)
+        for node, payload in away.items():
+            node("RESTORE", "short", 0, payload)
+        for key in ("raw", "short", "long"):
+            assert samples(together, key, "LATEST") == samples(apart, key, "LATEST")
+    catch_up()
+    assert replica("DEBUG", "DIGEST") == together("DEBUG", "DIGEST")

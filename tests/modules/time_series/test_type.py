@@ -18,7 +18,10 @@ from shoal.node.modules.time_series.empty_buckets import MAX_EMPTY_BUCKETS
 from shoal.node.modules.time_series.loops import chunk_loops, sample_text_loops
 from shoal.node.modules.time_series.timeline import MAX_TIME
 from shoal.node.persistence.dump_payload import seal
+from shoal.node.resp.writer import encode_command
 from shoal.type_kit import check_type
+from shoal.type_kit.nodes import Node
+from tests.differential.executor import to_argv
 from tests.differential.twin import Ours
 from tests.modules.harness import ask, replies, run_example
 from tests.modules.time_series.generated import AGGREGATORS
@@ -202,6 +205,36 @@ def test_many_late_samples_are_refused_at_once_only_if_the_chunks_are_large(
     reply = ask(server, "TS.MADD", *(word for time in range(9) for word in ("a", time, 1)))
     assert ("too many samples" in str(reply)) == is_refused
     assert len(ask(server, "TS.RANGE", "a", 0, 99)) == (0 if is_refused else 9)
+
+
+def test_a_backfill_beside_a_daily_rule_is_far_below_the_limit(monkeypatch):
+    monkeypatch.setattr(write_limit, "FREE_WORK", write_limit.FREE_WORK // 100)
+    server = Ours()
+    ask(server, "TS.CREATE", "a")
+    ask(server, "TS.MADD", *(word for second in range(50_000) for word in ("a", 1000 * second, 1)))
+    ask(server, "TS.CREATE", "days")
+    ask(server, "TS.CREATERULE", "a", "days", "AGGREGATION", "count", 86_400_000)
+    late = range(1, 60_000, 1000)
+    assert ask(server, "TS.MADD", *(word for time in late for word in ("a", time, 1))) == list(late)
+    assert ask(server, "TS.GET", "days", "LATEST") == [0, b"50060"]
+
+
+@pytest.mark.parametrize(
+    "command", [("TS.ADD", "a", 5, 1), ("TS.DEL", "a", 5, 15), ("TS.INCRBY", "a", 1, "TIMESTAMP", 10)]
+)
+def test_a_change_for_too_many_rules_is_refused_unless_it_was_accepted_before(monkeypatch, command):
+    monkeypatch.setattr(write_limit, "FREE_WORK", 1)
+    node = Node(1)
+    node("TS.ADD", "a", 10, 1)
+    for key in range(write_limit.ORDINARY_RULES + 1):
+        node("TS.CREATE", key)
+        node("TS.CREATERULE", "a", key, "AGGREGATION", "sum", 100)
+    digest = node("DEBUG", "DIGEST")
+    with pytest.raises(AssertionError, match="too many rules"):
+        node(*command)
+    assert node("DEBUG", "DIGEST") == digest
+    node.load_aof(encode_command(to_argv(command)))
+    assert node("DEBUG", "DIGEST") != digest
 
 
 @pytest.mark.parametrize("wanted", [[7, 3, 5000], list(range(0, 400, 3))])

@@ -1,0 +1,44 @@
+"""Spares TS.MADD from recomputing a long bucket for each of its late samples.
+
+A *run* is a sequence of late samples of one series in one bucket of a rule. The rule follows the first at
+once, and the others together, before the series gets any other sample. So it ends with the same results as
+if the samples had come one by one.
+"""
+
+from __future__ import annotations
+
+from shoal.node.modules.time_series.compaction import follow_change
+from shoal.node.modules.time_series.series import Series
+from shoal.plugin import Database
+
+
+class LateRuns:
+    def __init__(self, db: Database) -> None:
+        self._db = db
+        self._runs: dict[Series, dict[bytes, list[int]]] = {}
+        """The timestamps of each rule's run."""
+
+    def prepare(self, series: Series, time: int) -> None:
+        """End the runs that a sample does not continue. Call this just before it is stored."""
+        runs, is_late = self._runs.get(series, {}), time <= series.timeline.tail.last_time
+        for name, times in list(runs.items()):
+            bucket = series.rules[name]
+            if not is_late or bucket.start_of(time) != bucket.start_of(times[0]):
+                self._end(series, name, runs.pop(name))
+
+    def follow(self, series: Series, time: int) -> None:
+        """Account for a late sample that was stored."""
+        runs = self._runs.setdefault(series, {})
+        begun = [name for name in series.rules if name not in runs]
+        for name in series.rules:
+            runs.setdefault(name, []).append(time)
+        follow_change(self._db, series, series.timeline.tail.last_time, time, time, begun)
+
+    def finish(self) -> None:
+        for series, runs in self._runs.items():
+            for name, times in runs.items():
+                self._end(series, name, times)
+
+    def _end(self, series: Series, name: bytes, times: list[int]) -> None:
+        if len(times) > 1:
+            follow_change(self._db, series, series.timeline.tail.last_time, min(times), max(times), [name])
