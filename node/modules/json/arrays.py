@@ -102,9 +102,10 @@ class _Sought:
 
     def _position(self, run: Node) -> int | None:
         if self._spellings:
-            if not isinstance(run, bytes) or self._spellings[0] not in run:
+            padded = b",%b," % run if isinstance(run, bytes) else b""
+            if not any(b",%b," % each in padded for each in self._spellings):
                 return None
-            texts = text_loops.split(run, 0, len(run))
+            texts = text_loops.split(padded, 1, len(padded) - 1)
             self._spend(len(texts))
             return min((texts.index(each) for each in self._spellings if each in texts), default=None)
         self._spend(len(run) // 2)

@@ -6,7 +6,7 @@ import math
 import operator
 from collections.abc import Callable, Iterator, Sequence
 from functools import lru_cache, partial
-from itertools import chain, islice, repeat
+from itertools import repeat
 from typing import Any, NamedTuple, TypeAlias
 
 from shoal.node.modules.json.limits import PYTHON_STEP
@@ -17,6 +17,7 @@ from shoal.node.modules.json.nodes import (
     OBJECT,
     STRING,
     Node,
+    Step,
     are_equal,
     follow_each,
     kind_of,
@@ -59,7 +60,7 @@ class Term(NamedTuple):
         if self.is_literal:
             return self.text
         if self.text not in search.from_root:
-            search.from_root[self.text] = self._only_match(search.root, search)
+            search.from_root[self.text] = self._only_matches([search.root], search)[0]
         return search.from_root[self.text]
 
     def values(self, nodes: list[Node], search: Search) -> Column:
@@ -67,15 +68,18 @@ class Term(NamedTuple):
             return [self.constant(search)] * len(nodes)
         search.spend(len(self.selectors) * PYTHON_STEP)
         if (route := route_of(self.selectors)) is None:
-            return [self._only_match(node, search) for node in nodes]
+            return self._only_matches(nodes, search)
         search.scan(nodes)
         search.spend(len(nodes) * bool(route))
         return follow_each(nodes, route) if route else nodes
 
-    def _only_match(self, node: Node, search: Search) -> Node | None:
-        batches = search.batches(self.selectors, Batch([node], None))
-        matches = list(islice(chain.from_iterable(batch.nodes for batch in batches), 2))
-        return matches[0] if len(matches) == 1 else None
+    def _only_matches(self, nodes: list[Node], search: Search) -> Column:
+        """Search all values at once. The first step of a route tells in which of them a match is."""
+        found: dict[Step, Node | None] = {}
+        for batch in search.batches(self.selectors, Batch(nodes, [(at,) for at in range(len(nodes))])):
+            for route, node in batch.matches():
+                found[route[0]] = None if route[0] in found else node
+        return list(map(found.get, range(len(nodes))))
 
 
 class Candidates:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 from collections import defaultdict
 from collections.abc import Sequence
 from functools import partial
@@ -45,7 +46,7 @@ from shoal.node.modules.json.nodes import (
 from shoal.node.modules.json.path_parser import path_of
 from shoal.node.modules.json.paths import Names, Path
 from shoal.node.modules.json.syntax_errors import JsonError
-from shoal.node.modules.json.text import canonical, decode, encode, text_loops
+from shoal.node.modules.json.text import canonical, encode, text_loops
 from shoal.plugin import OK, Budget, Call, CommandError, Reply
 
 NOT_AT_ROOT = "ERR new objects must be created at the root"
@@ -123,8 +124,9 @@ def _options(command: str, options: Sequence[bytes]) -> tuple[bytes | None, str 
 
 
 def _narrowed(value: bytes, float_type: str) -> bytes:
+    """`decode` would take 25 times as long for a number with an extreme exponent."""
     try:
-        return encode(narrow_floats.narrowed(decode(value), float_type))
+        return encode(narrow_floats.narrowed(json.loads(value), float_type))
     except OverflowError:
         raise CommandError(f"ERR value out of range for {float_type}") from None
 

@@ -339,6 +339,14 @@ def test_a_filter_with_many_alternatives_is_answered(term, count, passes):
     assert ask(server, "JSON.GET", "k", path) == compact(list(filter(passes, numbers)))
 
 
+@pytest.mark.parametrize("term", ["@.tags[-1]=='b'", "@.tags[?(@=='b')]", "@.tags[*]=='b'", "@..[0]=='b'"])
+def test_a_path_within_a_filter_is_answered_for_any_number_of_rows(monkeypatch, term):
+    monkeypatch.setattr(limits, "FREE_WORK", 1)
+    server, tags = Ours(), (["b"], [], ["a", "a"], ["a"])
+    ask(server, "JSON.SET", "k", "$", compact([{"id": n, "tags": tags[n % 4]} for n in range(3000)]))
+    assert ask(server, "JSON.GET", "k", f"$[?({term})].id") == compact(list(range(0, 3000, 4)))
+
+
 def test_a_replayed_write_has_no_limit_on_its_path(monkeypatch):
     monkeypatch.setattr(limits, "FREE_WORK", 1)
     node, command = Node(1), [b"JSON.NUMINCRBY", b"k", b"$[" + b"0," * 99 + b"0]", b"1"]
