@@ -30,6 +30,7 @@ BAD_FORMAT = "ERR Bad data format"
 BUSY_KEY = "BUSYKEY Target key name already exists."
 INVALID_TTL = "ERR Invalid TTL value, must be >= 0"
 TOO_LARGE = "ERR the payload would be larger than 512 MB and proto-max-bulk-len"
+NO_MEMORY = "OOM the system has no memory for this value"
 MAX_BYTES = 512 << 20
 _FOOTER_BYTES = 10
 _STEP_BYTES, _LARGE_BYTES = 8 << 10, 64 << 10

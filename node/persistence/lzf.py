@@ -32,6 +32,10 @@ _MAX_EXPANSION = 88
 """A three-byte back reference expands to at most 264 bytes."""
 _WINDOW_BYTES, _LITERAL_BYTES = 8192, 32
 MAX_INSTRUCTION_BYTES = 1 + _LITERAL_BYTES
+_INSTRUCTIONS_PER_STEP, _MAX_COPY_BYTES = 4000, 264
+_PROBED_BYTES = 1 << 16
+ZEROS = bytes(32 * 1024)
+"""An empty page of a sparse value. It is compressed by itself, so a reader can recognize it."""
 
 
 def compress(data: bytes, max_size: int) -> bytes | None:
@@ -58,14 +62,20 @@ class Decompressor:
 
     def step(self, data: bytes, start: int, end: int) -> tuple[bytes, int]:
         """Return the output of the next instructions between two positions, and where they end."""
-        assert liblzf is not None
-        if (found := _instructions().match(data, start, end)) is None:
+        zeros, end = compressed_zeros(), min(end, start + _INSTRUCTIONS_PER_STEP * MAX_INSTRUCTION_BYTES)
+        if (next_zeros := data.find(zeros, start, end)) == start:
+            self._window = ZEROS[:_WINDOW_BYTES]
+            return ZEROS, start + len(zeros)
+        match = _instructions().match
+        if (found := match(data, start, max(next_zeros, start)) or match(data, start, end)) is None:
             raise RdbError("compressed string ends inside an instruction")
         window = self._window
         literals = (window[at : at + _LITERAL_BYTES] for at in range(0, len(window), _LITERAL_BYTES))
         packed = b"".join([b"%c%b" % (len(literal) - 1, literal) for literal in literals]) + found[0]
         try:
-            output: bytes = liblzf.decompress(packed, len(window) + _MAX_EXPANSION * len(found[0]))
+            most = min(_MAX_EXPANSION * len(found[0]), _INSTRUCTIONS_PER_STEP * _MAX_COPY_BYTES)
+            output = _expanded(packed, len(window) + most)
+            assert output is not None
         except ValueError:
             raise RdbError("compressed string copies from before its beginning") from None
         self._window = output[-_WINDOW_BYTES:]
@@ -75,7 +85,22 @@ class Decompressor:
 @cache
 def _instructions() -> re.Pattern[bytes]:
     literals = (rb"\x%02x.{%d}" % (size - 1, size) for size in (_LITERAL_BYTES, *range(1, _LITERAL_BYTES)))
-    return re.compile(rb"(?:[\xe0-\xff]..|[\x20-\xdf].|%b){1,4000}+" % b"|".join(literals), re.DOTALL)
+    one = rb"[\xe0-\xff]..|[\x20-\xdf].|%b" % b"|".join(literals)
+    return re.compile(rb"(?:%b){1,%d}+" % (one, _INSTRUCTIONS_PER_STEP), re.DOTALL)
+
+
+@cache
+def compressed_zeros() -> bytes:
+    return compress_part(ZEROS)
+
+
+def _expanded(data: bytes, max_size: int) -> bytes | None:
+    """The binding crashes if it cannot allocate its buffer. So ask for as much first."""
+    assert liblzf is not None
+    if max_size > _PROBED_BYTES:
+        bytes(max_size + _PROBED_BYTES)
+    result: bytes | None = liblzf.decompress(data, max_size)
+    return result
 
 
 def decompress(data: bytes, size: int) -> bytes:
@@ -86,8 +111,7 @@ def decompress(data: bytes, size: int) -> bytes:
     """
     if liblzf is not None and size <= _MAX_EXPANSION * len(data):
         with suppress(ValueError):
-            result: bytes | None = liblzf.decompress(data, size)
-            if result is not None and len(result) == size:
+            if (result := _expanded(data, size)) is not None and len(result) == size:
                 return result
     return decompress_in_python(data, size)
 

@@ -16,7 +16,14 @@ from typing import Generic, TypeVar
 
 from shoal.node.dataset.types.module_values import MAX_VERSION, Float32, Item, Loading, Pages, Saved
 from shoal.node.persistence.errors import NeedMore, RdbError
-from shoal.node.persistence.lzf import CAN_COMPRESS, MAX_INSTRUCTION_BYTES, Decompressor, compress_part
+from shoal.node.persistence.lzf import (
+    CAN_COMPRESS,
+    MAX_INSTRUCTION_BYTES,
+    ZEROS,
+    Decompressor,
+    compress_part,
+    compressed_zeros,
+)
 from shoal.node.persistence.rdb_primitives import StringEncoder, compressed_head, encode_length
 from shoal.node.persistence.rdb_source import MAX_STRING_BYTES, RdbSource
 
@@ -30,7 +37,6 @@ _ALPHABET = "ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_"
 _KIND_NAMES = ("its end", "an integer", "an integer", "a float", "a double", "a string")
 _WORD = 1 << 64
 _unpack_32_bits = Struct(">I").unpack_from
-_ZEROS = bytes(PIECE_BYTES)
 _ZEROS_PER_PAUSE = 16
 
 T = TypeVar("T")
@@ -102,7 +108,7 @@ def _is_sparse(pages: Pages) -> Generator[bytes, None, bool]:
         return False
     used = 0
     for at, page in enumerate(pages):
-        if is_used := page != _ZEROS:
+        if is_used := page != ZEROS:
             used += len(page) - page.count(0)
         if used > size // 4:
             return False
@@ -113,15 +119,15 @@ def _is_sparse(pages: Pages) -> Generator[bytes, None, bool]:
 
 def _compressed(pages: Pages) -> Iterator[bytes]:
     """The size comes first. Each page is compressed twice, so that the result need not be held."""
-    zeros, size = compress_part(_ZEROS), 0
+    zeros, size = compressed_zeros(), 0
     for at, page in enumerate(pages):
-        is_used = page != _ZEROS
+        is_used = page != ZEROS
         size += len(compress_part(bytes(page)) if is_used else zeros)
         if is_used or not at % _ZEROS_PER_PAUSE:
             yield b""
     yield b"\x05" + compressed_head(size, sum(map(len, pages)))
     for page in pages:
-        if page == _ZEROS:
+        if page == ZEROS:
             yield zeros
         else:
             yield compress_part(bytes(page))

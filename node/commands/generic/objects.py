@@ -197,7 +197,12 @@ def _restore(
     if value is None:
         if dump_payload.takes_long(payload) and call.can_wait:
             return call.run_in_steps(_prepare_restore(call, key, ttl, payload, args))
-        value = dump_payload.restore(payload, trusted=call.keyspace.trusts_payloads)
+        try:
+            value = dump_payload.restore(payload, trusted=call.keyspace.trusts_payloads)
+        except MemoryError:  # a payload can be far smaller than its value, and nothing has changed yet
+            if call.obeys_stream:
+                raise
+            raise CommandError(dump_payload.NO_MEMORY) from None
     expiry = min(ttl_ms + (0 if options.absolute else call.now_ms), INT64_MAX) if ttl_ms else None
     if expiry is not None and has_passed(call, expiry):
         if db.delete(key):

@@ -9,7 +9,7 @@ import pytest
 
 from shoal.node.persistence import dump_payload
 from shoal.node.persistence.errors import RdbError
-from shoal.node.persistence.lzf import CAN_COMPRESS, compress_part
+from shoal.node.persistence.lzf import CAN_COMPRESS, ZEROS, compress_part, compressed_zeros, decompress
 from shoal.node.persistence.module_encoding import ItemReader
 from shoal.node.persistence.rdb_primitives import compressed_head
 from shoal.node.persistence.rdb_source import RdbSource
@@ -75,6 +75,15 @@ def test_any_compressed_string_is_read_as_it_arrives(arriving):
     text = b"".join(rng.choices(words, k=min(300 + arriving, 5000)))
     parts = read_in_parts(compress_part(text), len(text), arriving)
     assert b"".join(parts) == text and {len(part) for part in parts[:-1]} == {1000}
+
+
+@pytest.mark.parametrize("arriving", [1, 1 << 20])
+def test_empty_pages_are_recognized_only_between_instructions(arriving):
+    zeros = compressed_zeros()
+    hidden = b"%cx%b" % (zeros[0] + 2, zeros)  # a longer literal swallows its first instruction
+    packed = b"\x01ab" + zeros + zeros + b"\x20\x05" + hidden + zeros
+    text = decompress(packed, size := 2 + 4 * len(ZEROS) + 3 + 2)
+    assert b"".join(read_in_parts(packed, size, arriving)) == text
 
 
 @pytest.mark.parametrize(
