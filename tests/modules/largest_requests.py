@@ -7,14 +7,13 @@ Each family yields commands in order, those that create its values too.
 from __future__ import annotations
 
 import json
+import re
 import resource
 import socket
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from itertools import product
 from pathlib import Path
-
-import hiredis
 
 from shoal.node.modules.time_series.empty_buckets import MAX_EMPTY_BUCKETS
 from shoal.node.resp.writer import encode_command
@@ -29,6 +28,9 @@ MANY = 100_000
 LARGEST = (1 << 63) - 1
 PATH_BYTES = 64 * 1024
 NUMBERS = tuple(b"%d" % number for number in range(MANY))
+END = b"the end of the reply"
+END_REPLY = b"$%d\r\n%b\r\n" % (len(END), END)
+LAST_ERROR = re.compile(rb"\r\n-([A-Za-z][^\r]*)\r\n\Z")
 
 
 def filled(head: str, part: str, tail: str = "", joint: str = "") -> str:
@@ -204,13 +206,14 @@ def capped_node(directory: Path) -> Iterator[tuple[Node, Callable[[Command], str
         resource.prlimit(node.pid, resource.RLIMIT_AS, (1 << 30, resource.RLIM_INFINITY))
 
         def ask(command: Command) -> str:
-            connection.sendall(encode_command(to_argv(command)))
-            reader = hiredis.Reader()
-            while (reply := reader.gets()) is False:
+            """It looks only at the last line, since parsing a long reply takes longer than making it."""
+            connection.sendall(encode_command(to_argv(command)) + encode_command([b"ECHO", END]))
+            tail = b"\r\n"
+            while not tail.endswith(END_REPLY):
                 data = connection.recv(1 << 20)
                 assert data, f"{command[0]!s} ended the node:\n{node.log_tail}"
-                reader.feed(data)
-            last = reply[-1] if isinstance(reply, list) and reply else reply
-            return str(last) if isinstance(last, hiredis.ReplyError) else ""
+                tail = (tail + data)[-2 * PATH_BYTES :]
+            found = LAST_ERROR.search(tail.removesuffix(END_REPLY))
+            return found[1].decode() if found else ""
 
         yield node, ask

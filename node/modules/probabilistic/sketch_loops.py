@@ -286,17 +286,29 @@ class Table(Block):
 
     def _count(self, bucket: int, fingerprint: int) -> int:
         start, count = self._start(bucket), 0
-        for at in range(start, start + self.bucket_size):
-            count += self._byte(at) == fingerprint
+        end = start + self.bucket_size
+        at = self._find(start, end, fingerprint)
+        while at < end:
+            at, count = self._find(at + 1, end, fingerprint), count + 1
         return count
 
     def _replace(self, bucket: int, old: int, new: int) -> bool:
         start = self._start(bucket)
-        for at in range(start, start + self.bucket_size):
-            if self._byte(at) == old:
-                self._set_byte(at, new)
-                return True
-        return False
+        at = self._find(start, start + self.bucket_size, old)
+        if at == start + self.bucket_size:
+            return False
+        self._set_byte(at, new)
+        return True
+
+    def _find(self, at: int, end: int, byte: int) -> int:
+        """Return the first position of a byte, or `end`. A bucket can lie in two pages."""
+        while at < end:
+            page, offset = self._page(at), at & ~_IN_PAGE
+            for place in range(at - offset, min(end - offset, _IN_PAGE + 1)):
+                if page[place] == byte:
+                    return offset + place
+            at = offset + _IN_PAGE + 1
+        return end
 
     def _put(self, bucket: int, fingerprint: int) -> bool:
         other = _other_bucket(bucket, fingerprint)

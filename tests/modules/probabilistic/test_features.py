@@ -291,3 +291,10 @@ def test_a_sketch_of_an_extreme_depth_refuses_many_items_before_any_change():
     ask(server, "CMS.INITBYDIM", "a", 1, 1_000_000)
     assert "too many items" in str(ask(server, "CMS.INCRBY", "a", *("x", 1) * 100))
     assert ask(server, "CMS.INFO", "a")[-1] == 0
+
+
+def test_a_bucket_that_lies_in_two_pages_is_searched_whole():
+    server, buckets = Ours(), bytes(range(1, 256)) * 256
+    ask(server, "CF.RESERVE", "a", len(buckets), "BUCKETSIZE", 255)
+    ask(server, "CF.LOADCHUNK", "a", len(buckets) + 1, buckets)
+    assert {ask(server, "CF.COUNT", "a", item) for item in range(1500)} == {2}

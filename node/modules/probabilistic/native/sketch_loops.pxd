@@ -111,11 +111,14 @@ cdef class Table(Block):
 
     cdef Py_ssize_t _start(self, uint64_t bucket) noexcept
 
-    @cython.locals(start=Py_ssize_t, at=Py_ssize_t, count=int)
+    @cython.locals(start=Py_ssize_t, end=Py_ssize_t, at=Py_ssize_t, count=int)
     cdef int _count(self, uint64_t bucket, int fingerprint) except -1
 
     @cython.locals(start=Py_ssize_t, at=Py_ssize_t)
     cdef bint _replace(self, uint64_t bucket, int old, int new) except -1
+
+    @cython.locals(page=bytearray, offset=Py_ssize_t, place=Py_ssize_t)
+    cdef Py_ssize_t _find(self, Py_ssize_t at, Py_ssize_t end, int byte) except -1
 
     @cython.locals(other=uint64_t)
     cdef bint _put(self, uint64_t bucket, int fingerprint) except -1
