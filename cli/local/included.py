@@ -1,4 +1,8 @@
-"""Reads configuration lines, with the files that they include, as a node would."""
+"""Reads configuration lines, with the files that they include, as a node would.
+
+The node's own reader cannot serve here. It stops at a directive that it does not know, which a plug-in or the
+program of `--server` may accept, and it would load all directives into every command of the tool.
+"""
 
 from __future__ import annotations
 
@@ -34,7 +38,7 @@ class Reading:
             if not arguments or "\0" in arguments[-1]:
                 continue
             if name == "include":
-                self._include(str(self.folder / arguments[-1]), open_files)
+                self._include(str(Path(glob.escape(str(self.folder)), arguments[-1])), open_files)
             elif name == "dir":
                 self.folder /= arguments[-1]
             if open_files:

@@ -7,6 +7,7 @@ standard input (for `-`), then the directives on the command line. The last valu
 from __future__ import annotations
 
 import posixpath
+import re
 from collections.abc import Sequence
 from typing import Protocol
 
@@ -44,6 +45,8 @@ VERSION = f"Redis server v={REDIS_VERSION} sha=00000000:0 compatible: Shoal serv
 
 RLTest takes it to end at " sha=".
 """
+
+_WILDCARD = re.compile(r"[*?[]")
 
 
 class StartupStopped(Exception):  # noqa: N818
@@ -159,5 +162,9 @@ def load_config(command_line: CommandLine, files: Files, defaults: str = "") -> 
 
 def _included(pattern: str, directory: str, files: Files) -> list[ConfigText]:
     """Read the files that match. A relative pattern starts from the current value of `dir`."""
-    paths = files.matching(posixpath.join(directory, pattern).removeprefix("./"))
+    if _WILDCARD.search(pattern):
+        escaped = _WILDCARD.sub(r"[\g<0>]", directory)
+        paths = files.matching(posixpath.join(escaped, pattern).removeprefix("./"))
+    else:
+        paths = [posixpath.join(directory, pattern).removeprefix("./")]
     return [ConfigText(f"the configuration file '{path}'", files.read(path)) for path in paths]
