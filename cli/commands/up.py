@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 import shlex
 import signal
+import time
 from collections.abc import AsyncIterator, Iterator
 from contextlib import ExitStack, contextmanager, suppress
 from dataclasses import replace
@@ -18,13 +19,13 @@ from shoal.cli.errors import CliError, ConnectionLostError
 from shoal.cli.local.banner import Banner, read_banner
 from shoal.cli.local.certificates import FOLDER, LOCAL_NAMES
 from shoal.cli.local.choice import Request, choose_cluster, choose_command, require_in_effect
-from shoal.cli.local.directives import without_secrets
+from shoal.cli.local.directives import effective_values, without_secrets
 from shoal.cli.local.failed_start import undoing_first_start
 from shoal.cli.local.hosts import Exposure, choose_host, explain_wildcard, move_nodes
 from shoal.cli.local.input_files import overridden
 from shoal.cli.local.membership import Membership, read_membership
 from shoal.cli.local.nodes import LocalNodes, ServerCommand, stop_processes
-from shoal.cli.local.ports import require_free_ports
+from shoal.cli.local.ports import require_free_ports, require_free_socket
 from shoal.cli.local.single_nodes import require_restartable, start_node
 from shoal.cli.local.startup import when_ready
 from shoal.cli.local.state import LocalCluster, load_state, locked, node_directory, require_state, save_state
@@ -82,6 +83,7 @@ def _place(
     cluster = choose_host(recorded, request.host, exposure)
     members = read_membership(directory, recorded)
     require_free_ports(cluster, members.ports, command.directives)
+    require_free_socket(effective_values(home, command.directives, command.include_folder))
     if cluster.formed and cluster.host != recorded.host:
         printer.step(f"Moving the {cluster.kind} from {recorded.host} to {cluster.host}")
         if not cluster.standalone:
@@ -163,7 +165,8 @@ async def _start(
     """Start all members. `starting` holds the lock, and is closed when they are ready."""
     members = read_membership(directory, cluster)
     began = trio.current_time()
-    cluster = replace(cluster, program=tuple(command.program), run_id=os.urandom(8).hex(), processes=())
+    cluster = replace(cluster, program=tuple(command.program), processes=())
+    cluster = replace(cluster, run_id=os.urandom(8).hex(), started_ns=time.time_ns())
     # The record says how the files were written. So it gets new directives only once they are in effect.
     if not cluster.formed:
         cluster = _with_directives(cluster, command)

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import os
 import shlex
-import sys
 from contextlib import suppress
 from dataclasses import dataclass, field
 from pathlib import Path
@@ -17,6 +16,7 @@ from shoal.cli.local.state import (
     LocalCluster,
     ProcessIdentity,
     default_root,
+    folder_in_use,
     load_state,
     read_index,
 )
@@ -87,7 +87,7 @@ def take_inventory() -> Inventory:
         started_in = Path(entry.directory)
         origins.setdefault(_real(started_in), (started_in, started_in))
     for entry in index.values():
-        if renamed := _renamed_folder(entry):
+        if renamed := folder_in_use(entry):
             origins.setdefault(_real(renamed), (renamed, Path(entry.directory)))
     for folder, origin in origins.values():
         try:
@@ -132,25 +132,3 @@ def _default_folders() -> list[Path]:
         return [record.parent for record in sorted(default_root().glob(f"*/{STATE_FILE}"))]
     except (CliError, OSError):  # the user has no home directory, as in many containers
         return []
-
-
-def _renamed_folder(entry: LocalCluster) -> Path | None:
-    """Where the record of running nodes is now. A process keeps its working directory through a rename."""
-    for process in entry.alive:
-        with suppress(CliError, OSError):
-            folder = _working_directory(process.pid).parent
-            if (cluster := load_state(folder)) and process in cluster.processes:
-                return folder
-    return None
-
-
-def _working_directory(pid: int) -> Path:
-    """Raises OSError."""
-    if sys.platform == "linux":
-        return Path(f"/proc/{pid}/cwd").readlink()
-    import psutil  # installed only on systems without /proc
-
-    try:
-        return Path(psutil.Process(pid).cwd())
-    except psutil.Error as problem:
-        raise OSError(str(problem)) from problem

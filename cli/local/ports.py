@@ -5,7 +5,7 @@ from __future__ import annotations
 import errno
 import random
 import socket
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from contextlib import suppress
 
 from shoal.cli.errors import CliError
@@ -62,6 +62,18 @@ def require_free_ports(cluster: LocalCluster, ports: Iterable[int], directives: 
             if not 0 < extra <= MAX_PORT:
                 raise CliError(f"node {port} would get {use} {extra}; choose another --{directive}")
             _require_free(host, extra, use, f"stop what uses it, or choose another --{directive}")
+
+
+def require_free_socket(values: Mapping[str, str]) -> None:
+    """A node replaces the file of `unixsocket`. It would then get the clients of a server that is there."""
+    path = values.get("unixsocket", "")
+    if path.startswith("/"):  # any other is in the node's own folder
+        with suppress(OSError), socket.socket(socket.AF_UNIX) as probe:
+            probe.setblocking(False)
+            if probe.connect_ex(path) in (0, errno.EAGAIN):
+                raise CliError(
+                    f"another server listens on {path}; stop it, or end the directives with --unixsocket ''"
+                )
 
 
 def _advice(cluster: LocalCluster, port: int) -> str:

@@ -17,8 +17,10 @@ from pathlib import Path
 
 from shoal.cli.errors import CliError
 from shoal.cli.local.inventory import Inventory, LocalServer, is_same_folder, take_inventory
-from shoal.cli.local.state import FIRST_PORT, STATE_FILE, default_directory, default_root, load_state
-from shoal.cli.network.addresses import DEFAULT_PORT
+from shoal.cli.local.state import FIRST_PORT, default_directory, default_root, load_state
+from shoal.cli.network.addresses import DEFAULT_PORT, LOCAL_HOST
+
+_AT_LOCAL_HOST = (LOCAL_HOST, "localhost", "0.0.0.0")
 
 
 @dataclass(frozen=True, slots=True)
@@ -72,24 +74,26 @@ def to_delete(directory: Path | None, port: int | None) -> LocalServer:
         choices = selection.inventory.servers
         rivals = [other for other in selection.others if other.is_running or not server.is_running]
         rivals = [other for other in rivals if _has_default_folder(other) or not server.is_running]
-        is_sure = is_sure and all(_last_start(other) < _last_start(server) for other in rivals)
+        is_sure = is_sure and not any(_last_start(other) > _last_start(server) for other in rivals)
     if not is_sure:
         raise CliError("nothing was deleted; say which server you mean", _choices(choices, "down --delete"))
     return server
 
 
 def to_connect() -> LocalServer | None:
-    """For commands that send to a server, and got no address. Returns None if there is no local server.
+    """For commands that send to a server, and got no address.
 
     Raises CliError for a guess, and for a stopped server, whose port another program may have taken.
+    Returns None if `shoal cli` may go to redis-cli's default address, because that can surprise nobody.
     """
     selection = select()
     servers = selection.inventory.servers
     if selection.server and selection.server.is_running and len(selection.candidates) == 1:
         return selection.server
-    for problem in selection.inventory.unreadable.values():
-        raise problem
-    if not servers:
+    for folder, problem in selection.inventory.unreadable.items():
+        if _is_default_folder(folder):
+            raise problem
+    if not selection.candidates and _is_default_address_meant(servers):
         return None
     if any(map(_is_running, selection.candidates)):
         seeds = " or ".join(str(server.cluster.addresses[0]) for server in selection.candidates)
@@ -121,6 +125,14 @@ def folder_of_node(port: int, directory: Path | None = None) -> Path:
 def running_at(port: int) -> LocalServer | None:
     """The server whose node has this port now."""
     return next((each for each in take_inventory().servers if each.cluster.process_of(port).is_alive()), None)
+
+
+def _is_default_address_meant(own: Sequence[LocalServer]) -> bool:
+    """Among servers with their own `--dir`: one answers there, or none runs and none was ever there."""
+    return any(
+        server.cluster.process_of(DEFAULT_PORT).is_alive() and server.cluster.listens_on in _AT_LOCAL_HOST
+        for server in own
+    ) or not any(server.is_running or DEFAULT_PORT in server.cluster.ports for server in own)
 
 
 def _in_folder(servers: Sequence[LocalServer], directory: Path, port: int | None) -> list[LocalServer]:
@@ -160,8 +172,12 @@ def _is_running(server: LocalServer) -> bool:
 
 
 def _has_default_folder(server: LocalServer) -> bool:
+    return _is_default_folder(server.origin)
+
+
+def _is_default_folder(folder: Path) -> bool:
     with suppress(CliError):  # the user has no home folder
-        return is_same_folder(server.origin.parent, default_root())
+        return is_same_folder(folder.parent, default_root())
     return False
 
 
@@ -170,10 +186,7 @@ def _is_default_of(server: LocalServer, port: int) -> bool:
 
 
 def _last_start(server: LocalServer) -> int:
-    """When a node was last started, which rewrites the record. Unknown counts as long ago."""
-    with suppress(OSError):
-        return 0 if server.is_lost else (server.directory / STATE_FILE).stat().st_mtime_ns
-    return 0
+    return server.cluster.started_ns
 
 
 def _choices(servers: Sequence[LocalServer], command: str = "") -> list[str]:

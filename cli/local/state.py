@@ -6,6 +6,7 @@ import hashlib
 import os
 import signal
 import subprocess
+import sys
 import time
 from collections.abc import Iterator, Mapping
 from contextlib import ExitStack, contextmanager, suppress
@@ -45,6 +46,17 @@ class ProcessIdentity:
     def _is_local_time(self) -> bool:
         """Without /proc, earlier releases recorded the start in the user's time zone and language."""
         return not self.started.endswith(_UTC)
+
+    def working_directory(self) -> Path:
+        """Raises OSError."""
+        if sys.platform == "linux":
+            return Path(f"/proc/{self.pid}/cwd").readlink()
+        import psutil  # installed only on systems without /proc
+
+        try:
+            return Path(psutil.Process(self.pid).cwd())
+        except psutil.Error as problem:
+            raise OSError(str(problem)) from problem
 
     def terminate(self) -> None:
         """Ask the process to exit, even if it is paused."""
@@ -96,6 +108,8 @@ class LocalCluster:
 
     Earlier releases recorded none, and let those files move a node's data. Their folders stay that way.
     """
+    started_ns: int = 0
+    """When `shoal up` last started it. For earlier releases, this is when they last wrote the record."""
 
     @property
     def listens_on(self) -> str:
@@ -145,6 +159,7 @@ def load_state(directory: Path) -> LocalCluster | None:
     path = directory / STATE_FILE
     try:
         cluster = read_json(path, _parse_record)
+        started_ns = cluster.started_ns or path.stat().st_mtime_ns
     except FileNotFoundError:
         return None
     except OSError as problem:
@@ -152,7 +167,7 @@ def load_state(directory: Path) -> LocalCluster | None:
     except ValueError as problem:
         raise CliError(f"{path} makes no sense ({problem}); move it away or use another --dir") from problem
     processes = () if _is_copy(path, cluster) else cluster.processes
-    return replace(cluster, directory=str(directory), processes=processes)
+    return replace(cluster, directory=str(directory), processes=processes, started_ns=started_ns)
 
 
 def _parse_record(fields: Any) -> LocalCluster:
@@ -175,16 +190,32 @@ def _parse_record(fields: Any) -> LocalCluster:
         python_path=tuple(map(str, fields.get("python_path", ()))),
         bind=str(fields.get("bind", "")),
         include_folder=str(fields.get("include_folder", "")),
+        started_ns=int(fields.get("started_ns", 0)),
     )
 
 
 def _is_copy(path: Path, cluster: LocalCluster) -> bool:
     """Whether the recorded processes belong to another folder. A folder that was renamed keeps them."""
-    original = Path(cluster.directory, STATE_FILE)
     with suppress(OSError, ValueError):
+        if in_use := folder_in_use(cluster):
+            return not in_use.samefile(path.parent)
+        original = Path(cluster.directory, STATE_FILE)
         if cluster.directory and not original.parent.samefile(path.parent):
             return read_json(original, _parse_record).run_id == cluster.run_id
     return False
+
+
+def folder_in_use(cluster: LocalCluster) -> Path | None:
+    """Where the record of running nodes is now. A process keeps its working directory through a rename.
+
+    None if no node runs, if the folder is gone, or if a `dir` directive has put the nodes elsewhere.
+    """
+    for process in filter(ProcessIdentity.is_alive, cluster.processes):
+        with suppress(OSError, ValueError):
+            folder = process.working_directory().parent
+            if process in read_json(folder / STATE_FILE, _parse_record).processes:
+                return folder
+    return None
 
 
 def save_state(directory: Path, cluster: LocalCluster) -> None:
@@ -215,11 +246,12 @@ def add_to_index(directory: Path, cluster: LocalCluster) -> None:
     """Keep a copy of the record without its directives, through which inventory.py finds the server.
 
     Each start has its own entry. A new server in a folder thus does not hide the nodes of a deleted one.
+    Nor does a copy that has taken the name of a renamed folder, because it has another inode.
     """
     with suppress(CliError, OSError):  # a server with its own --dir needs no home folder
         folder = str(directory.resolve())
-        name = hashlib.sha256(os.fsencode(folder) + ascii(cluster.run_id).encode()).hexdigest()[:32]
-        path = _index_folder() / f"{name}.json"
+        name = hashlib.sha256(ascii((folder, directory.stat().st_ino, cluster.run_id)).encode()).hexdigest()
+        path = _index_folder() / f"{name[:32]}.json"
         path.parent.mkdir(0o700, parents=True, exist_ok=True)
         write_json(path, asdict(replace(cluster, directory=folder, directives=())), 0o600)
         for other, entry in read_index().items():

@@ -11,7 +11,7 @@ from shoal.cli.console.output import escape
 from shoal.cli.console.terminal import ask_password, print_stderr
 from shoal.cli.errors import CliError, ConnectionLostError, ReplyError
 from shoal.cli.local.membership import read_membership, seed_addresses
-from shoal.cli.local.selection import running_at, select, to_connect
+from shoal.cli.local.selection import to_connect
 from shoal.cli.local.state import LocalCluster, load_state
 from shoal.cli.network.addresses import DEFAULT_PORT, LOCAL_HOST, Address, parse_address
 from shoal.cli.network.blocking import BlockingClient, Command, Frame
@@ -26,7 +26,7 @@ class Session:
     """Remembers the login, the protocol and the database, and restores them on each new connection."""
 
     def __init__(self, options: Namespace) -> None:
-        options.seeds = _given_addresses(options) or _default_if_local()
+        options.seeds = _given_addresses(options)
         server = None if options.seeds else to_connect()
         self._local = local = server.cluster if server else None
         self._candidates = seed_addresses(local) if local else options.seeds or [_DEFAULT_ADDRESS]
@@ -157,13 +157,6 @@ def _is_stranger(client: BlockingClient, local: LocalCluster) -> bool:
         return False
     client.send(("CLUSTER", "MYID"))  # or started by hand
     return client.receive().text != read_membership(directory, current).ids.get(address.port)
-
-
-def _default_if_local() -> Sequence[Address]:
-    """A local server with its own --dir is never implied, but it may have redis-cli's default address."""
-    owner = running_at(DEFAULT_PORT)
-    is_there = owner is not None and _DEFAULT_ADDRESS in owner.cluster.addresses
-    return [_DEFAULT_ADDRESS] if is_there and not select().candidates else []
 
 
 def _given_addresses(options: Namespace) -> Sequence[Address | str]:

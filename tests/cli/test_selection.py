@@ -33,8 +33,8 @@ class Machine:
         ports, now = tuple(range(port, port + count)), next(self._clock)
         processes = tuple(self._start(directory / str(each)) for each in ports if runs)
         cluster = LocalCluster(HOST, ports, count, 0, True, processes, standalone=port == 6379)
-        save_state(directory, replace(cluster, run_id=str(now), directives=("--masterauth", "secret")))
-        os.utime(directory / "cluster.json", (now, now))
+        secret = ("--masterauth", "secret")
+        save_state(directory, replace(cluster, run_id=str(now), started_ns=now, directives=secret))
         return directory
 
     def _start(self, home: Path) -> ProcessIdentity:
@@ -178,6 +178,48 @@ def test_a_renamed_folder_is_followed_but_not_deleted_under_its_old_name(machine
     assert [(server["directory"], server["state"]) for server in listed()] == [(str(new), "stopped")]
 
 
+@pytest.mark.parametrize("name", ["copy", "data"])
+def test_a_copy_of_a_renamed_folder_controls_no_node_even_under_the_old_name(machine, name):
+    renamed = machine.add(7000, runs=True, folder="data").rename(machine.home / "renamed")
+    copy = shutil.copytree(renamed, machine.home / name)
+    assert shoal("down", "--delete", "--dir", copy).lines[0] == "[OK] No node was running."
+    assert [(server["directory"], server["state"]) for server in listed()] == [(str(renamed), "running")]
+
+
+def test_a_node_is_not_stopped_while_its_folder_has_only_a_copy_of_its_aof(machine):
+    old = machine.add(7000, runs=True, folder="data")
+    (old / "7000" / "server.conf").write_text("appendonly yes\n")
+    (old / "7000" / "appendonly.aof").touch()
+    new = shutil.copytree(old, machine.home / "other disk")
+    shutil.rmtree(old)
+    refused = shoal("down", "--dir", new)
+    assert (refused.status, "shoal backup" in refused.err, len(require_state(new).alive)) == (1, True, 1)
+    assert shoal("kill", 7000, "--dir", new).status == shoal("down", "--dir", new).status == 0
+
+
+def test_only_shoal_up_makes_a_server_the_one_that_was_started_last(machine):
+    first, second = machine.add(7000, runs=True), machine.add(7100, runs=True)
+    save_state(first, require_state(first))  # as shoal restart and shoal scale do
+    assert port_of(lambda: to_delete(None, None)) is None
+    shutil.rmtree(second)
+    assert port_of(lambda: to_delete(None, None)) is None
+
+
+def test_a_copy_beside_the_default_folder_does_not_prevent_its_deletion(machine):
+    folder = machine.add(7000)
+    shutil.copytree(folder, folder.with_name("7000.saved"), copy_function=shutil.copy)
+    assert to_delete(None, None).directory == folder
+
+
+@pytest.mark.parametrize(("written", "deleted"), [((1, 2), None), ((2, 1), 7000)])
+def test_a_record_of_an_earlier_release_was_started_when_it_was_written(machine, written, deleted):
+    for port, time in zip((7000, 7100), written, strict=True):
+        folder = machine.add(port)
+        save_state(folder, replace(require_state(folder), started_ns=0))
+        os.utime(folder / "cluster.json", (time, time))
+    assert port_of(lambda: to_delete(None, None)) == deleted
+
+
 def test_a_reused_pid_in_the_index_is_not_signaled(machine):
     folder = machine.add(7000, runs=True)
     cluster = require_state(folder)
@@ -197,12 +239,35 @@ def test_a_node_that_stays_after_a_rename_is_not_killed(machine, monkeypatch):
     assert process.is_alive()
 
 
-def test_cli_takes_port_6379_for_a_server_with_its_own_folder_only_if_no_other_is_meant(machine):
-    def choose() -> None:
+def cli_goes_to_6379() -> bool:
+    try:
         Session(parse_arguments(build_parser(), ["cli"]))  # it connects later
+    except CliError as refusal:
+        assert "no local server runs in a default folder" in str(refusal)
+        return False
+    return to_connect() is None
 
-    machine.add(6379, runs=True, folder="own")
-    choose()
-    machine.add(7000)
-    with pytest.raises(CliError, match="no local server runs in a default folder"):
-        choose()
+
+@pytest.mark.parametrize(
+    ("servers", "goes"),
+    [
+        *(("", True), ("7000~", True), ("6379+~", True), ("6379+~ 7000+~", True)),
+        *(("7000", False), ("7000+~", False), ("6379~", False), ("6379+~ 7000", False)),
+    ],
+)
+def test_cli_goes_to_port_6379_unless_the_user_could_mean_another_server(machine, servers, goes):
+    for word in servers.split():
+        machine.add(int(word[:4]), runs="+" in word, folder=word * ("~" in word))
+    assert cli_goes_to_6379() == goes
+
+
+@pytest.mark.parametrize(("host", "goes"), [("localhost", True), ("0.0.0.0", True), ("127.0.0.2", False)])
+def test_cli_goes_to_port_6379_if_the_own_server_listens_there(machine, host, goes):
+    folder = machine.add(6379, runs=True, folder="own")
+    save_state(folder, replace(require_state(folder), host=host))
+    assert cli_goes_to_6379() == goes
+
+
+def test_the_damaged_record_of_another_project_does_not_stop_cli(machine):
+    (machine.add(7000, folder="own") / "cluster.json").write_text("{")
+    assert cli_goes_to_6379()

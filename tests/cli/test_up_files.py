@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import json
+import socket
+import tempfile
 from pathlib import Path
 
 import pytest
@@ -11,6 +13,8 @@ from shoal.cli.errors import CliError
 from shoal.cli.local.directives import effective_values, values_of
 from shoal.cli.local.input_files import keeping_place, with_absolute_files
 from shoal.cli.local.state import LOG_FILE, require_state
+from shoal.node.runtime.disk.config_files import RealFiles
+from shoal.node.server.config.command_line import load_config, parse_command_line
 from tests.cli.conftest import SHOAL_SERVER, shoal_process
 from tests.cli.test_local_safety import ALONE
 from tests.cli.test_local_safety import local as local
@@ -104,6 +108,45 @@ def test_what_follows_an_included_file(project, line, directives, expected):
     assert {name: values.get(name) for name in expected} == expected
 
 
+@pytest.mark.parametrize("folder", ["plain", "copy [2]"])
+@pytest.mark.parametrize(
+    "text",
+    [
+        "include sub/a.conf",
+        "include sub/*.conf",
+        "include none-*.conf\ninclude sub/b.conf",
+        "dir sub\ndir ./\nINCLUDE 'b.conf'\n  # include a.conf",
+        'dir sub\ninclude ?.conf\r\ndbfilename "\\x41 b"',
+    ],
+)
+def test_the_tool_reads_included_files_as_the_node_does(tmp_path, folder, text):
+    root = tmp_path / folder
+    (root / "sub").mkdir(parents=True)
+    (root / "redis.conf").write_text(text)
+    for name in "ab":
+        (root / "sub" / f"{name}.conf").write_text(f"dbfilename {name}\nappendfilename {name}.aof\n")
+    words = ["--include", "redis.conf"]
+    node = load_config(parse_command_line(["--dir", str(root), *words]), RealFiles())
+    tool = effective_values(tmp_path, words, str(root))
+    assert (tool["dbfilename"], tool["appendfilename"]) == (node.dbfilename, node.appendfilename)
+
+
+@pytest.mark.processes
+def test_the_unix_socket_of_a_running_server_is_not_taken(local, project):
+    with tempfile.TemporaryDirectory(dir="/tmp") as short, socket.socket(socket.AF_UNIX) as other:
+        path = f"{short}/redis.sock"
+        (project / "redis.conf").write_text(f"unixsocket {path}\n")
+        other.bind(path)
+        other.listen()
+        up = ("up", *STANDALONE, "--", "--include", "redis.conf")
+        assert f"another server listens on {path}" in local.fails(*up)
+        local.succeeds(*up, "--unixsocket", "")
+        local.succeeds("down", "--delete")
+        other.close()  # its file stays, as after a crash
+        local.succeeds(*up)
+        local.succeeds("down")
+
+
 def test_files_that_the_node_will_refuse_are_read_as_far_as_possible(project):
     (project / "a.conf").write_text('include *.conf\nhz "\ndir "\\x00"\ninclude missing\nmaxmemory 1mb\n')
     (project / "b.conf").write_bytes(b"\0")
@@ -119,6 +162,17 @@ def test_a_first_start_that_fails_keeps_its_log_but_not_its_shape(local, project
     local.succeeds("up", *STANDALONE)
     assert require_state(local.directory).standalone
     assert {path.name for path in local.directory.iterdir()} == {"cluster.json", str(local.port)}
+
+
+@pytest.mark.processes
+def test_a_missing_file_is_named_although_the_log_of_the_last_run_is_long(local, project):
+    (project / "redis.conf").touch()
+    local.succeeds("up", *STANDALONE, "--", "--include", "redis.conf")
+    local.succeeds("down")
+    with (local.home / "node.log").open("a") as log:
+        log.write("an old line\n" * 100)
+    (project / "redis.conf").unlink()
+    assert f"{project}/redis.conf" in local.fails("up", "--detach")
 
 
 @pytest.mark.processes
