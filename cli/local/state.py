@@ -316,7 +316,9 @@ def _inspect(pid: int, is_local_time: bool) -> tuple[str, str] | None:
         return None
     # The program's name, in parentheses, may itself hold spaces and parentheses.
     fields = status.rpartition(")")[2].split()
-    state, ticks = fields[0], fields[19]
+    state, threads, ticks = fields[0], int(fields[17]), fields[19]
+    if state == "Z" and threads > 1:  # the ports stay taken until the last thread has exited
+        state = "R"
     return state, f"{Path('/proc/sys/kernel/random/boot_id').read_text().strip()}:{ticks}"
 
 

@@ -6,6 +6,7 @@ import itertools
 import os
 import shutil
 import subprocess
+import sys
 from collections.abc import Iterator
 from contextlib import ExitStack
 from dataclasses import replace
@@ -19,7 +20,7 @@ from shoal.cli.local.selection import select, to_connect, to_delete
 from shoal.cli.local.state import LocalCluster, ProcessIdentity, require_state, save_state, start_of
 from shoal.cli.running import parse_arguments
 from shoal.cli.shell.session import Session
-from tests.cli.conftest import shoal
+from tests.cli.conftest import eventually, shoal
 from tests.ports import HOST
 
 
@@ -227,6 +228,19 @@ def test_a_reused_pid_in_the_index_is_not_signaled(machine):
     save_state(folder, replace(cluster, processes=(replace(bystander, started="earlier"),)))
     shutil.rmtree(folder)
     assert (shoal("down", "--delete").status, listed(), bystander.is_alive()) == (1, [], True)
+
+
+@pytest.mark.skipif(sys.platform != "linux", reason="only Linux shows such a process as a zombie")
+def test_a_process_is_alive_until_its_last_thread_has_exited():
+    """A killed node is like this while a thread frees its memory. A restart would find the port taken."""
+    program = "import ctypes, os, threading; threading.Thread(target=os.read, args=(0, 1)).start()"
+    program += "; ctypes.CDLL(None).pthread_exit(None)"
+    with subprocess.Popen([sys.executable, "-c", program], stdin=subprocess.PIPE) as child:
+        eventually(lambda: ") Z " in Path(f"/proc/{child.pid}/stat").read_text(), "the first thread exits")
+        is_alive = start_of(child.pid) is not None
+        child.kill()
+        eventually(lambda: start_of(child.pid) is None, "the last thread exits")
+    assert is_alive
 
 
 def test_a_node_that_stays_after_a_rename_is_not_killed(machine, monkeypatch):
