@@ -2,10 +2,6 @@
 
 from __future__ import annotations
 
-from contextlib import suppress
-from pathlib import Path
-from shlex import quote
-
 from shoal.cli.console.output import Printer
 from shoal.cli.console.wording import count
 from shoal.cli.errors import CliError
@@ -13,8 +9,8 @@ from shoal.cli.local.folders import delete_cluster
 from shoal.cli.local.inventory import LocalServer, take_inventory
 from shoal.cli.local.membership import read_membership
 from shoal.cli.local.nodes import STOP_TIMEOUT, kill_processes, stop_processes
-from shoal.cli.local.state import LocalCluster, add_to_index, locked, node_directory, require_state
-from shoal.cli.local.storage import Storage
+from shoal.cli.local.state import add_to_index, locked, require_state
+from shoal.cli.local.unsaved import require_aofs_in_use
 
 
 async def run_down(server: LocalServer, printer: Printer, *, port: int | None, delete: bool) -> int:
@@ -27,7 +23,7 @@ async def run_down(server: LocalServer, printer: Printer, *, port: int | None, d
         if delete and port not in (None, *cluster.ports):
             raise CliError(f"the cluster in {directory} has no node on port {port}; nothing was deleted")
         if not delete:
-            _require_aofs_in_use(directory, cluster)
+            require_aofs_in_use(directory, cluster, cluster.ports)
         alive, outsiders = cluster.alive, read_membership(directory, cluster).outsiders
         add_to_index(directory, cluster)  # the folder may have a new name, or come from an earlier release
         killed = await stop_processes(directory, alive, needs_data=not delete)
@@ -47,24 +43,6 @@ async def run_down(server: LocalServer, printer: Printer, *, port: int | None, d
         printer.warning(f"Kept {folder}, which holds files that shoal up did not make.")
     printer.document({"stopped": [process.pid for process in alive], "directory": str(directory)})
     return 0
-
-
-def _require_aofs_in_use(directory: Path, cluster: LocalCluster) -> None:
-    """A move to another file system copies the files, and deletes those that the nodes still append to."""
-    for address in cluster.addresses:
-        process, home = cluster.process_of(address.port), node_directory(directory, address.port)
-        with suppress(OSError):  # it has just exited
-            if not process.is_alive() or process.working_directory().exists():
-                continue
-            storage = Storage.of(home, cluster.directives, cluster.include_folder)
-            if storage.uses_aof and storage.has_aof and process.is_alive():
-                raise CliError(
-                    f"node {address.port} writes to a deleted AOF, and {home} has only an older copy",
-                    [
-                        f"To keep the data, first run: shoal backup {address} FOLDER",
-                        f"To lose the last writes: shoal kill {address.port} --dir {quote(str(directory))}",
-                    ],
-                )
 
 
 async def _stop_lost(server: LocalServer, printer: Printer, *, delete: bool) -> int:

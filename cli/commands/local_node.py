@@ -11,6 +11,7 @@ from shoal.cli.local.nodes import kill_processes, stop_processes
 from shoal.cli.local.ports import require_free_ports
 from shoal.cli.local.single_nodes import require_restartable, start_node
 from shoal.cli.local.state import LocalCluster, ProcessIdentity, locked, require_state
+from shoal.cli.local.unsaved import require_aofs_in_use
 from shoal.cli.network.addresses import LOCAL_HOST, Address
 from shoal.cli.network.client import Credentials
 from shoal.cli.node_names import resolve
@@ -28,6 +29,8 @@ async def run_on_node(
         await _require_node(cluster, node)
         address, process = Address(cluster.host, node.port), cluster.process_of(node.port)
         done = f"{_DONE[action]} node {address}."
+        if action in ("stop", "restart"):
+            require_aofs_in_use(directory, cluster, [node.port])
         if action == "restart":
             require_restartable(cluster)
             await _stop(directory, process, printer)

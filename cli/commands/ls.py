@@ -34,7 +34,8 @@ async def run_ls(printer: Printer) -> int:
     for server in servers:
         if server.is_lost:
             printer.warning(
-                f"The folder of {server.name} is gone. Stop it with: shoal down --delete {server.options}"
+                f"The folder of {server.name} is gone. To keep the data, first run shoal backup "
+                f"{server.cluster.addresses[0]} FOLDER. Stop it with: shoal down --delete {server.options}"
             )
     for problem in selection.inventory.unreadable.values():
         printer.warning(str(problem))

@@ -4,6 +4,7 @@
 - inventory.py, selection.py: all local servers, and the rule for which one a command means.
 - choice.py, startup.py, banner.py: the steps of `shoal up`. It decides what to start, waits, and reports.
 - nodes.py: starting, watching and stopping the server processes.
+- unsaved.py: the nodes that must keep running, because they have the only copy of their data.
 - single_nodes.py: restarting, adding or discarding one node.
 - processes.py, forked_nodes.py: creating those processes, one by one or from a launcher.
 - watchdog.py: stopping them when `shoal up` is killed.

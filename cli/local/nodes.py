@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import os
-import shutil
 import signal
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
@@ -29,24 +28,21 @@ from shoal.cli.local.state import (
     LocalCluster,
     ProcessIdentity,
     is_saving,
-    load_state,
     locked,
     log_tail,
     node_directory,
     require_state,
     start_of,
-    was_renamed,
     writing_to,
 )
 from shoal.cli.local.storage import Storage, plan_switch, start_directives
+from shoal.cli.local.unsaved import explain_unsaved, find_unsaved
 from shoal.cli.tasks import POLL_SECONDS, until
 
 STOP_TIMEOUT = 15.0
 EXIT_SECONDS = 3.0
 """How long a node may take from the end of its save to its exit."""
 SAVE_STALLED_SECONDS = 60.0
-_CANNOT_SAVE = "Errors trying to shut down the server"
-_FULL_BYTES = 1 << 20
 
 
 @dataclass(frozen=True, slots=True)
@@ -184,33 +180,11 @@ async def stop_processes(
         process.terminate()
     await until_stopped(directory, lambda: not any(process.is_alive() for process in processes))
     hanging = [process for process in processes if process.is_alive()]
-    unsaved = _find_unsaved(directory, hanging) if hanging and needs_data else {}
+    unsaved = find_unsaved(directory, hanging) if hanging and needs_data else {}
     await kill_processes([process for process in hanging if process not in unsaved.values()])
     if unsaved:
-        pids = ", ".join(str(process.pid) for process in unsaved.values())
-        cure = "give its folder the old name" if was_renamed(directory) else "remove the cause"
-        raise CliError(
-            f"node {', '.join(map(str, unsaved))} cannot save its data, and still runs (pid {pids}); "
-            f"{cure} and try again, or give up the data with shoal kill",
-            log_tail(node_directory(directory, min(unsaved)), 4),
-        )
+        raise explain_unsaved(directory, unsaved)
     return len(hanging)
-
-
-def _find_unsaved(directory: Path, hanging: Sequence[ProcessIdentity]) -> dict[int, ProcessIdentity]:
-    """The nodes that refused to exit. On a full disk or in a renamed folder, they may not even log that."""
-    cluster = load_state(directory)
-    if cluster is None:
-        return {}
-    homes = {port: node_directory(directory, port) for port in cluster.ports}
-    return {
-        port: cluster.process_of(port)
-        for port, home in homes.items()
-        if cluster.process_of(port) in hanging and home.exists()
-        if any(_CANNOT_SAVE in line for line in log_tail(home))
-        or shutil.disk_usage(home).free < _FULL_BYTES
-        or was_renamed(directory)
-    }
 
 
 async def kill_processes(processes: Sequence[ProcessIdentity]) -> None:

@@ -193,8 +193,10 @@ def test_a_node_is_not_stopped_while_its_folder_has_only_a_copy_of_its_aof(machi
     (old / "7000" / "appendonly.aof").touch()
     new = shutil.copytree(old, machine.home / "other disk")
     shutil.rmtree(old)
-    refused = shoal("down", "--dir", new)
-    assert (refused.status, "shoal backup" in refused.err, len(require_state(new).alive)) == (1, True, 1)
+    assert f"shoal backup {HOST}:7000" in shoal("ls").out
+    for command in ("down", "stop", "restart"):
+        refused = shoal(command, 7000, "--dir", new)
+        assert (refused.status, "shoal backup" in refused.err, len(require_state(new).alive)) == (1, True, 1)
     assert shoal("kill", 7000, "--dir", new).status == shoal("down", "--dir", new).status == 0
 
 

@@ -1,0 +1,76 @@
+"""Nodes that have the only copy of their data. Commands that stop nodes leave these running."""
+
+from __future__ import annotations
+
+import shutil
+from collections.abc import Sequence
+from pathlib import Path
+from shlex import quote
+
+from shoal.cli.errors import CliError
+from shoal.cli.local.state import (
+    LocalCluster,
+    ProcessIdentity,
+    load_state,
+    log_tail,
+    node_directory,
+    was_renamed,
+)
+from shoal.cli.local.storage import Storage
+from shoal.cli.network.addresses import Address
+
+_CANNOT_SAVE = "Errors trying to shut down the server"
+_FULL_BYTES = 1 << 20
+
+
+def require_aofs_in_use(directory: Path, cluster: LocalCluster, ports: Sequence[int]) -> None:
+    """A move to another file system copies the files, and deletes those that the nodes still append to.
+
+    Such a node notices nothing. Without save rules, it would exit as if its data were safe.
+    """
+    for port in ports:
+        if _has_lost_its_folder(cluster.process_of(port)):
+            home = node_directory(directory, port)
+            storage = Storage.of(home, cluster.directives, cluster.include_folder)
+            if storage.uses_aof and storage.has_aof:
+                raise CliError(
+                    f"node {port} writes to a deleted AOF, and {home} has only an older copy",
+                    [
+                        f"To keep the data, first run: shoal backup {Address(cluster.host, port)} FOLDER",
+                        f"To lose the last writes: shoal kill {port} --dir {quote(str(directory))}",
+                    ],
+                )
+
+
+def find_unsaved(directory: Path, hanging: Sequence[ProcessIdentity]) -> dict[int, ProcessIdentity]:
+    """The nodes that refused to exit. On a full disk or in a renamed folder, they may not even log that."""
+    cluster = load_state(directory)
+    if cluster is None:
+        return {}
+    homes = {port: node_directory(directory, port) for port in cluster.ports}
+    return {
+        port: cluster.process_of(port)
+        for port, home in homes.items()
+        if cluster.process_of(port) in hanging and home.exists()
+        if any(_CANNOT_SAVE in line for line in log_tail(home))
+        or shutil.disk_usage(home).free < _FULL_BYTES
+        or was_renamed(directory)
+    }
+
+
+def explain_unsaved(directory: Path, unsaved: dict[int, ProcessIdentity]) -> CliError:
+    """The error for a result of `find_unsaved`."""
+    pids, port = ", ".join(str(process.pid) for process in unsaved.values()), min(unsaved)
+    cure = "give its folder the old name" if was_renamed(directory) else "remove the cause"
+    return CliError(
+        f"node {', '.join(map(str, unsaved))} cannot save its data, and still runs (pid {pids}); "
+        f"{cure} and try again, or end it with shoal kill, which loses what shoal backup has not copied",
+        log_tail(node_directory(directory, port), 4),
+    )
+
+
+def _has_lost_its_folder(process: ProcessIdentity) -> bool:
+    try:
+        return process.is_alive() and not process.working_directory().exists()
+    except OSError:  # it has just exited
+        return False
