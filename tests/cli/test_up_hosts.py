@@ -16,7 +16,8 @@ from tests.cli.test_local_safety import local as local
 from tests.patience import DEADLINE_SECONDS
 from tests.processes.namespaces import ISOLATED, require_namespaces
 
-PAIR = "--primaries 2 --replicas 0"
+PATIENT = "--node-timeout 60000"
+PAIR = f"--primaries 2 --replicas 0 {PATIENT}"
 
 
 def in_own_network(folder: Path, script: str) -> str:
@@ -79,14 +80,16 @@ def test_protected_mode_is_explained_and_stays_on(tmp_path):
 @pytest.mark.skipif(sys.platform != "linux", reason="other systems have only one loopback address")
 @pytest.mark.parametrize("shape", ["--primaries 2", "--single-shard --durable"])
 def test_another_host_leads_to_the_same_nodes_and_data(local, shape):
-    local.succeeds("up", "--detach", "--host", "127.0.0.2", *shape.split())
-    assert shoal_process("cli", "-c", "-h", "127.0.0.2", "-p", local.port, "SET", "a", "1").lines[-1] == "OK"
-    before = set(ask(f"127.0.0.2:{local.port}", "CLUSTER NODES"))
-    assert "another --host" in local.fails("up", "--ensure", "--host", "127.0.0.1")
+    """It starts on 127.0.0.1. In the other order, its ports there would look free to other tests."""
+    local.succeeds("up", "--detach", *shape.split(), *PATIENT.split())
+    assert shoal_process("cli", "-c", "-p", local.port, "SET", "a", "1").lines[-1] == "OK"
+    before = set(local.ask("CLUSTER NODES"))
+    assert "another --host" in local.fails("up", "--ensure", "--host", "127.0.0.2")
     local.succeeds("down")
-    local.succeeds("up", "--detach", "--host", "127.0.0.1")
-    assert set(local.ask("CLUSTER NODES")) == {name.replace(".0.2:", ".0.1:") for name in before}
-    assert shoal_process("cli", "-c", "-p", local.port, "GET", "a").lines[-1] == "1"
+    local.succeeds("up", "--detach", "--host", "127.0.0.2")
+    after = set(ask(f"127.0.0.2:{local.port}", "CLUSTER NODES"))
+    assert after == {name.replace(".0.1:", ".0.2:") for name in before}
+    assert shoal_process("cli", "-c", "-h", "127.0.0.2", "-p", local.port, "GET", "a").lines[-1] == "1"
 
 
 @pytest.mark.parametrize("asked", [None, "0.0.0.0"])
