@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from contextlib import suppress
 from functools import lru_cache
 from math import isnan
 from typing import Any, TypeAlias
@@ -100,9 +101,11 @@ _SWITCHES = {
 }
 
 
-def _parse_options(words: tuple[bytes, ...]) -> SearchOptions:
+def _parse_options(*parts: tuple[bytes, ...]) -> SearchOptions:
+    """No option may span two parts."""
     options = SearchOptions()
-    options.read(Words(words), _READERS, _SWITCHES)
+    for words in parts:
+        options.read(Words(words), _READERS, _SWITCHES)
     return options
 
 
@@ -110,14 +113,31 @@ _usual_options = lru_cache(256)(_parse_options)
 """An application sends many queries with the same few options. Nothing changes them once they are read."""
 
 
+def _are_few(words: tuple[bytes, ...]) -> bool:
+    return len(words) < 100 and sum(map(len, words)) <= _MAX_CACHED_BYTES
+
+
+def _options_of(words: tuple[bytes, ...]) -> SearchOptions:
+    """PARAMS differs from query to query, but the options around it do not."""
+    if b"PARAMS" not in words:
+        return _usual_options(words) if _are_few(words) else _parse_options(words)
+    start, options = words.index(b"PARAMS"), SearchOptions()
+    rest = Words(words[start + 1 :])
+    with suppress(CommandError):  # the word may be the argument of another option
+        options.read_parameters(rest)
+        before, after = words[:start], words[start + 1 + rest.position :]
+        if _are_few(before + after) and not (usual := _usual_options(before, after)).parameters:
+            vars(options).update(vars(usual))
+            return options
+    return _parse_options(words)
+
+
 class Search(Request):
     def __init__(self, call: Call, name: bytes, words: Sequence[bytes]) -> None:
         """`words` are the query and the options."""
         if not words:
             raise CommandError("No query string provided")
-        rest = tuple(words[1:])
-        is_usual = b"PARAMS" not in rest and sum(map(len, rest)) <= _MAX_CACHED_BYTES and len(rest) < 100
-        options = self.options = _usual_options(rest) if is_usual else _parse_options(rest)
+        options = self.options = _options_of(tuple(words[1:]))
         super().__init__(call, name, words[0], options)
         if options.filters:
             self.add_filters(list(options.filters))

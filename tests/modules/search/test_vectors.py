@@ -128,3 +128,23 @@ def test_a_document_with_several_vectors_counts_once_with_its_nearest():
     assert nearest(node, blob(0), 3, "@n:[2 3]") == {2: 16}
     node("JSON.DEL", 0, "$.v[1:]")
     assert nearest(node, blob(0), 3) == {1: 9, 2: 16, 0: 81}
+
+
+def test_a_repeated_query_takes_nothing_from_the_earlier_ones():
+    node = Searcher()
+    create(node, "FLAT", "FLOAT32", 1, "L2", more="n NUMERIC")
+    for n in range(5):
+        node("HSET", n, "v", blob(n), "n", n, "PARAMS", n)
+    for _ in range(2):
+        for n in range(5):
+            assert node.keys("*=>[KNN 1 @v $q]", "PARAMS", 2, "q", blob(n), "FILTER", "n", 0, 0) == ["0"]
+            assert node.keys("*=>[KNN 1 @v $q]", "PARAMS", 2, "q", blob(n)) == [str(n)]
+        rows = node.rows("FT.SEARCH i '@n:[1 1]' RETURN 4 PARAMS 2 a b")
+        assert rows == [{b"PARAMS": b"1"}]
+        for error, line in [
+            ("No such parameter `q`", "'*=>[KNN 1 @v $q]' PARAMS 2 other 1234"),
+            ("Unknown argument `DESC`", "* SORTBY n PARAMS 2 a b DESC"),
+            ("Multiple PARAMS", "* PARAMS 2 a b params 2 c d"),
+        ]:
+            with pytest.raises(AssertionError, match=error):
+                node.run(f"FT.SEARCH i {line} DIALECT 2")

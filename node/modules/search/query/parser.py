@@ -13,6 +13,8 @@ from __future__ import annotations
 
 import math
 from collections.abc import Container, Mapping
+from dataclasses import replace
+from functools import lru_cache
 
 from shoal.node.modules.search.index.places import METERS, is_on_earth
 from shoal.node.modules.search.index.tokens import lowered, split_words, unescaped
@@ -40,6 +42,8 @@ from shoal.plugin import CommandError
 
 MAX_DEPTH = 128
 
+_ONLY_NEAREST = (b"*=>[", b"(*)=>[")
+_MAX_CACHED_BYTES = 256
 _CLOSERS = frozenset((END, b")", b"|"))
 _SHAPE_RELATIONS = (b"WITHIN", b"CONTAINS", b"INTERSECTS", b"DISJOINT")
 _VECTOR_SETTINGS = (b"ef_runtime", b"epsilon", b"hybrid_policy", b"batch_size")
@@ -48,7 +52,21 @@ _VECTOR_SETTINGS = (b"ef_runtime", b"epsilon", b"hybrid_policy", b"batch_size")
 def parse_query(
     text: bytes, dialect: int, parameters: Mapping[bytes, bytes], stop_words: Container[bytes]
 ) -> Query:
+    if text.startswith(_ONLY_NEAREST) and len(text) <= _MAX_CACHED_BYTES and len(parameters) == 1:
+        ((name, blob),) = parameters.items()
+        if len(name) < len(text) and (node := _usual_nearest(text, dialect, name)) is not None:
+            node = replace(node, blob=blob)
+            return Query(node, [node])
     return _Parser(text, dialect, parameters, stop_words).query()
+
+
+@lru_cache(256)
+def _usual_nearest(text: bytes, dialect: int, name: bytes) -> Similar | None:
+    """An application sends the same KNN query with many vectors. Returns None if more than that may vary."""
+    try:
+        return _Parser(text, dialect, {name: b""}, ()).query().similar[0] if text.count(b"$") == 1 else None
+    except CommandError:
+        return None
 
 
 def circle(field: bytes, longitude: float, latitude: float, radius: float, unit: bytes) -> Circle:
