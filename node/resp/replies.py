@@ -50,10 +50,18 @@ class FramedBulkStrings:
 class Encodable:
     """A long reply that encodes itself faster than its parts would be. `encode` gets the protocol, 2 or 3."""
 
-    __slots__ = ("encode",)
+    __slots__ = ("encode", "parts")
 
     def __init__(self, encode: Callable[[int], bytes]) -> None:
         self.encode = encode
+        self.parts: Sequence[bytes] = ()
+
+    @classmethod
+    def of_parts(cls, parts: Sequence[bytes]) -> Encodable:
+        """They are in the client's protocol already. As a command's whole reply, they are sent unjoined."""
+        reply = cls(lambda protocol: b"".join(parts))
+        reply.parts = parts
+        return reply
 
 
 class Decimal(bytes):

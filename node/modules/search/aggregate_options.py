@@ -4,11 +4,12 @@ from __future__ import annotations
 
 from collections.abc import Container, Sequence
 from random import Random
+from typing import cast
 
 from shoal.node.modules.search.aggregation.cursors import DEFAULT_COUNT, MAX_IDLE_MS
 from shoal.node.modules.search.aggregation.expressions import Expression, parse_expression
 from shoal.node.modules.search.aggregation.grouping import Group
-from shoal.node.modules.search.aggregation.pipeline import Apply, Filter, Reveal, Stage
+from shoal.node.modules.search.aggregation.pipeline import HIDDEN, Apply, Filter, Reveal, Stage
 from shoal.node.modules.search.aggregation.reducers import parse_reducer
 from shoal.node.modules.search.aggregation.sorting import DEFAULT_SORTED_ROWS, Arrange
 from shoal.node.modules.search.definition import NUMERIC, Definition
@@ -28,9 +29,6 @@ MAX_STAGES = 128
 MAX_SORT_KEYS = 8
 MAX_TOKENS = 20_000
 """Of the whole pipeline, which is parsed without a pause. A long text counts once for each 64 bytes."""
-
-HIDDEN = b"\0load "
-"""Begins the name of a column that a `Reveal` stage renames."""
 
 _NOT_IN_PIPELINE = "Property `%s` not loaded nor in pipeline"
 
@@ -54,6 +52,10 @@ class AggregateOptions(Options):
         self._unresolved: dict[bytes, str] = {}
         """Names that must come from the documents, with the error if they do not."""
         self.read(Words(words), _READERS, _SWITCHES)
+        if any(name.startswith(b"\0") for name in (*self.loads, *self.computed, *self._unresolved)):
+            raise CommandError(
+                "The name of a property cannot begin with a null byte"
+            )  # as our own columns do
         arranged = [stage for stage in self.stages if isinstance(stage, Arrange)]
         if arranged and arranged[-1].limit is None:
             arranged[-1].limit = DEFAULT_SORTED_ROWS
@@ -71,18 +73,18 @@ class AggregateOptions(Options):
                 self.implied.add(name)  # there, LOAD * does not load single fields
         if self.is_grouped:
             self.loads = {name: path for name, path in self.loads.items() if name in self._unresolved}
-        self.stages = [
-            each for each in self.stages if type(each) is not Reveal or self._hides(each, definition)
-        ]
+        for reveal in [each for each in self.stages if isinstance(each, Reveal)]:
+            reveal.names = [name for name in reveal.names if self._hides(name, definition)]
+        self.stages = [each for each in self.stages if not isinstance(each, Reveal) or each.names]
         has_filter = False
         for stage in self.stages:
             has_filter |= isinstance(stage, Filter)
             if isinstance(stage, Arrange):
                 stage.reads_all = has_filter
 
-    def _hides(self, stage: Reveal, definition: Definition) -> bool:
+    def _hides(self, name: bytes, definition: Definition) -> bool:
         """Whether the value in the index can differ from the one that LOAD gives."""
-        field = definition.by_name.get(stage.name)
+        field = definition.by_name.get(name)
         if field is None:
             differs = False
         elif definition.is_json:
@@ -90,9 +92,9 @@ class AggregateOptions(Options):
         else:
             differs = field.kind != NUMERIC and b"SORTABLE" in field.flags and b"UNF" not in field.flags
         if differs:
-            self.loads[stage.hidden] = stage.name
+            self.loads[HIDDEN + name] = name
             return True
-        self.implied.discard(stage.name)
+        self.implied.discard(name)
         return False
 
     def _add(self, stage: Stage) -> None:
@@ -129,6 +131,7 @@ class AggregateOptions(Options):
             raise CommandError("LOAD cannot be applied after projectors or reducers")
         if words.skip(b"*"):
             self.loads_all = True
+            self._size.spend(2 + len(self._unresolved))
             for name in [name for name in self._unresolved if name not in self.loads]:
                 self._load(name, name)
             return
@@ -138,7 +141,9 @@ class AggregateOptions(Options):
 
     def _load(self, name: bytes, path: bytes) -> None:
         if name in self.implied and name not in self.loads and name not in self.computed and name == path:
-            self._add(Reveal(HIDDEN + name, name))
+            if not self.stages or type(self.stages[-1]) is not Reveal:
+                self._add(Reveal())
+            cast(Reveal, self.stages[-1]).names.append(name)
         elif name != path or name not in self.loads:
             self.implied.discard(name)
         self.loads[name] = path

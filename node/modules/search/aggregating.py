@@ -6,19 +6,22 @@ the shard sends only its subtotals or its best rows. The node that was asked doe
 
 from __future__ import annotations
 
+import math
+from collections import deque
 from collections.abc import Generator, Sequence
 from dataclasses import dataclass, replace
 from itertools import takewhile
-from typing import Any
+from typing import Any, cast
 
 import numpy as np
 
 from shoal.node.modules.search.aggregate_options import AggregateOptions
-from shoal.node.modules.search.aggregation.batches import MAX_ROWS, Batch, Stream
+from shoal.node.modules.search.aggregation.batches import MAX_ROWS, Batch, Stream, column_size
 from shoal.node.modules.search.aggregation.cursors import QueryBudget
 from shoal.node.modules.search.aggregation.grouping import Group, Subtotals
 from shoal.node.modules.search.aggregation.pipeline import run_stages, total_after
 from shoal.node.modules.search.aggregation.sorting import Arrange
+from shoal.node.modules.search.aggregation.values import Value
 from shoal.node.modules.search.catalog import Catalog
 from shoal.node.modules.search.cluster.rows import Answer, FormerAnswer, read_answer, unpacked
 from shoal.node.modules.search.declarations import MAX_AGGREGATE_MEMORY
@@ -32,6 +35,8 @@ SCORE = b"__score"
 ALL_ROWS = 1 << 62
 STEP_UNITS = 2048
 KEYS_PER_ROUND = 4096
+ROUND_UNITS = 40_000
+"""What a shard spends on the rows of one round of a cursor. They take at most about two megabytes."""
 MIN_MEMORY = 16 << 20
 """What aggregations get however low `maxmemory` is."""
 MIN_CURSOR_BATCH = 64
@@ -63,7 +68,12 @@ class Aggregation(Request):
         self.leading = [] if self.nearest else list(by_row)
         self._others = options.stages[len(self.leading) :]
         self._next = None if self.nearest or not self._others else self._others[0]
+        is_gathered = isinstance(self._next, Group) or (isinstance(self._next, Arrange) and self._next.keys)
+        self._is_paged = options.cursor is not None and not (self.nearest or is_gathered)
+        """Whether a page needs only a part of the matches."""
         self._reader: Reader | None = None
+        self._rounds_left: deque[list[bytes]] = deque()
+        """The keys for each."""
         self.matches = 0
         """Those of the rounds that have ended. A shard's count is that after its leading stages."""
         self.first_key = b""
@@ -73,7 +83,7 @@ class Aggregation(Request):
 
     @property
     def found(self) -> int:
-        return self.matches + (self._reader.total if self._reader else 0)
+        return self.matches + (self._reader.total if self._reader else 0) + sum(map(len, self._rounds_left))
 
     @property
     def total(self) -> int:
@@ -84,6 +94,12 @@ class Aggregation(Request):
         return {**times, b"Matches": self.found}
 
     # --- steps -------------------------------------------------------------------------------------
+
+    def begin_page(self, call: Call, size: int) -> None:
+        """Each page of a cursor has the whole timeout."""
+        self.call, self.page_size, self.spent_ns = call, size or self.page_size, 0
+        if self._reader is not None:
+            self._reader.visibility.renew(call)
 
     def pull(self, stream: Stream) -> Generator[None, None, Any]:
         """Return the next item that is not a pause. Only the query's own steps count for its timeout."""
@@ -124,16 +140,19 @@ class Aggregation(Request):
 
     # --- this node's documents ---------------------------------------------------------------------
 
-    def own_rows(self, set_aside: list[bytes], *, oldest_first: bool, chooses: bool = True) -> Stream:
+    def own_rows(
+        self, set_aside: list[bytes], *, oldest_first: bool, chooses: bool = True, units: float = math.inf
+    ) -> Stream:
         """Yield the rows of one round. The matching happens before the first pause."""
         options, reader = self.options, self._start_reading()
-        loader = Loader(self.db, reader.index, options, self.dialect, self.budget)
+        reader.most_work = self.budget.work + units
+        loader = Loader(self.db, self.entry, options, self.dialect, self.budget)
         first = self._next if isinstance(self._next, Arrange) and chooses and not self.leading else None
         most = MAX_ROWS
         if first is not None and not first.keys and first.wanted is not None:
             most = max(first.wanted, 1)
-        elif options.cursor is not None and not isinstance(self._next, Group) and not (first and first.keys):
-            most = max(options.cursor[0] + 1, MIN_CURSOR_BATCH)
+        if self._is_paged:
+            most = min(most, max(self.page_size + 1, MIN_CURSOR_BATCH))
         yield from reader.rows(loader, oldest_first=oldest_first and not self.nearest, most=most, first=first)
         set_aside += reader.finish()
         self._stop_reading()
@@ -149,7 +168,7 @@ class Aggregation(Request):
             order = np.lexsort((index.ages[ids], given[self.distance_names[-1]]))
             ids, given = ids[order], {name: numbers[order] for name, numbers in given.items()}
         self.first_key = index.keys[ids[0]] if len(ids) else b""
-        reader = Reader(index, ids, matches.visibility, self.budget, follows_moves=call.is_clustered)
+        reader = Reader(index, ids, matches.visibility, self.budget)
         for name, numbers in given.items():
             reader.give(name, numbers)
         index.readers.append(reader.changed)
@@ -166,7 +185,9 @@ class Aggregation(Request):
         """Yield what this shard sends to the node that was asked."""
         stage = self._next
         is_cut = isinstance(stage, Arrange) and stage.limit is not None
-        rows = self.own_rows(set_aside, oldest_first=is_cut and self._needs_order)
+        oldest_first = self._is_paged or (is_cut and self._needs_order)
+        units = ROUND_UNITS if self._is_paged else math.inf
+        rows = self.own_rows(set_aside, oldest_first=oldest_first, units=units)
         rows = run_stages(self.leading, rows, self.budget)
         if isinstance(stage, Arrange) and is_cut:
             return replace(stage, offset=0, limit=stage.wanted, keeps_ranks=True).run(rows, self.budget)
@@ -188,27 +209,37 @@ class Aggregation(Request):
         return run_stages(self._others, self._rounds(), self.budget)
 
     def _rounds(self) -> Stream:
-        set_aside: list[bytes] = []
         answers: list[Answer | FormerAnswer] = []
         ask = Ask(())
         while True:
             if self.call.is_clustered:
                 yield ask
             if ask.answers is None:
-                rows = self.own_rows(set_aside, oldest_first=self._needs_order)
+                rows = self.own_rows(set_aside := list[bytes](), oldest_first=self._needs_order)
                 yield from run_stages(self.leading, rows, self.budget)
+                yield from self._plan_rounds(set_aside)
             else:
                 self.is_complete &= ask.answers.is_complete
                 answers += (new := sorted(map(read_answer, ask.answers), key=lambda each: each.first_key))
-                set_aside += [key for each in new if isinstance(each, Answer) for key in each.set_aside]
                 ask.answers.clear()
-            if not set_aside:
-                break
-            self.options.in_keys = keys = set_aside[:KEYS_PER_ROUND]
-            del set_aside[:KEYS_PER_ROUND]
+                for answer in new:
+                    yield from self._plan_rounds(answer.set_aside if isinstance(answer, Answer) else [])
+            if answers and (self._is_paged or not self._rounds_left):
+                yield from self._merged(answers)
+            if not self._rounds_left:
+                return
+            self.options.in_keys = keys = self._rounds_left.popleft()
+            self.budget.release(column_size(cast(list[Value], keys)))
             ask = Ask((b"INKEYS", b"%d" % len(keys), *keys))
-        if answers:
-            yield from self._merged(answers)
+
+    def _plan_rounds(self, set_aside: list[bytes]) -> Stream:
+        """Empties the list."""
+        for start in range(0, len(set_aside), KEYS_PER_ROUND):
+            self._rounds_left.append(keys := set_aside[start : start + KEYS_PER_ROUND])
+            self.budget.hold(column_size(cast(list[Value], keys)))
+            self.budget.spend(len(keys) // 4)
+            yield None
+        set_aside.clear()
 
     def _merged(self, answers: list[Answer | FormerAnswer]) -> Stream:
         rows, total = self._answered(answers), sum(answer.total for answer in answers)

@@ -19,9 +19,9 @@ from shoal.node.modules.search.aggregation.batches import (
 from shoal.node.modules.search.aggregation.grouping import Group
 from shoal.node.modules.search.aggregation.sorting import Arrange
 from shoal.node.modules.search.aggregation.values import VALUE_BYTES, Value, shown_as
+from shoal.node.modules.search.catalog import Entry
 from shoal.node.modules.search.documents import JsonDocument, source_of
 from shoal.node.modules.search.index.parts import Ids
-from shoal.node.modules.search.index.search_index import SearchIndex
 from shoal.node.modules.search.words import to_number
 from shoal.plugin import Budget, Database
 
@@ -36,9 +36,11 @@ _JSON_UNITS = 16
 
 class Loader:
     def __init__(
-        self, db: Database, index: SearchIndex, options: AggregateOptions, dialect: int, budget: Budget
+        self, db: Database, entry: Entry, options: AggregateOptions, dialect: int, budget: Budget
     ) -> None:
+        index = db.index_of(entry)
         self._db, self._index, self._budget = db, index, budget
+        self._is_filled = db.index_progress(entry) == 1
         self._is_json = index.definition.is_json
         self._as_array = self._is_json and dialect >= 3
         self._sources = options.loads
@@ -51,13 +53,16 @@ class Loader:
         """In one batch. That bounds a pause where large documents follow small ones."""
 
     def _has(self, name: bytes, is_implied: bool) -> bool:
-        """The index has only the first of several JSON values, and may have a string in lower case."""
+        """The index has only the first of several JSON values, and may have a string in lower case.
+
+        After FT.ALTER, it lacks the new fields of the documents that it has not read again.
+        """
         index, source = self._index, self._sources[name]
         if self._as_array or (self._is_json and not is_implied):
             return source == KEY
         if source in index.sort_values:
-            return is_implied or index.sort_values[source].keeps_case
-        return source == KEY or source in index.numbers
+            return self._is_filled if index.sort_values[source].keeps_case else is_implied
+        return source == KEY or (source in index.numbers and self._is_filled)
 
     def is_indexed(self, name: bytes) -> bool:
         return name in self._indexed

@@ -2,17 +2,18 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Generator, Sequence
-from dataclasses import dataclass, field
+from collections.abc import Callable, Container, Generator, Iterator, Sequence
+from dataclasses import dataclass
 from typing import Any
 
 from shoal.node.modules.search.aggregating import Aggregation, Ask
 from shoal.node.modules.search.aggregation.batches import Batch, rows_per_batch, values_of
 from shoal.node.modules.search.aggregation.cursors import Cursor
+from shoal.node.modules.search.aggregation.output import MAX_BYTES_AT_ONCE, PART_BYTES, Output, spliced
 from shoal.node.modules.search.aggregation.values import as_reply
 from shoal.node.modules.search.catalog import Catalog
-from shoal.node.modules.search.cluster.parts import PART, encoded_array
-from shoal.node.modules.search.cluster.queries import PARTIAL_WARNING, ask_shards
+from shoal.node.modules.search.cluster.parts import PART
+from shoal.node.modules.search.cluster.queries import PARTIAL_WARNING, InSteps, ask_shards
 from shoal.node.modules.search.loading import EVERYTHING
 from shoal.node.modules.search.searching import result_map
 from shoal.node.modules.search.words import Words, to_count
@@ -24,10 +25,13 @@ _HERE = object()
 
 @dataclass
 class _Page:
+    rows: Output
     count: int = 0
-    parts: list[bytes] = field(default_factory=list)
-    """The encoded rows."""
     is_last: bool = False
+
+    @classmethod
+    def of(cls, query: Aggregation) -> _Page:
+        return cls(Output(query.call.protocol, query.budget, as_reply))
 
 
 class Pager:
@@ -38,15 +42,17 @@ class Pager:
         self._stream = _pages(query)
 
     def read(self, call: Call, id_: int = 0, size: int = 0) -> Steps:
-        self._query.call, self._query.page_size = call, size or self._query.page_size
         if id_:
-            self._query.spent_ns = 0  # each page has the whole timeout
+            self._query.begin_page(call, size)
         return self._go_on(call, id_)
 
     def _go_on(self, call: Call, id_: int) -> Steps:
         try:
             item = yield from self._query.pull(self._stream)
-            return self._ask(call, id_, item) if isinstance(item, Ask) else self._reply(call, id_, item)
+            if isinstance(item, Ask):
+                return self._ask(call, id_, item)
+            reply = self._reply(call, id_, item)
+            return spliced(reply, call.protocol) if item.rows.size > PART_BYTES else reply
         except BaseException:  # also when the client has left
             self._stream.close()
             raise
@@ -58,17 +64,24 @@ class Pager:
 
         query, words = self._query, (*self._query.words, *ask.options)
         former = b"FT.AGGREGATE", *words
-        return ask_shards(call, query.entry, (PART, *words), lambda: _HERE, merge, query.options, former)
+        return ask_shards(
+            call,
+            query.entry,
+            (PART, *words),
+            lambda: _HERE,
+            merge,
+            query.options,
+            InSteps(former, query.timeout_ms),
+        )
 
     def _reply(self, call: Call, id_: int, page: _Page) -> Reply:
         query = self._query
         if call.protocol == 3:
-            results = result_map(query.total, encoded_array(page.count, page.parts))
+            results = result_map(query.total, page.rows.take_array(page.count))
             results[b"warning"] = [] if query.is_complete else [PARTIAL_WARNING]
             reply: Reply = results
         else:
-            reply = encoded_array(page.count + 1, [encode_reply(query.total, 2), *page.parts])
-        page.parts = []  # the stream still has the page
+            reply = page.rows.take(b"*%d\r\n:%d\r\n" % (page.count + 1, query.total))
         if page.is_last or query.options.cursor is None:
             self._stream.close()
             return self._finish(reply if query.options.cursor is None else [reply, 0])
@@ -81,7 +94,7 @@ class Pager:
 
 def _pages(query: Aggregation) -> Generator[Any, None, None]:
     """A full page waits for one more row, so that the last page can say that it is."""
-    page, budget, held = _Page(), query.budget, 0
+    page = _Page.of(query)
     try:
         for batch in query.rows():
             if type(batch) is not Batch:
@@ -90,40 +103,47 @@ def _pages(query: Aggregation) -> Generator[Any, None, None]:
             start, most = 0, rows_per_batch(16 * len(batch.columns)) // 4
             while start < len(batch):
                 if page.count >= query.page_size:
-                    budget.release(held)
+                    query.budget.release(page.rows.size)
                     yield page
-                    page, held = _Page(), 0
+                    page = _Page.of(query)
                 piece = batch.sliced(start, start + min(query.page_size - page.count, most))
-                most_bytes = piece.size() + len(piece) * sum(len(name) + 16 for name in piece.columns)
-                budget.hold(most_bytes)
-                budget.spend(2 * len(piece) * (len(piece.columns) + 1), most_bytes)
-                page.parts.append(_encoded(piece, query))
-                budget.release(most_bytes - len(page.parts[-1]))
-                page.count, start, held = (
-                    page.count + len(piece),
-                    start + len(piece),
-                    held + len(page.parts[-1]),
-                )
-                yield None
+                yield from _write_rows(piece, page.rows, query)
+                page.count += len(piece)
+                start += len(piece)
         page.is_last = True
         yield page
     finally:
         query.close()
 
 
-def _encoded(batch: Batch, query: Aggregation) -> bytes:
+def _write_rows(batch: Batch, output: Output, query: Aggregation) -> Iterator[None]:
+    size = batch.size() + len(batch) * sum(len(name) + 16 for name in batch.columns)
+    is_small = size <= MAX_BYTES_AT_ONCE
+    rows = _rows_of(batch, query.options.computed, as_reply if is_small else lambda value: value)
+    query.budget.spend(2 * len(batch) * (len(batch.columns) + 1), size * is_small)
+    if output.protocol == 3:
+        rows = [{b"extra_attributes": row, b"values": []} for row in rows]
+    if is_small:
+        output.add(b"".join([encode_reply(row, output.protocol) for row in rows]))
+    else:
+        for row in rows:
+            yield from output.write(row)
+    yield
+
+
+def _rows_of(
+    batch: Batch, computed: Container[bytes], convert: Callable[[Any], Any]
+) -> list[dict[bytes, Any]]:
     """A field that a document lacks is left out. A null that a stage has computed is shown."""
     rows: list[dict[bytes, Any]] = [{} for _ in range(len(batch))]
     for name, column in batch.columns.items():
-        shows_null = name in query.options.computed
+        shows_null = name in computed
         for row, value in zip(rows, values_of(column), strict=True):
             if name == EVERYTHING:
                 _add_missing(row, value or ())
             elif value is not None or shows_null:
-                row[name] = value if type(value) is bytes else as_reply(value)
-    if query.call.protocol == 3:
-        return b"".join([encode_reply({b"extra_attributes": row, b"values": []}, 3) for row in rows])
-    return b"".join([encode_reply(row, 2) for row in rows])
+                row[name] = value if type(value) is bytes else convert(value)
+    return rows
 
 
 def _add_missing(row: dict[bytes, Any], words: Any) -> None:

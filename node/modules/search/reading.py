@@ -8,9 +8,14 @@ The rule: the index reports each such change. A match that is still unread is sk
 aside. At the end, the query runs again for those keys alone, on all shards.
 Why it is right: a key is either read or set aside, so it has at most one row. A later round reads its first
 batch without a pause after the matching, so each leaves fewer keys.
+
+For a cursor in a cluster, a shard also sets aside all that it cannot read in a moment. So the node that was
+asked holds keys instead of rows, and fetches the rows as the pages need them.
 """
 
 from __future__ import annotations
+
+import math
 
 import numpy as np
 
@@ -20,6 +25,7 @@ from shoal.node.modules.search.aggregation.batches import (
     Batch,
     Column,
     Stream,
+    picked,
     rows_per_batch,
 )
 from shoal.node.modules.search.aggregation.sorting import Arrange
@@ -39,12 +45,10 @@ _PAGE_BYTES = 4096
 
 
 class Reader:
-    def __init__(
-        self, index: SearchIndex, ids: Ids, visibility: Visibility, budget: Budget, follows_moves: bool
-    ) -> None:
-        """With `follows_moves`, a removed key is set aside too, because another shard may have it."""
-        self.index, self._visibility, self._budget = index, visibility, budget
-        self._follows_moves = follows_moves
+    def __init__(self, index: SearchIndex, ids: Ids, visibility: Visibility, budget: Budget) -> None:
+        self.index, self.visibility, self._budget = index, visibility, budget
+        self.most_work = math.inf
+        """Once the budget has spent more, the unread matches are set aside."""
         self.total = len(ids)
         """The matches that the client may see. At the end, those that were skipped are subtracted."""
         self._set_aside: list[bytes] = []
@@ -73,12 +77,13 @@ class Reader:
 
     # --- changes -----------------------------------------------------------------------------------
 
-    def changed(self, id_: int, key: bytes, is_removed: bool) -> None:
+    def changed(self, id_: int, key: bytes) -> None:
+        """A removed key is set aside too. It may be written again, or arrive on another shard."""
         if id_ >= len(self._is_unread) or not self._is_unread[id_]:
             return
         self._is_unread[id_] = False
         self._skipped += 1
-        if self._error is None and (self._follows_moves or not is_removed) and self._visibility.covers(key):
+        if self._error is None and self.visibility.covers(key):
             self._set_aside.append(key)
             try:
                 self._hold(VALUE_BYTES + len(key))
@@ -106,10 +111,10 @@ class Reader:
 
     def rows(self, loader: Loader, *, oldest_first: bool, most: int, first: Arrange | None) -> Stream:
         """A batch has at most `most` rows. If the `first` stage sorts, only its best are loaded."""
-        if self._visibility.hides_some and self.total > MAX_ROWS:
+        if self.visibility.hides_some and self.total > MAX_ROWS:
             yield from self._drop_invisible()
-        elif self._visibility.hides_some:
-            self._runs = [self._without(self._runs[0], self._visibility.accept(self._runs[0]))]
+        elif self.visibility.hides_some:
+            self._runs = [self._without(self._runs[0], self.visibility.accept(self._runs[0]))]
         if first is not None and not self._can_choose(first, loader):
             first = None
         reads_documents = loader.needs_documents and first is None
@@ -128,13 +133,27 @@ class Reader:
                     yield batch
                 budget.release(held)
                 yield None
+                if budget.work > self.most_work:
+                    yield from self._postpone([run[start:], *reversed(self._runs)])
+                    return
             yield None
+
+    def _postpone(self, runs: list[Ids]) -> Stream:
+        for run in runs:
+            for start in range(0, len(run), MAX_ROWS):
+                ids = self._unread(run[start : start + MAX_ROWS])
+                self._is_unread[ids] = False
+                self._skipped += len(ids)
+                self._set_aside += (keys := picked(self.index.keys, ids.tolist()))
+                self._hold(8 * len(keys))
+                self._budget.spend(len(keys) // 4)
+                yield None
 
     def _drop_invisible(self) -> Stream:
         ids, visible = self._runs[0], []
         for start in range(0, len(ids), MAX_ROWS):
             if len(some := self._unread(ids[start : start + MAX_ROWS])):
-                visible.append(self._without(some, self._visibility.accept(some)))
+                visible.append(self._without(some, self.visibility.accept(some)))
             yield None
         self._runs = [np.concatenate([ids[:0], *visible])]
 
@@ -160,8 +179,8 @@ class Reader:
         if self._error is not None:
             raise CommandError(self._error)
         self._is_unread[ids] = False
-        if len(ids) and not (is_alive := self._visibility.unexpired(ids)).all():
-            ids = self._without(ids, is_alive)
+        if len(ids) and not (is_readable := self.visibility.readable(ids)).all():
+            ids = self._without(ids, is_readable)
         if first is not None and len(ids):
             keys = self._given_of(ids) | loader.indexed(ids, [name for name, _ in first.keys])
             ids = ids[first.best(Batch(self.index.ages[ids], keys), self._budget)]

@@ -22,6 +22,7 @@ class Visibility:
     def __init__(self, call: Call, db: Database, index: SearchIndex, budget: Budget) -> None:
         self._call, self._db, self._index, self._budget = call, db, index, budget
         self._permits, slots, left_out = call.key_limits(index.definition.prefixes)
+        self._permits_now: Callable[[bytes], bool] | None = None
         self._left_out = frozenset(left_out)
         self._slots: Mask | None = None
         if slots is not None:
@@ -53,6 +54,15 @@ class Visibility:
         if self._permits is not None:
             mask &= self._each(self._permits, ids)
         return mask
+
+    def renew(self, call: Call) -> None:
+        """Another command reads on, maybe for another user or after its rules have changed."""
+        self._call, self._permits_now = call, call.key_limits(self._index.definition.prefixes).permits
+
+    def readable(self, ids: Ids) -> Mask:
+        """Which of the accepted documents may still be read."""
+        mask = self.unexpired(ids)
+        return mask if self._permits_now is None else mask & self._each(self._permits_now, ids)
 
     def unexpired(self, ids: Ids) -> Mask:
         """Look up the expired keys among the documents, or the reverse if that is less work."""

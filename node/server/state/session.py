@@ -18,7 +18,7 @@ from shoal.node.dataset.database import Database
 from shoal.node.dataset.keyspace import Keyspace
 from shoal.node.dataset.types.compact_encodings import EncodingLimits
 from shoal.node.resp.parser import Arguments, CommandParser
-from shoal.node.resp.replies import CommandError, Reply
+from shoal.node.resp.replies import CommandError, Encodable, Reply
 from shoal.node.resp.writer import encode
 from shoal.node.server.acl.users import User
 from shoal.node.server.state.client_state import Blocked, ReplyMode, Subscriptions, Tracker, UnreceivedPops
@@ -213,8 +213,10 @@ class Session(Call, ABC):
 
     def send(self, reply: Reply) -> None:
         """Queue a reply or a push, to be sent at the end of the turn."""
-        data = encode(reply, self.resp)
-        if data:
+        if type(reply) is Encodable and reply.parts:
+            for part in reply.parts:
+                self.send_bytes(part)
+        elif data := encode(reply, self.resp):
             self.send_bytes(data)
 
     @abstractmethod

@@ -9,8 +9,16 @@ from random import Random
 
 import pytest
 
-from shoal.node.modules.search import aggregating, reading
-from shoal.node.modules.search.aggregation import batches, cursors, sorting
+from shoal.node.modules.search import aggregating, paging, reading
+from shoal.node.modules.search.aggregation import (
+    batches,
+    cursors,
+    functions,
+    grouping,
+    output,
+    reducers,
+    sorting,
+)
 from shoal.node.modules.search.catalog import Catalog
 from shoal.node.resp.writer import encode_command
 from shoal.node.server import stepping
@@ -79,8 +87,14 @@ def rows_of(reply):
 
 def use_small_steps(monkeypatch, rows=16):
     """A few hundred documents then take every path that a million do."""
-    for module in (batches, reading, aggregating):
+    for module in (batches, reading, aggregating, grouping):
         monkeypatch.setattr(module, "MAX_ROWS", rows)
+    for module in (grouping, reducers):
+        monkeypatch.setattr(module, "MAX_TABLE_SIZE", 7)
+    for module in (output, paging):
+        monkeypatch.setattr(module, "PART_BYTES", 200)
+        monkeypatch.setattr(module, "MAX_BYTES_AT_ONCE", 600)
+    monkeypatch.setattr(output, "_ITEMS_AT_ONCE", 8)
     monkeypatch.setattr(sorting, "_SAMPLES_PER_BUCKET", 4)
     monkeypatch.setattr(aggregating, "STEP_UNITS", 1)
     monkeypatch.setattr(stepping, "MAX_STEPS_PER_SLICE", 1)
@@ -177,6 +191,52 @@ def test_an_expression_gives_the_same_for_a_column_of_numbers_as_row_by_row(any_
     assert [row["y"] for row in from_index] == [row["y"] for row in by_row]
 
 
+def test_many_groups_leave_in_the_order_of_their_oldest_documents(any_shop):
+    rows = any_shop.rows("FT.AGGREGATE i * APPLY @m%150 AS x GROUPBY 1 @x REDUCE COUNT 0 AS count")
+    expected = Counter(each["m"] % 150 for each in any_shop.documents.values())
+    assert [(int(row["x"]), int(row["count"])) for row in rows] == list(expected.items())
+
+
+@pytest.mark.parametrize("protocol", [2, 3])
+@pytest.mark.parametrize("cursor", ["", "WITHCURSOR"])
+def test_a_reply_in_parts_equals_one_that_is_encoded_at_once(monkeypatch, protocol, cursor):
+    groups = "GROUPBY 1 @city REDUCE TOLIST 1 @m REDUCE TOLIST 1 @__key AS keys"
+    lines = [f"{KEYS} {stages} {cursor}" for stages in (groups, "LOAD * APPLY @n/3 APPLY split(@city)")]
+    shop = Shop()
+    shop.run(f"HELLO {protocol}")
+    expected = list(map(shop.run, lines))
+    use_small_steps(monkeypatch)
+    assert list(map(shop.run, lines)) == expected
+    for line in ("MULTI", *lines):
+        shop.run(line)
+    assert shop.run("EXEC") == expected
+
+
+def test_arrays_are_equal_by_their_elements():
+    stages = (
+        "GROUPBY 0 REDUCE TOLIST 1 @kind AS x REDUCE RANDOM_SAMPLE 2 @kind 1 AS y REDUCE TOLIST 1 @n AS z"
+    )
+    (row,) = Shop().rows(f"FT.AGGREGATE i * {stages} APPLY @x==@y AS same APPLY @y==@z AS other")
+    assert (row["same"], row["other"]) == ("1", "0")
+
+
+def test_a_field_that_is_still_being_indexed_is_loaded_from_the_documents():
+    shop = Shop()
+    for key in shop.documents:
+        shop.writer("HSET", key, "x", 1, "y", "Y")
+    query = "FT.AGGREGATE i * LOAD 2 x y GROUPBY 1 @y REDUCE SUM 1 @x AS sum"
+    for line in ("MULTI", "FT.ALTER i SCHEMA ADD x NUMERIC y TAG SORTABLE UNF", query):
+        shop.run(line)
+    assert rows_of(shop.run("EXEC")[1]) == [{"y": "Y", "sum": str(SIZE)}]
+
+
+def test_a_late_load_of_a_thousand_fields_is_one_stage():
+    shop, names = Shop(), [f"f{n}" for n in range(1020)]
+    shop.run(f"FT.CREATE wide PREFIX 1 w: SCHEMA {' TAG SORTABLE '.join(names)} TAG SORTABLE")
+    shop.run("HSET w:1 f7 Big")
+    assert shop.rows(f"FT.AGGREGATE wide * FILTER @{'||@'.join(names)} LOAD *") == [{"f7": "Big"}]
+
+
 def test_the_count_is_exact_beyond_a_limit(any_shop):
     assert any_shop.run("FT.AGGREGATE i * FILTER @m<200 LIMIT 0 1")[0] == 200
     assert any_shop.run("FT.AGGREGATE i * GROUPBY 1 @m FILTER @m<50 LIMIT 0 1")[0] == 50
@@ -203,6 +263,15 @@ def test_a_query_in_steps_tests_a_changed_document_again_and_sees_no_new_one(sho
     rows = rows_of(reply)
     assert [row["__key"] for row in rows] == [*list(shop.documents)[:-4], changed]
     assert reply[0] == len(rows) and [row for row in rows if row.get("n") == "99"] == [rows[-1]]
+
+
+def test_a_document_that_is_replaced_during_the_steps_keeps_its_row(shop):
+    first, *_, rewritten, overwritten = shop.documents
+    shop.start_and_pause(KEYS)
+    for line in ("MULTI", f"DEL {rewritten}", f"HSET {rewritten} kind a", "EXEC"):
+        shop.writer(*line.split())
+    shop.writer("COPY", first, overwritten, "REPLACE")
+    assert [row["__key"] for row in rows_of(shop.finish())] == list(shop.documents)
 
 
 @pytest.mark.parametrize("stages", ["", "SORTBY 1 @n MAX 1000", "GROUPBY 1 @__key"])
@@ -309,6 +378,38 @@ def test_a_wide_stage_pauses_within_a_batch(monkeypatch, stage):
     shop.start_and_pause(f"FT.AGGREGATE i * {stage}", turns=20)
 
 
+def test_a_long_array_is_encoded_in_steps_and_sent_in_parts(monkeypatch):
+    shop = Shop()
+    shop.writer("HSET", "d:0", "text", ",".join(map(str, range(50_000))))
+    monkeypatch.setattr(stepping, "MAX_STEPS_PER_SLICE", 1)
+    shop.start_and_pause("FT.AGGREGATE i @m:[0,0] LOAD 1 text APPLY split(@text) AS text", turns=10)
+    while shop.world.server.wants_turn:
+        shop.world.pass_time(0)
+    assert max(map(len, shop.reader.session.out)) < 2 * output.PART_BYTES
+    assert rows_of(shop.finish()) == [{"text": list(map(str, range(50_000)))}]
+
+
+@pytest.mark.parametrize(
+    ("stages", "error"),
+    [
+        ("APPLY split(@commas)", f"The result of split has more than {functions.MAX_PIECES} elements"),
+        ("APPLY split(@pair) AS x GROUPBY 30" + " @x" * 30, "The arrays of one row form more than"),
+        ("FILTER " + "+".join(f"@f{n}" for n in range(500)) + " LOAD *" * 100, "The pipeline has more than"),
+        ("APPLY 1 AS \0*", "The name of a property cannot begin with a null byte"),
+    ],
+    ids=["split", "groups", "loads", "name"],
+)
+def test_a_stage_that_could_not_pause_is_refused(stages, error):
+    shop = Shop()
+    shop.writer("HSET", "d:0", "commas", "," * functions.MAX_PIECES, "pair", "a,b")
+    assert shop.run(f"FT.AGGREGATE i @m:[0,0] LOAD * {stages}").startswith(error)
+
+
+def test_split_strips_the_bytes_of_a_long_text_in_linear_time():
+    text, stripped = b"x" * 4_000_000 + b"a,bx", b"y" * 4_000_000 + b"x"
+    assert functions.FUNCTIONS[b"split"].run(text, b",", stripped) == [b"a", b"b"]
+
+
 # --- cursors and memory ----------------------------------------------------------------------------
 
 
@@ -360,7 +461,7 @@ def test_groups_and_the_best_rows_fit_where_all_rows_do_not(shop, monkeypatch):
 @pytest.mark.parametrize(
     "stages",
     [
-        "APPLY split(@text) AS x GROUPBY 4 @x @x @x @x",
+        "APPLY split(@text) AS x GROUPBY 3 @x @x @x",
         "LOAD 3000" + "".join(f" text AS copy{n}" for n in range(1000)),
         "APPLY upper(@text) AS x " + " ".join(f"APPLY lower(@x) AS x{n}" for n in range(100)),
     ],
@@ -383,3 +484,15 @@ def test_a_count_follows_the_key_patterns_and_expiry(any_shop, pattern):
     any_shop.run(f"ACL SETUSER ada on nopass +@all ~{pattern}"), any_shop.run("AUTH ada any")
     counts = [any_shop.run(f"FT.{name} i * LIMIT 0 0")[0] for name in ("SEARCH", "AGGREGATE")]
     assert counts == [sum(any_shop.writer("EXISTS", key) == 1 for key in any_shop.documents)] * 2
+
+
+def test_a_cursor_reads_on_with_the_present_rules_of_its_reader(shop):
+    shop.run("ACL SETUSER ada on nopass +@all ~*"), shop.run("AUTH ada any")
+    _, cursor = shop.run(f"{KEYS} WITHCURSOR COUNT 1")
+    shop.run("ACL SETUSER ada resetkeys ~d:1*")
+    keys = [row["__key"] for row in rows_of(shop.run(f"FT.CURSOR READ i {cursor} COUNT {SIZE}")[0])]
+    read_ahead, later = (
+        list(shop.documents)[1 : reading.FIRST_DOCUMENTS],
+        list(shop.documents)[reading.FIRST_DOCUMENTS :],
+    )
+    assert keys == read_ahead + [key for key in later if key.startswith("d:1")]

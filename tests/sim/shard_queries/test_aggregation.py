@@ -6,7 +6,7 @@ from array import array
 
 import pytest
 
-from shoal.node.modules.search import commands
+from shoal.node.modules.search import aggregating, commands
 from shoal.node.modules.search.catalog import Catalog
 from shoal.node.modules.search.cluster import parts
 from shoal.node.modules.search.cluster.queries import version_words
@@ -47,7 +47,7 @@ def held(monkeypatch):
     servers, run = [], Stepping.run
 
     def is_held(session):
-        return session.server in servers and session.blocked.argv[-1] == b"30000"
+        return session.server in servers and session.blocked.argv[-1] == b"NOSTOPWORDS"
 
     def run_another(stepping):
         for session in list(filter(is_held, stepping.sessions.values())):
@@ -113,11 +113,11 @@ def with_one_slot(replicas):
     return cluster, cluster.owner_of(0), sorted(command[1] for command in documents(SIZE, tag_of(0)))
 
 
-def start(cluster, node, shard, held):
+def start(cluster, node, shard, held, timeout_ms=30_000):
     """Return the client and the list that gets its reply, once the shard is held amid its steps."""
     client, replies = cluster.connect(node), []
     held.append(shard.server)
-    client.exchange([(*KEYS, "TIMEOUT", 30_000)], replies.extend, timeout_ms=60_000)
+    client.exchange([(*KEYS, "TIMEOUT", timeout_ms, "NOSTOPWORDS")], replies.extend, timeout_ms=60_000)
     cluster.run_until(lambda: shard.server.stepping.sessions, "the shard runs the query")
     return client, replies
 
@@ -148,11 +148,56 @@ def test_the_cursor_of_a_single_shard_follows_documents_to_a_new_one():
     cluster.run_until(cluster.is_settled, "the cluster is up")
     cluster.ask(first, "CLUSTER", "MIGRATESLOTS", "SLOTSRANGE", 0, 0, "NODE", new.id)
     cluster.run_until(lambda: not len(first.server.keyspace), "the documents leave")
-    rows = page[1:]
+    assert sorted(key for _, key in page[1:] + read_on(cluster, first, cursor)[1]) == keys
+
+
+def read_on(cluster, node, cursor):
+    rows = []
     while cursor:
-        page, cursor = cluster.ask(first, "FT.CURSOR", "READ", "docs", cursor)
+        page, cursor = cluster.ask(node, "FT.CURSOR", "READ", "docs", cursor)
         rows += page[1:]
-    assert sorted(key for _, key in rows) == keys
+    return page[0], rows
+
+
+@pytest.mark.parametrize(
+    ("stages", "count", "total"), [("", SIZE, SIZE), ("FILTER @n<50", 50, 50), ("LIMIT 20 150", 150, SIZE)]
+)
+def test_a_cursor_fetches_rows_from_the_shards_as_its_pages_need_them(monkeypatch, stages, count, total):
+    monkeypatch.setattr(aggregating, "ROUND_UNITS", 1)
+    monkeypatch.setattr(aggregating, "KEYS_PER_ROUND", 30)
+    cluster = filled(size=SIZE)
+    cluster.ask(node := cluster.nodes[0], *CREATE)
+    page, cursor = cluster.ask(node, *KEYS, "LOAD", 1, "@color", *stages.split(), "WITHCURSOR", "COUNT", 2)
+    assert page[0] >= total and sum(each.server.keyspace.hits for each in cluster.nodes) < SIZE // 2
+    last_count, rows = read_on(cluster, node, cursor)
+    keys = [row[1] for row in page[1:] + rows]
+    assert (len(keys), len(set(keys)), last_count) == (count, count, total)
+    assert not any(each.server.keyspace.module_data[Catalog].held_bytes() for each in cluster.nodes)
+
+
+@pytest.mark.parametrize("fails", [False, True], ids=["migration", "failover"])
+def test_a_cursor_follows_documents_that_move_between_its_pages(monkeypatch, fails):
+    monkeypatch.setattr(aggregating, "ROUND_UNITS", 1000)
+    cluster, shard, keys = with_one_slot((1, 0, 0))
+    other = next(node for node in cluster.nodes if node is not shard and node.server.is_primary)
+    page, cursor = cluster.ask(other, *KEYS, "LOAD", 1, "@color", "WITHCURSOR", "COUNT", 5)
+    assert page[0] == SIZE > shard.server.keyspace.hits
+    if fails:
+        cluster.run(100)
+        shard.kill()
+        cluster.run_until(lambda: not other.view.nodes[shard.id].slot_count, "the replica takes over")
+    else:
+        cluster.ask(shard, "CLUSTER", "MIGRATESLOTS", "SLOTSRANGE", 0, 0, "NODE", other.id)
+    assert sorted(row[1] for row in page[1:] + read_on(cluster, other, cursor)[1]) == keys
+
+
+def test_a_query_without_a_timeout_outlasts_the_node_timeout(held):
+    cluster, shard, keys = with_one_slot((0, 0))
+    _, replies = start(cluster, shard, shard, held, timeout_ms=0)
+    cluster.run(max(shard.server.config.cluster_node_timeout, 2000) + 1000)
+    held.clear()
+    cluster.run_until(lambda: replies, "the reply arrives")
+    assert sorted(row[1] for row in replies[0][1:]) == keys
 
 
 def test_other_queries_pass_a_long_one_which_ends_when_its_client_leaves(held):

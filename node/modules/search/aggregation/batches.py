@@ -26,6 +26,8 @@ ROWS_PER_UNIT = 16
 """What numpy handles for one unit of a `Budget`."""
 CALL_UNITS = 8
 """The cost of a few calls of numpy, whatever their size."""
+MAX_TABLE_SIZE = 300_000
+"""Further keys go into a new dict. A larger one would stall the node each time that it grows."""
 
 _TEXT_OR_NULL = frozenset((bytes, type(None)))
 

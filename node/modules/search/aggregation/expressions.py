@@ -74,6 +74,8 @@ def _ordering(compare: Callable[[Any, Any], bool]) -> Operator:
 def _equals(left: Value, right: Value) -> float:
     if type(left) is type(right) or left is None or right is None or are_alike(left, right):
         return float(left == right)
+    if isinstance(left, list) or isinstance(right, list):
+        return float(left == right)
     return float(as_number(left) == as_number(right))
 
 
@@ -194,7 +196,7 @@ class _Parser:
 
 
 def _is_large(value: Any) -> bool:
-    return value is not None and not isinstance(value, float) and (len(value) > _SHORT or type(value) is list)
+    return len(value) > _SHORT if isinstance(value, bytes) else isinstance(value, list)
 
 
 def _field(name: bytes, budget: Budget) -> Evaluate:

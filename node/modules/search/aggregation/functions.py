@@ -9,13 +9,15 @@ from typing import Any, NamedTuple
 
 import numpy as np
 
-from shoal.node.modules.search.aggregation.values import Value, as_number, as_text
+from shoal.node.modules.search.aggregation.values import VALUE_BYTES, Array, Value, as_number, as_text
 from shoal.node.modules.search.index.places import Point, meters_between, parse_point
 from shoal.node.modules.search.index.tokens import lowered
 from shoal.plugin import CommandError
 
 MAX_FORMATTED_BYTES = 1 << 16
+MAX_PIECES = 250_000
 
+_ALL_BYTES = range(256)
 _DAY = 86_400
 _LAST_SECOND = 253_402_300_799  # of the year 9999
 _PLACEHOLDER = re.compile(rb"%(.?)", re.DOTALL)
@@ -103,11 +105,15 @@ def _format(layout: Value, *values: Value) -> Value:
 def _split(text: Value, separators: Value = b",", stripped: Value = b" ") -> Value:
     if not (isinstance(text, bytes) and isinstance(separators, bytes) and isinstance(stripped, bytes)):
         return None
-    first = separators[:1]
-    pieces = (
-        text.translate(bytes.maketrans(separators, first * len(separators))).split(first) if first else [text]
-    )
-    return [piece for each in pieces if (piece := each.strip(stripped))]
+    pieces, first = [text], separators[:1]
+    if first:
+        pieces = text.translate(bytes.maketrans(separators, first * len(separators))).split(first, MAX_PIECES)
+    if len(pieces) > MAX_PIECES:
+        raise CommandError(f"The result of split has more than {MAX_PIECES} elements")
+    if len(stripped) > len(_ALL_BYTES):  # `strip` searches all of it for each byte
+        stripped = bytes(byte for byte in _ALL_BYTES if byte in stripped)
+    kept = [piece for each in pieces if (piece := each.strip(stripped))]
+    return Array(kept, VALUE_BYTES * len(kept) + len(text))
 
 
 def _of_texts(compute: Callable[..., int], count: int) -> Function:

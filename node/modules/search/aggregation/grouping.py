@@ -2,16 +2,19 @@
 
 from __future__ import annotations
 
+import math
 from collections import defaultdict
-from collections.abc import Iterator
+from collections.abc import Generator, Iterator
 from dataclasses import dataclass
-from itertools import count, islice, product
+from itertools import count, islice, pairwise, product
 from typing import Any
 
 import numpy as np
 
 from shoal.node.modules.search.aggregation.batches import (
     CALL_UNITS,
+    MAX_ROWS,
+    MAX_TABLE_SIZE,
     ROWS_PER_UNIT,
     Batch,
     Coded,
@@ -25,7 +28,9 @@ from shoal.node.modules.search.aggregation.batches import (
 from shoal.node.modules.search.aggregation.reducers import Folding, Reducer
 from shoal.node.modules.search.aggregation.values import Value, hashable
 from shoal.node.modules.search.index.parts import Ids, grown
-from shoal.plugin import Budget
+from shoal.plugin import Budget, CommandError
+
+MAX_GROUPS_PER_ROW = 10_000_000
 
 _GROUP_BYTES = 120
 _LAST_RANK = np.iinfo(np.int64).max
@@ -43,6 +48,8 @@ class Group:
         self.names: list[bytes] = []
         self.reducers: dict[bytes, Reducer] = {}
         self._numbers: dict[Any, int] = defaultdict(count().__next__)
+        self._full_tables: list[dict[Any, int]] = []
+        """The earlier `_numbers`."""
         self._keys: list[Any] = []
         """By number. A key is one value, or a tuple unless there is exactly one name."""
         self._ranks: Ids = np.empty(0, np.int64)
@@ -70,11 +77,12 @@ class Group:
                 yield from self._merge(item.batch, budget)
             else:
                 yield item
-        self._numbers.clear()
-        order, size = (
-            self._ranks[: self.count].argsort(kind="stable"),
-            rows_per_batch(len(self.names) + len(self.reducers) + 8),
-        )
+        for table in (self._numbers, *self._full_tables):
+            budget.spend(len(table) // ROWS_PER_UNIT)
+            table.clear()
+            yield None
+        order = yield from _in_order(self._ranks[: self.count], budget)
+        size = rows_per_batch(len(self.names) + len(self.reducers) + 8)
         for start in range(0, len(order), size):
             groups = order[start : start + size]
             columns = self._key_columns(groups)
@@ -90,7 +98,7 @@ class Group:
             yield None
 
     def _add(self, rows: Batch, budget: Budget) -> Stream:
-        size = rows_per_batch(len(self.names) + len(self.reducers) // 8)
+        size = rows_per_batch(len(self.names) + len(self.reducers) // 8 + 8 * len(self._full_tables))
         for start in range(0, len(rows), size):
             for batch, groups in self._numbered(rows.sliced(start, start + size), budget):
                 for reducer in self.reducers.values():
@@ -124,34 +132,43 @@ class Group:
         choices = (
             (position, *choice)
             for position, values in enumerate(zip(*columns, strict=True))
-            for choice in product(*map(_elements, values))
+            for choice in _choices(values)
         )
         while some := list(islice(choices, rows_per_batch(8 * len(columns) + len(batch.columns)))):
             positions, *keys = map(list, zip(*some, strict=True))
             piece = batch.taken(np.array(positions))
             budget.spend(piece.work + len(some))
-            yield piece, self._groups_of(piece, keys, budget)
+            yield piece, self._groups_of(piece, [list(map(hashable, each)) for each in keys], budget)
 
     def _groups_of(self, batch: Batch, columns: list[list[Any]], budget: Budget) -> Ids:
-        numbers = self._numbers
+        number_of = self._number_of if self._full_tables else self._numbers.__getitem__
         if columns:
             keys = columns[0] if len(columns) == 1 else zip(*columns, strict=True)
-            groups = np.fromiter(map(numbers.__getitem__, keys), np.int64, len(batch))
+            groups = np.fromiter(map(number_of, keys), np.int64, len(batch))
         else:
-            groups = np.full(len(batch), numbers[()])
-        budget.spend(len(batch) * len(columns) // 4)
+            groups = np.full(len(batch), number_of(()))
+        budget.spend(len(batch) * len(columns) // 4 + len(batch) * len(self._full_tables))
         return self._noted(batch, groups, budget)
 
     def _groups_of_codes(self, batch: Batch, coded: Coded, budget: Budget) -> Ids:
         present = np.bincount(coded.codes).nonzero()[0]  # a filter may have dropped all rows of a string
         by_code = np.empty(len(coded.texts), np.int64)
-        by_code[present] = [self._numbers[coded.texts[code]] for code in present.tolist()]
+        by_code[present] = [self._number_of(coded.texts[code]) for code in present.tolist()]
         budget.spend(len(present))
         return self._noted(batch, by_code[coded.codes], budget)
 
+    def _number_of(self, key: Any) -> int:
+        for table in self._full_tables:
+            if key in table:
+                return table[key]
+        return self._numbers[key]
+
     def _noted(self, batch: Batch, groups: Ids, budget: Budget) -> Ids:
-        if added := len(self._numbers) - self.count:
+        if added := len(self._numbers) + sum(map(len, self._full_tables)) - self.count:
             self._add_groups(list(islice(reversed(self._numbers), added))[::-1], budget)
+        if len(self._numbers) >= MAX_TABLE_SIZE:
+            self._full_tables.append(self._numbers)
+            self._numbers = defaultdict(count(self.count).__next__)
         budget.spend(CALL_UNITS + len(batch) // ROWS_PER_UNIT)
         np.minimum.at(self._ranks, groups, batch.ranks)
         return groups
@@ -182,8 +199,25 @@ def _state_names(number: int, reducer: Folding) -> list[bytes]:
     return [b"\0%d.%d" % (number, state) for state in range(len(reducer.blanks))]
 
 
-def _elements(value: Value) -> list[Any]:
-    return list(map(hashable, value or [None])) if isinstance(value, list) else [value]
+def _choices(values: tuple[Value, ...]) -> Iterator[tuple[Value, ...]]:
+    """Yield each way to take one element of each array."""
+    arrays = [value or [None] if isinstance(value, list) else [value] for value in values]
+    if math.prod(map(len, arrays)) > MAX_GROUPS_PER_ROW:  # `product` begins by copying them
+        raise CommandError(f"The arrays of one row form more than {MAX_GROUPS_PER_ROW} groups")
+    return product(*arrays)
+
+
+def _in_order(ranks: Ids, budget: Budget) -> Generator[None, None, Ids]:
+    """A stable argsort. It takes many ranks in ranges, whose bounds come from a sample."""
+    if len(ranks) <= 4 * MAX_ROWS:
+        return ranks.argsort(kind="stable")
+    bounds, parts = np.sort(ranks[:: MAX_ROWS // 4])[16::16].tolist(), []
+    for low, high in pairwise([ranks.min(), *bounds, _LAST_RANK]):
+        positions = ((low <= ranks) & (ranks < high)).nonzero()[0]
+        parts.append(positions[ranks[positions].argsort(kind="stable")])
+        budget.spend(len(positions) // 4)
+        yield
+    return np.concatenate(parts)
 
 
 def _listed(value: Any) -> Any:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import math
 from collections.abc import Iterator, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Any, TypeAlias
 
 import numpy as np
@@ -22,6 +22,9 @@ from shoal.node.modules.search.aggregation.grouping import Group
 from shoal.node.modules.search.aggregation.sorting import Arrange
 from shoal.node.modules.search.aggregation.values import VALUE_BYTES, Value, size_of
 from shoal.plugin import Budget
+
+HIDDEN = b"\0load "
+"""Begins the name of a column that a `Reveal` stage renames."""
 
 _MAX_NUMBERS_AT_ONCE = 1 << 20
 """Rows times tokens."""
@@ -110,14 +113,14 @@ class Filter:
 class Reveal:
     """A LOAD of what earlier stages took from the index. The value of the document came along unseen."""
 
-    hidden: bytes
-    name: bytes
+    names: list[bytes] = field(default_factory=list)
 
     def run(self, rows: Stream, budget: Budget) -> Stream:
         for batch in rows:
             if type(batch) is Batch:
                 columns = dict(batch.columns)
-                columns[self.name] = columns.pop(self.hidden)
+                for name in self.names:
+                    columns[name] = columns.pop(HIDDEN + name)
                 yield Batch(batch.ranks, columns)
             else:
                 yield batch

@@ -5,6 +5,7 @@ from __future__ import annotations
 import math
 from array import array
 from collections.abc import Callable, Generator, Sequence
+from itertools import chain
 from random import Random
 from typing import Any, ClassVar, TypeAlias
 
@@ -12,6 +13,7 @@ import numpy as np
 
 from shoal.node.modules.search.aggregation.batches import (
     CALL_UNITS,
+    MAX_TABLE_SIZE,
     ROWS_PER_UNIT,
     Batch,
     Column,
@@ -19,7 +21,7 @@ from shoal.node.modules.search.aggregation.batches import (
     numbers_of,
     values_of,
 )
-from shoal.node.modules.search.aggregation.values import Value, as_number, hashable, size_of, sort_key
+from shoal.node.modules.search.aggregation.values import Array, Value, as_number, hashable, size_of, sort_key
 from shoal.node.modules.search.index.parts import Ids, Numbers, grown
 from shoal.node.modules.search.words import Words, shown, unsupported
 from shoal.plugin import Budget, CommandError
@@ -152,6 +154,16 @@ class Deviation(Folding):
 # --- values for each group -------------------------------------------------------------------------
 
 
+class _Distinct(dict[Any, Value]):
+    """The latest of a group's distinct values, by their keys."""
+
+    __slots__ = ("earlier", "size")
+
+    def __init__(self) -> None:
+        self.earlier: tuple[dict[Any, Value], ...] = ()
+        self.size = 0
+
+
 class Collecting(Reducer):
     """Counts the distinct values. Subclasses keep other things."""
 
@@ -169,7 +181,7 @@ class Collecting(Reducer):
             if value is not None:
                 if states[group] is None:
                     states[group], added = self._blank(), added + _STATE_BYTES
-                if type(value) is list:
+                if isinstance(value, list):
                     budget.spend(len(value))
                 added += self._collect(states[group], value)
         budget.spend(2 * len(batch))
@@ -179,24 +191,32 @@ class Collecting(Reducer):
         results = []
         for group in groups.tolist():
             state = self._blank() if self._states[group] is None else self._states[group]
-            results.append(self._result(state))
-            if budget.spend(CALL_UNITS + len(state) // ROWS_PER_UNIT):
+            self._states[group] = None  # freeing all of them at the end would take long
+            results.append(result := self._result(state))
+            if budget.spend(CALL_UNITS + len(result if isinstance(result, list) else state) // 4):
                 yield
         return results
 
     def _blank(self) -> Any:
-        return {}
+        return _Distinct()
 
     def _collect(self, state: Any, value: Value) -> int:
         """Returns the bytes by which the state has grown."""
         key = hashable(value)
         if key in state:
             return 0
-        state[key] = value
-        return _ENTRY_BYTES + size_of(value)
+        for table in state.earlier:
+            if key in table:
+                return 0
+        if len(state) >= MAX_TABLE_SIZE:
+            state.earlier += (state.copy(),)
+            state.clear()
+        state[key], size = value, size_of(value)
+        state.size += size
+        return _ENTRY_BYTES + size
 
     def _result(self, state: Any) -> Value:
-        return float(len(state))
+        return float(len(state) + sum(map(len, state.earlier)))
 
 
 class ToList(Collecting):
@@ -204,10 +224,12 @@ class ToList(Collecting):
 
     def _collect(self, state: Any, value: Value) -> int:
         collect = super()._collect
-        return sum(collect(state, each) for each in value) if type(value) is list else collect(state, value)
+        if isinstance(value, list):
+            return sum(collect(state, each) for each in value)
+        return collect(state, value)
 
     def _result(self, state: Any) -> Value:
-        return list(state.values())
+        return Array(chain(*map(dict.values, (*state.earlier, state))), state.size)
 
 
 class Quantile(Collecting):

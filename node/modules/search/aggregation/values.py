@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import math
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from typing import Any, TypeAlias
 
 from shoal.node.modules.search.words import rounded, shown, to_number
@@ -36,7 +36,19 @@ def shown_as(value: bytes | float, text: bytes) -> Value:
     return result
 
 
+class Array(list[Value]):
+    """A list that may be long. It knows its size, because adding that up would stall the node."""
+
+    __slots__ = ("size",)
+
+    def __init__(self, values: Iterable[Value], size: int) -> None:
+        super().__init__(values)
+        self.size = size
+
+
 def size_of(value: Value) -> int:
+    if type(value) is Array:
+        return 2 * VALUE_BYTES + value.size
     if isinstance(value, Shown):
         return 8 * VALUE_BYTES + 2 * len(value.text)
     if isinstance(value, bytes):

@@ -7,21 +7,18 @@ from typing import Any
 
 from shoal.node.modules.search.aggregating import Aggregation
 from shoal.node.modules.search.aggregation.batches import Batch, Stream, values_of
+from shoal.node.modules.search.aggregation.output import Output, spliced
 from shoal.node.modules.search.aggregation.pipeline import total_after
 from shoal.node.modules.search.cluster.queries import ask_shards
 from shoal.node.modules.search.cluster.rows import Answer, FormerAnswer, former_rows, packed
 from shoal.node.modules.search.loading import KEY
-from shoal.plugin import Call, Encodable, Reply, Steps, encode_reply
+from shoal.plugin import Call, Reply, Steps
 
 PART = b"AGGREGATE-PART"
 """The word in FT._SHARD. A node of an earlier release sends FT.AGGREGATE there, and gets a `FormerAnswer`."""
 
 _KEYS = b"\0key"
 _ROW_BYTES = 400
-
-
-def encoded_array(count: int, parts: list[bytes]) -> Encodable:
-    return Encodable(lambda protocol: b"".join([b"*%d\r\n" % count, *parts]))
 
 
 def answer_in_steps(call: Call, name: bytes, *words: bytes) -> Reply:
@@ -41,20 +38,20 @@ def _filled(query: Aggregation, answer: list[Any], reply: Reply) -> Steps:
         answer += yield from query.pull(_answer(query))
     finally:
         query.close()
-    return reply
+    return spliced(reply, 3)
 
 
 def _answer(query: Aggregation) -> Stream:
-    parts, set_aside = list[bytes](), list[bytes]()
+    batches, keys, count, set_aside = Output(3, query.budget), Output(3, query.budget), 0, list[bytes]()
     for batch in query.shard_rows(set_aside):
         if type(batch) is Batch:
-            query.budget.hold(size := batch.size())
-            query.budget.spend(batch.work + len(batch), size)
-            parts.append(encode_reply(packed(batch), 3))
-            query.budget.release(size - len(parts[-1]))
+            query.budget.spend(batch.work)
+            yield from batches.write(packed(batch))
+            count += 1
         yield None
-    total, batches = total_after(query.leading, query.found), encoded_array(len(parts), parts)
-    yield Answer(total, query.first_key, set_aside, query.profile(), batches)
+    yield from keys.write(set_aside)
+    total = total_after(query.leading, query.found)
+    yield Answer(total, query.first_key, keys.take(), query.profile(), batches.take_array(count))
 
 
 def former_part(query: Aggregation) -> list[Any]:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 from dataclasses import replace
-from typing import Any
+from typing import Any, NamedTuple
 
 from shoal.node.modules.search.catalog import Catalog, Entry
 from shoal.node.modules.search.cluster.versions import INDEX, Versions
@@ -18,6 +18,17 @@ NETWORK_MS = 500
 
 _DEFAULTS = Options()
 _UNKNOWN_COMMAND = "Bad arguments for the command: Unknown argument"
+_SHORT_MS = 1000
+"""A shard is always given longer than this to answer."""
+
+
+class InSteps(NamedTuple):
+    """Describes a query whose parts run in steps."""
+
+    former: Sequence[bytes]
+    """The command for a shard of an earlier release."""
+    timeout_ms: int
+    """From the query or the directive."""
 
 
 def ask_shards(
@@ -27,9 +38,9 @@ def ask_shards(
     part: Callable[[], Any],
     merge: Callable[[Answers], Reply],
     options: Options = _DEFAULTS,
-    former: Sequence[bytes] | None = None,
+    in_steps: InSteps | None = None,
 ) -> Reply:
-    """`command` lacks the name of the index. One that runs in steps has a `former` one for older shards."""
+    """`command` lacks the name of the index."""
     if not call.is_clustered:
         return merge(Answers([part()]))
 
@@ -44,8 +55,10 @@ def ask_shards(
     timeout_ms = options.timeout_ms + NETWORK_MS if options.timeout_ms else 0
     allows_partial = options.allows_some_shards and not options.needs_all_shards
     query = ShardQuery((*head, *command), part, merge_and_warn, timeout_ms, allows_partial)
-    if former is not None:
-        query = replace(query, may_be_long=True, former=(_UNKNOWN_COMMAND, (*head, *former)))
+    if in_steps is not None:
+        former = _UNKNOWN_COMMAND, (*head, *in_steps.former)
+        is_patient = not timeout_ms and not 0 < in_steps.timeout_ms <= _SHORT_MS
+        query = replace(query, may_be_long=True, is_patient=is_patient, former=former)
     return call.ask_shards(query)
 
 

@@ -8,8 +8,8 @@ from typing import Any, NamedTuple
 
 import numpy as np
 
-from shoal.node.modules.search.aggregate_options import HIDDEN
 from shoal.node.modules.search.aggregation.batches import Batch, Column, rows_per_batch, values_of
+from shoal.node.modules.search.aggregation.pipeline import HIDDEN
 from shoal.node.modules.search.aggregation.values import Shown, Value, shown_as
 from shoal.node.modules.search.loading import EVERYTHING
 
@@ -22,7 +22,7 @@ class Answer(NamedTuple):
     total: int
     first_key: bytes
     """It puts the answers of all shards into the same order each time."""
-    set_aside: list[bytes]
+    set_aside: Any
     """The keys for another round. See `reading.py`."""
     profile: dict[bytes, Any]
     batches: Any

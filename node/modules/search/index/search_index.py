@@ -77,8 +77,8 @@ class SearchIndex(KeyIndex):
         self.uses: Counter[int] = Counter()
         """The number of queries in each dialect."""
         self.writes = 0
-        self.readers: list[Callable[[int, bytes, bool], None]] = []
-        """Queries in progress. Each gets the id and key of a changed document, and whether it is gone."""
+        self.readers: list[Callable[[int, bytes], None]] = []
+        """Queries in progress. Each gets the id and key of a document that changes or leaves."""
         self._clear()
 
     def _clear(self) -> None:
@@ -156,7 +156,7 @@ class SearchIndex(KeyIndex):
             self.writes += 1
             self.ages[id_] = self.writes
             for reader in self.readers:
-                reader(id_, key, False)
+                reader(id_, key)
         return None
 
     def remove(self, key: bytes) -> None:
@@ -164,7 +164,7 @@ class SearchIndex(KeyIndex):
         if id_ is None:
             return
         for reader in self.readers:
-            reader(id_, key, True)
+            reader(id_, key)
         if not self.ids:
             self._clear()
             return

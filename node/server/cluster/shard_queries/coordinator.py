@@ -95,6 +95,8 @@ class ShardQueries:
             if waiting.session is not None and waiting.session.blocked is not waiting.blocked:
                 self._forget(gathering)  # the client has left
                 continue
+            if gathering.query.is_patient and gathering.is_worked_on(now_ms):
+                gathering.deadline_ms = now_ms + reply_timeout_ms(self._context)
             if now_ms < gathering.deadline_ms:
                 self._send_due(gathering)
             elif not gathering.is_done:

@@ -21,6 +21,7 @@ from shoal.node.resp.replies import CommandError
 from shoal.node.server.cluster.shard_queries.scope import Scope
 
 FIRST_RETRY_MS, MAX_RETRY_MS = 2, 100
+REFUSAL_MS = 1000
 TRANSIENT_ERRORS = ("BUSY ", "CLUSTERDOWN ", "LOADING ", "MASTERDOWN ", "READONLY ", "TRYAGAIN ")
 NOT_SERVED = "CLUSTERDOWN Hash slot not served"
 
@@ -49,6 +50,7 @@ class Gathering:
         self._unasked = ALL_SLOTS
         self._asked: list[Node] = []
         """The nodes that owe an answer."""
+        self._asked_ms = 0
         self._targets: dict[int, str] = {}
         """The unasked slots whose source has just answered, each with the id of its target."""
         self._answered_keys: dict[int, list[bytes]] = {}
@@ -66,6 +68,11 @@ class Gathering:
     def must_retry(self) -> bool:
         return bool(self._unasked)
 
+    def is_worked_on(self, now_ms: int) -> bool:
+        """Whether it waits only for healthy shards, which would have refused it by now."""
+        is_accepted = now_ms - self._asked_ms >= REFUSAL_MS
+        return is_accepted and not self.must_retry and not any(node.pfail for node in self._asked)
+
     # --- asking ------------------------------------------------------------------------------------
 
     def next_requests(self, view: ClusterView, now_ms: int) -> list[Request]:
@@ -76,6 +83,7 @@ class Gathering:
         if now_ms >= self.retry_at_ms:
             requests += self._ask_owners(view, now_ms) if self.query.by_slot else self._ask_primaries(view)
         self._asked += [request.node for request in requests]
+        self._asked_ms = now_ms if requests else self._asked_ms
         return requests
 
     def _ask_targets(self, view: ClusterView) -> list[Request]:
