@@ -370,6 +370,26 @@ def test_the_clock_is_read_within_one_large_row():
 
 
 @pytest.mark.parametrize(
+    "stage",
+    [
+        "SORTBY 8" + " @x" * 8,
+        "GROUPBY 0" + "".join(f" REDUCE FIRST_VALUE 3 @m BY @x AS r{n}" for n in range(8)),
+    ],
+    ids=["sort", "reduce"],
+)
+def test_comparing_long_arrays_counts_as_work(stage):
+    def clock_readings(stages):
+        before = shop.world.timer.now_ns
+        shop.run(f"FT.AGGREGATE i @m:[0,0] LOAD 1 text APPLY split(@text) AS x {stages} GROUPBY 0")
+        return (shop.world.timer.now_ns - before) // 1000
+
+    shop = Shop()
+    shop.writer("HSET", "d:0", "text", "a," * 5000)
+    shop.world.timer.step_us = 1
+    assert clock_readings(stage) >= clock_readings(stage.replace("@x", "@m")) + 8
+
+
+@pytest.mark.parametrize(
     "stage", ["GROUPBY 5000" + " @city" * 5000, f"APPLY '{'1' * 200_000}'+@m GROUPBY 0"], ids=len
 )
 def test_a_wide_stage_pauses_within_a_batch(monkeypatch, stage):

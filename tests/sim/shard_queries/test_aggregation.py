@@ -15,6 +15,7 @@ from tests.modules.search.test_aggregation import use_small_steps
 from tests.sim.nodes.cluster import Cluster, tag_of
 from tests.sim.shard_queries.test_queries import open_slot
 from tests.sim.shard_queries.test_search import COUNT, CREATE, documents, filled
+from tests.sim.test_durable import cut_replication, durable_cluster, send
 from tests.unit.server.client import World
 
 SIZE = 200
@@ -217,3 +218,19 @@ def test_a_failover_during_the_steps_repeats_the_part(held):
     shard.kill()
     cluster.run_until(lambda: replies, "the reply arrives")
     assert sorted(row[1] for row in replies[0][1:]) == keys
+
+
+def test_in_durable_mode_a_query_in_steps_shows_no_unconfirmed_write(held):
+    cluster, primary, replica = durable_cluster(1, others=(1,))
+    cluster.ask(primary, *CREATE)
+    cluster.ask_all(primary, list(documents(SIZE, tag_of(0))))
+    _, replies = start(cluster, primary, primary, held)
+    cut_replication(cluster, primary, replica)
+    send(cluster, primary, ("DEL", list(documents(SIZE, tag_of(0)))[-1][1]))
+    held.clear()
+    cluster.run_until(lambda: not primary.server.stepping.sessions, "the query ends", every_ms=1)
+    cluster.run(20)
+    assert not replies
+    cluster.network.heal()
+    cluster.run_until(lambda: replies, "the reply arrives")
+    assert replies[0][0] == SIZE - 1

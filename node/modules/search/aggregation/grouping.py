@@ -201,7 +201,7 @@ def _state_names(number: int, reducer: Folding) -> list[bytes]:
 
 def _choices(values: tuple[Value, ...]) -> Iterator[tuple[Value, ...]]:
     """Yield each way to take one element of each array."""
-    arrays = [value or [None] if isinstance(value, list) else [value] for value in values]
+    arrays: list[Any] = [value or [None] if isinstance(value, list) else [value] for value in values]
     if math.prod(map(len, arrays)) > MAX_GROUPS_PER_ROW:  # `product` begins by copying them
         raise CommandError(f"The arrays of one row form more than {MAX_GROUPS_PER_ROW} groups")
     return product(*arrays)

@@ -18,6 +18,7 @@ from shoal.node.modules.search.aggregation.batches import (
     Batch,
     Column,
     as_column,
+    column_size,
     numbers_of,
     values_of,
 )
@@ -287,13 +288,15 @@ class FirstValue(Collecting):
 
     def add(self, groups: Ids, batch: Batch, budget: Budget) -> None:
         states, added, values = self._states, 0, values_of(batch.columns[self.name])
-        criteria = [None] * len(batch) if self._by is None else values_of(batch.columns[self._by])
+        criteria: list[Value] = (
+            [None] * len(batch) if self._by is None else values_of(batch.columns[self._by])
+        )
         for group, value, criterion in zip(groups.tolist(), values, criteria, strict=True):
             key, best = None if criterion is None else sort_key(criterion), states[group]
             if best is None or (key is not None and self._is_better(key, best[0])):
                 size = _STATE_BYTES + size_of(value) + size_of(criterion)
                 states[group], added = (key, value, size), added + size - (best[2] if best else 0)
-        budget.spend(2 * len(batch))
+        budget.spend(2 * len(batch), column_size(criteria))
         budget.hold(added)
 
     def _is_better(self, key: Any, best: Any) -> bool:

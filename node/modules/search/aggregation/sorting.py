@@ -13,6 +13,7 @@ from shoal.node.modules.search.aggregation.batches import (
     Batch,
     Column,
     Stream,
+    column_size,
     joined,
     rows_per_batch,
     values_of,
@@ -100,6 +101,7 @@ class Arrange:
         budget.spend(batch.work + len(batch) * (len(self.keys) + 1) // 2)
         criteria: list[Any] = [-batch.ranks if self.keys and self.keys[-1][1] else batch.ranks]
         for name, is_descending in reversed(self.keys):
+            budget.spend(0, column_size(batch.columns[name]))
             places = _places(batch.columns[name])
             criteria.append(-places if is_descending else places)
         return np.lexsort(criteria)
