@@ -48,7 +48,9 @@ class Race:
         if ratio > target:
             self.misses.append(name)
 
-    def writes(self, name: str, commands: Callable[[], Iterator[Command]], count: int) -> None:
+    def writes(
+        self, name: str, commands: Callable[[], Iterator[Command]], count: int, target: float = WRITE_TARGET
+    ) -> None:
         """Writes are pipelined."""
         seconds = []
         for server in self.servers:
@@ -56,7 +58,7 @@ class Race:
                 before = cpu_seconds(server.pid)
                 send_all(connection, commands())
                 seconds.append(cpu_seconds(server.pid) - before)
-        self.report(name, [each * 1e6 / count for each in seconds], "µs", WRITE_TARGET)
+        self.report(name, [each * 1e6 / count for each in seconds], "µs", target)
 
     def timed(self, commands: list[Command]) -> tuple[list[float], list[list[Any]]]:
         """Queries are sent one at a time, as libraries do. Returns the seconds and replies of each server."""

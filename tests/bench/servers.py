@@ -52,14 +52,16 @@ BATCH = 1000
 
 
 @contextmanager
-def started(command: Sequence[str], *options: str, save: bool = False) -> Iterator[Server]:
+def started(
+    command: Sequence[str], *options: str, save: bool = False, patience: float = DEADLINE_SECONDS
+) -> Iterator[Server]:
     """Run a server on a free port. With `save`, it keeps the default rules for automatic snapshots."""
     port = free_port()
     with tempfile.TemporaryDirectory() as folder:
         arguments = ["--port", str(port), "--dir", folder, *(() if save else ("--save", "")), *options]
         process = subprocess.Popen([*command, *arguments], stdout=subprocess.DEVNULL)
         try:
-            _wait_until_ready(port, process)
+            _wait_until_ready(port, process, patience)
             yield Server(port, process.pid)
         finally:
             process.terminate()
@@ -70,8 +72,8 @@ def started(command: Sequence[str], *options: str, save: bool = False) -> Iterat
                 process.wait(10)
 
 
-def _wait_until_ready(port: int, process: subprocess.Popen[bytes]) -> None:
-    deadline = time.monotonic() + DEADLINE_SECONDS
+def _wait_until_ready(port: int, process: subprocess.Popen[bytes], seconds: float) -> None:
+    deadline = time.monotonic() + seconds
     while time.monotonic() < deadline and process.poll() is None:
         try:
             ask(port, "PING")
