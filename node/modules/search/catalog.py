@@ -34,6 +34,7 @@ class Catalog(ModuleData):
         self.aliases: dict[bytes, bytes] = {}
         self.drops: list[Drop] = []
         """They are not saved. See `dropping.py`."""
+        self.paused_searches = 0
         self.backlog = Backlog()
         self.cursors = Cursors()
         """They are not saved, and end with the dataset that they have read."""

@@ -8,10 +8,11 @@ from functools import partial
 from shoal.node.modules.search.aggregating import Aggregation
 from shoal.node.modules.search.catalog import Catalog
 from shoal.node.modules.search.cluster.parts import PART, answer_at_once, answer_in_steps, former_part
-from shoal.node.modules.search.cluster.queries import ask_shards, check_caught_up, check_version
+from shoal.node.modules.search.cluster.queries import InSteps, ask_shards, check_caught_up, check_version
 from shoal.node.modules.search.definition import TAG
 from shoal.node.modules.search.info import info_part, merge_info
 from shoal.node.modules.search.paging import Pager
+from shoal.node.modules.search.pausing import with_pauses
 from shoal.node.modules.search.query.explain import explain
 from shoal.node.modules.search.searching import Search
 from shoal.node.modules.search.visibility import Visibility
@@ -20,9 +21,12 @@ from shoal.plugin import Answers, Budget, Call, CommandError, Reply, SetReply
 
 
 def ft_search(call: Call, name: bytes, *words: bytes) -> Reply:
-    search = Search(call, name, words)
-    part, merge = partial(search.part, call), partial(search.merge, call)
-    return ask_shards(call, search.entry, (b"FT.SEARCH", *words), part, merge, search.options)
+    def attempt(search: Search) -> Reply:
+        part, merge = partial(search.part, call), partial(search.merge, call)
+        command, in_steps = (b"FT.SEARCH", *words), InSteps(None, search.timeout_ms)
+        return ask_shards(call, search.entry, command, part, merge, search.options, in_steps)
+
+    return with_pauses(call, partial(Search, call, name, words), attempt)
 
 
 def ft_aggregate(call: Call, name: bytes, *words: bytes) -> Reply:

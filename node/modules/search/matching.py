@@ -18,6 +18,7 @@ from shoal.node.modules.search.query import steps
 from shoal.node.modules.search.query.nodes import And, Node, Similar
 from shoal.node.modules.search.query.parser import parse_query
 from shoal.node.modules.search.query.planner import Planner, query_vector
+from shoal.node.modules.search.query.progress import Progress
 from shoal.node.modules.search.query.scoring import Scorer, Scores
 from shoal.node.modules.search.visibility import Visibility
 from shoal.node.modules.search.words import shown
@@ -45,6 +46,7 @@ class Request:
         self.timeout_ms = TIMEOUT(call) if options.timeout_ms is None else options.timeout_ms
         self.budget = budget or Budget()
         self.check = self.budget.check
+        self.progress = Progress(call.clock_ns, self.check)
         self.limit_time(call, self.timeout_ms * 1_000_000)
 
     def _distance_names(self, searches: list[Similar]) -> list[bytes]:
@@ -91,7 +93,7 @@ def find_matches(
     index = request.db.index_of(request.entry)
     index.uses[request.dialect] += 1
     scorer = options.scorer(index) if needs_scores else Scorer(index)
-    planner = Planner(index, options, scorer, request.check)
+    planner = Planner(index, options, scorer, request.progress)
     nearest, visibility = request.nearest, Visibility(call, request.db, index, request.budget)
     accept = visibility.accept if visibility.hides_some else None
     node = request.root if nearest is None else nearest.filter

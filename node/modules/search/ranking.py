@@ -9,9 +9,10 @@ from typing import Any
 import numpy as np
 from numpy.typing import NDArray
 
-from shoal.node.modules.search.index.parts import Ids
+from shoal.node.modules.search.index.parts import Ids, Mask, Numbers
 
 _SORTED_WHOLE = 128
+_RESERVES = 16
 
 
 def first_by_number(numbers: NDArray[np.floating[Any]] | None, ages: Ids, count: int) -> Ids:
@@ -40,3 +41,37 @@ def first_by_value(values: Sequence[Any], ages: Ids, count: int, is_descending: 
     if len(first) < count:
         first += [position for position in by_age if values[position] is None][: count - len(first)]
     return np.array(first, np.int64)
+
+
+def ranks_of(values: Sequence[Any], is_descending: bool) -> Numbers:
+    """Return numbers that sort like these distinct values. None gets NaN."""
+    present = [position for position, value in enumerate(values) if value is not None]
+    ranks = np.full(len(values), np.nan)
+    ranks[sorted(present, key=values.__getitem__, reverse=is_descending)] = np.arange(len(present))
+    return ranks
+
+
+class Heats:
+    """Sorts many documents in small groups, so that only the best of each need to be compared at the end.
+
+    Some may be gone by then, so each heat also ranks reserves. All others share its last place.
+    """
+
+    def __init__(self, count: int) -> None:
+        self._ranked, self._heats = count + _RESERVES, 0
+
+    def run(self, values: Sequence[Any], ages: Ids, is_descending: bool) -> Ids:
+        """Return a number for each document, which tells its heat and its place."""
+        places, best = (
+            np.full(len(ages), self._ranked),
+            first_by_value(values, ages, self._ranked, is_descending),
+        )
+        places[best] = np.arange(len(best))
+        self._heats += 1
+        return (self._heats - 1) * (self._ranked + 1) + places
+
+    def finalists(self, numbers: Ids, count: int) -> Mask:
+        """Return which of these documents have fewer than `count` of the others ahead in their heat."""
+        is_taken = np.zeros((self._heats, self._ranked + 1), np.bool_)
+        is_taken.reshape(-1)[numbers] = True
+        return (is_taken.cumsum(axis=1) <= count).reshape(-1)[numbers]

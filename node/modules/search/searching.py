@@ -5,14 +5,16 @@ from __future__ import annotations
 from collections.abc import Sequence
 from contextlib import suppress
 from functools import lru_cache
-from math import isnan
+from math import inf, isnan
 from typing import Any, TypeAlias
 
 import numpy as np
 
+from shoal.node.modules.search.declarations import MAX_AGGREGATE_MEMORY
 from shoal.node.modules.search.definition import NUMERIC
 from shoal.node.modules.search.documents import read_document, source_of, stored_document
-from shoal.node.modules.search.index.parts import Ids
+from shoal.node.modules.search.index.parts import Ids, Mask
+from shoal.node.modules.search.index.search_index import SearchIndex
 from shoal.node.modules.search.matching import Matches, Request, find_matches
 from shoal.node.modules.search.options import (
     COMMON_READERS,
@@ -25,7 +27,8 @@ from shoal.node.modules.search.options import (
 )
 from shoal.node.modules.search.query.nodes import Node, Range
 from shoal.node.modules.search.query.parser import circle
-from shoal.node.modules.search.ranking import first_by_number, first_by_value
+from shoal.node.modules.search.query.progress import FIRST_BATCH
+from shoal.node.modules.search.ranking import Heats, first_by_number, first_by_value, ranks_of
 from shoal.node.modules.search.words import Words, exact, rounded, shown, to_number
 from shoal.plugin import Call, CommandError, Reply
 
@@ -38,6 +41,10 @@ KEY, SCORE, SORT_VALUE, AGE, DISTANCE, PAYLOAD, CONTENT = range(7)
 _KEY_NAME = b"__key"
 _ROWS_PER_CHECK = 64
 _MAX_CACHED_BYTES = 1024
+_MAX_RANKED = 10_000
+"""Up to this many distinct strings are sorted, so that numpy can compare their ranks."""
+_FIELD_BYTES = 16
+_TOO_LARGE = "The fields of RETURN need more memory than search-max-aggregate-memory allows"
 
 
 class SearchOptions(Options):
@@ -133,6 +140,8 @@ def _options_of(words: tuple[bytes, ...]) -> SearchOptions:
 
 
 class Search(Request):
+    _heats: Heats | None = None
+
     def __init__(self, call: Call, name: bytes, words: Sequence[bytes]) -> None:
         """`words` are the query and the options."""
         if not words:
@@ -190,16 +199,36 @@ class Search(Request):
             numbers = index.numbers[name].firsts[ids] if name in index.numbers else matches.distances[name]
             positions = first_by_number(-numbers if self.options.is_descending else numbers, ages, count)
             return positions, [number if number == number else None for number in numbers[positions].tolist()]
-        if name in index.sort_values:
-            values: list[Any] = index.sort_values[name].of(ids)
-        else:
-            values = self._stored_values(call, list(map(index.keys.__getitem__, ids.tolist())), name)
-        positions = first_by_value(values, ages, count, self.options.is_descending)
-        return positions, list(map(values.__getitem__, positions.tolist()))
+        sort_values, is_descending = index.sort_values.get(name), self.options.is_descending
+        if (
+            sort_values is not None
+            and len(ids) > FIRST_BATCH
+            and sort_values.distinct_count <= min(len(ids), _MAX_RANKED)
+        ):
+            codes, texts = sort_values.coded(ids)
+            positions = first_by_number(ranks_of(texts, is_descending)[codes], ages, count)
+            return positions, sort_values.of(ids[positions])
+        among = np.arange(len(ids))
+        if len(ids) > FIRST_BATCH and count < FIRST_BATCH:
+            among = self._finalists(call, index, ids, name, count).nonzero()[0]
+        values = self._sort_values(call, index, ids[among], name)
+        positions = first_by_value(values, ages[among], count, is_descending)
+        return among[positions], list(map(values.__getitem__, positions.tolist()))
 
-    def _stored_values(self, call: Call, keys: list[bytes], name: bytes) -> list[Any]:
+    def _finalists(self, call: Call, index: SearchIndex, ids: Ids, name: bytes, count: int) -> Mask:
+        def places(some: Ids) -> Ids:
+            ages, is_descending = index.ages[some], self.options.is_descending
+            values = self._sort_values(call, index, some, name)
+            return heats.run(values, -ages if is_descending else ages, is_descending)
+
+        heats = self._heats = self._heats or Heats(count)
+        return heats.finalists(self.progress.for_documents(Heats, index, ids, places), count)
+
+    def _sort_values(self, call: Call, index: SearchIndex, ids: Ids, name: bytes) -> list[Any]:
+        if name in index.sort_values:
+            return index.sort_values[name].of(ids)
         field, values = self.definition.by_name[name], list[Any]()
-        for number, key in enumerate(keys):
+        for number, key in enumerate(map(index.keys.__getitem__, ids.tolist())):
             if number % _ROWS_PER_CHECK == 0:
                 self.check()
             text = stored_document(call.db, key).text(field.path, False)
@@ -220,6 +249,7 @@ class Search(Request):
         hidden = None if is_json else definition.payload_field
         returned = [each for each in returned if each[1] != hidden]
         needs_documents = is_whole or bool(returned) or options.with_payloads
+        room = MAX_AGGREGATE_MEMORY(call) or inf  # RETURN can name one large field many times
         for number in range(skipped, len(keys)):
             if number % _ROWS_PER_CHECK == _ROWS_PER_CHECK - 1:
                 self.check()
@@ -231,10 +261,17 @@ class Search(Request):
             if document is None:
                 continue
             for name, path, is_numeric in returned:
-                if (text := document.text(path, as_array)) is not None:
-                    content += name, _normalized(text) if is_numeric and not text.isdigit() else text
-                elif path == _KEY_NAME:
-                    content += name, keys[number]
+                text = document.text(path, as_array)
+                if text is None and path == _KEY_NAME:
+                    text = keys[number]
+                elif text is not None and is_numeric and not text.isdigit():
+                    text = _normalized(text)
+                size = 0 if text is None else _FIELD_BYTES + len(name) + len(text)
+                self.budget.spend(1, size)
+                if (room := room - size) < 0:
+                    raise CommandError(_TOO_LARGE)
+                if text is not None:
+                    content += name, text
             if is_whole:
                 content += _without(hidden, document.everything(as_array))
             if definition.payload_field is not None:

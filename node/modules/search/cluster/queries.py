@@ -25,8 +25,8 @@ _SHORT_MS = 1000
 class InSteps(NamedTuple):
     """Describes a query whose parts run in steps."""
 
-    former: Sequence[bytes]
-    """The command for a shard of an earlier release."""
+    former: Sequence[bytes] | None
+    """The command for a shard of an earlier release, if that needs another."""
     timeout_ms: int
     """From the query or the directive."""
 
@@ -56,7 +56,7 @@ def ask_shards(
     allows_partial = options.allows_some_shards and not options.needs_all_shards
     query = ShardQuery((*head, *command), part, merge_and_warn, timeout_ms, allows_partial)
     if in_steps is not None:
-        former = _UNKNOWN_COMMAND, (*head, *in_steps.former)
+        former = None if in_steps.former is None else (_UNKNOWN_COMMAND, (*head, *in_steps.former))
         is_patient = not timeout_ms and not 0 < in_steps.timeout_ms <= _SHORT_MS
         query = replace(query, may_be_long=True, is_patient=is_patient, former=former)
     return call.ask_shards(query)

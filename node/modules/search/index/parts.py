@@ -75,6 +75,10 @@ class SortValues:
         self._free_codes = array("i")
         self.memory = 0
 
+    @property
+    def distinct_count(self) -> int:
+        return len(self._code_of)
+
     def read(self, document: Document) -> bytes | None:
         strings = document.tags(self._field)
         if not strings:

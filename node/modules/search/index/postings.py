@@ -67,6 +67,8 @@ class Postings:
         """An entry is a document's id, shifted left by this. The lower bits are the owner's."""
         self.lists: dict[bytes, Entries] = {}
         self.terms: SortedList[bytes] = SortedList()
+        self.new_terms: dict[int, list[bytes]] = {}
+        """Each list belongs to a query that pauses, and gets the terms that are added."""
         self.entry_count = 0
         self._term_bytes = 0
 
@@ -118,6 +120,8 @@ class Postings:
     def _term_changed(self, term: bytes, sign: int) -> None:
         """A term is new, or with a negative sign gone."""
         (self.terms.add if sign > 0 else self.terms.remove)(term)
+        for new in self.new_terms.values() if sign > 0 else ():
+            new.append(term)
         self._term_bytes += sign * (_TERM_BYTES + len(term))
 
     def count(self, term: bytes) -> int:

@@ -6,7 +6,8 @@ import re
 from collections.abc import Callable, Iterable, Iterator
 from itertools import compress, islice, repeat
 
-from shoal.node.modules.search.index.postings import Postings
+from sortedcontainers import SortedList
+
 from shoal.node.modules.search.index.tokens import lowered
 from shoal.node.modules.search.query.nodes import Pattern
 from shoal.plugin import CommandError
@@ -19,26 +20,28 @@ _SIGMA, _FINAL_SIGMA = "\u03c3".encode(), "\u03c2".encode()
 _WILDCARD_PIECE = re.compile(r"\\.|.", re.DOTALL)
 
 
-def matching_terms(
-    pattern: Pattern, postings: Postings, check: Callable[[], None], *, keeps_case: bool = False
-) -> list[bytes]:
-    """Without a fixed start, all terms are read. As in Redis, a stem with its mark is a term too."""
+def matching_terms(pattern: Pattern, keeps_case: bool, terms: SortedList[bytes]) -> Iterator[list[bytes]]:
+    """Yield them in batches, between which `terms` may change.
+
+    Without a fixed start, all terms are read. As in Redis, a stem with its mark is a term too.
+    """
     kind, text = pattern.kind, pattern.text if keeps_case else lowered(pattern.text)
     if kind in ("FUZZY", "WILDCARD") and len(text) > MAX_PATTERN_LENGTH:
         raise CommandError(f"The pattern is longer than {MAX_PATTERN_LENGTH} bytes")
     if kind == "FUZZY":
-        return list(_similar_terms(_decoded(text), pattern.distance, postings, check))
+        return _similar_terms(_decoded(text), pattern.distance, terms)
     if kind != "WILDCARD" and len(text) < MIN_AFFIX_LENGTH:
-        return []
+        return iter(())
     start = re.split(rb"[*?\\]", text, maxsplit=1)[0] if kind == "WILDCARD" else text * (kind == "PREFIX")
     # A sigma has its own form at the end of a word, and a pattern does not tell where the word ends.
     has_sigma = not keeps_case and _SIGMA in _with_one_sigma(text)
     if has_sigma:
         text, start = _with_one_sigma(text), _with_one_sigma(start).partition(_SIGMA)[0]
-    select, terms = _selector(kind, text), list[bytes]()
-    for batch in _batches(postings.starting_with(start) if start else postings.lists, check):
-        terms += compress(batch, select(list(map(_with_one_sigma, batch)) if has_sigma else batch))
-    return terms
+    select = _selector(kind, text)
+    return (
+        list(compress(batch, select(list(map(_with_one_sigma, batch)) if has_sigma else batch)))
+        for batch in _batches(terms, start)
+    )
 
 
 def _selector(kind: str, text: bytes) -> Callable[[list[bytes]], Iterable[object]]:
@@ -59,11 +62,13 @@ def _decoded(text: bytes) -> str:
     return text.decode(errors="surrogateescape")
 
 
-def _batches(terms: Iterable[bytes], check: Callable[[], None]) -> Iterator[list[bytes]]:
-    remaining = iter(terms)
-    while batch := list(islice(remaining, _BATCH)):
-        check()
+def _batches(terms: SortedList[bytes], start: bytes) -> Iterator[list[bytes]]:
+    """Yield the terms that begin with `start`."""
+    lowest, stem = start, start.rstrip(b"\xff")
+    beyond = stem[:-1] + bytes([stem[-1] + 1]) if stem else None
+    while batch := list(islice(terms.irange(lowest, beyond, (True, False)), _BATCH)):
         yield batch
+        lowest = batch[-1] + b"\0"
 
 
 def _wildcard(pattern: str) -> re.Pattern[str]:
@@ -78,32 +83,27 @@ def _wildcard(pattern: str) -> re.Pattern[str]:
     return re.compile(runs[0] + middle + (f".*{runs[-1]}" if len(runs) > 1 else ""), re.DOTALL)
 
 
-def _similar_terms(word: str, limit: int, postings: Postings, check: Callable[[], None]) -> Iterator[bytes]:
+def _similar_terms(word: str, limit: int, terms: SortedList[bytes]) -> Iterator[list[bytes]]:
     """Yield the terms within a Levenshtein distance.
 
     The sorted terms are walked like a trie. `rows[n]` has the distances from the first n letters of the term
     to each start of the word. The next term reuses the rows of the letters that it shares. Once a row has no
     distance within the limit, all terms with that start are skipped.
     """
-    terms, position = postings.terms, 0
-    rows, previous = [list(range(len(word) + 1))], ""
-    while position < len(terms):
-        check()
-        term = terms[position]
+    rows, previous, lowest = [list(range(len(word) + 1))], "", b""
+    while (term := next(terms.irange(lowest), None)) is not None:
         letters, shared = _decoded(term), 0
         while shared < min(len(rows) - 1, len(letters)) and letters[shared] == previous[shared]:
             shared += 1
         del rows[shared + 1 :]
-        previous, position = letters, position + 1
+        previous, lowest = letters, term + b"\0"
         for letter in letters[shared:]:
             rows.append(_next_row(rows[-1], letter, word))
             if min(rows[-1]) > limit:
                 start = letters[: len(rows) - 1].encode(errors="surrogateescape")
-                position = max(position, terms.bisect_left(start + b"\xff"))
+                lowest = max(lowest, start + b"\xff")
                 break
-        else:
-            if term and rows[-1][-1] <= limit:
-                yield term
+        yield [term] if term and len(rows) > len(letters) and rows[-1][-1] <= limit else []
 
 
 def _next_row(above: list[int], letter: str, word: str) -> list[int]:

@@ -3,12 +3,13 @@
 from __future__ import annotations
 
 import math
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Hashable, Sequence
+from functools import partial
 from typing import Any
 
 from shoal.node.modules.search.definition import VectorOptions
 from shoal.node.modules.search.index.matrix import Neighbors, Vector
-from shoal.node.modules.search.index.parts import Ids
+from shoal.node.modules.search.index.parts import Ids, Mask
 from shoal.node.modules.search.index.places import METERS
 from shoal.node.modules.search.index.postings import Postings
 from shoal.node.modules.search.index.search_index import SearchIndex
@@ -18,6 +19,7 @@ from shoal.node.modules.search.index.vectors import to_vector
 from shoal.node.modules.search.options import Options
 from shoal.node.modules.search.query import nodes, steps
 from shoal.node.modules.search.query.patterns import matching_terms
+from shoal.node.modules.search.query.progress import Progress
 from shoal.node.modules.search.query.proximity import Proximity
 from shoal.node.modules.search.query.scoring import Scorer, Scores
 from shoal.node.modules.search.query.steps import NOTHING, Step
@@ -69,8 +71,9 @@ def _check_setting(node: nodes.Similar, algorithm: bytes, name: bytes, text: byt
 
 
 class Planner:
-    def __init__(self, index: SearchIndex, options: Options, scorer: Scorer, check: steps.Check) -> None:
-        self._index, self._options, self._scorer, self._check = index, options, scorer, check
+    def __init__(self, index: SearchIndex, options: Options, scorer: Scorer, progress: Progress) -> None:
+        self._index, self._options, self._scorer = index, options, scorer
+        self._progress, self._check = progress, progress.check
         self.distances: dict[bytes, Neighbors] = {}
         """What each VECTOR_RANGE with an alias has found."""
 
@@ -134,12 +137,15 @@ class Planner:
 
     def _terms_of(self, node: nodes.Word | nodes.Pattern, fields: Sequence[TextField]) -> list[bytes]:
         if isinstance(node, nodes.Pattern):
-            return matching_terms(node, self._index.text.postings, self._check)
+            return self._matching(node, self._index.text.postings)
         if self._options.is_verbatim or not node.text:
             return [node.text]
         if not any(field.is_stemmed for field in fields):
             return [node.text]
         return expansions(node.text, self._options.language or self._index.definition.language)
+
+    def _matching(self, node: nodes.Pattern, postings: Postings, keeps_case: bool = False) -> list[bytes]:
+        return self._progress.terms(id(node), postings, partial(matching_terms, node, keeps_case))
 
     def _word(self, node: nodes.Word | nodes.Pattern) -> Step:
         fields = self._text_fields(node.fields)
@@ -156,7 +162,8 @@ class Planner:
         step = self._any_term(text.postings, terms, sum({field.bit for field in fields}))
         if len(text.fields) <= FIELD_BITS:
             return step
-        return self._with_positions(step, [set(terms)], fields, math.inf, in_order=False)
+        proximity = Proximity(text, fields, [set(terms)], math.inf, False, self._check)
+        return self._verified(step, (frozenset(terms), *fields), proximity.test)
 
     def _any_term(self, postings: Postings, terms: list[bytes], field_bits: int) -> Step:
         present = list(filter(postings.lists.__contains__, terms))
@@ -182,7 +189,7 @@ class Planner:
             found = [[(column[id_] or b"").find(phrase) >= 0 for id_ in ids] for column in columns]
             return found[0] if len(found) == 1 else list(map(any, zip(*found, strict=True)))
 
-        return steps.Verified(steps.Intersection(words, self._check), have_phrase, self._check)
+        return self._verified(steps.Intersection(words, self._check), id(node), have_phrase)
 
     def _close_together(self, node: nodes.And, step: Step, slop: int, in_order: bool) -> Step:
         """Only words and their alternatives have a position."""
@@ -190,9 +197,9 @@ class Planner:
         if len(places) < 2:
             return step
         self._require_offsets()
-        return self._with_positions(
-            step, places, self._text_fields(None), math.inf if slop < 0 else slop, in_order
-        )
+        fields, widest = self._text_fields(None), math.inf if slop < 0 else slop
+        proximity = Proximity(self._index.text, fields, places, widest, in_order, self._check)
+        return self._verified(step, id(node), proximity.test)
 
     def _places(self, node: nodes.Node) -> list[set[bytes]]:
         """Return the terms that may stand at each of the node's positions."""
@@ -206,11 +213,15 @@ class Planner:
             return flat if isinstance(node, nodes.And) else [set().union(*flat)] if all(places) else []
         return []
 
-    def _with_positions(
-        self, step: Step, places: list[set[bytes]], fields: Sequence[TextField], slop: float, in_order: bool
+    def _verified(
+        self, step: Step, subject: Hashable, test: Callable[[list[int]], list[bool] | Mask]
     ) -> Step:
-        proximity = Proximity(self._index.text, fields, places, slop, in_order, self._check)
-        return steps.Verified(step, proximity.test, self._check)
+        def verify(ids: Ids) -> Mask:
+            return (
+                self._progress.for_documents(subject, self._index, ids, lambda some: test(some.tolist())) > 0
+            )
+
+        return steps.Verified(step, verify)
 
     def _require_offsets(self) -> None:
         if b"NOOFFSETS" in self._index.definition.options:
@@ -225,7 +236,7 @@ class Planner:
         terms: list[bytes] = []
         for value in node.values:
             if isinstance(value, nodes.Pattern):
-                terms += matching_terms(value, index.postings, self._check, keeps_case=index.keeps_case)
+                terms += self._matching(value, index.postings, index.keeps_case)
             elif value or b"INDEXEMPTY" in index.field.flags:
                 terms.append(value if index.keeps_case else lowered(value))
             else:

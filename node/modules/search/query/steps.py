@@ -26,7 +26,6 @@ Tested: TypeAlias = tuple[Mask, Scores]
 Check: TypeAlias = Callable[[], None]
 """Raises an error if the query's time is up."""
 
-_BATCH = 4096
 MAX_UNMERGED = 1_000_000
 """Merging cannot be interrupted, so more ids than this are merged in several steps."""
 _ENTRIES_PER_CALL = 200
@@ -254,22 +253,15 @@ class Weighted(Step):
 class Verified(Step):
     """Keeps those matches of its child that `verify` accepts. That is for checks of the words' order."""
 
-    def __init__(self, child: Step, verify: Callable[[list[int]], list[bool] | Mask], check: Check) -> None:
-        self._child, self._verify, self._check, self.estimate = child, verify, check, child.estimate
+    def __init__(self, child: Step, verify: Callable[[Ids], Mask]) -> None:
+        self._child, self._verify, self.estimate = child, verify, child.estimate
 
     def find(self) -> Found:
         ids, scores = self._child.find()
-        mask = self._verified(ids)
+        mask = self._verify(ids)
         return ids[mask], picked(scores, mask)
 
     def test(self, ids: Ids) -> Tested:
         mask, scores = self._child.test(ids)
-        mask[mask.nonzero()] = self._verified(ids[mask])
+        mask[mask.nonzero()] = self._verify(ids[mask])
         return mask, scores
-
-    def _verified(self, ids: Ids) -> Mask:
-        results = np.empty(len(ids), np.bool_)
-        for start in range(0, len(ids), _BATCH):
-            self._check()
-            results[start : start + _BATCH] = self._verify(ids[start : start + _BATCH].tolist())
-        return results

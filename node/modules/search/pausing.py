@@ -1,0 +1,61 @@
+"""Runs the attempts at a long FT.SEARCH, and the steps between them. See `query/progress.py`."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator
+
+from shoal.node.modules.search.catalog import Catalog
+from shoal.node.modules.search.query.progress import UnfinishedError
+from shoal.node.modules.search.searching import Search
+from shoal.plugin import Call, CommandError, Reply, Steps
+
+MAX_PAUSED = 32
+"""Each holds a few bytes for every document of its index. Further queries have no pauses."""
+
+
+def with_pauses(call: Call, parse: Callable[[], Search], attempt: Callable[[Search], Reply]) -> Reply:
+    search = parse()
+    if not call.can_wait or call.module_data(Catalog).paused_searches >= MAX_PAUSED:
+        return attempt(search)
+    began_ns = call.clock_ns()
+    search.progress.begin_attempt()
+    try:
+        return attempt(search)
+    except UnfinishedError as unfinished:
+        steps = unfinished.steps
+    return call.run_in_steps(_go_on(call, search, steps, parse, attempt, call.clock_ns() - began_ns))
+
+
+def _go_on(
+    call: Call,
+    search: Search,
+    steps: Iterator[None],
+    parse: Callable[[], Search],
+    attempt: Callable[[Search], Reply],
+    spent_ns: int,
+) -> Steps:
+    """Only the query's own time counts for its timeout. If its index is replaced, it starts anew."""
+    index, timeout_ns = search.db.index_of(search.entry), search.timeout_ms * 1_000_000
+    catalog = call.module_data(Catalog)
+    catalog.paused_searches += 1
+    try:
+        while True:
+            yield
+            entry = call.module_data(Catalog).entries.get(search.definition.name)
+            is_same = entry is search.entry and entry.definition is search.definition
+            if not is_same or search.db.index_of(search.entry) is not index:
+                return attempt(parse())
+            began_ns = call.clock_ns()
+            search.limit_time(call, timeout_ns and max(timeout_ns - spent_ns, 1))
+            if timeout_ns and spent_ns > timeout_ns:
+                raise CommandError("Timeout limit was reached")
+            if next(steps, True):
+                search.progress.begin_attempt()
+                try:
+                    return attempt(search)
+                except UnfinishedError as unfinished:
+                    steps = unfinished.steps
+            spent_ns += call.clock_ns() - began_ns
+    finally:
+        catalog.paused_searches -= 1
+        search.progress.close()

@@ -1,0 +1,128 @@
+"""Lets a long FT.SEARCH pause, although each attempt at it reads the index in one piece.
+
+How it arises: reading many documents or terms takes long, but a write between two steps would spoil the plan.
+The rule: an attempt that runs out of time gives up. The loop that it was in goes on in steps, and only notes
+its results. Then the query starts again, and finds them here.
+Why it is right: the reply comes from one attempt without a pause. That trusts no note about a document that
+has changed since, and it looks at each term that is new.
+Why it ends: attempts are limited, and the last one does not give up.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Hashable, Iterator
+from itertools import chain
+from typing import Any, TypeAlias
+
+import numpy as np
+from sortedcontainers import SortedList
+
+from shoal.node.modules.search.index.parts import Ids, Mask
+from shoal.node.modules.search.index.postings import Postings
+from shoal.node.modules.search.index.search_index import SearchIndex
+
+ATTEMPT_NS, BATCH_NS = 15_000_000, 2_000_000
+MAX_PAUSED_LOOPS = 16
+FIRST_BATCH, MAX_BATCH = 512, 4096
+
+PerDocument: TypeAlias = Callable[[Ids], Any]
+"""Returns an integer from 0 on, or a boolean, for each id."""
+TermSearch: TypeAlias = Callable[["SortedList[bytes]"], Iterator[list[bytes]]]
+"""Yields the terms that it finds, in batches. The list may change between them."""
+
+_UNKNOWN = -1
+
+
+class UnfinishedError(Exception):
+    def __init__(self, steps: Iterator[None]) -> None:
+        self.steps = steps
+
+
+class _Notes:
+    """Results by id. They hold for the documents that have not changed since this object was made."""
+
+    def __init__(self, index: SearchIndex) -> None:
+        self._index, self._writes = index, index.writes
+        self.results = np.full(len(index.keys), _UNKNOWN, np.int32)
+
+    def unchanged(self, ids: Ids) -> Mask:
+        ages = self._index.ages  # an index that has been empty may have fewer ids, but only newer ages
+        ages = ages.take(ids, mode="clip") if len(ages) else np.zeros_like(ids)
+        return (ages > 0) & (ages <= self._writes)
+
+    def of(self, ids: Ids) -> Ids:
+        return np.where(self.unchanged(ids), self.results.take(ids, mode="clip"), _UNKNOWN)
+
+
+class Progress:
+    """What the earlier attempts at one query have found. A `subject` names a loop in all attempts."""
+
+    def __init__(self, clock_ns: Callable[[], int], check: Callable[[], None]) -> None:
+        self._clock_ns, self.check = clock_ns, check
+        self._ends_ns: int | None = None
+        self._paused_loops, self._batch = 0, FIRST_BATCH
+        self._notes: dict[Hashable, _Notes] = {}
+        self._terms: dict[tuple[Hashable, Postings], tuple[list[bytes], list[bytes]]] = {}
+        """The terms that were found, and those that the index has got since the search for them began."""
+
+    def begin_attempt(self) -> None:
+        """Without this call, `UnfinishedError` is never raised."""
+        self._ends_ns = self._clock_ns() + ATTEMPT_NS if self._paused_loops < MAX_PAUSED_LOOPS else None
+
+    def close(self) -> None:
+        for (_, postings), (_, new) in self._terms.items():
+            del postings.new_terms[id(new)]
+        self._terms, self._notes = {}, {}
+
+    def _must_pause(self) -> bool:
+        if self._ends_ns is None or self._clock_ns() <= self._ends_ns:
+            return False
+        self._paused_loops += 1
+        return True
+
+    # --- documents ---------------------------------------------------------------------------------
+
+    def for_documents(self, subject: Hashable, index: SearchIndex, ids: Ids, compute: PerDocument) -> Ids:
+        notes = self._notes.get(subject)
+        results = np.full(len(ids), _UNKNOWN, np.int64) if notes is None else notes.of(ids)
+        unknown = (results == _UNKNOWN).nonzero()[0]
+        while len(unknown):
+            some, unknown = unknown[: self._batch], unknown[self._batch :]
+            results[some] = self._computed(compute, ids[some], len(unknown) > 0)
+            if len(unknown) and self._must_pause():
+                notes = self._notes[subject] = _Notes(index)
+                notes.results[ids] = results
+                raise UnfinishedError(self._noting(notes, ids[unknown], compute))
+        return results
+
+    def _noting(self, notes: _Notes, ids: Ids, compute: PerDocument) -> Iterator[None]:
+        while len(ids):
+            some, ids = ids[: self._batch], ids[self._batch :]
+            if len(some := some[notes.unchanged(some)]):
+                notes.results[some] = self._computed(compute, some, len(ids) > 0)
+            yield
+
+    def _computed(self, compute: PerDocument, ids: Ids, has_more: bool) -> Any:
+        """Documents may be long, so the size of the next batch follows the time that this one takes."""
+        self.check()
+        began_ns, results = self._clock_ns(), compute(ids)
+        if has_more:
+            self._batch = min(len(ids) * BATCH_NS // (self._clock_ns() - began_ns + 1) + 1, MAX_BATCH)
+        return results
+
+    # --- terms -------------------------------------------------------------------------------------
+
+    def terms(self, subject: Hashable, postings: Postings, search: TermSearch) -> list[bytes]:
+        """Some of the terms may be gone from the index."""
+        if (noted := self._terms.get((subject, postings))) is not None:
+            found, new = noted
+            return sorted(dict.fromkeys(chain(found, *search(SortedList(new)))))
+        found, batches = [], search(postings.terms)
+        for number, some in enumerate(batches):
+            self.check()
+            found += some
+            if number and self._must_pause():
+                self._terms[subject, postings] = found, (new := [])
+                postings.new_terms[id(new)] = new
+                raise UnfinishedError(map(found.extend, batches))
+        return found
