@@ -38,6 +38,8 @@ Row: TypeAlias = Sequence[Any]
 KEY, SCORE, SORT_VALUE, AGE, DISTANCE, PAYLOAD, CONTENT = range(7)
 """The columns of a row. `CONTENT` has alternating names and values."""
 
+MAX_FILTERS, MAX_RETURNED = 4096, 50_000
+
 _KEY_NAME = b"__key"
 _ROWS_PER_CHECK = 64
 _MAX_CACHED_BYTES = 1024
@@ -72,8 +74,11 @@ class SearchOptions(Options):
         self.is_descending = not words.skip(b"ASC") and words.skip(b"DESC")
 
     def read_returned(self, words: Words) -> None:
-        self.returned = (self.returned or []) + read_aliased(words, "RETURN")
+        self.returned = self.returned or []
+        self.returned += read_aliased(words, "RETURN")
         self.no_content |= not self.returned
+        if len(self.returned) > MAX_RETURNED:
+            raise CommandError(f"RETURN has more than {MAX_RETURNED} fields")
 
     def read_filter(self, words: Words) -> None:
         field, low, high = words.take("FILTER"), words.take("FILTER"), words.take("FILTER")
@@ -82,11 +87,16 @@ class SearchOptions(Options):
             raise CommandError(
                 f"Bad lower range: {shown(low)}" if lowest is None else f"Bad upper range: {shown(high)}"
             )
-        self.filters += (Range(field, lowest, highest, low.startswith(b"("), high.startswith(b"(")),)
+        self._add_filter(Range(field, lowest, highest, low.startswith(b"("), high.startswith(b"(")))
 
     def read_geo_filter(self, words: Words) -> None:
         field, (longitude, latitude, radius) = words.take("GEOFILTER"), map(words.number, ["GEOFILTER"] * 3)
-        self.filters += (circle(field, longitude, latitude, radius, words.take("GEOFILTER")),)
+        self._add_filter(circle(field, longitude, latitude, radius, words.take("GEOFILTER")))
+
+    def _add_filter(self, node: Node) -> None:
+        if len(self.filters) == MAX_FILTERS:
+            raise CommandError(f"The query has more than {MAX_FILTERS} filters")
+        self.filters += (node,)
 
 
 _READERS: Readers = {

@@ -159,3 +159,15 @@ def test_return_cannot_repeat_a_field_without_limit(node):
     names = [word for number in range(20) for word in ("blob", "AS", f"copy{number}")]
     assert at_once(node, "@g:{large}", "RETURN", "15", *names[:15]).startswith(b"*")
     assert at_once(node, "@g:{large}", "RETURN", "60", *names).startswith(b"-The fields of RETURN")
+
+
+@pytest.mark.parametrize(
+    ("option", "count", "error"),
+    [
+        (("FILTER", "n", "0", "1"), searching.MAX_FILTERS, b"-The query has more than"),
+        (("RETURN", "1", "t"), searching.MAX_RETURNED, b"-RETURN has more than"),
+    ],
+)
+def test_an_option_cannot_be_repeated_without_limit(node, option, count, error):
+    assert at_once(node, "absent", *option * count).startswith(b"*")
+    assert at_once(node, "absent", *option * (count + 1)).startswith(error)

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import math
-from array import array
 from bisect import bisect_left, bisect_right
 from typing import NamedTuple
 
@@ -11,10 +10,12 @@ import numpy as np
 
 from shoal.node.modules.search.definition import Field
 from shoal.node.modules.search.documents import Document
+from shoal.node.modules.search.index.loops import index_loops
 from shoal.node.modules.search.index.parts import Ids, Mask, Numbers, grown
 
 CHUNK_SIZE = 1024
 
+_BEYOND_IDS = 1 << 62
 _PAIR_BYTES = 26
 _SEVERAL_BYTES = 40
 
@@ -28,55 +29,20 @@ class Span(NamedTuple):
     stop: int
 
 
-class SortedPairs:
-    """Pairs of a number and an id, in order. They are kept in chunks, so that a change moves few of them."""
-
+class SortedPairs(index_loops.PairChunks):
     def __init__(self) -> None:
-        self._numbers = [array("d")]
-        self._ids = [array("q")]
-        self._bounds: list[tuple[float, float]] = []
-        """The lowest pair that belongs in each chunk but the first."""
-
-    def _place(self, number: float, id_: int) -> tuple[int, int]:
-        chunk = bisect_right(self._bounds, (number, id_))
-        numbers = self._numbers[chunk]
-        start = bisect_left(numbers, number)
-        if start == len(numbers) or numbers[start] != number:
-            return chunk, start
-        return chunk, bisect_left(self._ids[chunk], id_, start, bisect_right(numbers, number, start))
-
-    def add(self, number: float, id_: int) -> None:
-        chunk, position = self._place(number, id_)
-        numbers, ids = self._numbers[chunk], self._ids[chunk]
-        numbers.insert(position, number)
-        ids.insert(position, id_)
-        if len(ids) > CHUNK_SIZE:
-            half = len(ids) // 2
-            self._numbers[chunk : chunk + 1] = numbers[:half], numbers[half:]
-            self._ids[chunk : chunk + 1] = ids[:half], ids[half:]
-            self._bounds.insert(chunk, (numbers[half], ids[half]))
-
-    def remove(self, number: float, id_: int) -> None:
-        chunk, position = self._place(number, id_)
-        numbers, ids = self._numbers[chunk], self._ids[chunk]
-        del numbers[position], ids[position]
-        if len(ids) % (CHUNK_SIZE // 8) == 0:  # an array keeps its room when it shrinks by one
-            self._numbers[chunk], self._ids[chunk] = numbers[:], ids[:]
-        if not ids and self._bounds:
-            del self._numbers[chunk], self._ids[chunk], self._bounds[max(chunk - 1, 0)]
+        super().__init__(CHUNK_SIZE)
 
     def span(self, low: float, high: float) -> Span:
         """Find the pairs from `low` to `high`, both included. `low` must not be greater."""
-        first, last = bisect_right(self._bounds, (low, -1)), bisect_right(self._bounds, (high, math.inf))
-        return Span(
-            first, bisect_left(self._numbers[first], low), last, bisect_right(self._numbers[last], high)
-        )
+        first, last, chunks = self.chunk_of(low, -1), self.chunk_of(high, _BEYOND_IDS), self.number_chunks
+        return Span(first, bisect_left(chunks[first], low), last, bisect_right(chunks[last], high))
 
     def count(self, span: Span) -> int:
-        return sum(map(len, self._ids[span.first_chunk : span.last_chunk])) - span.start + span.stop
+        return sum(map(len, self.id_chunks[span.first_chunk : span.last_chunk])) - span.start + span.stop
 
     def ids(self, span: Span) -> Ids:
-        chunks = self._ids[span.first_chunk : span.last_chunk + 1]
+        chunks = self.id_chunks[span.first_chunk : span.last_chunk + 1]
         chunks[-1] = chunks[-1][: span.stop]
         chunks[0] = chunks[0][span.start :]
         return np.frombuffer(b"".join(chunks), np.int64)

@@ -8,14 +8,14 @@ because an array cannot change its size while numpy looks at it.
 from __future__ import annotations
 
 from array import array
-from bisect import bisect_left, insort
-from collections.abc import Iterator, Mapping
+from bisect import bisect_left
+from collections.abc import Iterator
 from itertools import takewhile
-from typing import TypeAlias
 
 import numpy as np
 from sortedcontainers import SortedList
 
+from shoal.node.modules.search.index.loops import index_loops
 from shoal.node.modules.search.index.parts import BYTES_OVERHEAD, NO_IDS, Ids
 
 CHUNK_SIZE = 2048
@@ -25,100 +25,19 @@ _TERM_BYTES = BYTES_OVERHEAD + 80
 _ARRAY_BYTES = 90
 
 
-class Chunks:
-    __slots__ = ("arrays", "bounds", "count")
-
-    def __init__(self, entries: array[int]) -> None:
-        self.arrays = [entries]
-        self.bounds: list[int] = []
-        """`bounds[n]` is the greatest value that belongs in `arrays[n]`. The last array has no bound."""
-        self.count = len(entries)
-
-    def __len__(self) -> int:
-        return self.count
-
-    def add(self, entry: int, shift: int) -> None:
-        number = bisect_left(self.bounds, entry)
-        entries = self.arrays[number]
-        insort(entries, entry)
-        self.count += 1
-        if len(entries) > CHUNK_SIZE:
-            half = len(entries) // 2
-            self.arrays[number : number + 1] = entries[:half], entries[half:]
-            self.bounds.insert(number, (entries[half] >> shift << shift) - 1)
-
-    def remove(self, lowest: int) -> None:
-        number = bisect_left(self.bounds, lowest)
-        entries = self.arrays[number]
-        del entries[bisect_left(entries, lowest)]
-        self.count -= 1
-        if len(entries) % (CHUNK_SIZE // 8) == 0:
-            self.arrays[number] = entries[:]  # an array keeps its room when it shrinks by one
-        if not entries and self.bounds:
-            del self.arrays[number], self.bounds[min(number, len(self.bounds) - 1)]
-
-
-Entries: TypeAlias = "int | array[int] | Chunks"
-
-
-class Postings:
+class Postings(index_loops.EntryLists):
     def __init__(self, shift: int) -> None:
-        self.shift = shift
-        """An entry is a document's id, shifted left by this. The lower bits are the owner's."""
-        self.lists: dict[bytes, Entries] = {}
+        super().__init__(shift, CHUNK_SIZE)
         self.terms: SortedList[bytes] = SortedList()
         self.new_terms: dict[int, list[bytes]] = {}
         """Each list belongs to a query that pauses, and gets the terms that are added."""
-        self.entry_count = 0
         self._term_bytes = 0
 
     @property
     def memory(self) -> int:
-        return self._term_bytes + self.entry_count * _ENTRY_BYTES
+        return self._term_bytes + self.long_lists * _ARRAY_BYTES + self.entry_count * _ENTRY_BYTES
 
-    def add(self, entries: Mapping[bytes, int]) -> None:
-        """Add a document's entry to each of its terms."""
-        lists = self.lists
-        self.entry_count += len(entries)
-        for term, entry in entries.items():
-            found = lists.get(term)
-            if type(found) is array:
-                if entry > found[-1]:
-                    found.append(entry)
-                else:
-                    insort(found, entry)
-                if len(found) > CHUNK_SIZE:
-                    lists[term] = Chunks(found)
-            elif type(found) is Chunks:
-                found.add(entry, self.shift)
-            elif type(found) is int:
-                lists[term] = array("q", sorted((found, entry)))
-                self._term_bytes += _ARRAY_BYTES
-            else:
-                lists[term] = entry
-                self._term_changed(term, 1)
-
-    def remove(self, id_: int, terms: Mapping[bytes, int]) -> None:
-        """Remove a document from terms that have it."""
-        lists, lowest = self.lists, id_ << self.shift
-        self.entry_count -= len(terms)
-        for term in terms:
-            found = lists[term]
-            if type(found) is array:
-                del found[bisect_left(found, lowest)]
-                if len(found) == 1:
-                    lists[term] = found[0]
-                    self._term_bytes -= _ARRAY_BYTES
-            elif type(found) is Chunks:
-                found.remove(lowest)
-                if found.count <= CHUNK_SIZE // 2:
-                    lists[term] = array("q", b"".join(found.arrays))
-            else:
-                del lists[term]
-                self._term_changed(term, -1)
-
-    def _term_changed(self, term: bytes, sign: int) -> None:
-        """A term is new, or with a negative sign gone."""
+    def term_changed(self, term: bytes, sign: int) -> None:
         (self.terms.add if sign > 0 else self.terms.remove)(term)
         for new in self.new_terms.values() if sign > 0 else ():
             new.append(term)
@@ -131,9 +50,9 @@ class Postings:
     def packed(self, term: bytes) -> bytes:
         """Return the entries of a term that the index has."""
         found = self.lists[term]
-        if isinstance(found, Chunks):
+        if isinstance(found, index_loops.Chunks):
             return b"".join(found.arrays)
-        return (array("q", (found,)) if isinstance(found, int) else found).tobytes()
+        return bytes(array("q", (found,)) if isinstance(found, int) else found)
 
     def entries(self, term: bytes) -> Ids:
         return np.frombuffer(self.packed(term), np.int64)
@@ -143,7 +62,7 @@ class Postings:
         found, lowest = self.lists[term], ids << self.shift if self.shift else ids
         if not len(ids):
             return NO_IDS
-        if isinstance(found, Chunks) and len(ids) < len(found.arrays):
+        if isinstance(found, index_loops.Chunks) and len(ids) < len(found.arrays):
             numbers = {bisect_left(found.bounds, each) for each in lowest.tolist()}
             entries = np.frombuffer(b"".join([found.arrays[number] for number in sorted(numbers)]), np.int64)
         else:

@@ -40,20 +40,16 @@ class TagIndex:
             return False
         self._tags[id_] = content
         if old is not None:
-            self.postings.remove(id_, _entries(id_, old))
+            self.postings.remove(id_, (old,) if isinstance(old, bytes) else old)
             self._tag_bytes -= _size(old)
         if content is not None:
-            self.postings.add(_entries(id_, content))
+            self.postings.add({content: id_} if isinstance(content, bytes) else dict.fromkeys(content, id_))
             self._tag_bytes += _size(content)
         self.memory = self._tag_bytes + self.postings.memory
         return True
 
     def grow(self, capacity: int) -> None:
         grow_list(self._tags, capacity)
-
-
-def _entries(id_: int, tags: Tags) -> dict[bytes, int]:
-    return {tags: id_} if isinstance(tags, bytes) else dict.fromkeys(tags, id_)
 
 
 def _size(tags: Tags) -> int:

@@ -7,15 +7,16 @@ string tells which entries to remove when the document changes, and a phrase is 
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable
 
 import numpy as np
 
 from shoal.node.modules.search.definition import LANGUAGES, Definition, Field
 from shoal.node.modules.search.documents import Document
+from shoal.node.modules.search.index.loops import index_loops
 from shoal.node.modules.search.index.parts import BYTES_OVERHEAD, grow_list, grown
 from shoal.node.modules.search.index.postings import Postings
-from shoal.node.modules.search.index.tokens import STEM_MARK, split_words, stem_terms, stems_of
+from shoal.node.modules.search.index.tokens import STEM_MARK, split_words, stems_of
 
 ID_SHIFT = 32
 FIELD_SHIFT = 16
@@ -26,7 +27,8 @@ MAX_FREQUENCY = (1 << FIELD_SHIFT) - 1
 BETWEEN_WORDS = b"\0"
 BETWEEN_VALUES = b"\1"
 """A word of its own, which keeps a phrase within one element of a JSON array."""
-_IRREGULAR_BYTES = 150
+_GAPS = frozenset([BETWEEN_VALUES])
+_IRREGULAR_BYTES, _DOCUMENT_BYTES, _TEXT_BYTES = 150, 24, 8 + BYTES_OVERHEAD
 
 Content = tuple[bytes, list[bytes | None]]
 """A document's language, and the words of each field."""
@@ -41,6 +43,7 @@ class TextField:
         self.field = field
         self.bit = 1 << (FIELD_SHIFT + number % FIELD_BITS)
         self.weight = min(max(1, int(field.weight)), MAX_FREQUENCY)
+        self.stem_weight = max(1, self.weight // 5)
         self.is_stemmed = b"NOSTEM" not in field.flags
         self.keeps_empty = b"INDEXEMPTY" in field.flags
         self.words: list[bytes | None] = []
@@ -51,7 +54,7 @@ class TextField:
         for text in document.strings(self.field):
             if words:
                 words.append(BETWEEN_VALUES)
-            words += [word for word in split_words(text) if word not in stop_words]
+            words += index_loops.without(split_words(text), stop_words)
             if not text and self.keeps_empty:
                 words.append(b"")
         return joined(words) if words else None
@@ -69,8 +72,8 @@ class WordPostings(Postings):
         stems, regular = stems_of(self._language), self.starting_with(stem_term.removeprefix(STEM_MARK))
         return [word for word in regular if stems[word] == stem_term] + [*self._irregular.get(stem_term, ())]
 
-    def _term_changed(self, term: bytes, sign: int) -> None:
-        super()._term_changed(term, sign)
+    def term_changed(self, term: bytes, sign: int) -> None:
+        super().term_changed(term, sign)
         stem = b"" if term.startswith(STEM_MARK) else stems_of(self._language)[term]
         if not term.startswith(stem[1:]):
             others = tuple(word for word in self._irregular.pop(stem, ()) if word != term)
@@ -113,15 +116,12 @@ class TextIndex:
         old = None if old_language is None else (old_language, [field.words[id_] for field in fields])
         if old == content:
             return False
-        removed, old_length, _ = self._entries(id_, old) if old else ({}, 0, 0)
-        added, length, top_frequency = self._entries(id_, content) if content else ({}, 0, 0)
-        for term in removed.keys() & added if removed else ():
-            if removed[term] == added[term]:
-                del removed[term], added[term]
-        self.postings.remove(id_, removed)
+        added, length, top_frequency, size = self._entries(id_, content) if content else ({}, 0, 0, 0)
+        self.total_length += length
+        self._word_bytes += size
+        if old:
+            self._remove(id_, old, added)
         self.postings.add(added)
-        self.total_length += length - old_length
-        self._word_bytes += (_size(content[1]) if content else 0) - (_size(old[1]) if old else 0)
         self.languages[id_] = content[0] if content else None
         for number, field in enumerate(fields):
             field.words[id_] = content[1][number] if content else None
@@ -129,30 +129,33 @@ class TextIndex:
         self.memory = self._word_bytes + self.postings.memory
         return True
 
-    def _entries(self, id_: int, content: Content) -> tuple[dict[bytes, int], int, int]:
-        """Return a document's entries, its length, and the frequency of its most frequent term."""
+    def _remove(self, id_: int, old: Content, added: dict[bytes, int]) -> None:
+        """Entries that would be added again stay, and are taken out of `added`."""
+        removed, length, _, size = self._entries(id_, old)
+        for term in removed.keys() & added:
+            if removed[term] == added[term]:
+                del removed[term], added[term]
+        self.postings.remove(id_, removed)
+        self.total_length -= length
+        self._word_bytes -= size
+
+    def _entries(self, id_: int, content: Content) -> tuple[dict[bytes, int], int, int, int]:
+        """Return a document's entries, its length, its highest frequency, and the memory of its words."""
         entries: dict[bytes, int] = {}
-        blank, length, top_frequency = id_ << ID_SHIFT, 0, 0
-        for field, text in zip(self.fields.values(), content[1], strict=True):
-            if text is None:
+        (language, texts), length, top, size = content, 0, 0, _DOCUMENT_BYTES
+        for number, field in enumerate(self.fields.values()):
+            if (text := texts[number]) is None:
                 continue
-            words = text[1:-1].split(BETWEEN_WORDS)
+            words, bits = text[1:-1].split(BETWEEN_WORDS), id_ << ID_SHIFT | field.bit
             if BETWEEN_VALUES[0] in text:
-                words = [word for word in words if word != BETWEEN_VALUES]
+                words = index_loops.without(words, _GAPS)
             length += len(words) * field.weight
-            stems = stem_terms(words, content[0]) if field.is_stemmed else ()
-            for terms, weight in ((words, field.weight), (stems, max(1, field.weight // 5))):
-                first = blank | field.bit | weight
-                for term in terms:
-                    if term not in entries:
-                        entries[term] = first
-                    elif (frequency := (entries[term] & MAX_FREQUENCY) + weight) <= MAX_FREQUENCY:
-                        entries[term] = (entries[term] | field.bit) + weight
-                        top_frequency = max(top_frequency, frequency)
-                    else:
-                        entries[term] |= field.bit
-            top_frequency = max(top_frequency, field.weight)
-        return entries, length, top_frequency
+            size += _TEXT_BYTES + len(text)
+            top = index_loops.count_terms(entries, words, bits, field.weight, top)
+            if field.is_stemmed:
+                stems = index_loops.stem_terms(words, stems_of(language))
+                top = index_loops.count_terms(entries, stems, bits, field.stem_weight, top)
+        return entries, length, top, size
 
     def grow(self, capacity: int) -> None:
         grow_list(self.languages, capacity)
@@ -160,7 +163,3 @@ class TextIndex:
             grow_list(field.words, capacity)
         self.lengths = grown(self.lengths, capacity)
         self.top_frequencies = grown(self.top_frequencies, capacity)
-
-
-def _size(texts: Sequence[bytes | None]) -> int:
-    return 24 + sum([8 + BYTES_OVERHEAD + len(text) for text in texts if text is not None])

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Iterator
 from functools import cache
 
 import Stemmer
@@ -67,8 +66,3 @@ class Stems(dict[bytes, bytes]):
 
 
 stems_of = cache(Stems)
-
-
-def stem_terms(words: list[bytes], language: bytes) -> Iterator[bytes]:
-    """Yield the further terms under which the words are indexed."""
-    return filter(None, map(stems_of(language).__getitem__, words))

@@ -1,0 +1,15 @@
+"""What C does with a cast. The compiled loops use `native/array_casts.pxd` instead."""
+
+from __future__ import annotations
+
+from array import array
+
+
+def integers(numbers: array[int]) -> array[int]:
+    """In C, a pointer without bounds checks. It is valid until the array changes its length."""
+    return numbers
+
+
+def doubles(numbers: array[float]) -> array[float]:
+    """Like `integers`."""
+    return numbers

@@ -1,0 +1,12 @@
+"""Selects the compiled loops or their Python source."""
+
+from typing import TYPE_CHECKING
+
+from shoal.plugin import IS_COMPILED
+
+if IS_COMPILED and not TYPE_CHECKING:
+    from shoal.node.modules.search.native import index_loops
+else:
+    from shoal.node.modules.search import index_loops
+
+__all__ = ["index_loops"]

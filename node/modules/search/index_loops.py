@@ -1,0 +1,202 @@
+# cython: annotation_typing=False
+"""What runs for each word, tag and number that an index stores. The classes in `index/` add the lookups."""
+
+from __future__ import annotations
+
+from array import array
+from collections.abc import Mapping
+from typing import Any
+
+from shoal.node.modules.search import array_casts
+
+FREQUENCY_MASK = 0xFFFF
+
+
+def without(words: list[bytes], stop_words: frozenset[bytes]) -> list[bytes]:
+    return [word for word in words if word not in stop_words]
+
+
+def stem_terms(words: list[bytes], stems: Mapping[bytes, bytes]) -> list[bytes]:
+    """Return the further terms under which the words are indexed."""
+    return [term for term in [stems[word] for word in words] if term]
+
+
+def count_terms(entries: dict[bytes, int], terms: list[bytes], bits: int, weight: int, top: int) -> int:
+    """Set `bits` in the entry of each term, and add to its frequency. Returns the highest one, or `top`."""
+    first, top = bits | weight, max(top, weight)
+    for term in terms:
+        if term not in entries:
+            entries[term] = first
+            continue
+        entry = entries[term]
+        if (entry & FREQUENCY_MASK) + weight <= FREQUENCY_MASK:
+            entry += weight
+            top = max(top, entry & FREQUENCY_MASK)
+        entries[term] = entry | bits
+    return top
+
+
+def _place(entries: array[int], entry: int) -> int:
+    """Like `bisect_left`. Most entries belong at the end."""
+    values, low, high = array_casts.integers(entries), 0, len(entries)
+    if not high or values[high - 1] < entry:
+        return high
+    while low < high:
+        middle = (low + high) // 2
+        if values[middle] < entry:
+            low = middle + 1
+        else:
+            high = middle
+    return low
+
+
+def _insert(entries: array[int], entry: int) -> None:
+    position = _place(entries, entry)
+    if position == len(entries):
+        entries.append(entry)
+    else:
+        entries.insert(position, entry)
+
+
+class Chunks:
+    """A long list of entries."""
+
+    def __init__(self, entries: array[int]) -> None:
+        self.arrays = [entries]
+        self.bounds = array("q")
+        """`bounds[n]` is the greatest value that belongs in `arrays[n]`. The last array has no bound."""
+        self.count = len(entries)
+
+    def __len__(self) -> int:
+        return self.count
+
+    def add(self, entry: int, shift: int, most: int) -> None:
+        number = _place(self.bounds, entry)
+        entries = self.arrays[number]
+        _insert(entries, entry)
+        self.count += 1
+        if len(entries) > most:
+            half = len(entries) // 2
+            self.arrays[number : number + 1] = entries[:half], entries[half:]
+            self.bounds.insert(number, (entries[half] >> shift << shift) - 1)
+
+    def remove(self, lowest: int, most: int) -> None:
+        number = _place(self.bounds, lowest)
+        entries = self.arrays[number]
+        del entries[_place(entries, lowest)]
+        self.count -= 1
+        if len(entries) % (most // 8) == 0:
+            self.arrays[number] = entries[:]  # an array keeps its room when it shrinks by one
+        if not entries and self.bounds:
+            del self.arrays[number]
+            del self.bounds[min(number, len(self.bounds) - 1)]
+
+
+class EntryLists:
+    """The entries of each term: one integer, an array, or `Chunks`."""
+
+    def __init__(self, shift: int, chunk_size: int) -> None:
+        self.shift = shift
+        """An entry is a document's id, shifted left by this. The lower bits are the owner's."""
+        self._chunk_size = chunk_size
+        self.lists: dict[bytes, Any] = {}
+        self.entry_count = 0
+        self.long_lists = 0
+        """The terms that have several entries."""
+
+    def term_changed(self, term: bytes, sign: int) -> None:
+        """A term is new, or with a negative sign gone."""
+        raise NotImplementedError
+
+    def add(self, entries: dict[bytes, int]) -> None:
+        """Add a document's entry to each of its terms."""
+        for term, entry in entries.items():
+            self._add_entry(term, entry)
+
+    def _add_entry(self, term: bytes, entry: int) -> None:
+        found = self.lists.get(term)
+        self.entry_count += 1
+        if found is None:
+            self.lists[term] = entry
+            self.term_changed(term, 1)
+        elif type(found) is Chunks:
+            chunks = found
+            chunks.add(entry, self.shift, self._chunk_size)
+        elif type(found) is int:
+            self.lists[term] = array("q", (found, entry) if found < entry else (entry, found))
+            self.long_lists += 1
+        else:
+            _insert(found, entry)
+            if len(found) > self._chunk_size:
+                self.lists[term] = Chunks(found)
+
+    def remove(self, id_: int, terms: Any) -> None:
+        """Remove a document from terms that have it."""
+        lowest = id_ << self.shift
+        for term in terms:
+            found = self.lists[term]
+            self.entry_count -= 1
+            if type(found) is Chunks:
+                chunks = found
+                chunks.remove(lowest, self._chunk_size)
+                if chunks.count <= self._chunk_size // 2:
+                    self.lists[term] = array("q", b"".join(chunks.arrays))
+            elif type(found) is int:
+                del self.lists[term]
+                self.term_changed(term, -1)
+            else:
+                del found[_place(found, lowest)]
+                if len(found) == 1:
+                    self.lists[term] = found[0]
+                    self.long_lists -= 1
+
+
+def _pairs_below(numbers: array[float], ids: array[int], number: float, id_: int) -> int:
+    """Count the sorted pairs that come before this one."""
+    number_at, id_at = array_casts.doubles(numbers), array_casts.integers(ids)
+    low, high = 0, min(len(numbers), len(ids))
+    while low < high:
+        middle = (low + high) // 2
+        if number_at[middle] < number or (number_at[middle] == number and id_at[middle] < id_):
+            low = middle + 1
+        else:
+            high = middle
+    return low
+
+
+class PairChunks:
+    """Pairs of a number and an id, in order. They are kept in chunks, so that a change moves few of them."""
+
+    def __init__(self, chunk_size: int) -> None:
+        self._chunk_size = chunk_size
+        self.number_chunks = [array("d")]
+        self.id_chunks = [array("q")]
+        self._first_numbers, self._first_ids = array("d"), array("q")
+        """The lowest pair that belongs in each chunk but the first."""
+
+    def chunk_of(self, number: float, id_: int) -> int:
+        return _pairs_below(self._first_numbers, self._first_ids, number, id_ + 1)
+
+    def add(self, number: float, id_: int) -> None:
+        chunk = self.chunk_of(number, id_)
+        numbers, ids = self.number_chunks[chunk], self.id_chunks[chunk]
+        position = _pairs_below(numbers, ids, number, id_)
+        numbers.insert(position, number)
+        ids.insert(position, id_)
+        if len(ids) > self._chunk_size:
+            half = len(ids) // 2
+            self.number_chunks[chunk : chunk + 1] = numbers[:half], numbers[half:]
+            self.id_chunks[chunk : chunk + 1] = ids[:half], ids[half:]
+            self._first_numbers.insert(chunk, numbers[half])
+            self._first_ids.insert(chunk, ids[half])
+
+    def remove(self, number: float, id_: int) -> None:
+        chunk = self.chunk_of(number, id_)
+        numbers, ids = self.number_chunks[chunk], self.id_chunks[chunk]
+        position = _pairs_below(numbers, ids, number, id_)
+        del numbers[position], ids[position]
+        if len(ids) % (self._chunk_size // 8) == 0:  # an array keeps its room when it shrinks by one
+            self.number_chunks[chunk], self.id_chunks[chunk] = numbers[:], ids[:]
+        if not ids and self._first_ids:
+            del self.number_chunks[chunk], self.id_chunks[chunk]
+            del self._first_numbers[max(chunk - 1, 0)], self._first_ids[max(chunk - 1, 0)]

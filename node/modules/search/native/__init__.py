@@ -1,0 +1,1 @@
+"""The C types of the loops that build an index."""

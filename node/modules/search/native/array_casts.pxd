@@ -1,0 +1,20 @@
+# The C version of `array_casts.py`.
+
+from cpython.buffer cimport PyBUF_SIMPLE, PyBuffer_Release, PyObject_GetBuffer
+from libc.stdint cimport int64_t
+
+
+cdef inline void* _contents(numbers) except NULL:
+    cdef Py_buffer view
+    PyObject_GetBuffer(numbers, &view, PyBUF_SIMPLE)
+    cdef void* start = view.buf
+    PyBuffer_Release(&view)
+    return start
+
+
+cdef inline int64_t* integers(numbers) except NULL:
+    return <int64_t*>_contents(numbers)
+
+
+cdef inline double* doubles(numbers) except NULL:
+    return <double*>_contents(numbers)
