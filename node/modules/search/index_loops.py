@@ -1,39 +1,12 @@
 # cython: annotation_typing=False
-"""What runs for each word, tag and number that an index stores. The classes in `index/` add the lookups."""
+"""Stores the entries of terms, and the numbers of a field. The classes in `index/` add the lookups."""
 
 from __future__ import annotations
 
 from array import array
-from collections.abc import Mapping
 from typing import Any
 
 from shoal.node.modules.search import array_casts
-
-FREQUENCY_MASK = 0xFFFF
-
-
-def without(words: list[bytes], stop_words: frozenset[bytes]) -> list[bytes]:
-    return [word for word in words if word not in stop_words]
-
-
-def stem_terms(words: list[bytes], stems: Mapping[bytes, bytes]) -> list[bytes]:
-    """Return the further terms under which the words are indexed."""
-    return [term for term in [stems[word] for word in words] if term]
-
-
-def count_terms(entries: dict[bytes, int], terms: list[bytes], bits: int, weight: int, top: int) -> int:
-    """Set `bits` in the entry of each term, and add to its frequency. Returns the highest one, or `top`."""
-    first, top = bits | weight, max(top, weight)
-    for term in terms:
-        if term not in entries:
-            entries[term] = first
-            continue
-        entry = entries[term]
-        if (entry & FREQUENCY_MASK) + weight <= FREQUENCY_MASK:
-            entry += weight
-            top = max(top, entry & FREQUENCY_MASK)
-        entries[term] = entry | bits
-    return top
 
 
 def _place(entries: array[int], entry: int) -> int:

@@ -150,8 +150,8 @@ class SearchIndex(KeyIndex):
         has_changed = id_ is None
         if id_ is None:
             id_ = self._new_id(key)
-        for part, content in zip(self._parts, contents, strict=True):
-            has_changed |= part.put(id_, content)
+        for number, part in enumerate(self._parts):
+            has_changed |= part.put(id_, contents[number])
         if has_changed:
             self.writes += 1
             self.ages[id_] = self.writes

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from shoal.node.modules.search.definition import Field
 from shoal.node.modules.search.documents import Document
+from shoal.node.modules.search.index.loops import word_loops
 from shoal.node.modules.search.index.parts import BYTES_OVERHEAD, grow_list
 from shoal.node.modules.search.index.postings import Postings
-from shoal.node.modules.search.index.tokens import lowered
 
 Tags = bytes | tuple[bytes, ...]
 """One tag needs no tuple."""
@@ -23,16 +23,8 @@ class TagIndex:
         self.memory = 0
 
     def read(self, document: Document) -> Tags | None:
-        tags, separator = document.tags(self.field), self.field.separator
-        if separator:
-            tags = [tag.strip() for text in tags for tag in text.split(separator)]
-        if len(tags) == 1:
-            tag = tags[0] if self.keeps_case else lowered(tags[0])
-            return tag if tag or self._keeps_empty else None
-        distinct = dict.fromkeys(tags if self.keeps_case else map(lowered, tags))
-        if not self._keeps_empty:
-            distinct.pop(b"", None)
-        return tuple(distinct) or None
+        texts = document.tags(self.field)
+        return word_loops.distinct_tags(texts, self.field.separator, self.keeps_case, self._keeps_empty)
 
     def put(self, id_: int, content: Tags | None) -> bool:
         old = self._tags[id_]

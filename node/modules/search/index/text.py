@@ -7,35 +7,26 @@ string tells which entries to remove when the document changes, and a phrase is 
 
 from __future__ import annotations
 
-from collections.abc import Iterable
-
 import numpy as np
 
 from shoal.node.modules.search.definition import LANGUAGES, Definition, Field
 from shoal.node.modules.search.documents import Document
-from shoal.node.modules.search.index.loops import index_loops
+from shoal.node.modules.search.index.loops import word_loops
 from shoal.node.modules.search.index.parts import BYTES_OVERHEAD, grow_list, grown
 from shoal.node.modules.search.index.postings import Postings
-from shoal.node.modules.search.index.tokens import STEM_MARK, split_words, stems_of
+from shoal.node.modules.search.index.tokens import STEM_MARK, stems_of
 
 ID_SHIFT = 32
 FIELD_SHIFT = 16
 FIELD_BITS = 16
 """Further fields share these bits. A query for one of them then checks the words."""
-MAX_FREQUENCY = (1 << FIELD_SHIFT) - 1
+MAX_FREQUENCY = word_loops.MAX_FREQUENCY
+BETWEEN_WORDS, BETWEEN_VALUES = word_loops.BETWEEN_WORDS, word_loops.BETWEEN_VALUES
 
-BETWEEN_WORDS = b"\0"
-BETWEEN_VALUES = b"\1"
-"""A word of its own, which keeps a phrase within one element of a JSON array."""
-_GAPS = frozenset([BETWEEN_VALUES])
 _IRREGULAR_BYTES, _DOCUMENT_BYTES, _TEXT_BYTES = 150, 24, 8 + BYTES_OVERHEAD
 
 Content = tuple[bytes, list[bytes | None]]
 """A document's language, and the words of each field."""
-
-
-def joined(words: Iterable[bytes]) -> bytes:
-    return BETWEEN_WORDS + BETWEEN_WORDS.join(words) + BETWEEN_WORDS
 
 
 class TextField:
@@ -47,17 +38,7 @@ class TextField:
         self.is_stemmed = b"NOSTEM" not in field.flags
         self.keeps_empty = b"INDEXEMPTY" in field.flags
         self.words: list[bytes | None] = []
-        """By id, as `joined` returns them."""
-
-    def read(self, document: Document, stop_words: frozenset[bytes]) -> bytes | None:
-        words: list[bytes] = []
-        for text in document.strings(self.field):
-            if words:
-                words.append(BETWEEN_VALUES)
-            words += index_loops.without(split_words(text), stop_words)
-            if not text and self.keeps_empty:
-                words.append(b"")
-        return joined(words) if words else None
+        """By id, as `joined_words` returns them."""
 
 
 class WordPostings(Postings):
@@ -101,7 +82,10 @@ class TextIndex:
 
     def read(self, document: Document) -> Content | None:
         definition = self._definition
-        texts = [field.read(document, definition.stop_words) for field in self.fields.values()]
+        texts = [
+            word_loops.joined_words(document.strings(field.field), definition.stop_words, field.keeps_empty)
+            for field in self.fields.values()
+        ]
         if not any(texts):
             return None
         language = definition.language
@@ -146,15 +130,13 @@ class TextIndex:
         for number, field in enumerate(self.fields.values()):
             if (text := texts[number]) is None:
                 continue
-            words, bits = text[1:-1].split(BETWEEN_WORDS), id_ << ID_SHIFT | field.bit
-            if BETWEEN_VALUES[0] in text:
-                words = index_loops.without(words, _GAPS)
+            words, bits = word_loops.words_of(text), id_ << ID_SHIFT | field.bit
             length += len(words) * field.weight
             size += _TEXT_BYTES + len(text)
-            top = index_loops.count_terms(entries, words, bits, field.weight, top)
+            top = word_loops.count_terms(entries, words, bits, field.weight, top)
             if field.is_stemmed:
-                stems = index_loops.stem_terms(words, stems_of(language))
-                top = index_loops.count_terms(entries, stems, bits, field.stem_weight, top)
+                stems = word_loops.stem_terms(words, stems_of(language))
+                top = word_loops.count_terms(entries, stems, bits, field.stem_weight, top)
         return entries, length, top, size
 
     def grow(self, capacity: int) -> None:

@@ -7,37 +7,23 @@ from functools import cache
 
 import Stemmer
 
+from shoal.node.modules.search.index.loops import word_loops
+
 MIN_STEMMED_LENGTH = 4
 STEM_MARK = b"\2"
 """Starts a stem in the index. No word has a control character, so a stem is never taken for one."""
 
 _MAX_STEMMED_LENGTH = 64
 _CACHED_STEMS = 50_000
-_CONTROLS = bytes([*range(32), 127])
-_SEPARATORS = _CONTROLS + b"!\"#$%&'()*+,-./:;<=>?@[]^`{|}~"
-_TO_SPACES = bytes.maketrans(_SEPARATORS, b" " * len(_SEPARATORS))
-_ESCAPED_WORD = re.compile(rb"(?:[^ \\%s]|\\[^%s])++" % (re.escape(_SEPARATORS), re.escape(_CONTROLS)))
-_ESCAPE = re.compile(rb"\\(.)", re.DOTALL)
 _ESCAPED_PUNCTUATION = re.compile(rb"\\([\s!-/:-@\[-`{-~])")
 _BACKSLASH = ord("\\")
 
-
-def lowered(text: bytes) -> bytes:
-    if text.isascii():
-        return text.lower()
-    return text.decode(errors="surrogateescape").lower().encode(errors="surrogateescape")
+lowered, split_words = word_loops.lowered, word_loops.split_words
 
 
 def unescaped(text: bytes) -> bytes:
     """Remove each backslash that stands before punctuation or a space."""
     return b"".join(_ESCAPED_PUNCTUATION.split(text)) if _BACKSLASH in text else text
-
-
-def split_words(text: bytes) -> list[bytes]:
-    """Return the words in lower case. A backslash makes the next character part of its word."""
-    if _BACKSLASH not in text:  # lowered last, because a sigma's form depends on where its word ends
-        return lowered(text.translate(_TO_SPACES)).split()
-    return [lowered(b"".join(_ESCAPE.split(word))) for word in _ESCAPED_WORD.findall(text)]
 
 
 class Stems(dict[bytes, bytes]):

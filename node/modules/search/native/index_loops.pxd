@@ -7,15 +7,6 @@ from shoal.node.modules.search.native cimport array_casts
 
 ctypedef int64_t* Integers
 
-cdef int64_t FREQUENCY_MASK
-
-cpdef list without(list words, frozenset stop_words)
-cpdef list stem_terms(list words, stems)
-
-
-@cython.locals(first=object, entry=int64_t)
-cpdef int64_t count_terms(dict entries, list terms, int64_t bits, int64_t weight, int64_t top) except -1
-
 
 @cython.locals(values=Integers, low=Py_ssize_t, high=Py_ssize_t, middle=Py_ssize_t)
 cdef Py_ssize_t _place(entries, int64_t entry) except -1

@@ -8,12 +8,13 @@ from functools import partial
 from typing import Any
 
 from shoal.node.modules.search.definition import VectorOptions
+from shoal.node.modules.search.index.loops import word_loops
 from shoal.node.modules.search.index.matrix import Neighbors, Vector
 from shoal.node.modules.search.index.parts import Ids, Mask
 from shoal.node.modules.search.index.places import METERS
 from shoal.node.modules.search.index.postings import Postings
 from shoal.node.modules.search.index.search_index import SearchIndex
-from shoal.node.modules.search.index.text import FIELD_BITS, TextField, joined
+from shoal.node.modules.search.index.text import FIELD_BITS, TextField
 from shoal.node.modules.search.index.tokens import STEM_MARK, lowered, stems_of
 from shoal.node.modules.search.index.vectors import to_vector
 from shoal.node.modules.search.options import Options
@@ -183,7 +184,7 @@ class Planner:
         if len(words) < 2:
             return words[0] if words else NOTHING
         self._require_offsets()
-        phrase, columns = joined(node.words), [field.words for field in fields]
+        phrase, columns = word_loops.joined(node.words), [field.words for field in fields]
 
         def have_phrase(ids: list[int]) -> list[bool]:
             found = [[(column[id_] or b"").find(phrase) >= 0 for id_ in ids] for column in columns]

@@ -1,0 +1,86 @@
+# cython: annotation_typing=False
+"""Splits the fields of a document into words and tags, and counts them. See `index/text.py`."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Mapping, Sequence
+
+MAX_FREQUENCY = 0xFFFF
+BETWEEN_WORDS = b"\0"
+BETWEEN_VALUES = b"\1"
+"""A word of its own, which keeps a phrase within one element of a JSON array."""
+
+_CONTROLS = bytes([*range(32), 127])
+_SEPARATORS = _CONTROLS + b"!\"#$%&'()*+,-./:;<=>?@[]^`{|}~"
+_TO_SPACES = bytes.maketrans(_SEPARATORS, b" " * len(_SEPARATORS))
+_ESCAPED_WORD = re.compile(rb"(?:[^ \\%s]|\\[^%s])++" % (re.escape(_SEPARATORS), re.escape(_CONTROLS)))
+_ESCAPE = re.compile(rb"\\(.)", re.DOTALL)
+_BACKSLASH = ord("\\")
+
+
+def lowered(text: bytes) -> bytes:
+    if text.isascii():
+        return text.lower()
+    return text.decode(errors="surrogateescape").lower().encode(errors="surrogateescape")
+
+
+def split_words(text: bytes) -> list[bytes]:
+    """Return the words in lower case. A backslash makes the next character part of its word."""
+    if _BACKSLASH not in text:  # lowered last, because a sigma's form depends on where its word ends
+        return lowered(text.translate(_TO_SPACES)).split()
+    return [lowered(b"".join(_ESCAPE.split(word))) for word in _ESCAPED_WORD.findall(text)]
+
+
+def joined(words: Sequence[bytes]) -> bytes:
+    return BETWEEN_WORDS.join([b"", *words, b""])
+
+
+def joined_words(texts: Sequence[bytes], stop_words: frozenset[bytes], keeps_empty: bool) -> bytes | None:
+    words: list[bytes] = []
+    for text in texts:
+        if words:
+            words.append(BETWEEN_VALUES)
+        words += [word for word in split_words(text) if word not in stop_words]
+        if not text and keeps_empty:
+            words.append(b"")
+    return joined(words) if words else None
+
+
+def words_of(text: bytes) -> list[bytes]:
+    """The reverse of `joined_words`."""
+    words = text[1:-1].split(BETWEEN_WORDS)
+    return [word for word in words if word != BETWEEN_VALUES] if BETWEEN_VALUES[0] in text else words
+
+
+def distinct_tags(
+    texts: Sequence[bytes], separator: bytes | None, keeps_case: bool, keeps_empty: bool
+) -> bytes | tuple[bytes, ...] | None:
+    """One tag needs no tuple."""
+    tags: dict[bytes, None] = {}
+    for text in texts:
+        for tag in [each.strip() for each in text.split(separator)] if separator else [text]:
+            if tag or keeps_empty:
+                tags[tag if keeps_case else lowered(tag)] = None
+    found = tuple(tags)
+    return found[0] if len(found) == 1 else found or None
+
+
+def stem_terms(words: list[bytes], stems: Mapping[bytes, bytes]) -> list[bytes]:
+    """Return the further terms under which the words are indexed."""
+    return [term for term in [stems[word] for word in words] if term]
+
+
+def count_terms(entries: dict[bytes, int], terms: list[bytes], bits: int, weight: int, top: int) -> int:
+    """Set `bits` in the entry of each term, and add to its frequency. Returns the highest one, or `top`."""
+    first, top = bits | weight, max(top, weight)
+    for term in terms:
+        if term not in entries:
+            entries[term] = first
+            continue
+        entry = entries[term]
+        if (entry & MAX_FREQUENCY) + weight <= MAX_FREQUENCY:
+            entry += weight
+            top = max(top, entry & MAX_FREQUENCY)
+        entries[term] = entry | bits
+    return top
