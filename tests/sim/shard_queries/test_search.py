@@ -12,6 +12,7 @@ from shoal.cluster.slots import key_slot
 from shoal.node.modules.search import dropping
 from shoal.node.modules.search.catalog import Catalog
 from shoal.node.modules.search.cluster import versions
+from shoal.node.modules.search.query import patterns, progress
 from shoal.node.server import index_filling
 from tests.sim.nodes.cluster import Cluster, tag_of
 from tests.sim.nodes.node import PORT
@@ -76,6 +77,17 @@ def test_any_node_replies_as_a_single_node_with_all_documents_would():
         assert list(map(str, cluster.ask_all(node, queries))) == [str(single(*each)) for each in queries]
         info = cluster.ask(node, "FT.INFO", "docs")
         assert int(info[info.index("num_docs") + 1]) == 30
+
+
+@pytest.mark.parametrize("replicas", [(0,), (0, 0, 0)])
+def test_a_search_may_pause_on_each_shard(replicas, monkeypatch):
+    cluster, query = filled(replicas), ("FT.SEARCH", "docs", "@color:{*re*}", "SORTBY", "n", "DIALECT", 2)
+    cluster.ask(cluster.nodes[0], *CREATE)
+    cluster.run(500)
+    at_once = cluster.ask(cluster.nodes[0], *query)
+    monkeypatch.setattr(patterns, "_BATCH", 1)
+    monkeypatch.setattr(progress, "ATTEMPT_NS", -1)
+    assert at_once[0] == 20 and cluster.ask(cluster.nodes[0], *query) == at_once
 
 
 def test_a_cursor_reads_the_rows_of_all_shards():
