@@ -19,7 +19,7 @@ from typing import Any
 
 import hiredis
 
-from tests.bench.load import cpu_seconds
+from tests.bench.load import own_cpu_seconds
 from tests.bench.search import VOCABULARY, Command, Race, search
 from tests.bench.servers import SHOAL, Server, connected, read_reply, send_all, started
 from tests.peers import STACK74_SERVER
@@ -49,7 +49,7 @@ def until_indexed(server: Server) -> float:
     """Return all the CPU time that the server has used by then."""
     while (info := ask(server, "FT.INFO i"))[info.index(b"indexing") + 1] not in (0, b"0"):
         time.sleep(0.1)
-    return cpu_seconds(server.pid)
+    return own_cpu_seconds(server.pid)
 
 
 @contextmanager
@@ -59,9 +59,9 @@ def pauses(contest: Race, name: str) -> Iterator[None]:
     def ping() -> None:
         with connected(server.port) as connection:
             while not is_done.wait(0.005):
-                before = cpu_seconds(server.pid)
+                before = own_cpu_seconds(server.pid)
                 send_all(connection, [[b"PING"]])
-                longest[0] = max(longest[0], cpu_seconds(server.pid) - before)
+                longest[0] = max(longest[0], own_cpu_seconds(server.pid) - before)
 
     thread = threading.Thread(target=ping)
     thread.start()
@@ -127,7 +127,7 @@ def main() -> int:
             with pauses(contest, "FT.DROPINDEX"):
                 contest.send("FT.DROPINDEX i _FORCEKEEPDOCS")
                 time.sleep(1 + count / 200_000)  # both free the index in the background
-            before = [cpu_seconds(server.pid) for server in servers]
+            before = [own_cpu_seconds(server.pid) for server in servers]
             with pauses(contest, "FT.CREATE"):
                 contest.send(CREATE)
                 spent = [

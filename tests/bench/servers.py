@@ -73,12 +73,12 @@ def started(
 
 
 def _wait_until_ready(port: int, process: subprocess.Popen[bytes], seconds: float) -> None:
-    deadline = time.monotonic() + seconds
-    while time.monotonic() < deadline and process.poll() is None:
+    began = time.monotonic()
+    while (waited := time.monotonic() - began) < seconds and process.poll() is None:
         try:
             ask(port, "PING")
         except (OSError, hiredis.ReplyError):
-            time.sleep(0.002)
+            time.sleep(max(0.002, waited / 200))  # asking costs a loading server CPU time
         else:
             return
     raise RuntimeError(f"the server on port {port} did not become ready")

@@ -68,7 +68,8 @@ class Heats:
         )
         places[best] = np.arange(len(best))
         self._heats += 1
-        return (self._heats - 1) * (self._ranked + 1) + places
+        numbers: Ids = (self._heats - 1) * (self._ranked + 1) + places
+        return numbers
 
     def finalists(self, numbers: Ids, count: int) -> Mask:
         """Return which of these documents have fewer than `count` of the others ahead in their heat."""

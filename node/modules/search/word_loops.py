@@ -53,6 +53,15 @@ def words_of(text: bytes) -> list[bytes]:
     return [word for word in words if word != BETWEEN_VALUES] if BETWEEN_VALUES[0] in text else words
 
 
+def are_among(text: bytes, starts: list[int], ends: list[int], words: set[bytes]) -> bytearray:
+    """Return 1 for each part of the text that is one of the words, and 0 for the others."""
+    found = bytearray(len(starts))
+    for number in range(len(starts)):
+        start, end = starts[number], ends[number]
+        found[number] = text[start:end] in words
+    return found
+
+
 def distinct_tags(
     texts: Sequence[bytes], separator: bytes | None, keeps_case: bool, keeps_empty: bool
 ) -> bytes | tuple[bytes, ...] | None:

@@ -6,6 +6,7 @@ import pytest
 
 from shoal.node.modules.search import dropping
 from shoal.node.modules.search.catalog import Catalog
+from shoal.node.modules.search.index import freeing
 from shoal.node.resp.writer import encode_command
 from shoal.type_kit.nodes import rest_of
 from tests.modules.search.support import Searcher
@@ -116,6 +117,19 @@ def test_a_user_deletes_only_permitted_keys_also_after_a_failover(node):
     catch_up()
     replica.run("REPLICAOF NO ONE")
     assert len(finish(node)) == 100 and set(finish(replica)) >= set(finish(node))
+
+
+def test_a_dropped_index_is_freed_in_small_pieces(node, monkeypatch):
+    monkeypatch.setattr(freeing, "ITEMS_PER_PIECE", 10)
+    index = node.index()
+    containers = [index.ids, index.keys, *index.text.containers()]
+    node.run("FT.DROPINDEX i")
+    left = sum(map(len, containers))
+    assert left > 4 * COUNT
+    while node.keyspace.discarded_values.free_piece():
+        before, left = left, sum(map(len, containers))
+        assert before - left <= 10
+    assert left <= 10 * len(containers) and node("DBSIZE") == COUNT
 
 
 def test_a_pause_holds_the_deletions(node):

@@ -23,9 +23,6 @@ class Doomed(KeyIndex):
     def remove(self, key: bytes) -> None:
         self.keys.pop(key, None)
 
-    def pieces(self) -> list[object]:
-        return [self.keys]
-
 
 class Drop:
     """Creates the `Doomed` of each database, and identifies it."""

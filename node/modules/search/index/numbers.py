@@ -81,6 +81,9 @@ class NumericIndex:
             self.memory += _size(content)
         return True
 
+    def containers(self) -> list[object]:
+        return [self.several]
+
     def grow(self, capacity: int) -> None:
         self.firsts = grown(self.firsts, capacity, math.nan)
 

@@ -116,6 +116,9 @@ class SortValues:
     def grow(self, capacity: int) -> None:
         self._codes = grown(self._codes, capacity)
 
+    def containers(self) -> list[object]:
+        return [self._texts, self._code_of]
+
     def of(self, ids: Ids) -> list[Any]:
         """Return the string of each document, or None."""
         texts = self._texts

@@ -90,6 +90,9 @@ class PlaceIndex:
         self.memory += _size(content) - _size(old)
         return True
 
+    def containers(self) -> list[object]:
+        return [self._points]
+
     def grow(self, capacity: int) -> None:
         grow_list(self._points, capacity)
 

@@ -13,6 +13,7 @@ from shoal.node.modules.json import api as json
 from shoal.node.modules.search.aggregation.expressions import parse_expression
 from shoal.node.modules.search.definition import GEO, NUMERIC, TAG, TEXT, Definition, Field
 from shoal.node.modules.search.documents import Document, IndexingError, as_document
+from shoal.node.modules.search.index.freeing import in_pieces
 from shoal.node.modules.search.index.numbers import NumericIndex
 from shoal.node.modules.search.index.parts import (
     BYTES_OVERHEAD,
@@ -181,7 +182,10 @@ class SearchIndex(KeyIndex):
         return total
 
     def pieces(self) -> list[object]:
-        return [self.ids, self.keys, *self._parts]
+        large: list[object] = [self.ids, self.keys, *self.text.containers()]
+        for parts in (self.tags, self.numbers, self.places, self.sort_values):
+            large += [each for part in parts.values() for each in part.containers()]
+        return [self.ids, *self._parts, *in_pieces(large)]
 
     def all_ids(self) -> Ids:
         return self.ages.nonzero()[0]

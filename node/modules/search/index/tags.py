@@ -40,6 +40,9 @@ class TagIndex:
         self.memory = self._tag_bytes + self.postings.memory
         return True
 
+    def containers(self) -> list[object]:
+        return [self.postings.lists, self.postings.terms, self._tags]
+
     def grow(self, capacity: int) -> None:
         grow_list(self._tags, capacity)
 

@@ -139,6 +139,9 @@ class TextIndex:
                 top = word_loops.count_terms(entries, stems, bits, field.stem_weight, top)
         return entries, length, top, size
 
+    def containers(self) -> list[object]:
+        return [self.postings.lists, self.postings.terms, *(field.words for field in self.fields.values())]
+
     def grow(self, capacity: int) -> None:
         grow_list(self.languages, capacity)
         for field in self.fields.values():

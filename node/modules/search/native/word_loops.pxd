@@ -14,6 +14,10 @@ cpdef bytes joined_words(texts, frozenset stop_words, bint keeps_empty)
 cpdef list words_of(bytes text)
 
 
+@cython.locals(found=bytearray, number=Py_ssize_t, start=Py_ssize_t, end=Py_ssize_t)
+cpdef bytearray are_among(bytes text, list starts, list ends, set words)
+
+
 @cython.locals(tags=dict, found=tuple)
 cpdef distinct_tags(texts, separator, bint keeps_case, bint keeps_empty)
 

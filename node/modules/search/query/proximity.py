@@ -10,6 +10,7 @@ from collections.abc import Callable, Sequence, Set
 
 import numpy as np
 
+from shoal.node.modules.search.index.loops import word_loops
 from shoal.node.modules.search.index.parts import NO_IDS, Ids, Mask
 from shoal.node.modules.search.index.text import BETWEEN_VALUES, BETWEEN_WORDS, TextField, TextIndex
 from shoal.node.modules.search.index.tokens import STEM_MARK, stems_of
@@ -21,25 +22,22 @@ _AFTER_DOCUMENT = b"\3"
 """A word of its own, like `BETWEEN_VALUES`."""
 _POSITION_BITS = 42
 _MAX_DISTANCE = 1 << (_POSITION_BITS - 1)
-_HEAD_BYTES = 8
-_HEAD_MASKS = np.array([(1 << 8 * size) - 1 for size in range(_HEAD_BYTES + 1)], np.uint64)
 
 
 class _Words:
     """Any of these may stand at one place of the query."""
 
-    def __init__(self, words: Set[bytes]) -> None:
+    def __init__(self, words: set[bytes]) -> None:
         self.words = words
-        self.heads = np.array([int.from_bytes(word[:_HEAD_BYTES], "little") for word in words], np.uint64)
         self.initials = np.zeros(256, np.bool_)
-        self.initials[self.heads.astype(np.uint8)] = True
+        self.initials[[(word or BETWEEN_WORDS)[0] for word in words]] = True
 
 
 class _Text:
     """One field of several documents."""
 
     def __init__(self, texts: list[bytes]) -> None:
-        self._data = data = _AFTER_DOCUMENT.join([*texts, BETWEEN_WORDS + b"\xff" * _HEAD_BYTES])
+        self._data = data = _AFTER_DOCUMENT.join([*texts, BETWEEN_WORDS])
         letters = np.frombuffer(data, np.uint8)
         self._starts = (letters == BETWEEN_WORDS[0]).nonzero()[0] + 1
         self._initials = letters.take(self._starts[:-1])
@@ -57,15 +55,10 @@ class _Text:
 
     def find(self, wanted: _Words, origins: Ids) -> Ids:
         """Return the spots in order. `origins` has the spot at which each document's field starts."""
-        data, numbers = self._data, wanted.initials.take(self._initials).nonzero()[0]
-        starts = self._starts[numbers]
-        sizes = self._starts[numbers + 1] - 1 - starts
-        heads = np.ndarray(len(data) - _HEAD_BYTES + 1, "<u8", data, strides=(1,))[starts]
-        mask = np.isin(heads & _HEAD_MASKS.take(sizes, mode="clip"), wanted.heads)
-        unsure = (mask & (sizes >= _HEAD_BYTES)).nonzero()[0]
-        spans = zip(starts[unsure].tolist(), (starts + sizes)[unsure].tolist(), strict=True)
-        mask[unsure] = [data[start:end] in wanted.words for start, end in spans]
-        numbers = numbers[mask]
+        numbers = wanted.initials.take(self._initials).nonzero()[0]
+        starts, ends = self._starts[numbers].tolist(), (self._starts[numbers + 1] - 1).tolist()
+        is_wanted = word_loops.are_among(self._data, starts, ends, wanted.words)
+        numbers = numbers[np.frombuffer(is_wanted, np.bool_)]
         shifts: Ids = (origins - self._firsts)[self._ends.searchsorted(numbers)]
         return self._positions(numbers) + shifts
 
