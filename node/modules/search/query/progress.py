@@ -21,7 +21,7 @@ from shoal.node.modules.search.index.parts import Ids, Mask
 from shoal.node.modules.search.index.postings import Postings
 from shoal.node.modules.search.index.search_index import SearchIndex
 
-ATTEMPT_NS, BATCH_NS = 15_000_000, 2_000_000
+ATTEMPT_NS, BATCH_NS = 25_000_000, 4_000_000
 MAX_PAUSED_LOOPS = 16
 FIRST_BATCH, MAX_BATCH = 512, 4096
 
