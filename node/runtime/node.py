@@ -349,10 +349,7 @@ class NodeRuntime:
             self._cron_wanted = self.system.Event()
             if self.server.cron_is_paused:
                 continue
-            self.reactor.turn([])
-            while self._has_work_without_clients() and not self.server.cron_is_paused:
-                await self.system.checkpoint()
-                self.reactor.turn([])
+            await self._run_turns()
             self._keep_stepping()
             self.shutdown.tick()
             self.append_only.tick()
@@ -366,6 +363,17 @@ class NodeRuntime:
                 self._save(self._deferred_saves.popleft())
             elif self.snapshots.is_due():
                 self._save(None)
+
+    async def _run_turns(self) -> None:
+        """Building a graph takes minutes, so such work pauses for the ticks. Only a script does not."""
+        ends = self.system.current_time() + CRON_SECONDS
+        self.reactor.turn([])
+        while self._has_work_without_clients() and not self.server.cron_is_paused:
+            if self.system.current_time() > ends and not self.server.suspension.wants_turn:
+                self._wake_cron()
+                return
+            await self.system.checkpoint()
+            self.reactor.turn([])
 
     def _wake_cron(self) -> None:
         self._cron_wanted.set()

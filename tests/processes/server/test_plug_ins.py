@@ -219,3 +219,16 @@ def test_a_type_exchanges_values_with_the_module_of_its_name(python_path: Path, 
                 wait_until(lambda: last.info()["master_link_status"] == "up", "Redis has loaded it")
                 query = ("VSIM", "v", "VALUES", 3, 1, 2, 3, "WITHSCORES", "TRUTH")
                 assert last.ask(*query) == first.ask(*query) != []
+
+
+def test_a_timer_that_always_has_work_does_not_hold_up_the_periodic_work(
+    tmp_path: Path, python_path: Path
+) -> None:
+    """Like the one that builds a vector graph. Save points, the AOF and signals need that work."""
+    source = "from shoal.plugin import timer\ntimer(every_ms=1)(lambda call, execute: True)\n"
+    (python_path / "restless.py").write_text(source)
+    with running_node(tmp_path / "node", "--load-commands", "restless") as node:
+        node.ask("CONFIG", "SET", "save", "1 1")
+        node.ask("SET", "k", "v")
+        wait_until(lambda: node.info("persistence")["rdb_changes_since_last_save"] == "0", "a save point")
+        assert node.stop() == 0
