@@ -32,6 +32,8 @@ class Keyspace(KeyspaceState):
         """Whether FLUSHALL and FLUSHDB without a mode mean ASYNC."""
         self.trusts_payloads = False
         """Whether RESTORE skips the checksum, so that tests can send it corrupt data."""
+        self.restores_in_steps: dict[bytes, list[object]] = {}
+        """The clients whose RESTORE of a key has begun, oldest first."""
 
     def __len__(self) -> int:
         return sum(len(database) for database in self.databases)

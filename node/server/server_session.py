@@ -168,8 +168,9 @@ class ServerSession(Session):
 
     def run_in_steps(self, steps: Steps | Preparation) -> Reply:
         # An invalidation must not overtake the reply that it makes stale.
-        is_tracked = self.tracker is not None and self.last_entry is not None and self.last_entry.names_keys
-        if self.can_wait and not is_tracked:
+        entry = self.last_entry
+        reads_keys = entry is not None and entry.names_keys and not entry.is_write
+        if self.can_wait and not (reads_keys and self.tracker is not None):
             return self.server.stepping.begin(self, steps)
         return super().run_in_steps(steps)
 

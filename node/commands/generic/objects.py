@@ -178,8 +178,21 @@ def restore(call: Call, key: bytes, ttl: bytes, payload: bytes, *args: bytes) ->
 def _prepare_restore(
     call: Call, key: bytes, ttl: bytes, payload: bytes, args: tuple[bytes, ...]
 ) -> Preparation:
-    body = dump_payload.checked(payload, trusted=call.keyspace.trusts_payloads)
-    value = yield from dump_payload.read_in_steps(body)
+    """Those of one key end in their order. A client that has timed out may be sending a newer value."""
+    queues, trusted = call.keyspace.restores_in_steps, call.keyspace.trusts_payloads
+    queue = queues.setdefault(key, [])
+    queue.append(call)
+    try:
+        while queue[0] is not call:
+            yield
+        if dump_payload.takes_long(payload):
+            value = yield from dump_payload.read_in_steps(dump_payload.checked(payload, trusted=trusted))
+        else:
+            value = dump_payload.restore(payload, trusted=trusted)
+    finally:
+        queue.remove(call)
+        if not queue:
+            del queues[key]
     return partial(_restore, call, key, ttl, payload, args, value)
 
 
@@ -195,7 +208,7 @@ def _restore(
     if ttl_ms < 0:
         raise CommandError(dump_payload.INVALID_TTL)
     if value is None:
-        if dump_payload.takes_long(payload) and call.can_wait:
+        if call.can_wait and (dump_payload.takes_long(payload) or key in call.keyspace.restores_in_steps):
             return call.run_in_steps(_prepare_restore(call, key, ttl, payload, args))
         try:
             value = dump_payload.restore(payload, trusted=call.keyspace.trusts_payloads)

@@ -8,6 +8,7 @@ Neither step has to wake a task.
 from __future__ import annotations
 
 import socket
+import struct
 from collections import defaultdict
 from contextlib import suppress
 
@@ -22,6 +23,7 @@ from shoal.node.server.server import Server
 from shoal.node.server.state.effects import MigrateKeys
 
 KEEP_CONNECTION_SECONDS = 10
+_NO_LINGER = struct.pack("ii", 1, 0)
 
 Target = tuple[str, int]
 
@@ -117,7 +119,7 @@ class MigrateConnections:
         link = exchange.link
         if link is not None and exchange.may_retry and self.server.keys_in_flight.is_held(exchange.request):
             self._running.pop(exchange, None)
-            self._close(link)
+            self._abort(link)
             exchange.link = None
             exchange.is_retry = True
             self.nursery.start_soon(self._connect_and_start, exchange)
@@ -134,12 +136,18 @@ class MigrateConnections:
                 self._idle[link.target].append(link)
                 self._count_idle()
             else:
-                self._close(link)
+                self._abort(link)
         error = str(failed) if failed is not None else exchange.error_text
         self.server.keys_in_flight.finish(exchange.request, exchange.restored, error)
 
     def _count_idle(self) -> None:
         self.server.statistics.migrate_links = sum(map(len, self._idle.values()))
+
+    def _abort(self, link: TargetLink) -> None:
+        """A reset makes the target drop what it has not stored yet. That could overwrite a newer value."""
+        with suppress(OSError):
+            link.socket.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, _NO_LINGER)
+        self._close(link)
 
     def _close(self, link: TargetLink) -> None:
         self.reactor.unregister(link.socket)

@@ -99,6 +99,21 @@ def test_restore_is_checked_again_before_it_writes(meanwhile, error):
     assert node("TYPE", "v") != b"vectorset" and client("PING") == "PONG"
 
 
+@pytest.mark.parametrize("tracking", ["ON", "OFF"])
+@pytest.mark.parametrize("first_leaves", [False, True])
+def test_a_restore_does_not_overtake_an_earlier_one_of_its_key(tracking, first_leaves):
+    node = Node(1)
+    node("SET", "other", "newer")
+    small, second = node("DUMP", "other"), Client(node.server, "127.0.0.1:50002")
+    second("CLIENT", "TRACKING", tracking)
+    paused(node, "RESTORE", "v", 0, payload(), "REPLACE")
+    second.send(encode_command([b"RESTORE", b"v", b"0", small, b"REPLACE"]))
+    if first_leaves:
+        node.server.disconnect(next(iter(node.server.stepping.sessions.values())))
+    assert replies_of(second) == ["OK"] and node("GET", "v") == b"newer"
+    assert not node.keyspace.restores_in_steps
+
+
 def test_a_pause_holds_a_restore_that_has_begun():
     node = Node(1)
     client = paused(node, "RESTORE", "v", 0, payload())

@@ -10,6 +10,7 @@ from pathlib import Path
 import hiredis
 import pytest
 
+from tests.patience import attempts
 from tests.peers import REDIS7_SERVER, REDIS82_SERVER, VALKEY9_SERVER, needs
 from tests.ports import free_port
 from tests.processes.migration.lossy_relay import LossyRelay
@@ -157,6 +158,21 @@ def test_a_key_in_transit_can_be_read_but_not_written(source: Node) -> None:
     assert answers["migrate"].startswith("IOERR")
     assert answers["write"] == "2"
     assert source.ask("GET", "moving") == "2"
+
+
+def test_a_timeout_resets_the_connection(source: Node) -> None:
+    """After a plain EOF, a slow target would store the key later, perhaps over a newer value."""
+    source.ask("SET", "k", "v")
+    with socket.create_server((HOST, 0)) as silent:
+        for _ in attempts(60):  # on a busy machine, connecting may time out instead
+            if "reading" in outcome(source.port, "MIGRATE", HOST, silent.getsockname()[1], "k", 0, 200):
+                break
+        silent.settimeout(20)
+        with pytest.raises(ConnectionError):
+            while True:
+                with silent.accept()[0] as connection:
+                    while connection.recv(65536):
+                        pass
 
 
 def scripted_target(listening: socket.socket, keeps: list[int], answered: list[int]) -> None:
