@@ -30,14 +30,14 @@ class Paused(Blocked):
 
 
 def outlasts_input(session: Session) -> bool:
-    """Whether a client's steps go on after its EOF. Those of a command with keys do, like any RESTORE.
+    """Whether a client's steps go on after its EOF. Only a query with nothing behind it is given up.
 
-    The source of a migration closes its connection to give up, and may then send a newer value.
+    So is a migration: its source closes its connection to give up, and may then send a newer value.
     """
     entry = session.last_entry
     if not isinstance(session.blocked, Paused) or entry is None:
         return False
-    return entry.names_keys and Flag.ASKING not in entry.spec.flags
+    return (entry.names_keys or entry.is_write or session.has_input) and Flag.ASKING not in entry.spec.flags
 
 
 class Stepping:

@@ -28,7 +28,7 @@ RESUMES_WITHIN_MS = 600_000
 
 def needs_steps(call: Call, entry: Entry) -> bool:
     is_large = call.db.index_of(entry).memory_bytes() > MAX_BYTES_AT_ONCE
-    return is_large and call.can_wait and not call.obeys_stream
+    return is_large and call.can_wait and call.is_primary and not call.obeys_stream
 
 
 def delete_documents(call: Call, keys: Iterable[bytes]) -> None:

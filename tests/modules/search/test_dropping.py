@@ -90,6 +90,15 @@ def test_a_late_failover_does_not_resume_a_drop_that_the_primary_forgot(node):
     assert left and finish(replica) == left
 
 
+def test_a_writable_replica_drops_at_once(node):
+    replica = Searcher(2)
+    replica.follow(node)()
+    replica.run("CONFIG SET replica-read-only no")
+    for _ in range(COUNT // 5):
+        replica.turn()
+    assert replica.run("FT.DROPINDEX i DD") == b"OK" and replica("DBSIZE") == 0
+
+
 def test_wait_covers_the_deletions(node):
     Searcher(2).follow(node)()
     client = begin(node)

@@ -25,6 +25,7 @@ from shoal.node.server.config.config import Config
 from shoal.node.server.server import Server
 from shoal.node.server.state.session import CREDIT_BYTES
 from shoal.type_kit.nodes import Node
+from tests.unit.server.client import Client
 
 builtin_commands.load()
 
@@ -111,6 +112,32 @@ async def test_a_restore_in_steps_ends_after_the_client_has_sent_eof(
             reactor.turn([])
             await trio.lowlevel.checkpoint()
     assert await receive_exactly(client, 11) == b"+OK\r\n:100\r\n"
+
+
+@pytest.mark.parametrize(
+    ("commands", "end"),
+    [
+        (b"FT.DROPINDEX i DD\r\n", b"+OK\r\n"),
+        (b"FT.AGGREGATE i * APPLY upper(@t) AS u GROUPBY 1 @u LIMIT 0 1 TIMEOUT 0\r\nINCR n\r\n", b":1\r\n"),
+    ],
+    ids=["a write in steps", "a write behind a query"],
+)
+async def test_eof_loses_no_write(
+    reactor: Reactor, connect: Connect, monkeypatch: pytest.MonkeyPatch, commands: bytes, end: bytes
+) -> None:
+    server, client = reactor.server, connect()
+    filler = Client(server, "127.0.0.1:50001")
+    filler("FT.CREATE", "i", "SCHEMA", "t", "TEXT", "SORTABLE")
+    for number in range(2000):
+        filler("HSET", f"d:{number}", "t", f"number{number}")
+    monkeypatch.setattr(stepping, "MAX_STEPS_PER_SLICE", 1)
+    await client.send_all(commands)
+    await client.send_eof()
+    with trio.fail_after(60):
+        while reactor.connections:
+            reactor.turn([])
+            await trio.lowlevel.checkpoint()
+    assert (await client.receive_some()).endswith(end)
 
 
 async def test_clients_are_served_concurrently(connect: Connect) -> None:
