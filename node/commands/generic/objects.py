@@ -189,6 +189,8 @@ def _prepare_restore(
             value = yield from dump_payload.read_in_steps(dump_payload.checked(payload, trusted=trusted))
         else:
             value = dump_payload.restore(payload, trusted=trusted)
+    except MemoryError:
+        raise CommandError(dump_payload.NO_MEMORY) from None
     finally:
         queue.remove(call)
         if not queue:

@@ -163,3 +163,15 @@ def test_a_long_sample_is_even_and_from_the_set_as_it_was():
     (sample,) = replies_of(client)
     counts = Counter(sample)
     assert len(sample) == 30_001 and sorted(counts) == names and min(counts.values()) > 9500
+
+
+def test_a_restore_that_finds_no_memory_is_refused_and_changes_nothing(monkeypatch):
+    def exhausted(reader, source):
+        raise MemoryError
+
+    node = Node(1)
+    node("SET", "v", "old")
+    client = paused(node, "RESTORE", "v", 0, payload(), "REPLACE")
+    monkeypatch.setattr(dump_payload.ValueReader, "read", exhausted)
+    assert replies_of(client) == [dump_payload.NO_MEMORY]
+    assert node("GET", "v") == b"old" and not node.server.keyspace.restores_in_steps
