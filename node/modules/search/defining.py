@@ -91,14 +91,8 @@ def extend_index(call: Call, entry: Entry, definition: Definition, reads_keys: b
 def ft_dropindex(call: Call, name: bytes, *options: bytes) -> Reply:
     catalog = call.module_data(Catalog)
     entry, modes = catalog.find(name), modes_of(options)
-    if call.obeys_stream and modes == [dropping.END]:
-        dropping.end(call)
-        return OK
     if entry is None:
         raise CommandError("Unknown Index name")
-    if call.obeys_stream and modes[:1] == [dropping.BEGIN]:
-        dropping.begin(call, entry, Words(options[1:]).count("the time"))
-        return OK
     if modes not in ([], [b"DD"], [b"_FORCEKEEPDOCS"]):
         raise CommandError(f"Unknown argument `{shown(options[-1])}`")
     in_steps = modes == [b"DD"] and dropping.needs_steps(call, entry)

@@ -16,10 +16,15 @@ from contextlib import suppress
 
 from shoal.node.modules.search.catalog import Catalog, Entry
 from shoal.node.modules.search.index.doomed import Drop
+from shoal.node.modules.search.words import Words
 from shoal.plugin import OK, Call, CommandError, Database, Execute, Reply, Steps
 
 BEGIN, END = b"_BEGINDD", b"_ENDDD"
-"""Options of FT.DROPINDEX in the stream. An older replica skips those, but would stop at a new command."""
+_NO_EFFECT = b"FT._DROPINDEXIFX", b"_NONE"
+"""Carries `BEGIN` and `END` in the stream. An older replica ignores the options for an index that it lacks.
+
+It would stop at a new command, and take a new option of FT.DROPINDEX for a sign that its data differs.
+"""
 MAX_BYTES_AT_ONCE = 64 << 10
 """The documents of an index of this size are deleted by the command itself."""
 STEP_NS, MAX_KEYS_PER_STEP = 2_000_000, 256
@@ -51,13 +56,22 @@ def begin(call: Call, entry: Entry, began_ms: int) -> None:
     call.db.index_of(drop).keys = index.ids.copy()
     call.propagated = call.propagated or []
     if drop.permits is None:
-        call.propagate(b"FT.DROPINDEX", entry.definition.name, BEGIN, b"%d" % began_ms)
+        call.propagate(*_NO_EFFECT, BEGIN, entry.definition.name, b"%d" % began_ms)
 
 
 def end(call: Call) -> None:
     call.module_data(Catalog).drops.clear()
     call.module_data_changed()
-    call.propagate(b"FT.DROPINDEX", b"", END)
+    call.propagate(*_NO_EFFECT, END)
+
+
+def follow(call: Call, words: Words) -> Reply:
+    """Apply a `BEGIN` or an `END` of the stream."""
+    if words.choice("the step", (BEGIN, END)) == END:
+        end(call)
+    elif entry := call.module_data(Catalog).entries.get(words.take("the index")):
+        begin(call, entry, words.count("the time"))
+    return OK
 
 
 def _unfinished(call: Call) -> list[tuple[Drop, Database]]:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import hiredis
 import pytest
 
 from shoal.node.modules.search import dropping
@@ -159,3 +160,16 @@ def test_a_transaction_and_a_script_drop_at_once(node):
     for line in ("MULTI", "FT.DROPINDEX i DD", "DBSIZE"):
         node.run(line)
     assert node("EXEC")[1] == 0
+
+
+def test_a_node_that_does_not_know_the_start_and_the_end_accepts_them(node):
+    """An earlier release runs them like those of a client. An error could stop it."""
+    node.start_aof()
+    begin(node)
+    finish(node)
+    reader = hiredis.Reader()
+    reader.feed(node.take_aof())
+    marks = [words for words in iter(reader.gets, False) if {dropping.BEGIN, dropping.END} & set(words)]
+    for name in ("i", ""):
+        node("FT.CREATE", name, "SCHEMA", "t", "TEXT")
+    assert [node(*words) for words in marks] == [b"OK", b"OK"] and len(node("FT._LIST")) == 2

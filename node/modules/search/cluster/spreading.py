@@ -106,6 +106,8 @@ def ft_dropindex(call: Call, name: bytes, *options: bytes) -> Reply:
 
 
 def ft_dropindex_if_present(call: Call, name: bytes, *options: bytes) -> Reply:
+    if call.obeys_stream and options[:1] in ((dropping.BEGIN,), (dropping.END,)):
+        return dropping.follow(call, Words(options))
     return OK if call.module_data(Catalog).find(name) is None else ft_dropindex(call, name, *options)
 
 
