@@ -71,7 +71,7 @@ def reply_to(node, client, meanwhile=lambda: None):
     while not client.out:
         meanwhile()
         node.turn()
-    assert not node("FT._LIST") or not node.index().text.postings.new_terms
+    assert not node("FT._LIST") or not (node.index().text.postings.new_terms or node.index().rewrite_readers)
     return b"".join(client.out)
 
 
@@ -171,3 +171,12 @@ def test_return_cannot_repeat_a_field_without_limit(node):
 def test_an_option_cannot_be_repeated_without_limit(node, option, count, error):
     assert at_once(node, "absent", *option * count).startswith(b"*")
     assert at_once(node, "absent", *option * (count + 1)).startswith(error)
+
+
+def test_a_sort_sees_a_change_that_leaves_the_index_as_it_is(node):
+    for key in range(120):
+        node("HSET", key, "g", f"G{key:03}")
+    client = paused(node, "*", "SORTBY", "g", "LIMIT", "0", "2")
+    for key in (0, 1):
+        node("HSET", key, "g", f"g{key:03}")
+    assert reply_to(node, client) == at_once(node, "*", "SORTBY", "g", "LIMIT", "0", "2")

@@ -80,6 +80,8 @@ class SearchIndex(KeyIndex):
         self.writes = 0
         self.readers: list[Callable[[int, bytes], None]] = []
         """Queries in progress. Each gets the id and key of a document that changes or leaves."""
+        self.rewrite_readers: set[Callable[[int], None]] = set()
+        """Each gets the id of a document that is written, but stays the same in the index."""
         self._clear()
 
     def _clear(self) -> None:
@@ -158,6 +160,9 @@ class SearchIndex(KeyIndex):
             self.ages[id_] = self.writes
             for reader in self.readers:
                 reader(id_, key)
+        else:
+            for rewrite_reader in self.rewrite_readers:
+                rewrite_reader(id_)
         return None
 
     def remove(self, key: bytes) -> None:

@@ -42,11 +42,11 @@ class _Notes:
     """Results by id. They hold for the documents that have not changed since this object was made."""
 
     def __init__(self, index: SearchIndex) -> None:
-        self._index, self._writes = index, index.writes
+        self.index, self._writes = index, index.writes
         self.results = np.full(len(index.keys), _UNKNOWN, np.int32)
 
     def unchanged(self, ids: Ids) -> Mask:
-        ages = self._index.ages  # an index that has been empty may have fewer ids, but only newer ages
+        ages = self.index.ages  # an index that has been empty may have fewer ids, but only newer ages
         ages = ages.take(ids, mode="clip") if len(ages) else np.zeros_like(ids)
         return (ages > 0) & (ages <= self._writes)
 
@@ -72,6 +72,8 @@ class Progress:
     def close(self) -> None:
         for (_, postings), (_, new) in self._terms.items():
             del postings.new_terms[id(new)]
+        for notes in self._notes.values():
+            notes.index.rewrite_readers.discard(self._forget)
         self._terms, self._notes = {}, {}
 
     def _must_pause(self) -> bool:
@@ -92,8 +94,14 @@ class Progress:
             if len(unknown) and self._must_pause():
                 notes = self._notes[subject] = _Notes(index)
                 notes.results[ids] = results
+                index.rewrite_readers.add(self._forget)
                 raise UnfinishedError(self._noting(notes, ids[unknown], compute))
         return results
+
+    def _forget(self, id_: int) -> None:
+        """SORTBY may read the document itself, where case and punctuation count."""
+        for notes in self._notes.values():
+            notes.results[id_ : id_ + 1] = _UNKNOWN
 
     def _noting(self, notes: _Notes, ids: Ids, compute: PerDocument) -> Iterator[None]:
         while len(ids):
