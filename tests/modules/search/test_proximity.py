@@ -29,7 +29,7 @@ def positions(document, word):
 
 def is_close(document, words, slop, in_order):
     return any(
-        max(spots) - min(spots) < slop + len(words)
+        0 < max(spots) - min(spots) < slop + len(words)
         and not (in_order and any(a >= b for a, b in pairwise(spots)))
         for spots in product(*(positions(document, word) for word in words))
     )
@@ -50,6 +50,15 @@ def test_slop_finds_what_a_scan_finds(options, monkeypatch):
         order = ["INORDER"] * rng.randrange(2)
         expected = [key for key, each in documents.items() if is_close(each, words, slop, order)]
         assert sorted(node.keys(" ".join(words), "SLOP", slop, *order)) == sorted(expected), (words, slop)
+
+
+@pytest.mark.parametrize("query", ["bye bye", "bye by*"])
+def test_a_word_is_not_close_to_itself(query):
+    node = Searcher()
+    node.run("FT.CREATE i SCHEMA t TEXT")
+    for text in ("bye", "bye bye", "bye now bye", "bye one two bye"):
+        node("HSET", text, "t", text)
+    assert sorted(node.keys(query, "SLOP", 1)) == ["bye bye", "bye now bye"]
 
 
 def test_each_document_is_stemmed_in_its_own_language():

@@ -154,7 +154,13 @@ class Proximity:
         for each in near:
             self._check()
             starts = starts[_following(each, starts) - starts <= self._widest]
-        return starts
+        if len(near) == 1:
+            return starts
+        has_second = np.zeros(len(starts), np.bool_)  # as in Redis, one word alone is not close to itself
+        for each in near:
+            self._check()
+            has_second |= _following(each, starts + 1) - starts <= self._widest
+        return starts[has_second]
 
 
 def _following(spots: Ids, lowest: Ids) -> Ids:
