@@ -6,10 +6,11 @@ from array import array
 
 import pytest
 
-from shoal.node.modules.search import aggregating, commands
+from shoal.node.modules.search import aggregating, commands, searching
 from shoal.node.modules.search.catalog import Catalog
 from shoal.node.modules.search.cluster import parts
 from shoal.node.modules.search.cluster.queries import version_words
+from shoal.node.modules.search.query import progress
 from shoal.node.server.stepping import Stepping
 from tests.modules.search.test_aggregation import use_small_steps
 from tests.sim.nodes.cluster import Cluster, tag_of
@@ -114,20 +115,25 @@ def with_one_slot(replicas):
     return cluster, cluster.owner_of(0), sorted(command[1] for command in documents(SIZE, tag_of(0)))
 
 
-def start(cluster, node, shard, held, timeout_ms=30_000):
+def start(cluster, node, shard, held, timeout_ms=30_000, query=KEYS):
     """Return the client and the list that gets its reply, once the shard is held amid its steps."""
     client, replies = cluster.connect(node), []
     held.append(shard.server)
-    client.exchange([(*KEYS, "TIMEOUT", timeout_ms, "NOSTOPWORDS")], replies.extend, timeout_ms=60_000)
+    client.exchange([(*query, "TIMEOUT", timeout_ms, "NOSTOPWORDS")], replies.extend, timeout_ms=60_000)
     cluster.run_until(lambda: shard.server.stepping.sessions, "the shard runs the query")
     return client, replies
 
 
+@pytest.mark.parametrize("is_search", [False, True])
 @pytest.mark.parametrize("is_atomic", [False, True])
-def test_a_document_that_moves_during_the_steps_counts_once(held, is_atomic):
+def test_a_document_that_moves_during_the_steps_counts_once(held, is_atomic, is_search, monkeypatch):
+    for name, value in (("ATTEMPT_NS", -1), ("FIRST_BATCH", 1), ("MAX_BATCH", 1)):
+        monkeypatch.setattr(progress, name, value)
+    monkeypatch.setattr(searching, "FIRST_BATCH", SIZE - 1)
+    search = "FT.SEARCH", "docs", "*", "NOCONTENT", "SORTBY", "color", "LIMIT", 0, SIZE - 2
     cluster, source, keys = with_one_slot((0, 0))
     target = next(node for node in cluster.nodes if node is not source)
-    _, replies = start(cluster, target, source, held)
+    _, replies = start(cluster, target, source, held, query=search if is_search else KEYS)
     if is_atomic:
         cluster.ask(source, "CLUSTER", "MIGRATESLOTS", "SLOTSRANGE", 0, 0, "NODE", target.id)
     else:
@@ -137,7 +143,11 @@ def test_a_document_that_moves_during_the_steps_counts_once(held, is_atomic):
     assert source.server.stepping.sessions
     held.clear()
     cluster.run_until(lambda: replies, "the reply arrives")
-    assert replies[0][0] == SIZE and sorted(row[1] for row in replies[0][1:]) == keys
+    count, *rows = replies[0]
+    if is_search:
+        assert count == SIZE and len(set(rows)) == SIZE - 2 and rows == cluster.ask(target, *search)[1:]
+    else:
+        assert count == SIZE and sorted(row[1] for row in rows) == keys
 
 
 def test_the_cursor_of_a_single_shard_follows_documents_to_a_new_one():
