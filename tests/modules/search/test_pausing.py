@@ -7,6 +7,7 @@ from random import Random
 import pytest
 
 from shoal.node.modules.search import pausing, searching
+from shoal.node.modules.search.catalog import Catalog
 from shoal.node.modules.search.query import patterns, progress
 from shoal.node.resp.writer import encode_command
 from tests.modules.search.support import Searcher
@@ -180,3 +181,11 @@ def test_a_sort_sees_a_change_that_leaves_the_index_as_it_is(node):
     for key in (0, 1):
         node("HSET", key, "g", f"g{key:03}")
     assert reply_to(node, client) == at_once(node, "*", "SORTBY", "g", "LIMIT", "0", "2")
+
+
+@pytest.mark.parametrize("query", QUERIES[::3], ids=" ".join)
+def test_a_query_ends_with_its_client(node, query):
+    node.server.disconnect(paused(node, *query))
+    node.turn()
+    assert not node.keyspace.module_data[Catalog].paused_searches
+    assert not node.index().rewrite_readers and not node.index().text.postings.new_terms
