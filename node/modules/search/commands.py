@@ -21,12 +21,16 @@ from shoal.plugin import Answers, Budget, Call, CommandError, Reply, SetReply
 
 
 def ft_search(call: Call, name: bytes, *words: bytes) -> Reply:
+    return _search(call, words, partial(Search, call, name, words))
+
+
+def _search(call: Call, words: Sequence[bytes], parse: Callable[[], Search]) -> Reply:
     def attempt(search: Search) -> Reply:
         part, merge = partial(search.part, call), partial(search.merge, call)
         command, in_steps = (b"FT.SEARCH", *words), InSteps(None, search.timeout_ms)
         return ask_shards(call, search.entry, command, part, merge, search.options, in_steps)
 
-    return with_pauses(call, partial(Search, call, name, words), attempt)
+    return with_pauses(call, parse, attempt)
 
 
 def ft_aggregate(call: Call, name: bytes, *words: bytes) -> Reply:
@@ -162,4 +166,11 @@ def ft_shard(call: Call, *arguments: bytes) -> Reply:
         raise CommandError("ERR wrong number of arguments for 'ft._shard' command")
     if name != b"FT.INFO":
         check_caught_up(call, entry)
-    return handler(call, entry.definition.name, *arguments[words.position :])
+    rest = arguments[words.position :]
+
+    def parse() -> Search:
+        """Runs again if the index is replaced during a pause."""
+        check_caught_up(call, check_version(call, Words(arguments)))
+        return Search(call, entry.definition.name, rest)
+
+    return _search(call, rest, parse) if handler is ft_search else handler(call, entry.definition.name, *rest)

@@ -124,16 +124,31 @@ def start(cluster, node, shard, held, timeout_ms=30_000, query=KEYS):
     return client, replies
 
 
-@pytest.mark.parametrize("is_search", [False, True])
-@pytest.mark.parametrize("is_atomic", [False, True])
-def test_a_document_that_moves_during_the_steps_counts_once(held, is_atomic, is_search, monkeypatch):
+@pytest.fixture
+def long_search(monkeypatch):
     for name, value in (("ATTEMPT_NS", -1), ("FIRST_BATCH", 1), ("MAX_BATCH", 1)):
         monkeypatch.setattr(progress, name, value)
     monkeypatch.setattr(searching, "FIRST_BATCH", SIZE - 1)
-    search = "FT.SEARCH", "docs", "*", "NOCONTENT", "SORTBY", "color", "LIMIT", 0, SIZE - 2
+    return "FT.SEARCH", "docs", "*", "NOCONTENT", "SORTBY", "color", "LIMIT", 0, SIZE - 2
+
+
+def test_a_paused_shard_does_not_answer_from_another_index_of_that_name(held, long_search):
+    cluster, shard, _ = with_one_slot((0, 0))
+    asked = next(node for node in cluster.nodes if node is not shard)
+    _, replies = start(cluster, asked, shard, held, query=long_search)
+    cluster.ask(asked, "FT.DROPINDEX", "docs")
+    cluster.ask(asked, "FT.CREATE", "docs", "PREFIX", 1, "other:", "SCHEMA", "color", "NUMERIC")
+    held.clear()
+    cluster.run_until(lambda: replies, "the reply arrives")
+    assert str(replies[0]) == "docs: no such index"
+
+
+@pytest.mark.parametrize("is_search", [False, True])
+@pytest.mark.parametrize("is_atomic", [False, True])
+def test_a_document_that_moves_during_the_steps_counts_once(held, is_atomic, is_search, long_search):
     cluster, source, keys = with_one_slot((0, 0))
     target = next(node for node in cluster.nodes if node is not source)
-    _, replies = start(cluster, target, source, held, query=search if is_search else KEYS)
+    _, replies = start(cluster, target, source, held, query=long_search if is_search else KEYS)
     if is_atomic:
         cluster.ask(source, "CLUSTER", "MIGRATESLOTS", "SLOTSRANGE", 0, 0, "NODE", target.id)
     else:
@@ -145,7 +160,7 @@ def test_a_document_that_moves_during_the_steps_counts_once(held, is_atomic, is_
     cluster.run_until(lambda: replies, "the reply arrives")
     count, *rows = replies[0]
     if is_search:
-        assert count == SIZE and len(set(rows)) == SIZE - 2 and rows == cluster.ask(target, *search)[1:]
+        assert count == SIZE and len(set(rows)) == SIZE - 2 and rows == cluster.ask(target, *long_search)[1:]
     else:
         assert count == SIZE and sorted(row[1] for row in rows) == keys
 
