@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator
 
 from shoal.node.modules.search.catalog import Catalog
+from shoal.node.modules.search.query import progress
 from shoal.node.modules.search.query.progress import UnfinishedError
 from shoal.node.modules.search.searching import Search
 from shoal.plugin import Call, CommandError, Reply, Steps
@@ -34,7 +35,10 @@ def _go_on(
     attempt: Callable[[Search], Reply],
     spent_ns: int,
 ) -> Steps:
-    """Only the query's own time counts for its timeout. If its index is replaced, it starts anew."""
+    """If the query's index is replaced, it starts anew.
+
+    Only its own time counts for its timeout, without the usual length of each further attempt that gives up.
+    """
     index, timeout_ns = search.db.index_of(search.entry), search.timeout_ms * 1_000_000
     catalog = call.module_data(Catalog)
     catalog.paused_searches += 1
@@ -55,6 +59,7 @@ def _go_on(
                     return attempt(search)
                 except UnfinishedError as unfinished:
                     steps = unfinished.steps
+                spent_ns -= min(call.clock_ns() - began_ns, progress.ATTEMPT_NS)
             spent_ns += call.clock_ns() - began_ns
     finally:
         catalog.paused_searches -= 1

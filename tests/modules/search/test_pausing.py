@@ -189,3 +189,13 @@ def test_a_query_ends_with_its_client(node, query):
     node.turn()
     assert not node.keyspace.module_data[Catalog].paused_searches
     assert not node.index().rewrite_readers and not node.index().text.postings.new_terms
+
+
+def test_attempts_that_are_repeated_do_not_use_up_the_timeout(node, monkeypatch):
+    query = "|".join(f"*a{number}*" for number in range(12)), "TIMEOUT"
+    node.tick_ns, began_ns = 1_100_000, node.clock_ns
+    assert node("EVAL", "return redis.call('FT.SEARCH', 'i', unpack(ARGV))", 0, *query, 10**6, "DIALECT", 2)
+    needed_ns = node.clock_ns - began_ns
+    monkeypatch.setattr(progress, "ATTEMPT_NS", needed_ns // 2)
+    timeout = str(4 * needed_ns // 10**6)
+    assert reply_to(node, paused(node, *query, timeout)) == at_once(node, *query, timeout)
