@@ -28,7 +28,6 @@ CALL_UNITS = 8
 """The cost of a few calls of numpy, whatever their size."""
 MAX_TABLE_SIZE = 300_000
 """Further keys go into a new dict. A larger one would stall the node each time that it grows."""
-
 _TEXT_OR_NULL = frozenset((bytes, type(None)))
 
 
@@ -87,11 +86,15 @@ def picked(values: Sequence[Any], positions: Iterable[int]) -> list[Any]:
     return [values[position] for position in positions]
 
 
+def are_texts_or_null(values: Iterable[object]) -> bool:
+    return _TEXT_OR_NULL.issuperset(map(type, values))
+
+
 def column_size(column: Column) -> int:
     if isinstance(column, np.ndarray):
         return column.nbytes
     column = values_of(column)
-    if _TEXT_OR_NULL.issuperset(map(type, column)):
+    if are_texts_or_null(column):
         return VALUE_BYTES * len(column) + sum(map(len, filter(None, column)))  # type: ignore[arg-type]
     return sum(map(size_of, column))
 

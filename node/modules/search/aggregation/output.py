@@ -5,13 +5,13 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator, Sequence
 from typing import Any
 
+from shoal.node.modules.search.aggregation.batches import are_texts_or_null
 from shoal.plugin import Budget, Encodable, Reply, encode_reply
 
 PART_BYTES = 64 << 10
 """A connection joins shorter parts."""
 MAX_BYTES_AT_ONCE = 1 << 20
 _ITEMS_AT_ONCE = 1024
-_TEXT_OR_NULL = frozenset((bytes, type(None)))
 
 
 class Output:
@@ -68,8 +68,7 @@ class Output:
     def _write_items(self, items: Sequence[Any]) -> Iterator[None]:
         for start in range(0, len(items), _ITEMS_AT_ONCE):
             some = items[start : start + _ITEMS_AT_ONCE]
-            are_texts = _TEXT_OR_NULL.issuperset(map(type, some))
-            if are_texts and sum(map(len, filter(None, some))) <= MAX_BYTES_AT_ONCE:
+            if are_texts_or_null(some) and sum(map(len, filter(None, some))) <= MAX_BYTES_AT_ONCE:
                 self.add(data := encode_reply(some, self.protocol).partition(b"\n")[2])  # without its count
                 self._budget.spend(len(some), len(data))
                 yield

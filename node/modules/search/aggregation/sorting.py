@@ -13,6 +13,7 @@ from shoal.node.modules.search.aggregation.batches import (
     Batch,
     Column,
     Stream,
+    are_texts_or_null,
     column_size,
     joined,
     rows_per_batch,
@@ -185,7 +186,7 @@ def _places(column: Column) -> Numbers:
     if isinstance(column, np.ndarray):
         return column
     keys: list[Any] = values_of(column)
-    if not {bytes, type(None)}.issuperset(map(type, keys)):
+    if not are_texts_or_null(keys):
         keys = [None if value is None else sort_key(value) for value in keys]
     distinct = dict.fromkeys(keys)
     distinct.pop(None, None)

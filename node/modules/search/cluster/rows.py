@@ -8,12 +8,16 @@ from typing import Any, NamedTuple
 
 import numpy as np
 
-from shoal.node.modules.search.aggregation.batches import Batch, Column, rows_per_batch, values_of
+from shoal.node.modules.search.aggregation.batches import (
+    Batch,
+    Column,
+    are_texts_or_null,
+    rows_per_batch,
+    values_of,
+)
 from shoal.node.modules.search.aggregation.pipeline import HIDDEN
 from shoal.node.modules.search.aggregation.values import Shown, Value, shown_as
 from shoal.node.modules.search.loading import EVERYTHING
-
-_PLAIN = frozenset((bytes, type(None)))
 
 
 class Answer(NamedTuple):
@@ -79,7 +83,7 @@ def _packed_column(column: Column) -> Any:
     if isinstance(column, np.ndarray):
         return column.astype("<f8").tobytes()
     values = values_of(column)
-    return values if _PLAIN.issuperset(map(type, values)) else list(map(_packed_value, values))
+    return values if are_texts_or_null(values) else list(map(_packed_value, values))
 
 
 def _packed_value(value: Value) -> Any:
@@ -99,7 +103,7 @@ def _unpacked_column(column: Any) -> Column:
     if isinstance(column, bytes):
         return np.frombuffer(column, "<f8")
     values: list[Value] = column
-    return values if _PLAIN.issuperset(map(type, values)) else list(map(_unpacked_value, values))
+    return values if are_texts_or_null(values) else list(map(_unpacked_value, values))
 
 
 def _unpacked_value(value: Any) -> Value:
