@@ -110,7 +110,7 @@ class Stepping:
     def _write(
         self, session: Session, entry: CommandEntry, argv: Arguments, write: Callable[[], Reply]
     ) -> Reply:
-        """Meanwhile the slot may have moved, or memory run out. A command that is held starts anew later."""
+        """Meanwhile the slot may have moved, or memory run out. A held command starts again later."""
         try:
             is_admitted = self.admits(session, entry, argv)
         except CommandError as error:

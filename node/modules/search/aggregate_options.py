@@ -53,9 +53,8 @@ class AggregateOptions(Options):
         """Names that must come from the documents, with the error if they do not."""
         self.read(Words(words), _READERS, _SWITCHES)
         if any(name.startswith(b"\0") for name in (*self.loads, *self.computed, *self._unresolved)):
-            raise CommandError(
-                "The name of a property cannot begin with a null byte"
-            )  # as our own columns do
+            # Such names are those of our own columns.
+            raise CommandError("The name of a property cannot begin with a null byte")
         arranged = [stage for stage in self.stages if isinstance(stage, Arrange)]
         if arranged and arranged[-1].limit is None:
             arranged[-1].limit = DEFAULT_SORTED_ROWS

@@ -78,7 +78,7 @@ class EntryLists:
         """The terms that have several entries."""
 
     def term_changed(self, term: bytes, sign: int) -> None:
-        """A term is new, or with a negative sign gone."""
+        """A term is new, or with a negative sign gone. For `Postings`: a C class cannot be abstract."""
         raise NotImplementedError
 
     def add(self, entries: dict[bytes, int]) -> None:

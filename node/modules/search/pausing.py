@@ -35,7 +35,7 @@ def _go_on(
     attempt: Callable[[Search], Reply],
     spent_ns: int,
 ) -> Steps:
-    """If the query's index is replaced, it starts anew.
+    """If the query's index is replaced, it starts again.
 
     Only its own time counts for its timeout, without the usual length of each further attempt that gives up.
     """
