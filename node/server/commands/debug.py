@@ -94,7 +94,7 @@ def _pause_cron(session: ServerSession, switch: bytes) -> Reply:
 
 
 def _disable_deny_scripts(session: ServerSession, switch: bytes) -> Reply:
-    session.server.scripts.calls.may_run_any_command = switch != b"0"
+    session.server.scripts.calls.checks.may_run_any_command = switch != b"0"
     return OK
 
 

@@ -82,7 +82,6 @@ class ScriptApi:
             run.is_busy = True
             self._log_slow(run, elapsed_ms)
         self._suspension.pause()
-        run.is_plain = run.is_plain and self._context.gates.is_open_for_busy_script
         if not run.killed:
             return None
         if run.is_abandoned:
@@ -107,7 +106,7 @@ class ScriptApi:
 
     def set_repl(self, targets: int) -> None:
         if (run := self._calls.take_over()) is not None:
-            run.targets, run.is_plain = targets, False
+            run.targets = targets
 
     def cpu_seconds(self) -> float:
         return self._context.host.cpu_seconds()

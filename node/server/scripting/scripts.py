@@ -14,13 +14,14 @@ from shoal.node.scripting.shebang import ScriptFlag, split_shebang
 from shoal.node.server.monitoring.command_timing import CommandTimer
 from shoal.node.server.scripting import demotion
 from shoal.node.server.scripting.calls import ScriptCalls
+from shoal.node.server.scripting.checks import effective_flags
 from shoal.node.server.scripting.debugger import ScriptDebugger
 from shoal.node.server.scripting.functions import Functions
-from shoal.node.server.scripting.runs import Runnable, ScriptRun, check_may_run, effective_flags
+from shoal.node.server.scripting.runs import Runnable, ScriptRun
 from shoal.node.server.scripting.script_api import ScriptApi
 from shoal.node.server.scripting.script_cache import CachedScript, ScriptCache
 from shoal.node.server.scripting.suspension import Suspension
-from shoal.node.server.state.command_entry import WRITES, CommandEntry
+from shoal.node.server.state.command_entry import CommandEntry
 from shoal.node.server.state.context import ServerContext
 from shoal.node.server.state.session import Session
 
@@ -39,7 +40,7 @@ class Scripts:
     def __init__(
         self, context: ServerContext, calls: ScriptCalls, suspension: Suspension, timer: CommandTimer
     ) -> None:
-        self._context, self._open_for = context, context.gates.open_for
+        self._context = context
         self._timer = timer
         self.calls = calls
         self.suspension = suspension
@@ -129,15 +130,11 @@ class Scripts:
 
     def enter(self, run: ScriptRun) -> None:
         """Make `run` the running script, or raise CommandError if it may not start."""
-        script, caller, calls, is_open = run.script, run.caller, self.calls, self._open_for[WRITES]
-        if script.flags != _NO_FLAGS or not is_open:
-            check_may_run(self._context, run)
-            run.was_out_of_memory = self._context.gates.is_out_of_memory
+        calls = self.calls
+        calls.checks.check_start(run)
         if self._context.cluster is not None and run.key_count:
             run.slot = key_slot(run.arguments[0])
-        is_free = caller.plain and not caller.restricted
-        run.is_plain = is_open and is_free and not run.read_only and calls.debugger is None
-        calls.session.act_for(caller)
+        calls.session.act_for(run.caller)
         calls.running = run
 
     def leave(self, caller: Session) -> None:

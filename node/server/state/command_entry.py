@@ -31,7 +31,6 @@ RUN_INSIDE_MULTI = frozenset({"EXEC", "DISCARD", "MULTI", "WATCH", "QUIT", "RESE
 _ALSO_DIRECT = frozenset({"PING", "ECHO", "PUBLISH", "SPUBLISH"})
 
 READS, WRITES = range(2)
-"""Indexes into `Gates.open_for`."""
 
 
 def nothing_served() -> bytearray:

@@ -108,11 +108,7 @@ class Gates:
         self.demoted_ms: int | None = None
         """When this node last stopped being the primary of a single shard."""
 
-        self.open_for = [True, True]
-        """Whether READS and WRITES need no checks of the server's state. The list is updated in place."""
         self._open_with_replicas = True, True, True
-        self.is_open_for_busy_script = True
-        """Whether a suspended script is the only reason for a closed gate."""
         self.is_stale_replica = False
         """Whether the primary link is down and `replica-serve-stale-data` is off."""
         self._update_flags()
@@ -139,14 +135,12 @@ class Gates:
             or self._aof_error is not None
         )
         writes = removals and not self._is_out_of_memory
-        self.is_open_for_busy_script = writes and not self.needs_replicas
         if self._awaits_command:
             reads, writes = reads and not self._config.cluster_durable_linearizable_reads, False
             removals = False
         if self._is_script_suspended:
             reads = writes = removals = False
         self._open_with_replicas = reads, writes, removals
-        self.open_for[:] = reads, writes and not self.needs_replicas
         if not self._is_script_suspended:  # a script ends under the rule that it began with
             # During a pause, the primary's offset must not advance.
             self._keyspace.owns_expiry = self._is_primary and not self.pause.until_ms and not self._loading

@@ -12,7 +12,6 @@ from shoal.node.dataset.structures.lfu import NEW, LfuSettings
 from shoal.node.resp.writer import encode_command
 from shoal.node.server.memory_usage import EMPTY_SERVER_BYTES
 from shoal.node.server.persistence.aof_state import AofMode
-from shoal.node.server.state.command_entry import WRITES
 from tests.unit.server.client import Client, World, fields
 
 REFUSED = "OOM command not allowed when used memory > 'maxmemory'."
@@ -161,7 +160,7 @@ def test_writes_are_refused_when_nothing_can_be_evicted(world: World, client: Cl
     assert client("SET", "k", 1) == "OK"
     client("CONFIG", "SET", "maxmemory", 0)
     assert client("SET", "k", VALUE) == "OK"
-    assert world.server.gates.open_for[WRITES]
+    assert world.server.gates.open_now()[1]
 
 
 def test_a_write_counts_with_what_it_makes(world: World, client: Client) -> None:
@@ -219,7 +218,7 @@ def test_a_full_node_keeps_its_fast_path_and_evicts_in_batches(world: World, cli
     for number in range(100):
         client("SET", f"key:{number + 2000}", VALUE)
         counts.add(keyspace.evicted)
-        assert world.server.gates.open_for[WRITES]
+        assert world.server.gates.open_now()[1]
     assert 90 < keyspace.evicted < 110
     assert len(counts) < 20
 

@@ -123,7 +123,7 @@ def assignments(owner, name, *values):
 
 def cached_flags(server):
     gates, keyspace = server.gates, server.keyspace
-    return *gates.open_for, gates.is_stale_replica, keyspace.owns_expiry, keyspace.is_propagating
+    return *gates.open_now()[:2], gates.is_stale_replica, keyspace.owns_expiry, keyspace.is_propagating
 
 
 def fresh_flags(server):
@@ -165,7 +165,7 @@ def test_server_flags_follow_random_conditions(seed):
         # One condition can make the server refuse the command that clears another, so clearing is repeated.
         for action in (*raising, *rng.sample(clearing, 3) * 3):
             world.do(action)
-            seen.add(tuple(world.server.gates.open_for))
+            seen.add(world.server.gates.open_now()[:2])
     assert seen == {(True, True), (True, False), (False, False)}
 
 
@@ -185,7 +185,7 @@ def test_served_slots_follow_random_slot_changes():
         for effect in member.server.take_effects():
             if isinstance(effect, TopologyChanged | ClusterStateChanged):
                 member.cluster.apply(effect)
-        assert gates.open_for == [view.state_ok] * 2
+        assert gates.open_now() == (view.state_ok,) * 3
         for slot in slots:
             is_open = slot in view.importing or slot in view.migrating
             is_ours = view.slot_owner[slot] is view.myself

@@ -30,7 +30,7 @@ def outcome(reads, *, slowlog_us, is_fast):
     history.keep_backlog(1 << 20)
     server.aof.record(AofMode.ON, recording=True)
     server.gates.measures_every_reply = not is_fast
-    assert server.gates.open_for == [is_fast, is_fast]
+    assert server.gates.open_now() == (is_fast,) * 3
     clients = [world.client() for _ in range(3)]
     for number, lines in reads:
         clients[number].send(b"".join(map(encode_line, lines)))

@@ -4,7 +4,6 @@ from typing import Any
 
 import pytest
 
-from shoal.node.server.state.command_entry import READS
 from shoal.node.server.state.effects import Shutdown
 from tests.unit.server.client import NOW_MS, World
 
@@ -54,7 +53,7 @@ def test_monitor_shows_commands_in_transactions_and_redacts_secrets() -> None:
         prefix + line for line in ('"MULTI"', '"SET" "k" "a \\"b\\"\\n"', '"EXEC"', '"AUTH" "(redacted)"')
     ]
     world.server.disconnect(watcher.session)
-    assert world.server.gates.open_for[READS]
+    assert world.server.gates.open_now()[0]
 
 
 def test_reset_ends_monitoring() -> None:
