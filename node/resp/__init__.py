@@ -3,6 +3,7 @@
 - `replies.py`: the values that commands return. Start here.
 - `parser.py`, `inline.py`, `limits.py`: bytes to argument vectors.
 - `writer.py`, `bulk_strings.py`, `floats.py`: replies and commands to bytes.
+- `hidden_characters.py`: a hint for a rejected line of a file.
 
 This is the lowest layer of a node. It imports no other package of Shoal.
 """

@@ -11,7 +11,7 @@ import trio
 
 from shoal.node.resp.replies import OK, CommandError
 from shoal.node.runtime.system import SYSTEM
-from shoal.node.server.handover import Handover, begin_handover, owns_slots
+from shoal.node.server.commands.handover import Handover, begin_handover, owns_slots
 from shoal.node.server.persistence.aof_state import AofMode
 from shoal.node.server.state.client_pause import UNTIL_IT_ENDS
 from shoal.node.server.state.effects import Shutdown

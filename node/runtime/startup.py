@@ -43,9 +43,9 @@ from shoal.node.server.config.command_line import StartupStopped, load_config, p
 from shoal.node.server.config.config import Config
 from shoal.node.server.config.config_file import ConfigFileError, read_plug_in_lines
 from shoal.node.server.config.directive_types import DirectiveError
+from shoal.node.server.config.versions import REDIS_VERSION
 from shoal.node.server.server import Server
 from shoal.node.server.state.command_table import CommandTable, RenamingError
-from shoal.node.server.versions import REDIS_VERSION
 
 
 def run(arguments: list[str]) -> int:

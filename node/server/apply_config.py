@@ -20,7 +20,7 @@ from shoal.node.server.clients.keyspace_notifications import KeyspaceNotifier
 from shoal.node.server.clients.pubsub import PubSub
 from shoal.node.server.clients.tracking import Tracking
 from shoal.node.server.config.config import DIRECTIVES, Hook
-from shoal.node.server.eviction import Eviction
+from shoal.node.server.jobs.eviction import Eviction
 from shoal.node.server.monitoring.command_logs import CommandLogs
 from shoal.node.server.monitoring.command_timing import CommandTimer
 from shoal.node.server.persistence.aof_state import AofState

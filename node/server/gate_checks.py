@@ -19,7 +19,7 @@ from shoal.node.server.durable.command_check import (
     request_marker,
 )
 from shoal.node.server.durable.outage_check import timeout_of, waits_for_outage
-from shoal.node.server.eviction import Eviction
+from shoal.node.server.jobs.eviction import Eviction
 from shoal.node.server.scripting.scripts import Scripts
 from shoal.node.server.state.client_state import Blocked, BlockReason
 from shoal.node.server.state.command_entry import CommandEntry

@@ -17,7 +17,6 @@ from shoal.cluster.state.handoff_records import HANDOFFS_FIELD
 from shoal.cluster.state.view import SavedConfig
 from shoal.node.implementation import IS_COMPILED
 from shoal.node.resp.replies import Reply
-from shoal.node.server.active_expiry import ActiveExpiry
 from shoal.node.server.apply_config import (
     register_client_hooks,
     register_data_hooks,
@@ -42,12 +41,16 @@ from shoal.node.server.cluster.shard_queries.coordinator import ShardQueries
 from shoal.node.server.cluster.trial_login import TrialLogin
 from shoal.node.server.compiled_dispatch import CompiledDispatch
 from shoal.node.server.config.config import Config
+from shoal.node.server.config.extensions import add_subscribers
 from shoal.node.server.dispatch import Dispatcher
-from shoal.node.server.eviction import Eviction
-from shoal.node.server.extensions import add_subscribers
 from shoal.node.server.gate_checks import GateChecks
-from shoal.node.server.index_filling import fill_indexes
-from shoal.node.server.memory_usage import MemoryUsage
+from shoal.node.server.jobs.active_expiry import ActiveExpiry
+from shoal.node.server.jobs.eviction import Eviction
+from shoal.node.server.jobs.index_filling import fill_indexes
+from shoal.node.server.jobs.memory_usage import MemoryUsage
+from shoal.node.server.jobs.pop_returns import PopReturns
+from shoal.node.server.jobs.stepping import Stepping
+from shoal.node.server.jobs.timers import Timers
 from shoal.node.server.monitoring.command_logs import CommandLogs
 from shoal.node.server.monitoring.command_timing import CommandTimer
 from shoal.node.server.monitoring.latency import LatencyMonitor
@@ -55,7 +58,6 @@ from shoal.node.server.monitoring.monitor import Monitors
 from shoal.node.server.monitoring.traffic import Traffic
 from shoal.node.server.persistence.aof_state import AofState
 from shoal.node.server.persistence.rdb_state import AfterFlushAll, RdbState
-from shoal.node.server.pop_returns import PopReturns
 from shoal.node.server.replay import Replay
 from shoal.node.server.replication import open_slot_encoding
 from shoal.node.server.replication.replication import Replication
@@ -77,8 +79,6 @@ from shoal.node.server.state.context import ServerContext
 from shoal.node.server.state.effects import ReplaceSnapshot, ServerEffect
 from shoal.node.server.state.host import Host
 from shoal.node.server.state.session import Session
-from shoal.node.server.stepping import Stepping
-from shoal.node.server.timers import Timers
 from shoal.node.server.writes.pop_log import PopLog, leave_pops_to_python
 from shoal.node.server.writes.propagation import Propagation
 from shoal.node.server.writes.replication_stream import ReplicationStream
@@ -189,7 +189,7 @@ class Server:
         self.eviction = Eviction(context, self.propagation, self.timer)
         checks = GateChecks(context, self.acl, self.scripts, self.eviction, self.tracking, self.blocked)
         self.stepping.admits = checks.admits
-        self.timers = Timers(context, TimerSession(self), table, checks, runner, self.blocked)
+        self.timers = Timers(context, TimerSession(self), table, checks.admits, runner, self.blocked)
         self.pop_returns = PopReturns(context, self.pop_log, self.timers)
         compiled = run_compiled = None
         if native and native_scripts and transactions:

@@ -53,7 +53,7 @@ from shoal.node.resp.replies import (
 )
 from shoal.node.resp.writer import encode_reply
 from shoal.node.server.config.directive_types import Choice, DirectiveError, Integer, Memory, Text, YesNo
-from shoal.node.server.extensions import Execute, directive, subscribe, timer
+from shoal.node.server.config.extensions import Execute, directive, subscribe, timer
 
 __all__ = [
     # commands

@@ -42,8 +42,8 @@ from shoal.node.server.cluster.migration.exporter import Exporter
 from shoal.node.server.durable.confirmations import Confirmations
 from shoal.node.server.durable.durable_mode import DurableMode
 from shoal.node.server.durable.held_replies import HeldReplies
-from shoal.node.server.eviction import Eviction
-from shoal.node.server.pop_returns import PopReturns
+from shoal.node.server.jobs.eviction import Eviction
+from shoal.node.server.jobs.pop_returns import PopReturns
 from shoal.node.server.replication.last_copy import LastCopy
 from shoal.node.server.replication.marker_log import MarkerLog
 from shoal.node.server.state import leaving_keys

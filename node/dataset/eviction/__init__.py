@@ -1,4 +1,4 @@
-"""Chooses the keys to evict. `node/server/eviction.py` decides when to evict.
+"""Chooses the keys to evict. `node/server/jobs/eviction.py` decides when to evict.
 
 - `victims.py`: picks keys according to `maxmemory-policy`. Start here.
 - `last_access.py`: reads and sets a key's idle time or LFU counter.

@@ -4,7 +4,7 @@
 - `field_expiry.py`: deletes or hides the expired fields of a hash.
 - `live_fields.py`: the view that hides them.
 
-`Database` uses both on access, and `node/server/active_expiry.py` drives expiry in the background.
+`Database` uses both on access, and `node/server/jobs/active_expiry.py` drives expiry in the background.
 
 May import the layers below `Database`, but not `Database` or `Keyspace`.
 """

@@ -15,7 +15,7 @@ from shoal.node.resp.replies import CommandError
 from shoal.node.runtime.disk.aof_directory import AofDirectory
 from shoal.node.runtime.disk.slices import Slices, bytes_to_load
 from shoal.node.runtime.process.log import Log
-from shoal.node.server.replay_cursor import ReplayCursor
+from shoal.node.server.replication.replay_cursor import ReplayCursor
 from shoal.node.server.server import Server
 
 _TO_REPAIR = "make a backup of your AOF file, then use shoal check-aof --fix <filename.manifest>"

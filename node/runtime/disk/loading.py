@@ -24,7 +24,7 @@ from shoal.node.runtime.process.log import Log
 from shoal.node.runtime.process.working_directory import located
 from shoal.node.runtime.system import System
 from shoal.node.server.config.config import Config
-from shoal.node.server.index_filling import fill_indexes
+from shoal.node.server.jobs.index_filling import fill_indexes
 from shoal.node.server.server import Server
 from shoal.node.server.state.effects import LoadSnapshot
 from shoal.node.server.state.session import Session

@@ -29,7 +29,7 @@ from time import perf_counter_ns
 
 from shoal.node.runtime.network import connection as connection_module
 from shoal.node.runtime.process import clock
-from shoal.node.server.active_expiry import EXPIRE_EVERY_MS
+from shoal.node.server.jobs.active_expiry import EXPIRE_EVERY_MS
 from shoal.node.server.state.session import Session
 
 cdef object Connection = connection_module.Connection

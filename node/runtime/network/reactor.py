@@ -35,9 +35,9 @@ from shoal.node.runtime.process.other_tasks import OtherTasks
 from shoal.node.runtime.system import SYSTEM, System
 from shoal.node.server.client_input import LARGE_READ_BYTES
 from shoal.node.server.clients.client_limits import exceeds_unauthenticated_limit
+from shoal.node.server.jobs.stepping import outlasts_input
 from shoal.node.server.server import Server
 from shoal.node.server.state.session import UNIX_SOCKET_PORT, UNKNOWN_ADDRESS, Session
-from shoal.node.server.stepping import outlasts_input
 
 if IS_COMPILED:
     from shoal.node.runtime.native.event_loop import EventLoop

@@ -6,7 +6,7 @@ from collections.abc import Sequence
 from dataclasses import field
 
 from shoal.lazy_dataclasses import dataclass
-from shoal.node.server import hidden_characters
+from shoal.node.resp import hidden_characters
 from shoal.node.server.acl.catalog import Catalog
 from shoal.node.server.acl.selectors import RuleError, UnknownCommand, has_spaces
 from shoal.node.server.acl.users import (

@@ -10,8 +10,8 @@ from shoal.node.dataset.algorithms.numbers import parse_integer
 from shoal.node.resp.replies import OK, PONG, CommandError, Reply, Status, quoted
 from shoal.node.server.acl.users import DEFAULT
 from shoal.node.server.commands.module import loaded_modules
+from shoal.node.server.config.versions import REDIS_VERSION
 from shoal.node.server.server_session import ServerSession
-from shoal.node.server.versions import REDIS_VERSION
 
 NO_PASSWORD_SET = (
     "ERR AUTH <password> called without any password configured for the default user. "

@@ -17,13 +17,13 @@ from shoal.node.commands.registry import PLUG_IN_VERSIONS, PLUG_INS
 from shoal.node.server.cluster.single_shard.sentinel_view import SentinelView
 from shoal.node.server.commands.info_constants import constant_fields
 from shoal.node.server.commands.job_accounts import held_by_jobs
-from shoal.node.server.memory_usage import EMPTY_SERVER_BYTES
+from shoal.node.server.config.versions import REDIS_VERSION
+from shoal.node.server.jobs.memory_usage import EMPTY_SERVER_BYTES
 from shoal.node.server.monitoring.latency import percentile_us
 from shoal.node.server.persistence.aof_state import AofMode, AofState
 from shoal.node.server.persistence.rdb_state import Loading
 from shoal.node.server.replication.replication_info import replication_fields
 from shoal.node.server.state.client_pause import UNTIL_IT_ENDS
-from shoal.node.server.versions import REDIS_VERSION
 
 if TYPE_CHECKING:
     from shoal.node.dataset.database import Database

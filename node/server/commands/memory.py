@@ -11,7 +11,7 @@ from shoal.node.commands.spec import Arg, Flag, KeyUse, key_arg, key_at
 from shoal.node.dataset.algorithms.numbers import require_integer
 from shoal.node.resp.replies import OK, CommandError, Reply, Verbatim
 from shoal.node.server.commands.job_accounts import held_by_jobs
-from shoal.node.server.memory_usage import EMPTY_SERVER_BYTES
+from shoal.node.server.jobs.memory_usage import EMPTY_SERVER_BYTES
 from shoal.node.server.server import Server
 from shoal.node.server.server_session import ServerSession
 

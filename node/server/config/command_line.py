@@ -23,7 +23,7 @@ from shoal.node.server.config.config_file import (
     split_line,
 )
 from shoal.node.server.config.directive_types import DirectiveError, in_quotes
-from shoal.node.server.versions import REDIS_VERSION
+from shoal.node.server.config.versions import REDIS_VERSION
 
 USAGE = """\
 Usage: shoal-server [/path/to/redis.conf] [--directive value ...] [-]

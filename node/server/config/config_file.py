@@ -12,8 +12,8 @@ from collections.abc import Callable
 
 from shoal import __version__
 from shoal.lazy_dataclasses import dataclass
+from shoal.node.resp import hidden_characters
 from shoal.node.resp.inline import UnbalancedQuotes, split_words
-from shoal.node.server import hidden_characters
 from shoal.node.server.acl.lines import AclError, read_user_line
 from shoal.node.server.config.config import DIRECTIVES, Config, Renaming
 from shoal.node.server.config.directive_types import WRONG_COUNT, DirectiveError

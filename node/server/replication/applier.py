@@ -16,7 +16,7 @@ from shoal.node.resp.parser import Arguments
 from shoal.node.resp.replies import CommandError
 from shoal.node.resp.writer import encode_commands
 from shoal.node.server.replay import Replay
-from shoal.node.server.replay_cursor import ReplayCursor
+from shoal.node.server.replication.replay_cursor import ReplayCursor
 from shoal.node.server.state.context import ServerContext
 from shoal.node.server.writes.failed_writes import INTERNAL_ERROR
 from shoal.node.server.writes.replication_stream import ReplicationStream

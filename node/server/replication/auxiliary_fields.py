@@ -10,11 +10,11 @@ from collections.abc import Mapping
 from shoal.cluster.state.handoff_records import HANDOFFS_FIELD, format_handoffs
 from shoal.node.dataset.keyspace import Keyspace
 from shoal.node.replication.history import REPLID_SIZE
+from shoal.node.server.config.versions import REDIS_VERSION
 from shoal.node.server.replication import open_slot_encoding
 from shoal.node.server.replication.marker_log import marker_fields
 from shoal.node.server.replication.provenance import provenance_fields
 from shoal.node.server.state.context import ServerContext
-from shoal.node.server.versions import REDIS_VERSION
 from shoal.node.server.writes.replication_stream import ReplicationStream
 
 

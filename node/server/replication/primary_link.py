@@ -24,6 +24,7 @@ from shoal.node.replication.psync_client import (
     StreamPart,
 )
 from shoal.node.resp.writer import encode_command
+from shoal.node.server.config.versions import VALKEY_VERSION
 from shoal.node.server.persistence.aof_state import AofState
 from shoal.node.server.replay import Replay
 from shoal.node.server.replication.applier import ReplicationApplier
@@ -39,7 +40,6 @@ from shoal.node.server.state.effects import (
     SendToPrimary,
 )
 from shoal.node.server.state.session import Session
-from shoal.node.server.versions import VALKEY_VERSION
 from shoal.node.server.writes.replication_stream import ReplicationStream
 
 FIRST_RETRY_MS = 50

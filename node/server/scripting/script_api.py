@@ -7,6 +7,7 @@ from collections.abc import Sequence
 from shoal.cluster.effects import Level
 from shoal.node.scripting.interpreter import Bridge, Interpreter
 from shoal.node.scripting.lrand48 import Lrand48
+from shoal.node.server.config.versions import REDIS_VERSION
 from shoal.node.server.monitoring.command_timing import CommandTimer
 from shoal.node.server.scripting.calls import ScriptCalls
 from shoal.node.server.scripting.debugger import ScriptDebugger
@@ -14,7 +15,6 @@ from shoal.node.server.scripting.demotion import KILLED_BY_FAILOVER
 from shoal.node.server.scripting.runs import ScriptRun
 from shoal.node.server.scripting.suspension import Suspension
 from shoal.node.server.state.context import ServerContext
-from shoal.node.server.versions import REDIS_VERSION
 
 LOAD_LIMIT_NS = 500_000_000
 """How long a library may take to register its functions."""

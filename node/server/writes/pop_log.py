@@ -5,7 +5,7 @@ reply, or has not yet recorded the job in it.
 Why it matters: the element is in no list and with no client. Replying earlier would only shorten that time.
 The rule: the primary writes a record of the elements before the pop. It writes a receipt when the client
 sends more input after the reply has left, or closes its connection then. A record without a receipt or a
-connection is *abandoned*, and a primary pushes its elements back (`pop_returns.py`) before it writes the
+connection is *abandoned*, and a primary pushes its elements back (`jobs/pop_returns.py`) before it writes the
 receipt. So wherever the replication stream or the AOF is cut, each element is in its list, in a record, or
 with its client. A lost receipt only repeats it.
 

@@ -21,7 +21,7 @@ from shoal.node.modules.search.aggregation import (
 )
 from shoal.node.modules.search.catalog import Catalog
 from shoal.node.resp.writer import encode_command
-from shoal.node.server import stepping
+from shoal.node.server.jobs import stepping
 from tests.unit.garbage import cyclic_garbage
 from tests.unit.server.client import World, fields
 

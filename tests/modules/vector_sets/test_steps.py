@@ -12,8 +12,8 @@ from shoal.node.modules.vector_sets import stored_form
 from shoal.node.persistence import dump_payload
 from shoal.node.persistence.restore_keys_payload import MovingKey, pack
 from shoal.node.resp.writer import encode_command
-from shoal.node.server import stepping
 from shoal.node.server.cluster.migration.slot_snapshot import STEP_BYTES
+from shoal.node.server.jobs import stepping
 from shoal.type_kit.nodes import Node
 from tests.unit.server.client import Client
 
@@ -109,7 +109,7 @@ def test_a_restore_does_not_overtake_an_earlier_one_of_its_key(tracking, first_l
     paused(node, "RESTORE", "v", 0, payload(), "REPLACE")
     second.send(encode_command([b"RESTORE", b"v", b"0", small, b"REPLACE"]))
     if first_leaves:
-        node.server.disconnect(next(iter(node.server.stepping.sessions.values())))
+        node.server.disconnect(next(iter(node.server.jobs.stepping.sessions.values())))
     assert replies_of(second) == ["OK"] and node("GET", "v") == b"newer"
     assert not node.keyspace.restores_in_steps
 

@@ -11,7 +11,7 @@ from shoal.node.modules.search.catalog import Catalog
 from shoal.node.modules.search.cluster import parts
 from shoal.node.modules.search.cluster.queries import version_words
 from shoal.node.modules.search.query import progress
-from shoal.node.server.stepping import Stepping
+from shoal.node.server.jobs.stepping import Stepping
 from tests.modules.search.test_aggregation import use_small_steps
 from tests.sim.nodes.cluster import Cluster, tag_of
 from tests.sim.shard_queries.test_queries import open_slot

@@ -13,7 +13,7 @@ from shoal.node.modules.search import dropping
 from shoal.node.modules.search.catalog import Catalog
 from shoal.node.modules.search.cluster import versions
 from shoal.node.modules.search.query import patterns, progress
-from shoal.node.server import index_filling
+from shoal.node.server.jobs import index_filling
 from tests.sim.nodes.cluster import Cluster, tag_of
 from tests.sim.nodes.node import PORT
 from tests.sim.shard_queries.test_queries import error_of, open_slot

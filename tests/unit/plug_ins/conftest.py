@@ -7,7 +7,7 @@ import pytest
 from shoal.node import builtin_commands
 from shoal.node.commands import registry
 from shoal.node.dataset.types import module_values, value_type
-from shoal.node.server import extensions
+from shoal.node.server.config import extensions
 from shoal.node.server.config.config import DIRECTIVES
 
 REGISTRIES = (

@@ -8,7 +8,7 @@ import pytest
 
 from shoal import plugin
 from shoal.node.dataset.dataset_check import check_dataset
-from shoal.node.server import index_filling
+from shoal.node.server.jobs import index_filling
 from tests.unit.dataset.mirrors import Mirror, rebuilt
 from tests.unit.server.client import Client, World
 from tests.unit.server.replication.test_replication import Pair

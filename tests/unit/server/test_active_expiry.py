@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from shoal.node.server.active_expiry import EXPIRED_KEYS_PER_TURN
+from shoal.node.server.jobs.active_expiry import EXPIRED_KEYS_PER_TURN
 from tests.unit.server.client import World
 
 

@@ -5,10 +5,10 @@ from __future__ import annotations
 import pytest
 
 from shoal.node.resp.parser import CommandParser
+from shoal.node.server.jobs.pop_returns import POPS_PER_TURN, RETRY_MS
 from shoal.node.server.persistence.aof_state import AofMode
-from shoal.node.server.pop_returns import POPS_PER_TURN, RETRY_MS
-from shoal.node.server.replay_cursor import ReplayCursor
 from shoal.node.server.replication.auxiliary_fields import snapshot_fields
+from shoal.node.server.replication.replay_cursor import ReplayCursor
 from shoal.node.server.state.remembered_pops import FIELD
 from tests.unit.server.client import Client, World, fields
 

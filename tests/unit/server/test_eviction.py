@@ -10,7 +10,7 @@ from shoal.node.dataset.eviction.last_access import frequency
 from shoal.node.dataset.keyspace import Keyspace
 from shoal.node.dataset.structures.lfu import NEW, LfuSettings
 from shoal.node.resp.writer import encode_command
-from shoal.node.server.memory_usage import EMPTY_SERVER_BYTES
+from shoal.node.server.jobs.memory_usage import EMPTY_SERVER_BYTES
 from shoal.node.server.persistence.aof_state import AofMode
 from tests.unit.server.client import Client, World, fields
 

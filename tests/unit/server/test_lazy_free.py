@@ -8,7 +8,7 @@ import pytest
 from shoal.node.dataset.dataset_check import check_dataset
 from shoal.node.implementation import IS_COMPILED
 from shoal.node.persistence.snapshot_encoder import SnapshotEncoder
-from shoal.node.server.lazy_free import SLICE_NS
+from shoal.node.server.jobs.lazy_free import SLICE_NS
 from tests.unit.allocations import traced
 from tests.unit.server.client import World, fields
 

@@ -31,7 +31,7 @@ from shoal.node.server.cluster.migration.peer_links import PeerLinks, reply_time
 from shoal.node.server.cluster.migration.slot_loader import SlotLoader
 from shoal.node.server.cluster.migration.snapshots import Snapshots
 from shoal.node.server.cluster.migration.transfer import Transfer
-from shoal.node.server.eviction import Eviction
+from shoal.node.server.jobs.eviction import Eviction
 from shoal.node.server.persistence.rdb_state import RdbState
 from shoal.node.server.replay import Replay
 from shoal.node.server.state.client_state import Blocked, BlockReason

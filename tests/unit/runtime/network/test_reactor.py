@@ -19,9 +19,9 @@ from shoal.node.runtime.network.connection import READ_SIZE
 from shoal.node.runtime.network.reactor import Reactor
 from shoal.node.runtime.network.without_epoll import HAS_EPOLL, READABLE, SelectorPoller
 from shoal.node.runtime.process.garbage_collector import END_OF_TURN_THRESHOLD
-from shoal.node.server import stepping
 from shoal.node.server.clients.client_limits import MAX_UNSENT_BYTES
 from shoal.node.server.config.config import Config
+from shoal.node.server.jobs import stepping
 from shoal.node.server.server import Server
 from shoal.node.server.state.session import CREDIT_BYTES
 from shoal.type_kit.nodes import Node

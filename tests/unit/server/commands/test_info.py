@@ -1,7 +1,7 @@
 """The sections and counters of INFO."""
 
 from shoal.node.server.commands.info_sections import human_bytes
-from shoal.node.server.memory_usage import EMPTY_SERVER_BYTES
+from shoal.node.server.jobs.memory_usage import EMPTY_SERVER_BYTES
 from shoal.node.server.state.host import NoHost, ProcessFacts
 from tests.unit.server.client import Client, World, fields
 

@@ -9,17 +9,19 @@ wait, the timer gets TRYAGAIN. A direct write stops the node, because the replic
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from traceback import format_exc
 
 from shoal.cluster.effects import Level
 from shoal.node.commands.lazy_functions import LazyFunction
 from shoal.node.dataset.database import Database
 from shoal.node.dataset.subscriptions import ObserverError
+from shoal.node.resp.parser import Arguments
 from shoal.node.resp.replies import CommandError, Reply
 from shoal.node.server.clients.blocked_clients import BlockedClients
-from shoal.node.server.extensions import TIMERS, Timer
-from shoal.node.server.gate_checks import GateChecks
+from shoal.node.server.config.extensions import TIMERS, Timer
 from shoal.node.server.runner import CommandRunner
+from shoal.node.server.state.command_entry import CommandEntry
 from shoal.node.server.state.command_table import CommandTable
 from shoal.node.server.state.context import ServerContext
 from shoal.node.server.state.session import Session
@@ -36,12 +38,12 @@ class Timers:
         context: ServerContext,
         session: Session,
         table: CommandTable,
-        checks: GateChecks,
+        admits: Callable[[Session, CommandEntry, Arguments], bool],
         runner: CommandRunner,
         blocked: BlockedClients,
     ) -> None:
         self._context, self._keyspace, self._session = context, context.keyspace, session
-        self._table, self._checks, self._runner, self._blocked = table, checks, runner, blocked
+        self._table, self._admits, self._runner, self._blocked = table, admits, runner, blocked
         self._due_ms = dict.fromkeys(TIMERS, 0)
         self.next_ms = 0 if TIMERS else NEVER
         self.is_behind = False
@@ -99,7 +101,7 @@ class Timers:
         if not entry.runs_in_scripts:
             raise CommandError(f"ERR '{entry.spec.full_name}' is not allowed in a timer")
         try:
-            if not self._checks.admits(session, entry, argv):
+            if not self._admits(session, entry, argv):
                 self._blocked.forget(session)
                 raise CommandError(MUST_WAIT)
             reply = self._runner.run(session, entry, argv)

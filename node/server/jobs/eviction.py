@@ -17,7 +17,7 @@ from shoal.node.dataset.eviction.victims import victims
 from shoal.node.dataset.keyspace_state import NO_LIMIT
 from shoal.node.dataset.structures.lfu import LfuSettings
 from shoal.node.implementation import IS_COMPILED
-from shoal.node.server.memory_usage import EMPTY_SERVER_BYTES
+from shoal.node.server.jobs.memory_usage import EMPTY_SERVER_BYTES
 from shoal.node.server.monitoring.command_timing import CommandTimer
 from shoal.node.server.state.context import ServerContext
 from shoal.node.server.writes.propagation import Propagation

@@ -8,9 +8,9 @@ from __future__ import annotations
 
 from shoal.cluster.effects import Level
 from shoal.node.resp.replies import CommandError
+from shoal.node.server.jobs.timers import Timers
 from shoal.node.server.state.context import ServerContext
 from shoal.node.server.state.remembered_pops import Pop
-from shoal.node.server.timers import Timers
 from shoal.node.server.writes.pop_log import PopLog
 
 POPS_PER_TURN = 100

@@ -12,7 +12,7 @@ from __future__ import annotations
 
 from shoal.node.dataset.database import Database
 from shoal.node.dataset.expiry.field_expiry import expire_due_fields
-from shoal.node.server.lazy_free import LazyFree
+from shoal.node.server.jobs.lazy_free import LazyFree
 from shoal.node.server.monitoring.command_timing import CommandTimer
 from shoal.node.server.state.context import ServerContext
 from shoal.node.server.writes.propagation import Propagation
