@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import sys
 from collections.abc import Callable, Collection, Generator, Mapping, Sequence
 from random import Random
 from typing import Any, NamedTuple, TypeAlias, TypeVar, cast
@@ -13,6 +14,7 @@ from shoal.node.dataset.keyspace import Keyspace
 from shoal.node.dataset.subscriptions import IndexFactory
 from shoal.node.dataset.types.compact_encodings import EncodingLimits
 from shoal.node.dataset.types.module_values import DATA_CLASSES, ModuleData
+from shoal.node.resp.limits import MAX_BULK_BYTES
 from shoal.node.resp.replies import NULL_ARRAY, CommandError, Reply
 
 D = TypeVar("D", bound=ModuleData)
@@ -133,6 +135,14 @@ class Call:
     def directive_values(self) -> Mapping[str, Any]:
         """The configuration, for the directives of plug-ins."""
         return {}
+
+    @property
+    def max_bulk_bytes(self) -> int:
+        """`proto-max-bulk-len`, the longest string that the command may build. A replay has no limit."""
+        if self.obeys_stream:
+            return sys.maxsize
+        limit: int = self.directive_values.get("proto_max_bulk_len", MAX_BULK_BYTES)
+        return limit
 
     def module_data(self, cls: type[D]) -> D:
         """Return a plug-in's data that belongs to no key. Do not keep it: a full sync replaces it."""

@@ -12,6 +12,9 @@ MAX_ARGUMENTS = (1 << 31) - 1
 MAX_BULK_BYTES = 512 * 1024 * 1024
 """The default of `proto-max-bulk-len`: the longest argument."""
 
+LOWEST_MAX_BULK_BYTES = 1024 * 1024
+"""The lowest value that `proto-max-bulk-len` takes."""
+
 MAX_QUERY_BUFFER_BYTES = 1024 * 1024 * 1024
 """The default of `client-query-buffer-limit`: the size of an incomplete command."""
 

@@ -134,8 +134,7 @@ def dump(call: Call, key: bytes) -> Reply:
     if value is None:
         return None
     if isinstance(value, ModuleValue):
-        most = call.directive_values.get("proto_max_bulk_len", 0)
-        return call.run_in_steps(dump_payload.dump_in_steps(value, most))
+        return call.run_in_steps(dump_payload.dump_in_steps(value, call.max_bulk_bytes))
     keyspace = call.keyspace
     return dump_payload.dump(
         value, for_valkey=keyspace.saves_for_valkey, pads_listpacks=keyspace.pads_listpacks

@@ -7,7 +7,7 @@ from libc.string cimport memcpy, memset
 from shoal.node.commands.native.call cimport (
     DECLINED, DONE, FAILED, MAX_REPLY_BYTES, NativeCall, Outcome, handler
 )
-from shoal.node.commands.native.string_views cimport view_string
+from shoal.node.commands.native.string_views cimport is_valid_bit, view_string
 from shoal.node.resp.native.buffer cimport Slice, is_keyword, literal, parse_integer
 from shoal.node.resp.native.writer cimport write_array, write_bulk, write_integer, write_null
 
@@ -269,6 +269,8 @@ cdef Outcome _run_fields(NativeCall call, bint may_write) except FAILED:
     for index in range(count):
         writes |= fields[index].action != GET
         if fields[index].offset + fields[index].width > text.size * 8:
+            return DECLINED
+        if not is_valid_bit(call, fields[index].offset):
             return DECLINED
     if writes and not (may_write and type(call.find_for_change()) is bytearray):
         return DECLINED

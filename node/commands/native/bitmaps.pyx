@@ -5,7 +5,7 @@ from libc.stdint cimport int64_t, uint8_t
 from shoal.node.commands.native.call cimport (
     DECLINED, DONE, FAILED, MAX_ELEMENTS, MAX_REPLY_BYTES, NativeCall, Outcome, handler
 )
-from shoal.node.commands.native.string_views cimport view_string
+from shoal.node.commands.native.string_views cimport is_valid_bit, view_string
 from shoal.node.dataset.native cimport hll_loops
 from shoal.node.dataset.native.key_entry cimport reference_of
 from shoal.node.resp.native.buffer cimport Slice, parse_integer, to_bytes
@@ -13,7 +13,6 @@ from shoal.node.resp.native.writer cimport write_integer
 
 from shoal.node.dataset.types.hyperloglog import CorruptSketchError
 from shoal.node.dataset.types.sizes import value_bytes
-from shoal.node.resp.limits import MAX_BULK_BYTES
 
 cdef enum:
     MAX_GROWTH_BYTES = MAX_REPLY_BYTES
@@ -21,8 +20,6 @@ cdef enum:
     CARDINALITY_AT = 8
     OUT_OF_DATE_AT = 15
     OUT_OF_DATE = 0x80
-
-cdef int64_t MAX_BITS = MAX_BULK_BYTES * 8
 
 
 cdef inline bytearray _as_mutable(found):
@@ -40,14 +37,14 @@ cdef Outcome _finish_write(NativeCall call, bytearray value, bint may_resize, in
 # --- bitmaps -----------------------------------------------------------------------------------------
 
 
-cdef inline bint _parse_offset(Slice text, int64_t* offset) noexcept:
-    return parse_integer(text, offset) and 0 <= offset[0] < MAX_BITS
+cdef inline bint _parse_offset(NativeCall call, int64_t* offset) except -1:
+    return parse_integer(call.argv[2], offset) and is_valid_bit(call, offset[0])
 
 
 cdef Outcome setbit(NativeCall call) except FAILED:
     cdef bytearray value = _as_mutable(call.find_for_change())
     cdef int64_t offset = 0, bit = 0
-    if value is None or not _parse_offset(call.argv[2], &offset):
+    if value is None or not _parse_offset(call, &offset):
         return DECLINED
     cdef Py_ssize_t at = offset >> 3, growth = at + 1 - len(value)
     if not parse_integer(call.argv[3], &bit) or not 0 <= bit <= 1 or growth > MAX_GROWTH_BYTES:
@@ -64,7 +61,7 @@ cdef Outcome setbit(NativeCall call) except FAILED:
 cdef Outcome getbit(NativeCall call) except FAILED:
     cdef int64_t offset = 0
     cdef Slice text
-    if not _parse_offset(call.argv[2], &offset):
+    if not _parse_offset(call, &offset):
         return DECLINED
     if not call.look_up(1) or not view_string(call.place.entry, &text):
         return DECLINED

@@ -1,7 +1,18 @@
-# Reads a string in any of its forms.
+# Reads a string in any of its forms, and checks offsets into it.
 
+from libc.stdint cimport int64_t
+
+from shoal.node.commands.native.call cimport NativeCall
 from shoal.node.dataset.native.key_entry cimport Entry, object_of, payload_of
 from shoal.node.resp.native.buffer cimport Slice, literal, slice_of
+
+cdef enum:
+    LOWEST_MAX_BULK_BYTES = 1024 * 1024  # as in `resp/limits.py`
+
+
+cdef inline bint is_valid_bit(NativeCall call, int64_t offset) except -1:
+    """Whether `proto-max-bulk-len` allows this bit offset. Python is asked only if that is in doubt."""
+    return offset >= 0 and (offset >> 3 < LOWEST_MAX_BULK_BYTES or offset >> 3 < call.session.max_bulk_bytes)
 
 
 cdef inline bint view_string(const Entry* entry, Slice* text) except -1:

@@ -10,7 +10,7 @@ from shoal.node.commands.options import SYNTAX_ERROR
 from shoal.node.commands.registry import command
 from shoal.node.commands.spec import Arg, Flag, KeyUse, block, key_arg, one_key, one_of, token
 from shoal.node.commands.string.bitmaps import require_bit_offset
-from shoal.node.commands.string.ranges import grow, to_mutable
+from shoal.node.commands.string.ranges import to_padded
 from shoal.node.dataset.algorithms.bits import get_bits, set_bits
 from shoal.node.dataset.algorithms.numbers import INT64_MAX, parse_integer, require_integer
 from shoal.node.resp.replies import CommandError, Reply
@@ -143,14 +143,13 @@ _READ_ONLY_LENGTHS = {b"get": 3, b"overflow": 2}
     ),
 )
 def bitfield(call: Call, key: bytes, *args: bytes) -> Reply:
-    operations = list(_parse(args))
+    operations = list(_parse(args, call.max_bulk_bytes))
     writes = [operation for operation in operations if operation.name != b"GET"]
     if not writes:
         return _read_all(call, key, operations)
     old_value = call.db.change_string(key)
     old_size = -1 if old_value is None else len(old_value)
-    value = to_mutable(call, key, old_value or b"")
-    grow(value, max(operation.field.end_byte for operation in writes))
+    value = to_padded(call, key, old_value or b"", max(operation.field.end_byte for operation in writes))
     has_grown, written = len(value) != old_size, 0
     replies: list[Reply] = []
     for operation in operations:
@@ -191,7 +190,7 @@ def bitfield(call: Call, key: bytes, *args: bytes) -> Reply:
     ),
 )
 def bitfield_ro(call: Call, key: bytes, *args: bytes) -> Reply:
-    operations = list(_parse(args))
+    operations = list(_parse(args, call.max_bulk_bytes))
     if any(operation.name != b"GET" for operation in operations):
         raise CommandError("ERR BITFIELD_RO only supports the GET subcommand")
     return _read_all(call, key, operations)
@@ -202,7 +201,7 @@ def _read_all(call: Call, key: bytes, operations: list[Operation]) -> Reply:
     return [operation.field.read(value) for operation in operations]
 
 
-def _parse(args: tuple[bytes, ...]) -> Iterator[Operation]:
+def _parse(args: tuple[bytes, ...], max_bytes: int) -> Iterator[Operation]:
     overflow = b"WRAP"
     rest = iter(args)
     for arg in rest:
@@ -216,14 +215,14 @@ def _parse(args: tuple[bytes, ...]) -> Iterator[Operation]:
         given = [part for _, part in zip(range(count or 0), rest, strict=False)]
         if count is None or len(given) < count:
             raise CommandError(SYNTAX_ERROR)
-        field = _parse_field(given[0], given[1])
+        field = _parse_field(given[0], given[1], max_bytes)
         yield Operation(name, field, require_integer(given[2]) if count == 3 else 0, overflow)
 
 
-def _parse_field(encoding: bytes, offset: bytes) -> Field:
+def _parse_field(encoding: bytes, offset: bytes, max_bytes: int) -> Field:
     signed = encoding[:1] == b"i"
     width = parse_integer(encoding[1:])
     if encoding[:1] not in (b"i", b"u") or width is None or not 1 <= width <= (64 if signed else 63):
         raise CommandError(BAD_TYPE)
-    counts_fields = offset.startswith(b"#")
-    return Field(signed, width, require_bit_offset(offset.removeprefix(b"#"), width if counts_fields else 1))
+    scale = width if offset.startswith(b"#") else 1
+    return Field(signed, width, require_bit_offset(offset.removeprefix(b"#"), scale, max_bytes))

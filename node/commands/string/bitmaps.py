@@ -10,7 +10,7 @@ from shoal.node.commands.call import Call
 from shoal.node.commands.options import SYNTAX_ERROR
 from shoal.node.commands.registry import command
 from shoal.node.commands.spec import Arg, Flag, KeyUse, block, key_arg, key_at, one_key, one_of, token
-from shoal.node.commands.string.ranges import grow, to_mutable
+from shoal.node.commands.string.ranges import to_padded
 from shoal.node.dataset.algorithms.bits import count_bits, find_bit, get_bits, set_bits
 from shoal.node.dataset.algorithms.numbers import parse_integer, require_integer
 from shoal.node.resp.limits import MAX_BULK_BYTES
@@ -25,10 +25,10 @@ UNIT = one_of("index_unit", token("BYTE"), token("BIT"), optional=True, since="7
 UNIT_HISTORY = (("7.0.0", "Accepts `BYTE|BIT`."),)
 
 
-def require_bit_offset(text: bytes, scale: int = 1) -> int:
-    """A bit's position inside the longest possible string; CommandError otherwise."""
+def require_bit_offset(text: bytes, scale: int = 1, max_bytes: int = MAX_BULK_BYTES) -> int:
+    """A bit's position inside a string of `max_bytes`; CommandError otherwise."""
     number = parse_integer(text)
-    if number is None or not 0 <= number * scale < MAX_BULK_BYTES * 8:
+    if number is None or not 0 <= number * scale < max_bytes * 8:
         raise CommandError(BAD_OFFSET)
     return number * scale
 
@@ -45,13 +45,12 @@ def require_bit_offset(text: bytes, scale: int = 1) -> int:
     arguments=(key_arg(), Arg("offset", "integer"), Arg("value", "integer")),
 )
 def setbit(call: Call, key: bytes, offset: bytes, bit: bytes) -> Reply:
-    position = require_bit_offset(offset)
+    position = require_bit_offset(offset, max_bytes=call.max_bulk_bytes)
     if bit not in (b"0", b"1"):
         raise CommandError(BAD_BIT)
     old_value = call.db.change_string(key)
     old_size = -1 if old_value is None else len(old_value)
-    value = to_mutable(call, key, old_value or b"")
-    grow(value, (position >> 3) + 1)
+    value = to_padded(call, key, old_value or b"", (position >> 3) + 1)
     old = get_bits(value, position, 1)
     if len(value) != old_size or old != int(bit):
         set_bits(value, position, 1, int(bit))
@@ -71,7 +70,7 @@ def setbit(call: Call, key: bytes, offset: bytes, bit: bytes) -> Reply:
     arguments=(key_arg(), Arg("offset", "integer")),
 )
 def getbit(call: Call, key: bytes, offset: bytes) -> Reply:
-    position = require_bit_offset(offset)
+    position = require_bit_offset(offset, max_bytes=call.max_bulk_bytes)
     return get_bits(call.db.view_string(key) or b"", position, 1)
 
 

@@ -13,7 +13,7 @@ from shoal.node.commands.spec import Arg, Flag, KeyUse, key_arg, key_at, one_key
 from shoal.node.commands.string.write_back import write_back
 from shoal.node.dataset.algorithms.common_subsequence import Match, longest_common_subsequence
 from shoal.node.dataset.algorithms.numbers import require_integer
-from shoal.node.resp.limits import MAX_BULK_BYTES
+from shoal.node.persistence.dump_payload import NO_MEMORY
 from shoal.node.resp.replies import CommandError, Reply
 
 TOO_LONG = "ERR string exceeds maximum allowed size (proto-max-bulk-len)"
@@ -77,7 +77,7 @@ def append(call: Call, key: bytes, suffix: bytes) -> Reply:
         call.db.set(key, suffix)
         call.db.changed(key, "append")
         return len(suffix)
-    require_length(len(value) + len(suffix))
+    require_length(call, len(value) + len(suffix))
     value = to_mutable(call, key, value)
     value += suffix
     call.db.changed(key, "append")
@@ -103,9 +103,8 @@ def setrange(call: Call, key: bytes, offset: bytes, patch: bytes) -> Reply:
     if not patch:
         return len(value or b"")
     end = start + len(patch)
-    require_length(end)
-    value = to_mutable(call, key, value or b"")
-    grow(value, end)
+    require_length(call, end)
+    value = to_padded(call, key, value or b"", end)
     value[start:end] = patch
     call.db.changed(key, "setrange")
     return len(value)
@@ -137,7 +136,7 @@ def lcs(call: Call, key1: bytes, key2: bytes, *options: bytes) -> Reply:
     args, least = _parse_lcs_options(options)
     if args >= {b"LEN", b"IDX"}:
         raise CommandError("ERR If you want both the length and indexes, please just use IDX.")
-    if (len(first) + 1) * (len(second) + 1) * 4 > MAX_BULK_BYTES:
+    if (len(first) + 1) * (len(second) + 1) * 4 > call.max_bulk_bytes:
         raise CommandError("ERR Insufficient memory, transient memory for LCS exceeds proto-max-bulk-len")
     matches = longest_common_subsequence(first, second)
     size = sum(match.length for match in matches)
@@ -178,9 +177,9 @@ def _show(match: Match, with_length: bool) -> Reply:
 # --- strings altered in place, for the bit commands too ------------------------------------------------
 
 
-def require_length(size: int) -> None:
+def require_length(call: Call, size: int) -> None:
     """CommandError if a string would become longer than a client could ever send or receive."""
-    if size > MAX_BULK_BYTES:
+    if size > call.max_bulk_bytes:
         raise CommandError(TOO_LONG)
 
 
@@ -191,6 +190,20 @@ def to_mutable(call: Call, key: bytes, value: bytes | bytearray) -> bytearray:
     mutable = bytearray(value)
     write_back(call.db, key, mutable)
     return mutable
+
+
+def to_padded(call: Call, key: bytes, value: bytes | bytearray, size: int) -> bytearray:
+    """`to_mutable`, with at least this size. A short command may ask for more than the system has."""
+    try:
+        padded = value if type(value) is bytearray else bytearray(value)
+        grow(padded, size)
+    except (MemoryError, OverflowError):
+        if call.obeys_stream:  # a replica must not skip the write
+            raise MemoryError from None
+        raise CommandError(NO_MEMORY) from None
+    if padded is not value:
+        write_back(call.db, key, padded)
+    return padded
 
 
 def grow(value: bytearray, size: int) -> None:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from shoal.node.resp.limits import LOWEST_MAX_BULK_BYTES, MAX_BULK_BYTES
 from shoal.node.server.config.directive_syntax import BindAddresses, BufferLimit, OutputBufferLimits
 from shoal.node.server.config.directive_types import (
     LONG_MAX,
@@ -51,7 +52,7 @@ class NetworkDirectives:
         }
     )
     client_query_buffer_limit = Memory(1 << 30, 1 << 20, LONG_MAX)
-    proto_max_bulk_len = Memory(512 << 20, 1 << 20, LONG_MAX)
+    proto_max_bulk_len = Memory(MAX_BULK_BYTES, LOWEST_MAX_BULK_BYTES, LONG_MAX)
     maxmemory_clients = MemoryOrPercent(0, 0, LONG_MAX)
     tracking_table_max_keys = Integer(1_000_000, 0, LONG_MAX)
     io_threads = Integer(1, 1, 128, mutable=False, caveat=_NO_THREADS)

@@ -455,6 +455,20 @@ def test_client_limits_do_not_apply_to_the_primary_link(
     assert pair.primary.replication.psync_server.requested_full_syncs == 1
 
 
+def test_a_replica_builds_the_long_strings_that_its_primary_has_accepted() -> None:
+    pair = linked_pair()
+    client = pair.replica.connect("127.0.0.1:50002", "127.0.0.1:6379")
+    pair.replica.receive(client, encode_command((b"CONFIG", b"SET", b"proto-max-bulk-len", b"1mb")))
+    pair.write(b"SETRANGE", b"k", b"2000000", b"v")
+    pair.write(b"APPEND", b"k", b"w")
+    pair.write(b"SETBIT", b"k", b"17000000", b"1")
+    pair.write(b"BITFIELD", b"k", b"SET", b"u8", b"#1500000", b"7", b"GET", b"u8", b"#3000000")
+    pair.write(b"BITFIELD", b"k", b"SET", b"u8", b"#1500001", b"7")
+    pair.catch_up()
+    assert contents(pair.replica) == contents(pair.primary) != {}
+    assert pair.primary.replication.psync_server.requested_full_syncs == 1
+
+
 def test_empty_lines_of_a_replica_that_loads_keep_its_link_open() -> None:
     pair = linked_pair()
     primary, session = pair.primary, pair.at_primary
