@@ -18,7 +18,7 @@ from shoal.cli.console.output import Printer
 from shoal.cli.errors import CliError, ConnectionLostError
 from shoal.cli.local.banner import Banner, read_banner
 from shoal.cli.local.certificates import FOLDER, LOCAL_NAMES
-from shoal.cli.local.choice import Request, choose_cluster, choose_command, require_in_effect
+from shoal.cli.local.choice import UpRequest, choose_cluster, choose_command, require_in_effect
 from shoal.cli.local.directives import effective_values, without_secrets
 from shoal.cli.local.failed_start import undoing_first_start
 from shoal.cli.local.hosts import Exposure, choose_host, explain_wildcard, move_nodes
@@ -39,7 +39,7 @@ _EXIT_WAIT_SECONDS = 1.0
 
 
 async def run_up(
-    request: Request,
+    request: UpRequest,
     directory: Path,
     port: int,
     credentials: Credentials,
@@ -70,7 +70,7 @@ async def run_up(
 
 
 def _place(
-    request: Request,
+    request: UpRequest,
     recorded: LocalCluster,
     directory: Path,
     command: ServerCommand,
@@ -99,7 +99,7 @@ def _place(
 
 
 def _explain_settings(
-    request: Request, cluster: LocalCluster, command: ServerCommand, printer: Printer
+    request: UpRequest, cluster: LocalCluster, command: ServerCommand, printer: Printer
 ) -> None:
     if command.directives:
         printer.line(f"directives {shlex.join(without_secrets(command.directives))}")

@@ -85,7 +85,7 @@ class Up(Command):
         parser.set_defaults(password=None)  # so that `prepare` can tell -a from REDISCLI_AUTH
 
     def prepare(self, options: Namespace) -> None:
-        from shoal.cli.local.choice import Request, choose_port
+        from shoal.cli.local.choice import UpRequest, choose_port
         from shoal.cli.local.failed_start import forget_failed_start
         from shoal.cli.local.state import default_directory
 
@@ -95,7 +95,8 @@ class Up(Command):
             options.password = os.environ.get("REDISCLI_AUTH")
         if options.dir:
             forget_failed_start(Path(options.dir).absolute())
-        options.request = Request(**{field.name: getattr(options, field.name) for field in fields(Request)})
+        given = {field.name: getattr(options, field.name) for field in fields(UpRequest)}
+        options.request = UpRequest(**given)
         options.port = choose_port(options.request, options.port, options.dir)
         options.dir = Path(options.dir).absolute() if options.dir else default_directory(options.port)
         forget_failed_start(options.dir)

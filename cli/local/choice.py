@@ -36,7 +36,7 @@ REPLICAS_WITH_SPARE = 2
 
 
 @dataclass(frozen=True, slots=True)
-class Request:
+class UpRequest:
     """The options of `shoal up` that describe the nodes. None stands for an option that was left out."""
 
     host: str | None
@@ -68,7 +68,7 @@ class Request:
         )
 
 
-def choose_port(request: Request, given: int | None, directory: str | None) -> int:
+def choose_port(request: UpRequest, given: int | None, directory: str | None) -> int:
     """The port of the first node. 0 asks for free ports, but a cluster that already exists keeps its own."""
     if given:
         return given
@@ -83,7 +83,7 @@ def choose_port(request: Request, given: int | None, directory: str | None) -> i
             return port
 
 
-def choose_cluster(request: Request, directory: Path, port: int) -> LocalCluster:
+def choose_cluster(request: UpRequest, directory: Path, port: int) -> LocalCluster:
     """Return the cluster recorded in `directory`, or a new one. Raises CliError if the request differs."""
     recorded = load_state(directory)
     primaries, replicas = request.shape(recorded)
@@ -108,7 +108,7 @@ def choose_cluster(request: Request, directory: Path, port: int) -> LocalCluster
     return wanted
 
 
-def _require_match(request: Request, wanted: LocalCluster, recorded: LocalCluster) -> None:
+def _require_match(request: UpRequest, wanted: LocalCluster, recorded: LocalCluster) -> None:
     holds, address = f"{recorded.directory} holds", recorded.addresses[0]
     anew = advice_for_new(Path(recorded.directory))
     needs_cluster = request.single_shard or request.durable or request.node_timeout is not None
@@ -124,7 +124,7 @@ def _require_match(request: Request, wanted: LocalCluster, recorded: LocalCluste
 
 
 def choose_command(
-    request: Request, cluster: LocalCluster, directory: Path, credentials: Credentials
+    request: UpRequest, cluster: LocalCluster, directory: Path, credentials: Credentials
 ) -> ServerCommand:
     """How to start each node of `cluster`."""
     require_names(request.directives)
@@ -150,7 +150,7 @@ def choose_command(
     return ServerCommand(find_server(request.server), directives, settings, python_path, include_folder)
 
 
-def require_in_effect(request: Request, cluster: LocalCluster, command: ServerCommand) -> None:
+def require_in_effect(request: UpRequest, cluster: LocalCluster, command: ServerCommand) -> None:
     """Raise CliError if the nodes of a running cluster were not started as `request` asks."""
     values = effective_values(_first_home(Path(cluster.directory), cluster), ())
     if (

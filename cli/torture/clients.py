@@ -18,7 +18,7 @@ from shoal.cli.network.client import Client, Command, connect
 from shoal.cli.topology.discovery import expect_list
 from shoal.cli.torture.history import History, Operation, Outcome
 from shoal.cli.torture.testbed import NO_LOGIN, Node, Testbed
-from shoal.cli.torture.workload import Request, Workload
+from shoal.cli.torture.workload import KeyRequest, Workload
 
 Clock = Callable[[], float]
 
@@ -67,7 +67,7 @@ class _SlotClient:
                 for link in self._links.values():
                     await link.aclose()
 
-    async def _follow_redirects(self, request: Request) -> bool:
+    async def _follow_redirects(self, request: KeyRequest) -> bool:
         """Return whether a node acknowledged the request."""
         node, code = self._owner, ""
         for _ in range(_MAX_ATTEMPTS):
@@ -91,7 +91,7 @@ class _SlotClient:
         if role[:1] != [b"master"]:
             raise CliError(f"{link.address} is not the primary")
 
-    async def _send(self, request: Request, node: Node, *, is_asking: bool) -> Operation:
+    async def _send(self, request: KeyRequest, node: Node, *, is_asking: bool) -> Operation:
         if node not in self._links:
             self._links[node] = await connect(node.address, NO_LOGIN, timeout=self._timeout)
             if self._testbed.settings.is_single_shard:

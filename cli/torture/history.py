@@ -9,7 +9,7 @@ from enum import StrEnum
 
 from shoal.cli.errors import ReplyError
 from shoal.cli.network.replies import Reply
-from shoal.cli.torture.workload import Request
+from shoal.cli.torture.workload import KeyRequest
 
 NEVER = sys.maxsize
 _REFUSALS = frozenset(
@@ -30,7 +30,7 @@ class Operation:
 
     number: int
     """The index in the history, which is in the order of invocation."""
-    request: Request
+    request: KeyRequest
     client: int
     node: str
     invoked: float
@@ -71,7 +71,7 @@ class History:
     def __init__(self) -> None:
         self.operations: list[Operation] = []
 
-    def invoke(self, request: Request, client: int, node: str, now: float) -> Operation:
+    def invoke(self, request: KeyRequest, client: int, node: str, now: float) -> Operation:
         """Begin an operation. Call this before its commands are sent."""
         operation = Operation(len(self.operations), request, client, node, now)
         self.operations.append(operation)

@@ -14,7 +14,7 @@ from shoal.cluster.slots import SLOT_COUNT, key_slot
 
 
 @dataclass(frozen=True, slots=True)
-class Request:
+class KeyRequest:
     """An append to each key, or a read of each key. A request with several keys is a transaction."""
 
     is_write: bool
@@ -47,7 +47,7 @@ class Workload:
         self._transaction_share = transaction_share
         self._writes_per_pair = writes_per_pair
 
-    def next_request(self) -> Request:
+    def next_request(self) -> KeyRequest:
         index = int(self._random() * len(self._tags))
         pair = self._pairs[index]
         keys = pair if self._random() < self._transaction_share else (pair[self._random() < 0.5],)
@@ -57,7 +57,7 @@ class Workload:
             generation, used = divmod(self._writes[index], self._writes_per_pair)
             if not used:
                 self._pairs[index] = _key_pair(self._tags[index], generation)
-        return Request(is_write, keys, self._slots[index])
+        return KeyRequest(is_write, keys, self._slots[index])
 
 
 def _key_pair(tag: bytes, generation: int) -> tuple[bytes, bytes]:

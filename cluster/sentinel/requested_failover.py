@@ -22,7 +22,7 @@ from shoal.cluster.effects import AnswerAdmin, AnswerFailover
 from shoal.cluster.failover import manual_failover
 from shoal.cluster.sentinel import quorums, reports
 from shoal.cluster.state.context import Context
-from shoal.cluster.state.sentinel_state import MODULE_ID, MessageKind, Request, Wish
+from shoal.cluster.state.sentinel_state import MODULE_ID, FailoverRequest, MessageKind, Wish
 from shoal.cluster.state.view import Link, Node
 
 ANSWER_MS = 1000
@@ -49,7 +49,7 @@ def begin(context: Context, primary: Node) -> AnswerAdmin:
         return AnswerAdmin()
     if isinstance(refusal := _choose(context, primary, quorums.reachable(context)), str):
         return AnswerAdmin(refusal, is_error=True)
-    state.request = Request(primary, context.now_ms + ANSWER_MS)
+    state.request = FailoverRequest(primary, context.now_ms + ANSWER_MS)
     _note_wish(context, primary.id).was_asked_here = True
     context.broadcast(_message(context, MessageKind.QUESTION, primary))
     return AnswerAdmin()
@@ -110,7 +110,7 @@ def _answer(context: Context, error: str = "") -> None:
     context.emit(AnswerFailover(error))
 
 
-def _choose_when_answered(context: Context, request: Request) -> None:
+def _choose_when_answered(context: Context, request: FailoverRequest) -> None:
     """A node that never reports counts while it is connected."""
     expected = [node for node in quorums.reachable(context) if node.connected]
     present = [

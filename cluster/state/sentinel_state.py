@@ -79,7 +79,7 @@ class Wish:
 
 
 @dataclass(slots=True)
-class Request:
+class FailoverRequest:
     """A SENTINEL FAILOVER that this node has yet to answer."""
 
     primary: Node
@@ -99,4 +99,4 @@ class SentinelState:
         self.had_broken_node = False
         """Whether the shard had one when this node last sent its report."""
         self.wish: Wish | None = None
-        self.request: Request | None = None
+        self.request: FailoverRequest | None = None

@@ -17,7 +17,7 @@ from typing import NamedTuple
 from shoal.node.runtime import main
 
 
-class Request(NamedTuple):
+class LaunchRequest(NamedTuple):
     argv: list[str]
     directory: str
     output: str
@@ -26,7 +26,7 @@ class Request(NamedTuple):
     socket: int
 
 
-def launch(requests: list[Request]) -> None:
+def launch(requests: list[LaunchRequest]) -> None:
     preload()
     signal.signal(signal.SIGCHLD, signal.SIG_DFL)  # if it is ignored, there are no exit statuses
     sockets = {}
@@ -51,7 +51,7 @@ def preload() -> None:
     installation.hold()
 
 
-def _become(request: Request) -> None:
+def _become(request: LaunchRequest) -> None:
     """Make this process look as if it had been started on its own."""
     os.setsid()
     os.chdir(request.directory)
@@ -80,4 +80,4 @@ def _report_exits(sockets: dict[int, int]) -> None:
 
 
 if __name__ == "__main__":
-    launch([Request(**fields) for fields in json.loads(input())])
+    launch([LaunchRequest(**fields) for fields in json.loads(input())])

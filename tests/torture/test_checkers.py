@@ -8,7 +8,7 @@ import pytest
 from shoal.cli.errors import ReplyError
 from shoal.cli.torture.checkers import check
 from shoal.cli.torture.history import History, Outcome
-from shoal.cli.torture.workload import Request, Workload, spread_tags
+from shoal.cli.torture.workload import KeyRequest, Workload, spread_tags
 from shoal.cluster.slots import key_slot
 
 QUEUED = [b"OK", b"QUEUED", b"QUEUED"]
@@ -22,7 +22,7 @@ class Script(History):
     """A handwritten history. A write's value is its index."""
 
     def begin(self, keys, is_write=True):
-        return self.invoke(Request(is_write, tuple(key.encode() for key in keys), 0), 0, "node", 0)
+        return self.invoke(KeyRequest(is_write, tuple(key.encode() for key in keys), 0), 0, "node", 0)
 
     def _run(self, keys, is_write, results):
         self.complete(self.begin(keys, is_write), [*QUEUED, results] if len(keys) > 1 else results, 0)

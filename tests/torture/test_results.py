@@ -12,7 +12,7 @@ from shoal.cli.torture.options import SINGLE_FAULTS, SYNC_FAULTS, FaultKind
 from shoal.cli.torture.plan import plan_faults
 from shoal.cli.torture.report import describe_round
 from shoal.cli.torture.results import Evictions, Incident, Round
-from shoal.cli.torture.workload import Request
+from shoal.cli.torture.workload import KeyRequest
 from shoal.cluster.slots import key_slot
 
 
@@ -22,7 +22,7 @@ def settings_of(*arguments):
 
 def round_with_writes(times, *arguments):
     result = Round(settings_of("--clients", "1", *arguments), 1, datetime.now(UTC), seconds=10)
-    request = Request(True, (b"key",), key_slot(result.settings.tags[0]))
+    request = KeyRequest(True, (b"key",), key_slot(result.settings.tags[0]))
     for length, now in enumerate(times, 1):
         result.history.complete(result.history.invoke(request, 0, "node1", now), [length], now)
     return result
@@ -62,7 +62,7 @@ def test_what_only_durable_mode_promises_is_refused_without_it(option):
 def test_a_stale_read_fails_the_round_if_reads_are_linearizable(options, fails):
     result = round_with_writes([1], "--durable", *options)
     (write,) = result.history.operations
-    read = result.history.invoke(Request(False, (b"key",), write.request.slot), 1, "node2", 2)
+    read = result.history.invoke(KeyRequest(False, (b"key",), write.request.slot), 1, "node2", 2)
     result.history.complete(read, [[]], 2)
     result.findings = check(result.history, {b"key": [write.value]})
     assert [finding.anomaly for finding in result.findings] == [Anomaly.STALE_READ]

@@ -26,7 +26,7 @@ from shoal.node.modules.search.catalog import Catalog
 from shoal.node.modules.search.cluster.rows import Answer, FormerAnswer, read_answer, unpacked
 from shoal.node.modules.search.declarations import MAX_AGGREGATE_MEMORY
 from shoal.node.modules.search.loading import EVERYTHING, Loader
-from shoal.node.modules.search.matching import Request, find_matches
+from shoal.node.modules.search.matching import QueryRequest, find_matches
 from shoal.node.modules.search.reading import Reader
 from shoal.node.modules.search.words import shown
 from shoal.plugin import Answers, Call, CommandError
@@ -50,7 +50,7 @@ class Ask:
     answers: Answers | None = None
 
 
-class Aggregation(Request):
+class Aggregation(QueryRequest):
     def __init__(self, call: Call, name: bytes, words: Sequence[bytes]) -> None:
         """`words` are the query and the options."""
         if not words:

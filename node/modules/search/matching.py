@@ -25,7 +25,7 @@ from shoal.node.modules.search.words import shown
 from shoal.plugin import Budget, Call, CommandError
 
 
-class Request:
+class QueryRequest:
     """A parsed query, with the index that it names and the time that it may take."""
 
     def __init__(
@@ -87,7 +87,7 @@ class Matches:
 
 
 def find_matches(
-    call: Call, request: Request, options: Options, needs_scores: bool, *, keeps_invisible: bool = False
+    call: Call, request: QueryRequest, options: Options, needs_scores: bool, *, keeps_invisible: bool = False
 ) -> Matches:
     """With `keeps_invisible`, the caller must apply `Matches.visibility`."""
     index = request.db.index_of(request.entry)
@@ -125,7 +125,7 @@ def _distances_of(ids: Ids, found: Neighbors | None) -> Vector:
 
 
 def _nearest(
-    request: Request, index: SearchIndex, among: steps.Step | None, accept: Callable[[Ids], Mask] | None
+    request: QueryRequest, index: SearchIndex, among: steps.Step | None, accept: Callable[[Ids], Mask] | None
 ) -> Neighbors:
     node = request.nearest
     assert node is not None

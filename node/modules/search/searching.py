@@ -15,7 +15,7 @@ from shoal.node.modules.search.definition import NUMERIC
 from shoal.node.modules.search.documents import read_document, source_of, stored_document
 from shoal.node.modules.search.index.parts import Ids, Mask
 from shoal.node.modules.search.index.search_index import SearchIndex
-from shoal.node.modules.search.matching import Matches, Request, find_matches
+from shoal.node.modules.search.matching import Matches, QueryRequest, find_matches
 from shoal.node.modules.search.options import (
     COMMON_READERS,
     COMMON_SWITCHES,
@@ -149,7 +149,7 @@ def _options_of(words: tuple[bytes, ...]) -> SearchOptions:
     return _parse_options(words)
 
 
-class Search(Request):
+class Search(QueryRequest):
     _heats: Heats | None = None
 
     def __init__(self, call: Call, name: bytes, words: Sequence[bytes]) -> None:

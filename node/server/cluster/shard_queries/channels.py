@@ -9,7 +9,7 @@ import hiredis
 from shoal.cluster.state.view import Node
 from shoal.node.resp.writer import encode_commands
 from shoal.node.server.cluster.migration.peer_links import PeerLinks, own_credentials, reply_timeout_ms
-from shoal.node.server.cluster.shard_queries.gathering import Request, address_of, is_working_primary
+from shoal.node.server.cluster.shard_queries.gathering import ShardRequest, address_of, is_working_primary
 from shoal.node.server.cluster.shard_queries.scope import Scope
 from shoal.node.server.state.context import ServerContext
 
@@ -27,7 +27,7 @@ class Channel:
     def __init__(self, context: ServerContext, links: PeerLinks, node: Node) -> None:
         self._context, self._node = context, node
         self.link = links.connect(node)
-        self._requests: deque[tuple[Request, int]] = deque()
+        self._requests: deque[tuple[ShardRequest, int]] = deque()
         """Those without a reply, each with its time."""
         self._error: str | None = None
         credentials = own_credentials(context.config)
@@ -39,12 +39,12 @@ class Channel:
     def __len__(self) -> int:
         return len(self._requests)
 
-    def ask(self, request: Request) -> None:
+    def ask(self, request: ShardRequest) -> None:
         self._requests.append((request, self._context.keyspace.steady_ms))
         if not self._greeting_replies:
             self._send(request)
 
-    def _send(self, request: Request) -> None:
+    def _send(self, request: ShardRequest) -> None:
         self.link.send(encode_commands((request.scope.command(self._node.id), request.command)))
 
     def advance(self) -> bool:
@@ -116,7 +116,7 @@ class Channels:
         self._context, self._links = context, links
         self._channels: dict[tuple[Node, int], Channel] = {}
 
-    def ask(self, request: Request, *, is_write: bool) -> None:
+    def ask(self, request: ShardRequest, *, is_write: bool) -> None:
         node, lane = request.node, WRITES if is_write else READS
         if request.gathering.query.may_be_long and not is_write:
             lane = min(LONG_LANES, key=lambda each: len(self._channels.get((node, each), ())))

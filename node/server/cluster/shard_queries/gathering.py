@@ -26,7 +26,7 @@ TRANSIENT_ERRORS = ("BUSY ", "CLUSTERDOWN ", "LOADING ", "MASTERDOWN ", "READONL
 NOT_SERVED = "CLUSTERDOWN Hash slot not served"
 
 
-class Request(NamedTuple):
+class ShardRequest(NamedTuple):
     gathering: Gathering
     node: Node
     scope: Scope
@@ -75,7 +75,7 @@ class Gathering:
 
     # --- asking ------------------------------------------------------------------------------------
 
-    def next_requests(self, view: ClusterView, now_ms: int) -> list[Request]:
+    def next_requests(self, view: ClusterView, now_ms: int) -> list[ShardRequest]:
         """Return the requests that are due. Each must end in `received` or `failed`."""
         if self.is_done or not self._unasked:
             return []
@@ -86,7 +86,7 @@ class Gathering:
         self._asked_ms = now_ms if requests else self._asked_ms
         return requests
 
-    def _ask_targets(self, view: ClusterView) -> list[Request]:
+    def _ask_targets(self, view: ClusterView) -> list[ShardRequest]:
         slots_by_target: dict[Node, list[int]] = {}
         for slot, node_id in self._targets.items():
             if (node := view.nodes.get(node_id)) is not None and is_working_primary(node):
@@ -94,7 +94,7 @@ class Gathering:
         self._targets.clear()  # the others return to their owners, which know the target's successor
         return [self._take(node, bits_of(slots), is_asking=True) for node, slots in slots_by_target.items()]
 
-    def _ask_owners(self, view: ClusterView, now_ms: int) -> list[Request]:
+    def _ask_owners(self, view: ClusterView, now_ms: int) -> list[ShardRequest]:
         requests = []
         if unassigned := without(self._unasked, view.assigned_bits):
             self._unasked ^= unassigned
@@ -110,22 +110,22 @@ class Gathering:
                     self._retry(slots, f"{address_of(node)} has failed", now_ms)
         return requests
 
-    def _ask_primaries(self, view: ClusterView) -> list[Request]:
+    def _ask_primaries(self, view: ClusterView) -> list[ShardRequest]:
         self._unasked = 0
         for node in view.nodes.values():
             if node.slot_count and not is_working_primary(node):
                 self._give_up(CommandError(f"CLUSTERDOWN The shard of {address_of(node)} is down"))
         return [self._take(node, 0) for node in view.nodes.values() if is_working_primary(node)]
 
-    def _take(self, node: Node, slots: int, *, is_asking: bool = False) -> Request:
+    def _take(self, node: Node, slots: int, *, is_asking: bool = False) -> ShardRequest:
         self._unasked = without(self._unasked, slots)
         answered = [key for slot, keys in self._answered_keys.items() if slots >> slot & 1 for key in keys]
         scope = Scope(slots, is_asking, *self._patterns, answered)
-        return Request(self, node, scope, self._commands.get(node, self.query.command))
+        return ShardRequest(self, node, scope, self._commands.get(node, self.query.command))
 
     # --- outcomes ----------------------------------------------------------------------------------
 
-    def received(self, request: Request, reply: Any, now_ms: int) -> None:
+    def received(self, request: ShardRequest, reply: Any, now_ms: int) -> None:
         """Take what `Scope.answer` has returned on the shard."""
         self._asked.remove(request.node)
         if not self.query.by_slot:
@@ -146,7 +146,7 @@ class Gathering:
         if left := request.scope.slots ^ covered:
             self._retry(left, f"{address_of(request.node)} cannot serve slot {next(slots_of(left))}", now_ms)
 
-    def failed(self, request: Request, error: str, now_ms: int) -> None:
+    def failed(self, request: ShardRequest, error: str, now_ms: int) -> None:
         """Take the error reply of a shard, or one that describes a problem of its connection."""
         self._asked.remove(request.node)
         former = self.query.former
