@@ -51,6 +51,7 @@ class Socket:
 
     def send(self, item: object) -> None:
         if self.is_open:
+            self.network.on_send(self, item)
             self._transmit(item)
 
     def close(self) -> None:
@@ -126,6 +127,7 @@ class Network:
         """How much a node may send ahead of the node that reads it. None means any amount."""
         self.encodes_bus = False
         """Whether bus messages pass through their wire format, which is slow."""
+        self.on_send: Callable[[Socket, object], None] = _ignore
         self._cuts: list[set[Path]] = []
         self._blocked: set[Path] = set()
         self._without_power: set[str] = set()

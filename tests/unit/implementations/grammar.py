@@ -70,19 +70,19 @@ CHOICES = KEYS | {
 }
 
 
-def _patterns(text: str) -> list[str]:
+def patterns_in(text: str) -> list[str]:
     return [pattern.strip() for pattern in text.split(";")]
 
 
 BY_TYPE = {
-    "string": _patterns("""
+    "string": patterns_in("""
         GET $string; SET $string $value; SET $string $value $set-option; SET $string $value PX $ttl;
         SET $string $value ex $ttl $set-option; SET $string $value $set-option PXAT $time; STRLEN $string;
         SETEX $string $ttl $value; PSETEX $string $ttl $value; SETNX $string $value; APPEND $string $value;
         INCR $string; DECR $string; INCRBY $string $integer; DECRBY $string $integer; MGET $string $key;
         MSET $string $value $string $value; GETDEL $string; GETSET $string $value;
         INCRBYFLOAT $string $float; INCRBYFLOAT $string $decimal"""),
-    "bitmap": _patterns("""
+    "bitmap": patterns_in("""
         SETBIT $string $offset $bit; SETBIT $string $offset 1; GETBIT $string $offset; BITCOUNT $string;
         BITCOUNT $string $index $index; SET $string $value; GET $string;
         BITCOUNT $string $index $offset $unit; BITPOS $string $bit; BITPOS $string $bit $index;
@@ -90,33 +90,33 @@ BY_TYPE = {
         BITOP $operation $string $string $string; BITOP $operation $string $string $string $string;
         BITFIELD_RO $string GET $field $position; BITFIELD $string GET $field $position SET $field 0 $amount;
         BITFIELD $string OVERFLOW $overflow INCRBY $field $position $amount SET $field $position $amount"""),
-    "geo": _patterns("""
+    "geo": patterns_in("""
         GEOADD $geo $degrees $degrees $member; GEOADD $geo 10.1 10.2 $member $degrees 10.1 $member;
         GEOPOS $geo $member; GEODIST $geo $member $member $meters; GEODIST $geo a b; ZADD $geo $score c;
         GEOSEARCH $geo FROMLONLAT $degrees $degrees BYRADIUS $length $meters $geo-option $geo-option;
         GEOSEARCH $geo FROMMEMBER $member BYBOX $length $length km COUNT $count $geo-option;
         GEORADIUS $geo 10 10 $length km $geo-option; GEORADIUS_RO $geo 10 10 90 $meters COUNT $count;
         GEORADIUSBYMEMBER $geo $member $length km; GEORADIUSBYMEMBER_RO $geo a 90 km $geo-option"""),
-    "hyperloglog": _patterns("""
+    "hyperloglog": patterns_in("""
         PFADD $sketch $element; PFADD $sketch $element $element $value; PFADD $sketch; PFCOUNT $sketch;
         PFCOUNT $sketch; PFCOUNT $sketch $sketch; PFMERGE $sketch $sketch; GET $sketch;
         SETRANGE $sketch 18 $run; CONFIG SET hll-sparse-max-bytes 60"""),
-    "hash": _patterns("""
+    "hash": patterns_in("""
         HSET $hash $member $value; HSET $hash $member $value $member $value; HMSET $hash $member $value;
         HGET $hash $member; HMGET $hash $member $member; HDEL $hash $member $member; HLEN $hash;
         HEXISTS $hash $member; HINCRBY $hash $member $integer; HGETALL $hash; HSETNX $hash $member $value;
         HPEXPIRE $hash $ttl FIELDS 1 $member; HINCRBYFLOAT $hash $member $float;
         HINCRBYFLOAT $hash $member $decimal"""),
-    "set": _patterns("""
+    "set": patterns_in("""
         SADD $set $member; SADD $set $member $member; SREM $set $member $member; SISMEMBER $set $member;
         SCARD $set; SMEMBERS $set; SADD {b}single only; SPOP {b}single; SMOVE $set $set $member"""),
-    "list": _patterns("""
+    "list": patterns_in("""
         LPUSH $list $value; RPUSH $list $value $value; LPOP $list; RPOP $list; LPOP $list $index; LLEN $list;
         LINDEX $list $index; LRANGE $list $index $index; LTRIM $list $index $index; BLPOP $list 0.004;
         RPOP $list $integer; LRANGE $list $integer $integer; LINDEX $list $integer; RPOPLPUSH $list $list;
         LMOVE $list $list $side $side; LREM $list $index $value; LREM $list $integer v; RPUSH $list v 0 v;
         BRPOP $list $list $timeout; BLMOVE $list $list $side $side $timeout; BRPOPLPUSH $list $list 0.004"""),
-    "zset": _patterns("""
+    "zset": patterns_in("""
         ZADD $zset $score $member; ZADD $zset $score $member $score $member; ZADD $zset $when $score $member;
         ZSCORE $zset $member; ZINCRBY $zset $score $member; ZREM $zset $member; ZCARD $zset; ZPOPMIN $zset;
         ZPOPMAX $zset; ZPOPMIN $zset $index; ZRANK $zset $member; ZREVRANK $zset $member;
@@ -128,7 +128,7 @@ BY_TYPE = {
         ZADD $zset $when $decimal $member $decimal $member; ZRANGEBYLEX $zset [1 (c; ZADD $zset $when CH;
         ZADD $zset ch $score $member; ZADD $zset $when CH $score $member $score $member;
         BZPOPMAX $zset $zset $timeout; ZREMRANGEBYRANK $zset $index $index"""),
-    "stream": _patterns("""
+    "stream": patterns_in("""
         XADD $stream * $member $value; XADD $stream * f $value g $value; XADD $stream $time f v;
         XADD $stream MAXLEN 2 * f v; XLEN $stream; XRANGE $stream - +; XREAD BLOCK 4 STREAMS $stream $;
         XADD $stream maxlen $operator $index $id f $value; XADD $stream $id f $integer; XDEL $stream $id;
@@ -136,13 +136,13 @@ BY_TYPE = {
         XADD $stream NOMKSTREAM MINID $operator $entry * f v; XTRIM $stream MAXLEN $operator $index;
         XTRIM $stream MINID $entry; XRANGE $stream $entry $entry; XREVRANGE $stream + $entry COUNT $count;
         XREAD COUNT $count STREAMS $stream $entry"""),
-    "group": _patterns("""
+    "group": patterns_in("""
         XADD $stream * f $value; XADD $stream * f v; XADD $stream MAXLEN 3 * $member v; XDEL $stream $entry;
         XGROUP CREATE $stream g 0 MKSTREAM; XREADGROUP GROUP g $consumer STREAMS $stream >;
         XREADGROUP GROUP g $consumer COUNT $count BLOCK 4 STREAMS $stream >; XACK $stream g $entry $entry;
         XREADGROUP GROUP g $consumer NOACK COUNT 1 STREAMS $stream >; XINFO STREAM $stream FULL;
         XREADGROUP GROUP g ann STREAMS $stream $entry; XGROUP SETID $stream g $entry"""),
-    "generic": _patterns("""
+    "generic": patterns_in("""
         DEL $key $key; UNLINK $key; EXISTS $key $key; EXPIRE $key $ttl; PEXPIRE $key $ttl; TTL $key;
         PEXPIRE $key $ttl $when; PEXPIREAT $key $time; PTTL $key; PERSIST $key; TYPE $key; RENAME $key $key;
         OBJECT IDLETIME $key; OBJECT FREQ $key; OBJECT ENCODING $key; PING; PING $value; ECHO $value;
@@ -150,7 +150,7 @@ BY_TYPE = {
         EXPIRE $key 5 $value"""),
 }
 
-CONDITIONS = _patterns("""
+CONDITIONS = patterns_in("""
     MULTI; EXEC; EXEC; WATCH $key; WATCH $key; SELECT 1; SELECT 0; SWAPDB 0 1; FLUSHDB; HELLO 3; HELLO 2;
     MONITOR; CLIENT TRACKING ON; CLIENT TRACKING ON BCAST; CLIENT NO-TOUCH ON; CLIENT REPLY SKIP; READONLY;
     CLIENT PAUSE 3 WRITE; CLIENT PAUSE 3 ALL; RESET; AUTH reader secret; ACL SETUSER default -set; WAIT 0 0;

@@ -1,17 +1,12 @@
-"""Runs the scenario of a seed on this process's implementation. As a program, it prints pickled outcomes."""
+"""Runs the scenario of a seed on one server without its runtime, and reports its state after each turn."""
 
 from __future__ import annotations
 
-import json
-import pickle
-import sys
 from collections.abc import Callable, Iterator
 from random import Random
 
 from shoal.node.dataset.dataset_check import check_dataset
 from shoal.node.dataset.digest import keyspace_digest
-from shoal.node.implementation import IS_COMPILED
-from shoal.node.server.monitoring import meter
 from shoal.node.server.persistence.aof_state import AofMode
 from tests.cluster.stage import A, D
 from tests.unit.implementations import feature_grammar
@@ -72,6 +67,7 @@ def outcomes(
     if with_features:
         feature_grammar.log_in(rng, clients)
         draw, longest = feature_grammar.around(draw, server.cluster is not None), 4
+    logs_all_requests = False
     for reads in turns(rng, disturbance, draw, longest):
         offset = history.offset
         if with_features and not disturbance:  # with another policy, the order of evictions would differ
@@ -85,6 +81,10 @@ def outcomes(
             server.receive_all(received)
         world.pass_time(rng.choice([0, 1, 3, 1000]))
         server.traffic.tick()  # keeps the profile from sampling
+        if not logs_all_requests:  # a request is logged when it is parsed, which Python does earlier
+            server.command_logs.large_requests.entries.clear()
+            is_lowered = server.config.commandlog_request_larger_than < 100
+            logs_all_requests = is_lowered and not any(session.has_input for session in sessions)
         yield {
             "reads": reads,
             "replies": [_take_output(session) for session in (*sessions, listener.session)],
@@ -134,11 +134,3 @@ def _take_output(session) -> bytes:
     session.out.clear()
     session.out_bytes = 0
     return output
-
-
-if __name__ == "__main__":
-    assert not IS_COMPILED
-    meter.EXACT_PER_TICK = sys.maxsize
-    for line in sys.stdin:
-        pickle.dump(list(outcomes(*json.loads(line))), sys.stdout.buffer)
-        sys.stdout.flush()

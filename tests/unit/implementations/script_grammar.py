@@ -12,7 +12,7 @@ from tests.unit.server.client import Client
 
 COMMANDS = ("EVAL", "EVALSHA", "FCALL") * 3 + ("EVAL_RO", "EVALSHA_RO", "FCALL_RO")
 
-_PROLOGUE = """
+PROLOGUE = """
 local at = 1
 local function run(call)
     local first = at + 1
@@ -43,7 +43,7 @@ _RESULTS = """
     {double = 1.5}; {{map = {a = 1}}, 2}; ('x'):rep(3e5)"""
 _NUMBERS = ["7", "-1.5", "0 * -ARGV[1]", "2^53", "2^63", "1e300", "1/0", "true"]
 _BODIES = [
-    *(_PROLOGUE + body for body in _COMMON * 10 + _RARE * 2),
+    *(PROLOGUE + body for body in _COMMON * 10 + _RARE * 2),
     *(f"redis.call('INCR', '{{b}}runs') return {result}" for result in _RESULTS.split(";")),
     *(f"redis.call('SET', 'b', {number}) return redis.call('GET', 'b')" for number in _NUMBERS),
     "return {KEYS, ARGV}",
