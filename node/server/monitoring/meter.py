@@ -38,9 +38,9 @@ class Meter:
         self._rates, self._rng = rates, rng
         self.restart(None, None)
 
-    def restart(self, slots: SlotCounters | None, profile: KeyProfile | None) -> None:
+    def restart(self, counters: SlotCounters | None, profile: KeyProfile | None) -> None:
         """Set what to measure until the next tick."""
-        self._slots, self.profile = slots, profile
+        self._slots, self.profile = counters, profile
         self._slot_sampler = Sampler(self._rng, budget=EXACT_PER_TICK)
         self._read_probability()
 
