@@ -1,4 +1,4 @@
-"""Checks an installed wheel: it is compiled, its dependencies load, and a cluster serves.
+"""Checks an installed wheel: it is compiled, also for scripts, its dependencies load, and a cluster serves.
 
 cibuildwheel runs this program.
 """
@@ -6,11 +6,13 @@ cibuildwheel runs this program.
 import struct
 
 import shoal
+from shoal.node.scripting.interpreter import NO_BRIDGE
 
 if __name__ == "__main__":
     with shoal.Server() as server, server.client() as client:
         assert client.info("server")["shoal_implementation"] == "compiled"
         assert client.eval("return redis.call('INCRBY', KEYS[1], 2)", 1, "counter") == 2
+        assert NO_BRIDGE.decode() not in server.nodes[0].log()
         assert client.json().set("document", "$", {"a": [1]})
         assert client.json().get("document") == {"a": [1]}
         schema = "title TEXT vector VECTOR HNSW 6 TYPE FLOAT32 DIM 2 DISTANCE_METRIC L2"

@@ -36,6 +36,12 @@ if IS_COMPILED:
 MEMORY_MAX_BYTES = 512 * 1024 * 1024
 """The limit for all scripts of one interpreter together."""
 
+NO_BRIDGE = (
+    b"Scripts run without Shoal's compiled Lua module, and so are several times slower. Either this build of"
+    b" lupa does not export Lua's C API, or Shoal's files have changed since the node started."
+)
+_LOG_WARNING = 3
+
 FILES = (
     "base",
     "bit",
@@ -203,6 +209,8 @@ class Interpreter:
         files = self.new_table({name.encode(): self._load(name) for name in FILES})
         *entry_points, self.has_bridge = self._load("sandbox")(host, files)
         self._compile, self._load_library, self._set_debugging = entry_points
+        if caller.bridge is not None and not self.has_bridge:
+            caller.log(_LOG_WARNING, NO_BRIDGE)
 
     def close(self) -> None:
         """Let the Lua state be freed with its last compiled script. No script may be running.
