@@ -19,5 +19,8 @@
 - log_files.py: reading and merging the nodes' logs.
 - descriptions.py, client_settings.py: parts of the banner that other commands print too.
 
+`cli/embedded/process.py` and `cli/torture/testbed.py` also look after child nodes. Code that needs such
+nodes uses one of the three, and adds no fourth.
+
 This package may import `network` and `topology`. It runs the server as a program and never imports it.
 """
