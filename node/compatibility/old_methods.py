@@ -1,22 +1,26 @@
-"""Released methods that Shoal does not use. `old_names.py` copies the members of each class to its base."""
+"""Released methods that Shoal does not use. `old_names.py` adds the members of each class to its base."""
 
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from itertools import islice
+from typing import Any
 
 from shoal.cluster.slots import key_slot
 from shoal.node.commands.stream.ranges import format_entries
 from shoal.node.compatibility.expiry_mode import ExpiryMode
 from shoal.node.compatibility.listeners import ChangeListener, EventListener
+from shoal.node.compatibility.score_order import ScoreOrder
 from shoal.node.compatibility.table_views import AccessView, ExpiryView, ValueView
 from shoal.node.dataset.database import Database
 from shoal.node.dataset.expiry.key_expiry import GROUP_COUNT, GROUP_SHIFT, slots_of_group
 from shoal.node.dataset.keyspace import Keyspace
+from shoal.node.dataset.types.sorted_sets import SortedSet
 from shoal.node.dataset.types.stream_ids import MAX_ID
 from shoal.node.dataset.types.stream_nodes import Entry
 from shoal.node.dataset.types.streams import Stream
 from shoal.node.dataset.types.values import Value
+from shoal.node.implementation import IS_COMPILED
 from shoal.node.resp.replies import Reply
 
 
@@ -40,7 +44,7 @@ class OldDatabase(Database):
 
     def access_table(self, key: bytes) -> AccessView:
         """Return the last accesses in the key's group of slots."""
-        return AccessView(self, slots_of_group(key_slot(key) >> GROUP_SHIFT))
+        return _accesses_near(self, key)
 
     @property
     def last_access(self) -> list[AccessView | None]:
@@ -53,16 +57,20 @@ class OldDatabase(Database):
 
     def restore_access(self, key: bytes, entry: int) -> None:
         """Write back an entry read from `access_table`, without counting an access. Ignores a missing key."""
-        self.access_table(key).restore(key, entry)
+        _accesses_near(self, key).restore(key, entry)
 
     def replace_access_table(self, group: int, last_access: Mapping[bytes, int]) -> None:
         """`restore_access` for the keys of a group of slots."""
         for key, entry in last_access.items():
-            self.restore_access(key, entry)
+            _accesses_near(self, key).restore(key, entry)
+
+
+def _accesses_near(database: Database, key: bytes) -> AccessView:
+    return AccessView(database, slots_of_group(key_slot(key) >> GROUP_SHIFT))
 
 
 class OldKeyspace(Keyspace):
-    groups_opened = 0
+    groups_opened = property(lambda self: 0, lambda self, count: None)
     """An input of a memory estimate. `data_bytes` includes these tables."""
 
     def set_event_listener(self, listener: Callable[[int, str, bytes], None] | None) -> None:
@@ -106,5 +114,10 @@ def shown(entries: Iterable[Entry], count: int | None = None) -> list[Reply]:
     return format_entries(islice(entries, count))
 
 
-OLD_METHODS = (OldDatabase, OldKeyspace, OldStream)
-OLD_FUNCTIONS = {"commands.stream.ranges": shown}
+OLD_FUNCTIONS = {"shown": shown}
+OLD_MEMBERS: dict[type, dict[str, Any]] = {
+    old.__bases__[0]: {name: member for name, member in vars(old).items() if not name.startswith("__")}
+    for old in (OldDatabase, OldKeyspace, OldStream)
+}
+if IS_COMPILED:
+    OLD_MEMBERS[SortedSet] = {"order": property(ScoreOrder)}

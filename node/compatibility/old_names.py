@@ -2,13 +2,15 @@
 
 from __future__ import annotations
 
-from functools import cache
+from collections.abc import Callable
+from functools import cache, partial, wraps
 from importlib import import_module
 from operator import attrgetter
+from types import ModuleType
+from typing import Any
 
-from shoal.node.compatibility.old_methods import OLD_FUNCTIONS, OLD_METHODS
-from shoal.node.compatibility.score_order import ScoreOrder
-from shoal.node.dataset.types.sorted_sets import SortedSet
+from shoal.node.compatibility.deprecation import warn
+from shoal.node.compatibility.old_methods import OLD_FUNCTIONS, OLD_MEMBERS
 from shoal.node.implementation import IS_COMPILED
 
 if IS_COMPILED:
@@ -17,6 +19,7 @@ if IS_COMPILED:
 RENAMED_IN_MODULES = {
     "commands.hash.field_expiry": {"deadline": "field_expiry", "deadlines_changed": "expiries_changed"},
     "commands.hash.options": {"moment": "parse_expiry", "moment_of": "parse_expiry_option"},
+    "commands.stream.ranges": {"shown": "format_entries"},
     "dataset.eviction.last_access": {"note_frequency": "set_frequency", "note_idle": "set_idle_seconds"},
     "dataset.structures.table": {"WALKS_PER_QUESTION": "LOOKUP_COST"},
     "resp.parser": {"CarefulParser": "IncrementalParser", "QuickParser": "FastParser"},
@@ -52,34 +55,78 @@ RENAMED_IN_CLASSES = {
 """The same for methods and attributes."""
 
 
+REPLACED = {
+    "Database.access_table": "Database.store.last_access",
+    "Database.add_all": "Database.set",
+    "Database.add_many": "Database.add",
+    "Database.expires": "Database.store.next_expiry",
+    "Database.last_access": "Database.store.last_access",
+    "Database.replace_access_table": "Database.store.set_last_access",
+    "Database.restore_access": "Database.store.set_last_access",
+    "Database.table_for_change": "Database.replace",
+    "Keyspace.expiry_mode": "Keyspace.is_replaying and Keyspace.owns_expiry",
+    "Keyspace.groups_opened": "Keyspace.data_bytes",
+    "Keyspace.has_listeners": "Database.changed",
+    "Keyspace.new_access_table": "Database.store.set_last_access",
+    "Keyspace.set_change_listener": "shoal.plugin.KeyObserver",
+    "Keyspace.set_event_listener": "shoal.plugin.KeyObserver",
+    "SortedSet.order": "SortedSet.members",
+    "Stream.entries_backwards": "Stream.read_backwards",
+}
+"""What to use instead of each member in `old_methods.py`."""
+
+
 @cache
 def install() -> None:
     """Add all former names. A second call changes nothing."""
-    for old in OLD_METHODS:
-        for name, member in vars(old).items():
-            if not name.startswith("__"):
-                setattr(old.__bases__[0], name, member)
-    for place, function in OLD_FUNCTIONS.items():
-        setattr(import_module(f"shoal.node.{place}"), function.__name__, function)
     for place, names in RENAMED_IN_MODULES.items():
-        module = import_module(f"shoal.node.{place}")
-        vars(module).update({former: getattr(module, current) for former, current in names.items()})
+        _add_to_module(import_module(f"shoal.node.{place}"), names)
     for place, names in RENAMED_IN_CLASSES.items():
         path, _, class_name = place.partition(":")
         owner = getattr(import_module(f"shoal.node.{path}"), class_name)
         for former, current in names.items():
-            member = getattr(owner, current, None)
-            _add(owner, former, member if callable(member) else _attribute_alias(current))
-    if IS_COMPILED:
-        add_attribute(SortedSet, "order", property(ScoreOrder))
+            _add_to_class(owner, former, current)
+    for owner, members in OLD_MEMBERS.items():
+        for name in members:
+            _add_to_class(owner, name, name)
 
 
-def _add(owner: type, name: str, member: object) -> None:
+def _add_to_module(module: ModuleType, names: dict[str, str]) -> None:
+    def find(name: str) -> object:
+        if name == "__all__":  # for `import *`
+            return [*(each for each in vars(module) if not each.startswith("_")), *names]
+        if name not in names:
+            raise AttributeError(f"module {module.__name__!r} has no attribute {name!r}")
+        warn(f"{module.__name__}.{name}", names[name])
+        return OLD_FUNCTIONS.get(name) or getattr(module, names[name])
+
+    vars(module)["__getattr__"] = find
+
+
+def _add_to_class(owner: type, former: str, current: str) -> None:
+    member = OLD_MEMBERS.get(owner, {}).get(current) or _method_or_attribute(owner, current)
+    name, new_name = f"{owner.__name__}.{former}", f"{owner.__name__}.{current}"
+    warning = partial(_with_warning, name, REPLACED.get(new_name, new_name))
+    if isinstance(member, property):
+        member = property(warning(member.__get__), warning(member.__set__))
+    else:
+        member = warning(member)
     try:
-        setattr(owner, name, member)
+        setattr(owner, former, member)
     except TypeError:  # a compiled class
-        add_attribute(owner, name, member)
+        add_attribute(owner, former, member)
 
 
-def _attribute_alias(name: str) -> property:
-    return property(attrgetter(name), lambda owner, value: setattr(owner, name, value))
+def _method_or_attribute(owner: type, name: str) -> Any:
+    if callable(method := getattr(owner, name, None)):
+        return method
+    return property(attrgetter(name), lambda instance, value: setattr(instance, name, value))
+
+
+def _with_warning(name: str, advice: str, function: Callable[..., Any]) -> Callable[..., Any]:
+    @wraps(function)
+    def call(*arguments: Any, **options: Any) -> Any:
+        warn(name, advice)
+        return function(*arguments, **options)
+
+    return call

@@ -11,6 +11,8 @@ from shoal import plugin
 from shoal.node.compatibility.moved_modules import PATHS
 from tests.architecture.source_index import ROOT
 
+pytestmark = pytest.mark.filterwarnings("ignore:.* is deprecated; use :DeprecationWarning")
+
 INTERFACE = Path(__file__).with_name("plug_in_interface.txt")
 
 

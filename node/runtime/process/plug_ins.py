@@ -15,6 +15,8 @@ from functools import partial
 from importlib import import_module
 from importlib.util import find_spec, module_from_spec, spec_from_file_location
 
+from shoal.node.compatibility.deprecation import report_to
+
 ENTRY_POINTS = "shoal.commands"
 
 
@@ -31,6 +33,11 @@ def load(modules: Sequence[str]) -> None:
             _load(f"entry point {entry_point.name} = {entry_point.value}", entry_point.load)
     for name in modules:
         _load(f"load-commands {name}", partial(_import_file if _is_path(name) else import_module, name))
+
+
+def log_old_names(log: Callable[[str], None]) -> None:
+    """Log each name of an earlier release that a plug-in has used, or uses later."""
+    report_to(log)
 
 
 def _is_path(name: str) -> bool:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import re
 import subprocess
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
@@ -144,13 +145,19 @@ def age(call, key):
 """
 
 
-def test_plug_ins_for_version_0_1_still_load(python_path: Path, tmp_path: Path) -> None:
+def test_plug_ins_for_version_0_1_still_load(
+    python_path: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """`released_greeting.py` is that version's example."""
+    monkeypatch.setenv("PYTHONWARNINGS", "error::DeprecationWarning")
     (python_path / "old.py").write_text(OLD_NAMES)
     (python_path / "released.py").write_text(Path(__file__).with_name("released_greeting.py").read_text())
     with running_node(tmp_path, "--load-commands", "old", "--load-commands", "released") as node:
         assert node.ask("GREET", "name") == node.ask("AGE", "name") == "Hello, stranger!"
         assert node.ask("OBJECT", "IDLETIME", "name") >= 1000
+        assert node.ask("AGE", "name") == "Hello, stranger!"
+        logged = re.findall(r" # .*old\.py:(\d+): DeprecationWarning: \S+ is deprecated; use (\S+)", node.log)
+        assert logged == [("4", "set_idle_seconds"), ("9", "Database.read_no_touch")]
 
 
 def test_the_example_of_a_type_follows_a_replica_and_a_reload(tmp_path: Path) -> None:

@@ -2,12 +2,15 @@
 
 from random import Random
 
+import pytest
+
 from shoal.node.compatibility import old_names
 from shoal.node.dataset.keyspace import Keyspace
 from shoal.node.dataset.structures.lfu import NEW, LfuSettings
 from shoal.node.dataset.types.sorted_sets import SortedSet
 
 old_names.install()
+pytestmark = pytest.mark.filterwarnings("ignore:.* is deprecated; use :DeprecationWarning")
 
 
 def test_the_order_of_a_sorted_set():

@@ -112,6 +112,7 @@ def test_a_failing_observer_stops_the_node_even_in_a_read() -> None:
         world.client()("GET", "k")
 
 
+@pytest.mark.filterwarnings("ignore:.* is deprecated; use :DeprecationWarning")
 def test_the_released_listeners_still_hear_of_changes() -> None:
     old_names.install()
     world, heard = World(), []
