@@ -34,7 +34,6 @@ _OUT_OF_DATE_AT, _OUT_OF_DATE = 15, 0x80
 
 CorruptSketchError = hll_loops.CorruptSketchError
 count = hll_loops.count
-describe = hll_loops.describe
 estimate = hll_loops.estimate
 merge_into = hll_loops.merge_into
 raise_all = hll_loops.raise_all
@@ -44,6 +43,11 @@ set_ranks = hll_loops.set_ranks
 def empty() -> bytearray:
     """Return an empty sketch."""
     return bytearray(_MAGIC + bytes([SPARSE]) + bytes(11) + b"\x7f\xff")
+
+
+def describe(data: bytes | bytearray, start: int = HEADER_SIZE) -> bytes:
+    """The runs of sparse registers that begin at `start`, as PFDEBUG DECODE shows them."""
+    return hll_loops.describe(bytearray(HEADER_SIZE) + data[start:])
 
 
 def is_sketch(data: bytes | bytearray) -> bool:

@@ -1,5 +1,6 @@
 """Plug-ins that were modeled on earlier built-in commands read these attributes."""
 
+from importlib import import_module
 from random import Random
 
 import pytest
@@ -19,6 +20,12 @@ def test_the_order_of_a_sorted_set():
     assert order.members(1, 3) == order.members_of_scores(1, 3, True, False) == [b"b", b"c"]
     assert order.members(3, 3) == []
     assert order.scores(0, 2) == [1, 2]
+
+
+def test_the_runs_of_a_sketch_from_any_position():
+    describe = import_module("shoal.node.dataset.sparse_registers").describe
+    assert describe(b"\x80\x00\x7f\xfd", 0) == b"v:1,1 z:1 Z:16382"
+    assert describe(b"\x80\x00\x7f\xfd", 1) == b"z:1 Z:16382"
 
 
 def test_the_expiries_of_a_database():
