@@ -61,11 +61,6 @@ class Keyspace(KeyspaceState):
         for database in self.databases:
             database.build_indexes()
 
-    def remove_index(self, factory: IndexFactory) -> None:
-        self.index_factories.remove(factory)
-        for database in self.databases:
-            database.build_indexes()
-
     def set_defragmenting(self, is_on: bool) -> None:
         self.is_defragmenting = is_on
         for database in self.databases:

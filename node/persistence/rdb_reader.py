@@ -174,11 +174,6 @@ class RdbReader:
         events, self._events = self._events, []
         return events
 
-    @property
-    def waiting_bytes(self) -> int:
-        """The number of buffered bytes of an incomplete item."""
-        return self._received
-
     def _read_item(self, source: RdbSource) -> None:
         """Read one opcode or key. After NeedMore, a container resumes and any other item restarts."""
         if self._value is not None:

@@ -241,7 +241,7 @@ def test_a_large_value_is_parsed_incrementally():
     events = []
     for start in range(0, len(data), 4096):
         events += reader.feed(data[start : start + 4096])
-        assert reader.waiting_bytes < 20
+        assert sum(map(len, reader._pieces)) < 20
     assert [len(event.value) for event in events] == [20000]
 
 
@@ -302,7 +302,7 @@ def test_an_announced_size_takes_no_memory_until_the_bytes_are_there():
     reader.feed(b"REDIS0010\x01\x01l\x81" + b"\x7f" + b"\xff" * 7)
     reader.feed(b"\x80\xff\xff\xff\xff" + bytes(100))
     assert not reader.finished
-    assert reader.waiting_bytes < 200
+    assert sum(map(len, reader._pieces)) < 200
 
 
 @pytest.fixture(scope="module")

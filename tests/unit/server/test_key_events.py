@@ -89,8 +89,6 @@ def test_an_index_that_is_added_later_starts_with_the_existing_keys() -> None:
     client("HSET", "h", "f", 1)
     keyspace.add_index(Strings)
     assert keyspace.databases[0].index_of(Strings).digests.keys() == {b"a", b"b"}
-    keyspace.remove_index(Strings)
-    assert not keyspace.databases[0].is_observed
 
 
 def test_an_observer_gets_the_events_of_its_prefix_and_type() -> None:
