@@ -25,7 +25,7 @@ from shoal.node.dataset.types.values import SetValue, StringValue, Value
 from shoal.node.implementation import IS_COMPILED
 from shoal.node.persistence import rdb_format as rdb
 from shoal.node.persistence.module_encoding import encode_saved, started
-from shoal.node.persistence.rdb_primitives import StringEncoder, encode_length, encode_string, seal
+from shoal.node.persistence.rdb_primitives import StringEncoder, encode_length, encode_string, seal_parts
 from shoal.node.persistence.rdb_streams import encode_stream
 from shoal.node.resp.floats import format_float
 
@@ -154,7 +154,7 @@ def _stream_commands(key: bytes, stream: Stream) -> Iterator[Command]:
     empty.groups.update(stream.groups)
     empty.entries_added = stream.entries_added
     kind, parts = _encode_stream(empty, Dialect())
-    yield b"RESTORE", key, b"0", seal(bytes((kind,)) + b"".join(parts))
+    yield b"RESTORE", key, b"0", seal_parts([bytes((kind,)), *parts])
     for entry_id, pairs in stream.entries():
         yield b"XADD", key, format_id(entry_id), *pairs
     added, deleted = b"%d" % stream.entries_added, format_id(stream.max_deleted_id)

@@ -18,7 +18,7 @@ from shoal.node.persistence import rdb_format as rdb
 from shoal.node.persistence.crc64 import crc64
 from shoal.node.persistence.errors import NeedMore, RdbError
 from shoal.node.persistence.module_encoding import encode_saved
-from shoal.node.persistence.rdb_primitives import encode_string
+from shoal.node.persistence.rdb_primitives import encode_string, footer
 from shoal.node.persistence.rdb_primitives import seal as seal
 from shoal.node.persistence.rdb_source import RdbSource
 from shoal.node.persistence.rdb_values import ValueReader
@@ -53,15 +53,14 @@ def dump_in_steps(value: ModuleValue, max_bulk_bytes: int) -> Generator[None, No
     """Like `dump`, for a value that may have gigabytes. Raises CommandError if RESTORE could not take it."""
     payload = BytesIO()  # it gives its contents away without a copy
     checksum, may_pause = 0, value.saves_while_changing and value.effort() > LARGE_VALUE_ELEMENTS
-    kind, version = bytes((rdb.MODULE,)), rdb.RDB_VERSION.to_bytes(2, "little")
-    for piece in chain([kind], encode_saved(value, encode_string)):
+    for piece in chain([bytes((rdb.MODULE,))], encode_saved(value, encode_string)):
         payload.write(piece)
         checksum = crc64(piece, checksum)
         if payload.tell() + _FOOTER_BYTES > max(max_bulk_bytes, MAX_BYTES):
             raise CommandError(TOO_LARGE)
         if may_pause:
             yield
-    payload.write(version + crc64(version, checksum).to_bytes(8, "little"))
+    payload.write(footer(checksum))
     return payload.getvalue()
 
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from typing import TypeAlias
 
 from shoal.node.persistence.crc64 import crc64
@@ -53,13 +53,18 @@ def encode_length(number: int) -> bytes:
 
 def seal(body: bytes, version: int = RDB_VERSION) -> bytes:
     """Append the footer of a DUMP payload."""
-    payload = body + version.to_bytes(2, "little")
-    return payload + crc64(payload).to_bytes(8, "little")
+    return body + footer(crc64(body), version)
 
 
-def seal_parts(parts: list[bytes]) -> bytes:
-    """`seal` for a long body, which it copies only once."""
-    parts, checksum = [*parts, RDB_VERSION.to_bytes(2, "little")], 0
+def seal_parts(parts: Sequence[bytes]) -> bytes:
+    """`seal` for a body in parts, which it copies only once."""
+    checksum = 0
     for part in parts:
         checksum = crc64(part, checksum)
-    return b"".join([*parts, checksum.to_bytes(8, "little")])
+    return b"".join([*parts, footer(checksum)])
+
+
+def footer(checksum: int, version: int = RDB_VERSION) -> bytes:
+    """The end of a DUMP payload whose body has this checksum."""
+    encoded = version.to_bytes(2, "little")
+    return encoded + crc64(encoded, checksum).to_bytes(8, "little")
