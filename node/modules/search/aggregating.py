@@ -165,7 +165,7 @@ class Aggregation(QueryRequest):
         if options.adds_scores:
             given[SCORE] = np.broadcast_to(matches.scores, len(ids))
         if self.nearest is not None:
-            order = np.lexsort((index.ages[ids], given[self.distance_names[-1]]))
+            order = np.lexsort((index.serials[ids], given[self.distance_names[-1]]))
             ids, given = ids[order], {name: numbers[order] for name, numbers in given.items()}
         self.first_key = index.keys[ids[0]] if len(ids) else b""
         reader = Reader(index, ids, matches.visibility, self.budget)

@@ -38,7 +38,7 @@ def info_part(call: Call, entry: Entry) -> Part:
         b"vectors": sum(each.memory for each in index.vectors.values()),
         b"sortables": sum(each.memory for each in index.sort_values.values()),
         b"keys": index.key_bytes,
-        b"ids": index.ages.nbytes,
+        b"ids": index.serials.nbytes,
         b"memory": index.memory_bytes(),
         **{b"dialect_%d" % dialect: count for dialect, count in index.uses.items()},
     }

@@ -15,31 +15,31 @@ _SORTED_WHOLE = 128
 _RESERVES = 16
 
 
-def first_by_number(numbers: NDArray[np.floating[Any]] | None, ages: Ids, count: int) -> Ids:
+def first_by_number(numbers: NDArray[np.floating[Any]] | None, serials: Ids, count: int) -> Ids:
     """Return the positions of the `count` lowest numbers, in order. NaN is last. With None, all are equal."""
-    if len(ages) <= max(count, _SORTED_WHOLE):
-        return (ages.argsort() if numbers is None else np.lexsort((ages, numbers)))[:count]
+    if len(serials) <= max(count, _SORTED_WHOLE):
+        return (serials.argsort() if numbers is None else np.lexsort((serials, numbers)))[:count]
     if numbers is None:
-        kept = ages.argpartition(count - 1)[:count]
-        return kept[ages[kept].argsort()]
+        kept = serials.argpartition(count - 1)[:count]
+        return kept[serials[kept].argsort()]
     partitioned = numbers.copy()
     partitioned.partition(count - 1)
     last = partitioned[count - 1]
-    kept = (numbers <= last).nonzero()[0] if last == last else np.arange(len(ages))
+    kept = (numbers <= last).nonzero()[0] if last == last else np.arange(len(serials))
     if len(kept) > count + _SORTED_WHOLE:
         is_better = numbers[kept] < last if last == last else ~np.isnan(numbers)
         better, equal = kept[is_better], kept[~is_better]
-        kept = np.concatenate((better, equal[first_by_number(None, ages[equal], count - len(better))]))
-    return kept[np.lexsort((ages[kept], numbers[kept]))[:count]]
+        kept = np.concatenate((better, equal[first_by_number(None, serials[equal], count - len(better))]))
+    return kept[np.lexsort((serials[kept], numbers[kept]))[:count]]
 
 
-def first_by_value(values: Sequence[Any], ages: Ids, count: int, is_descending: bool) -> Ids:
+def first_by_value(values: Sequence[Any], serials: Ids, count: int, is_descending: bool) -> Ids:
     """Like `first_by_number`, for strings. None is last in both directions."""
-    by_age = ages.argsort().tolist()
-    present = [position for position in by_age if values[position] is not None]
+    by_serial = serials.argsort().tolist()
+    present = [position for position in by_serial if values[position] is not None]
     first = (heapq.nlargest if is_descending else heapq.nsmallest)(count, present, key=values.__getitem__)
     if len(first) < count:
-        first += [position for position in by_age if values[position] is None][: count - len(first)]
+        first += [position for position in by_serial if values[position] is None][: count - len(first)]
     return np.array(first, np.int64)
 
 
@@ -60,11 +60,11 @@ class Heats:
     def __init__(self, count: int) -> None:
         self._ranked, self._heats = count + _RESERVES, 0
 
-    def run(self, values: Sequence[Any], ages: Ids, is_descending: bool) -> Ids:
+    def run(self, values: Sequence[Any], serials: Ids, is_descending: bool) -> Ids:
         """Return a number for each document, which tells its heat and its place."""
         places, best = (
-            np.full(len(ages), self._ranked),
-            first_by_value(values, ages, self._ranked, is_descending),
+            np.full(len(serials), self._ranked),
+            first_by_value(values, serials, self._ranked, is_descending),
         )
         places[best] = np.arange(len(best))
         self._heats += 1

@@ -160,14 +160,14 @@ class Reader:
     def _oldest(self) -> Ids:
         """Return the next run in order. A long one is only split, so that no page waits for a sort of all."""
         ids = self._unread(self._runs.pop())
-        ages = self.index.ages[ids]
+        serials = self.index.serials[ids]
         self._budget.spend(len(ids) // ROWS_PER_UNIT)
         if len(ids) <= 2 * MAX_ROWS:
-            return ids[ages.argsort()]
-        if (ages[:-1] < ages[1:]).all():
+            return ids[serials.argsort()]
+        if (serials[:-1] < serials[1:]).all():
             return ids
-        sample = np.sort(ages[:: len(ids) // 64 + 1])
-        is_older = ages < sample[len(sample) // 8]
+        sample = np.sort(serials[:: len(ids) // 64 + 1])
+        is_older = serials < sample[len(sample) // 8]
         self._runs += ids[~is_older], ids[is_older]
         return NO_IDS
 
@@ -183,8 +183,8 @@ class Reader:
             ids = self._without(ids, is_readable)
         if first is not None and len(ids):
             keys = self._given_of(ids) | loader.indexed(ids, [name for name, _ in first.keys])
-            ids = ids[first.best(Batch(self.index.ages[ids], keys), self._budget)]
-        return Batch(self.index.ages[ids], self._given_of(ids) | loader.load(ids))
+            ids = ids[first.best(Batch(self.index.serials[ids], keys), self._budget)]
+        return Batch(self.index.serials[ids], self._given_of(ids) | loader.load(ids))
 
     def _given_of(self, ids: Ids) -> dict[bytes, Column]:
         return {name: numbers[ids] for name, numbers in self._given.items()}

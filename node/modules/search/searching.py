@@ -35,7 +35,7 @@ from shoal.plugin import Call, CommandError, Reply
 Part: TypeAlias = list[Any]
 """What one shard has found: the number of its matches, and its best rows in order."""
 Row: TypeAlias = Sequence[Any]
-KEY, SCORE, SORT_VALUE, AGE, DISTANCE, PAYLOAD, CONTENT = range(7)
+KEY, SCORE, SORT_VALUE, SERIAL, DISTANCE, PAYLOAD, CONTENT = range(7)
 """The columns of a row. `CONTENT` has alternating names and values."""
 
 MAX_FILTERS, MAX_RETURNED = 4096, 50_000
@@ -181,8 +181,10 @@ class Search(QueryRequest):
             wanted = total  # only the merge knows which of them are among the nearest
         if not total or not wanted:
             return [total, []]
-        ages = matches.index.ages[matches.ids]
-        positions, sort_values = self._first(call, matches, -ages if options.is_descending else ages, wanted)
+        serials = matches.index.serials[matches.ids]
+        positions, sort_values = self._first(
+            call, matches, -serials if options.is_descending else serials, wanted
+        )
         ids, count = matches.ids[positions], len(positions)
         keys = list(map(matches.index.keys.__getitem__, ids.tolist()))
         scores = (
@@ -194,20 +196,20 @@ class Search(QueryRequest):
         nearness = distances[self.distance_names[-1]] if self.nearest else [None] * count
         payloads, contents = self._contents(call, keys, distances, skipped)
         rows = zip(
-            keys, scores, sort_values, ages[positions].tolist(), nearness, payloads, contents, strict=True
+            keys, scores, sort_values, serials[positions].tolist(), nearness, payloads, contents, strict=True
         )
         return [total, list(rows)]
 
-    def _first(self, call: Call, matches: Matches, ages: Ids, count: int) -> tuple[Ids, list[Any]]:
+    def _first(self, call: Call, matches: Matches, serials: Ids, count: int) -> tuple[Ids, list[Any]]:
         """Return the positions of the best matches, and the values by which they are sorted."""
         name, ids, index = self.options.sort_by, matches.ids, matches.index
         if name is None:
             scores = matches.scores
-            positions = first_by_number(-scores if isinstance(scores, np.ndarray) else None, ages, count)
+            positions = first_by_number(-scores if isinstance(scores, np.ndarray) else None, serials, count)
             return positions, [None] * len(positions)
         if name in index.numbers or name in self.distance_names:
             numbers = index.numbers[name].firsts[ids] if name in index.numbers else matches.distances[name]
-            positions = first_by_number(-numbers if self.options.is_descending else numbers, ages, count)
+            positions = first_by_number(-numbers if self.options.is_descending else numbers, serials, count)
             return positions, [number if number == number else None for number in numbers[positions].tolist()]
         sort_values, is_descending = index.sort_values.get(name), self.options.is_descending
         if (
@@ -216,20 +218,20 @@ class Search(QueryRequest):
             and sort_values.distinct_count <= min(len(ids), _MAX_RANKED)
         ):
             codes, texts = sort_values.coded(ids)
-            positions = first_by_number(ranks_of(texts, is_descending)[codes], ages, count)
+            positions = first_by_number(ranks_of(texts, is_descending)[codes], serials, count)
             return positions, sort_values.of(ids[positions])
         among = np.arange(len(ids))
         if len(ids) > FIRST_BATCH and count < FIRST_BATCH:
             among = self._finalists(call, index, ids, name, count).nonzero()[0]
         values = self._sort_values(call, index, ids[among], name)
-        positions = first_by_value(values, ages[among], count, is_descending)
+        positions = first_by_value(values, serials[among], count, is_descending)
         return among[positions], list(map(values.__getitem__, positions.tolist()))
 
     def _finalists(self, call: Call, index: SearchIndex, ids: Ids, name: bytes, count: int) -> Mask:
         def places(some: Ids) -> Ids:
-            ages, is_descending = index.ages[some], self.options.is_descending
+            serials, is_descending = index.serials[some], self.options.is_descending
             values = self._sort_values(call, index, some, name)
-            return heats.run(values, -ages if is_descending else ages, is_descending)
+            return heats.run(values, -serials if is_descending else serials, is_descending)
 
         heats = self._heats = self._heats or Heats(count)
         return heats.finalists(self.progress.for_documents(Heats, index, ids, places), count)
@@ -334,7 +336,7 @@ class Search(QueryRequest):
             rows = sorted(rows, key=lambda row: (row[DISTANCE], row[KEY]))[: self.nearest.count]
             total = len(rows)
         is_descending = self.options.is_descending
-        rows.sort(key=lambda row: (row[AGE], row[KEY]), reverse=is_descending)
+        rows.sort(key=lambda row: (row[SERIAL], row[KEY]), reverse=is_descending)
         if self.options.sort_by is None:
             return total, sorted(rows, key=lambda row: -row[SCORE])
         present = [row for row in rows if row[SORT_VALUE] is not None]

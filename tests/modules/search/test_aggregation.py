@@ -34,7 +34,7 @@ KEYS = "FT.AGGREGATE i @kind:{a} LOAD 2 @__key @kind"
 
 
 class Shop:
-    """`documents` are in the order of their ages."""
+    """`documents` are in the order of their last writes."""
 
     def __init__(self, **directives):
         self.world, self.documents, rng = World(**directives), {}, Random(1)

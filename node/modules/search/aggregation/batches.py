@@ -49,7 +49,7 @@ class Coded:
 @dataclass(slots=True)
 class Batch:
     ranks: Ids
-    """They break ties: at first the ages of the documents, and after SORTBY the positions."""
+    """They break ties: at first the serials of the documents, and after SORTBY the positions."""
     columns: dict[bytes, Column]
 
     def __len__(self) -> int:

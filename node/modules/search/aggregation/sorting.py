@@ -37,7 +37,7 @@ class Arrange:
     reads_all: bool = False
     """Whether to pull the rows beyond the limit too, so that an earlier stage counts them."""
     keeps_ranks: bool = False
-    """Whether another node sorts the rows again, and so needs their ages."""
+    """Whether another node sorts the rows again, and so needs their serials."""
 
     @property
     def wanted(self) -> int | None:

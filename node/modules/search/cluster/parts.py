@@ -57,16 +57,16 @@ def _answer(query: Aggregation) -> Stream:
 def former_part(query: Aggregation) -> list[Any]:
     """It cannot name keys for another round, so it has no pauses."""
     query.options.loads[_KEYS] = KEY
-    rows, ages, keys = list[dict[bytes, Any]](), list[int](), list[Any]()
+    rows, serials, keys = list[dict[bytes, Any]](), list[int](), list[Any]()
     try:
         for batch in query.former_rows():
             if type(batch) is Batch:
                 query.budget.hold(size := batch.size() + _ROW_BYTES * len(batch))
                 query.budget.spend(len(batch) * len(batch.columns), size)
                 keys += values_of(batch.columns.pop(_KEYS))
-                ages += batch.ranks.tolist()
+                serials += batch.ranks.tolist()
                 rows += former_rows(batch)
-        return list(FormerAnswer(query.found, rows, ages, keys))
+        return list(FormerAnswer(query.found, rows, serials, keys))
     finally:
         query.close()
 

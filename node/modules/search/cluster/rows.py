@@ -37,7 +37,7 @@ class FormerAnswer(NamedTuple):
 
     total: int
     rows: list[dict[bytes, Any]]
-    ages: list[int]
+    serials: list[int]
     keys: list[bytes]
 
     @property
@@ -55,7 +55,7 @@ class FormerAnswer(NamedTuple):
                 columns[EVERYTHING] = [
                     [word for pair in row.items() if pair[0] not in known for word in pair] for row in rows
                 ]
-            yield Batch(np.array(self.ages[start : start + size], np.int64), columns)
+            yield Batch(np.array(self.serials[start : start + size], np.int64), columns)
 
 
 def read_answer(reply: list[Any]) -> Answer | FormerAnswer:

@@ -89,7 +89,7 @@ class SearchIndex(KeyIndex):
         self.ids: dict[bytes, int] = {}
         self.keys: list[bytes] = []
         """By id. Those of free ids are not valid."""
-        self.ages: Ids = np.empty(0, np.int64)
+        self.serials: Ids = np.empty(0, np.int64)
         """By id: the value of `writes` when the document last changed, or 0 for a free id. It breaks ties."""
         self.slots = np.empty(0, np.uint16)
         """By id: the hash slot."""
@@ -157,7 +157,7 @@ class SearchIndex(KeyIndex):
             has_changed |= part.put(id_, contents[number])
         if has_changed:
             self.writes += 1
-            self.ages[id_] = self.writes
+            self.serials[id_] = self.writes
             for reader in self.readers:
                 reader(id_, key)
         else:
@@ -176,7 +176,7 @@ class SearchIndex(KeyIndex):
             return
         for part in self._parts:
             part.put(id_, None)
-        self.keys[id_], self.ages[id_] = b"", 0
+        self.keys[id_], self.serials[id_] = b"", 0
         self._free_ids.append(id_)
         self.key_bytes -= _DOCUMENT_BYTES + len(key)
 
@@ -193,7 +193,7 @@ class SearchIndex(KeyIndex):
         return [self.ids, *self._parts, *in_pieces(large)]
 
     def all_ids(self) -> Ids:
-        return self.ages.nonzero()[0]
+        return self.serials.nonzero()[0]
 
     def _new_id(self, key: bytes) -> int:
         if not self._free_ids:
@@ -207,7 +207,7 @@ class SearchIndex(KeyIndex):
 
     def _grow(self, capacity: int) -> None:
         grow_list(self.keys, capacity)
-        self.ages, self.slots = grown(self.ages, capacity), grown(self.slots, capacity)
+        self.serials, self.slots = grown(self.serials, capacity), grown(self.slots, capacity)
         for part in self._parts:
             part.grow(capacity)
 

@@ -46,9 +46,9 @@ class _Notes:
         self.results = np.full(len(index.keys), _UNKNOWN, np.int32)
 
     def unchanged(self, ids: Ids) -> Mask:
-        ages = self.index.ages  # an index that has been empty may have fewer ids, but only newer ages
-        ages = ages.take(ids, mode="clip") if len(ages) else np.zeros_like(ids)
-        return (ages > 0) & (ages <= self._writes)
+        serials = self.index.serials  # an index that has been empty may have fewer ids, but only newer ones
+        serials = serials.take(ids, mode="clip") if len(serials) else np.zeros_like(ids)
+        return (serials > 0) & (serials <= self._writes)
 
     def of(self, ids: Ids) -> Ids:
         return np.where(self.unchanged(ids), self.results.take(ids, mode="clip"), _UNKNOWN)
