@@ -8,7 +8,7 @@ from importlib import import_module
 
 from shoal.node.commands.registry import COMMANDS, PLUG_IN_NAMES, PLUG_INS, is_from
 from shoal.node.dataset.types.module_values import DATA_CLASSES, LAZY_TYPES, VALUE_CLASSES
-from shoal.node.modules import BUILT_IN, is_built_in
+from shoal.node.modules import BUILT_IN
 
 PACKAGES = ("shoal.node.commands", "shoal.node.server.commands")
 MODULES = tuple(f"shoal.node.modules.{name}" for name in BUILT_IN)
@@ -31,7 +31,7 @@ def yield_to_plug_ins() -> None:
     Its commands would create values that are saved under the type's name, and then loaded by the plug-in.
     """
     for cls in (*VALUE_CLASSES.values(), *DATA_CLASSES.values()):
-        if is_built_in(cls) or (source := LAZY_TYPES.get(cls.type_name)) is None:
+        if cls.is_built_in or (source := LAZY_TYPES.get(cls.type_name)) is None:
             continue
         for package in MODULES:
             if source.startswith(f"{package}."):

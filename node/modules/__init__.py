@@ -2,6 +2,7 @@
 
 A node imports just the `declarations.py` of each at startup. The code follows when it is first used.
 It imports its libraries at once, because an import that fails in the middle of a write stops the node.
+Its types set `is_built_in`, so that a plug-in can replace them.
 """
 
 BUILT_IN: tuple[str, ...] = (
@@ -11,8 +12,3 @@ BUILT_IN: tuple[str, ...] = (
     "vector_sets",
     "search",
 )
-
-
-def is_built_in(code: object) -> bool:
-    """Whether a class or function belongs to one of these packages."""
-    return str(getattr(code, "__module__", "")).startswith(f"{__name__}.")

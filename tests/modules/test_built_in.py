@@ -115,3 +115,13 @@ def test_a_plug_in_wins_over_a_built_in_module(tmp_path, monkeypatch):
         assert node.ask("JSON.GET", "k") == "from the plug-in"
         assert node.ask("COMMAND", "INFO", "JSON.SET") == [None]
         assert "ReJSON" not in node.ask("INFO", "modules")
+
+
+def test_every_type_of_a_module_is_marked_as_built_in():
+    builtin_commands.load()
+    names = {name for name, module in LAZY_TYPES.items() if module.startswith("shoal.")}
+    for name in names:
+        import_type(name)
+    assert {
+        cls.type_name for cls in (*VALUE_CLASSES.values(), *DATA_CLASSES.values()) if cls.is_built_in
+    } == names

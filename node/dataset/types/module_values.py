@@ -14,7 +14,6 @@ from typing import Any, ClassVar, Protocol, Self, TypeAlias, TypeVar
 
 from shoal.node.dataset.algorithms.digests import chain_all
 from shoal.node.dataset.types.value_type import VALUE_TYPES, ValueType, register
-from shoal.node.modules import is_built_in
 
 BYTES_PER_EFFORT = 64
 MAX_VERSION = 1023
@@ -78,6 +77,8 @@ class Saved(ABC):
     type_name: ClassVar[str]
     versions: ClassVar[tuple[int, ...]]
     """The versions that `load` understands. `save` writes the first, unless `saved_version` differs."""
+    is_built_in: ClassVar[bool] = False
+    """Set by the types of Shoal's own modules. They give up their name to a plug-in that declares it."""
 
     def saved_version(self) -> int:
         """Return the version that `save` writes now. A newer one keeps older servers from loading a file."""
@@ -240,13 +241,13 @@ def import_type(name: str) -> None:
         import_module(LAZY_TYPES[name])
 
 
-def _gets_name(name: str, cls: type, holder: type | None) -> bool:
+def _gets_name(name: str, cls: type[Saved], holder: type[Saved] | None) -> bool:
     """A plug-in wins over a built-in module, whichever is imported first."""
     if holder is None or holder is cls:
         return True
-    if is_built_in(holder) == is_built_in(cls):
+    if holder.is_built_in == cls.is_built_in:
         raise ValueError(f"the type {name} is declared twice")
-    return is_built_in(holder)
+    return holder.is_built_in
 
 
 def _register_value(name: str, cls: type[ModuleValue]) -> None:

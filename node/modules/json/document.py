@@ -32,6 +32,8 @@ Command = tuple[bytes, ...]
 class Document(ModuleValue):
     __slots__ = ("node",)
 
+    is_built_in = True
+
     def __init__(self, node: Node) -> None:
         self.node = node
 

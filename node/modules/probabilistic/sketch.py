@@ -56,6 +56,8 @@ class Sketch(ModuleValue):
 
     __slots__ = ()
 
+    is_built_in = True
+
     @abstractmethod
     def blocks(self) -> Sequence[loops.Block]: ...
 

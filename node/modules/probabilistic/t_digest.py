@@ -39,6 +39,7 @@ class TDigest(ModuleValue):
     __slots__ = ("centroids", "compression", "maximum", "minimum", "view")
 
     saves_while_changing = True
+    is_built_in = True
 
     def __init__(self, compression: int) -> None:
         self.compression = compression

@@ -28,6 +28,7 @@ class Entry:
 @data_type("ft_index0", version=VERSION, also_loads=NEWER_VERSIONS)
 class Catalog(ModuleData):
     skips_other_versions = True  # the keys in an older snapshot must still load
+    is_built_in = True
 
     def __init__(self) -> None:
         self.entries: dict[bytes, Entry] = {}

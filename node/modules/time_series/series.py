@@ -48,6 +48,8 @@ class Series(ModuleValue):
         "retention", "rules", "source", "timeline",
     )  # fmt: skip
 
+    is_built_in = True
+
     def __init__(self, name: bytes, chunk_size: int, is_compressed: bool) -> None:
         self.name, self.chunk_size = name, chunk_size
         self.timeline = Timeline([chunk_loops.Chunk(chunk_size, is_compressed)])

@@ -26,6 +26,7 @@ _ROWS_PER_PIECE = 2000
 @data_type("vectorset")
 class VectorSet(ModuleValue):
     saves_while_changing = True
+    is_built_in = True
 
     def __init__(self, layout: Layout, links: int, projection: Vector | None) -> None:
         self.layout, self.links, self.projection = layout, links, projection

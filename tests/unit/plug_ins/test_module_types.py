@@ -12,7 +12,6 @@ from shoal.cli.file_checks import check_snapshot
 from shoal.node.dataset.keyspace import Keyspace
 from shoal.node.dataset.types import module_values
 from shoal.node.implementation import IS_COMPILED
-from shoal.node.modules import is_built_in
 from shoal.node.persistence.dump_payload import dump, restore, seal
 from shoal.node.persistence.errors import RdbError
 from shoal.node.persistence.module_encoding import PIECE_BYTES, encode_id
@@ -300,4 +299,4 @@ def test_optional_data_is_an_auxiliary_field():
     assert copy.keyspace.module_data[Hints].entries == [b"a", b"b"]
     del module_values.DATA_CLASSES["toy-hints", False]
     without.load_snapshot(saved)
-    assert all(map(is_built_in, without.keyspace.module_data)) and len(without.keyspace) == 1
+    assert all(cls.is_built_in for cls in without.keyspace.module_data) and len(without.keyspace) == 1

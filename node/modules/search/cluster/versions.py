@@ -65,6 +65,7 @@ class Versions(ModuleData):
     """The stamps. The rest of each record is in the `Catalog`, whose format has no room for them."""
 
     is_optional = True
+    is_built_in = True
 
     def __init__(self) -> None:
         self.stamps: dict[Key, int] = {}
