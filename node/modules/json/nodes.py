@@ -430,8 +430,11 @@ def follow(node: Node, route: Route) -> Node | None:
 
 def overwritten(root: Node, route: Route, text: bytes) -> Node | None:
     """A shortcut for `updated` that replaces an existing value within one piece. Returns None otherwise."""
+    if isinstance(root, bytes):
+        whole = text_loops.with_part(root, 0, route, 0, text) if route else text
+        return whole if whole is None or len(whole) < PIECE_BYTES else packed(whole)
     branches: list[Branch] = []
-    node, skipped = root, 0
+    node: Node = root
     while not isinstance(node, bytes):
         if len(branches) == len(route) or (place := node.locate(route[len(branches)])) is None:
             return None
@@ -443,8 +446,6 @@ def overwritten(root: Node, route: Route, text: bytes) -> Node | None:
     piece = text_loops.with_part(node, skipped, route, len(branches), text)
     if piece is None or len(piece) >= PIECE_BYTES:
         return None
-    if not branches:
-        return piece
     holder[key] = piece
     for branch in branches:
         branch._grow(len(piece) - len(node))

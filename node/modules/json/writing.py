@@ -46,7 +46,7 @@ from shoal.node.modules.json.nodes import (
 from shoal.node.modules.json.path_parser import path_of
 from shoal.node.modules.json.paths import Names, Path
 from shoal.node.modules.json.syntax_errors import JsonError
-from shoal.node.modules.json.text import canonical, encode, text_loops
+from shoal.node.modules.json.text import canonical, encode
 from shoal.plugin import OK, Budget, Call, CommandError, Reply
 
 NOT_AT_ROOT = "ERR new objects must be created at the root"
@@ -88,20 +88,17 @@ def json_set(call: Call, key: bytes, written: bytes, text: bytes, *options: byte
 
 
 def _overwrite(call: Call, key: bytes, route: Route, text: bytes) -> bool:
-    """A shortcut for the usual JSON.SET, which replaces a short value. Otherwise it changes nothing."""
+    """Try `overwritten` before the search for places and their checks. Otherwise it changes nothing."""
     document = call.db.for_change(key) if len(text) < PIECE_BYTES else None
-    if type(document) is not Document:
+    if type(document) is not Document or len(document.node) >= MAX_BYTES - PIECE_BYTES:
         return False
     try:
-        value = canonical(text, MAX_DEPTH - len(route))
+        node = overwritten(document.node, route, canonical(text, MAX_DEPTH - len(route)))
     except JsonError:
         return False
-    root = document.node
-    if type(root) is bytes:
-        node = text_loops.with_part(root, 0, route, 0, value) if route else value
-        document.node = root if node is None else node if len(node) < PIECE_BYTES else packed(node)
-        return node is not None
-    return len(root) < MAX_BYTES - PIECE_BYTES and overwritten(root, route, value) is not None
+    if node is not None:
+        document.node = node
+    return node is not None
 
 
 def _options(command: str, options: Sequence[bytes]) -> tuple[bytes | None, str | None]:
