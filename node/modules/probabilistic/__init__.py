@@ -5,5 +5,5 @@
 - `bloom_commands.py` and its four neighbors: the handlers.
 - `sketch.py`, `filters.py`: what the types share, such as the limits on their size.
 - `centroids.py`: the estimates of a t-digest.
-- `sketch_loops.py`, `centroid_loops.py`: inner loops, which are also compiled into `native`.
+- `block_loops.py` and its three neighbors: inner loops, which are also compiled. `loops.py` selects.
 """

@@ -8,13 +8,13 @@ from struct import Struct
 from typing import NamedTuple, Self
 
 from shoal.node.modules.probabilistic.filters import Filter
+from shoal.node.modules.probabilistic.loops import block_loops, filter_loops
 from shoal.node.modules.probabilistic.sketch import (
     INT64_MAX,
     MAX_COUNT,
     UINT32_MAX,
     as_item,
     filled_from,
-    loops,
     read_pages,
     require,
 )
@@ -47,7 +47,7 @@ class Shape(NamedTuple):
     exponent: int
 
     @classmethod
-    def of(cls, layer: loops.Layer) -> Self:
+    def of(cls, layer: filter_loops.Layer) -> Self:
         bits = 8 * layer.size - layer.spare_bits
         return cls(layer.size, bits, layer.count, layer.error, layer.hashes, layer.capacity, layer.exponent)
 
@@ -99,24 +99,26 @@ class Header(NamedTuple):
         return sum(shape.size for shape in self.shapes)
 
     def build(self) -> BloomFilter:
-        return BloomFilter([loops.Layer(*shape) for shape in self.shapes], self.options, self.expansion)
+        return BloomFilter(
+            [filter_loops.Layer(*shape) for shape in self.shapes], self.options, self.expansion
+        )
 
 
 @data_type("MBbloom--", version=4, also_loads=(2, 3))
-class BloomFilter(loops.Bloom, Filter):
+class BloomFilter(filter_loops.Bloom, Filter):
     __slots__ = ()
 
     load_command = b"BF.LOADCHUNK"
 
     @property
-    def layers(self) -> list[loops.Layer]:
+    def layers(self) -> list[filter_loops.Layer]:
         """From the oldest on."""
         layers = [self.newest]
         while (older := layers[-1].older) is not None:
             layers.append(older)
         return layers[::-1]
 
-    def blocks(self) -> Sequence[loops.Block]:
+    def blocks(self) -> Sequence[block_loops.Block]:
         return self.layers
 
     @property
@@ -139,7 +141,7 @@ class BloomFilter(loops.Bloom, Filter):
         return Shape.planned(capacity, error, self.options)
 
     def copied(self) -> Self:
-        layers = [filled_from(loops.Layer(*Shape.of(layer)), layer) for layer in self.layers]
+        layers = [filled_from(filter_loops.Layer(*Shape.of(layer)), layer) for layer in self.layers]
         return type(self)(layers, self.options, self.expansion)
 
     def header(self) -> bytes:
@@ -167,7 +169,7 @@ class BloomFilter(loops.Bloom, Filter):
         return cls(layers, options, expansion)
 
 
-def _load_layer(items: Items) -> Loading[loops.Layer]:
+def _load_layer(items: Items) -> Loading[filter_loops.Layer]:
     capacity = yield from items.unsigned()
     error = yield from items.double()
     hashes = yield from items.unsigned()
@@ -176,6 +178,6 @@ def _load_layer(items: Items) -> Loading[loops.Layer]:
     exponent = yield from items.unsigned()
     pages, size = yield from read_pages(items)
     count = yield from items.unsigned()
-    layer = loops.Layer(*Shape(size, bits, count, error, hashes, capacity, exponent).checked())
+    layer = filter_loops.Layer(*Shape(size, bits, count, error, hashes, capacity, exponent).checked())
     layer.take(pages)
     return layer

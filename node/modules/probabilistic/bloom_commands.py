@@ -21,13 +21,13 @@ from shoal.node.modules.probabilistic.filters import (
     lacks_memory,
     store,
 )
+from shoal.node.modules.probabilistic.loops import filter_loops
 from shoal.node.modules.probabilistic.sketch import (
     INT64_MAX,
     MAX_FILTER_BYTES,
     TOO_MUCH_WORK,
     UINT32_MAX,
     as_info,
-    loops,
     position_of,
     refusal,
     require_room,
@@ -37,7 +37,7 @@ from shoal.node.modules.probabilistic.sketch import (
 )
 from shoal.plugin import OK, Call, CommandError, Reply, require_float, require_integer
 
-ADDED, FULL = loops.ADDED, loops.FULL
+ADDED, FULL = filter_loops.ADDED, filter_loops.FULL
 REPORTED_FILTER_BYTES, REPORTED_LAYER_BYTES = 32, 64
 """What BF.INFO adds to the size of the bits."""
 INFO_FIELDS = {
@@ -63,7 +63,7 @@ class Plan:
         self.scales, self.expansion = bool(expansion), expansion
 
     def build(self, call: Call) -> BloomFilter:
-        options = UNROUNDED | loops.LONG_HASHES | (0 if self.scales else NONSCALING)
+        options = UNROUNDED | filter_loops.LONG_HASHES | (0 if self.scales else NONSCALING)
         error = min(self.error, MAX_ERROR_RATE) if _caps_error_rate(call) else self.error
         error *= TIGHTENING if self.scales else 1
         if not error:
@@ -201,7 +201,7 @@ def _grow(call: Call, key: bytes, bloom: BloomFilter, items: int) -> CommandErro
         return CommandError(CANNOT_GROW)
     if error := refusal(call, shape.size, MAX_FILTER_BYTES, CANNOT_GROW, bloom.size):
         return error
-    layer = loops.Layer(*shape)
+    layer = filter_loops.Layer(*shape)
     if (error := lacks_memory(call, layer, items * layer.hashes)) is None:
         bloom.append(layer)
         call.db.changed(key, None)
@@ -254,7 +254,7 @@ def info(call: Call, key: bytes, *wanted: bytes) -> Reply:
 
 def debug(call: Call, key: bytes) -> Reply:
     bloom = _existing(call, key)
-    width = 64 if bloom.options & loops.LONG_HASHES else 32
+    width = 64 if bloom.options & filter_loops.LONG_HASHES else 32
     lines = (
         f"bytes:{layer.size} bits:{layer.bits} hashes:{layer.hashes} "
         f"hashwidth:{width} capacity:{layer.capacity} size:{layer.items} ratio:{layer.error:g}"

@@ -12,14 +12,8 @@ from bisect import bisect_left, bisect_right
 from collections.abc import Callable, Iterable, Sequence
 from functools import cached_property
 from itertools import accumulate
-from typing import TYPE_CHECKING
 
-from shoal.plugin import IS_COMPILED
-
-if IS_COMPILED and not TYPE_CHECKING:
-    from shoal.node.modules.probabilistic.native import centroid_loops
-else:
-    from shoal.node.modules.probabilistic import centroid_loops
+from shoal.node.modules.probabilistic.loops import centroid_loops
 
 
 class Centroids:

@@ -5,17 +5,18 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from typing import Self
 
-from shoal.node.modules.probabilistic.sketch import Sketch, as_item, loops, read_pages, require
+from shoal.node.modules.probabilistic.loops import block_loops, counting_loops
+from shoal.node.modules.probabilistic.sketch import Sketch, as_item, read_pages, require
 from shoal.plugin import Item, Items, Loading, data_type
 
 COUNTER_BYTES = 4
 
 
 @data_type("CMSk-TYPE")
-class CountMinSketch(loops.CountMin, Sketch):
+class CountMinSketch(counting_loops.CountMin, Sketch):
     __slots__ = ()
 
-    def blocks(self) -> Sequence[loops.Block]:
+    def blocks(self) -> Sequence[block_loops.Block]:
         return (self.counters,)
 
     def copied(self) -> Self:

@@ -7,11 +7,11 @@ from struct import Struct
 from typing import NamedTuple, Self
 
 from shoal.node.modules.probabilistic.filters import Filter
+from shoal.node.modules.probabilistic.loops import block_loops, filter_loops
 from shoal.node.modules.probabilistic.sketch import (
     MAX_COUNT,
     as_item,
     filled_from,
-    loops,
     read_pages,
     require,
 )
@@ -60,18 +60,20 @@ class Header(NamedTuple):
         """With about what each table needs besides its buckets, since a short header can ask for many."""
         return sum(self.buckets_by_table()) * self.bucket_size + 200 * (self.tables - 1)
 
-    def build(self, tables: Sequence[loops.Table] = ()) -> CuckooFilter:
-        tables = tables or [loops.Table(buckets, self.bucket_size) for buckets in self.buckets_by_table()]
+    def build(self, tables: Sequence[filter_loops.Table] = ()) -> CuckooFilter:
+        tables = tables or [
+            filter_loops.Table(buckets, self.bucket_size) for buckets in self.buckets_by_table()
+        ]
         return CuckooFilter(tuple(tables), self.items, self.deletes, self.max_iterations, self.expansion)
 
 
 @data_type("MBbloomCF", version=4)
-class CuckooFilter(loops.Cuckoo, Filter):
+class CuckooFilter(filter_loops.Cuckoo, Filter):
     __slots__ = ()
 
     load_command = b"CF.LOADCHUNK"
 
-    def blocks(self) -> Sequence[loops.Block]:
+    def blocks(self) -> Sequence[block_loops.Block]:
         return self.tables
 
     def describe(self) -> Header:
@@ -86,7 +88,9 @@ class CuckooFilter(loops.Cuckoo, Filter):
         return self.max_iterations * (50 + 7 * self.tables[0].bucket_size)
 
     def copied(self) -> CuckooFilter:
-        tables = [filled_from(loops.Table(table.buckets, table.bucket_size), table) for table in self.tables]
+        tables = [
+            filled_from(filter_loops.Table(table.buckets, table.bucket_size), table) for table in self.tables
+        ]
         return self.describe().build(tables)
 
     def header(self) -> bytes:
@@ -110,6 +114,6 @@ class CuckooFilter(loops.Cuckoo, Filter):
             buckets = yield from items.unsigned()
             pages, size = yield from read_pages(items)
             require(buckets == expected and size == buckets * header.bucket_size, "the size of a table")
-            tables.append(loops.Table(buckets, header.bucket_size))
+            tables.append(filter_loops.Table(buckets, header.bucket_size))
             tables[-1].take(pages)
         return header.build(tables)

@@ -22,11 +22,11 @@ from shoal.node.modules.probabilistic.filters import (
     lacks_memory,
     store,
 )
+from shoal.node.modules.probabilistic.loops import filter_loops
 from shoal.node.modules.probabilistic.sketch import (
     MAX_FILTER_BYTES,
     TOO_MUCH_WORK,
     as_info,
-    loops,
     position_of,
     refusal,
     require_room,
@@ -36,7 +36,7 @@ from shoal.node.modules.probabilistic.sketch import (
 )
 from shoal.plugin import OK, Call, CommandError, Reply, require_integer
 
-ADDED, PRESENT, FULL = loops.ADDED, loops.PRESENT, loops.FULL
+ADDED, PRESENT, FULL = filter_loops.ADDED, filter_loops.PRESENT, filter_loops.FULL
 REPORTED_FILTER_BYTES, REPORTED_TABLE_BYTES = 40, 16
 """What CF.INFO adds to the size of the buckets."""
 TABLES_IN_ONE_COMMAND = 1024
@@ -179,7 +179,7 @@ def _grow(call: Call, key: bytes, cuckoo: CuckooFilter, items: int) -> CommandEr
     size = last.size * cuckoo.expansion
     if error := refusal(call, size, MAX_FILTER_BYTES, "Memory allocation failure", cuckoo.size):
         return error
-    table = loops.Table(last.buckets * cuckoo.expansion, last.bucket_size)
+    table = filter_loops.Table(last.buckets * cuckoo.expansion, last.bucket_size)
     if (error := lacks_memory(call, table, items)) is None:
         cuckoo.tables += (table,)
         call.db.changed(key, None)

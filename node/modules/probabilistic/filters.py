@@ -10,7 +10,8 @@ from abc import abstractmethod
 from collections.abc import Iterator
 from typing import ClassVar
 
-from shoal.node.modules.probabilistic.sketch import Sketch, loops
+from shoal.node.modules.probabilistic.loops import block_loops
+from shoal.node.modules.probabilistic.sketch import Sketch
 from shoal.plugin import Call, CommandError
 
 DUMP_CHUNK_BYTES, COMMAND_CHUNK_BYTES = 16 << 20, 64 << 10
@@ -34,7 +35,7 @@ class Filter(Sketch):
     def size(self) -> int:
         return sum(block.size for block in self.blocks())
 
-    def locate(self, cursor: int) -> tuple[loops.Block, int] | None:
+    def locate(self, cursor: int) -> tuple[block_loops.Block, int] | None:
         at = cursor - 1
         for block in self.blocks():
             if 0 <= at < block.size:
@@ -59,14 +60,16 @@ class Filter(Sketch):
             cursor += block.size
 
 
-def lacks_memory(call: Call, block: loops.Block, writes: int) -> CommandError | None:
+def lacks_memory(call: Call, block: block_loops.Block, writes: int) -> CommandError | None:
     """Return an error if the pages for so many writes cannot be allocated, as under `ulimit -v`.
 
     A block gets its pages on first use, and a failure in the middle of a write would stop the node.
     """
-    if min(block.size, writes * loops.PAGE_BYTES) > PROBED_BYTES and not call.obeys_stream:
+    if min(block.size, writes * block_loops.PAGE_BYTES) > PROBED_BYTES and not call.obeys_stream:
         try:
-            bytes(min(block.shared_bytes(), writes * loops.PAGE_BYTES) + PROBED_BYTES)  # it touches no memory
+            bytes(
+                min(block.shared_bytes(), writes * block_loops.PAGE_BYTES) + PROBED_BYTES
+            )  # it touches no memory
         except MemoryError:
             return CommandError(NO_MEMORY)
     return None

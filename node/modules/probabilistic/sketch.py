@@ -1,14 +1,14 @@
-"""What the types have in common: the choice of the loops, the limits on their size, and their blocks."""
+"""What the types have in common: the limits on their size, and their blocks."""
 
 from __future__ import annotations
 
 import math
 from abc import abstractmethod
 from collections.abc import Iterable, Iterator, Sequence
-from typing import TYPE_CHECKING, TypeVar
+from typing import TypeVar
 
+from shoal.node.modules.probabilistic.loops import block_loops
 from shoal.plugin import (
-    IS_COMPILED,
     Budget,
     Call,
     CommandError,
@@ -20,13 +20,6 @@ from shoal.plugin import (
     Reply,
     Status,
 )
-
-if IS_COMPILED and not TYPE_CHECKING:
-    from shoal.node.modules.probabilistic.native import sketch_loops as loops
-else:
-    from shoal.node.modules.probabilistic import sketch_loops as loops
-
-__all__ = ["loops"]
 
 INT64_MAX, UINT32_MAX = (1 << 63) - 1, (1 << 32) - 1
 MAX_COUNT = 1 << 62
@@ -48,7 +41,7 @@ An item takes more only in a value of an extreme shape, such as thousands of row
 NO_ROOM = "OOM the value would not fit within 'maxmemory'"
 TOO_MUCH_WORK = "ERR too many items at once for a value of this shape"
 
-B = TypeVar("B", bound=loops.Block)
+B = TypeVar("B", bound=block_loops.Block)
 
 
 class Sketch(ModuleValue):
@@ -59,7 +52,7 @@ class Sketch(ModuleValue):
     is_built_in = True
 
     @abstractmethod
-    def blocks(self) -> Sequence[loops.Block]: ...
+    def blocks(self) -> Sequence[block_loops.Block]: ...
 
     def digest(self) -> Iterator[Item]:
         for item in self.save():
@@ -70,18 +63,18 @@ class Sketch(ModuleValue):
         return [pages[start : start + PAGES_PER_PIECE] for start in range(0, len(pages), PAGES_PER_PIECE)]
 
 
-def as_item(block: loops.Block) -> Item:
+def as_item(block: block_loops.Block) -> Item:
     pages = block.pages()
     return Pages(pages) if len(pages) > 1 else pages[0]
 
 
 def read_pages(items: Items) -> Loading[tuple[list[bytearray], int]]:
     """Read the contents of a block, and return them with their size."""
-    pages = yield from items.string_parts(loops.PAGE_BYTES, loops.ZEROS)
+    pages = yield from items.string_parts(block_loops.PAGE_BYTES, block_loops.ZEROS)
     return pages, sum(map(len, pages))
 
 
-def filled_from(block: B, original: loops.Block) -> B:
+def filled_from(block: B, original: block_loops.Block) -> B:
     block.copy_from(original)
     return block
 

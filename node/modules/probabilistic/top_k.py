@@ -6,7 +6,8 @@ from collections.abc import Iterator, Sequence
 from struct import Struct
 from typing import Self
 
-from shoal.node.modules.probabilistic.sketch import Sketch, as_item, loops, read_pages, require
+from shoal.node.modules.probabilistic.loops import block_loops, counting_loops
+from shoal.node.modules.probabilistic.sketch import Sketch, as_item, read_pages, require
 from shoal.plugin import Item, Items, Loading, data_type
 
 BUCKET_BYTES = 8
@@ -20,10 +21,10 @@ It never reads the padding. So that of the first entry can hold the state of our
 
 
 @data_type("TopK-TYPE")
-class TopK(loops.HeavyKeeper, Sketch):
+class TopK(counting_loops.HeavyKeeper, Sketch):
     __slots__ = ()
 
-    def blocks(self) -> Sequence[loops.Block]:
+    def blocks(self) -> Sequence[block_loops.Block]:
         return self.buckets, self.heap
 
     def ranking(self) -> list[tuple[bytes, int]]:

@@ -1,0 +1,153 @@
+# cython: annotation_typing=False
+"""What the filters and the counting sketches are made of: two hashes, and blocks of bytes.
+
+Every step here and in the loops that use them matches Redis's, because a sketch that moves between the
+servers must find its items again. In the compiled module, `data` is a C pointer.
+"""
+
+PAGE_BYTES = 1 << 15
+_PAGE_SHIFT, _IN_PAGE = 15, PAGE_BYTES - 1
+ZEROS = _ZEROS = bytearray(PAGE_BYTES)
+_NO_PAGES: list[bytearray] = []
+_BLOCK_OVERHEAD = 176
+
+_UINT32_MAX, _UINT64_MAX = 0xFFFFFFFF, 0xFFFFFFFFFFFFFFFF
+_MULTIPLIER_32, _MULTIPLIER_64 = 0x5BD1E995, 0xC6A4A7935BD1E995
+
+
+def murmur_32(item: bytes, seed: int) -> int:
+    """Austin Appleby's MurmurHash2, which is in the public domain."""
+    data, size = item, len(item)
+    state, word = (seed ^ size) & _UINT32_MAX, 0
+    for at in range(size):
+        byte = data[at]
+        word |= byte << (at & 3) * 8
+        if at & 3 == 3:
+            word = word * _MULTIPLIER_32 & _UINT32_MAX
+            state = (state * _MULTIPLIER_32 ^ (word ^ word >> 24) * _MULTIPLIER_32) & _UINT32_MAX
+            word = 0
+    if size & 3:
+        state = (state ^ word) * _MULTIPLIER_32 & _UINT32_MAX
+    state = (state ^ state >> 13) * _MULTIPLIER_32 & _UINT32_MAX
+    return state ^ state >> 15
+
+
+def murmur_64(item: bytes, seed: int) -> int:
+    """Its variant MurmurHash64A."""
+    data, size = item, len(item)
+    state, word = seed ^ (size * _MULTIPLIER_64 & _UINT64_MAX), 0
+    for at in range(size):
+        byte = data[at]
+        word |= byte << (at & 7) * 8
+        if at & 7 == 7:
+            word = word * _MULTIPLIER_64 & _UINT64_MAX
+            state = (state ^ (word ^ word >> 47) * _MULTIPLIER_64) * _MULTIPLIER_64 & _UINT64_MAX
+            word = 0
+    if size & 7:
+        state = (state ^ word) * _MULTIPLIER_64 & _UINT64_MAX
+    state = (state ^ state >> 47) * _MULTIPLIER_64 & _UINT64_MAX
+    return state ^ state >> 47
+
+
+class Block:
+    """A fixed number of bytes in pages, so that a block of gigabytes is quick to create and to copy.
+
+    Blocks share their pages until they write to them. A new block shares one page of zeros. The last page is
+    never shared. It has only the size that it needs, and is all that a small block has.
+    """
+
+    __slots__ = ("_last", "_owned", "_pages", "size")
+
+    def __init__(self, size: int) -> None:
+        count = (size - 1) >> _PAGE_SHIFT
+        self.size = size
+        self._last = bytearray(size - (count << _PAGE_SHIFT))
+        self._pages = [_ZEROS] * count if count else _NO_PAGES
+        self._owned = bytearray(count) if count else _ZEROS
+
+    def pages(self) -> list[bytearray]:
+        return [*self._pages, self._last]
+
+    def shared_bytes(self) -> int:
+        """The memory that writes may still have to allocate."""
+        return self._owned.count(0) * PAGE_BYTES if self._pages else 0
+
+    def take(self, pages: list[bytearray]) -> None:
+        """Replace the contents. `ZEROS` may be among them."""
+        if list(map(len, pages)) != list(map(len, self.pages())):
+            raise ValueError("a string has the wrong size")
+        self._last = pages[-1][:] if pages[-1] is _ZEROS else pages[-1]
+        if self._pages:
+            self._pages = pages[:-1]
+            self._owned = bytearray([page is not _ZEROS for page in self._pages])
+
+    def copy_from(self, other: "Block") -> None:
+        assert other.size == self.size
+        self._last = other._last[:]
+        if other._pages:
+            self._pages = other._pages[:]
+            self._owned, other._owned = bytearray(len(self._pages)), bytearray(len(self._pages))
+
+    def read(self, start: int, size: int) -> bytes:
+        """Return up to `size` bytes."""
+        end, parts = min(start + size, self.size), []
+        while start < end:
+            at = start & _IN_PAGE
+            parts.append(self._page(start)[at : at + end - start])
+            start += len(parts[-1])
+        return b"".join(parts)
+
+    def write(self, start: int, data: bytes) -> None:
+        if not 0 <= start <= self.size - len(data):
+            raise IndexError(start)
+        done = 0
+        while done < len(data):
+            at = (start + done) & _IN_PAGE
+            part = data[done : done + PAGE_BYTES - at]
+            self._own_page(start + done)[at : at + len(part)] = part
+            done += len(part)
+
+    def next_used(self, at: int) -> int:
+        """Return the first position from `at` on whose byte is not zero, or the size."""
+        while at < self.size:
+            page = self._page(at)
+            if page is _ZEROS:
+                at = (at | _IN_PAGE) + 1
+            elif page[at & _IN_PAGE]:
+                return at
+            else:
+                at += 1
+        return self.size
+
+    def _memory_bytes(self) -> int:
+        """It counts the shared pages too, since any write may need them."""
+        return _BLOCK_OVERHEAD + self.size + (self.size >> 8)
+
+    def _page(self, at: int) -> bytearray:
+        index = at >> _PAGE_SHIFT
+        return self._pages[index] if index < len(self._pages) else self._last
+
+    def _own_page(self, at: int) -> bytearray:
+        index = at >> _PAGE_SHIFT
+        if index < len(self._pages) and not self._owned[index]:
+            self._pages[index], self._owned[index] = bytearray(self._pages[index]), 1
+        return self._page(at)
+
+    def _byte(self, at: int) -> int:
+        return self._page(at)[at & _IN_PAGE]
+
+    def _set_byte(self, at: int, byte: int) -> None:
+        self._own_page(at)[at & _IN_PAGE] = byte
+
+    def word(self, index: int) -> int:
+        """Return one of the numbers of 32 bits that fill the block."""
+        page, at, word = self._page(4 * index), 4 * index & _IN_PAGE, 0
+        for place in range(4):
+            byte = page[at + place]
+            word |= byte << 8 * place
+        return word
+
+    def set_word(self, index: int, word: int) -> None:
+        page, at = self._own_page(4 * index), 4 * index & _IN_PAGE
+        for place in range(4):
+            page[at + place] = word >> 8 * place & 255

@@ -1,0 +1,272 @@
+# cython: annotation_typing=False
+"""The lookups and updates of Bloom and cuckoo filters.
+
+In the compiled module, `data` is a C pointer. Only `Layer` has one, and checks its size when it is created.
+"""
+
+from shoal.node.modules.probabilistic import block_loops
+
+_VALUE_OVERHEAD = 112
+_UINT64_MAX = 0xFFFFFFFFFFFFFFFF
+_SHORT_HASH_SEED, _LONG_HASH_SEED = 0x9747B28C, 0xC6A4A7935BD1E995
+_FINGERPRINT_MIX = 0x5BD1E995
+
+LONG_HASHES = _LONG_HASHES = 4
+"""An option of a Bloom filter. Only very old ones lack it."""
+PRESENT, ADDED, FULL = _PRESENT, _ADDED, _FULL = 0, 1, 2
+"""The outcomes of adding an item to a filter."""
+
+
+# --- Bloom filters -------------------------------------------------------------------------------------
+
+
+class Layer(block_loops.Block):
+    """A Bloom filter of a fixed size. An old one may leave `spare_bits`, or use only 2 ** `exponent` bits."""
+
+    __slots__ = ("capacity", "count", "error", "exponent", "hashes", "older", "spare_bits")
+
+    def __init__(
+        self, size: int, bits: int, count: int, error: float, hashes: int, capacity: int, exponent: int
+    ) -> None:
+        block_loops.Block.__init__(self, size)
+        self.spare_bits, self.count, self.error = 0 if exponent else 8 * size - bits, count, error
+        self.hashes, self.capacity, self.exponent = hashes, capacity, exponent
+        self.older: Layer | None = None
+        if not 0 < self._modulus() <= 8 * size:
+            raise ValueError("the number of bits is out of range")
+
+    def _modulus(self) -> int:
+        one = 1
+        return one << self.exponent if self.exponent else 8 * self.size - self.spare_bits
+
+    def _has(self, hashed: int, step: int, stops_early: bool) -> bool:
+        """Without `stops_early`, the processor fetches all bytes at once, if the loop is this short."""
+        modulus, found, pages, last = self._modulus(), 1, self._pages, self._last
+        for _ in range(self.hashes):
+            bit = hashed % modulus
+            index = bit >> 3 >> block_loops._PAGE_SHIFT
+            page = pages[index] if index < len(pages) else last
+            data = page
+            found &= data[bit >> 3 & block_loops._IN_PAGE] >> (bit & 7)
+            if stops_early and not found:
+                break
+            hashed = hashed + step & _UINT64_MAX
+        return found == 1
+
+    def _set(self, hashed: int, step: int) -> None:
+        modulus = self._modulus()
+        for _ in range(self.hashes):
+            bit = hashed % modulus
+            page = self._own_page(bit >> 3)
+            data = page
+            data[bit >> 3 & block_loops._IN_PAGE] |= 1 << (bit & 7)
+            hashed = hashed + step & _UINT64_MAX
+        self.count += 1
+
+
+def _any_has(layer: Layer | None, hashed: int, step: int) -> bool:
+    while layer is not None and not layer._has(hashed, step, True):
+        layer = layer.older
+    return layer is not None
+
+
+class Bloom:
+    """A scalable Bloom filter (Almeida et al., 2007). New items go to the newest layer.
+
+    The layers are linked, because a list would make a filter of the default size a tenth larger.
+    """
+
+    __slots__ = ("expansion", "newest", "options")
+
+    def __init__(self, layers: list[Layer], options: int, expansion: int) -> None:
+        self.newest, self.options, self.expansion = layers[0], options, expansion
+        for layer in layers[1:]:
+            self.append(layer)
+
+    def append(self, layer: Layer) -> None:
+        layer.older, self.newest = self.newest, layer
+
+    def memory_bytes(self) -> int:
+        layer = self.newest
+        total = _VALUE_OVERHEAD + layer._memory_bytes()
+        while layer.older is not None:
+            layer = layer.older
+            total += layer._memory_bytes()
+        return total
+
+    def contains(self, item: bytes) -> bool:
+        hashed = self._hash(item)
+        return _any_has(self.newest, hashed, self._step(item, hashed))
+
+    def add(self, item: bytes) -> int:
+        hashed = self._hash(item)
+        step, layer = self._step(item, hashed), self.newest
+        if layer._has(hashed, step, False) or _any_has(layer.older, hashed, step):
+            return _PRESENT
+        if layer.count >= layer.capacity:
+            return _FULL
+        layer._set(hashed, step)
+        return _ADDED
+
+    def _hash(self, item: bytes) -> int:
+        is_long = self.options & _LONG_HASHES
+        return (
+            block_loops.murmur_64(item, _LONG_HASH_SEED)
+            if is_long
+            else block_loops.murmur_32(item, _SHORT_HASH_SEED)
+        )
+
+    def _step(self, item: bytes, hashed: int) -> int:
+        return (
+            block_loops.murmur_64(item, hashed)
+            if self.options & _LONG_HASHES
+            else block_loops.murmur_32(item, hashed)
+        )
+
+
+# --- cuckoo filters ------------------------------------------------------------------------------------
+
+
+def _other_bucket(bucket: int, fingerprint: int) -> int:
+    return bucket ^ fingerprint * _FINGERPRINT_MIX
+
+
+class Table(block_loops.Block):
+    """Buckets with a byte for each fingerprint, or 0 for a free place. Their number is a power of two."""
+
+    __slots__ = ("bucket_size", "buckets")
+
+    def __init__(self, buckets: int, bucket_size: int) -> None:
+        block_loops.Block.__init__(self, buckets * bucket_size)
+        self.buckets, self.bucket_size = buckets, bucket_size
+
+    def _start(self, bucket: int) -> int:
+        return (bucket & self.buckets - 1) * self.bucket_size
+
+    def _count(self, bucket: int, fingerprint: int) -> int:
+        start, count = self._start(bucket), 0
+        end = start + self.bucket_size
+        at = self._find(start, end, fingerprint)
+        while at < end:
+            at, count = self._find(at + 1, end, fingerprint), count + 1
+        return count
+
+    def _replace(self, bucket: int, old: int, new: int) -> bool:
+        start = self._start(bucket)
+        at = self._find(start, start + self.bucket_size, old)
+        if at == start + self.bucket_size:
+            return False
+        self._set_byte(at, new)
+        return True
+
+    def _find(self, at: int, end: int, byte: int) -> int:
+        """Return the first position of a byte, or `end`. A bucket can lie in two pages."""
+        while at < end:
+            page, offset = self._page(at), at & ~block_loops._IN_PAGE
+            for place in range(at - offset, min(end - offset, block_loops._IN_PAGE + 1)):
+                if page[place] == byte:
+                    return offset + place
+            at = offset + block_loops._IN_PAGE + 1
+        return end
+
+    def _put(self, bucket: int, fingerprint: int) -> bool:
+        other = _other_bucket(bucket, fingerprint)
+        return self._replace(bucket, 0, fingerprint) or self._replace(other, 0, fingerprint)
+
+    def _remove(self, bucket: int, fingerprint: int) -> bool:
+        other = _other_bucket(bucket, fingerprint)
+        return self._replace(bucket, fingerprint, 0) or self._replace(other, fingerprint, 0)
+
+    def _swap(self, bucket: int, move: int, fingerprint: int) -> int:
+        at = self._start(bucket) + move % self.bucket_size
+        displaced = self._byte(at)
+        self._set_byte(at, fingerprint)
+        return displaced
+
+    def _push(self, bucket: int, fingerprint: int, moves: int) -> bool:
+        """Make room by moving fingerprints to their other buckets. If that fails, undo all moves."""
+        for move in range(moves):
+            fingerprint = self._swap(bucket, move, fingerprint)
+            bucket = _other_bucket(bucket, fingerprint)
+            if self._replace(bucket, 0, fingerprint):
+                return True
+        for move in range(moves - 1, -1, -1):
+            bucket = _other_bucket(bucket, fingerprint)
+            fingerprint = self._swap(bucket, move, fingerprint)
+        return False
+
+
+class Cuckoo:
+    """A cuckoo filter (Fan et al., 2014) that grows by adding tables, none smaller than the one before."""
+
+    __slots__ = ("deletes", "expansion", "items", "max_iterations", "tables")
+
+    def __init__(
+        self, tables: tuple[Table, ...], items: int, deletes: int, max_iterations: int, expansion: int
+    ) -> None:
+        self.tables, self.items, self.deletes = tables, items, deletes
+        self.max_iterations, self.expansion = max_iterations, expansion
+
+    def memory_bytes(self) -> int:
+        total = _VALUE_OVERHEAD
+        for table in self.tables:
+            total += table._memory_bytes()
+        return total
+
+    def count(self, item: bytes) -> int:
+        bucket, count = block_loops.murmur_64(item, 0), 0
+        fingerprint = bucket % 255 + 1
+        for table in self.tables:
+            count += table._count(bucket, fingerprint)
+            count += table._count(_other_bucket(bucket, fingerprint), fingerprint)
+        return count
+
+    def add(self, item: bytes) -> int:
+        bucket = block_loops.murmur_64(item, 0)
+        fingerprint = bucket % 255 + 1
+        for index in range(len(self.tables) - 1, -1, -1):
+            table = self.tables[index]
+            if table._put(bucket, fingerprint):
+                break
+        else:
+            table = self.tables[-1]
+            if not table._push(bucket, fingerprint, self.max_iterations):
+                return _FULL
+        self.items += 1
+        return _ADDED
+
+    def delete(self, item: bytes) -> bool:
+        bucket = block_loops.murmur_64(item, 0)
+        for index in range(len(self.tables) - 1, -1, -1):
+            table = self.tables[index]
+            if table._remove(bucket, bucket % 255 + 1):
+                self.items = max(self.items - 1, 0)
+                self.deletes += 1
+                if len(self.tables) > 1 and self.deletes > self.items * 0.1:
+                    self.compact(False)
+                return True
+        return False
+
+    def compact(self, is_thorough: bool) -> None:
+        """Move fingerprints to older tables, and drop the last tables if that empties them."""
+        for index in range(len(self.tables) - 1, 0, -1):
+            if not self._drain(index):
+                if not is_thorough:
+                    break
+            elif index == len(self.tables) - 1:
+                self.tables = self.tables[:index]
+        self.deletes = 0
+
+    def _drain(self, index: int) -> bool:
+        table, is_empty = self.tables[index], True
+        at = table.next_used(0)
+        while at < table.size:
+            for before in range(index):
+                older = self.tables[before]
+                if older._put(at // table.bucket_size, table._byte(at)):
+                    table._set_byte(at, 0)
+                    break
+            else:
+                is_empty = False
+            at = table.next_used(at + 1)
+        return is_empty
