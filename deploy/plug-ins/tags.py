@@ -63,7 +63,7 @@ class KeysByTag(plugin.KeyIndex):
     group="module", acl={"tag"}, since="1.0.0", complexity="O(N)", summary="Adds tags and counts them all.",
 )  # fmt: skip
 def add(call: Call, key: bytes, *tags: bytes) -> Reply:
-    if not call.obeys_stream and any(len(tag) > MAX_LENGTH(call) for tag in tags):
+    if not call.is_replaying and any(len(tag) > MAX_LENGTH(call) for tag in tags):
         raise plugin.CommandError("ERR a tag is longer than tags.max-length")
     value = call.db.change_as(key, Tags)
     if value is None:

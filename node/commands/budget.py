@@ -61,7 +61,7 @@ class Budget:
 
         A write from the primary or the AOF has no limits: it was accepted, maybe by a release with others.
         """
-        return cls() if call.obeys_stream else cls(work=work, size=size, error=error)
+        return cls() if call.is_replaying else cls(work=work, size=size, error=error)
 
     def limit_time(self, call: Call, nanoseconds: int, error: str = TIMED_OUT) -> None:
         """Give a read this much time from now on, as for its next step."""

@@ -98,9 +98,12 @@ class Call:
         return True
 
     @property
-    def obeys_stream(self) -> bool:
+    def is_replaying(self) -> bool:
         """Whether the command is replayed from the primary or the AOF, and so was already checked."""
         return self.keyspace.is_replaying
+
+    obeys_stream = is_replaying
+    """Its first name, which plug-ins were promised. So it gives no warning."""
 
     def propagate(self, *args: bytes) -> None:
         """Propagate this command instead of the original. Several are wrapped in a transaction.
@@ -139,7 +142,7 @@ class Call:
     @property
     def max_bulk_bytes(self) -> int:
         """`proto-max-bulk-len`, the longest string that the command may build. A replay has no limit."""
-        if self.obeys_stream:
+        if self.is_replaying:
             return sys.maxsize
         limit: int = self.directive_values.get("proto_max_bulk_len", MAX_BULK_BYTES)
         return limit

@@ -214,7 +214,7 @@ def _restore(
         try:
             value = dump_payload.restore(payload, trusted=call.keyspace.trusts_payloads)
         except MemoryError:  # a payload can be far smaller than its value, and nothing has changed yet
-            if call.obeys_stream:
+            if call.is_replaying:
                 raise
             raise CommandError(dump_payload.NO_MEMORY) from None
     expiry = min(ttl_ms + (0 if options.absolute else call.now_ms), INT64_MAX) if ttl_ms else None

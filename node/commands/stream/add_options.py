@@ -118,7 +118,7 @@ class TrimOptions:
         if self.strategy is None and self.limit is None:
             return None
         limit = self.limit or 0
-        if call.obeys_stream:
+        if call.is_replaying:
             limit = 0
         elif self.limit is not None and not self.approximate:
             raise CommandError("ERR syntax error, LIMIT cannot be used without the special ~ option")

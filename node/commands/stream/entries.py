@@ -193,7 +193,7 @@ def xsetid(call: Call, key: bytes, last_id: bytes, *args: bytes) -> Reply:
     stream = call.db.change_as(key, Stream)
     if stream is None:
         raise CommandError("ERR no such key")
-    if new_id < stream.max_deleted_id and not call.obeys_stream:  # Redis 7.0 allows it
+    if new_id < stream.max_deleted_id and not call.is_replaying:  # Redis 7.0 allows it
         raise CommandError("ERR The ID specified in XSETID is smaller than current max_deleted_entry_id")
     if len(stream):
         if new_id < stream.top_id:

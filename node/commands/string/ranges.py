@@ -198,7 +198,7 @@ def to_padded(call: Call, key: bytes, value: bytes | bytearray, size: int) -> by
         padded = value if type(value) is bytearray else bytearray(value)
         grow(padded, size)
     except (MemoryError, OverflowError):
-        if call.obeys_stream:  # a replica must not skip the write
+        if call.is_replaying:  # a replica must not skip the write
             raise MemoryError from None
         raise CommandError(NO_MEMORY) from None
     if padded is not value:

@@ -54,7 +54,7 @@ def value_of(call: Call, text: bytes, error_code: str = "") -> bytes:
         return canonical(text, MAX_DEPTH)
     except JsonError as error:
         reason, value_end = str(error), error.value_end
-    if call.obeys_stream:  # Redis Stack ignores what follows a value
+    if call.is_replaying:  # Redis Stack ignores what follows a value
         try:
             return canonical(text[:value_end], MAX_STORED_DEPTH)
         except JsonError:
@@ -95,16 +95,16 @@ def check_growth(
     """
     if not routes:
         return
-    room = (MAX_STORED_DEPTH if call.obeys_stream else MAX_DEPTH) - max(map(len, routes))
+    room = (MAX_STORED_DEPTH if call.is_replaying else MAX_DEPTH) - max(map(len, routes))
     if value[0] in (OBJECT, ARRAY) and text_loops.survey(value)[0] > room:
         raise CommandError(TOO_DEEP)
-    if len(document.node) + len(routes) * len(value) + extra > MAX_BYTES and not call.obeys_stream:
+    if len(document.node) + len(routes) * len(value) + extra > MAX_BYTES and not call.is_replaying:
         raise CommandError(TOO_LARGE)
     if copies := len(routes) - 1:
         size = copies * len(value)
         if size > SMALL_BYTES and not call.has_room_for(size, len(document.node)):
             raise CommandError(NO_ROOM)
-        budget = budget_for(2 * len(document.node), call.obeys_stream, error=TOO_MANY_COPIES)
+        budget = budget_for(2 * len(document.node), call.is_replaying, error=TOO_MANY_COPIES)
         budget.hold(size)
         budget.spend(copies * work + size // PRINTED_BYTES_PER_UNIT)
 

@@ -152,7 +152,7 @@ def _insert(
 ) -> Reply:
     values = [value_of(call, text) for text in texts]
     document = existing(for_change(call, key))
-    matches = path.find(document.node, call.obeys_stream)
+    matches = path.find(document.node, call.is_replaying)
     targets = [(route, node) for route, node in matches if kind_of(node) == ARRAY]
     if path.is_legacy and not targets:
         raise no_such_path(path.written if index is None else path.text, NOT_AN_ARRAY)
@@ -185,7 +185,7 @@ def json_arrpop(call: Call, key: bytes, *arguments: bytes) -> Reply:
     if len(arguments) > 1 and arguments[0].upper() == b"FORMAT":
         if arguments[1] not in (b"STRINGS", b"EXPAND1", b"EXPAND"):
             raise CommandError(WRONG_FORMAT)
-        if call.protocol == 2 and not call.obeys_stream:
+        if call.protocol == 2 and not call.is_replaying:
             raise CommandError(NO_FORMAT_IN_RESP2)
         layout = None if arguments[1] == b"STRINGS" else Layout(format=arguments[1])
         arguments, has_format = arguments[2:], True
@@ -195,7 +195,7 @@ def json_arrpop(call: Call, key: bytes, *arguments: bytes) -> Reply:
     if path.is_legacy and layout is not None:
         raise CommandError("Legacy paths are supported only with FORMAT STRINGS")
     document = existing(for_change(call, key))
-    matches = path.find(document.node, call.obeys_stream)
+    matches = path.find(document.node, call.is_replaying)
     has_elements = any(len(node) > 2 for _, node in targets_of(matches, (ARRAY,), path, NOT_AN_ARRAY))
 
     def pop(array: Array) -> Reply:
@@ -216,7 +216,7 @@ def json_arrpop(call: Call, key: bytes, *arguments: bytes) -> Reply:
 def json_arrtrim(call: Call, key: bytes, written: bytes, first: bytes, last: bytes, *ignored: bytes) -> Reply:
     path, start, stop = path_of(written), integer_of(first), integer_of(last)
     document = existing(for_change(call, key))
-    matches = path.find(document.node, call.obeys_stream)
+    matches = path.find(document.node, call.is_replaying)
     targets = targets_of(matches, (ARRAY,), path, NOT_AN_ARRAY)
 
     def trim(array: Array) -> int:

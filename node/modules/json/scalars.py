@@ -73,7 +73,7 @@ def _calculate(
     call: Call, key: bytes, written: bytes, text: bytes, operation: Operation, event: str
 ) -> Reply:
     path, document = path_of(written), existing(for_change(call, key))
-    matches = path.find(document.node, call.obeys_stream)
+    matches = path.find(document.node, call.is_replaying)
     results: list[bytes | None] = [None] * len(matches)
     if any(kind_of(node) in NUMBERS for _, node in matches):
         if (text := value_of(call, text, "ERR "))[0] not in NUMBERS:
@@ -98,7 +98,7 @@ def _result(call: Call, operation: Operation, old: bytes, operand: float) -> byt
         if not math.isfinite(result):
             raise CommandError(NOT_A_NUMBER)
     elif result not in INT64:
-        if not call.obeys_stream:
+        if not call.is_replaying:
             raise CommandError(OVERFLOW)
         result = (result - INT64.start) % (1 << 64) + INT64.start  # Redis Stack wraps around
     return encode(result)
@@ -106,7 +106,7 @@ def _result(call: Call, operation: Operation, old: bytes, operand: float) -> byt
 
 def json_toggle(call: Call, key: bytes, written: bytes, *ignored: bytes) -> Reply:
     path, document = path_of(written), existing(for_change(call, key))
-    matches = path.find(document.node, call.obeys_stream)
+    matches = path.find(document.node, call.is_replaying)
     targets = targets_of(matches, BOOLEANS, path, b"not a bool")
     results = _rewrite(document, matches, BOOLEANS, lambda old: b"true" if old == b"false" else b"false")
     if targets:
@@ -117,7 +117,7 @@ def json_toggle(call: Call, key: bytes, written: bytes, *ignored: bytes) -> Repl
 def json_strappend(call: Call, key: bytes, *arguments: bytes) -> Reply:
     written, text = arguments[:2] if len(arguments) > 1 else (b".", arguments[0])
     path, document = path_of(written), existing(for_change(call, key))
-    matches = path.find(document.node, call.obeys_stream)
+    matches = path.find(document.node, call.is_replaying)
     if not (targets := targets_of(matches, (STRING,), path, b"not a string")):
         return [None] * len(matches)
     if (suffix := value_of(call, text, "ERR "))[0] != STRING:

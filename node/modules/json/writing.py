@@ -170,7 +170,7 @@ def _set(
 def _places(
     call: Call, document: Document, path: Path, condition: bytes | None = None, budget: Budget | None = None
 ) -> Places:
-    matches = path.find(document.node, call.obeys_stream, budget)
+    matches = path.find(document.node, call.is_replaying, budget)
     if matches and condition != b"NX":
         return Places(outermost([route for route, _ in matches]), False, -len(matches[0][1]))
     if condition != b"XX" and not path.is_static:
@@ -225,7 +225,7 @@ def _budget_of_many(call: Call, arguments: Sequence[bytes], factor: int) -> Budg
     size = sum(len(each.node) for each in documents if type(each) is Document) + sum(
         map(len, arguments[2::3])
     )
-    return budget_for(factor * size, call.obeys_stream, factor * len(arguments) // 3)
+    return budget_for(factor * size, call.is_replaying, factor * len(arguments) // 3)
 
 
 def _set_all(call: Call, writes: list[tuple[bytes, Path, bytes]], budget: Budget) -> Reply:
@@ -290,7 +290,7 @@ def json_del(call: Call, key: bytes, written: bytes = b".", *ignored: bytes) -> 
         call.db.changed(key, "json.del")
         return 1
     by_parent: dict[Route, list[Step]] = defaultdict(list)
-    for route in outermost([route for route, _ in path.find(document.node, call.obeys_stream) if route]):
+    for route in outermost([route for route, _ in path.find(document.node, call.is_replaying) if route]):
         by_parent[route[:-1]].append(route[-1])
     # Removing an element moves the later ones, so the routes that lead through arrays come first.
     for parent in sorted(by_parent, key=len, reverse=True):
@@ -330,7 +330,7 @@ def json_clear(call: Call, key: bytes, written: bytes = b".", *ignored: bytes) -
     path, document = path_of(written), existing(for_change(call, key))
     cleared = {
         route: empty
-        for route, node in path.find(document.node, call.obeys_stream)
+        for route, node in path.find(document.node, call.is_replaying)
         if (empty := _cleared(node))
     }
     routes = outermost(list(cleared))

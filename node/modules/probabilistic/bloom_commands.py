@@ -76,7 +76,7 @@ class Plan:
 def _caps_error_rate(call: Call) -> bool:
     """Shoal propagates a filter's shape. So a replayed rate is from Redis, of an unknown version."""
     when = defaults.bf_cap_error_rate(call)
-    return when == "always" or (when == "clients" and not call.obeys_stream)
+    return when == "always" or (when == "clients" and not call.is_replaying)
 
 
 def reserve(call: Call, key: bytes, error: bytes, capacity: bytes, *options: bytes) -> Reply:

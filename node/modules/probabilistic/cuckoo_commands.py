@@ -122,7 +122,7 @@ def _parse_insert(call: Call, name: str, arguments: Sequence[bytes]) -> tuple[in
             raise CommandError(UNKNOWN_ARGUMENT)
         elif (operand := next(words, None)) is not None:
             capacity = require_integer(operand, "Bad capacity")
-            if capacity < 2 * defaults.cf_bucket_size(call) and not call.obeys_stream:
+            if capacity < 2 * defaults.cf_bucket_size(call) and not call.is_replaying:
                 raise CommandError(TOO_SMALL)
     if not (items := list(words)):
         raise wrong_count(name)
@@ -138,7 +138,7 @@ def _open(call: Call, key: bytes, capacity: int | None) -> CuckooFilter:
         options = defaults.cf_bucket_size, defaults.cf_max_iterations, defaults.cf_expansion_factor
         cuckoo = _build(call, capacity, *(option(call) for option in options))
         store(call, key, cuckoo, None)
-    elif len(cuckoo.tables) >= defaults.cf_max_expansions(call) and not call.obeys_stream:
+    elif len(cuckoo.tables) >= defaults.cf_max_expansions(call) and not call.is_replaying:
         raise CommandError(TOO_MANY_TABLES)
     return cuckoo
 
@@ -172,7 +172,7 @@ def _add_all(
 
 
 def _grow(call: Call, key: bytes, cuckoo: CuckooFilter, items: int) -> CommandError | None:
-    limit = MAX_TABLES if call.obeys_stream else max(defaults.cf_max_expansions(call), TABLES_IN_ONE_COMMAND)
+    limit = MAX_TABLES if call.is_replaying else max(defaults.cf_max_expansions(call), TABLES_IN_ONE_COMMAND)
     if len(cuckoo.tables) >= min(limit, MAX_TABLES):
         return CommandError(TOO_MANY_TABLES)
     last = cuckoo.tables[-1]

@@ -65,7 +65,7 @@ def lacks_memory(call: Call, block: block_loops.Block, writes: int) -> CommandEr
 
     A block gets its pages on first use, and a failure in the middle of a write would stop the node.
     """
-    if min(block.size, writes * block_loops.PAGE_BYTES) > PROBED_BYTES and not call.obeys_stream:
+    if min(block.size, writes * block_loops.PAGE_BYTES) > PROBED_BYTES and not call.is_replaying:
         try:
             bytes(
                 min(block.shared_bytes(), writes * block_loops.PAGE_BYTES) + PROBED_BYTES

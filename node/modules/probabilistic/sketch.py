@@ -87,7 +87,7 @@ def require(condition: object, what: str) -> None:
 
 def refusal(call: Call, size: float, limit: int, too_large: str, kept: int = 0) -> CommandError | None:
     """Return an error unless a value may grow by `size` bytes from the `kept` that it has."""
-    if kept + size > (MAX_REPLAYED_BYTES if call.obeys_stream else limit):
+    if kept + size > (MAX_REPLAYED_BYTES if call.is_replaying else limit):
         return CommandError(too_large)
     if kept + size > SMALL_BYTES and not call.has_room_for(int(size), kept):
         return CommandError(NO_ROOM)
@@ -111,7 +111,7 @@ def require_work(call: Call, items: Sequence[bytes], per_item: int, per_byte: in
 
 def work_allowed(call: Call, items: int) -> float:
     """Return the work for a command that learns its cost as it goes, and refuses its further items."""
-    return math.inf if call.obeys_stream else FREE_WORK + ORDINARY_WORK * items
+    return math.inf if call.is_replaying else FREE_WORK + ORDINARY_WORK * items
 
 
 def wrong_count(command: str) -> CommandError:

@@ -50,7 +50,7 @@ def _positive(text: bytes, name: str) -> int:
 
 
 def _new(call: Call, compression: int, too_large: str) -> TDigest:
-    if compression > MAX_COMPRESSION and not call.obeys_stream:
+    if compression > MAX_COMPRESSION and not call.is_replaying:
         raise _error(too_large)
     require_room(call, CENTROID_BYTES * capacity_for(compression), MAX_SKETCH_BYTES, PREFIX + too_large)
     return TDigest(compression)
@@ -80,7 +80,7 @@ def add(call: Call, key: bytes, *texts: bytes) -> Reply:
     values = list(map(_observation, texts))
     if digest.centroids.total + len(values) > MAX_OBSERVATIONS:
         raise _error("overflow detected")
-    if digest.view is not None and not call.obeys_stream:  # see `t_digest.py`
+    if digest.view is not None and not call.is_replaying:  # see `t_digest.py`
         digest.compress()
         call.propagate(b"TDIGEST.CDF", key, b"0")
         call.propagate(b"TDIGEST.ADD", key, *texts)
@@ -156,7 +156,7 @@ def _fraction(text: bytes) -> float:
 
 def cdf(call: Call, key: bytes, *texts: bytes) -> Reply:
     digest, values = _read(call, key), [_number(text, "cdf") for text in texts]
-    if call.obeys_stream:  # see `t_digest.py`
+    if call.is_replaying:  # see `t_digest.py`
         _existing(call.db.change_as(key, TDigest)).compress()
         call.db.changed(key, None)
         return []

@@ -55,7 +55,7 @@ def reserve(call: Call, key: bytes, topk: bytes, *options: bytes) -> Reply:
     if call.db.read(key) is not None:
         raise CommandError("TopK: key already exists")
     options, most = options or DEFAULTS, (1 << 32) - 1
-    k = _in_range(topk, 1, most if call.obeys_stream else MAX_K, "TopK: invalid k")
+    k = _in_range(topk, 1, most if call.is_replaying else MAX_K, "TopK: invalid k")
     width = _in_range(options[0], 1, most, "TopK: invalid width")
     depth = _in_range(options[1], 1, most, "TopK: invalid depth")
     if not 0 < (decay := require_float(options[2], BAD_DECAY)) <= 1:

@@ -17,12 +17,12 @@ MAX_INDEXES = 1024
 
 def ft_create(call: Call, *arguments: bytes) -> Reply:
     catalog = call.module_data(Catalog)
-    if call.db.index != 0 and not call.obeys_stream:
+    if call.db.index != 0 and not call.is_replaying:
         raise CommandError("Cannot create index on db != 0")
     if arguments[0] in catalog.entries:
         raise CommandError("Index already exists")
     _check_room(call)
-    typed = parse_definition(arguments, is_strict=not call.obeys_stream)
+    typed = parse_definition(arguments, is_strict=not call.is_replaying)
     definition = with_usual_paths(call, typed, 0)
     create_index(call, definition)
     if definition != typed:
@@ -41,14 +41,14 @@ def ft_restore(call: Call, *arguments: bytes) -> Reply:
 
 def with_usual_paths(call: Call, definition: Definition, kept: int) -> Definition:
     """Only a client's new fields change. In a stored definition, `$kind` has always named that member."""
-    if call.obeys_stream or not definition.is_json:
+    if call.is_replaying or not definition.is_json:
         return definition
     added = (replace(field, path=usual_path(field.path)) for field in definition.fields[kept:])
     return replace(definition, fields=(*definition.fields[:kept], *added))
 
 
 def _check_room(call: Call) -> None:
-    if len(call.module_data(Catalog).entries) >= MAX_INDEXES and not call.obeys_stream:
+    if len(call.module_data(Catalog).entries) >= MAX_INDEXES and not call.is_replaying:
         raise CommandError(f"Maximum number of indexes ({MAX_INDEXES}) reached")
 
 
@@ -68,7 +68,7 @@ def ft_alter(call: Call, name: bytes, *arguments: bytes) -> Reply:
         raise CommandError("Unknown action passed to ALTER SCHEMA")
     if not words:
         raise CommandError("No fields provided")
-    typed, kept = with_fields(entry.definition, words, not call.obeys_stream), len(entry.definition.fields)
+    typed, kept = with_fields(entry.definition, words, not call.is_replaying), len(entry.definition.fields)
     definition = with_usual_paths(call, typed, kept)
     extend_index(call, entry, definition, reads_keys)
     if definition != typed:

@@ -33,7 +33,7 @@ RESUMES_WITHIN_MS = 600_000
 
 def needs_steps(call: Call, entry: Entry) -> bool:
     is_large = call.db.index_of(entry).memory_bytes() > MAX_BYTES_AT_ONCE
-    return is_large and call.can_wait and call.is_primary and not call.obeys_stream
+    return is_large and call.can_wait and call.is_primary and not call.is_replaying
 
 
 def delete_documents(call: Call, keys: Iterable[bytes]) -> None:
@@ -50,7 +50,7 @@ def _delete(call: Call, db: Database, key: bytes) -> None:
 
 def begin(call: Call, entry: Entry, began_ms: int) -> None:
     index = call.db.index_of(entry)
-    drop = Drop(index, None if call.obeys_stream else call.key_filter(writes=True), began_ms)
+    drop = Drop(index, None if call.is_replaying else call.key_filter(writes=True), began_ms)
     call.module_data(Catalog).drops.append(drop)
     call.module_data_changed()
     call.db.index_of(drop).keys = index.ids.copy()

@@ -41,7 +41,7 @@ def check_samples(
     call: Call, found: Mapping[bytes, Series], keys: Sequence[bytes], texts: Sequence[bytes], has_runs: bool
 ) -> None:
     """For TS.MADD, with the series that it has `found`. See `late_runs.py` for runs."""
-    if len(keys) <= FREE_SAMPLES or call.obeys_stream:
+    if len(keys) <= FREE_SAMPLES or call.is_replaying:
         return
     times_of: dict[bytes, list[int]] = defaultdict(list)
     for key, time in zip(keys, map(sample_text_loops.parse_timestamp, texts), strict=True):

@@ -30,7 +30,7 @@ parse_timestamp, parse_value = sample_text_loops.parse_timestamp, sample_text_lo
 def _parse_sample(call: Call, timestamp: bytes, text: bytes) -> Sample:
     """A primary that runs Redis 8.6 or later can send NaN."""
     time, value = parse_timestamp(timestamp), parse_value(text)
-    if isnan(value) and not (call.obeys_stream and text.lower() in (b"nan", b"-nan", b"+nan")):
+    if isnan(value) and not (call.is_replaying and text.lower() in (b"nan", b"-nan", b"+nan")):
         raise CommandError("ERR TSDB: invalid value")
     return (time if time >= 0 else _present_time(call, timestamp)), value
 
@@ -66,7 +66,7 @@ def _store(
     if time < series.earliest:
         raise CommandError("ERR TSDB: Timestamp is older than retention")
     if policy != b"last" and (old := series.reader().at_or_after(time)) is not None and old[0] == time:
-        if isnan(old[1]) and policy in (b"min", b"max", b"sum") and not call.obeys_stream:
+        if isnan(old[1]) and policy in (b"min", b"max", b"sum") and not call.is_replaying:
             raise CommandError(_DUPLICATE_NAN)
         value = _merged(policy, old[1], value)
     check_change(call, series, time)
@@ -187,7 +187,7 @@ def _change_by(call: Call, key: bytes, amount: bytes, options: Options, sign: in
     tail = series.timeline.tail
     if time < tail.last_time:
         raise CommandError("TSDB: timestamp must be equal to or higher than the maximum existing timestamp")
-    if isnan(tail.last_value) and not call.obeys_stream:
+    if isnan(tail.last_value) and not call.is_replaying:
         raise CommandError("ERR TSDB: cannot increment/decrement NaN value")
     if not _store(call, series, time, tail.last_value + change, b"last"):
         return tail.last_time

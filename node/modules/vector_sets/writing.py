@@ -50,7 +50,7 @@ def add(call: Call, key: bytes, *args: bytes) -> Reply:
         project(vectors.projection, vector) if vectors.projection is not None else vector
     )
     # Redis accepts such a vector, so it may come from a primary.
-    if not math.isfinite(vectors.layout.tail(record)[0]) and not call.obeys_stream:
+    if not math.isfinite(vectors.layout.tail(record)[0]) and not call.is_replaying:
         raise CommandError("ERR the length of the vector is not a finite number")
     is_new = vectors.put(name, record, options.effort)
     if options.attributes is not None:
@@ -84,7 +84,7 @@ def _parse_options(args: Sequence[bytes]) -> _Options:
 
 def _new_set(call: Call, vector: Vector, reduced: int, options: _Options) -> VectorSet:
     entries = reduced * len(vector)
-    if entries > MAX_PROJECTION_ENTRIES and not call.obeys_stream:
+    if entries > MAX_PROJECTION_ENTRIES and not call.is_replaying:
         raise CommandError(f"ERR the product of the two dimensions exceeds {MAX_PROJECTION_ENTRIES}")
     if entries and not call.has_room_for(4 * entries):
         raise CommandError("OOM command not allowed when used memory > 'maxmemory'.")

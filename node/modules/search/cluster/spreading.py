@@ -46,7 +46,7 @@ COMPARE_EVERY_MS, COMPARE_MS_PER_SHARD = 1000, 100
 
 def _define(change: Callable[..., Reply], call: Call, *arguments: bytes) -> Reply:
     """Run a command of `defining.py`, and spread what it has changed."""
-    if not call.is_clustered or call.obeys_stream:
+    if not call.is_clustered or call.is_replaying:
         return change(call, *arguments)
     before = contents(call)
     change(call, *arguments)
@@ -84,7 +84,7 @@ def ft_sync(call: Call, *arguments: bytes) -> Reply:
     records, versions = list(read_records(words)), call.module_data(Versions)
     if mode == STAMPS:
         keep_stamps(call, records, mode)
-    elif mode == NOW or call.obeys_stream or not versions.awaits_other_flushes(call.steady_ms):
+    elif mode == NOW or call.is_replaying or not versions.awaits_other_flushes(call.steady_ms):
         adopt(call, records, mode)
     return OK
 
@@ -94,7 +94,7 @@ def ft_sync(call: Call, *arguments: bytes) -> Reply:
 
 def ft_dropindex(call: Call, name: bytes, *options: bytes) -> Reply:
     entry, drop = call.module_data(Catalog).find(name), partial(_define, defining.ft_dropindex, call, name)
-    if entry is None or defining.modes_of(options) != [b"DD"] or not call.is_clustered or call.obeys_stream:
+    if entry is None or defining.modes_of(options) != [b"DD"] or not call.is_clustered or call.is_replaying:
         return drop(*options)
     command = b"FT._DELETEDOCS", *version_words(call, entry)
     if not call.can_wait:  # a single shard, or an error
@@ -106,7 +106,7 @@ def ft_dropindex(call: Call, name: bytes, *options: bytes) -> Reply:
 
 
 def ft_dropindex_if_present(call: Call, name: bytes, *options: bytes) -> Reply:
-    if call.obeys_stream and options[:1] in ((dropping.BEGIN,), (dropping.END,)):
+    if call.is_replaying and options[:1] in ((dropping.BEGIN,), (dropping.END,)):
         return dropping.follow(call, Words(options))
     return OK if call.module_data(Catalog).find(name) is None else ft_dropindex(call, name, *options)
 

@@ -184,7 +184,7 @@ def adopt(call: Call, records: Iterable[Record], mode: bytes) -> None:
     catalog = call.module_data(Catalog)
     for record, definition in zip(newer, definitions, strict=True):
         if definition is not None:
-            if _define(call, definition) and (mode == LATE or call.obeys_stream):
+            if _define(call, definition) and (mode == LATE or call.is_replaying):
                 call.module_data(Versions).late.add(record.name)
         elif record.kind == INDEX:
             if record.name in catalog.entries:
