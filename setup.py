@@ -6,6 +6,10 @@
 
 `src/shoal` has a symbolic link to each top-level package. A ZIP archive may turn these links into text files.
 In that case, the build maps each package to its directory explicitly.
+
+Each source is an extension of its own, so that an edit rebuilds in seconds. A few large extensions would
+shorten the first build by about a quarter, but each edit would then take most of a minute. The generated C is
+cached by `fingerprint`, because a plain `cythonize` can keep a module whose header has changed.
 """
 
 import os
