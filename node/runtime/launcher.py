@@ -43,11 +43,10 @@ def launch(requests: list[LaunchRequest]) -> None:
 def preload() -> None:
     """Do the part of a node's startup that does not depend on its configuration."""
     main.import_node()
-    from shoal.node.commands.registry import COMMANDS
     from shoal.node.runtime.process import installation
-    from shoal.node.server.acl.catalog import Catalog
+    from shoal.node.server.acl.catalog import current_catalog
 
-    Catalog(COMMANDS)  # caches each command's ACL categories
+    current_catalog()
     installation.hold()
 
 

@@ -4,10 +4,7 @@ from __future__ import annotations
 
 from shoal.cluster import machine
 from shoal.cluster.membership import gossip
-from shoal.node import builtin_commands
-from shoal.node.commands.registry import COMMANDS
 from shoal.node.runtime import node as runtime
-from shoal.node.server.clients import access
 from shoal.node.server.cluster.migration import completion
 from shoal.node.server.monitoring.traffic import Traffic
 from shoal.node.server.replication import primary_link
@@ -15,8 +12,6 @@ from shoal.node.server.replication import primary_link
 
 def shortcuts(tick_ms: int) -> list[tuple[object, str, object]]:
     """Return the attributes to replace, each with its owner and its new value."""
-    builtin_commands.load()
-    catalog = access.Catalog(COMMANDS)
     return [
         # Periodic work and polling follow the run's tick.
         (machine, "CRON_MS", tick_ms),
@@ -26,6 +21,4 @@ def shortcuts(tick_ms: int) -> list[tuple[object, str, object]]:
         (completion, "ASK_EVERY_MS", max(tick_ms, completion.ASK_EVERY_MS)),
         # These statistics are half the cost of a tick.
         (Traffic, "tick", lambda traffic: None),
-        # All nodes have the same commands.
-        (access, "Catalog", lambda commands: catalog),
     ]

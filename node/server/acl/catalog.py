@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping
 
 from shoal.lazy_dataclasses import dataclass
-from shoal.node.commands.registry import plug_in_name
+from shoal.node.commands.registry import COMMANDS, plug_in_name
 from shoal.node.commands.spec import CommandSpec
 
 ACL_CATEGORIES = (
@@ -141,6 +141,18 @@ class Catalog:
         """The names of a category's commands."""
         members = self.categories[name].members
         return [entry.name for entry in self if entry.bit & members]
+
+
+_latest: tuple[list[CommandSpec], Catalog] = ([], Catalog({}))
+
+
+def current_catalog() -> Catalog:
+    """The catalog of the commands declared so far. It never changes, so servers and forks share it."""
+    global _latest
+    specs = [each for spec in COMMANDS.values() for each in (spec, *spec.subcommands.values())]
+    if specs != _latest[0]:
+        _latest = specs, Catalog(COMMANDS)
+    return _latest[1]
 
 
 def listed_categories(spec: CommandSpec) -> list[str]:

@@ -5,10 +5,9 @@ from __future__ import annotations
 from collections.abc import Iterable, Sequence
 
 from shoal.cluster.effects import Level
-from shoal.node.commands.registry import COMMANDS
 from shoal.node.commands.spec import CommandSpec
 from shoal.node.resp.replies import CommandError
-from shoal.node.server.acl.catalog import Catalog
+from shoal.node.server.acl.catalog import current_catalog
 from shoal.node.server.acl.description import describe_line
 from shoal.node.server.acl.lines import AclError, configured_users, read_acl_file
 from shoal.node.server.acl.log import AclLog
@@ -45,7 +44,7 @@ class AccessControl:
 
     def __init__(self, context: ServerContext) -> None:
         self.context = context
-        self.catalog = Catalog(COMMANDS)
+        self.catalog = current_catalog()
         self.default = default_user(self.rules)
         self.users = {DEFAULT: self.default}
         self.log = AclLog()

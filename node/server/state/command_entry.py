@@ -168,7 +168,7 @@ def _is_direct(spec: CommandSpec) -> bool:
     if spec.name == "MIGRATE" or spec.group == "scripting" or Flag.NO_MULTI in spec.flags:
         return False
     if spec.keys:
-        return bool(spec.flags & (Flag.READONLY | Flag.WRITE))
+        return Flag.READONLY in spec.flags or Flag.WRITE in spec.flags
     return Flag.READONLY in spec.flags and "|" not in spec.name
 
 

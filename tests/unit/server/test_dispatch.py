@@ -171,6 +171,13 @@ def toys() -> Iterator[None]:
     PLUG_INS.update(plug_ins)
 
 
+def test_servers_share_the_acl_catalog_until_the_commands_change(request: pytest.FixtureRequest) -> None:
+    before = World().server.acl.catalog
+    assert World().server.acl.catalog is before
+    request.getfixturevalue("toys")
+    assert World().server.acl.catalog.find(b"toyfail") and not before.find(b"toyfail")
+
+
 def warnings_of(world: World) -> list[str]:
     return [e.text for e in world.server.effects if isinstance(e, LogLine) and e.level is Level.WARNING]
 
