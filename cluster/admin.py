@@ -33,7 +33,8 @@ from shoal.cluster.failover import election, manual_failover
 from shoal.cluster.membership import gossip, links, newcomer
 from shoal.cluster.sentinel import requested_failover
 from shoal.cluster.slot_owners import epochs, handoffs, ownership, setslot
-from shoal.cluster.slot_sets import ALL_SLOTS, bits_of, slots_of
+from shoal.cluster.slot_sets import ALL_SLOTS, ranges_to_bits, slots_of
+from shoal.cluster.slots import slot_ranges
 from shoal.cluster.state.context import AdminError, Context, Election
 from shoal.cluster.state.history import Kind
 from shoal.cluster.state.names import bus_address
@@ -220,10 +221,12 @@ def _release_slots(context: Context, bits: int) -> None:
 
 def _distinct(slots: Iterable[int]) -> int:
     """Convert slots to a slot set. Raises AdminError for a duplicate."""
-    repeated = [slot for slot, count in Counter(slots).items() if count > 1]
-    if repeated:
-        raise AdminError(f"Slot {repeated[0]} specified multiple times")
-    return bits_of(slots)
+    listed = list(slots)
+    bits = ranges_to_bits(slot_ranges(listed))  # much faster than `bits_of` for a long range
+    if bits.bit_count() < len(listed):
+        repeated = next(slot for slot, count in Counter(listed).items() if count > 1)
+        raise AdminError(f"Slot {repeated} specified multiple times")
+    return bits
 
 
 # Epochs
