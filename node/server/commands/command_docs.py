@@ -6,14 +6,12 @@ Source: Redis's pages on COMMAND, COMMAND DOCS, key specifications and command t
 from __future__ import annotations
 
 from collections.abc import Sequence
+from functools import cache
 
 from shoal.node.commands.registry import plug_in_name
 from shoal.node.commands.spec import NOWHERE_FIXED, Arg, CommandSpec, Flag, KeySpec, KeyUse
 from shoal.node.resp.replies import Reply, SetReply, Status
 from shoal.node.server.acl.catalog import listed_categories
-
-_HIDDEN_FLAGS = Flag.MAY_REPLICATE
-"""Internal flags that COMMAND does not report."""
 
 _FLAG_ORDER = (
     Flag.WRITE,
@@ -35,6 +33,7 @@ _FLAG_ORDER = (
     Flag.NO_MULTI,
     Flag.ALLOW_BUSY,
 )
+"""The other flags are internal, and COMMAND does not report them."""
 
 _SHORT_USES = {KeyUse.RO: "RO", KeyUse.RW: "RW", KeyUse.OW: "OW", KeyUse.RM: "RM"}
 
@@ -56,16 +55,22 @@ def command_info(spec: CommandSpec) -> Reply:
 
 def flag_names(spec: CommandSpec) -> list[str]:
     """The flags as COMMAND spells them."""
-    names = [flag.name.lower() for flag in _FLAG_ORDER if spec.flags & flag & ~_HIDDEN_FLAGS and flag.name]
+    names = list(_reported(spec.flags))
     if spec.has_movable_keys:
         at = names.index("allow_busy") if "allow_busy" in names else len(names)
         names.insert(at, "movablekeys")
     return names
 
 
-def use_names(use: KeyUse) -> list[str]:
+@cache  # testing each flag of each command would take most of the time of COMMAND
+def _reported(flags: Flag) -> tuple[str, ...]:
+    return tuple(flag.name.lower() for flag in _FLAG_ORDER if flag in flags and flag.name)
+
+
+@cache
+def use_names(use: KeyUse) -> tuple[str, ...]:
     """What a command does with a key, as COMMAND spells it."""
-    return [_SHORT_USES.get(part) or (part.name or "").lower() for part in KeyUse if use & part]
+    return tuple(_SHORT_USES.get(part) or (part.name or "").lower() for part in KeyUse if part in use)
 
 
 def command_docs(spec: CommandSpec) -> dict[bytes, Reply]:
