@@ -144,7 +144,8 @@ def usual_stages(pytest: Sequence[str]) -> Stages:
         "pytest": Stage((*pytest, *ALL_TESTS, *left_out)),
     }
     if not runs_pure():
-        stages["pure"] = Stage((*pytest, *PURE_TESTS, "-m", f"not ({SEARCHES})"), {"SHOAL_PURE": "1"})
+        arguments = (*pytest, *PURE_TESTS, "-m", f"not ({SEARCHES})")
+        stages["pure"] = Stage(arguments, {"SHOAL_PURE": "1"}, in_background=True)
     if sys.platform == "linux":
         stand_in = str(ROOT / "tests/without_linux")
         stages["without-linux"] = Stage((*pytest, *WITHOUT_LINUX_TESTS), {"PYTHONPATH": stand_in})
