@@ -55,7 +55,11 @@ IN_PLACE = ("setup.py", "build_ext", "--inplace")
 
 
 def python(directory: Path, *arguments: str, status: int = 0, **variables: str) -> str:
-    environment = {"PATH": os.environ["PATH"], **variables}
+    environment = {
+        "PATH": os.environ["PATH"],
+        "CFLAGS": "-O0",
+        **variables,
+    }  # optimizing would double the time
     done = subprocess.run(
         [sys.executable, *arguments], cwd=directory, env=environment, capture_output=True, text=True
     )

@@ -142,7 +142,9 @@ def compare(twin: Twin, spec: CommandSpec) -> int:
         server.ask(encoded(DATA))
     batch = [part for line in lines for part in with_digest(spec, line)]
     request = encoded(batch)
-    mine, real = (parse_all(server.ask(request)) for server in (twin.ours, twin.theirs))
+    raw, real_raw = twin.ours.ask(request), twin.theirs.ask(request)
+    mine = parse_all(raw)
+    real = mine if real_raw == raw else parse_all(real_raw)
     before: Reply | None = None
     step = len(batch) // len(lines)
     for index, line in enumerate(lines, 1):

@@ -9,6 +9,8 @@ from contextlib import contextmanager
 from pathlib import Path
 
 import redis
+from redis.backoff import NoBackoff
+from redis.retry import Retry
 
 from tests.patience import DEADLINE_SECONDS
 from tests.ports import free_port
@@ -23,7 +25,7 @@ def real_server(program: Path, directory: Path, *options: str) -> Iterator[redis
     command += ["--enable-debug-command", "yes", "--loglevel", "warning", *options]
     process = subprocess.Popen(command, env=without_sanitizers(), stdout=subprocess.DEVNULL)
     try:
-        with redis.Redis(port=port, socket_timeout=DEADLINE_SECONDS) as client:
+        with redis.Redis(port=port, socket_timeout=DEADLINE_SECONDS, retry=Retry(NoBackoff(), 0)) as client:
             deadline = time.monotonic() + DEADLINE_SECONDS
             while not _answers(client):
                 assert process.poll() is None, f"{program} ended with {process.returncode}"
