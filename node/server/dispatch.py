@@ -100,10 +100,9 @@ class Dispatcher:
 
     def _check_and_run(self, session: Session, entry: CommandEntry, argv: Arguments) -> Reply:
         flags = self._checks.check(session, entry, argv)
-        is_queued = session.transaction is not None and entry.spec.name not in RUN_INSIDE_MULTI
-        if self._checks.hold(session, entry, argv, flags, is_queued=is_queued):
+        if flags is None:
             return NO_REPLY
-        if is_queued:
+        if session.transaction is not None and entry.spec.name not in RUN_INSIDE_MULTI:
             return self._queue(session, entry, argv, flags)
         self._pubsub.running = session
         return self._runner.run(session, entry, argv)

@@ -1,4 +1,4 @@
-"""The checks before a command, in the order in which Redis's clients expect errors."""
+"""Takes a client's command through the closed gates of `gate_table.py`, and has the longer rules."""
 
 from __future__ import annotations
 
@@ -12,26 +12,18 @@ from shoal.node.server.clients.postponed import PostponedCommands
 from shoal.node.server.clients.pubsub import check_runs_while_subscribed
 from shoal.node.server.clients.tracking import Tracking
 from shoal.node.server.cluster.single_shard.command_check import admit
-from shoal.node.server.durable.command_check import (
-    check_can_confirm,
-    check_durable,
-    is_frozen_read,
-    request_marker,
-)
+from shoal.node.server.durable.command_check import check_durable, is_frozen_read, request_marker
 from shoal.node.server.durable.outage_check import timeout_of, waits_for_outage
 from shoal.node.server.jobs.eviction import Eviction
 from shoal.node.server.scripting.scripts import Scripts
 from shoal.node.server.state.client_state import Blocked, BlockReason
-from shoal.node.server.state.command_entry import CommandEntry
+from shoal.node.server.state.command_entry import RUN_INSIDE_MULTI, CommandEntry
 from shoal.node.server.state.context import ServerContext
 from shoal.node.server.state.leaving_keys import wait_of
 from shoal.node.server.state.session import Session
 from shoal.node.server.state.transaction import keys_of
 
-_ENDS_TRANSACTION = frozenset({"EXEC", "DISCARD", "QUIT", "RESET"})
-
-_MAY_WRITE = Flag.WRITE | Flag.MAY_REPLICATE
-_NO_AUTH, _NO_MULTI, _WRITE, _ANY_WRITE = map(int, (Flag.NO_AUTH, Flag.NO_MULTI, Flag.WRITE, _MAY_WRITE))
+_WRITE, _MAY_WRITE = int(Flag.WRITE), int(Flag.WRITE | Flag.MAY_REPLICATE)
 """Ints are faster to test than enum members."""
 
 
@@ -47,131 +39,77 @@ class GateChecks:
         tracking: Tracking,
         blocked: BlockedClients,
     ) -> None:
-        self._context = context
-        self._acl = acl
-        self._scripts = scripts
-        self._eviction = eviction
-        self._tracking = tracking
-        self._blocked = blocked
+        self._context, self._gates, self._acl, self._scripts = context, context.gates, acl, scripts
+        self._eviction, self._tracking, self._blocked = eviction, tracking, blocked
         self._postponed = PostponedCommands(context, blocked)
-        self._gates = context.gates
+        self._refusing = context.gates.mask(lambda gate: gate.refusal)
 
-    def check(self, session: Session, entry: CommandEntry, argv: Arguments) -> int:
-        """Raise CommandError at the first closed gate. Returns the flags of the command or of its script.
+    def check(self, session: Session, entry: CommandEntry, argv: Arguments) -> int | None:
+        """Raise CommandError at the first gate that refuses a command, or return None if one holds it.
 
-        A single shard may disconnect the client instead, and an outage puts the remaining checks off. `hold`
-        then keeps the command from running.
+        Otherwise returns the flags of the command or of its script.
         """
-        flags = entry.flag_bits
-        if session.must_authenticate and not flags & _NO_AUTH:
-            raise CommandError("NOAUTH Authentication required.")
-        if session.transaction is not None and flags & _NO_MULTI:
-            raise CommandError("ERR Command not allowed inside a transaction")
-        if session.restricted:
-            self._acl.check(session, entry.spec, argv)
+        gates, flags = self._gates, entry.flag_bits
         if entry.script_at:
             flags = int(self._scripts.flags_of_call(entry, argv))
-        is_exec = entry.spec.name == "EXEC"
-        if is_exec and len(argv) > 1:
-            flags &= ~int(Flag.LOADING | Flag.STALE)  # its conditions read keys
-        is_write = bool(flags & _WRITE) or (is_exec and _queued(session, Flag.WRITE))
-        if self._context.cluster is not None:
-            if self._waits_for_outage(session, entry, flags):
-                if self._gates.cannot_confirm:
-                    session.skip_confirmation()  # of MOVED or a syntax error
-                if entry.names_keys and not self._gates.serves_any_slot:
-                    self._check_slot(session, entry, argv, is_write, will_wait=True)
-                return flags
-            if self._gates.serves_any_slot and not admit(self._context, session, entry, is_write=is_write):
-                return flags
-            if self._context.cluster.terms is not None:
-                check_durable(self._gates, session, entry)
-            if entry.names_keys:
-                self._check_slot(session, entry, argv, is_write)
-        if self._eviction.limit and not self._gates.is_script_suspended:
-            self._eviction.make_room()
-            if session.tracker is not None and session.tracker.pending:
-                self._tracking.send_pending(session.tracker)  # evictions precede this command's reply
-        if self._gates.is_out_of_memory and _needs_memory(session, entry, flags):
-            raise CommandError("OOM command not allowed when used memory > 'maxmemory'.")
-        if is_write:
-            self._gates.check_writable()
-        elif self._gates.lacks_durable_replicas:
-            check_can_confirm(self._context, entry)
-        if session.subscriptions is not None and session.resp == 2:
-            check_runs_while_subscribed(entry.spec)
-        if self._gates.is_stale_replica and not _allowed(session, entry, flags, Flag.STALE):
-            raise CommandError(
-                "MASTERDOWN Link with MASTER is down and replica-serve-stale-data is set to 'no'."
-            )
-        if self._gates.loading or self._gates.async_loading:
-            self._check_runs_while_loading(session, entry, flags)
-        if session.is_replica_link and flags & (_MAY_WRITE | Flag.READONLY):
-            raise CommandError("ERR Replica can't interact with the keyspace")
-        if (busy := self._scripts.busy) is not None and not flags & Flag.ALLOW_BUSY:
-            raise CommandError(busy.busy_text)
+        ahead = gates.closing(entry, flags)
+        if entry.spec.name == "EXEC":
+            if len(argv) > 1:  # its conditions read keys
+                ahead = gates.closing(entry, flags & ~int(Flag.LOADING | Flag.STALE))
+            if session.transaction is not None:
+                ahead |= gates.closing_queued(session.transaction)
+                flags |= session.transaction.flags_of_any & _MAY_WRITE
+        ahead &= self._refusing
+        # A rule can close a later gate, as eviction does.
+        while closed := ahead & gates.closed_now() & gates.closed_for(session):
+            first = closed & -closed
+            ahead &= -2 * first
+            refusal = gates.table[first.bit_length() - 1].refusal
+            if isinstance(refusal, str):
+                raise gates.error(refusal)
+            if refusal and refusal(self, session, entry, argv, flags):
+                return None
         return flags
 
-    def hold(
-        self, session: Session, entry: CommandEntry, argv: Arguments, flags: int, *, is_queued: bool
-    ) -> bool:
-        """Block the client if an outage, a pause or a migration delays its command. Returns whether it does.
-
-        A pause also holds a command that MULTI would only queue. Unlike in Redis, it never holds CLIENT
-        UNPAUSE, so an operator can end a pause that is too long.
-        """
-        if session.closing and self._gates.serves_any_slot:
-            return True
-        if self._waits_for_outage(session, entry, flags):
-            self._postponed.add(session, argv, None if is_queued else timeout_of(entry, argv, session.now_ms))
-            return True
-        may_write = _may_write(session, entry, flags)
-        if (
-            not session.is_replica_link
-            and self._gates.pause.holds(is_write=may_write or is_frozen_read(self._context, entry))
-            and entry.spec.full_name != "client|unpause"
-        ):
-            self._blocked.block(session, Blocked(BlockReason.PAUSE, self._gates.pause.until_ms, argv))
-            return True
-        if (self._gates.migrating_keys or self._gates.paused_slots) and not is_queued:
-            wait = wait_of(self._gates, session, entry, argv, may_write=may_write)
-            if wait is not None:
-                self._blocked.block(session, wait)
-                return True
-        if self._gates.awaits_command:
-            request_marker(self._context, entry, may_write=may_write)
-        return False
-
     def admits(self, session: Session, entry: CommandEntry, argv: Arguments) -> bool:
-        """`check` and `hold` for a command that is not queued. Returns whether it may run now."""
-        return not self.hold(session, entry, argv, self.check(session, entry, argv), is_queued=False)
+        """`check` for a command that is not queued. Returns whether it may run now."""
+        return self.check(session, entry, argv) is not None
 
-    def _waits_for_outage(self, session: Session, entry: CommandEntry, flags: int) -> bool:
-        if not (self._gates.cannot_confirm or self._gates.delays_clients):
+    # --- the rules. For EXEC, `flags` also say whether a queued command writes. ----------------------
+
+    def check_acl(self, session: Session, entry: CommandEntry, argv: Arguments, flags: int) -> None:
+        self._acl.check(session, entry.spec, argv)
+
+    def hold_for_outage(self, session: Session, entry: CommandEntry, argv: Arguments, flags: int) -> bool:
+        if not waits_for_outage(self._context, session, entry, may_write=bool(flags & _MAY_WRITE)):
             return False
-        return waits_for_outage(self._context, session, entry, may_write=_may_write(session, entry, flags))
+        if self._gates.cannot_confirm:
+            session.skip_confirmation()  # of MOVED or a syntax error
+        if not self._gates.serves_any_slot:
+            self.check_slot(session, entry, argv, flags, will_wait=True)
+        timeout_ms = None if _is_queued(session, entry) else timeout_of(entry, argv, session.now_ms)
+        self._postponed.add(session, argv, timeout_ms)
+        return True
 
-    def _check_slot(
-        self,
-        session: Session,
-        entry: CommandEntry,
-        argv: Arguments,
-        is_write: bool,
-        *,
-        will_wait: bool = False,
+    def turn_away(self, session: Session, entry: CommandEntry, argv: Arguments, flags: int) -> bool:
+        return not admit(self._context, session, entry, is_write=bool(flags & _WRITE))
+
+    def check_durable(self, session: Session, entry: CommandEntry, argv: Arguments, flags: int) -> None:
+        check_durable(self._gates, session, entry)
+
+    def check_slot(
+        self, session: Session, entry: CommandEntry, argv: Arguments, flags: int, *, will_wait: bool = False
     ) -> None:
         """Raise a redirect or a cluster error unless this node serves the command's keys.
 
         A command that will wait for an outage gets no ASK: the deletion of its key may be unconfirmed.
         """
-        cluster = self._context.cluster
-        assert cluster is not None
-        keys = keys_of(session.transaction, entry, argv)
-        if not keys:
+        cluster, keys = self._context.cluster, keys_of(session.transaction, entry, argv)
+        if cluster is None or not keys:
             return
         request = Request(
             keys,
-            is_write=is_write,
+            is_write=bool(flags & _WRITE),
             is_shard_pubsub=_names_only_shard_channels(session, entry, argv),
             is_migrate=entry.spec.name == "MIGRATE",
             asking=session.asking or bool(entry.spec.flags & Flag.ASKING),
@@ -196,17 +134,39 @@ class GateChecks:
         if request.may_span_slots and not request.is_queued and spans_slots(keys):
             self._context.statistics.cross_slot_calls[entry.spec.full_name] += 1
 
-    def _check_runs_while_loading(self, session: Session, entry: CommandEntry, flags: int) -> None:
-        """Raise LOADING unless the command, or every queued command for EXEC, may run during loading."""
-        if self._gates.loading:
-            is_refused = not _allowed(session, entry, flags, Flag.LOADING)
-        else:
-            is_exec = entry.spec.name == "EXEC"
-            is_refused = bool(flags & Flag.NO_ASYNC_LOADING) or (
-                is_exec and _queued(session, Flag.NO_ASYNC_LOADING)
-            )
-        if is_refused:
-            raise CommandError("LOADING Redis is loading the dataset in memory")
+    def make_room(self, session: Session, entry: CommandEntry, argv: Arguments, flags: int) -> None:
+        self._eviction.make_room()
+        if session.tracker is not None and session.tracker.pending:
+            self._tracking.send_pending(session.tracker)  # evictions precede this command's reply
+
+    def check_subscriber(self, session: Session, entry: CommandEntry, argv: Arguments, flags: int) -> None:
+        if session.resp == 2:
+            check_runs_while_subscribed(entry.spec)
+
+    def check_busy(self, session: Session, entry: CommandEntry, argv: Arguments, flags: int) -> None:
+        if (busy := self._scripts.busy) is not None:
+            raise CommandError(busy.busy_text)
+
+    def hold_for_pause(self, session: Session, entry: CommandEntry, argv: Arguments, flags: int) -> bool:
+        """A pause also holds a command that MULTI would only queue."""
+        pause = self._gates.pause
+        if is_held := pause.holds(is_write=bool(flags & _MAY_WRITE) or is_frozen_read(self._gates, entry)):
+            self._blocked.block(session, Blocked(BlockReason.PAUSE, pause.until_ms, argv))
+        return is_held
+
+    def hold_leaving(self, session: Session, entry: CommandEntry, argv: Arguments, flags: int) -> bool:
+        if _is_queued(session, entry):
+            return False
+        if wait := wait_of(self._gates, session, entry, argv, may_write=bool(flags & _MAY_WRITE)):
+            self._blocked.block(session, wait)
+        return wait is not None
+
+    def request_marker(self, session: Session, entry: CommandEntry, argv: Arguments, flags: int) -> None:
+        request_marker(self._gates, entry, may_write=bool(flags & _MAY_WRITE))
+
+
+def _is_queued(session: Session, entry: CommandEntry) -> bool:
+    return session.transaction is not None and entry.spec.name not in RUN_INSIDE_MULTI
 
 
 def _names_only_shard_channels(session: Session, entry: CommandEntry, argv: Arguments) -> bool:
@@ -218,27 +178,3 @@ def _names_only_shard_channels(session: Session, entry: CommandEntry, argv: Argu
             for queued, arguments in session.transaction.queued
         )
     return entry.spec.names_shard_channels
-
-
-def _may_write(session: Session, entry: CommandEntry, flags: int) -> bool:
-    return bool(flags & _ANY_WRITE) or (entry.spec.name == "EXEC" and _queued(session, _MAY_WRITE))
-
-
-def _queued(session: Session, flags: Flag) -> bool:
-    return session.transaction is not None and bool(session.transaction.flags_of_any & flags)
-
-
-def _allowed(session: Session, entry: CommandEntry, flags: int, flag: Flag) -> bool:
-    """Whether a command with these flags may run in a state such as LOADING; for EXEC, all queued ones."""
-    if entry.spec.name == "EXEC" and session.transaction is not None:
-        return bool(session.transaction.flags_of_all & flags & flag)
-    return bool(flags & flag)
-
-
-def _needs_memory(session: Session, entry: CommandEntry, flags: int) -> bool:
-    """Whether a command is refused while out of memory. Queueing any command needs memory."""
-    name = entry.spec.name
-    if name == "EXEC" and session.transaction is not None:
-        return bool(session.transaction.flags_of_any & Flag.DENYOOM)
-    is_queued = session.transaction is not None and name not in _ENDS_TRANSACTION
-    return is_queued or bool(flags & Flag.DENYOOM)

@@ -44,6 +44,7 @@ from shoal.node.server.config.config import Config
 from shoal.node.server.config.extensions import add_subscribers
 from shoal.node.server.dispatch import Dispatcher
 from shoal.node.server.gate_checks import GateChecks
+from shoal.node.server.gate_table import GATES
 from shoal.node.server.jobs.active_expiry import ActiveExpiry
 from shoal.node.server.jobs.eviction import Eviction
 from shoal.node.server.jobs.index_filling import fill_indexes
@@ -100,7 +101,7 @@ class Server:
         self, config: Config, rng: Random, clock_ns: Callable[[], int], *, now_ms: int, run_id: str
     ) -> None:
         self.config, self.rng, self.run_id, self.started_ms = config, rng, run_id, now_ms
-        self.context = context = ServerContext(config, rng, clock_ns, now_ms)
+        self.context = context = ServerContext(config, GATES, rng, clock_ns, now_ms)
         self.keyspace, self.encoding_limits = context.keyspace, context.encoding_limits
         self.gates, self.pause, self.statistics = context.gates, context.gates.pause, context.statistics
         self.sessions, self.runnable = context.sessions, context.runnable

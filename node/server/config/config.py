@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator, Sequence
-from typing import Any, NamedTuple
+from typing import TYPE_CHECKING, Any, NamedTuple
 
 from shoal.node.server.acl.lines import UserLine
 from shoal.node.server.config.directive_types import NO_EFFECT, Directive, DirectiveError
@@ -45,6 +45,8 @@ class Config(
     ProcessDirectives,
 ):
     """Every directive as an attribute: `cluster-node-timeout` is `config.cluster_node_timeout`."""
+
+    _watchers: tuple[Hook, ...] = ()
 
     def __init__(self, **values: object) -> None:
         """Use the defaults, except for the attributes given."""
@@ -100,6 +102,18 @@ class Config(
     def on_change(self, names: Iterable[str], hook: Hook) -> None:
         """Call `hook` once after every CONFIG SET that changed any of these directives."""
         self._hooks.append((frozenset(DIRECTIVES[name].name for name in names), hook))
+
+    def on_any_change(self, hook: Hook) -> None:
+        """Call `hook` after every CONFIG SET, and after every assignment to an attribute."""
+        self.on_change(DIRECTIVES, hook)
+        self._watchers += (hook,)
+
+    if not TYPE_CHECKING:  # or mypy would accept any name
+
+        def __setattr__(self, name, value):
+            object.__setattr__(self, name, value)
+            for hook in self._watchers:
+                hook()
 
     def change(self, changes: Sequence[tuple[str, Sequence[str]]]) -> None:
         """CONFIG SET: set the directives and run their hooks, or raise ChangeError and change nothing."""

@@ -39,6 +39,7 @@ class DurableMode:
         self.disconnected_clients = 0
         self._had_replicas_ms = 0
         self._reviewed_ms = self._cleaned_up_ms = 0
+        context.gates.is_durable = True
         for session in context.sessions.values():
             session.skips_confirmation = session.blocked is None and not session.in_exec
         self._follow_role()
@@ -185,6 +186,7 @@ class DurableMode:
             self.confirmations.send_last_marker()
         self._stream.confirmed_sequence = self._stream.needed_sequence
         self.sort_output()
+        self._context.gates.is_durable = False
         for session in self._context.sessions.values():
             session.skips_confirmation = False
         if self._replication.primary_link is not None:

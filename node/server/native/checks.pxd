@@ -1,4 +1,5 @@
 cimport cython
+from libc.stdint cimport uint64_t
 
 from shoal.node.resp.native.buffer cimport Slice
 from shoal.node.server.native.commands cimport Command, Commands
@@ -9,9 +10,10 @@ from shoal.node.server.native.permissions cimport Permissions
 cdef class Checks:
     cdef object _gates, _acl
     cdef Commands _commands
+    cdef uint64_t _need_python  # the gates whose rules are not compiled
 
     # Set by `begin`
-    cdef int open_gates
+    cdef uint64_t _closed_by_server
     cdef bytearray served  # None unless slots are checked
     cdef bint serves_any_slot
 
@@ -19,13 +21,16 @@ cdef class Checks:
 
     # Set by `begin_client`
     cdef object _session
+    cdef uint64_t _closed  # by the server and the client
     cdef Permissions _permissions  # None unless the client is restricted
 
     cdef int begin(self, bint is_replay) except -1
     cdef int begin_client(self, session) except -1
     cdef void end_client(self) noexcept
+    cdef bint is_open(self, Command command) except -1
     cdef int check(self, Command command, const Slice* argv, Py_ssize_t argc) except -2
     cdef bint allows_keys(self, Command command, const Slice* keys, Py_ssize_t count) except -1
 
+    cdef bint _is_closed(self, Command command) except -1
     cdef int _check_by_declaration(self, Command command, const Slice* argv, Py_ssize_t argc) except -2
     cdef bint _serves(self, Command command, int slot) except -1

@@ -4,15 +4,20 @@ It can only allow a command. Python checks one that is refused here, and replies
 """
 
 cimport cython
+from cpython.long cimport PyLong_AsUnsignedLongLongMask
+from libc.stdint cimport UINT64_MAX
 
 from shoal.node.dataset.native.slots cimport slot_of
 from shoal.node.server.native.attributes cimport Attribute, attribute, load
-from shoal.node.server.native.commands cimport READS_OPEN, REMOVALS_OPEN, WRITES_OPEN
+from shoal.node.server.native.commands cimport EXEC
 from shoal.node.server.native.requests cimport NO_SLOT, REFUSED, arguments_of
 
+from shoal.node.server.scripting.checks import possible_flags
 from shoal.node.server.state import command_entry
 from shoal.node.server.state.session import Session
 
+cdef Attribute CLOSED_GATES = attribute(Session, "closed_gates")
+cdef Attribute TRANSACTION = attribute(Session, "_transaction")
 cdef Attribute USER = attribute(Session, "_user")
 cdef Attribute RESTRICTED = attribute(Session, "restricted")
 cdef Attribute READONLY = attribute(Session, "_readonly")
@@ -26,17 +31,19 @@ cdef int ANY_SLOT = command_entry.ANY_SLOT, SEVERAL_SLOTS = command_entry.SEVERA
 cdef class Checks:
     def __cinit__(self, gates, acl, Commands commands not None):
         self._gates, self._acl, self._commands = gates, acl, commands
+        self._need_python = gates.mask(lambda gate: not gate.is_compiled)
 
     cdef int begin(self, bint is_replay) except -1:
         """Read the gates. Replayed commands have passed them before."""
-        reads, writes, removals = (True, True, True) if is_replay else self._gates.open_now()
-        self.open_gates = (READS_OPEN if reads else 0) | (WRITES_OPEN if writes else 0)
-        self.open_gates |= REMOVALS_OPEN if removals else 0
+        cdef uint64_t closed = 0 if is_replay else PyLong_AsUnsignedLongLongMask(self._gates.closed_now())
+        self._closed = self._closed_by_server = closed & self._need_python
         self.served = None if is_replay else self._gates.served
         self.serves_any_slot = self.served is not None and self._gates.serves_any_slot
 
     cdef int begin_client(self, session) except -1:
         self._session, self._permissions = session, None
+        closed = load(session, CLOSED_GATES) or self._gates.closed_for(session)
+        self._closed = self._closed_by_server & PyLong_AsUnsignedLongLongMask(closed)
         if load(session, RESTRICTED):
             user = load(session, USER)
             if user.compiled is None:
@@ -46,12 +53,26 @@ cdef class Checks:
     cdef void end_client(self) noexcept:
         self._session = None
 
+    cdef bint is_open(self, Command command) except -1:
+        """Whether no gate needs Python for this command, or for any script that it may run."""
+        return not (self._closed & command.gates or command.kind == EXEC) or not self._is_closed(command)
+
+    cdef bint _is_closed(self, Command command) except -1:
+        cdef uint64_t gates = 0
+        if command.gates == UINT64_MAX:
+            for flags in possible_flags(command.entry):
+                gates |= <uint64_t>self._gates.closing(command.entry, flags)
+            command.gates = gates
+        if command.kind == EXEC and self._closed and load(self._session, TRANSACTION) is not None:
+            gates |= <uint64_t>self._gates.closing_queued(load(self._session, TRANSACTION))
+        return self._closed & (gates | command.gates) != 0
+
     cdef int check(self, Command command, const Slice* argv, Py_ssize_t argc) except -2:
-        """Check the gate, the arity, the slot and the ACL rules. Returns the slot, NO_SLOT or REFUSED."""
+        """Check the gates, the arity, the slot and the ACL rules. Returns the slot, NO_SLOT or REFUSED."""
         cdef int slot = NO_SLOT
         cdef Py_ssize_t position, span = 0
         self.spans_slots = False
-        if not self.open_gates & command.gate or not command.min_args <= argc <= command.max_args:
+        if not self.is_open(command) or not command.min_args <= argc <= command.max_args:
             return REFUSED
         if command.is_irregular:
             return self._check_by_declaration(command, argv, argc)
@@ -96,5 +117,5 @@ cdef class Checks:
     cdef bint _serves(self, Command command, int slot) except -1:
         cdef char level = (<char*>self.served)[slot]
         if level == SERVED_IF_READONLY:
-            return command.gate == READS_OPEN and load(self._session, READONLY)
-        return level == SERVED or (level == SERVED_FOR_READS and command.gate == READS_OPEN)
+            return not command.is_write and load(self._session, READONLY)
+        return level == SERVED or (level == SERVED_FOR_READS and not command.is_write)

@@ -1,15 +1,10 @@
 cimport cython
-from libc.stdint cimport int64_t
+from libc.stdint cimport int64_t, uint64_t
 
 from shoal.node.commands.native.call cimport HandlerFunction
 from shoal.node.resp.native.buffer cimport Slice
 
 cdef enum:
-    # The bits of `Checks.open_gates`
-    READS_OPEN = 1
-    WRITES_OPEN = 2
-    REMOVALS_OPEN = 4  # writes that add no data
-
     HISTOGRAM_BUCKETS = 64
 
 cdef enum Kind:
@@ -31,7 +26,7 @@ cdef class Command:
     cdef dict subcommands  # of a container: those that are direct, by their names in lower case
     cdef int first_argument  # of its Python handler
     cdef int index  # in `Commands.all`
-    cdef int gate  # the bit that it needs
+    cdef uint64_t gates  # those that can close it; all of them until `Checks` has asked
     cdef Py_ssize_t min_args, max_args
     cdef bint has_keys
     cdef bint is_irregular  # only its declaration can find its keys or channels
@@ -41,7 +36,7 @@ cdef class Command:
     cdef int after_keys  # if it varies, the number of arguments that follow the keys
     cdef int access  # the ACL permissions on its keys that are enough for any arguments
     cdef bint is_quick  # if so, consecutive calls are timed together
-    cdef bint may_grow, is_read, changes_data, runs_in_scripts
+    cdef bint may_grow, is_read, is_write, changes_data, runs_in_scripts
     cdef bint is_counted
     cdef int64_t nanoseconds, cross_slot_calls
     cdef int64_t[HISTOGRAM_BUCKETS] histogram_ns

@@ -1,6 +1,7 @@
 """A server's command table in C types."""
 
 cimport cython
+from libc.stdint cimport UINT64_MAX
 
 from shoal.node.commands.native.call cimport Handler
 from shoal.node.resp.native.buffer cimport slice_of, to_bytes
@@ -9,7 +10,7 @@ from shoal.node.commands.native.handlers import HANDLERS
 from shoal.node.commands.spec import Flag
 from shoal.node.server.acl.permissions import needed_access
 from shoal.node.server.acl.selectors import Access
-from shoal.node.server.state.command_entry import NO_SINGLE_KEY, UNKNOWN, WRITES
+from shoal.node.server.state.command_entry import NO_SINGLE_KEY, UNKNOWN
 
 cdef dict KINDS = {
     "EVAL": SCRIPT, "EVALSHA": SCRIPT, "FCALL": SCRIPT,
@@ -37,7 +38,7 @@ cdef class Command:
         if name != spec.name.partition("|")[0].lower().encode():  # it has been renamed
             self.kind = OTHER
         self.min_args, self.max_args, self.may_grow = entry.min_args, entry.max_args, entry.may_grow
-        self.gate = READS_OPEN if entry.gate != WRITES else WRITES_OPEN if self.may_grow else REMOVALS_OPEN
+        self.gates, self.is_write = UINT64_MAX, entry.is_write
         self.is_read, self.changes_data = Flag.READONLY in spec.flags, entry.changes_data
         self.runs_in_scripts = entry.runs_in_scripts
         for keys in spec.keys:

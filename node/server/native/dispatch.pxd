@@ -79,7 +79,6 @@ cdef class NativeDispatcher:
     cdef void prefetch_keys(self, const Slice* keys, int count) noexcept
 
     # For `scripts.pyx` and `transactions.pyx`, between batches
-    cdef bint is_fully_open(self) noexcept
     cdef bint is_over_limit(self) noexcept
     cdef bint is_due(self, Slice key) noexcept
     cdef Buffer* replies(self) noexcept

@@ -22,7 +22,7 @@ from shoal.node.resp.native.buffer cimport append, contents, literal, release, s
 from shoal.node.resp.native.replies cimport write_reply
 from shoal.node.resp.native.writer cimport write_array, write_bulk, write_header
 from shoal.node.server.native.attributes cimport Attribute, attribute, load, store
-from shoal.node.server.native.commands cimport HANDLER, WRITES_OPEN
+from shoal.node.server.native.commands cimport HANDLER
 from shoal.node.server.native.meter cimport header_bytes
 from shoal.node.server.native.python_handlers cimport IN_CALL, IN_PYTHON
 from shoal.node.server.native.requests cimport (
@@ -326,9 +326,6 @@ cdef class NativeDispatcher:
         self.timing.started_ns, self.has_called_python = self.timing.now_ns(), True
 
     # --- scripts and transactions ------------------------------------------------------------------
-
-    cdef bint is_fully_open(self) noexcept:
-        return self.checks.open_gates & WRITES_OPEN and not self.is_over_limit()
 
     cdef bint is_over_limit(self) noexcept:
         return self._call.is_over_limit() and not self._is_replay

@@ -19,7 +19,7 @@ from shoal.node.resp.native.buffer cimport (
 from shoal.node.resp.native.parser cimport take_command
 from shoal.node.resp.native.writer cimport write_array, write_bulk_integer
 from shoal.node.server.native.attributes cimport Attribute, attribute, load
-from shoal.node.server.native.commands cimport READS_OPEN, SCRIPT, WRITES_OPEN
+from shoal.node.server.native.commands cimport SCRIPT
 from shoal.node.server.native.dispatch cimport (
     FINISHED, HANDED_OVER, MAX_BATCH_ARGUMENTS, MAX_REQUEST_BYTES, MUST_HAND_OVER, NOT_STARTED, Batch,
 )
@@ -124,8 +124,8 @@ cdef class NativeScripts(Bridge):
         command = dispatcher.commands.find(slice_of(argv[0]))
         if command is None or command.kind != SCRIPT or load(session, DEBUGS_SCRIPTS):
             return False
-        self._is_read_only = command.gate == READS_OPEN
-        if not dispatcher.checks.open_gates & (READS_OPEN if self._is_read_only else WRITES_OPEN):
+        self._is_read_only = not command.is_write
+        if not dispatcher.checks.is_open(command):
             return False
         if not self._take_arguments(argv) or not self._check_slots(command):
             return False
@@ -279,7 +279,7 @@ cdef class NativeScripts(Bridge):
         """Apply the script's flags. If it declares no keys, the first one that it uses sets its slot."""
         if not command.runs_in_scripts:
             return False
-        if command.gate != READS_OPEN and (self._is_read_only or self._flags & NO_WRITES):
+        if command.is_write and (self._is_read_only or self._flags & NO_WRITES):
             return False
         if self._served is None or not command.has_keys:
             return True

@@ -98,7 +98,7 @@ cdef class NativeTransactions:
         dispatcher.begin()
         dispatcher.begin_client(session, 0)
         until_ns = dispatcher.timing.started_ns + SHARE_NS
-        while waiting and dispatcher.is_fully_open() and transaction.queued_bytes < limit // 2:
+        while waiting and not dispatcher.is_over_limit() and transaction.queued_bytes < limit // 2:
             request = dispatcher.check_nested(waiting[0])
             if request is NULL or request.encoded.size + BYTES_PER_ARGUMENT * request.argc > limit // 2:
                 break

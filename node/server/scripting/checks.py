@@ -11,14 +11,14 @@ from shoal.node.resp.replies import CommandError
 from shoal.node.scripting.shebang import ScriptFlag
 from shoal.node.server.clients.access import AccessControl
 from shoal.node.server.scripting.runs import ScriptRun
-from shoal.node.server.state.command_entry import CommandEntry
+from shoal.node.server.state.command_entry import UNKNOWN, CommandEntry
 from shoal.node.server.state.context import ServerContext
+from shoal.node.server.state.gate import SAME, Gate, InScript
 from shoal.node.server.state.leaving_keys import check_script_call
 from shoal.node.server.state.session import Session
 
 WRONG_ARITY = "ERR Wrong number of args calling Redis command from script"
 
-_STALE, _DENYOOM = int(Flag.STALE), int(Flag.DENYOOM)
 _COMPATIBLE, _NO_WRITES, _ALLOW_OOM, _ALLOW_STALE, _NO_CLUSTER, _ALLOW_CROSS_SLOT_KEYS = map(
     int,
     (
@@ -34,58 +34,72 @@ _COMPATIBLE, _NO_WRITES, _ALLOW_OOM, _ALLOW_STALE, _NO_CLUSTER, _ALLOW_CROSS_SLO
 
 
 class ScriptChecks:
+    """Takes scripts through the closed gates of `gate_table.py`."""
+
     def __init__(self, context: ServerContext, session: Session, acl: AccessControl) -> None:
-        self._context, self._session, self._acl = context, session, acl
+        self._context, self._gates, self._session, self._acl = context, context.gates, session, acl
+        rows = [
+            (1 << index, gate, gate.script) for index, gate in enumerate(self._gates.table) if gate.script
+        ]
+        self._rows = sorted(rows, key=lambda row: row[2].rank)
         self.may_run_any_command = False
         """Set by DEBUG SET-DISABLE-DENY-SCRIPTS, for tests."""
 
     def check_start(self, run: ScriptRun) -> None:
-        """Raise CommandError if the script may not start. Otherwise note in `run` what limits it."""
-        _check_may_run(self._context, run)
-        run.was_out_of_memory = self._context.gates.is_out_of_memory
+        """Raise CommandError if the script may not start. Makes `run` read-only if the script says so."""
+        declared = run.script.flags
+        if declared & _NO_CLUSTER and self._context.cluster is not None:
+            raise CommandError("ERR Can not run script on cluster, 'no-cluster' flag is set.")
+        for gate, script in self._closed(run, UNKNOWN, effective_flags(Flag.NONE, declared)):
+            if script.start:
+                raise self._error(gate, script.start)
+        run.read_only |= bool(declared & _NO_WRITES)
 
     def check_call(self, run: ScriptRun, entry: CommandEntry, argv: Sequence[bytes]) -> None:
-        """Raise CommandError if the script may not run this command. The order of the checks is Redis's."""
-        flags = entry.flag_bits
+        """Raise CommandError if the script may not run this command."""
         if not entry.min_args <= len(argv) <= entry.max_args:
             raise CommandError(WRONG_ARITY)
         if not entry.runs_in_scripts and not self.may_run_any_command:
             raise CommandError("ERR This Redis command is not allowed from script")
-        if self._context.gates.is_stale_replica and not flags & _STALE:
-            raise CommandError("ERR Can not execute the command on a stale replica")
-        if run.caller.restricted:
-            self._acl.check_in_script(run.caller, entry.spec, argv)
-        if run.read_only and entry.is_write:
-            raise CommandError("ERR Write commands are not allowed from read-only scripts.")
-        is_replayed = run.caller.is_primary_link
-        if entry.changes_data and not run.wrote and not is_replayed:
-            self._context.gates.check_writable()
-        if (
-            flags & _DENYOOM
-            and run.was_out_of_memory
-            and not (_allows_out_of_memory(run.script.flags) or run.wrote or is_replayed)
-        ):
-            raise CommandError("OOM command not allowed when used memory > 'maxmemory'.")
-        if entry.changes_data:
-            run.wrote = True
-        if self._context.cluster is not None and not is_replayed:
-            self._check_slots(run, entry, argv)
+        for gate, script in self._closed(run, entry, entry.flag_bits):
+            if isinstance(script.call, str):
+                raise self._error(gate, script.call)
+            if script.call:
+                script.call(self, run, entry, argv)
+        run.wrote |= entry.changes_data
 
-    def _check_slots(self, run: ScriptRun, entry: CommandEntry, argv: Sequence[bytes]) -> None:
+    def _closed(self, run: ScriptRun, entry: CommandEntry, flags: int) -> list[tuple[Gate, InScript]]:
+        gates = self._gates
+        if run.caller.is_primary_link:
+            return []
+        closed = gates.closed_now() & gates.closed_for(run.caller) & gates.closing(entry, flags)
+        return [
+            (gate, script)
+            for bit, gate, script in self._rows
+            if closed & bit and (script.only_if is None or script.only_if(run))
+        ]
+
+    def _error(self, gate: Gate, text: str) -> CommandError:
+        return self._gates.error(str(gate.refusal) if text is SAME else text)
+
+    def check_acl(self, run: ScriptRun, entry: CommandEntry, argv: Sequence[bytes]) -> None:
+        self._acl.check_in_script(run.caller, entry.spec, argv)
+
+    def check_slots(self, run: ScriptRun, entry: CommandEntry, argv: Sequence[bytes]) -> None:
         """Undeclared keys must be served here too, and be in the script's slot unless it may cross slots."""
+        run.wrote |= entry.changes_data  # as in Redis, even if it is refused here
         cluster = self._context.cluster
-        assert cluster is not None
         keys = [argv[position] for position in entry.spec.key_positions(argv)]
-        if self._context.gates.paused_slots:
-            check_script_call(self._context.gates, entry, keys)
-        if not keys:
+        if self._gates.paused_slots:
+            check_script_call(self._gates, entry, keys)
+        if cluster is None or not keys:
             return
         request = Request(
             keys,
             is_write=entry.changes_data,
             asking=run.caller.asking or bool(entry.spec.flags & Flag.ASKING),
-            readonly=run.caller.readonly or self._context.gates.serves_any_slot,
-            may_span_slots=self._context.gates.serves_any_slot,
+            readonly=run.caller.readonly or self._gates.serves_any_slot,
+            may_span_slots=self._gates.serves_any_slot,
         )
         database = self._session.db
         decision = route(request, cluster.view, cluster.settings, lambda key: database.peek(key) is not None)
@@ -106,15 +120,11 @@ class ScriptChecks:
     def _cross_slots(self, run: ScriptRun) -> None:
         """The dispatcher has already counted a script whose declared keys are in several slots."""
         name = "fcall" if run.script.is_function else "eval"
-        is_declared = self._context.gates.serves_any_slot and spans_slots(run.arguments[: run.key_count])
+        is_declared = self._gates.serves_any_slot and spans_slots(run.arguments[: run.key_count])
         may_cross = run.script.flags & (_COMPATIBLE | _ALLOW_CROSS_SLOT_KEYS)
         if not (is_declared or run.caller.may_cross_slots(name) or may_cross):
             raise CommandError("ERR Script attempted to access keys that do not hash to the same slot")
         run.spans_slots = True
-
-
-def _allows_out_of_memory(flags: int) -> bool:
-    return not flags & _COMPATIBLE and bool(flags & _ALLOW_OOM)
 
 
 def effective_flags(flags: Flag, declared: int) -> Flag:
@@ -131,43 +141,10 @@ def effective_flags(flags: Flag, declared: int) -> Flag:
     return flags
 
 
-def _check_may_run(context: ServerContext, run: ScriptRun) -> None:
-    """Raise CommandError if the script may not start in the server's current state."""
-    flags = run.script.flags
-    if flags & _COMPATIBLE:
-        if context.gates.is_stale_replica:
-            raise CommandError(
-                "MASTERDOWN Link with MASTER is down and replica-serve-stale-data is set to 'no'."
-            )
-        return
-    if flags & _NO_CLUSTER and context.cluster is not None:
-        raise CommandError("ERR Can not run script on cluster, 'no-cluster' flag is set.")
-    if context.gates.is_stale_replica and not flags & _ALLOW_STALE:
-        raise CommandError(
-            "MASTERDOWN Link with MASTER is down, replica-serve-stale-data is set to 'no'"
-            " and 'allow-stale' flag is not set on the script."
-        )
-    if flags & _NO_WRITES:
-        run.read_only = True
-        return
-    if not run.caller.is_primary_link:
-        _check_may_write(context)
-    if run.read_only:
-        raise CommandError("ERR Can not execute a script with write flag using *_ro command.")
-    if context.gates.is_out_of_memory and not flags & _ALLOW_OOM:
-        raise CommandError(
-            "OOM allow-oom flag is not set on the script, can not run it when used memory > 'maxmemory'"
-        )
-
-
-def _check_may_write(context: ServerContext) -> None:
-    if not context.gates.is_primary:
-        if context.config.replica_read_only:
-            raise CommandError("READONLY Can not run script with write flag on readonly replica")
-    elif context.gates.cannot_save:
-        raise CommandError(
-            "MISCONF Redis is configured to save RDB snapshots, but it's currently unable to persist to disk."
-            " Writable scripts are blocked. Use 'no-writes' flag for read only scripts."
-        )
-    else:
-        context.gates.check_writable()
+def possible_flags(entry: CommandEntry) -> set[Flag]:
+    """The flags that a command can have, whatever script it runs. EVAL_RO runs none that declares writes."""
+    if not entry.script_at:
+        return {entry.spec.flags}
+    declarations = range(2 * max(ScriptFlag))
+    allowed = [each for each in declarations if entry.is_write or each & (_COMPATIBLE | _NO_WRITES)]
+    return {effective_flags(entry.spec.flags, declared) for declared in allowed}

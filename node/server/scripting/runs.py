@@ -47,7 +47,6 @@ class ScriptRun:
         "spans_slots",
         "started_ns",
         "targets",
-        "was_out_of_memory",
         "wrote",
     )
 
@@ -71,7 +70,7 @@ class ScriptRun:
         self.started_ns = started_ns
         self.is_busy = False
         """Whether it has exceeded `busy-reply-threshold`."""
-        self.wrote = self.killed = self.was_out_of_memory = False
+        self.wrote = self.killed = False
         self.is_abandoned = False
         """Whether a failover has killed it, instead of a client."""
         self.targets = EVERYWHERE

@@ -30,8 +30,6 @@ RUN_INSIDE_MULTI = frozenset({"EXEC", "DISCARD", "MULTI", "WATCH", "QUIT", "RESE
 
 _ALSO_DIRECT = frozenset({"PING", "ECHO", "PUBLISH", "SPUBLISH"})
 
-READS, WRITES = range(2)
-
 
 def nothing_served() -> bytearray:
     """The initial value of `Gates.served`."""
@@ -48,7 +46,6 @@ class CommandEntry:
         "count_position",
         "failed_calls",
         "flag_bits",
-        "gate",
         "handler",
         "histogram_ns",
         "is_compiled",
@@ -83,8 +80,6 @@ class CommandEntry:
         self.is_metered = False
         """Whether calls count for their slot and keys. See `monitoring/traffic.py`."""
         self.is_write = Flag.WRITE in spec.flags or Flag.MAY_REPLICATE in spec.flags
-        self.gate = WRITES if self.is_write or Flag.NO_ASYNC_LOADING in spec.flags else READS
-        """The gate that must be open for the compiled dispatcher. On a replica, WRITES is closed."""
         self.key_position = _single_key_position(spec)
         """The position of the only key or shard channel, 0 if there is none, or NO_SINGLE_KEY."""
         self.count_position = _count_position(spec)

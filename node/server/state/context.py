@@ -6,7 +6,7 @@ A part takes the `ServerContext` and the few other parts that it calls. The cont
 from __future__ import annotations
 
 from collections import OrderedDict
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from random import Random
 from typing import NoReturn
 
@@ -17,6 +17,7 @@ from shoal.node.dataset.keyspace import Keyspace
 from shoal.node.dataset.types.compact_encodings import EncodingLimits
 from shoal.node.server.config.config import Config
 from shoal.node.server.state.effects import CloseSession, ServerEffect
+from shoal.node.server.state.gate import Gate
 from shoal.node.server.state.gates import Gates
 from shoal.node.server.state.host import Host, NoHost
 from shoal.node.server.state.remembered_pops import RememberedPops
@@ -41,7 +42,9 @@ def _raise_stopped(place: str, error: BaseException) -> NoReturn:
 class ServerContext:
     """Configuration, dataset, clients and pending effects. Only `host`, `stop` and `cluster` are replaced."""
 
-    def __init__(self, config: Config, rng: Random, clock_ns: Callable[[], int], now_ms: int) -> None:
+    def __init__(
+        self, config: Config, gates: Sequence[Gate], rng: Random, clock_ns: Callable[[], int], now_ms: int
+    ) -> None:
         self.config = config
         self.rng = rng
         self.clock_ns = clock_ns
@@ -53,7 +56,7 @@ class ServerContext:
         self.keyspace.now_ms = self.keyspace.steady_ms = now_ms
         self.pops = RememberedPops()
         self.encoding_limits = EncodingLimits()
-        self.gates = Gates(config, self.keyspace)
+        self.gates = Gates(gates, config, self.keyspace)
         self.statistics = Statistics()
         self.cluster: ClusterMachine | None = None
         """Set once the node has joined its cluster. Parts only read it; `ClusterMode` drives it."""

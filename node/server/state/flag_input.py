@@ -1,6 +1,6 @@
 """Attributes that keep cached flags up to date.
 
-The hot path reads flags such as `Session.plain` as ordinary attributes. Each attribute that such a flag
+The hot path reads flags such as `Session.restricted` as ordinary attributes. Each attribute that such a flag
 depends on is declared as a `FlagInput`, so no code can change it and leave the flag stale.
 """
 

@@ -1,183 +1,167 @@
-"""The server-wide conditions that restrict commands, and the flags that summarize them.
+"""The conditions of a server, and the gates that they close. A mask has a bit for each row of the table.
 
-A part of the server reports a condition by assigning it, as in `gates.loading = True`. The flags follow at
-once. While a gate is closed, the compiled dispatcher leaves each command to `gate_checks.py`.
+A part of the server reports a condition by assigning it, as in `gates.loading = True`. Every assignment here
+and every change of a directive updates the mask, so there is no list of inputs. Use immutable values.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
+from copy import copy
+from typing import TYPE_CHECKING
 
+from shoal.node.commands.spec import Flag
 from shoal.node.dataset.keyspace import Keyspace
 from shoal.node.resp.replies import CommandError
 from shoal.node.server.config.config import Config
 from shoal.node.server.state.client_pause import Pause
-from shoal.node.server.state.command_entry import nothing_served
-from shoal.node.server.state.flag_input import FlagInput
+from shoal.node.server.state.command_entry import UNKNOWN, CommandEntry, nothing_served
+from shoal.node.server.state.gate import SAME, Gate
+from shoal.node.server.state.session import Session
+from shoal.node.server.state.transaction import Transaction
 from shoal.node.server.state.write_guard import WriteGuard
 
-_DIRECTIVES = (
-    "cluster-durable-linearizable-reads",
-    "min-replicas-to-write",
-    "min-replicas-max-lag",
-    "replica-serve-stale-data",
-    "save",
-    "stop-writes-on-bgsave-error",
-)
-"""The directives that the flags depend on."""
-
 READ_ONLY_REPLICA = "READONLY You can't write against a read only replica."
-_MISCONF = (
-    "MISCONF Redis is configured to save RDB snapshots, but it's currently unable to persist to disk. "
-    "Commands that may modify the data set are disabled, because this instance is configured to report "
-    "errors during writes if RDB snapshotting fails (stop-writes-on-bgsave-error option). Please check the "
-    "Redis logs for details about the RDB error."
-)
 
 
 class Gates:
     """The conditions of one server. They also decide the keyspace's `owns_expiry` and `is_propagating`."""
 
-    # Conditions that affect every command
-    loading = FlagInput[bool]()
-    cluster_ok = FlagInput[bool]()
-    is_primary_link_down = FlagInput[bool]()
-    first_sync_ms = FlagInput[int | None]()
+    is_primary = cluster_ok = last_save_ok = True
+    loading = is_primary_link_down = is_script_suspended = is_out_of_memory = False
+    has_monitors = measures_every_reply = has_backlog = is_aof_recording = False
+    aof_error: str | None = None
+    async_loading = False
+    """Whether a replica is loading a snapshot while it still serves its old dataset."""
+    first_sync_ms: int | None = None
     """When this replica first synced after its start or its demotion, if it has."""
-    is_script_suspended = FlagInput[bool]()
-    has_monitors = FlagInput[bool]()
-    paused_slots = FlagInput[int]()
-    """The slot set that a migration is handing off, to or from this node."""
-    measures_every_reply = FlagInput[bool]()
-    durability_problem = FlagInput[str]()
-    """Why a primary in durable mode must not serve its data, if it must not."""
-    awaits_command = FlagInput[bool]()
-    """Whether a primary in durable mode must see the next command that needs a marker of its own."""
+    good_replicas = 0
+    """For `min-replicas-to-write`. It depends on the time, so `closed_now` counts them."""
 
-    # Conditions that affect writes
-    is_primary = FlagInput[bool]()
-    last_save_ok = FlagInput[bool]()
-    aof_error = FlagInput[str | None]()
-    is_out_of_memory = FlagInput[bool]()
-    cannot_confirm = FlagInput[bool]()
-    """Whether a primary in durable mode has too few working replicas at this moment."""
-    lacks_durable_replicas = FlagInput[bool]()
-    """Whether its replicas have had time to reconnect, and there are still too few."""
-    migrating_keys = FlagInput[frozenset[bytes]]()
+    migrating_keys: frozenset[bytes] = frozenset()
     """The keys that MIGRATE has in flight."""
-
-    # Conditions under which writes are propagated
-    has_backlog = FlagInput[bool]()
-    is_aof_recording = FlagInput[bool]()
-    exported_slots = FlagInput[int]()
+    holds_migrate = False
+    """Whether a request waits until no key at all is in flight, so that no further MIGRATE may start."""
+    exported_slots = 0
     """The slot set whose writes go to the target of a migration."""
+    paused_slots = 0
+    """The slot set that a migration is handing off, to or from this node."""
+    handoff_deadline_ms = 0
+    """When commands stop waiting for `paused_slots`, and get an error instead."""
 
-    def __init__(self, config: Config, keyspace: Keyspace) -> None:
-        self._config, self._keyspace = config, keyspace
-        self._is_primary = self._cluster_ok = self._last_save_ok = True
-        self._loading = self._is_primary_link_down = self._is_script_suspended = False
-        self._has_monitors = self._measures_every_reply = False
-        self._is_out_of_memory = False
-        self._has_backlog = self._is_aof_recording = False
-        self._aof_error: str | None = None
-        self._durability_problem, self._lacks_durable_replicas = "", False
-        self._awaits_command = self._cannot_confirm = False
-        self._first_sync_ms: int | None = None
-        self._migrating_keys: frozenset[bytes] = frozenset()
-        self._paused_slots = self._exported_slots = 0
-        self._write_guard = WriteGuard(keyspace)
-        self.holds_migrate = False
-        """Whether a request waits until no key at all is in flight, so that no further MIGRATE may start."""
-        self.handoff_deadline_ms = 0
-        """When commands stop waiting for `paused_slots`, and get an error instead."""
-        self.pause = Pause(self._update_flags)
-        self.async_loading = False
-        """Whether a replica is loading a snapshot while it still serves its old dataset."""
+    is_durable = False
+    durability_problem = ""
+    """Why a primary in durable mode must not serve its data, if it must not."""
+    awaits_command = False
+    """Whether it must see the next command that needs a marker of its own."""
+    cannot_confirm = False
+    """Whether it has too few working replicas at this moment."""
+    lacks_durable_replicas = False
+    """Whether its replicas have had time to reconnect, and there are still too few."""
+
+    serves_any_slot = False
+    """Whether this single shard owns all slots and none is moving, so that a command may span slots."""
+    is_shard_replica = False
+    """Whether this node is a replica of such a shard."""
+    delays_clients = False
+    """Whether the primary of a single shard has a short outage, during which commands wait."""
+    has_refused_command = False
+    """Whether it may have turned a command away since its outage stopped being short."""
+    demoted_ms: int | None = None
+    """When this node last stopped being the primary of a single shard."""
+
+    table: Sequence[Gate] = ()
+
+    def __init__(self, table: Sequence[Gate], config: Config, keyspace: Keyspace) -> None:
+        self.config, self._keyspace, self._write_guard = config, keyspace, WriteGuard(keyspace)
+        self.pause = Pause(self._update)
         self.count_good_replicas: Callable[[], int] = lambda: 0
-        """Counts for `min-replicas-to-write`. The result depends on the time, so it cannot be cached."""
         self.served = nothing_served() if config.cluster_enabled else None
         """In cluster mode, a level from NOT_SERVED to SERVED for each slot. `ClusterMode` maintains it."""
-        self.serves_any_slot = False
-        """Whether this single shard owns all slots and none is moving, so that a command may span slots."""
         self.has_databases = not config.cluster_enabled or config.cluster_single_shard
         """Whether clients may use databases other than 0."""
-        self.delays_clients = False
-        """Whether the primary of a single shard has a short outage, during which commands wait."""
-        self.has_refused_command = False
-        """Whether it may have turned a command away since its outage stopped being short."""
-        self.demoted_ms: int | None = None
-        """When this node last stopped being the primary of a single shard."""
+        self._closed = -1
+        self._closing: dict[tuple[CommandEntry, int], int] = {}
+        self._conditions = [(1 << index, gate.when) for index, gate in enumerate(table) if gate.when]
+        self._of_clients = [(1 << index, gate.client) for index, gate in enumerate(table) if gate.client]
+        for gate in table:
+            if gate.script and gate.script.call is SAME and not isinstance(gate.refusal, str):
+                raise TypeError(f"the gate {gate.name!r} has no error for scripts")
+        self.table = table
+        self._closing_exec = self.mask(lambda gate: gate.closes_exec)
+        config.on_any_change(self._update)
 
-        self._open_with_replicas = True, True, True
-        self.is_stale_replica = False
-        """Whether the primary link is down and `replica-serve-stale-data` is off."""
-        self._update_flags()
-        config.on_change(_DIRECTIVES, self._update_flags)
+    if not TYPE_CHECKING:  # or mypy would accept any name
 
-    def _update_flags(self) -> None:
-        self.is_stale_replica = self._is_primary_link_down and not self._config.replica_serve_stale_data
-        reads = self._cluster_ok and not (
-            self._loading
-            or self.is_stale_replica
-            or (self._config.cluster_single_shard and not self._is_primary and self._first_sync_ms is None)
-            or self.pause.until_ms
-            or self._paused_slots
-            or self._has_monitors
-            or self._measures_every_reply
-            or self._durability_problem
-        )
-        removals = reads and not (
-            not self._is_primary
-            or self._migrating_keys
-            or self._cannot_confirm
-            or self._lacks_durable_replicas
-            or self.cannot_save
-            or self._aof_error is not None
-        )
-        writes = removals and not self._is_out_of_memory
-        if self._awaits_command:
-            reads, writes = reads and not self._config.cluster_durable_linearizable_reads, False
-            removals = False
-        if self._is_script_suspended:
-            reads = writes = removals = False
-        self._open_with_replicas = reads, writes, removals
-        if not self._is_script_suspended:  # a script ends under the rule that it began with
+        def __setattr__(self, name, value):
+            if getattr(self, name, self) != value:
+                object.__setattr__(self, name, value)
+                if self.table:  # `__init__` sets the inputs first
+                    self._update()
+
+    def _update(self) -> None:
+        opened = sum([bit for bit, holds in self._conditions if not holds(self)])
+        object.__setattr__(self, "_closed", ~opened)
+        if not self.is_script_suspended:  # a script ends under the rule that it began with
             # During a pause, the primary's offset must not advance.
-            self._keyspace.owns_expiry = self._is_primary and not self.pause.until_ms and not self._loading
-        self._write_guard.protect(self._migrating_keys, self._paused_slots)
-        self._keyspace.is_propagating = (
-            self._has_backlog or self._is_aof_recording or bool(self._exported_slots)
-        )
+            self._keyspace.owns_expiry = self.is_primary and not self.pause.until_ms and not self.loading
+        self._write_guard.protect(self.migrating_keys, self.paused_slots)
+        self._keyspace.is_propagating = self.has_backlog or self.is_aof_recording or bool(self.exported_slots)
 
-    def open_now(self) -> tuple[bool, bool, bool]:
-        """Whether reads, writes, and writes that add no data need no checks of the server's state."""
-        if self._config.min_replicas_to_write and self._lacks_good_replicas:
-            return self._open_with_replicas[0], False, False
-        return self._open_with_replicas
+    def mask(self, is_wanted: Callable[[Gate], object]) -> int:
+        return sum([1 << index for index, gate in enumerate(self.table) if is_wanted(gate)])
+
+    def closed_now(self) -> int:
+        """The gates whose `when` holds."""
+        if self.config.min_replicas_to_write:
+            self.good_replicas = self.count_good_replicas()
+        return self._closed
+
+    def closed_for(self, session: Session) -> int:
+        """The gates whose `client` holds."""
+        if session.closed_gates is None:
+            session.closed_gates = ~sum([bit for bit, holds in self._of_clients if not holds(session)])
+        return session.closed_gates
+
+    def closing(self, entry: CommandEntry, flags: int) -> int:
+        """The gates whose `closes` holds for a command with these flags."""
+        mask = self._closing.get((entry, flags))
+        if mask is None:
+            flagged = copy(entry)
+            flagged.flag_bits = flags
+            mask = self._closing[entry, flags] = self.mask(lambda gate: gate.closes(flagged))
+        return mask
+
+    def closing_queued(self, transaction: Transaction) -> int:
+        """The gates that close EXEC because of the queued commands."""
+        mask = 0
+        for entry, flags in transaction.kinds:
+            mask |= self.closing(entry, flags)
+        return mask & self._closing_exec
+
+    def error(self, text: str) -> CommandError:
+        return CommandError(text.format(gates=self))
 
     @property
-    def _lacks_good_replicas(self) -> bool:
-        return self.needs_replicas and self.count_good_replicas() < self._config.min_replicas_to_write
+    def refuses_writes(self) -> bool:
+        """Whether a write would get an error from any client."""
+        refusing = self.mask(lambda gate: isinstance(gate.refusal, str) and not gate.client)
+        return bool(refusing & self.closed_now() & self.closing(UNKNOWN, Flag.WRITE | Flag.DENYOOM))
 
     @property
-    def needs_replicas(self) -> bool:
-        """Whether `min-replicas-to-write` is in force."""
-        return bool(self._config.min_replicas_to_write and self._config.min_replicas_max_lag)
+    def is_stale_replica(self) -> bool:
+        return self.is_primary_link_down and not self.config.replica_serve_stale_data
+
+    @property
+    def has_linearizable_reads(self) -> bool:
+        return self.config.cluster_durable_linearizable_reads
 
     @property
     def cannot_save(self) -> bool:
         """Whether writes are refused because the last snapshot failed, so that they might never be saved."""
-        config = self._config
-        return bool(not self._last_save_ok and config.stop_writes_on_bgsave_error and config.save)
+        return bool(not self.last_save_ok and self.config.stop_writes_on_bgsave_error and self.config.save)
 
-    def check_writable(self) -> None:
-        """Raise CommandError if the node's role, its disk or a lack of replicas forbids writes."""
-        if not self._is_primary:
-            if self._config.replica_read_only:
-                raise CommandError(READ_ONLY_REPLICA)
-        elif self.cannot_save:
-            raise CommandError(_MISCONF)
-        elif self._aof_error is not None:
-            raise CommandError(f"MISCONF Errors writing to the AOF file: {self._aof_error}")
-        elif self._lacks_durable_replicas or self._lacks_good_replicas:
-            raise CommandError("NOREPLICAS Not enough good replicas to write.")
+    @property
+    def lacks_good_replicas(self) -> bool:
+        config = self.config
+        return bool(config.min_replicas_max_lag) and self.good_replicas < config.min_replicas_to_write

@@ -43,7 +43,46 @@ def is_local_address(address: str) -> bool:
     return is_unix_socket or address.startswith(("127.", "[::1]"))
 
 
-class Session(Call, ABC):
+class ClientConditions(ABC):
+    """All that a gate can see of a client. Each assignment has its gates evaluated again."""
+
+    __slots__ = ()
+
+    user = FlagInput[User]()
+    authenticated = FlagInput[bool]()
+    transaction = FlagInput[Transaction | None]()
+    subscriptions = FlagInput[Subscriptions | None]()
+    tracker = FlagInput[Tracker | None]()
+    is_redirect_target = FlagInput[bool]()
+    """Whether other clients have redirected their invalidation messages to this one."""
+    reply_mode = FlagInput[ReplyMode]()
+    readonly = FlagInput[bool]()
+    asking = FlagInput[bool]()
+    no_touch = FlagInput[bool]()
+    is_primary_link = FlagInput[bool]()
+    """Whether the commands come from the primary or the AOF, so that no gate applies."""
+    is_replica_link = FlagInput[bool]()
+    skips_confirmation = FlagInput[bool]()
+    """In durable mode: whether this turn's output is known to say nothing about the dataset."""
+    has_silent_command = FlagInput[bool]()
+    """In durable mode: whether CLIENT REPLY suppressed the reply to its last command on the dataset."""
+    reads_replica = FlagInput[bool]()
+    """Whether this node has let it read since the node became a replica of a single shard."""
+    divert = FlagInput[Callable[["Session", Arguments], None] | None]()
+    """Gets the commands instead of the dispatcher, from the source of a migration or the Sentinel port."""
+    unreceived_pops = FlagInput[UnreceivedPops | None]()
+    """With `at-least-once-pops`: the pops that this client's next input may acknowledge."""
+
+    # These follow from the above and from the users' rules.
+    must_authenticate: bool
+    restricted: bool
+    """Whether ACL rules must be checked for each command."""
+
+    @abstractmethod
+    def _update_flags(self) -> None: ...
+
+
+class Session(Call, ClientConditions):
     """The state of one client. The subclasses in `server_session.py` connect it to a server."""
 
     __slots__ = (
@@ -51,11 +90,13 @@ class Session(Call, ABC):
         "_authenticated",
         "_default_user",
         "_divert",
+        "_has_silent_command",
         "_is_primary_link",
         "_is_redirect_target",
         "_is_replica_link",
         "_no_touch",
         "_readonly",
+        "_reads_replica",
         "_reply_mode",
         "_skips_confirmation",
         "_subscriptions",
@@ -65,11 +106,11 @@ class Session(Call, ABC):
         "_user",
         "address",
         "blocked",
+        "closed_gates",
         "closing",
         "created_ms",
         "debugs_scripts",
         "fd",
-        "has_silent_command",
         "id",
         "in_exec",
         "is_tls",
@@ -79,6 +120,7 @@ class Session(Call, ABC):
         "lib_version",
         "listed",
         "local_address",
+        "must_authenticate",
         "name",
         "no_evict",
         "only_queues",
@@ -102,28 +144,6 @@ class Session(Call, ABC):
     is_metered: ClassVar[bool] = True
     """Whether its commands count in the statistics of slots and keys."""
     is_on_sentinel_port: ClassVar[bool] = False
-
-    # The inputs of `plain`, `only_queues`, `only_tracks` and `restricted`
-    user = FlagInput[User]()
-    authenticated = FlagInput[bool]()
-    transaction = FlagInput[Transaction | None]()
-    subscriptions = FlagInput[Subscriptions | None]()
-    tracker = FlagInput[Tracker | None]()
-    is_redirect_target = FlagInput[bool]()
-    """Whether other clients have redirected their invalidation messages to this one."""
-    reply_mode = FlagInput[ReplyMode]()
-    readonly = FlagInput[bool]()
-    asking = FlagInput[bool]()
-    no_touch = FlagInput[bool]()
-    is_primary_link = FlagInput[bool]()
-    """Whether the commands come from the primary or the AOF, so that no gate applies."""
-    is_replica_link = FlagInput[bool]()
-    skips_confirmation = FlagInput[bool]()
-    """In durable mode: whether this turn's output is known to say nothing about the dataset."""
-    divert = FlagInput[Callable[["Session", Arguments], None] | None]()
-    """Gets the commands instead of the dispatcher, from the source of a migration or the Sentinel port."""
-    unreceived_pops = FlagInput[UnreceivedPops | None]()
-    """With `at-least-once-pops`: the pops that this client's next input may acknowledge."""
 
     def __init__(self, keyspace: Keyspace, rng: Random, limits: EncodingLimits, default_user: User) -> None:
         super().__init__(keyspace, rng, limits)
@@ -153,8 +173,6 @@ class Session(Call, ABC):
         """The replication offset after this client's last write, for WAIT."""
         self.told_readonly_ms = 0
         """When a replica of a single shard first refused a write of this client."""
-        self.has_silent_command = False
-        """In durable mode: whether CLIENT REPLY suppressed the reply to its last command on the dataset."""
         self.in_exec = False
         """Whether a transaction is running. Its commands must not block."""
         self.time_us: int | None = None
@@ -175,6 +193,7 @@ class Session(Call, ABC):
         self._reply_mode = ReplyMode.ON
         self._readonly = self._asking = self._no_touch = self._is_redirect_target = False
         self._is_primary_link = self._is_replica_link = self._skips_confirmation = False
+        self._has_silent_command = self._reads_replica = False
         self.user_changed()
 
     def reset(self) -> None:
@@ -191,23 +210,12 @@ class Session(Call, ABC):
 
     def _update_flags(self) -> None:
         self.restricted = self._user.is_limited and not self._is_primary_link
-        """Whether ACL rules must be checked for each command."""
-        is_plain = (
-            (self._authenticated or self._default_user.is_open)
-            and self._subscriptions is None
-            and self._divert is None
-            and self._unreceived_pops is None
-            and self._reply_mode is ReplyMode.ON
-            and not (self._asking or self._no_touch or self._is_redirect_target)
-            and not (self._is_primary_link or self._is_replica_link or self._skips_confirmation)
-        )
+        self.must_authenticate = not (self._authenticated or self._default_user.is_open)
+        self.closed_gates: int | None = None
+        """See `Gates.closed_for`."""
         queues, tracks = self._transaction is not None, self._tracker is not None
-        self.plain = is_plain and not queues and not tracks
-        """Whether the client is in no special state. It may still be `restricted`."""
-        self.only_queues = is_plain and queues and not tracks
-        """Whether MULTI is the only reason why the client is not plain."""
-        self.only_tracks = is_plain and tracks and not queues
-        """The same for CLIENT TRACKING."""
+        self.plain = not queues and not tracks
+        self.only_queues, self.only_tracks = queues and not tracks, tracks and not queues
 
     # --- input and output --------------------------------------------------------------------------
 
@@ -250,18 +258,14 @@ class Session(Call, ABC):
 
     def user_changed(self) -> None:
         """Called when the rules of this client's user, or of the default user, have changed."""
-        self.parser.restrict(self.must_authenticate)
         self._update_flags()
+        self.parser.restrict(self.must_authenticate)
 
     def become(self, user: User) -> None:
         """Log in as `user`."""
         self.user = user
         self.authenticated = True
         self.parser.restrict(False)
-
-    @property
-    def must_authenticate(self) -> bool:
-        return not (self._authenticated or self._default_user.is_open)
 
     @property
     def is_local(self) -> bool:

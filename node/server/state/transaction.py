@@ -19,8 +19,9 @@ class Transaction:
     queued: list[tuple[CommandEntry, Arguments]] = field(default_factory=list)
     queued_bytes: int = 0
     flags_of_any: int = 0
-    flags_of_all: int = -1
-    """The union and the intersection of the commands' flags. A script counts with its declared flags."""
+    """The union of the commands' flags. A script counts with its declared flags."""
+    kinds: set[tuple[CommandEntry, int]] = field(default_factory=set)
+    """Each command once, with those flags. The gates that close any of them close EXEC."""
     broken: bool = False
     """A command was refused, so EXEC replies EXECABORT."""
 
@@ -31,7 +32,7 @@ class Transaction:
         self.queued.append((entry, argv))
         self.queued_bytes += sum(map(len, argv)) + BYTES_PER_ARGUMENT * len(argv)
         self.flags_of_any |= flags
-        self.flags_of_all &= flags
+        self.kinds.add((entry, flags))
 
 
 @dataclass(slots=True)

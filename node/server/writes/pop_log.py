@@ -20,7 +20,6 @@ from collections.abc import Mapping, Sequence
 
 from shoal.cluster.effects import Level
 from shoal.node.dataset.observers import KeyObserver, ObservedDatabase
-from shoal.node.resp.replies import CommandError
 from shoal.node.resp.writer import encode_command
 from shoal.node.server.persistence.aof_state import AofState
 from shoal.node.server.state.client_state import UnreceivedPops
@@ -95,13 +94,8 @@ class PopLog(KeyObserver):
         """
         gates = self._context.gates
         has_outage = not gates.cluster_ok or gates.durability_problem or gates.cannot_confirm
-        if has_outage or gates.pause.until_ms or gates.is_out_of_memory:
-            return
-        try:
-            gates.check_writable()
-        except CommandError:
-            return
-        self.input_arrived(session)
+        if not (has_outage or gates.pause.until_ms or gates.refuses_writes):
+            self.input_arrived(session)
 
     def abandon(self, session: Session) -> None:
         """The connection has ended, or this node is no longer its primary."""

@@ -72,6 +72,12 @@ class Client:
         """Whether the server has asked to close the connection at once."""
         return CloseSession(self.session) in self.server.effects
 
+    def closed_gates(self, command: str) -> list[str]:
+        """The gates that keep this client's command from running in compiled code."""
+        gates, entry = self.server.gates, self.server.table.entries[command.encode()]
+        mask = gates.closed_now() & gates.closed_for(self.session) & gates.closing(entry, entry.flag_bits)
+        return [gate.name for bit, gate in enumerate(gates.table) if mask >> bit & 1 and not gate.is_compiled]
+
     def received(self) -> list[Any]:
         """The replies and pushes since the last call."""
         self.reader.feed(b"".join(self.session.out))

@@ -200,6 +200,6 @@ def test_without_the_directive_a_pop_leaves_no_trace():
     worker = world.client()
     worker("RPUSH", "q", *"ab")
     worker("LMPOP", 1, "q", "RIGHT")
-    assert worker.session.plain and b"REPLCONF" not in b"".join(world.server.aof.pending)
+    assert not worker.closed_gates("LPOP") and b"REPLCONF" not in b"".join(world.server.aof.pending)
     assert FIELD not in snapshot_fields(world.server.context, world.server.replication.stream)
     assert after_break(world, worker) == "a"

@@ -160,7 +160,7 @@ def test_writes_are_refused_when_nothing_can_be_evicted(world: World, client: Cl
     assert client("SET", "k", 1) == "OK"
     client("CONFIG", "SET", "maxmemory", 0)
     assert client("SET", "k", VALUE) == "OK"
-    assert world.server.gates.open_now()[1]
+    assert not client.closed_gates("SET")
 
 
 def test_a_write_counts_with_what_it_makes(world: World, client: Client) -> None:
@@ -218,7 +218,7 @@ def test_a_full_node_keeps_its_fast_path_and_evicts_in_batches(world: World, cli
     for number in range(100):
         client("SET", f"key:{number + 2000}", VALUE)
         counts.add(keyspace.evicted)
-        assert world.server.gates.open_now()[1]
+        assert not client.closed_gates("SET")
     assert 90 < keyspace.evicted < 110
     assert len(counts) < 20
 

@@ -1,4 +1,4 @@
-"""The cached flags always equal a fresh computation from the state that they summarize."""
+"""The cached masks always equal a fresh computation from the state that they summarize."""
 
 from __future__ import annotations
 
@@ -38,18 +38,17 @@ def fresh_session_flags(session):
     is_special = (
         not (session.authenticated or session.server.acl.default.is_open)
         or session.subscriptions is not None
-        or session.tracker is not None
         or session.reply_mode is not ReplyMode.ON
         or any((session.asking, session.no_touch))
         or any((session.is_redirect_target, session.is_replica_link))
     )
-    in_multi = session.transaction is not None
-    return restricted, not is_special and not in_multi, not is_special and in_multi
+    return restricted, is_special
 
 
 @pytest.mark.parametrize("seed", range(3))
 def test_session_flags_follow_random_commands(seed):
     rng, world, seen = Random(seed), Member(A), set()
+    world.set_cluster_ok(True)
     clients = [world.client() for _ in range(4)]
     for _ in range(1500):
         line = rng.choice(CLIENT_COMMANDS).format(other=rng.choice(clients).session.id)
@@ -57,11 +56,12 @@ def test_session_flags_follow_random_commands(seed):
         if rng.random() < 0.1:
             world.server.disconnect(clients.pop(0).session)
             clients.append(world.client())
-        for session in world.server.sessions.values():
-            flags = session.restricted, session.plain, session.only_queues
-            assert flags == fresh_session_flags(session), line
+        for client in clients:
+            flags = client.session.restricted, bool(client.closed_gates("GET"))
+            if client.session.id in world.server.sessions:
+                assert flags == fresh_session_flags(client.session), line
             seen.add(flags)
-    assert len(seen) == 6
+    assert len(seen) == 4
 
 
 class Conditions(World):
@@ -95,7 +95,8 @@ class Conditions(World):
             assignments(server.gates, "last_save_ok", False, True),
             assignments(server.pause, "shutdown_until_ms", 1 << 62, 0),
         ]
-        self.client()("SET", "k", "v")
+        self.observer = self.client()
+        self.observer("SET", "k", "v")
 
     def disconnect_all(self):
         for session in list(self.server.sessions.values()):
@@ -112,18 +113,22 @@ class Conditions(World):
             self.client().send(action.encode() + b"\r\n")
         else:
             action()
-        assert cached_flags(self.server) == fresh_flags(self.server), action
+        assert cached_flags(self) == fresh_flags(self.server), action
         self.pass_time(10)
-        assert cached_flags(self.server) == fresh_flags(self.server), action
+        assert cached_flags(self) == fresh_flags(self.server), action
 
 
 def assignments(owner, name, *values):
     return tuple(lambda value=value: setattr(owner, name, value) for value in values)
 
 
-def cached_flags(server):
-    gates, keyspace = server.gates, server.keyspace
-    return *gates.open_now()[:2], gates.is_stale_replica, keyspace.owns_expiry, keyspace.is_propagating
+def are_open(client):
+    return not client.closed_gates("GET"), not client.closed_gates("SET")
+
+
+def cached_flags(world):
+    gates, keyspace = world.server.gates, world.server.keyspace
+    return *are_open(world.observer), gates.is_stale_replica, keyspace.owns_expiry, keyspace.is_propagating
 
 
 def fresh_flags(server):
@@ -165,7 +170,7 @@ def test_server_flags_follow_random_conditions(seed):
         # One condition can make the server refuse the command that clears another, so clearing is repeated.
         for action in (*raising, *rng.sample(clearing, 3) * 3):
             world.do(action)
-            seen.add(world.server.gates.open_now()[:2])
+            seen.add(are_open(world.observer))
     assert seen == {(True, True), (True, False), (False, False)}
 
 
@@ -185,7 +190,7 @@ def test_served_slots_follow_random_slot_changes():
         for effect in member.server.take_effects():
             if isinstance(effect, TopologyChanged | ClusterStateChanged):
                 member.cluster.apply(effect)
-        assert gates.open_now() == (view.state_ok,) * 3
+        assert are_open(member.client()) == (view.state_ok,) * 2
         for slot in slots:
             is_open = slot in view.importing or slot in view.migrating
             is_ours = view.slot_owner[slot] is view.myself

@@ -30,8 +30,8 @@ def outcome(reads, *, slowlog_us, is_fast):
     history.keep_backlog(1 << 20)
     server.aof.record(AofMode.ON, recording=True)
     server.gates.measures_every_reply = not is_fast
-    assert server.gates.open_now() == (is_fast,) * 3
     clients = [world.client() for _ in range(3)]
+    assert bool(clients[0].closed_gates("SET")) is not is_fast
     for number, lines in reads:
         clients[number].send(b"".join(map(encode_line, lines)))
         world.pass_time(3)

@@ -59,7 +59,7 @@ def why_unavailable(context: ServerContext, *, is_write: bool) -> str:
 def admit(context: ServerContext, session: Session, entry: CommandEntry, *, is_write: bool) -> bool:
     """Returns False if the client is disconnected instead. Raises CommandError for a write on a replica."""
     assert context.cluster is not None
-    if not (is_write or uses_keys(entry)) or session.id not in context.sessions:
+    if session.id not in context.sessions:
         return True
     is_replica = context.cluster.view.myself.is_replica
     if is_replica and _expects_primary(context, session, is_write=is_write):
@@ -80,8 +80,9 @@ def admit(context: ServerContext, session: Session, entry: CommandEntry, *, is_w
     elif is_replica and not _may_read(context, session):
         session.close_after_reply()
         return False
-    if is_replica and not session.readonly:
+    if is_replica:
         session.readonly = True  # Sentinel clients read from replicas without sending READONLY
+        session.reads_replica = context.gates.first_sync_ms is not None
     return True
 
 

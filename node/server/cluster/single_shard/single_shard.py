@@ -57,6 +57,11 @@ class SingleShard:
         is_still = not (view.migrating or view.importing or view.handoffs or gates.exported_slots)
         served_any_slot, had_databases = gates.serves_any_slot, gates.has_databases
         gates.serves_any_slot = is_still and sole_owner(view) is view.myself.shard_primary
+        gates.cluster_ok, is_replica = view.state_ok, gates.serves_any_slot and view.myself.is_replica
+        if gates.is_shard_replica != is_replica:
+            gates.is_shard_replica = is_replica
+            for session in self._context.sessions.values():
+                session.reads_replica = False
         is_alone = is_still and (sole_owner(view) is not None or not view.assigned_bits)
         # If an operator has taken a slot by force, the keys must stay within reach.
         gates.has_databases = is_alone or bool(_other_databases_in_use(self._context))

@@ -39,7 +39,7 @@ def test_a_client_counts_as_a_subscriber_until_its_last_unsubscribe(world: World
     assert [stats[name] for name in names] == ["1", "1", "1"]
     for word in ("UNSUBSCRIBE", "PUNSUBSCRIBE", "SUNSUBSCRIBE"):
         client(word)
-    assert client.session.plain
+    assert not client.closed_gates("GET")
     assert observer("CLIENT", "LIST", "TYPE", "pubsub") == ""
     assert fields(observer("INFO", "stats"))["pubsub_channels"] == "0"
 

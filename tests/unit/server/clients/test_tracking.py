@@ -63,13 +63,13 @@ def test_the_table_and_the_listener_go_with_the_last_tracking_client(world: Worl
 
 
 @pytest.mark.parametrize("end", [lambda c: c("CLIENT", "TRACKING", "off"), lambda c: c("RESET")])
-def test_a_client_is_plain_again_after_tracking_ends(world: World, end: Callable[[Client], None]) -> None:
+def test_a_client_has_no_tracker_after_tracking_ends(world: World, end: Callable[[Client], None]) -> None:
     client = resp3(world)
-    assert client.session.plain
+    assert client.session.tracker is None
     client("CLIENT", "TRACKING", "on")
-    assert not client.session.plain
+    assert client.session.tracker is not None
     end(client)
-    assert client.session.plain
+    assert client.session.tracker is None
 
 
 def test_client_list_shows_tracking_flags_and_the_redirect(world: World) -> None:

@@ -194,7 +194,7 @@ def test_clients_are_unsubscribed_when_their_slot_moves(primary: Member) -> None
     primary.topology_changes()
     assert both.received() == [["sunsubscribe", leaving, 1]]
     assert one.received() == [["sunsubscribe", leaving, 0]]
-    assert one.session.plain and not both.session.plain
+    assert "subscriber" not in one.closed_gates("GET") and "subscriber" in both.closed_gates("GET")
     assert admin("SPUBLISH", staying, "m") == 1
 
 

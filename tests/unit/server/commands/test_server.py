@@ -53,7 +53,7 @@ def test_monitor_shows_commands_in_transactions_and_redacts_secrets() -> None:
         prefix + line for line in ('"MULTI"', '"SET" "k" "a \\"b\\"\\n"', '"EXEC"', '"AUTH" "(redacted)"')
     ]
     world.server.disconnect(watcher.session)
-    assert world.server.gates.open_now()[0]
+    assert not client.closed_gates("GET")
 
 
 def test_reset_ends_monitoring() -> None:

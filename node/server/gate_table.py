@@ -1,0 +1,162 @@
+"""Every check before a command, in the order in which Redis's clients expect errors.
+
+Clients' commands, queued commands and scripts' commands all pass this table, in both builds. A replay does
+not. `state/gate.py` explains the columns. Compiled code leaves a command to Python if any gate closes it.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+
+from shoal.node.commands.spec import Flag
+from shoal.node.scripting.shebang import ScriptFlag
+from shoal.node.server.cluster.single_shard.command_check import uses_keys
+from shoal.node.server.durable.command_check import is_about_keys, uses_data
+from shoal.node.server.gate_checks import GateChecks
+from shoal.node.server.scripting.checks import ScriptChecks
+from shoal.node.server.state.client_state import ReplyMode
+from shoal.node.server.state.command_entry import CommandEntry
+from shoal.node.server.state.gate import SAME, Gate, InScript
+from shoal.node.server.state.gates import READ_ONLY_REPLICA
+
+
+def having(flags: Flag) -> Callable[[CommandEntry], object]:
+    return lambda command: command.flag_bits & flags.value
+
+
+def lacking(flags: Flag) -> Callable[[CommandEntry], object]:
+    return lambda command: not command.flag_bits & flags.value
+
+
+def all_but(*names: str) -> Callable[[CommandEntry], object]:
+    return lambda command: command.spec.name not in names
+
+
+def until_first_write(start: str = SAME) -> InScript:
+    """A script that has written must finish."""
+    return InScript(SAME, start, lambda run: not run.wrote, rank=4)
+
+
+ALL, WRITES, MAY_WRITE = all_but(), having(Flag.WRITE), having(Flag.WRITE | Flag.MAY_REPLICATE)
+
+OOM = "OOM command not allowed when used memory > 'maxmemory'."
+LOADING = "LOADING Redis is loading the dataset in memory"
+CANNOT_SAVE = (
+    "MISCONF Redis is configured to save RDB snapshots, but it's currently unable to persist to disk. "
+)
+
+# fmt: off
+GATES = (
+    Gate("authentication", lacking(Flag.NO_AUTH), "NOAUTH Authentication required.",
+         client=lambda c: c.must_authenticate, script=None),
+    Gate("transaction", having(Flag.NO_MULTI), "ERR Command not allowed inside a transaction",
+         client=lambda c: c.transaction, script=None),
+    Gate("ACL", ALL, GateChecks.check_acl,
+         client=lambda c: c.restricted, script=InScript(ScriptChecks.check_acl, rank=2), is_compiled=True),
+
+    # An outage puts the remaining checks off.
+    Gate("outage of writes", MAY_WRITE, GateChecks.hold_for_outage,
+         when=lambda g: g.cannot_confirm, script=None),
+    Gate("outage", uses_keys, GateChecks.hold_for_outage,
+         when=lambda g: g.delays_clients or (g.cannot_confirm and g.has_linearizable_reads), script=None),
+
+    Gate("single shard is down", uses_keys, GateChecks.turn_away, script=None,
+         when=lambda g: g.serves_any_slot
+                        and (not g.cluster_ok or g.durability_problem or g.lacks_durable_replicas)),
+    Gate("write on a single shard's replica", WRITES, GateChecks.turn_away,
+         when=lambda g: g.is_shard_replica, script=None),
+    Gate("first read on a single shard's replica", uses_keys, GateChecks.turn_away, script=None,
+         when=lambda g: g.is_shard_replica, client=lambda c: not (c.readonly and c.reads_replica)),
+
+    # In durable mode, only the replies about data wait for confirmation.
+    Gate("reply without data", lambda command: not uses_data(command), GateChecks.check_durable, script=None,
+         when=lambda g: g.is_durable, client=lambda c: not c.skips_confirmation, closes_exec=False),
+    Gate("reply with data", uses_data, GateChecks.check_durable,
+         when=lambda g: g.is_durable, script=None,
+         client=lambda c: c.skips_confirmation or c.has_silent_command or c.reply_mode is not ReplyMode.ON),
+    Gate("data in doubt", ALL, GateChecks.check_durable,
+         when=lambda g: g.durability_problem, script=None),
+
+    Gate("slot", lambda command: command.names_keys or command.writes_any_key, GateChecks.check_slot,
+         when=lambda g: g.served, script=InScript(ScriptChecks.check_slots), is_compiled=True),
+
+    Gate("eviction", ALL, GateChecks.make_room,
+         when=lambda g: g.config.maxmemory and not g.is_script_suspended, script=None, is_compiled=True),
+    Gate("out of memory", having(Flag.DENYOOM), OOM,
+         when=lambda g: g.is_out_of_memory,
+         script=InScript(SAME, "OOM allow-oom flag is not set on the script, can not run it when used memory"
+                               " > 'maxmemory'",
+                         lambda run: not (run.wrote or run.script.flags & ScriptFlag.ALLOW_OOM), rank=6)),
+    Gate("no memory to queue", all_but("EXEC", "DISCARD", "QUIT", "RESET"), OOM,
+         when=lambda g: g.is_out_of_memory, client=lambda c: c.transaction, script=None, closes_exec=False),
+
+    Gate("read-only replica", WRITES, READ_ONLY_REPLICA,
+         when=lambda g: not g.is_primary and g.config.replica_read_only,
+         script=until_first_write("READONLY Can not run script with write flag on readonly replica")),
+    Gate("failed snapshot", WRITES,
+         CANNOT_SAVE + "Commands that may modify the data set are disabled, because this instance is"
+         " configured to report errors during writes if RDB snapshotting fails (stop-writes-on-bgsave-error"
+         " option). Please check the Redis logs for details about the RDB error.",
+         when=lambda g: g.is_primary and g.cannot_save,
+         script=until_first_write(
+             CANNOT_SAVE + "Writable scripts are blocked. Use 'no-writes' flag for read only scripts.")),
+    Gate("failed AOF", WRITES, "MISCONF Errors writing to the AOF file: {gates.aof_error}",
+         when=lambda g: g.is_primary and g.aof_error is not None, script=until_first_write()),
+    Gate("too few replicas", WRITES, "NOREPLICAS Not enough good replicas to write.",
+         when=lambda g: g.is_primary and (g.lacks_durable_replicas or g.lacks_good_replicas),
+         script=until_first_write()),
+    Gate("unconfirmed read", is_about_keys, "NOREPLICAS Not enough good replicas to confirm a read.",
+         when=lambda g: g.lacks_durable_replicas and g.has_linearizable_reads, script=None),
+
+    Gate("subscriber", ALL, GateChecks.check_subscriber,
+         client=lambda c: c.subscriptions is not None, script=None),
+    Gate("stale replica", lacking(Flag.STALE),
+         "MASTERDOWN Link with MASTER is down and replica-serve-stale-data is set to 'no'.",
+         when=lambda g: g.is_stale_replica,
+         script=InScript("ERR Can not execute the command on a stale replica", SAME, rank=1)),
+    Gate("loading", lacking(Flag.LOADING), LOADING,
+         when=lambda g: g.loading, script=None),
+    Gate("loading beside the old data", having(Flag.NO_ASYNC_LOADING), LOADING,
+         when=lambda g: g.async_loading and not g.loading, script=None),
+    Gate("replica's link", having(Flag.READONLY | Flag.WRITE | Flag.MAY_REPLICATE),
+         "ERR Replica can't interact with the keyspace",
+         client=lambda c: c.is_replica_link, script=None),
+    Gate("busy script", lacking(Flag.ALLOW_BUSY), GateChecks.check_busy,
+         when=lambda g: g.is_script_suspended, script=None),
+
+    # Unlike in Redis, an operator can end a pause that is too long.
+    Gate("pause", all_but("CLIENT|UNPAUSE"), GateChecks.hold_for_pause,
+         when=lambda g: g.pause.until_ms, client=lambda c: not c.is_replica_link, script=None),
+    Gate("handoff", ALL, GateChecks.hold_leaving,
+         when=lambda g: g.paused_slots, script=None),
+    Gate("keys in flight", lambda command: command.is_write or command.writes_any_key,
+         GateChecks.hold_leaving,
+         when=lambda g: g.migrating_keys, script=None),
+    Gate("marker for a write", MAY_WRITE, GateChecks.request_marker,
+         when=lambda g: g.awaits_command, script=None),
+    Gate("marker for a read", is_about_keys, GateChecks.request_marker,
+         when=lambda g: g.awaits_command and g.has_linearizable_reads, script=None),
+
+    # Only for scripts
+    Gate("script on a stale replica", lacking(Flag.STALE), None,
+         when=lambda g: g.is_stale_replica,
+         script=InScript(start="MASTERDOWN Link with MASTER is down, replica-serve-stale-data is set to 'no'"
+                               " and 'allow-stale' flag is not set on the script.",
+                         only_if=lambda run: not run.script.flags & ScriptFlag.COMPATIBLE, rank=0)),
+    Gate("read-only script", MAY_WRITE, None, is_compiled=True,
+         script=InScript("ERR Write commands are not allowed from read-only scripts.",
+                         only_if=lambda run: run.read_only, rank=3)),
+    Gate("script that writes, run as read-only", WRITES, None, is_compiled=True,
+         script=InScript(start="ERR Can not execute a script with write flag using *_ro command.",
+                         only_if=lambda run: run.read_only, rank=5)),
+
+    # States that only Python implements
+    Gate("server needs Python", ALL, None, script=None,
+         when=lambda g: g.has_monitors or g.measures_every_reply or g.is_script_suspended),
+    Gate("cluster is down", ALL, None, script=None,
+         when=lambda g: not g.cluster_ok),
+    Gate("client needs Python", ALL, None, script=None,
+         client=lambda c: (c.asking or c.no_touch or c.reply_mode is not ReplyMode.ON or c.is_redirect_target
+                           or c.is_primary_link or c.is_replica_link or c.divert or c.unreceived_pops)),
+)
+# fmt: on
