@@ -5,6 +5,7 @@ Replies are compared as bytes, so a request may leave its client in any state.
 
 from __future__ import annotations
 
+import re
 from hashlib import sha1
 from random import Random
 
@@ -98,13 +99,14 @@ class MixedGrammar:
             return self._script()
         if kind < 0.4:
             return grammar.command(rng, _RARELY_ABOUT_THE_NODE if kind < 0.27 else _ABOUT_THE_NODE)
-        return grammar.command(rng, rng.choice(self._patterns))
+        command = grammar.command(rng, rng.choice(self._patterns))
+        return _inline(command) if kind > 0.96 else command
 
-    def _transaction(self, *last: bytes) -> bytes:
+    def _transaction(self) -> bytes:
         rng = self._rng
         commands = [self._command() for _ in range(rng.choice([0, 1, 2, 2, 3, 5]))]
         end = b"DISCARD" if rng.random() < 0.05 else b"EXEC"
-        return b"".join([encode_command([b"MULTI"]), *commands, *last, encode_command([end])])
+        return b"".join([encode_command([b"MULTI"]), *commands, encode_command([end])])
 
     def _script(self) -> bytes:
         rng = self._rng
@@ -133,3 +135,9 @@ class MixedGrammar:
             return script
         before, after = (grammar.command(rng, rng.choice(self._patterns)) for _ in range(2))
         return b"".join([encode_command([b"MULTI"]), before, script, after, encode_command([b"EXEC"])])
+
+
+def _inline(command: bytes) -> bytes:
+    (argv,) = CommandParser().feed(command)
+    quoted = (re.sub(rb"[^ -~]", lambda byte: b"\\x" + byte[0].hex().encode(), word) for word in argv)
+    return b" ".join(b'"%b"' % word.replace(b'"', b'\\"') for word in quoted) + b"\r\n"

@@ -202,7 +202,13 @@ class Situation:
 
 
 class BlockedClients(Situation):
-    subjects, evidence = BLOCKING, ("*-1", "XCLAIM")
+    """In one round, the primary is full."""
+
+    subjects, evidence = BLOCKING, ("*-1", "XCLAIM", "-OOM")
+
+    def round(self, number: int) -> Iterator[Outcome]:
+        self.tell(self.primary, f"CONFIG SET maxmemory {int(number == 2)} maxmemory-policy noeviction")
+        yield from self.traffic(STEPS)
 
 
 class BusyScripts(Situation):
@@ -215,10 +221,10 @@ class BusyScripts(Situation):
 
 
 class DurableMode(Situation):
-    """The replica falls silent, so that replies are held."""
+    """The replica falls silent, so that replies are held. In one round, it stays so until commands fail."""
 
     directives: ClassVar = {"cluster_durable_replicas": 1}
-    evidence = ("GETACK",)
+    evidence = ("GETACK", "-CLUSTERDOWN Too few replicas")
 
     def request(self, client: int) -> bytes:
         return re.sub(
@@ -234,6 +240,9 @@ class DurableMode(Situation):
             yield from self.traffic(STEPS // 4)
             self.cluster.network.cut([self.primary.host], [self.other.host], PORT)
             yield from self.traffic(STEPS // 4)
+            if number == 3:
+                self.cluster.run(1100)
+                yield from self.traffic(STEPS // 4)
             self.cluster.network.heal()
 
 

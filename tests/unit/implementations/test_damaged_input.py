@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from random import Random
 
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
@@ -42,9 +43,14 @@ def check(world: World, data: bytes, cut: int) -> None:
         server.disconnect(session)
 
 
+@pytest.fixture(scope="module")
+def world() -> World:
+    return World()
+
+
 @given(seed=st.integers(0, 1 << 32))
-def test_damaged_commands_have_the_replies_and_errors_of_the_reference(seed):
-    rng, world = Random(seed), World()
+def test_damaged_commands_have_the_replies_and_errors_of_the_reference(world, seed):
+    rng = Random(seed)
     for _ in range(40):
         data = damaged(rng)
         check(world, data, rng.choice([0, rng.randrange(len(data) + 1)]))
