@@ -10,10 +10,16 @@ import sys
 import traceback
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import contextmanager
+from functools import cache
 from itertools import zip_longest
 from pathlib import Path
+from unittest.mock import patch
 
+from shoal.node import builtin_commands
+from shoal.node.commands.registry import COMMANDS
 from shoal.node.implementation import IS_COMPILED
+from shoal.node.server.acl.catalog import Catalog
+from shoal.node.server.clients import access
 from shoal.node.server.monitoring import meter
 
 Outcome = dict[str, object]
@@ -33,7 +39,7 @@ class Reference:
         pickle.dump((scenario, arguments), self._process.stdin)
         self._process.stdin.flush()
         try:
-            compiled_steps = list(scenario(*arguments))
+            compiled_steps = _run(scenario, arguments)
         finally:
             pure_steps = pickle.load(self._process.stdout)
         for step, (compiled, pure) in enumerate(zip_longest(compiled_steps, pure_steps, fillvalue={})):
@@ -45,6 +51,17 @@ class Reference:
                 lines += [f"client {client} sent {data}" for client, data in pure.get("reads", ())]
                 raise DifferenceError("\n".join(lines))
         return compiled_steps
+
+
+def _run(scenario: Scenario, arguments: tuple[object, ...]) -> list[Outcome]:
+    with patch.object(access, "Catalog", lambda commands: _catalog()):
+        return list(scenario(*arguments))
+
+
+@cache
+def _catalog() -> Catalog:
+    """All servers have the same commands. Listing them for ACL takes a fifth of a server's start."""
+    return Catalog(COMMANDS)
 
 
 def _describe(name: str, compiled: str, pure: str) -> list[str]:
@@ -69,13 +86,14 @@ def _serve() -> None:
     assert not IS_COMPILED
     meter.EXACT_PER_TICK = sys.maxsize
     gc.set_threshold(50_000, 10, 100)  # as in tests/conftest.py
+    builtin_commands.load()
+    gc.freeze()
     while sys.stdin.buffer.peek():
         scenario, arguments = pickle.load(sys.stdin.buffer)
-        steps: list[Outcome] = []
         try:
-            steps += scenario(*arguments)
+            steps = _run(scenario, arguments)
         except Exception:
-            steps.append({"exception": traceback.format_exc()[-250:]})
+            steps = [{"exception": traceback.format_exc()[-250:]}]
             traceback.print_exc()
         pickle.dump(steps, sys.stdout.buffer)
         sys.stdout.flush()

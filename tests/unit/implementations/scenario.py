@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Callable, Iterator
 from random import Random
 
@@ -119,13 +120,18 @@ def _totals(server) -> dict[str, object]:
         "calls": {
             entry.spec.name: (entry.calls, entry.failed_calls, entry.rejected_calls) for entry in entries
         },
-        "slots": slots and {index: value for index, value in enumerate(slots.cells) if value},
+        "slots": slots and _nonzero(slots.cells),
         "profile": profile and profile.net_bytes.by_key,
         "denials": {reason.name: count for reason, count in server.acl.denied.items()},
         "errors": server.statistics.error_counts,
         "input": (server.statistics.reads, server.statistics.input_bytes),
         "logs": {name: [entry.arguments for entry in log.entries] for name, log in logs.items()},
     }
+
+
+def _nonzero(cells: memoryview) -> dict[int, int]:
+    indexes = (found.start() // cells.itemsize for found in re.finditer(rb"[^\0]", cells.tobytes()))
+    return {index: cells[index] for index in indexes}
 
 
 def _take_output(session) -> bytes:

@@ -228,7 +228,7 @@ class DurableMode(Situation):
 
     def request(self, client: int) -> bytes:
         return re.sub(
-            rb"(?i)\n(PING|ECHO|PUBLISH|TIME|DBSIZE)\r",
+            rb"(?i)\n(PING|ECHO|PUBLISH|TIME|DBSIZE|UNWATCH)\r",
             lambda found: found[0][:-2] + b"X\r",
             super().request(client),
         )
