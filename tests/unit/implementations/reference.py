@@ -10,16 +10,11 @@ import sys
 import traceback
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import contextmanager
-from functools import cache
 from itertools import zip_longest
 from pathlib import Path
-from unittest.mock import patch
 
 from shoal.node import builtin_commands
-from shoal.node.commands.registry import COMMANDS
 from shoal.node.implementation import IS_COMPILED
-from shoal.node.server.acl.catalog import Catalog
-from shoal.node.server.clients import access
 from shoal.node.server.monitoring import meter
 
 Outcome = dict[str, object]
@@ -39,7 +34,7 @@ class Reference:
         pickle.dump((scenario, arguments), self._process.stdin)
         self._process.stdin.flush()
         try:
-            compiled_steps = _run(scenario, arguments)
+            compiled_steps = list(scenario(*arguments))
         finally:
             pure_steps = pickle.load(self._process.stdout)
         for step, (compiled, pure) in enumerate(zip_longest(compiled_steps, pure_steps, fillvalue={})):
@@ -51,17 +46,6 @@ class Reference:
                 lines += [f"client {client} sent {data}" for client, data in pure.get("reads", ())]
                 raise DifferenceError("\n".join(lines))
         return compiled_steps
-
-
-def _run(scenario: Scenario, arguments: tuple[object, ...]) -> list[Outcome]:
-    with patch.object(access, "Catalog", lambda commands: _catalog()):
-        return list(scenario(*arguments))
-
-
-@cache
-def _catalog() -> Catalog:
-    """All servers have the same commands. Listing them for ACL takes a fifth of a server's start."""
-    return Catalog(COMMANDS)
 
 
 def _describe(name: str, compiled: str, pure: str) -> list[str]:
@@ -91,7 +75,7 @@ def _serve() -> None:
     while sys.stdin.buffer.peek():
         scenario, arguments = pickle.load(sys.stdin.buffer)
         try:
-            steps = _run(scenario, arguments)
+            steps = list(scenario(*arguments))
         except Exception:
             steps = [{"exception": traceback.format_exc()[-250:]}]
             traceback.print_exc()

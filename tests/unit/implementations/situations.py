@@ -183,7 +183,7 @@ class Situation:
             slow_log = self.ask(node, "SLOWLOG", "GET", -1)
             self.tell(node, "SLOWLOG RESET")
             found |= {
-                f"INFO of {node}": info.split(),
+                f"INFO of {node}": sorted(info.split()),  # the order of commands follows that of imports
                 f"slow log of {node}": [
                     (entry[0], sorted(entry[3]) if entry[3][0] == "DEL" else entry[3], *entry[4:])
                     for entry in slow_log
@@ -226,13 +226,6 @@ class DurableMode(Situation):
     directives: ClassVar = {"cluster_durable_replicas": 1}
     evidence = ("GETACK", "-CLUSTERDOWN Too few replicas")
 
-    def request(self, client: int) -> bytes:
-        return re.sub(
-            rb"(?i)\n(PING|ECHO|PUBLISH|TIME|DBSIZE|UNWATCH)\r",
-            lambda found: found[0][:-2] + b"X\r",
-            super().request(client),
-        )
-
     def round(self, number: int) -> Iterator[Outcome]:
         is_linearizable = self.rng.choice(["yes", "no", "no"])
         self.tell(self.primary, f"CONFIG SET cluster-durable-linearizable-reads {is_linearizable}")
@@ -241,6 +234,7 @@ class DurableMode(Situation):
             self.cluster.network.cut([self.primary.host], [self.other.host], PORT)
             yield from self.traffic(STEPS // 4)
             if number == 3:
+                self.ask(self.primary, "CLIENT", "KILL", "TYPE", "replica")
                 self.cluster.run(1100)
                 yield from self.traffic(STEPS // 4)
             self.cluster.network.heal()
