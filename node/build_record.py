@@ -15,6 +15,8 @@ SUFFIX = EXTENSION_SUFFIXES[0]
 RECORD = f"compiled{os.path.splitext(SUFFIX)[0]}.txt"
 """Each Python version has its own modules and its own record."""
 FAILED = "the build failed: "
+OTHER_PYTHON_SOURCES = {"server/native/script_run": "server/scripting/script_run.py"}
+"""Compiled like the files whose names end in `_loops`."""
 
 
 def sources(root: str) -> list[str]:
@@ -49,6 +51,8 @@ def module_sources(root: str) -> dict[str, str]:
         elif stem.endswith("_loops"):
             home = "/" if stem.startswith("modules/") else "/algorithms/"
             found[stem] = stem.replace("/native/", home) + ".py"
+        elif stem in OTHER_PYTHON_SOURCES:
+            found[stem] = OTHER_PYTHON_SOURCES[stem]
     return found
 
 

@@ -8,44 +8,37 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import TypeAlias
 
-from shoal.node.resp.writer import encode_command, encode_commands
+from shoal.node.resp.writer import encode_command
 
 NO_DATABASE = -1
 """No database is selected, so the next command needs a SELECT."""
 
 PING = encode_command((b"PING",))
 GETACK = encode_command((b"REPLCONF", b"GETACK", b"*"))
-_MULTI = encode_command((b"MULTI",))
-_EXEC = encode_command((b"EXEC",))
+MULTI = encode_command((b"MULTI",))
+EXEC = encode_command((b"EXEC",))
 
 
-Operations: TypeAlias = Sequence[tuple[int, Sequence[bytes]]]
-"""The writes of one command, each as (database, argv)."""
+Operations: TypeAlias = Sequence[tuple[int, bytes]]
+"""The writes of one command, each with its database."""
 
 
 def render(operations: Operations) -> bytes:
-    """Encode one command's writes, without a leading SELECT. Several become a transaction."""
+    """Join one command's writes, without a leading SELECT. Several become a transaction."""
     if len(operations) == 1:
-        return encode_command(operations[0][1])
-    parts, current = [_MULTI], operations[0][0]
-    for database, argv in operations:
-        if database != current:
-            current = database
-            parts.append(_select(database))
-        parts.append(encode_command(argv))
-    parts.append(_EXEC)
-    return b"".join(parts)
+        return operations[0][1]
+    return render_each([(operations[0][0], MULTI), *operations, (operations[-1][0], EXEC)])
 
 
 def render_each(operations: Operations) -> bytes:
     """Like `render`, but for independent writes: without MULTI and EXEC."""
-    commands, current = [], operations[0][0]
-    for database, argv in operations:
+    parts, current = [], operations[0][0]
+    for database, write in operations:
         if database != current:
             current = database
-            commands.append(_select_argv(database))
-        commands.append(argv)
-    return encode_commands(commands)
+            parts.append(_select(database))
+        parts.append(write)
+    return b"".join(parts)
 
 
 class DatabaseSelector:
@@ -66,11 +59,7 @@ class DatabaseSelector:
 
 
 def _select(database: int) -> bytes:
-    return encode_command(_select_argv(database))
-
-
-def _select_argv(database: int) -> Sequence[bytes]:
-    return b"SELECT", b"%d" % database
+    return encode_command((b"SELECT", b"%d" % database))
 
 
 def command_size(argv: Sequence[bytes]) -> int:

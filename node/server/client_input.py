@@ -7,9 +7,9 @@ unparsed in `read_ahead`.
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 
-from shoal.node.resp.parser import QueryBufferExceeded
+from shoal.node.resp.parser import Arguments, QueryBufferExceeded
 from shoal.node.resp.replies import CommandError
 from shoal.node.server.clients.client_eviction import ClientEviction
 from shoal.node.server.clients.client_limits import ClientLimits
@@ -52,7 +52,8 @@ class ClientInput:
         pop_log: PopLog,
     ) -> None:
         self._context = context
-        self._dispatcher = dispatcher
+        self.execute_share: Callable[[Session, deque[Arguments]], None] = dispatcher.execute_share
+        """On a compiled node, `NativeInput.execute_share`."""
         self._client_limits = client_limits
         self._client_eviction = client_eviction
         self._command_logs = command_logs
@@ -92,12 +93,15 @@ class ClientInput:
             self._client_eviction.touched.add(session)
             self._client_eviction.enforce()
 
-    def postpone(self, session: Session, rest: bytes) -> None:
-        """Keep the rest of a read, because the compiled dispatcher has stopped its client."""
-        session.read_ahead += rest
-        self._client_limits.check_output(session)
+    def keep(self, session: Session, rest: bytes, *, must_wait: bool) -> None:
+        """Take what the compiled loop has left of a read."""
+        self._parse(session, rest)
+        if must_wait:
+            self._client_limits.check_output(session)
+            self._after_share(session)
+        else:
+            self._run_share(session)
         self.measure(session)
-        self._after_share(session)
 
     def _defer(self, session: Session, data: bytes) -> bool:
         """Buffer a client's input if it cannot run yet. Returns True if it must not be parsed now."""
@@ -156,7 +160,8 @@ class ClientInput:
             session.pending = deque()
         else:
             share = deque(session.pending.popleft() for _ in range(COMMANDS_PER_CLIENT_PER_TURN))
-        self._dispatcher.execute_share(session, share)
+        self.execute_share(session, share)
+        session.pending.extendleft(reversed(share))
         self._after_share(session)
 
     def _after_share(self, session: Session) -> None:

@@ -1,13 +1,12 @@
 """Takes a client's command from its arguments to its reply: find it, check it, run it and finish it.
 
-This is the reference, and it runs any command in any state. On a compiled node, most commands never get here
-(`compiled_dispatch.py`).
+This is the reference, and it runs any command in any state. A compiled node has a loop of its own
+(`native/client_input.pyx`), and calls `execute` only for the commands that it cannot run.
 """
 
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Callable
 
 from shoal.node.resp.parser import Arguments
 from shoal.node.resp.replies import NO_REPLY, QUEUED, CommandError, Reply
@@ -27,9 +26,6 @@ SPOKE_HTTP = (
     " request would be read as commands"
 )
 
-RunLeading = Callable[[Session, deque[Arguments], int, int], bool]
-"""See `CompiledDispatch.run_leading`."""
-
 
 class Dispatcher:
     """The entry point for the commands of clients."""
@@ -42,7 +38,6 @@ class Dispatcher:
         runner: CommandRunner,
         client_limits: ClientLimits,
         suspension: Suspension,
-        run_compiled: RunLeading | None,
     ) -> None:
         self._context = context
         self.table, self.entries = table, table.entries
@@ -51,7 +46,6 @@ class Dispatcher:
         self._tracking, self._pubsub = runner.replies.tracking, runner.replies.pubsub
         self._client_limits = client_limits
         self._suspension = suspension
-        self._run_compiled = run_compiled
         runner.plug_ins.guard(table.all_entries)
 
     @property
@@ -64,18 +58,16 @@ class Dispatcher:
             entry.reset_statistics()
 
     def execute_share(self, session: Session, waiting: deque[Arguments]) -> None:
-        """Run commands until the client blocks or has had its share. The rest go to `Session.pending`."""
-        clock_ns, run_compiled = self._runner.timer.clock_ns, self._run_compiled
+        """Run and remove commands until the client blocks or has had its share of the turn."""
+        clock_ns = self._runner.timer.clock_ns
         began_ns, budget = clock_ns(), self._client_limits.output_budget(session)
         while waiting and not session.closing:
-            if not (run_compiled and run_compiled(session, waiting, budget - session.out_bytes, began_ns)):
-                self.execute(session, waiting.popleft())
+            self.execute(session, waiting.popleft())
             if session.out_bytes > budget:
                 self._client_limits.check_output(session)
                 break
             if session.blocked is not None or (waiting and clock_ns() - began_ns > SHARE_NS):
                 break
-        session.pending.extendleft(reversed(waiting))
 
     def execute(self, session: Session, argv: Arguments) -> None:
         """Run or queue one command, or refuse it at the first closed gate."""

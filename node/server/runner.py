@@ -21,8 +21,7 @@ from shoal.cluster.effects import Level
 from shoal.node.commands.spec import Flag
 from shoal.node.persistence.errors import RdbError
 from shoal.node.resp.parser import Arguments
-from shoal.node.resp.replies import NO_REPLY, CommandError, FramedBulkStrings, Reply
-from shoal.node.resp.writer import encode
+from shoal.node.resp.replies import NO_REPLY, CommandError, Reply
 from shoal.node.server.clients.blocked_on_keys import BlockedOnKeys
 from shoal.node.server.clients.replies import Replies
 from shoal.node.server.monitoring.command_timing import CommandTimer
@@ -31,7 +30,7 @@ from shoal.node.server.monitoring.monitor import Monitors
 from shoal.node.server.state.command_entry import CommandEntry
 from shoal.node.server.state.context import ServerContext
 from shoal.node.server.state.session import Session
-from shoal.node.server.state.transaction import BegunTransaction, Transaction, keys_of
+from shoal.node.server.state.transaction import keys_of
 from shoal.node.server.writes.failed_writes import INTERNAL_ERROR, PlugInCalls, is_fatal
 from shoal.node.server.writes.propagation import Propagation
 
@@ -53,7 +52,7 @@ class CommandRunner:
         self.propagation = propagation
         self.replies = replies
         self._blocked_on_keys = blocked_on_keys
-        self._monitors = monitors
+        self.monitors = monitors
         self._keyspace, self._blocked = context.keyspace, blocked_on_keys.clients
         self._tracking, self._pubsub = replies.tracking, replies.pubsub
         self.ready_keys = blocked_on_keys.ready
@@ -64,8 +63,8 @@ class CommandRunner:
     # --- calling a handler -------------------------------------------------------------------------
 
     def run(self, session: Session, entry: CommandEntry, argv: Arguments) -> Reply:
-        """`call` for a client or its script: also honors MONITOR and CLIENT NO-TOUCH."""
-        monitors = self._monitors
+        """`call` that also honors MONITOR and CLIENT NO-TOUCH."""
+        monitors = self.monitors
         if entry.script_at and monitors.sessions:
             monitors.feed(session, argv)
         if session.no_touch and not entry.is_write and entry.spec.name != "TOUCH":
@@ -177,7 +176,7 @@ class CommandRunner:
         self,
         session: Session,
         entry: CommandEntry,
-        argv: Arguments | tuple[bytes, ...],
+        argv: Arguments,
         changes: int,
         began_ns: int,
         is_resumed: bool = False,
@@ -202,10 +201,10 @@ class CommandRunner:
         if session.is_metered and entry.is_metered and argv:
             self._metered.append((session.db, entry, argv, None, elapsed_ns, 0, is_resumed))
         if elapsed_ns >= timer.slow_after_ns and (argv if is_resumed else session.blocked is None):
-            timer.record_slow(session, entry, list(argv), elapsed_ns // 1000)
+            timer.record_slow(session, entry, argv, elapsed_ns // 1000)
         return now_ns
 
-    def _record(self, session: Session, argv: Arguments | tuple[bytes, ...], changes: int) -> None:
+    def _record(self, session: Session, argv: Arguments, changes: int) -> None:
         if not self._keyspace.is_propagating:
             session.propagated = None
         elif self._keyspace.changes != changes or session.propagated is not None:
@@ -213,7 +212,7 @@ class CommandRunner:
 
     def finish(self, session: Session, entry: CommandEntry | None, argv: Arguments, reply: Reply) -> None:
         """Propagate what a command changed, queue its reply and serve blocked clients."""
-        if self.propagation.operations:
+        if self.propagation.unit:
             self.propagation.propagate_recorded(session, entry)
         if session.takes_replies:
             size = self.replies.send(session, entry, argv, reply)
@@ -223,24 +222,6 @@ class CommandRunner:
                 self._pubsub.send_held()
         if self.ready_keys:
             self.serve_blocked()
-
-    def finish_transaction(self, session: Session, entry: CommandEntry, begun: BegunTransaction) -> Reply:
-        """Run the rest of a transaction as EXEC, which is `entry`, and `finish` it as a whole.
-
-        Returns the replies of the rest.
-        """
-        db, argv = session.db, [b"EXEC"]
-        self.propagation.operations[:0] = [(db.index, write) for write in begun.writes]
-        self._metered += [(db, ran, arguments, None, ns, 0, False) for ran, arguments, ns in begun.metered]
-        session.transaction = Transaction(begun.rest)
-        self._tracking.running = self._pubsub.running = session
-        rest = reply = self.run(session, entry, argv)
-        self._tracking.running = self._pubsub.running = None
-        if isinstance(reply, list):
-            parts = [begun.replies, *[encode(each, session.resp) for each in reply]]
-            reply = FramedBulkStrings(begun.done + len(reply), parts)  # it is only sent, never decoded
-        self.finish(session, entry, argv, reply)
-        return rest
 
     def finish_blocked(self, session: Session, reply: Reply) -> None:
         """Unblock a client and `finish` its command. The caller decides when its next commands run."""

@@ -39,7 +39,6 @@ from shoal.node.server.cluster.migration.journal import Journal
 from shoal.node.server.cluster.migration.slot_migrations import SlotMigrations
 from shoal.node.server.cluster.shard_queries.coordinator import ShardQueries
 from shoal.node.server.cluster.trial_login import TrialLogin
-from shoal.node.server.compiled_dispatch import CompiledDispatch
 from shoal.node.server.config.config import Config
 from shoal.node.server.config.extensions import add_subscribers
 from shoal.node.server.dispatch import Dispatcher
@@ -86,9 +85,6 @@ from shoal.node.server.writes.replication_stream import ReplicationStream
 
 if IS_COMPILED:
     from shoal.node.server.native.client_input import NativeInput
-    from shoal.node.server.native.dispatch import NativeDispatcher
-    from shoal.node.server.native.scripts import NativeScripts
-    from shoal.node.server.native.transactions import NativeTransactions
 
 if TYPE_CHECKING:
     from shoal.node.server.durable.durable_mode import DurableMode
@@ -163,11 +159,8 @@ class Server:
     def _create_command_sources(self, context: ServerContext) -> None:
         """The primary and the AOF, then scripts, then clients."""
         table, runner = self.table, self.runner
-        native = NativeDispatcher(context, table, runner, self.acl) if IS_COMPILED else None
         self.suspension = Suspension(context, table, runner, self.tracking, self._catch_up_with_primary)
-        transactions = NativeTransactions(context, native, runner) if native else None
-        new_session = partial(ReplaySession, self)
-        self.replay = Replay(self.keyspace, table, runner, self.suspension, new_session, native, transactions)
+        self.replay = Replay(self.keyspace, table, runner, self.suspension, partial(ReplaySession, self))
         self.replication = Replication(
             context,
             self.propagation.stream,
@@ -182,9 +175,6 @@ class Server:
 
         calls = ScriptCalls(context, ScriptSession(self), table, runner, self.acl, self.tracking)
         self.scripts = Scripts(context, calls, self.suspension, self.timer)
-        calls.compiled = native_scripts = (
-            NativeScripts(context, native, runner, self.scripts) if native else None
-        )
 
         self.memory = MemoryUsage(context, self.replication.stream, self.aof)
         self.eviction = Eviction(context, self.propagation, self.timer)
@@ -192,14 +182,7 @@ class Server:
         self.stepping.admits = checks.admits
         self.timers = Timers(context, TimerSession(self), table, checks.admits, runner, self.blocked)
         self.pop_returns = PopReturns(context, self.pop_log, self.timers)
-        compiled = run_compiled = None
-        if native and native_scripts and transactions:
-            compiled = native, native_scripts, transactions
-            run_compiled = CompiledDispatch(table, *compiled).run_leading
-            self.propagation.flush = native.propagate
-        self.dispatcher = Dispatcher(
-            context, table, checks, runner, self.client_limits, self.suspension, run_compiled
-        )
+        self.dispatcher = Dispatcher(context, table, checks, runner, self.client_limits, self.suspension)
         self.input = ClientInput(
             context,
             self.dispatcher,
@@ -209,8 +192,11 @@ class Server:
             self.scripts,
             self.pop_log,
         )
-        self.native_input = NativeInput(context, *compiled, self.input) if compiled else None
-        first = self.native_input or self.input
+        self.native_input = native = NativeInput(self) if IS_COMPILED else None
+        if native is not None:
+            self.input.execute_share = native.execute_share
+            self.replay.compiled, calls.compiled = native.replay, native.scripts
+        first = native or self.input
         self.receive, self.receive_all = first.receive, first.receive_all
 
     def _step_down(self) -> None:

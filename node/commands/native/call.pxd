@@ -8,8 +8,9 @@
 # The caller has checked the arity, the slot of every key and the gates. A command that adds to `changes` is
 # propagated as it was sent, unless it writes other commands to `propagated`.
 #
-# Handlers send no key events, so the lookups make them decline for a key that a watcher or an observer
-# follows. An index needs only the final value: `publish` reports the keys that it may list.
+# Handlers send no key events, so the lookups make them decline for a key that an observer follows. An index
+# needs only the final value: `publish` reports the keys that it may list. A watcher needs only to know that
+# its key has changed. `changes` says so for a command with one key, and any other declines.
 
 cimport cython
 from libc.stdint cimport int64_t
@@ -36,6 +37,7 @@ cdef class NativeCall:
     cdef const Slice* argv
     cdef int argc
     cdef int slot  # of the first key, argv[1]
+    cdef bint has_one_key
 
     # Set by `begin`. Valid until Python code runs a command or a turn starts; see `refresh`.
     cdef object session  # the Python `Call`, for `rng` and `encoding_limits`
@@ -59,6 +61,7 @@ cdef class NativeCall:
     cdef Buffer reply, propagated
     cdef int more_propagated  # the number of commands in `propagated` after the first
     cdef int64_t changes, hits, misses
+    cdef object key_watchers  # to be told if the command adds to `changes`
 
     cdef int begin(self, session) except -1
     cdef int publish(self) except -1

@@ -141,8 +141,10 @@ cdef class NativeCall:
         cdef Place* place = &self.place
         if not self.look_up(position) and place.entry is not NULL:  # a write reports no miss
             return False
-        if self.watchers and to_bytes(place.key) in self.watchers:
-            return False
+        if self.watchers:
+            self.key_watchers = self.watchers.get(to_bytes(place.key))
+            if self.key_watchers is not None and not self.has_one_key:
+                return False
         return self._is_unobserved(self.observed, created)
 
     cdef bint _is_unobserved(self, tuple observed, type created) except -1:

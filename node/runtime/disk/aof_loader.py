@@ -145,12 +145,14 @@ class AofLoader:
         """Run commands, each given with its end offset."""
         waiting = deque([argv for argv, _ in commands])
         while waiting:
-            argv = None if cursor.run_compiled(waiting) else waiting.popleft()
-            _, end = commands[-1 - len(waiting)]
-            if argv is None:
-                cursor.shift(end - cursor.position)
+            if (errors := cursor.run_compiled(waiting)) is None:
+                argv = waiting.popleft()
+                self._run(cursor, argv, commands[-1 - len(waiting)][1])
             else:
-                self._run(cursor, argv, end)
+                cursor.shift(commands[-1 - len(waiting)][1] - cursor.position)  # annotations count too
+                if errors:
+                    self._command_offset = commands[-2 - len(waiting)][1]  # where EXEC begins
+                    self._count_errors(errors)
             while self._server.gates.is_script_suspended:
                 yield 0
         yield len(commands)

@@ -13,7 +13,6 @@ from shoal.cluster.bus.messages import NodeFlag
 from shoal.cluster.state.view import SavedConfig
 from shoal.node.persistence.errors import RdbError
 from shoal.node.persistence.rdb_loader import RdbLoader
-from shoal.node.replication.stream import render
 from shoal.node.resp.replies import OK, CommandError, Reply
 from shoal.node.runtime.disk.aof import AppendOnlyFile
 from shoal.node.runtime.disk.aof_loader import AofLoader, LoadingFailed
@@ -68,10 +67,8 @@ def _load_last_snapshot(server: Server, log: Log, disk: Disk, *, is_replica: boo
         raise RdbError(f"Fatal error loading the DB {path.absolute()}: {error}") from None
     server.pop_log.load(loader.auxiliary)
     server.replication.resume(loader.auxiliary, is_replica=is_replica)
-    if server.replication.stream.is_recording:
-        for index, key in loader.expired:
-            dropped = [(index, (b"DEL", key))]
-            server.replication.stream.append(dropped, render(dropped))
+    for index, key in loader.expired:
+        server.propagation.send_to_replicas([(b"DEL", key)], index)
     expired = len(loader.expired)
     server.rdb.keys_loaded, server.rdb.keys_expired = loader.loaded, expired
     counts = f"keys loaded: {loader.loaded}, keys expired: {expired}"

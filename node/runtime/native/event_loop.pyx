@@ -84,7 +84,8 @@ cdef class EventLoop:
         self._connections, self._by_session = reactor.connections, reactor.by_session
         self._outgoing, self._poller = reactor.server.outgoing, Poller(reactor.epoll)
         self._read_buffer, self._readers = bytearray(2 * READ_SIZE), [None] * MAX_BATCH_COMMANDS
-        self._quick_writes = QuickWrites(reactor.server, reactor.node, native_input.dispatcher)
+        self._quick_writes = QuickWrites(reactor.server, reactor.node)
+        native_input.on_publish = self.publish
         if reactor.server.context.clock_ns is perf_counter_ns:  # the same clock, without a Python call
             native_input.dispatcher.timing.compiled_clock = _steady_ns
 
@@ -144,11 +145,11 @@ cdef class EventLoop:
             if now_ms != self._turn_ms:
                 self._input.set_clocks(now_ms, (_steady_ns() + self._steady_ahead_ns) // 1_000_000)
         self._turn_ms = now_ms
-        self._needs_full_turn = self._input.used_python = False
+        self._needs_full_turn = self._input.dispatcher.needs_full_turn = False
         for index in range(count):
             self._read(self._poller.events[index].fd, self._poller.events[index].events)
         self._run_reads()
-        self._needs_full_turn |= self._input.used_python
+        self._needs_full_turn |= self._input.dispatcher.needs_full_turn
         if self._input.dispatcher.has_called_python:
             self._input.dispatcher.has_called_python = False
             self._needs_full_turn = self._needs_full_turn or self._server.has_work_for_full_turn
@@ -156,8 +157,7 @@ cdef class EventLoop:
             self._finish_quick_turn()
             if not self._needs_full_turn:
                 return 0
-        self._publish()
-        self._input.end()
+        self._input.publish()
         self._reactor.finish_turn()
         self._yield_at_ns = UNKNOWN
         self._wants_turn = self._server.wants_turn
@@ -174,10 +174,10 @@ cdef class EventLoop:
         """Bring the server up to date, because Python code runs next."""
         self._needs_full_turn = True
         self._run_reads()
-        self._publish()
-        self._input.end()
+        self._input.publish()
 
-    cdef int _publish(self) except -1:
+    def publish(self):
+        """Add the counters of the quick turns to the statistics."""
         statistics = self._server.statistics
         if self._total_ns:
             statistics.turns += self._quick_turns
@@ -256,7 +256,7 @@ cdef class EventLoop:
     def send_replies(self):
         """Send the output of every client in `Server.outgoing`."""
         self._send_replies()
-        self._publish()
+        self.publish()
 
     cdef int _send_replies(self) except -1:
         outgoing = self._outgoing[:]

@@ -12,31 +12,28 @@ them all, they take the usual path, which handles the error.
 cimport cython
 from posix.unistd cimport write
 
-from shoal.node.resp.native.buffer cimport to_bytes
-
 cdef enum:
     NO_FILE = -1
 
 
 @cython.final
 cdef class QuickWrites:
-    def __cinit__(self, server, node, NativeDispatcher dispatcher not None):
-        self._dispatcher, self._node = dispatcher, node
+    def __cinit__(self, server, node):
+        self._node, self._propagation, self._sent = node, server.propagation, []
+        self._writes, self._unit = server.propagation.writes, server.propagation.unit
         self._aof, self._aof_pending, self._stream = server.aof, server.aof.pending, server.propagation.stream
 
     cdef bint propagate(self) except -1:
         """Pass on the turn's writes. Returns False if they need a full turn before they are acknowledged."""
-        cdef NativeDispatcher dispatcher = self._dispatcher
-        cdef Slice writes = dispatcher.undelivered()
-        if writes.size:
-            if dispatcher.on_delivered is not None and self._deliver(writes):
-                dispatcher.delivered += writes.size
+        cdef bint has_writes = len(self._writes) > 0
+        if has_writes:
+            if self._propagation.catch_up is not None and not self._unit and self._deliver():
                 return True
-            dispatcher.propagate()
-        # The dispatcher also propagates by itself, whenever the next client uses another database.
+            self._propagation.flush()
+        # The dispatcher also flushes by itself, whenever the next client uses another database.
         if self._aof_pending and not self._node.aof_appender.append_pending():
             return False
-        if writes.size:
+        if has_writes:
             self._open()
         return True
 
@@ -46,29 +43,29 @@ cdef class QuickWrites:
         if fd is not None:
             self._aof_fd = fd
             self._replicas = self._stream.attached if self._stream.is_recording else None
-            self._dispatcher.on_delivered = self._catch_up
+            self._propagation.catch_up = self._catch_up
 
-    cdef bint _deliver(self, Slice writes) except -1:
-        cdef Py_ssize_t written
+    cdef bint _deliver(self) except -1:
+        cdef bytes writes = b"".join(self._writes)
+        cdef const char* data = writes
+        cdef Py_ssize_t written, size = len(writes)
         if self._aof_fd != NO_FILE:
             with nogil:
-                written = write(self._aof_fd, writes.data, writes.size)
-            if written < writes.size:
+                written = write(self._aof_fd, data, size)
+            if written < size:
                 self._node.aof_appender.increment.written_ahead = max(written, 0)
                 return False
         if self._replicas:
-            data = to_bytes(writes)
             for replica in self._replicas:
                 if replica.is_caught_up:
-                    replica.session.send_bytes(data)
+                    replica.session.send_bytes(writes)
+        self._sent.append(writes)
+        del self._writes[:]
         return True
 
-    def _catch_up(self, bytes writes not None, list writers not None):
-        history = self._stream.history
-        if self._aof_fd != NO_FILE:
+    def _catch_up(self):
+        writes, self._sent = b"".join(self._sent), []
+        if writes and self._aof_fd != NO_FILE:
             self._node.aof_appender.count_direct(len(writes))
-        if self._replicas is not None:
-            history.feed(writes)
-        offset = history.offset
-        for session in writers:
-            session.write_offset = offset
+        if writes and self._replicas is not None:
+            self._stream.history.feed(writes)

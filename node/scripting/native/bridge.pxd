@@ -4,7 +4,6 @@ from shoal.node.scripting.native.lua cimport State
 
 cdef class Bridge:
     # Set by a subclass before it calls a script
-    cdef bint is_open  # cleared when Python takes over
     cdef const Slice* arguments  # KEYS, then ARGV
     cdef int key_count, argument_count, resp
 
@@ -14,6 +13,7 @@ cdef class Bridge:
     cdef object error  # from `run_command`. The subclass raises it when the script calls Python instead.
 
     cdef bint run_command(self, const Slice* argv, int argc, Slice* reply) except -1
+    cdef bint takes_result(self) except -1
 
 
 cdef void add_bridge_functions(State* state, void* bridge) noexcept nogil

@@ -53,7 +53,11 @@ cdef class Bridge:
         return (<const char*>&pointer)[: sizeof(pointer)]
 
     cdef bint run_command(self, const Slice* argv, int argc, Slice* reply) except -1:
-        """Run a command and set its reply, in RESP2. If the result is False, Python runs it."""
+        """Run a command and set its reply, in RESP2, valid until the next one. If False, Python runs it."""
+        return False
+
+    cdef bint takes_result(self) except -1:
+        """Whether what the running script returns should be encoded in `result`."""
         return False
 
 
@@ -117,7 +121,7 @@ cdef int _call(State* state) noexcept nogil:
     cdef void* bridge = _bridge(state)
     cdef int argc = lua.gettop(state)
     cdef Slice reply
-    if (<Bridge>bridge).is_open and 0 < argc <= MAX_ARGUMENTS and _run(state, <Bridge>bridge, argc, &reply):
+    if 0 < argc <= MAX_ARGUMENTS and _run(state, <Bridge>bridge, argc, &reply):
         _push_reply(state, reply.data, reply.data + reply.size)
         if reply.data[0] == c'-' and lua.toboolean(state, upvalue(RAISES_ERRORS)):
             lua.error(state)
@@ -210,17 +214,19 @@ cdef void _push_error(State* state, Slice text) noexcept nogil:
 cdef int _send_result(State* state) noexcept nogil:
     """Takes what the script has returned. Returns true if that is now in `Bridge.result`."""
     cdef void* bridge = _bridge(state)
-    if not (<Bridge>bridge).is_open or not lua.checkstack(state, MAX_DEPTH + STACK_PER_LEVEL):
+    if not lua.checkstack(state, MAX_DEPTH + STACK_PER_LEVEL):
         return DECLINED
     lua.pushboolean(state, _keep_result(state, <Bridge>bridge))
     return 1
 
 
 cdef bint _keep_result(State* state, Bridge bridge) noexcept with gil:
+    bridge.has_result = False
     try:
-        bridge.has_result = _write_value(state, &bridge.result, bridge.resp, MAX_DEPTH)
+        if bridge.takes_result():
+            bridge.has_result = _write_value(state, &bridge.result, bridge.resp, MAX_DEPTH)
     except MemoryError:
-        bridge.has_result = False
+        pass
     return bridge.has_result
 
 

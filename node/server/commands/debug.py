@@ -19,7 +19,6 @@ from shoal.node.persistence.rdb_loader import RdbLoader
 from shoal.node.persistence.rdb_reader import RdbReader
 from shoal.node.persistence.snapshot_encoder import SnapshotEncoder
 from shoal.node.replication.history import NO_REPLID
-from shoal.node.replication.stream import render
 from shoal.node.resp.replies import (
     NO_REPLY,
     OK,
@@ -238,10 +237,7 @@ def _skip_checksums(session: ServerSession, switch: bytes) -> Reply:
 
 def _replicate(session: ServerSession, *args: bytes) -> Reply:
     """Send a command to the replicas without running or validating it."""
-    replication = session.server.replication
-    if replication.stream.is_recording:
-        operations = [(session.db.index, args)]
-        replication.stream.append(operations, render(operations))
+    session.server.propagation.send_to_replicas([args], session.db.index)
     return OK
 
 

@@ -27,7 +27,9 @@ class Monitors:
             self._gates.has_monitors = bool(self.sessions)
 
     def feed(self, session: Session, argv: Arguments) -> None:
-        """Show a command of `session` to every monitor."""
+        """Show a command of `session` to every monitor, unless it comes from the AOF."""
+        if self._gates.loading and session.is_primary_link:
+            return
         line = Status(monitor_line(session, argv))
         for monitor in self.sessions:
             monitor.send(line)

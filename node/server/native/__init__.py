@@ -1,9 +1,7 @@
-"""Runs commands with compiled handlers, and passes all others to the Python code around it.
+"""Runs commands with compiled handlers, and asks the Python code around it about all others.
 
-- `client_input.pyx`: runs commands straight from the bytes that a client sent. Start here.
-- `dispatch.pyx`: checks, runs, times and propagates them.
-- `scripts.pyx`: runs scripts and their commands, and hands them over to Python if necessary.
-- `transactions.pyx`: does the same for transactions.
-- `permissions.pyx`: checks ACL rules.
-- `commands.pyx`: finds the commands that have a compiled handler, and holds their statistics.
+- `client_input.pyx`: the loop over a client's commands, which `requests.pxd` reads. Start here.
+- `dispatch.pyx`: runs one command, with `checks.pyx`, `writes.pyx` and `timing.pyx`.
+- `scripts.pyx` and `transactions.pyx`: run several as one.
+- `commands.pyx`: finds a command, and holds its statistics.
 """

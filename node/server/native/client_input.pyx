@@ -1,24 +1,26 @@
-"""Runs commands straight from a client's bytes, without making Python objects of them.
+"""The loop over a client's commands. It runs them straight from their bytes, without making objects of them.
 
-From the first command that cannot run this way, the rest of the read goes to `ClientInput`.
+If compiled code cannot run a command, Python's `Dispatcher` runs that one, and the loop goes on. Input that
+is incomplete or has to wait goes to `ClientInput`, which brings it back to this loop once it is parsed.
 """
 
 cimport cython
+from cpython.pyport cimport PY_SSIZE_T_MAX
 
 from shoal.node.resp.native.buffer cimport slice_of, to_bytes
-from shoal.node.resp.native.parser cimport parse_bulk, parse_header
+from shoal.node.resp.native.parser cimport parse_bulk, take_command
 from shoal.node.server.native.attributes cimport Attribute, attribute, load, store
-from shoal.node.server.native.commands cimport HANDLER, OTHER, SCRIPT
-from shoal.node.server.native.dispatch cimport (
-    FINISHED, HANDED_OVER, MAX_BATCH_ARGUMENTS, MAX_BATCH_COMMANDS, NOT_STARTED, Batch,
-)
+from shoal.node.server.native.commands cimport HANDLER, MULTI, OTHER, SCRIPT
+from shoal.node.server.native.dispatch cimport MAX_BATCH_COMMANDS
+from shoal.node.server.native.requests cimport parse_name, share_of, unread
 
 from shoal.node.resp.parser import CommandParser
 from shoal.node.server import client_input
+from shoal.node.server.monitoring.command_timing import SHARE_NS
 from shoal.node.server.state.session import Session
 
-cdef Attribute PLAIN = attribute(Session, "plain")
-cdef Attribute ONLY_TRACKS = attribute(Session, "only_tracks")
+cdef Attribute TRANSACTION = attribute(Session, "_transaction")
+cdef Attribute UNRECEIVED_POPS = attribute(Session, "_unreceived_pops")
 cdef Attribute WATCHED = attribute(Session, "watched")
 cdef Attribute PARSER = attribute(Session, "parser")
 cdef Attribute BLOCKED = attribute(Session, "blocked")
@@ -31,26 +33,19 @@ cdef Attribute AT_BOUNDARY = attribute(CommandParser, "at_boundary")
 
 cdef int COMMANDS_PER_TURN = client_input.COMMANDS_PER_CLIENT_PER_TURN
 
-cdef enum:
-    # A short request can make a script write a lot. After this much, a full turn checks `maxmemory`.
-    MAX_SCRIPT_WRITE_BYTES = 128 * 1024
-    SOON_MS = 200  # the runtime has looked at the timeouts again before then
-
 
 @cython.final
 cdef class NativeInput:
-    """Stands in front of a `ClientInput`. After `feed`, call `end` before any other code uses the server."""
+    """Stands in front of `ClientInput`. After `feed`, call `publish` before other code uses the server."""
 
-    def __cinit__(
-        self,
-        context,
-        NativeDispatcher dispatcher not None,
-        NativeScripts scripts not None,
-        NativeTransactions transactions not None,
-        python_input,
-    ):
-        self._context, self.dispatcher, self._input = context, dispatcher, python_input
-        self._scripts, self._transactions, self._passed_on = scripts, transactions, []
+    def __cinit__(self, server):
+        self._context, self._input = server.context, server.input
+        self._reference, self._client_limits = server.dispatcher, server.client_limits
+        self.dispatcher = NativeDispatcher(server.context, server.table, server.runner, server.acl)
+        self.scripts = NativeScripts(self.dispatcher, server.runner, server.scripts)
+        self._transactions = NativeTransactions(server.config, self.dispatcher)
+
+    # --- bytes -------------------------------------------------------------------------------------
 
     def receive(self, session, bytes data not None):
         if session.parser.lacking:  # part of a large argument, which `feed` would copy
@@ -61,7 +56,7 @@ cdef class NativeInput:
     def receive_all(self, received):
         for session, data in received:
             self.feed(session, slice_of(<bytes?>data))
-        self.end()
+        self.publish()
 
     cdef void prefetch(self, const Slice* reads, int count) noexcept:
         """Prefetch the first argument of each read as a key, so that the clients' cache misses overlap."""
@@ -70,7 +65,7 @@ cdef class NativeInput:
         cdef const char* at
         cdef int index, found = 0
         for index in range(min(count, <int>MAX_BATCH_COMMANDS)):
-            at = _parse_name(reads[index], &name)
+            at = parse_name(reads[index], &name)
             if at is not NULL and parse_bulk(at, reads[index].data + reads[index].size, &keys[found]):
                 found += 1
         self.dispatcher.prefetch_keys(keys, found)
@@ -80,143 +75,135 @@ cdef class NativeInput:
         self.dispatcher.set_clocks(now_ms, steady_ms)
 
     cdef int feed(self, session, Slice data) except -1:
-        """Run the commands of one read, or keep them for `end`."""
-        command = self._first_command(data)
-        if command is None or (command.kind == OTHER and command.subcommands is None):
-            return self._pass_on(session, data)
-        if self._passed_on:
-            self.end()  # clients run in the order of their reads
-        if not self._has_begun:
-            self._begin()
-        if not self._may_run(session, data.size):
-            return self._pass_on(session, data)
-        return self._run(session, data)
+        """`ClientInput.receive`"""
+        if not self._reads:
+            self._credit_bytes, self._max_read_bytes = self._input.unchecked_sizes()
+            self._steady_ms = self._context.keyspace.steady_ms
+        if not self._may_run(session, data):
+            self.dispatcher.needs_full_turn = True
+            self.publish()
+            self._input.receive(session, to_bytes(data))
+            return 0
+        store(session, LAST_SEEN_MS, self._steady_ms)
+        self._reads, self._input_bytes = self._reads + 1, self._input_bytes + data.size
+        cdef Share share = Share(data, NULL, 0, 0, COMMANDS_PER_TURN, self._credit_bytes, 0)
+        cdef bint is_over = self._run(session, &share) or share.count == share.max_count
+        cdef bint has_grown = <Py_ssize_t>load(session, OUT_BYTES) > share.max_output_bytes
+        if share.size < data.size or has_grown or load(session, CLOSING):
+            self.dispatcher.needs_full_turn = True
+            self.publish()
+            self._input.keep(session, to_bytes(unread(&share)), must_wait=is_over)
+        elif load(session, WATCHED) or not self._reads:  # Python has run, so the client may have grown
+            self._input.measure(session)
+            self.dispatcher.has_called_python = True
 
-    cdef int end(self) except -1:
-        """Publish what the compiled handlers did, then run the input that was passed on."""
-        if self._has_begun:
-            self._has_begun = False
-            self.dispatcher.end()
-            statistics = self._context.statistics
-            statistics.reads += self._reads
-            statistics.input_bytes += self._input_bytes
-            self._reads = self._input_bytes = 0
-        if self._passed_on:
-            received, self._passed_on = self._passed_on, []
-            self._input.receive_all(received)
-
-    cdef int _begin(self) except -1:
-        self._credit_bytes, self._max_read_bytes = self._input.unchecked_sizes()
-        self._steady_ms = self._context.keyspace.steady_ms
-        self.dispatcher.begin()
-        self._has_begun = True
-
-    cdef bint _may_run(self, session, Py_ssize_t size) except -1:
+    cdef bint _may_run(self, session, Slice data) except -1:
         return (
-            size <= self._max_read_bytes
-            and (load(session, PLAIN) or (load(session, ONLY_TRACKS) and not session.tracker.caching))
+            data.size <= self._max_read_bytes
             and load(load(session, PARSER), AT_BOUNDARY)
             and load(session, BLOCKED) is None
+            and load(session, UNRECEIVED_POPS) is None
             and not (load(session, PENDING) or load(session, READ_AHEAD))
             and not (<Py_ssize_t>load(session, OUT_BYTES) or load(session, CLOSING))
         )
 
-    cdef int _run(self, session, Slice data) except -1:
+    cdef int publish(self) except -1:
+        """Bring the server up to date, because Python runs next."""
+        self.dispatcher.publish()
+        if self._reads:
+            statistics = self._context.statistics
+            statistics.reads += self._reads
+            statistics.input_bytes += self._input_bytes
+            self._reads = self._input_bytes = 0
+        if self.on_publish is not None:
+            self.on_publish()
+
+    # --- parsed commands ---------------------------------------------------------------------------
+
+    def execute_share(self, session, waiting):
+        """See `Dispatcher.execute_share`."""
+        cdef Share share = share_of(waiting, self._client_limits.output_budget(session))
+        if not load(session, CLOSING):
+            self._run(session, &share)
+        self.dispatcher.publish()
+        if <Py_ssize_t>load(session, OUT_BYTES) > share.max_output_bytes:
+            self._client_limits.check_output(session)
+        _remove_read(waiting, &share)
+
+    def replay(self, session, waiting):
+        """See `Replay.apply_compiled`."""
         cdef NativeDispatcher dispatcher = self.dispatcher
-        cdef const char* at = data.data
-        cdef const char* end = at + data.size
-        cdef int added, done, left = COMMANDS_PER_TURN
-        cdef Slice last
-        cdef Pipeline pipeline
-        dispatcher.begin_client(session, self._credit_bytes)
-        while at < end and not dispatcher.is_share_over:
-            added = self._fill_batch(at, end, min(left, <int>MAX_BATCH_COMMANDS))
-            done = dispatcher.run_batch()
-            if done:
-                last = dispatcher.batch.requests[done - 1].encoded
-                at, left = last.data + last.size, left - done
-            if not added and left:
-                pipeline = Pipeline(Slice(at, end - at), left)
-                outcome = self._run_unbatched(session, &pipeline)
-                at, left = pipeline.unread.data, pipeline.left
-                if outcome != FINISHED:
-                    break
-            elif not 0 < done == added:
-                break
-        dispatcher.end_client()
-        if load(session, WATCHED):
-            self._input.measure(session)
-            dispatcher.has_called_python = True
-
-        cdef bint must_wait = dispatcher.is_share_over or not left
-        if at < end and not must_wait:
-            self._input_bytes += at - data.data
-            return self._pass_on(session, Slice(at, end - at))
-        store(session, LAST_SEEN_MS, self._steady_ms)
-        self._reads += 1
-        self._input_bytes += data.size
-        if must_wait and (at < end or _needs_attention(session, self._credit_bytes, self._steady_ms)):
-            self.used_python = True
-            self._input.postpone(session, to_bytes(Slice(at, end - at)))
-
-    cdef Progress _run_unbatched(self, session, Pipeline* pipeline) except RAISED:
-        """Run the leading scripts, or one transaction."""
-        command = self._first_command(pipeline.unread)
-        if command is None or command.kind in (HANDLER, OTHER) or not load(session, PLAIN):
-            return NOT_STARTED
-        if command.kind == SCRIPT:
-            outcome = self._scripts.run(session, pipeline)
+        cdef Share share = share_of(waiting, PY_SSIZE_T_MAX)
+        command = dispatcher.peek(&share)
+        if command is None or (command.run is NULL and command.kind != MULTI):
+            return 0, []
+        dispatcher.enter(session, &share)
+        if command.kind == MULTI:
+            self._transactions.run(session, &share)
         else:
-            outcome = self._transactions.run(session, command, pipeline)
-            if outcome == HANDED_OVER:
-                self.dispatcher.is_share_over |= load(session, OUT_BYTES) > self._credit_bytes
-        if outcome == HANDED_OVER:
-            self._begin()
-        if outcome == HANDED_OVER or self._scripts.written_bytes > MAX_SCRIPT_WRITE_BYTES:
-            self.used_python, self._scripts.written_bytes = True, 0
-        return outcome
+            while not dispatcher.is_share_over and dispatcher.run_batch(&share):
+                pass
+        dispatcher.publish()
+        _remove_read(waiting, &share)
+        errors, dispatcher.errors = dispatcher.errors, []
+        return share.size, errors
 
-    cdef int _fill_batch(self, const char* at, const char* end, int limit) except -1:
-        """Parse up to `limit` commands into the dispatcher's batch. Returns how many it accepted."""
-        cdef Batch* batch = &self.dispatcher.batch
-        cdef Py_ssize_t index, argc = 0
-        cdef const char* start
-        cdef Slice* argv
-        while batch.count < limit:
-            start, argv = at, batch.arguments + batch.arguments_used
-            at = parse_header(at, end, c'*', &argc)
-            if at is NULL or not 0 < argc <= MAX_BATCH_ARGUMENTS - batch.arguments_used:
+    # --- the loop ----------------------------------------------------------------------------------
+
+    cdef bint _run(self, session, Share* share) except -1:
+        """Run the complete commands. Returns whether the client has to wait before any further ones."""
+        cdef bint is_over = False
+        while not is_over and share.count < share.max_count:
+            if share.parsed is NULL and share.size == share.data.size:
                 break
-            for index in range(argc):
-                at = parse_bulk(at, end, &argv[index])
-                if at is NULL:
-                    return batch.count
-            command = self.dispatcher.commands.find(argv[0])
-            if command is None or not self.dispatcher.add(command, argc, Slice(start, at - start)):
+            if self._run_compiled(session, share):
+                is_over = self.dispatcher.is_share_over
+            elif (argv := _take(share)) is not None:
+                is_over = self._ask_python(session, share, argv)
+            else:
                 break
-        return batch.count
+        self.dispatcher.leave()
+        return is_over
 
-    cdef Command _first_command(self, Slice data):
-        cdef Slice name
-        return None if _parse_name(data, &name) is NULL else self.dispatcher.commands.find(name)
+    cdef bint _run_compiled(self, session, Share* share) except -1:
+        """Run at least the next command, or return False and do nothing."""
+        cdef NativeDispatcher dispatcher = self.dispatcher
+        command = dispatcher.peek(share)
+        if command is None or (command.kind == OTHER and command.subcommands is None):
+            return False
+        dispatcher.enter(session, share)
+        if command.kind in (HANDLER, OTHER) and load(session, TRANSACTION) is None:
+            is_caching = dispatcher.tracker is not None and dispatcher.tracker.caching
+            return not is_caching and dispatcher.run_batch(share)
+        if dispatcher.tracker is not None:
+            return False
+        if command.kind == SCRIPT and load(session, TRANSACTION) is None:
+            return self.scripts.run(session, share)
+        return self._transactions.run(session, share)
 
-    cdef int _pass_on(self, session, Slice data) except -1:
-        self.used_python = True
-        self._passed_on.append((session, to_bytes(data)))
+    cdef bint _ask_python(self, session, Share* share, list argv) except -1:
+        """Let Python run or refuse one command. Returns whether the client's share is over."""
+        self.dispatcher.needs_full_turn = True
+        self.publish()
+        share.until_ns = share.until_ns or self.dispatcher.timing.now_ns() + SHARE_NS
+        self._reference.execute(session, argv)
+        return (
+            load(session, BLOCKED) is not None
+            or load(session, CLOSING)
+            or <Py_ssize_t>load(session, OUT_BYTES) > share.max_output_bytes
+            or self.dispatcher.timing.now_ns() > share.until_ns
+        )
 
 
-cdef bint _needs_attention(session, Py_ssize_t credit_bytes, steady_ms) except -1:
-    """Whether a client that was stopped after its last command times out soon, or may exceed a limit."""
-    blocked = load(session, BLOCKED)
-    if blocked is not None and blocked.deadline_ms is not None and blocked.deadline_ms - steady_ms < SOON_MS:
-        return True
-    return <Py_ssize_t>load(session, OUT_BYTES) > credit_bytes or load(session, CLOSING)
+cdef list _take(Share* share):
+    """Go past the next command and return its arguments, if it is complete."""
+    cdef Slice rest = unread(share)
+    argv = take_command(&rest) if share.parsed is NULL else <list?>(<object>share.parsed)[share.count]
+    if argv is not None:
+        share.count, share.size = share.count + 1, share.data.size - rest.size
+    return argv
 
 
-cdef inline const char* _parse_name(Slice data, Slice* name) noexcept:
-    """Find the name of the first command. Returns where its arguments start, or NULL."""
-    cdef Py_ssize_t argc
-    cdef const char* at = parse_header(data.data, data.data + data.size, c'*', &argc)
-    if at is NULL:
-        return NULL
-    return parse_bulk(at, data.data + data.size, name)
+cdef int _remove_read(waiting, const Share* share) except -1:
+    for _ in range(share.count):
+        waiting.popleft()

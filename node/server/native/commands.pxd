@@ -3,6 +3,7 @@ from libc.stdint cimport int64_t, uint64_t
 
 from shoal.node.commands.native.call cimport HandlerFunction
 from shoal.node.resp.native.buffer cimport Slice
+from shoal.node.server.native.requests cimport Request
 
 cdef enum:
     HISTOGRAM_BUCKETS = 64
@@ -35,7 +36,6 @@ cdef class Command:
     cdef int key_count  # 0 if it varies
     cdef int after_keys  # if it varies, the number of arguments that follow the keys
     cdef int access  # the ACL permissions on its keys that are enough for any arguments
-    cdef bint is_quick  # if so, consecutive calls are timed together
     cdef bint may_grow, is_read, is_write, changes_data, runs_in_scripts
     cdef bint is_counted
     cdef int64_t nanoseconds, cross_slot_calls
@@ -54,5 +54,9 @@ cdef class Commands:
     cdef Command resolve(self, Command command, const Slice* argv, Py_ssize_t argc)
     cdef Command _create(self, bytes name, entry)
     cdef Command _add(self, bytes name)
-    cdef int count(self, Command command, int64_t calls, int64_t nanoseconds) except -1
+    cdef int count(self, Command command, int64_t nanoseconds) except -1
     cdef int publish(self) except -1
+
+
+cdef inline bint is_kind(const Request* request, Kind kind) noexcept:
+    return (<Command>request.command).kind == kind

@@ -12,6 +12,9 @@ from shoal.node.server.acl.permissions import needed_access
 from shoal.node.server.acl.selectors import Access
 from shoal.node.server.state.command_entry import NO_SINGLE_KEY, UNKNOWN
 
+cdef extern from *:
+    int leading_zeros "__builtin_clzll" (unsigned long long word) noexcept
+
 cdef dict KINDS = {
     "EVAL": SCRIPT, "EVALSHA": SCRIPT, "FCALL": SCRIPT,
     "EVAL_RO": SCRIPT, "EVALSHA_RO": SCRIPT, "FCALL_RO": SCRIPT,
@@ -45,7 +48,6 @@ cdef class Command:
             self.access |= needed_access(keys.use) if keys.used_as is None else Access.BOTH
         if self.kind in (HANDLER, WATCH):  # the arguments of scripts and EXEC decide where their keys are
             self.has_keys = entry.names_keys
-            self.is_quick = Flag.FAST in spec.flags or spec.complexity == "O(1)"
             self.is_irregular = spec.channels is not None or (self.has_keys and not _locate_keys(self))
         if spec.name in HANDLERS:
             self.run = (<Handler?>HANDLERS[spec.name]).run
@@ -71,14 +73,11 @@ cdef bint _locate_keys(Command command) except -1:
 
 @cython.final
 cdef class Commands:
-    """Finds commands by name, in any case. Those without compiled code are added when they are first used."""
+    """Finds commands by name, in any case. Each is added when it is first used."""
 
     def __cinit__(self, table, statistics):
         self._entries, self._subcommands, self._buckets = table.entries, table.subcommands, [()] * BUCKETS
         self._counted, self.all, self._statistics = [], [], statistics
-        for declared in (*HANDLERS, *KINDS):
-            if (command := self._add(declared.lower().encode())) is not None:
-                command.entry.is_compiled = command.kind in (HANDLER, SCRIPT, MULTI)
 
     cdef Command find(self, Slice name):
         if not 3 <= name.size <= MAX_NAME_BYTES:
@@ -90,7 +89,7 @@ cdef class Commands:
 
     cdef Command resolve(self, Command command, const Slice* argv, Py_ssize_t argc):
         """For a container, find the subcommand if it is direct."""
-        if command.subcommands is None or argc < 2 or argv[1].size > MAX_NAME_BYTES:
+        if argc < 2 or argv[1].size > MAX_NAME_BYTES:
             return command
         return command.subcommands.get(to_bytes(argv[1]).lower(), command)
 
@@ -111,14 +110,8 @@ cdef class Commands:
         self.all.append(Command(name, entry, len(self.all)))
         return self.all[-1]
 
-    cdef int count(self, Command command, int64_t calls, int64_t nanoseconds) except -1:
-        """Record calls that were timed together."""
-        cdef int64_t each = nanoseconds // calls
-        cdef int bit_length = 0
-        while each > 0:
-            each >>= 1
-            bit_length += 1
-        command.histogram_ns[bit_length] += calls
+    cdef int count(self, Command command, int64_t nanoseconds) except -1:
+        command.histogram_ns[64 - leading_zeros(nanoseconds) if nanoseconds > 0 else 0] += 1
         command.nanoseconds += nanoseconds
         if not command.is_counted:
             self._counted.append(command)

@@ -82,12 +82,9 @@ class ReplicationApplier:
         cursor, waiting, failure = self.cursor, self._waiting, None
         may_compile = IS_COMPILED and self._are_all_plain()
         while waiting and not cursor.is_suspended:
-            if may_compile and (size := cursor.run_compiled(waiting)):
-                cursor.shift(size)
-                continue
             argv, committed = waiting[0], cursor.committed
-            if may_compile and (errors := cursor.run_transaction(waiting)) is not None:
-                argv = [b"EXEC"]
+            if may_compile and (errors := cursor.run_compiled(waiting)) is not None:
+                argv = [b"EXEC"]  # only a transaction has errors
             else:
                 end = cursor.position + command_size(waiting.popleft())
                 if self._raw[cursor.position] != _ARRAY or self._raw[end - 2 : end] != b"\r\n":

@@ -58,21 +58,11 @@ class ReplayCursor:
             self.committed = end
         return errors_in(reply)
 
-    def run_compiled(self, waiting: deque[Arguments]) -> int:
-        """Run and remove leading commands that have a compiled handler. The caller then calls `shift`.
-
-        Returns their size as `encode_command` spells them, which is 0 if none ran.
-        """
-        return self._replay.apply_compiled(self.session, waiting)
-
-    def run_transaction(self, waiting: deque[Arguments]) -> list[CommandError] | None:
-        """Run and remove a leading transaction with the compiled handlers, and return its errors.
-
-        Returns None and does nothing unless the transaction is complete and suits them.
-        """
-        size, reply = self._replay.apply_transaction(self.session, waiting)
+    def run_compiled(self, waiting: deque[Arguments]) -> list[CommandError] | None:
+        """See `Replay.apply_compiled`. Returns the errors, or None if nothing ran."""
+        size, errors = self._replay.apply_compiled(self.session, waiting)
         self.shift(size)
-        return errors_in(reply) if size else None
+        return errors if size else None
 
     def _script_ended(self, reply: Reply) -> None:
         self.is_suspended = False

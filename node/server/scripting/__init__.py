@@ -2,7 +2,7 @@
 
 - `scripts` compiles, runs and kills scripts. Start there.
 - `script_cache` and `functions` store compiled scripts and libraries.
-- `runs` has the state of one run and checks the script's flags.
+- `script_run` is the record of the running script, and `checks` takes it through the gates.
 - `script_api` answers the interpreter's callbacks, and `calls` implements `redis.call`.
 - `suspension` lets the node answer other clients during a long script.
 - `debugger` implements SCRIPT DEBUG.

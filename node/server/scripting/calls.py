@@ -12,25 +12,24 @@ from shoal.node.server.clients.tracking import Tracking
 from shoal.node.server.runner import CommandRunner
 from shoal.node.server.scripting.checks import WRONG_ARITY, ScriptChecks
 from shoal.node.server.scripting.debugger import ScriptDebugger
-from shoal.node.server.scripting.runs import EVERYWHERE, TO_AOF, TO_REPLICAS, ScriptRun
+from shoal.node.server.scripting.script_run import ScriptRun
 from shoal.node.server.state.command_table import CommandTable
 from shoal.node.server.state.context import ServerContext
 from shoal.node.server.state.session import Session
+from shoal.node.server.writes.propagation import EVERYWHERE
 
 
 class CompiledScripts(Bridge, Protocol):
-    """Runs scripts without a `ScriptRun` until they need Python. See `native/scripts.pyx`."""
+    """See `native/scripts.pyx`."""
 
-    @property
-    def started_ns(self) -> int | None:
-        """When its script started, or None if it runs none."""
-
-    def hand_over(self) -> None:
-        """If it runs a script, make that `ScriptCalls.running`. Raises `Bridge.error`."""
+    def publish(self) -> None:
+        """Bring the server up to date with the commands that compiled code has run. Raises `Bridge.error`."""
 
 
 class ScriptCalls:
     """Runs the commands of one server's scripts, in a session of their own."""
+
+    __slots__ = ("__dict__", "running")  # compiled code reads a slot faster
 
     def __init__(
         self,
@@ -53,21 +52,23 @@ class ScriptCalls:
         self.debugger: ScriptDebugger | None = None
         """The debugger of the running script, if it has one."""
 
-    def take_over(self) -> ScriptRun | None:
-        """Return the running script. If compiled code has run it so far, Python does from now on."""
-        if self.compiled is not None:
-            self.compiled.hand_over()
-        return self.running
+    def begin(self, run: ScriptRun) -> None:
+        run.begin(self.session)
+        self.running = run
 
-    def call(self, argv: tuple[bytes, ...]) -> Reply:
-        """Run a command for the running script. Errors are returned, not raised."""
-        run = self.running or self.take_over()
-        if run is None:
-            return CommandError("ERR redis.call/pcall can only be called inside a script invocation")
-        return self._call_checked(run, list(argv))
+    def publish(self) -> None:
+        """Call this before Python does anything for a script that uses more than its `ScriptRun`."""
+        if self.compiled is not None:
+            self.compiled.publish()
+
+    def end(self) -> None:
+        assert self.running is not None
+        self.publish()
+        self.running.caller.propagated = []  # its commands are propagated instead of the script
+        self.running = None
 
     def may_run(self, argv: Sequence[bytes]) -> bool | bytes:
-        entry, run = self._table.look_up(argv), self.running or self.take_over()
+        entry, run = self._table.look_up(argv), self.running
         if entry is None:
             return b"Invalid command passed to redis.acl_check_cmd()"
         if not entry.min_args <= len(argv) <= entry.max_args:
@@ -76,7 +77,12 @@ class ScriptCalls:
             return True
         return self._acl.denial(run.caller.user, entry.spec, argv) is None
 
-    def _call_checked(self, run: ScriptRun, argv: list[bytes]) -> Reply:
+    def call(self, arguments: tuple[bytes, ...]) -> Reply:
+        """Run a command for the running script. Errors are returned, not raised."""
+        run, argv = self.running, list(arguments)
+        if run is None:
+            return CommandError("ERR redis.call/pcall can only be called inside a script invocation")
+        self.publish()
         entry, debugger = self._table.look_up(argv), self.debugger
         if debugger is not None:
             debugger.command_called(argv)
@@ -91,31 +97,19 @@ class ScriptCalls:
             if debugger is not None:
                 debugger.command_refused(error.text)
             return error
-        before, timer = len(self._runner.propagation.operations), self._runner.timer
-        began_ns = timer.started_ns
+        propagation, timer = self._runner.propagation, self._runner.timer
+        propagation.targets, began_ns = run.targets, timer.started_ns
         try:
             reply = self._runner.run(self.session, entry, argv)
         except Exception as error:  # the script could catch it, and go on without the write's record
             self._runner.stop(entry, error)
+        propagation.targets = EVERYWHERE
         timer.started_ns = began_ns  # a script's time includes that of its commands
         if run.caller.tracker is not None:
             self._tracking.command_ran(run.caller.tracker, entry, argv)
-        if run.targets != EVERYWHERE:
-            self._restrict_propagation(run, before)
         if debugger is not None:
             debugger.command_answered(reply)
         return reply
-
-    def _restrict_propagation(self, run: ScriptRun, before: int) -> None:
-        """Apply `redis.set_repl` to the changes recorded from index `before` on."""
-        propagation = self._runner.propagation
-        changes = [argv for _, argv in propagation.operations[before:]]
-        if not run.targets:
-            del propagation.operations[before:]
-        elif run.targets == TO_REPLICAS:
-            propagation.only_for_replicas += changes
-        elif run.targets == TO_AOF:
-            propagation.only_for_aof += changes
 
     def _unknown_command(self, argv: Sequence[bytes]) -> str:
         if len(argv) == 1 and argv[0].lower() in self._table.subcommands:

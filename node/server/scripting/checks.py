@@ -10,7 +10,7 @@ from shoal.node.commands.spec import Flag
 from shoal.node.resp.replies import CommandError
 from shoal.node.scripting.shebang import ScriptFlag
 from shoal.node.server.clients.access import AccessControl
-from shoal.node.server.scripting.runs import ScriptRun
+from shoal.node.server.scripting.script_run import ScriptRun
 from shoal.node.server.state.command_entry import UNKNOWN, CommandEntry
 from shoal.node.server.state.context import ServerContext
 from shoal.node.server.state.gate import SAME, Gate, InScript
@@ -114,17 +114,8 @@ class ScriptChecks:
         slot = key_slot(keys[0])
         if run.slot is None:
             run.slot = slot
-        if not run.spans_slots and (run.slot != slot or spans_slots(keys)):
-            self._cross_slots(run)
-
-    def _cross_slots(self, run: ScriptRun) -> None:
-        """The dispatcher has already counted a script whose declared keys are in several slots."""
-        name = "fcall" if run.script.is_function else "eval"
-        is_declared = self._gates.serves_any_slot and spans_slots(run.arguments[: run.key_count])
-        may_cross = run.script.flags & (_COMPATIBLE | _ALLOW_CROSS_SLOT_KEYS)
-        if not (is_declared or run.caller.may_cross_slots(name) or may_cross):
+        if not run.spans_slots and (run.slot != slot or spans_slots(keys)) and not run.cross_slots():
             raise CommandError("ERR Script attempted to access keys that do not hash to the same slot")
-        run.spans_slots = True
 
 
 def effective_flags(flags: Flag, declared: int) -> Flag:

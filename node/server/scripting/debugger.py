@@ -16,7 +16,7 @@ from shoal.node.resp.parser import Arguments
 from shoal.node.resp.replies import CommandError, Reply, Status
 from shoal.node.scripting.interpreter import DebugRequest
 from shoal.node.server.scripting.debugger_texts import HELP, human
-from shoal.node.server.scripting.runs import ScriptRun
+from shoal.node.server.scripting.script_run import ScriptRun
 from shoal.node.server.scripting.suspension import Suspension
 from shoal.node.server.state.session import Session
 

@@ -19,7 +19,7 @@ has ended.
 from __future__ import annotations
 
 from shoal.cluster.effects import Level
-from shoal.node.server.scripting.runs import ScriptRun
+from shoal.node.server.scripting.script_run import ScriptRun
 from shoal.node.server.scripting.suspension import Suspension
 from shoal.node.server.state.context import CannotContinue, ServerContext
 

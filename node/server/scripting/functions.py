@@ -16,7 +16,7 @@ from shoal.node.scripting.interpreter import RegisteredFunction
 from shoal.node.scripting.lazy_interpreter import LazyInterpreter
 from shoal.node.scripting.library_header import BAD_NAME, is_name, split_header
 from shoal.node.scripting.shebang import FLAG_NAMES, ScriptFlag
-from shoal.node.server.scripting.runs import Runnable
+from shoal.node.server.scripting.runnable import Runnable
 from shoal.node.server.scripting.script_api import ScriptApi
 from shoal.node.server.state.context import ServerContext
 

@@ -12,7 +12,7 @@ from shoal.node.server.monitoring.command_timing import CommandTimer
 from shoal.node.server.scripting.calls import ScriptCalls
 from shoal.node.server.scripting.debugger import ScriptDebugger
 from shoal.node.server.scripting.demotion import KILLED_BY_FAILOVER
-from shoal.node.server.scripting.runs import ScriptRun
+from shoal.node.server.scripting.script_run import ScriptRun
 from shoal.node.server.scripting.suspension import Suspension
 from shoal.node.server.state.context import ServerContext
 
@@ -64,22 +64,20 @@ class ScriptApi:
 
     @resp.setter
     def resp(self, version: int) -> None:
-        self._calls.take_over()
         self._calls.session.resp = version
 
     def poll(self) -> bytes | None:
-        current, now_ns = self._calls.running or self._calls.compiled, self._timer.clock_ns()
-        if current is None or current.started_ns is None:
+        run, now_ns = self._calls.running, self._timer.clock_ns()
+        if run is None:
             began_ns = self.loading_since_ns
             return _LOAD_TIMEOUT if began_ns is not None and now_ns - began_ns > LOAD_LIMIT_NS else None
         threshold_ms = self._context.config.busy_reply_threshold
-        elapsed_ms = (now_ns - current.started_ns) // 1_000_000
+        elapsed_ms = (now_ns - run.started_ns) // 1_000_000
         if not threshold_ms or elapsed_ms < threshold_ms:
             return None
-        run = self._calls.take_over()
-        assert run is not None
+        self._calls.publish()
         if not run.is_busy:
-            run.is_busy = True
+            run.is_busy, run.is_ordinary = True, False
             self._log_slow(run, elapsed_ms)
         self._suspension.pause()
         if not run.killed:
@@ -101,12 +99,12 @@ class ScriptApi:
         self._context.log(Level.WARNING, text)
 
     def log(self, level: int, text: bytes) -> None:
-        self._calls.take_over()  # only a full turn writes the log
+        self._calls.publish()  # only a full turn writes the log
         self._context.log(_LEVELS[level], text.decode("utf-8", "replace"))
 
     def set_repl(self, targets: int) -> None:
-        if (run := self._calls.take_over()) is not None:
-            run.targets = targets
+        if (run := self._calls.running) is not None:
+            run.targets, run.is_ordinary = targets, False
 
     def cpu_seconds(self) -> float:
         return self._context.host.cpu_seconds()

@@ -12,7 +12,7 @@ from __future__ import annotations
 from collections import OrderedDict
 
 from shoal.lazy_dataclasses import dataclass
-from shoal.node.server.scripting.runs import Runnable
+from shoal.node.server.scripting.runnable import Runnable
 
 KEPT_FROM_EVAL = 500
 

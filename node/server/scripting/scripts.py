@@ -4,10 +4,13 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 from hashlib import sha1
+from typing import TYPE_CHECKING
 
 from shoal.cluster.effects import Level
+from shoal.cluster.routing import spans_slots
 from shoal.cluster.slots import key_slot
 from shoal.node.commands.spec import Flag
+from shoal.node.implementation import IS_COMPILED
 from shoal.node.resp.replies import NO_REPLY, CommandError, Reply
 from shoal.node.scripting.lazy_interpreter import LazyInterpreter
 from shoal.node.scripting.shebang import ScriptFlag, split_shebang
@@ -17,13 +20,18 @@ from shoal.node.server.scripting.calls import ScriptCalls
 from shoal.node.server.scripting.checks import effective_flags
 from shoal.node.server.scripting.debugger import ScriptDebugger
 from shoal.node.server.scripting.functions import Functions
-from shoal.node.server.scripting.runs import Runnable, ScriptRun
+from shoal.node.server.scripting.runnable import Runnable
 from shoal.node.server.scripting.script_api import ScriptApi
 from shoal.node.server.scripting.script_cache import CachedScript, ScriptCache
 from shoal.node.server.scripting.suspension import Suspension
 from shoal.node.server.state.command_entry import CommandEntry
 from shoal.node.server.state.context import ServerContext
 from shoal.node.server.state.session import Session
+
+if IS_COMPILED and not TYPE_CHECKING:
+    from shoal.node.server.native.script_run import ScriptRun
+else:
+    from shoal.node.server.scripting.script_run import ScriptRun
 
 _NO_FLAGS = int(ScriptFlag.COMPATIBLE)
 
@@ -113,34 +121,27 @@ class Scripts:
 
         Raises the script's error. Returns NO_REPLY if the script is suspended.
         """
-        run = ScriptRun(script, caller, keys, arguments, read_only, self._timer.started_ns)
+        is_routed = self._context.cluster is not None and keys > 0
+        slot = key_slot(arguments[0]) if is_routed else None
+        is_spanning = is_routed and self._context.gates.serves_any_slot and spans_slots(arguments[:keys])
+        run = ScriptRun(script, caller, read_only, self._timer.started_ns, slot, is_spanning)
+        run.is_ordinary = (
+            self.calls.debugger is None and caller.tracker is None and not caller.is_primary_link
+        )
+        self.calls.checks.check_start(run)
         if script.is_bounded:
-            return self._execute(run)
-        return self.suspension.run(caller, self._execute, run)
+            return self._execute((run, keys, arguments))
+        return self.suspension.run(caller, self._execute, (run, keys, arguments))
 
-    def _execute(self, run: ScriptRun) -> Reply:
+    def _execute(self, given: tuple[ScriptRun, int, Sequence[bytes]]) -> Reply:
+        run, keys, arguments = given
         script = run.script
-        self.enter(run)
+        execute = script.interpreter.run if self.calls.debugger is None else script.interpreter.debug
+        self.calls.begin(run)
         try:
-            if self.calls.debugger is not None:
-                return script.interpreter.debug(script.compiled, script.name, run.key_count, run.arguments)
-            return script.interpreter.run(script.compiled, script.name, run.key_count, run.arguments)
+            return execute(script.compiled, script.name, keys, arguments)
         finally:
-            self.leave(run.caller)
-
-    def enter(self, run: ScriptRun) -> None:
-        """Make `run` the running script, or raise CommandError if it may not start."""
-        calls = self.calls
-        calls.checks.check_start(run)
-        if self._context.cluster is not None and run.key_count:
-            run.slot = key_slot(run.arguments[0])
-        calls.session.act_for(run.caller)
-        calls.running = run
-
-    def leave(self, caller: Session) -> None:
-        """End the running script."""
-        self.calls.running = None
-        caller.propagated = []  # its commands are propagated instead of the script
+            self.calls.end()
 
     # --- debugging ---------------------------------------------------------------------------------
 

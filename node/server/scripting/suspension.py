@@ -26,6 +26,7 @@ from shoal.node.server.state.command_entry import CommandEntry
 from shoal.node.server.state.command_table import CommandTable
 from shoal.node.server.state.context import ServerContext
 from shoal.node.server.state.session import Session
+from shoal.node.server.writes.propagation import Route
 
 T = TypeVar("T")
 PAUSED = object()
@@ -64,7 +65,8 @@ class Suspension:
         """Whether the command waits for `wake`."""
         self.command: Arguments = []
         """The suspended command. See `set_command`."""
-        self._operations: list[tuple[int, tuple[bytes, ...] | Arguments]] = []
+        self._unit: list[tuple[Route, bytes]] = []
+        """Its writes so far."""
         self._now_ms = 0
         self._is_replaying = False
         self._began_ns = 0
@@ -102,9 +104,9 @@ class Suspension:
             return body(argument)  # part of a transaction that already runs in the worker
         began_ns = self._runner.timer.started_ns
         self._is_worker_busy = True
-        return self.settle(session, self.worker.switch(body, argument), began_ns)
+        return self._settle(session, self.worker.switch(body, argument), began_ns)
 
-    def settle(self, session: Session, outcome: Any, began_ns: int) -> Reply:
+    def _settle(self, session: Session, outcome: Any, began_ns: int) -> Reply:
         """Return or raise the worker's first result for a command, or suspend the command."""
         self._is_worker_busy = outcome is PAUSED
         if outcome is PAUSED:
@@ -138,15 +140,15 @@ class Suspension:
         if session is self._session:
             self.command = argv
 
-    def finish_call(
-        self, session: Session, entry: CommandEntry, argv: Arguments, reply: Reply, began_ns: int
-    ) -> int:
-        """Do the dispatcher's part for a script that compiled code has handed over. Returns the time."""
-        ended_ns = self._runner.after_call(session, entry, argv, self._context.keyspace.changes, began_ns)
-        if session.blocked is not None:
-            self.command = session.blocked.argv = argv
+    def adopt(
+        self, session: Session, entry: CommandEntry, argv: Arguments, outcome: object, began_ns: int
+    ) -> None:
+        """Suspend a script that compiled code has started in the worker, as the dispatcher would."""
+        reply = self._settle(session, outcome, began_ns)
+        assert session.blocked is not None
+        self._runner.after_call(session, entry, argv, self._context.keyspace.changes, began_ns)
+        self.command = session.blocked.argv = argv
         self._runner.finish(session, entry, argv, reply)
-        return ended_ns
 
     def pause(self) -> None:
         """Called by the running command to yield to the node. Returns when the command is resumed."""
@@ -168,22 +170,22 @@ class Suspension:
         assert worker is not None and session is not None
         keyspace, propagation, tracking = self._context.keyspace, self._runner.propagation, self._tracking
         now_ms, keyspace.now_ms = keyspace.now_ms, self._now_ms
-        operations, propagation.operations = propagation.operations, self._operations
+        outer = propagation.take_unit()
         tracking.running = session
         with Replaying(keyspace, self._is_replaying):
             outcome = worker.switch()
         tracking.running = None
-        if outcome is PAUSED:
-            self._save_state()
+        self._save_state()
         keyspace.now_ms = now_ms
-        propagation.operations = operations + propagation.operations
+        propagation.restore_unit(outer)
         if outcome is not PAUSED:
             self._finish(session, outcome)
 
     def _finish(self, session: Session, outcome: Reply | Raised) -> None:
         runner, entry = self._runner, self._table.look_up(self.command)
         assert entry is not None
-        self._is_worker_busy, self._session = False, None
+        runner.propagation.restore_unit(self._unit)
+        self._is_worker_busy, self._session, self._unit = False, None, []
         reply = runner.failed(entry, outcome.error) if isinstance(outcome, Raised) else outcome
         changes = self._context.keyspace.changes  # the commands that it ran have recorded their own
         runner.after_call(session, entry, self.command, changes, self._began_ns, is_resumed=True)
@@ -194,6 +196,5 @@ class Suspension:
 
     def _save_state(self) -> None:
         """Set aside the command's recorded changes and its time."""
-        propagation = self._runner.propagation
-        self._operations, propagation.operations = propagation.operations, []
+        self._unit += self._runner.propagation.take_unit()
         self._now_ms = self._context.keyspace.now_ms

@@ -28,7 +28,7 @@ ANY_SLOT, SEVERAL_SLOTS = SLOT_COUNT, SLOT_COUNT + 1
 RUN_INSIDE_MULTI = frozenset({"EXEC", "DISCARD", "MULTI", "WATCH", "QUIT", "RESET"})
 """Commands that a transaction does not queue."""
 
-_ALSO_DIRECT = frozenset({"PING", "ECHO", "PUBLISH", "SPUBLISH"})
+_ALSO_DIRECT = frozenset({"PING", "ECHO", "TIME", "PUBLISH", "SPUBLISH"})
 
 
 def nothing_served() -> bytearray:
@@ -48,7 +48,6 @@ class CommandEntry:
         "flag_bits",
         "handler",
         "histogram_ns",
-        "is_compiled",
         "is_direct",
         "is_metered",
         "is_write",
@@ -75,8 +74,6 @@ class CommandEntry:
         self.max_args = spec.max_args
         self.is_direct = _is_direct(spec)
         """Whether it changes nothing but keys, so that the compiled dispatcher can call its handler."""
-        self.is_compiled = False
-        """Whether it has compiled code of its own."""
         self.is_metered = False
         """Whether calls count for their slot and keys. See `monitoring/traffic.py`."""
         self.is_write = Flag.WRITE in spec.flags or Flag.MAY_REPLICATE in spec.flags

@@ -9,7 +9,7 @@ if TYPE_CHECKING:
     from shoal.node.resp.parser import Arguments
     from shoal.node.server.gate_checks import GateChecks
     from shoal.node.server.scripting.checks import ScriptChecks
-    from shoal.node.server.scripting.runs import ScriptRun
+    from shoal.node.server.scripting.script_run import ScriptRun
     from shoal.node.server.state.command_entry import CommandEntry
     from shoal.node.server.state.gates import Gates
     from shoal.node.server.state.session import ClientConditions, Session

@@ -123,13 +123,10 @@ class Session(Call, ClientConditions):
         "must_authenticate",
         "name",
         "no_evict",
-        "only_queues",
-        "only_tracks",
         "out",
         "out_bytes",
         "parser",
         "pending",
-        "plain",
         "read_ahead",
         "resp",
         "restricted",
@@ -213,9 +210,6 @@ class Session(Call, ClientConditions):
         self.must_authenticate = not (self._authenticated or self._default_user.is_open)
         self.closed_gates: int | None = None
         """See `Gates.closed_for`."""
-        queues, tracks = self._transaction is not None, self._tracker is not None
-        self.plain = not queues and not tracks
-        self.only_queues, self.only_tracks = queues and not tracks, tracks and not queues
 
     # --- input and output --------------------------------------------------------------------------
 
@@ -333,16 +327,6 @@ class Session(Call, ClientConditions):
     def client(self) -> Session:
         """The client that the running command is for: this one, or the caller of the script."""
         return self
-
-    def act_for(self, caller: Session) -> None:
-        """Take on the database and the permissions of a script's caller."""
-        self.db, self.resp = caller.db, 2
-        if (
-            self._user is not caller._user
-            or self.restricted is not caller.restricted
-            or self._is_primary_link is not caller._is_primary_link
-        ):
-            self.user, self.is_primary_link = caller.user, caller.is_primary_link
 
     @abstractmethod
     def begin_suspension(self) -> None:

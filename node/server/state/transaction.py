@@ -35,19 +35,6 @@ class Transaction:
         self.kinds.add((entry, flags))
 
 
-@dataclass(slots=True)
-class BegunTransaction:
-    """A transaction whose first commands have run in compiled code."""
-
-    done: int
-    replies: bytes
-    """Those of the first `done` commands, in RESP."""
-    writes: list[Arguments] = field(default_factory=list)
-    metered: list[tuple[CommandEntry, Arguments, int]] = field(default_factory=list)
-    """The calls that count for their slots and keys, with their nanoseconds."""
-    rest: list[tuple[CommandEntry, Arguments]] = field(default_factory=list)
-
-
 def keys_of(transaction: Transaction | None, entry: CommandEntry, argv: Arguments) -> list[bytes]:
     """The keys or shard channels of a command. For EXEC, this includes those of the queued commands."""
     keys = [argv[position] for position in entry.spec.routed_positions(argv)]

@@ -103,4 +103,5 @@ class PlugInCalls:
         database.changed(key, None)
         if self._propagation.is_wanted:
             commands = [(b"DEL", key)] if value is None else restoring(key, value, database.expiry(key))
-            self._propagation.operations += [(database.index, argv) for argv in commands]
+            for argv in commands:
+                self._propagation.add(database.index, argv)

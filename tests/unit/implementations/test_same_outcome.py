@@ -7,9 +7,8 @@ from hypothesis import Phase, example, given, settings
 from hypothesis import strategies as st
 
 from shoal.node.implementation import IS_COMPILED
-from tests.unit.implementations import scenario, script_grammar, situations
+from tests.unit.implementations import scenario, situations
 from tests.unit.implementations.grammar import BY_TYPE
-from tests.unit.server.client import World
 
 pytestmark = pytest.mark.skipif(not IS_COMPILED, reason="needs the compiled implementation")
 
@@ -45,7 +44,8 @@ def test_whole_nodes_send_and_store_the_same(pure, name):
 
 
 def test_the_grammar_has_every_command_with_a_compiled_handler():
-    compiled = {entry.spec.name for entry in World().server.table.all_entries if entry.is_compiled}
+    from shoal.node.commands.native.handlers import HANDLERS
+
+    compiled = set(HANDLERS)
     assert "PING" in compiled
-    compiled -= {*script_grammar.COMMANDS, "MULTI"}
     assert compiled - {pattern.split()[0] for patterns in BY_TYPE.values() for pattern in patterns} == set()

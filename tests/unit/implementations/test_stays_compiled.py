@@ -139,8 +139,8 @@ def test_a_python_handler_leaves_the_rest_of_a_transaction_compiled():
     assert world.server.aof.take().endswith(encoded("SELECT 0; MULTI; SET s v; INCR n; EXEC"))
 
 
-@pytest.mark.parametrize(("middle", "in_python"), [("INCR n", 0), ("SET n 1 KEEPTTL GET NX", 1)])
-def test_a_full_replica_applies_a_transaction_as_a_whole(middle, in_python):
+@pytest.mark.parametrize("middle", ["INCR n", "SET n 1 KEEPTTL GET NX"])
+def test_a_full_replica_applies_a_transaction_as_a_whole(middle):
     pair, calls = linked_pair(), []
     pair.replica.config.change([("maxmemory", ["1"])])
     pair.replica.aof.record(AofMode.ON, recording=True)
@@ -150,7 +150,7 @@ def test_a_full_replica_applies_a_transaction_as_a_whole(middle, in_python):
     pair.to_replica.append(encoded(lines))
     before = pair.replica.replication.history.offset
     pair.deliver()
-    assert len(calls) == in_python
+    assert not calls
     assert contents(pair.replica) == {(0, b"a"): b"1", (0, b"n"): b"1", (0, b"b"): b"2"}
     assert pair.replica.replication.history.offset == before + len(encoded(lines))
     written = pair.replica.aof.take()
@@ -236,3 +236,52 @@ def test_a_read_only_script_on_a_replica():
     client("READONLY")
     digest = client("SCRIPT", "LOAD", "return redis.call('LLEN', KEYS[1])")
     assert run(client, f"EVALSHA_RO {digest} 1 b") == ([0], [])
+
+
+@pytest.mark.parametrize(
+    ("middle", "in_python"),
+    [
+        ("redis.log(redis.LOG_WARNING, 'x')", []),
+        ("redis.call('PUBLISH', 'c', 'm')", ["PUBLISH"]),
+        ("redis.call('FLUSHDB')", ["FLUSHDB"]),
+        ("redis.pcall('NOSUCH')", []),
+        (
+            "redis.call('SELECT', 1) redis.call('DEL', 'n') redis.call('SELECT', 0)",
+            ["SELECT", "DEL", "SELECT"],
+        ),
+        ("redis.setresp(3) redis.call('DEL', 'm') redis.setresp(2)", ["DEL"]),
+    ],
+)
+@pytest.mark.parametrize("ending", ["return 1", "return {ok='DONE'}", "return {err='NO'}", "error('no')"])
+def test_python_does_one_thing_for_a_script_and_the_rest_stays_compiled(middle, in_python, ending):
+    client = World().client()
+    digest = client("SCRIPT", "LOAD", f"redis.call('INCR', 'n') {middle} redis.call('INCR', 'n') {ending}")
+    assert run(client, f"EVALSHA {digest} 0; EVALSHA {digest} 0; INCR n")[1] == in_python * 2
+
+
+def test_the_commands_of_a_script_that_python_has_started():
+    world = World()
+    world.server.aof.record(AofMode.ON, recording=True)
+    client = world.client()
+    digest = client("SCRIPT", "LOAD", "return redis.call('INCR', 'n')")
+    replies, in_python = run(client, f"MULTI; EVALSHA {digest} 0; EVALSHA {digest} 0; EXEC")
+    assert replies[-1] == [1, 2] and "INCR" not in in_python
+    assert world.server.aof.take() == encoded("SELECT 0; MULTI; INCR n; INCR n; EXEC")
+
+
+def test_a_transaction_goes_on_after_a_write_that_goes_only_to_the_replicas():
+    pair = linked_pair()
+    pair.primary.aof.record(AofMode.ON, recording=True)
+    client = Client(pair.primary, "127.0.0.1:50000")
+    assert run(client, "MULTI; INCR n; PUBLISH c m; INCR n; EXEC")[1] == ["PUBLISH"]
+    assert pair.primary.aof.take() == encoded("SELECT 0; MULTI; INCR n; INCR n; EXEC")
+
+
+def test_a_push_that_wakes_a_client_and_a_write_that_aborts_a_transaction():
+    world = World()
+    client, waiting, watching = world.client(), world.client(), world.client()
+    waiting.send(encoded("BLPOP l 0"))
+    watching("WATCH", "s")
+    assert run(client, "LPUSH l x; SET s v") == ([1, "OK"], [])
+    assert waiting.received() == [["l", "x"]]
+    assert run(watching, "MULTI; EXEC")[0] == ["OK", None]

@@ -11,7 +11,7 @@ from hypothesis import strategies as st
 
 from shoal.node.replication.backlog import BLOCK_BYTES, Backlog
 from shoal.node.replication.history import NO_REPLID, History
-from shoal.node.replication.stream import DatabaseSelector, Operations, command_size, render
+from shoal.node.replication.stream import DatabaseSelector, command_size, render
 from shoal.node.resp.writer import encode_command
 from tests.unit.allocations import traced
 
@@ -22,7 +22,8 @@ def encoded(*commands: list[bytes]) -> bytes:
     return b"".join(map(encode_command, commands))
 
 
-def propagated(selector: DatabaseSelector, operations: Operations) -> bytes:
+def propagated(selector: DatabaseSelector, writes) -> bytes:
+    operations = [(database, encode_command(argv)) for database, argv in writes]
     return selector.take(operations, render(operations))
 
 

@@ -9,6 +9,7 @@ import pytest
 from shoal.node.dataset.eviction.last_access import frequency
 from shoal.node.dataset.keyspace import Keyspace
 from shoal.node.dataset.structures.lfu import NEW, LfuSettings
+from shoal.node.resp.parser import CommandParser
 from shoal.node.resp.writer import encode_command
 from shoal.node.server.jobs.memory_usage import EMPTY_SERVER_BYTES
 from shoal.node.server.persistence.aof_state import AofMode
@@ -119,14 +120,13 @@ def test_evictions_are_propagated_counted_and_notified(world: World, client: Cli
     tracker("HELLO", 3)
     tracker("CLIENT", "TRACKING", "on")
     tracker("MGET", *keys)
-    propagated: list[tuple[bytes, ...]] = []
     aof = world.server.aof
-    aof.append = lambda operations, rendered: propagated.extend(tuple(args) for _, args in operations)  # type: ignore[method-assign]
     aof.record(AofMode.ON, recording=True)
     limit(world, "allkeys-random", -1_000_000)
     world.pass_time(1)
     assert client("DBSIZE") == 0
-    assert sorted(propagated) == [(b"DEL", key.encode()) for key in keys]
+    propagated = CommandParser().feed(aof.take())
+    assert sorted(propagated) == [*([b"DEL", key.encode()] for key in keys), [b"SELECT", b"0"]]
     assert sorted(message[2] for message in listener.received()) == keys
     assert sorted(message[1][0] for message in tracker.received()) == keys
     assert fields(client("INFO", "stats"))["evicted_keys"] == "5"

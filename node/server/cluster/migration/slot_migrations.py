@@ -17,7 +17,6 @@ from shoal.cluster.state.handoff_records import Stage
 from shoal.cluster.state.history import Kind
 from shoal.cluster.state.shards import Shard
 from shoal.cluster.state.view import Node
-from shoal.node.replication.stream import Operations
 from shoal.node.resp.parser import Arguments
 from shoal.node.resp.replies import CommandError
 from shoal.node.server.clients.blocked_on_keys import BlockedOnKeys
@@ -306,16 +305,15 @@ class SlotMigrations:
         for job in self._exporters:
             slots |= job.slots
         self._propagation.flush()
-        self._propagation.on_writes = self._collect if slots else None
+        self._propagation.export = self._collect if slots else None
         self._context.gates.exported_slots = slots
         self._cluster.update_gates()
 
-    def _collect(self, operations: Operations) -> None:
-        for _, argv in operations:
-            if (slot := self._slot_of(argv)) is not None:
-                for job, exporter in self._exporters.items():
-                    if job.slots >> slot & 1:
-                        exporter.collect(argv)
+    def _collect(self, argv: Sequence[bytes]) -> None:
+        if (slot := self._slot_of(argv)) is not None:
+            for job, exporter in self._exporters.items():
+                if job.slots >> slot & 1:
+                    exporter.collect(argv)
 
     def _slot_of(self, argv: Sequence[bytes]) -> int | None:
         entry = self._table.look_up(argv) or self._original_table.look_up(argv)

@@ -4,7 +4,6 @@ from typing import Any
 
 import pytest
 
-from shoal.node.implementation import IS_COMPILED
 from shoal.node.server.monitoring.latency import percentile_us
 from tests.unit.server.client import World
 
@@ -37,8 +36,7 @@ def test_slow_set_commands_are_logged_at_any_position_in_a_pipeline() -> None:
         world.pass_time(0)
     client.received()
     logged = [" ".join(entry[3]) for entry in client("SLOWLOG", "GET")]
-    repeated = ["SCARD s"] * (1 if IS_COMPILED else 2)  # compiled code times equal quick commands together
-    assert logged[::-1] == ["PING", "SADD s x", "SINTER s s", "KEYS *", *repeated, "PING"]
+    assert logged[::-1] == ["PING", "SADD s x", "SINTER s s", "KEYS *", "SCARD s", "SCARD s", "PING"]
 
 
 def test_slow_commands_are_kept_newest_first_and_secrets_are_not() -> None:

@@ -40,7 +40,7 @@ def test_a_common_script_never_needs_python(
     name: str, prefix: bytes, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     client = World().client()
-    monkeypatch.delattr(Scripts, "enter")
+    monkeypatch.delattr(Scripts, "run")
     client.send(prefix + evalsha(client, CASES[name]) * 500)  # enough for a poll
     assert client.received()[-500:] == [None] + ["v"] * 499
 

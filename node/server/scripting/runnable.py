@@ -1,0 +1,20 @@
+"""What EVAL and FCALL run."""
+
+from __future__ import annotations
+
+from shoal.lazy_dataclasses import dataclass
+from shoal.node.scripting.interpreter import Interpreter, Script
+
+
+@dataclass(frozen=True, slots=True)
+class Runnable:
+    """A cached script or a library function."""
+
+    name: bytes
+    flags: int
+    """A combination of `ScriptFlag` bits."""
+    compiled: Script
+    interpreter: Interpreter
+    is_function: bool
+    is_bounded: bool
+    """Whether it is known to end quickly, so that it never needs to be suspended."""
