@@ -3,10 +3,9 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
-from itertools import groupby
 
-from shoal.cluster.slot_sets import bits_of, bits_to_bitmap
-from shoal.cluster.state.view import ClusterView
+from shoal.cluster.slot_sets import ALL_SLOTS, bits_of, bits_to_bitmap, ranges_of
+from shoal.cluster.state.view import ClusterView, Node
 
 
 def check(view: ClusterView) -> list[str]:
@@ -45,7 +44,7 @@ def _roles(view: ClusterView) -> Iterator[str]:
 
 
 def _slots(view: ClusterView) -> Iterator[str]:
-    seen, routed = 0, _routed_bits(view)
+    seen = 0
     for node in view.nodes.values():
         if node.slot_bits & seen:
             yield f"node {node.id} owns a slot that another owns"
@@ -54,10 +53,10 @@ def _slots(view: ClusterView) -> Iterator[str]:
             yield f"node {node.id} owns slots and is no primary"
         if node.bitmap != bits_to_bitmap(node.slot_bits) or node.slot_count != node.slot_bits.bit_count():
             yield f"the slot cache of node {node.id} is stale"
-        if routed.pop(node.id, 0) != node.slot_bits:
+        if not _are_routed(view, node.slot_bits, node):
             yield f"the slots of node {node.id} are not those routed to it"
-    if routed:
-        yield f"slots are routed to {', '.join(routed)}, which is not a node"
+    if not _are_routed(view, ALL_SLOTS & ~seen, None):
+        yield "a slot that no node owns is routed"
     if seen != view.assigned_bits:
         yield "the assigned slots are not those that nodes own"
     if view.size != sum(node.owns_slots for node in view.nodes.values()):
@@ -70,16 +69,9 @@ def _slots(view: ClusterView) -> Iterator[str]:
         yield "a slot I own is being imported"
 
 
-def _routed_bits(view: ClusterView) -> dict[str, int]:
-    """Convert `slot_owner` to a slot set per node id, one run of consecutive slots at a time."""
-    routed: dict[str, int] = {}
-    slot = 0
-    for owner, run in groupby(view.slot_owner):
-        length = len(list(run))
-        if owner is not None:
-            routed[owner.id] = routed.get(owner.id, 0) | ((1 << length) - 1) << slot
-        slot += length
-    return routed
+def _are_routed(view: ClusterView, bits: int, owner: Node | None) -> bool:
+    runs = (view.slot_owner[first : last + 1] for first, last in ranges_of(bits))
+    return sum(run.count(owner) for run in runs) == bits.bit_count()
 
 
 def _epochs(view: ClusterView) -> Iterator[str]:
