@@ -64,6 +64,14 @@ def _own_local_servers(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Non
         yield
 
 
+@pytest.fixture(scope="module", autouse=True)
+def _freeze_earlier_objects() -> None:
+    """Tests that look for leaks collect several times, and would walk all that earlier files have left."""
+    while gc.collect():
+        pass
+    gc.freeze()
+
+
 def pytest_configure(config: pytest.Config) -> None:
     config.addinivalue_line("markers", "exhaustive: tries many inputs or seeds; not part of the quick run")
     if implementation.FALLBACK_REASON and not implementation.MAY_FALL_BACK:

@@ -1,6 +1,5 @@
 """What a command or a disconnect discards is freed at once, without the cyclic garbage collector."""
 
-import gc
 import shlex
 import weakref
 
@@ -41,13 +40,6 @@ CLIENT_STATES = [
     "REPLCONF capa eof; PSYNC ? -1",
     "SCRIPT DEBUG SYNC; EVAL 'return 1' 0",
 ]
-
-
-@pytest.fixture(scope="module", autouse=True)
-def _freeze_earlier_objects():
-    """Each test collects three times, and would walk all that the earlier tests of the process have left."""
-    gc.collect()
-    gc.freeze()
 
 
 def run(client, commands):
