@@ -115,7 +115,7 @@ class ServerSession(Session):
     def has_room_for(self, size: int, kept: int = 0) -> bool:
         if self.server.config.maxmemory_policy == "noeviction":
             kept = self.keyspace.data_bytes
-        return self.obeys_stream or kept + size <= self.keyspace.max_data_bytes
+        return self.is_replaying or kept + size <= self.keyspace.max_data_bytes
 
     def may_read_every_key(self, *args: bytes) -> bool:
         if not self.restricted:

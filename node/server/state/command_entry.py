@@ -106,7 +106,7 @@ class CommandEntry:
         try:
             handler = self.spec.handler.imported()
         except (ImportError, OSError) as error:
-            if call.obeys_stream:  # a replica must not skip the write
+            if call.is_replaying:  # a replica must not skip the write
                 raise
             raise CommandError(f"ERR cannot load the code of '{self.spec.full_name}': {error}") from None
         if self.handler == self._import_and_call:  # a plug-in's handler keeps its guard

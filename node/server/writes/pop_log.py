@@ -64,7 +64,7 @@ class PopLog(KeyObserver):
         A script, a transaction or a plug-in may store the elements elsewhere, so its pop is never undone.
         """
         is_alone = not session.in_exec and session.last_entry and session.last_entry.spec.name in _POPS
-        if not is_alone or session.obeys_stream or not session.is_primary:
+        if not is_alone or session.is_replaying or not session.is_primary:
             return
         pop = Pop(self._pops.last_number + 1, session.db.index, key, left, tuple(elements))
         self._pops.add(pop)
