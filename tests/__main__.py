@@ -7,7 +7,7 @@
     python -m tests -k routing   style, types, import contracts, and pytest with these arguments
     python -m tests only pure    the stages with these names
 
-The compiled modules are rebuilt first if they are out of date. The full run then repeats the unit
+The compiled modules are rebuilt first if they are out of date. The full run also repeats the unit
 tests in pure Python, and some process tests without Linux's features.
 Without a C compiler, everything runs in pure Python. With CI=true, that is an error instead.
 
