@@ -19,7 +19,7 @@ import hiredis
 
 from shoal.cli.errors import ReplyError
 from shoal.cli.torture.history import History, Operation, Outcome
-from shoal.cli.torture.workload import Request, Workload, spread_tags
+from shoal.cli.torture.workload import KeyRequest, Workload, spread_tags
 from shoal.cluster.slots import key_slot
 from tests.sim.checkers import Violation
 from tests.sim.nodes.client import Client, Command
@@ -87,13 +87,13 @@ class Clients:
         """Let scripts write to these keys soon, while MIGRATE may be sending them."""
         lists = [key.encode() for key in keys if key.endswith((":a", ":b"))]
         if self.is_active and self._world.options.script_share and lists:
-            requests = [Request(True, (key,), key_slot(key)) for key in lists[:2]]
+            requests = [KeyRequest(True, (key,), key_slot(key)) for key in lists[:2]]
             send = partial(self._send, 0, node, requests, False, 0, script_share=1)
             self._world.scheduler.after(self._world.network.delay_ms(), send)
 
     def probe(self, node: Node, slot: int) -> Operation:
         """Begin one write."""
-        self._send(0, node, [Request(True, (b"{%s}probe" % TAG_OF[slot],), slot)], False, 0)
+        self._send(0, node, [KeyRequest(True, (b"{%s}probe" % TAG_OF[slot],), slot)], False, 0)
         return self.history.operations[-1]
 
     def bursts(self, count: int) -> None:
@@ -113,9 +113,9 @@ class Clients:
             world.run(world.options.tick_ms)
         world.run_until(lambda: not self._busy, "the clients get their last replies")
         owners = {slot: world.owner_of(slot) for slot in BUSY_SLOTS}
-        requests = [Request(True, (b"{%s}last" % tag,), slot) for slot, tag in TAG_OF.items()]
-        requests += [Request(False, (key,), key_slot(key)) for key in self.history.used_keys()]
-        requests += [Request(False, each.keys, each.slot) for each in requests[: len(TAGS)]]
+        requests = [KeyRequest(True, (b"{%s}last" % tag,), slot) for slot, tag in TAG_OF.items()]
+        requests += [KeyRequest(False, (key,), key_slot(key)) for key in self.history.used_keys()]
+        requests += [KeyRequest(False, each.keys, each.slot) for each in requests[: len(TAGS)]]
         self._send_all(0, [(each, owners[each.slot], False) for each in requests], 0)
         world.run_until(lambda: not self._busy, "the final reads end")
         last = self.history.operations[first:]
@@ -135,8 +135,8 @@ class Clients:
     def are_waiting(self) -> bool:
         return bool(self._busy)
 
-    def _send_all(self, client: int, routed: Iterable[tuple[Request, Node, bool]], redirects: int) -> None:
-        pipelines: defaultdict[tuple[Node, bool], list[Request]] = defaultdict(list)
+    def _send_all(self, client: int, routed: Iterable[tuple[KeyRequest, Node, bool]], redirects: int) -> None:
+        pipelines: defaultdict[tuple[Node, bool], list[KeyRequest]] = defaultdict(list)
         for request, node, is_asking in routed:
             pipelines[node, is_asking].append(request)
         for (node, is_asking), requests in pipelines.items():
@@ -147,7 +147,7 @@ class Clients:
         self,
         client: int,
         node: Node,
-        requests: list[Request],
+        requests: list[KeyRequest],
         is_asking: bool,
         redirects: int,
         script_share: float = 0,
