@@ -66,7 +66,7 @@ class GateChecks:
             ahead &= -2 * first
             refusal = gates.table[first.bit_length() - 1].refusal
             if isinstance(refusal, str):
-                raise gates.error(refusal)
+                raise CommandError(refusal.format(gates=gates))
             if refusal and refusal(self, session, entry, argv, flags):
                 return None
         return flags

@@ -320,8 +320,7 @@ class ClusterMode:
     def update_gates(self) -> None:
         """Copy the cluster state and the served slots to the gates."""
         view, gates = self.view, self._context.gates
-        if gates.cluster_ok != view.state_ok:
-            gates.cluster_ok = view.state_ok
+        gates.cluster_ok = view.state_ok
         if view.handoffs or self.hidden_slots or gates.paused_slots:
             self._apply_handoffs()
         self._served_slots.update(view, gates.paused_slots, gates.exported_slots)

@@ -9,7 +9,7 @@ from libc.stdint cimport UINT64_MAX
 
 from shoal.node.dataset.native.slots cimport slot_of
 from shoal.node.server.native.attributes cimport Attribute, attribute, load
-from shoal.node.server.native.commands cimport EXEC
+from shoal.node.server.native.commands cimport EXEC, MULTI
 from shoal.node.server.native.requests cimport NO_SLOT, REFUSED, arguments_of
 
 from shoal.node.server.scripting.checks import possible_flags
@@ -62,6 +62,8 @@ cdef class Checks:
         if command.gates == UINT64_MAX:
             for flags in possible_flags(command.entry):
                 gates |= <uint64_t>self._gates.closing(command.entry, flags)
+            if command.kind == MULTI:  # compiled code runs it only together with its EXEC
+                gates &= <uint64_t>self._gates.closing_exec
             command.gates = gates
         if command.kind == EXEC and self._closed and load(self._session, TRANSACTION) is not None:
             gates |= <uint64_t>self._gates.closing_queued(load(self._session, TRANSACTION))

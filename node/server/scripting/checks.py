@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from functools import cache
 
 from shoal.cluster.routing import Refusal, Request, Serve, route, spans_slots
 from shoal.cluster.slots import key_slot
@@ -19,18 +20,8 @@ from shoal.node.server.state.session import Session
 
 WRONG_ARITY = "ERR Wrong number of args calling Redis command from script"
 
-_COMPATIBLE, _NO_WRITES, _ALLOW_OOM, _ALLOW_STALE, _NO_CLUSTER, _ALLOW_CROSS_SLOT_KEYS = map(
-    int,
-    (
-        ScriptFlag.COMPATIBLE,
-        ScriptFlag.NO_WRITES,
-        ScriptFlag.ALLOW_OOM,
-        ScriptFlag.ALLOW_STALE,
-        ScriptFlag.NO_CLUSTER,
-        ScriptFlag.ALLOW_CROSS_SLOT_KEYS,
-    ),
-)
-"""Ints are faster to test than enum members."""
+_COMPATIBLE, _NO_WRITES = int(ScriptFlag.COMPATIBLE), int(ScriptFlag.NO_WRITES)
+_NO_CLUSTER, _ALLOW_CROSS_SLOT_KEYS = int(ScriptFlag.NO_CLUSTER), int(ScriptFlag.ALLOW_CROSS_SLOT_KEYS)
 
 
 class ScriptChecks:
@@ -38,9 +29,7 @@ class ScriptChecks:
 
     def __init__(self, context: ServerContext, session: Session, acl: AccessControl) -> None:
         self._context, self._gates, self._session, self._acl = context, context.gates, session, acl
-        rows = [
-            (1 << index, gate, gate.script) for index, gate in enumerate(self._gates.table) if gate.script
-        ]
+        rows = [(1 << at, gate, gate.script) for at, gate in enumerate(context.gates.table) if gate.script]
         self._rows = sorted(rows, key=lambda row: row[2].rank)
         self.may_run_any_command = False
         """Set by DEBUG SET-DISABLE-DENY-SCRIPTS, for tests."""
@@ -73,14 +62,10 @@ class ScriptChecks:
         if run.caller.is_primary_link:
             return []
         closed = gates.closed_now() & gates.closed_for(run.caller) & gates.closing(entry, flags)
-        return [
-            (gate, script)
-            for bit, gate, script in self._rows
-            if closed & bit and (script.only_if is None or script.only_if(run))
-        ]
+        return [(gate, script) for bit, gate, script in self._rows if closed & bit and script.only_if(run)]
 
     def _error(self, gate: Gate, text: str) -> CommandError:
-        return self._gates.error(str(gate.refusal) if text is SAME else text)
+        return CommandError(str(gate.refusal if text is SAME else text).format(gates=self._gates))
 
     def check_acl(self, run: ScriptRun, entry: CommandEntry, argv: Sequence[bytes]) -> None:
         self._acl.check_in_script(run.caller, entry.spec, argv)
@@ -118,16 +103,17 @@ class ScriptChecks:
             raise CommandError("ERR Script attempted to access keys that do not hash to the same slot")
 
 
+@cache
 def effective_flags(flags: Flag, declared: int) -> Flag:
     """Adjust a command's flags by those that its script declares."""
     if declared & _COMPATIBLE:
         return flags
     flags &= ~(Flag.STALE | Flag.DENYOOM | Flag.WRITE | Flag.MAY_REPLICATE)
-    if not declared & (_ALLOW_OOM | _NO_WRITES):
+    if not declared & (ScriptFlag.ALLOW_OOM | _NO_WRITES):
         flags |= Flag.DENYOOM
     if not declared & _NO_WRITES:
         flags |= Flag.WRITE
-    if declared & _ALLOW_STALE:
+    if declared & ScriptFlag.ALLOW_STALE:
         flags |= Flag.STALE
     return flags
 

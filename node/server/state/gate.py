@@ -24,7 +24,7 @@ class InScript(NamedTuple):
     """The error or the rule for one of its commands."""
     start: str | None = None
     """The error before it starts, if the gate closes the flags that it declares."""
-    only_if: Callable[[ScriptRun], object] | None = None
+    only_if: Callable[[ScriptRun], object] = lambda run: True
     rank: int = 99
     """Redis checks scripts in another order: the lowest rank first."""
 

@@ -12,7 +12,6 @@ from typing import TYPE_CHECKING
 
 from shoal.node.commands.spec import Flag
 from shoal.node.dataset.keyspace import Keyspace
-from shoal.node.resp.replies import CommandError
 from shoal.node.server.config.config import Config
 from shoal.node.server.state.client_pause import Pause
 from shoal.node.server.state.command_entry import UNKNOWN, CommandEntry, nothing_served
@@ -88,7 +87,7 @@ class Gates:
             if gate.script and gate.script.call is SAME and not isinstance(gate.refusal, str):
                 raise TypeError(f"the gate {gate.name!r} has no error for scripts")
         self.table = table
-        self._closing_exec = self.mask(lambda gate: gate.closes_exec)
+        self.closing_exec = self.mask(lambda gate: gate.closes_exec)
         config.on_any_change(self._update)
 
     if not TYPE_CHECKING:  # or mypy would accept any name
@@ -137,10 +136,7 @@ class Gates:
         mask = 0
         for entry, flags in transaction.kinds:
             mask |= self.closing(entry, flags)
-        return mask & self._closing_exec
-
-    def error(self, text: str) -> CommandError:
-        return CommandError(text.format(gates=self))
+        return mask & self.closing_exec
 
     @property
     def refuses_writes(self) -> bool:
