@@ -44,6 +44,18 @@ def test_a_command_that_changes_nothing_waits_for_a_replica(pipelines, is_linear
         assert len(client.replies) == len(commands)
 
 
+@pytest.mark.parametrize("command", [("PING",), ("ECHO", "x"), ("PUBLISH", KEY, "x"), ("DBSIZE",)])
+def test_a_reply_without_data_does_not_wait_for_the_write_of_another_client(command):
+    cluster, primary, replica = durable_cluster(1)
+    (client,) = plain_clients(cluster, primary, 1)
+    replica.pause()
+    assert send(cluster, primary, ("SET", KEY, "x")).replies == []
+    for each in (command, command, ("GET", KEY)):
+        client.send(each)
+        cluster.run(50)
+    assert len(client.replies) == 2
+
+
 def test_info_reports_the_memory_of_held_replies():
     cluster, primary, replica = durable_cluster(1)
     cluster.ask(primary, "SET", KEY, "x" * 1000)

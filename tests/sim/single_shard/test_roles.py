@@ -49,6 +49,13 @@ def test_a_demoted_primary_disconnects_those_who_took_it_for_the_primary(shard) 
     assert shard.ask(shard.primary, "DBSIZE") == 0
 
 
+def test_readonly_does_not_spare_a_client_that_took_a_demoted_node_for_the_primary(shard) -> None:
+    client = shard.open(shard.primary)
+    client("READONLY")
+    shard.fail_over()
+    assert client("GET", "a") == CLOSED
+
+
 def test_no_write_is_lost_or_redirected_during_a_manual_failover(shard) -> None:
     client = shard.open(shard.primary)
     shard.ask(shard.replica, "CLUSTER", "FAILOVER")

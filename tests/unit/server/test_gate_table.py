@@ -5,6 +5,7 @@ from __future__ import annotations
 import pytest
 
 from shoal.node.commands.spec import Flag
+from shoal.node.implementation import IS_COMPILED
 from shoal.node.resp.writer import encode_command
 from shoal.node.server import server as server_module
 from shoal.node.server.gate_checks import GateChecks
@@ -80,6 +81,14 @@ def test_a_new_gate_closes_for_one_client(client_of):
     assert pipeline(client, "INCR k; CLIENT TRACKING ON; INCR k") == [1, "OK", FROZEN]
     assert other("INCR", "k") == 2
     assert pipeline(client, "CLIENT TRACKING OFF; INCR k") == ["OK", 3]
+
+
+@pytest.mark.skipif(not IS_COMPILED, reason="needs the compiled dispatcher")
+def test_a_whole_transaction_stays_compiled_in_durable_mode(monkeypatch):
+    client = World().client()
+    client.server.gates.is_durable = True
+    monkeypatch.delattr(GateChecks, "check")
+    assert pipeline(client, "MULTI; INCR k; EXEC") == ["OK", "QUEUED", [1]]
 
 
 def test_a_rule_must_say_what_happens_in_scripts(client_of):
