@@ -1,7 +1,7 @@
 """Every check before a command, in the order in which Redis's clients expect errors.
 
 Clients' commands, queued commands and scripts' commands all pass this table, in both builds. A replay does
-not. `state/gate.py` explains the columns. Compiled code leaves a command to Python if any gate closes it.
+not. `Gate` explains the columns. Compiled code leaves a command to Python if any gate closes it.
 """
 
 from __future__ import annotations
@@ -16,8 +16,7 @@ from shoal.node.server.gate_checks import GateChecks
 from shoal.node.server.scripting.checks import ScriptChecks
 from shoal.node.server.state.client_state import ReplyMode
 from shoal.node.server.state.command_entry import CommandEntry
-from shoal.node.server.state.gate import SAME, Gate, InScript
-from shoal.node.server.state.gates import READ_ONLY_REPLICA
+from shoal.node.server.state.gates import READ_ONLY_REPLICA, SAME, Gate, InScript
 
 
 def having(flags: Flag) -> Callable[[CommandEntry], object]:

@@ -14,7 +14,7 @@ from shoal.node.server.clients.access import AccessControl
 from shoal.node.server.scripting.script_run import ScriptRun
 from shoal.node.server.state.command_entry import UNKNOWN, CommandEntry
 from shoal.node.server.state.context import ServerContext
-from shoal.node.server.state.gate import SAME, Gate, InScript
+from shoal.node.server.state.gates import SAME, Gate, InScript
 from shoal.node.server.state.leaving_keys import check_script_call
 from shoal.node.server.state.session import Session
 

@@ -17,8 +17,7 @@ from shoal.node.dataset.keyspace import Keyspace
 from shoal.node.dataset.types.compact_encodings import EncodingLimits
 from shoal.node.server.config.config import Config
 from shoal.node.server.state.effects import CloseSession, ServerEffect
-from shoal.node.server.state.gate import Gate
-from shoal.node.server.state.gates import Gates
+from shoal.node.server.state.gates import Gate, Gates
 from shoal.node.server.state.host import Host, NoHost
 from shoal.node.server.state.remembered_pops import RememberedPops
 from shoal.node.server.state.session import Session

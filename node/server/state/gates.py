@@ -8,19 +8,53 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 from copy import copy
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any, NamedTuple
 
 from shoal.node.commands.spec import Flag
 from shoal.node.dataset.keyspace import Keyspace
+from shoal.node.resp.parser import Arguments
 from shoal.node.server.config.config import Config
 from shoal.node.server.state.client_pause import Pause
 from shoal.node.server.state.command_entry import UNKNOWN, CommandEntry, nothing_served
-from shoal.node.server.state.gate import SAME, Gate
-from shoal.node.server.state.session import Session
+from shoal.node.server.state.session import ClientConditions, Session
 from shoal.node.server.state.transaction import Transaction
 from shoal.node.server.state.write_guard import WriteGuard
 
 READ_ONLY_REPLICA = "READONLY You can't write against a read only replica."
+SAME = "the gate's refusal"
+
+
+class InScript(NamedTuple):
+    """What a closed gate does to a script, once EVAL or FCALL has passed it."""
+
+    call: str | Callable[..., None] | None = None
+    """The error or the rule of `ScriptChecks` for one of its commands."""
+    start: str | None = None
+    """The error before it starts, if the gate closes the flags that it declares."""
+    only_if: Callable[[Any], object] = lambda run: True
+    """A condition of the `ScriptRun`."""
+    rank: int = 99
+    """Redis checks scripts in another order: the lowest rank first."""
+
+
+class Gate(NamedTuple):
+    """A gate is closed for a command while `closes`, `when` and `client` all hold."""
+
+    name: str
+    closes: Callable[[CommandEntry], object]
+    """For EVAL and FCALL, `flag_bits` follow the script's declaration."""
+    refusal: str | Callable[[Any, Session, CommandEntry, Arguments, int], bool | None] | None
+    """An error, which may cite `{gates.x}`. Or a rule of `GateChecks`, which may raise one, or return True
+    if it holds the command. With None, a client's command only has to run in Python.
+    """
+    when: Callable[[Gates], object] | None = None
+    client: Callable[[ClientConditions], object] | None = None
+    script: InScript | None = InScript(SAME)
+    """None if the commands of a running script pass."""
+    closes_exec: bool = True
+    """Whether it also closes an EXEC that would run such a command."""
+    is_compiled: bool = False
+    """Whether compiled code has its own copy of the rule, and so does not ask Python."""
 
 
 class Gates:

@@ -10,7 +10,7 @@ from shoal.node.resp.writer import encode_command
 from shoal.node.server import server as server_module
 from shoal.node.server.gate_checks import GateChecks
 from shoal.node.server.gate_table import ALL, GATES, WRITES, having
-from shoal.node.server.state.gate import Gate
+from shoal.node.server.state.gates import Gate
 from shoal.node.server.state.session import ClientConditions
 from tests.unit.server.client import Client, World
 
