@@ -51,7 +51,7 @@ class ClientInput:
         scripts: Scripts,
         pop_log: PopLog,
     ) -> None:
-        self._context = context
+        self._context, self._dispatcher = context, dispatcher
         self.execute_share: Callable[[Session, deque[Arguments]], None] = dispatcher.execute_share
         """On a compiled node, `NativeInput.execute_share`."""
         self._client_limits = client_limits
@@ -137,7 +137,14 @@ class ClientInput:
                 return
 
     def run_pending(self, session: Session) -> None:
-        """Run a client's pending commands, up to its share of a turn."""
+        """Run a client's pending commands, up to its share of a turn.
+
+        If a command has unblocked the client, they wait for the next turn. Otherwise they would run in the
+        middle of its transaction, and their changes would make it look like a write.
+        """
+        if self._dispatcher.is_in_command and session.has_input:
+            self._context.run_later(session)
+            return
         if not self._client_limits.may_continue(session):
             return  # called again once the client is unblocked or has read its output
         if self._client_eviction.limit:

@@ -52,6 +52,11 @@ class Dispatcher:
     def all_entries(self) -> list[CommandEntry]:
         return self.table.all_entries
 
+    @property
+    def is_in_command(self) -> bool:
+        """Whether the caller is part of a client's command."""
+        return self._tracking.running is not None
+
     def reset_statistics(self) -> None:
         """CONFIG RESETSTAT for every command."""
         for entry in self.table.all_entries:

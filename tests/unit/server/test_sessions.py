@@ -98,7 +98,20 @@ def test_a_pause_holds_a_write_before_it_is_queued(world, client):
     writer.send(pipeline(("MULTI",), ("GET", "k"), ("SET", "k", "1"), ("EXEC",)))
     assert writer.received() == ["OK", "QUEUED"]
     assert client("CLIENT", "UNPAUSE") == "OK"
+    world.pass_time(0)
     assert writer.received() == ["QUEUED", [None, "OK"]]
+
+
+def test_held_commands_do_not_run_inside_the_transaction_that_ends_the_pause(world, client):
+    writer, script = world.client(), "for i = 1, 2 do redis.call('INCR', 'k') end return 1"
+    writer("EVAL", script, 0)
+    client("CLIENT", "PAUSE", 1000, "WRITE")
+    writer.send(pipeline(("EVAL", script, "0")))
+    read = ("EVAL_RO", "return redis.call('GET', 'k')", "0")
+    client.send(pipeline(("MULTI",), read, ("CLIENT", "UNPAUSE"), read, ("EXEC",)))
+    assert client.received()[-1] == ["2", "OK", "2"]
+    world.pass_time(0)
+    assert (writer.received(), client("GET", "k")) == ([1], "4")
 
 
 def test_a_transaction_with_a_write_is_held_at_its_exec(world, client):
