@@ -93,8 +93,8 @@ cdef class NativeInput:
             self.dispatcher.needs_full_turn = True
             self.publish()
             self._input.keep(session, to_bytes(unread(&share)), must_wait=is_over)
-        elif load(session, WATCHED) or not self._reads:  # Python has run, so the client may have grown
-            self._input.measure(session)
+        elif load(session, WATCHED) or load(session, TRANSACTION) is not None or not self._reads:
+            self._input.measure(session)  # it may have grown. Without `_reads`, Python has run a command.
             self.dispatcher.has_called_python = True
 
     cdef bint _may_run(self, session, Slice data) except -1:

@@ -6,6 +6,7 @@ import gc
 
 import pytest
 
+from shoal.node.resp.writer import encode_command
 from shoal.node.runtime.process.heap import heap_meter
 from shoal.node.server.clients.client_memory import output_bytes
 from tests.unit.allocations import in_fresh_process
@@ -91,6 +92,16 @@ def test_watched_keys_and_queued_commands_count(world: World) -> None:
     assert evicted(world, queueing) == [False]
     queueing("SET", "k", "x" * 60 * KIB)
     assert evicted(world, queueing) == [True]
+
+
+def test_a_transaction_of_many_small_commands_counts(world: World) -> None:
+    limited(world, 100)
+    client = world.client()
+    client("MULTI")
+    for _ in range(100):
+        client.send(encode_command([b"SET", b"k", b"x" * KIB]))
+        client.received()
+    assert evicted(world, client) == [True]
 
 
 def test_a_subscriber_that_does_not_read_is_evicted(world: World) -> None:
