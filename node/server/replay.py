@@ -54,7 +54,10 @@ class Replay:
         if self.compiled is None or session.transaction is not None or self._runner.monitors.sessions:
             return 0, []
         with Replaying(self._keyspace):
-            return self.compiled(session, waiting)
+            outcome = self.compiled(session, waiting)
+        if self._runner.ready_keys:
+            self._runner.serve_blocked()
+        return outcome
 
     def apply(self, session: Session, argv: Arguments) -> Reply:
         """Run a command, or queue it inside MULTI. Returns NO_REPLY if it is suspended."""

@@ -34,7 +34,7 @@ cdef class NativeDispatcher:
     cdef bint has_called_python  # if so, there may be work for the end of the turn
     cdef bint needs_full_turn
 
-    cdef object _keyspace, _runner, _tracking
+    cdef object _keyspace, _runner, _table, _tracking
     cdef list _outgoing, _ready_keys
     cdef bint _is_replay
 
@@ -68,6 +68,7 @@ cdef class NativeDispatcher:
     cdef void check_share(self) noexcept
     cdef int serve_blocked(self) except -1
     cdef int _call_python(self, session, Request* request, Nesting nesting) except -1
+    cdef int _call_reworded(self, session, const Request* request) except -1
     cdef int _track(self, const Request* request) except -1
 
     cdef int reply(self, reply, bint may_queue) except -1

@@ -22,7 +22,7 @@ from shoal.node.resp.native.replies cimport write_reply
 from shoal.node.resp.native.writer cimport write_header
 from shoal.node.server.native.attributes cimport Attribute, attribute, load, store
 from shoal.node.server.native.commands cimport HANDLER, is_kind
-from shoal.node.server.native.requests cimport REFUSED, arguments_of, read, read_name, skip, trim
+from shoal.node.server.native.requests cimport REFUSED, arguments_of, read, read_name, share_of, skip, trim
 
 from shoal.node.commands.call import Call
 from shoal.node.resp.replies import CommandError
@@ -54,7 +54,7 @@ cdef class NativeDispatcher:
     def __cinit__(self, context, table, runner, acl):
         self._keyspace, self._outgoing, self._runner = context.keyspace, context.outgoing, runner
         self._tracking, self._ready_keys = runner.replies.tracking, runner.ready_keys
-        self.commands = Commands(table, context.statistics)
+        self._table, self.commands = table, Commands(table, context.statistics)
         self.checks = Checks(context.gates, acl, self.commands)
         self.timing = Timing(runner.timer, self.commands)
         self.call, self.writes, self.errors = NativeCall(), Writes(runner.propagation), []
@@ -226,9 +226,12 @@ cdef class NativeDispatcher:
             self.reply(self._runner.failed(command.entry, error), False)
         if not is_done:
             call.reply.size, call.propagated.size, call.more_propagated = replied, 0, 0
-            if self._is_replay and nesting == OUTERMOST:
+            if not self._is_replay:
+                self._call_python(session, request, nesting)
+            elif nesting == OUTERMOST:
                 return False
-            self._call_python(session, request, nesting)
+            else:
+                self._call_reworded(session, request)
         elif call.changes != changes:
             if call.is_propagating:
                 self.writes.record(call, request, session if nesting == OUTERMOST else None)
@@ -264,6 +267,14 @@ cdef class NativeDispatcher:
             blocked.argv = arguments_of(request.argv, request.argc)
         self.is_share_over |= blocked is not None or load(self._session, CLOSING)
 
+    cdef int _call_reworded(self, session, const Request* request) except -1:
+        """`_call_python` in a replayed transaction, which may have the options of another server."""
+        reworded = [self._table.find_replayed(arguments_of(request.argv, request.argc))[1]]
+        cdef Share share = share_of(reworded, 0)
+        cdef Request copy = request[0]
+        read(&share, &copy, self._arguments, MAX_BATCH_ARGUMENTS)  # a rewording adds no argument
+        self._call_python(session, &copy, IN_TRANSACTION)
+
     # --- after the outermost command ---------------------------------------------------------------
 
     cdef int _track(self, const Request* request) except -1:
@@ -297,7 +308,10 @@ cdef class NativeDispatcher:
 
     cdef int serve_blocked(self) except -1:
         """Serve the clients that are blocked on the keys which the command has changed."""
-        if not self._ready_keys or self._is_replay:
+        if not self._ready_keys:
+            return 0
+        if self._is_replay:  # `Replay` serves them, because they must not see expired keys
+            self.is_share_over = True
             return 0
         if self.tracker is not None:
             self.queue_replies()  # invalidations may follow
