@@ -53,7 +53,7 @@ def test_a_snapshot_holds_the_dataset_as_of_its_start(policy, prefix):
 
 
 @pytest.mark.skipif(not IS_COMPILED, reason="needs the compiled implementation")
-def test_only_a_watched_key_or_a_full_batch_needs_python():
+def test_only_a_full_batch_needs_python():
     world, keys = World(), [b"%d" % number for number in range(1000)]
     client, database = world.client(), world.server.keyspace.databases[0]
     database.set_strings(keys, keys)
@@ -63,4 +63,4 @@ def test_only_a_watched_key_or_a_full_batch_needs_python():
     with patch.object(database, "set", wraps=database.set) as python_set:
         for key in keys:
             client("SET", key, "new")
-    assert (python_set.call_count, encoder.keys_written) == (2, len(keys))
+    assert (python_set.call_count, encoder.keys_written) == (1, len(keys))
