@@ -21,7 +21,7 @@ from shoal.node.server.state.session import Session
 WRONG_ARITY = "ERR Wrong number of args calling Redis command from script"
 
 _COMPATIBLE, _NO_WRITES = int(ScriptFlag.COMPATIBLE), int(ScriptFlag.NO_WRITES)
-_NO_CLUSTER, _ALLOW_CROSS_SLOT_KEYS = int(ScriptFlag.NO_CLUSTER), int(ScriptFlag.ALLOW_CROSS_SLOT_KEYS)
+_NO_CLUSTER = int(ScriptFlag.NO_CLUSTER)
 
 
 class ScriptChecks:
