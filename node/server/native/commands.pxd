@@ -6,6 +6,7 @@ from shoal.node.resp.native.buffer cimport Slice
 from shoal.node.server.native.requests cimport Request
 
 cdef enum:
+    BUCKETS = 1024
     HISTOGRAM_BUCKETS = 64
 
 cdef enum Kind:
@@ -22,6 +23,7 @@ cdef enum Kind:
 cdef class Command:
     cdef object entry
     cdef bytes name
+    cdef void* next  # the next `Command` in its bucket
     cdef HandlerFunction run  # NULL without a compiled handler
     cdef Kind kind
     cdef dict subcommands  # of a container: those that are direct, by their names in lower case
@@ -47,7 +49,7 @@ cdef class Commands:
     cdef list all
     cdef dict _entries, _subcommands
     cdef object _statistics
-    cdef list _buckets
+    cdef void* _buckets[BUCKETS]  # the first `Command` of each, borrowed from `all`
     cdef list _counted
 
     cdef Command find(self, Slice name)

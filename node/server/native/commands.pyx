@@ -22,7 +22,6 @@ cdef dict KINDS = {
 }
 
 cdef enum:
-    BUCKETS = 1024
     MAX_NAME_BYTES = 64
 
 # (begin, last, is_range) of the two keys of a command such as LMOVE
@@ -76,15 +75,17 @@ cdef class Commands:
     """Finds commands by name, in any case. Each is added when it is first used."""
 
     def __cinit__(self, table, statistics):
-        self._entries, self._subcommands, self._buckets = table.entries, table.subcommands, [()] * BUCKETS
+        self._entries, self._subcommands = table.entries, table.subcommands
         self._counted, self.all, self._statistics = [], [], statistics
 
     cdef Command find(self, Slice name):
         if not 3 <= name.size <= MAX_NAME_BYTES:
             return None
-        for command in <tuple>self._buckets[_bucket_of(name)]:
+        cdef void* command = self._buckets[_bucket_of(name)]
+        while command is not NULL:
             if _is_name(name, slice_of((<Command>command).name)):
                 return <Command>command
+            command = (<Command>command).next
         return self._add(to_bytes(name).lower())
 
     cdef Command resolve(self, Command command, const Slice* argv, Py_ssize_t argc):
@@ -103,7 +104,8 @@ cdef class Commands:
             if entry.is_direct
         }
         command.subcommands = direct or None
-        self._buckets[_bucket_of(slice_of(name))] += (command,)
+        cdef int bucket = _bucket_of(slice_of(name))
+        command.next, self._buckets[bucket] = self._buckets[bucket], <void*>command
         return command
 
     cdef Command _create(self, bytes name, entry):

@@ -136,9 +136,9 @@ cdef class NativeScripts(Bridge):
             functions = self._scripts.functions
             return functions.find(name) if functions.is_current else None
         cache = self._scripts.cache
-        script = cache.by_digest.get(name) if command.startswith(b"evalsha") else cache.of_body(name)
-        if script is not None and load(script, NAME) in cache.from_eval:
-            cache.use(script)
+        script = (<dict?>(cache.by_digest if command.startswith(b"evalsha") else cache.by_body)).get(name)
+        if script is not None and load(script, NAME) in (from_eval := cache.from_eval):
+            from_eval.move_to_end(load(script, NAME))  # `ScriptCache.use`
         return script
 
     # --- running -----------------------------------------------------------------------------------

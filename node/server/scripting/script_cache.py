@@ -30,13 +30,10 @@ class ScriptCache:
     def __init__(self) -> None:
         self.by_digest: dict[bytes, CachedScript] = {}
         """The digests are in lower case."""
-        self._by_body: dict[bytes, CachedScript] = {}
+        self.by_body: dict[bytes, CachedScript] = {}
         """Saves computing a digest for each EVAL."""
         self.from_eval: OrderedDict[bytes, None] = OrderedDict()
         """The digests of the evictable scripts, least recently used first."""
-
-    def of_body(self, body: bytes) -> CachedScript | None:
-        return self._by_body.get(body)
 
     def of_digest(self, digest: bytes) -> CachedScript | None:
         """Find a script by its digest, ignoring case."""
@@ -47,8 +44,8 @@ class ScriptCache:
         is_full = len(self.from_eval) >= KEPT_FROM_EVAL
         if is_full:
             oldest, _ = self.from_eval.popitem(last=False)
-            del self._by_body[self.by_digest.pop(oldest).body]
-        self.by_digest[script.name] = self._by_body[script.body] = script
+            del self.by_body[self.by_digest.pop(oldest).body]
+        self.by_digest[script.name] = self.by_body[script.body] = script
         self.from_eval[script.name] = None
         return is_full
 

@@ -50,9 +50,9 @@ class ScriptRun:
             caller.time_us = None
         session.db, session.resp = caller.db, 2
         if (
-            session.user is not caller.user
+            session._user is not caller._user  # the properties cost three times as much
             or session.restricted is not caller.restricted
-            or session.is_primary_link is not caller.is_primary_link
+            or session._is_primary_link is not caller._is_primary_link
         ):
             session.user, session.is_primary_link = caller.user, caller.is_primary_link
 

@@ -71,7 +71,7 @@ class Scripts:
 
     def load(self, body: bytes) -> CachedScript:
         """Compile and cache a script, unless it is cached already."""
-        cached = self.cache.of_body(body)
+        cached = self.cache.by_body.get(body)
         if cached is None:
             digest = sha1(body).hexdigest().encode()
             flags, source = split_shebang(body)
