@@ -26,6 +26,7 @@ from shoal.node.runtime.network.primary_connection import PrimaryConnection
 from shoal.node.runtime.network.reactor import Reactor
 from shoal.node.runtime.process import clock
 from shoal.node.runtime.system import SYSTEM
+from shoal.node.server.jobs.schedule import NOW
 from shoal.node.server.server import Server
 
 _CHANNEL = 0
@@ -93,7 +94,7 @@ class ControlChannel:
         if server.loading or server.gates.is_script_suspended:
             return
         SYSTEM.update_clocks(server.keyspace)
-        server.active_expiry.run(server.keyspace.steady_ms)
-        while server.active_expiry.is_behind:
-            server.active_expiry.run(server.keyspace.steady_ms)
+        server.active_expiry.run()
+        while server.active_expiry.next_ms == NOW:
+            server.active_expiry.run()
         self._reactor.finish_turn()

@@ -128,7 +128,6 @@ class NodeRuntime:
         self.oom_score = OomScore(server.config, log)
         self.exit_status = 0
         self._cron_wanted = self.system.Event()
-        self._is_stepping = False
         self._deferred_saves: deque[Session] = deque()
         """Clients whose SAVE waits for a script to end."""
         self.config_saves: NodesFileSaves | None = None
@@ -228,19 +227,6 @@ class NodeRuntime:
     def finish_turn(self) -> None:
         """Finish a turn that started outside the reactor."""
         self.reactor.finish_turn()
-        self._keep_stepping()
-
-    def _keep_stepping(self) -> None:
-        """The reactor may be waiting for input while a long command is ready for its next step."""
-        if self.server.stepping.wants_turn and not self._is_stepping:
-            self._is_stepping = True
-            self.nursery.start_soon(self._step)
-
-    async def _step(self) -> None:
-        while self.server.stepping.wants_turn:
-            self.reactor.turn([])
-            await self.system.checkpoint()
-        self._is_stepping = False
 
     # --- effects -----------------------------------------------------------------------------------
 
@@ -340,7 +326,7 @@ class NodeRuntime:
     # --- background work ---------------------------------------------------------------------------
 
     async def _run_cron(self) -> None:
-        """Run periodic work ten times a second: expiry, timeouts and save points."""
+        """Run periodic work ten times a second: a turn for the jobs that poll, save points and so on."""
         after_clients = Trimmer()
         self.kept_copies.find()
         while True:
@@ -349,8 +335,7 @@ class NodeRuntime:
             self._cron_wanted = self.system.Event()
             if self.server.cron_is_paused:
                 continue
-            await self._run_turns()
-            self._keep_stepping()
+            self.reactor.turn([])
             self.shutdown.tick()
             self.append_only.tick()
             if self._boot_note is not None:
@@ -364,28 +349,8 @@ class NodeRuntime:
             elif self.snapshots.is_due():
                 self._save(None)
 
-    async def _run_turns(self) -> None:
-        """Building a graph takes minutes, so such work pauses for the ticks. Only a script does not."""
-        ends = self.system.current_time() + CRON_SECONDS
-        self.reactor.turn([])
-        while self._has_work_without_clients() and not self.server.cron_is_paused:
-            if self.system.current_time() > ends and not self.server.suspension.wants_turn:
-                self._wake_cron()
-                return
-            await self.system.checkpoint()
-            self.reactor.turn([])
-
     def _wake_cron(self) -> None:
         self._cron_wanted.set()
-
-    def _has_work_without_clients(self) -> bool:
-        """Whether the server needs more turns even if no socket becomes ready."""
-        return (
-            self.server.active_expiry.is_behind
-            or self.server.timers.is_behind
-            or self.server.keyspace.fills_indexes
-            or self.server.suspension.wants_turn
-        )
 
     def _save(self, waiting: Session | None) -> None:
         """Start a snapshot, or defer it while a script is suspended.

@@ -28,6 +28,7 @@ from shoal.node.server.clients.blocked_clients import BlockedClients
 from shoal.node.server.clients.blocked_on_keys import BlockedOnKeys
 from shoal.node.server.clients.client_eviction import ClientEviction
 from shoal.node.server.clients.client_limits import ClientLimits
+from shoal.node.server.clients.postponed import PostponedCommands
 from shoal.node.server.clients.pubsub import PubSub
 from shoal.node.server.clients.replies import Replies
 from shoal.node.server.clients.tracking import Tracking
@@ -49,6 +50,7 @@ from shoal.node.server.jobs.eviction import Eviction
 from shoal.node.server.jobs.index_filling import fill_indexes
 from shoal.node.server.jobs.memory_usage import MemoryUsage
 from shoal.node.server.jobs.pop_returns import PopReturns
+from shoal.node.server.jobs.schedule import LOADING, NEVER, NOW, PAUSE, SCRIPT, Job, Schedule
 from shoal.node.server.jobs.stepping import Stepping
 from shoal.node.server.jobs.timers import Timers
 from shoal.node.server.monitoring.command_logs import CommandLogs
@@ -116,6 +118,8 @@ class Server:
         self._create_client_parts(context)
         self._create_write_path(context)
         self._create_command_sources(context)
+        self.jobs = Schedule(self.gates, self._list_jobs())
+        self._queues = self.runnable, self.blocked_on_keys.ready, self.stepping.sessions
         add_subscribers(self.keyspace)
         register_monitoring_hooks(context, self.command_logs, self.timer)
         register_data_hooks(context, self.replication.stream, self.eviction, self.aof)
@@ -138,6 +142,7 @@ class Server:
         self.tracking = Tracking(context, self.client_eviction)
         self.replies = Replies(context, self.command_logs, self.tracking, self.pubsub, self._refuse_reply)
         self.blocked = BlockedClients(context, self.replies, self.run_pending)
+        self.postponed = PostponedCommands(context, self.blocked)
 
     def _create_write_path(self, context: ServerContext) -> None:
         self.rdb = RdbState(context)
@@ -222,8 +227,37 @@ class Server:
 
     # --- turns -------------------------------------------------------------------------------------
 
-    def begin_turn(self, now_ms: int, steady_ms: int | None = None) -> None:
-        """Set the time, run the work that is due, and continue with left-over commands.
+    def _list_jobs(self) -> list[Job]:
+        """What makes work comes before what does it: first free memory and end waits, then serve clients."""
+        keyspace, gates, pause, blocked = self.keyspace, self.gates, self.pause, self.blocked
+        expiry, timers, eviction, pops = self.active_expiry, self.timers, self.eviction, self.pop_log
+        replicas, on_keys, script = self.replication, self.blocked_on_keys, self.suspension
+        fill, postponed = partial(fill_indexes, self.context), self.postponed
+        return [
+            Job(self._tick, lambda: self.statistics.next_sample_ms, latest_ms=lambda: NEVER),
+            # First the script, so that the jobs which wait for it go on in the turn in which it ends.
+            Job(script.resume, lambda: NOW if gates.is_script_suspended and script.wants_turn else NEVER),
+            Job(expiry.run, lambda: expiry.next_ms, expiry.latest_ms, waits_for=SCRIPT),
+            Job(timers.run, lambda: timers.next_ms, lambda: timers.latest_ms, waits_for=SCRIPT | LOADING),
+            Job(fill, lambda: NOW if keyspace.fills_indexes else NEVER, waits_for=SCRIPT),
+            # The three jobs above change how much is to be evicted.
+            Job(eviction.make_room, eviction.due_ms, eviction.latest_ms, waits_for=SCRIPT),
+            # A pause ends before the timeouts of the commands that it holds, or it would hold them again.
+            Job(blocked.end_pauses, lambda: pause.next_end_ms if pause.until_ms else NEVER),
+            Job(pops.write_receipts, work=pops.unwritten_receipts, waits_for=PAUSE | LOADING),
+            Job(self.pop_returns.run, self.pop_returns.due_ms, work=pops.abandoned, waits_for=SCRIPT),
+            Job(replicas.advance, replicas.due_ms, replicas.latest_ms, work=replicas.stream.attached),
+            Job(blocked.wake_due, blocked.deadlines.first_ms, work=blocked.deadlines.heap),
+            Job(postponed.retry, lambda: NOW if postponed.needs_retry else NEVER, work=postponed.sessions),
+            Job(on_keys.retry_due, on_keys.first_retry_ms, work=on_keys.retries, waits_for=PAUSE | LOADING),
+            # Any job above may have made a key ready, or let a client go on.
+            Job(self.runner.serve_blocked, work=on_keys.ready, waits_for=SCRIPT),
+            Job(self.stepping.run, work=self.stepping.sessions, waits_for=SCRIPT | LOADING),
+            Job(self.input.run_left_over, work=self.runnable),
+        ]
+
+    def begin_turn(self, now_ms: int, steady_ms: int | None = None) -> bool:
+        """Set the time, and run the jobs that are due. Returns whether there were any.
 
         `now_ms` is Unix time and `steady_ms` is monotonic. Without `steady_ms`, `now_ms` serves as both.
         """
@@ -233,58 +267,21 @@ class Server:
         if steady_ms != keyspace.steady_ms:  # keys accessed in the same millisecond share one int object
             keyspace.steady_ms = steady_ms
         self.statistics.turns += 1
-        if steady_ms >= self.statistics.next_sample_ms:
-            self._tick()
-        if self.suspension.wants_turn:
-            self.suspension.resume()
-        elif not self.suspension.is_suspended:
-            if steady_ms >= self.active_expiry.next_ms:
-                self.active_expiry.run(steady_ms)
-            if steady_ms >= self.timers.next_ms:
-                self.timers.run(steady_ms)
-            if keyspace.fills_indexes:
-                fill_indexes(self.context)
-            if self.eviction.limit:
-                self.eviction.make_room()
-        if self.pause.until_ms and self.pause.expire(steady_ms):
-            self.blocked.resume_paused()
-        if self.pop_log.unwritten_receipts:
-            self.pop_log.write_receipts()
-        if self.pop_log.abandoned or self.pop_returns.round:
-            self.pop_returns.run()
-        self.replication.begin_turn(steady_ms)
-        self.blocked.wake_due(steady_ms)
-        if self.cluster is not None and self.cluster.outage.needs_retry:
-            self.cluster.outage.retry_commands()
-        if self.blocked_on_keys.retries:
-            self.blocked_on_keys.retry_due()
-        if self.blocked_on_keys.ready:
-            self.runner.serve_blocked()
-        if self.stepping.sessions and self.stepping.wants_turn:
-            self.stepping.run()
-        if self.runnable or self.input.busy:
-            self.input.run_left_over()
+        if self.input.busy:
+            self.input.busy = set()
+        return self.jobs.run_due(steady_ms)
 
     @property
     def wants_turn(self) -> bool:
-        """Whether work is pending, so that the next turn should start without waiting for input."""
-        return (
-            bool(self.runnable or self.blocked_on_keys.ready or self.eviction.is_evicting)
-            or (self.cluster is not None and self.cluster.outage.needs_retry)
-            or self.replication.wants_turn
-            or self.suspension.wants_turn
-            or self.active_expiry.is_behind
-            or self.timers.is_behind
-            or (bool(self.stepping.sessions) and self.stepping.wants_turn)
-            or bool(self.pop_returns.round)
-            or self.keyspace.fills_indexes
-        )
+        """Whether a job is overdue, so that the next turn should start without waiting for input."""
+        steady_ms = self.keyspace.steady_ms
+        return self.jobs.next_ms(steady_ms) < steady_ms
 
     @property
     def has_work_for_full_turn(self) -> bool:
-        """Whether a command has left more than its writes and replies for the end of the turn."""
+        """Whether a command has left more than its writes and replies, or a client waits for its turn."""
         leftovers = self.effects or self.closing or self.tracking.to_broadcast or self.client_eviction.touched
-        return bool(leftovers) or self.wants_turn
+        return bool(leftovers) or any(self._queues)
 
     def _tick(self) -> None:
         steady_ms = self.keyspace.steady_ms
@@ -295,6 +292,7 @@ class Server:
         self.imported_keys.tick()
         self.traffic.tick()
         self.memory.tick()
+        self.replication.tick(steady_ms)
 
     def _replace_snapshot(self) -> None:
         """Abandon the snapshots in progress after the dataset was flushed."""
@@ -423,6 +421,7 @@ class Server:
             self.replication,
             self.propagation,
             self.blocked_on_keys,
+            self.postponed,
             self.pubsub,
             health,
             self.sentinel_pubsub,

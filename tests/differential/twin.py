@@ -46,9 +46,9 @@ class Ours:
         server.receive(session, data)
         found = session.out[:]
         session.out.clear()
-        while session.has_input or server.stepping.wants_turn:
+        while session.has_input or server.stepping.sessions:
             session.out_bytes = 0
-            if server.stepping.wants_turn:
+            if server.stepping.sessions:
                 server.stepping.run()
             server.run_pending(session)
             found += session.out

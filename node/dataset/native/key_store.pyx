@@ -189,8 +189,8 @@ cdef class KeyStore:
         if not self.table.schedule.size:
             return None
         cdef Timer* timer = timer_at(&scheduled_slot(timer_at(&self.table.schedule, 0)).expiries, 0)
-        at_ms, key = <object>timer.at_ms, to_bytes(key_of(entry_of(timer)))
-        return (at_ms, key) if at_ms <= until_ms else None
+        at_ms = <object>timer.at_ms
+        return (at_ms, to_bytes(key_of(entry_of(timer)))) if at_ms <= until_ms else None
 
     def due_keys(self, int64_t until_ms, Py_ssize_t limit, /):
         cdef Slot* slot

@@ -5,8 +5,8 @@ How it arises: without pipelining, a turn often holds a single GET. `Server.begi
 The rule: a *full* turn calls both. A *quick* turn only keeps the clocks current, reads, runs, propagates and
 replies. A turn is full after Python has handled input or left work, after much input, and after each return
 from trio.
-Why it is safe: quick turns go on for at most `MAX_QUICK_MS`, so timers run as often as on an idle node.
-All other work arises from Python code. The only effect of a quick turn is the write to the AOF, which
+Why it is safe: the loop asks when the next job is due before it sleeps, and every millisecond while it is
+busy. That job then gets a full turn. The only effect of a quick turn is the write to the AOF, which
 precedes the replies. If that fails or needs an fsync, the turn ends as a full one.
 """
 
@@ -29,7 +29,6 @@ from time import perf_counter_ns
 
 from shoal.node.runtime.network import connection as connection_module
 from shoal.node.runtime.process import clock
-from shoal.node.server.jobs.active_expiry import EXPIRE_EVERY_MS
 from shoal.node.server.state.session import Session
 
 cdef object Connection = connection_module.Connection
@@ -45,8 +44,7 @@ cdef Attribute OUT_BYTES = attribute(Session, "out_bytes")
 
 cdef enum:
     MAX_QUICK_BYTES = 128 * 1024
-    MAX_QUICK_MS = 100
-    URGENT_QUICK_MS = 4
+    MAX_STAY_MS = 100
     UNKNOWN = -1
     # A client's output is joined before it is sent, unless it has few pieces and they are long on average.
     MAX_PIECES = 64
@@ -75,7 +73,7 @@ cdef class EventLoop:
     cdef bint _needs_full_turn, _wants_turn
     cdef int64_t _wall_ahead_ns, _steady_ahead_ns
     cdef int64_t _turn_ms, _bytes_since_full_turn
-    cdef int64_t _yield_at_ns  # when a task or a timer is due; UNKNOWN after each full turn
+    cdef int64_t _yield_at_ns  # when a task is due; UNKNOWN after each full turn
     # Not yet in the server's statistics
     cdef int64_t _quick_turns, _writes, _output_bytes, _total_ns, _longest_ns
 
@@ -90,11 +88,11 @@ cdef class EventLoop:
             native_input.dispatcher.timing.compiled_clock = _steady_ns
 
     def serve(self, double seconds, bint lingers, others):
-        """Run turns until the `OtherTasks` or a timer are due. Return whether to linger next time.
+        """Run turns until the `OtherTasks` are due, or all is quiet. Return whether to linger next time.
 
-        While clients are busy, this is checked only at intervals of `seconds`.
+        While clients are busy, they and the jobs are checked only at intervals of `seconds`.
         """
-        cdef int64_t began_ns, free_ns, now_ns = _steady_ns(), interval_ns = <int64_t>(seconds * 1e9)
+        cdef int64_t began_ns, free_ns, job_ns, now_ns = _steady_ns(), interval_ns = <int64_t>(seconds * 1e9)
         cdef int64_t check_at_ns = now_ns + interval_ns
         cdef int count
         self._needs_full_turn, self._wants_turn, self._yield_at_ns = True, self._server.wants_turn, UNKNOWN
@@ -105,8 +103,8 @@ cdef class EventLoop:
             else:
                 count = self._poller.collect()
             began_ns = _steady_ns()
-            if not count and not self._wants_turn:
-                free_ns = self._free_ns(others, began_ns)
+            if not count and not self._wants_turn and (job_ns := self._until_job_ns()):
+                free_ns = min(self._free_ns(others, began_ns), job_ns)
                 if not (free_ns and self._poller.sleep(others.wakeup_fd, free_ns)):
                     lingers = False
                     break
@@ -120,6 +118,7 @@ cdef class EventLoop:
             if now_ns >= check_at_ns:
                 if not self._free_ns(others, now_ns) or is_readable(others.wakeup_fd):
                     break
+                self._until_job_ns()
                 check_at_ns = now_ns + interval_ns
         self._poller.stop_timer()
         self._hand_over()
@@ -128,17 +127,25 @@ cdef class EventLoop:
     cdef int64_t _free_ns(self, others, int64_t now_ns) except -1:
         """How long the loop may go on, unless `others.wakeup_fd` becomes readable."""
         if self._yield_at_ns == UNKNOWN:
-            free_ms = min(others.idle_seconds() * 1000, _max_quick_ms(self._server))
+            free_ms = min(others.idle_seconds() * 1000, MAX_STAY_MS)
             self._yield_at_ns = now_ns + <int64_t>(free_ms * 1e6)
         return max(self._yield_at_ns - now_ns, 0)
+
+    cdef int64_t _until_job_ns(self) except -1:
+        """How long no job needs a turn. If one does now, the next turn is a full one, and starts at once."""
+        cdef int64_t wait_ms = self._reactor.ms_until_job()
+        if not wait_ms:
+            self._needs_full_turn = self._wants_turn = True
+        return min(wait_ms, <int64_t>MAX_STAY_MS) * 1_000_000
 
     cdef int _turn(self, int count) except -1:
         cdef int64_t now_ms = (_read_ns(CLOCK_REALTIME) + self._wall_ahead_ns) // 1_000_000
         cdef bint is_full = self._needs_full_turn or self._bytes_since_full_turn > MAX_QUICK_BYTES
+        cdef bint ran_jobs = False
         cdef int index
         if is_full:
             self._hand_over()
-            self._server.begin_turn(*clock.both_ms())
+            ran_jobs = self._server.begin_turn(*clock.both_ms())
             self._busy, self._bytes_since_full_turn = self._server.input.busy, 0
         else:
             self._quick_turns += 1
@@ -160,7 +167,8 @@ cdef class EventLoop:
         self._input.publish()
         self._reactor.finish_turn()
         self._yield_at_ns = UNKNOWN
-        self._wants_turn = self._server.wants_turn
+        # A job that has just run may want to go on. One that a command has started can wait a millisecond.
+        self._wants_turn = (ran_jobs or self._server.has_work_for_full_turn) and self._server.wants_turn
         self._needs_full_turn |= self._wants_turn or len(self._busy) > 0
         self._needs_full_turn |= not self._reactor.allows_quick_turns
 
@@ -302,16 +310,6 @@ cdef Py_ssize_t _send_pieces(int fd, list out) except -2:
     if len(out) == 1:
         return send(fd, pieces[0].iov_base, pieces[0].iov_len, 0)
     return writev(fd, pieces, len(out))
-
-
-cdef int _max_quick_ms(server) except -1:
-    """How long the server's timers may wait for the next full turn."""
-    if server.blocked_on_keys.retries or server.pause.until_ms:
-        return URGENT_QUICK_MS
-    limit_ms = EXPIRE_EVERY_MS if server.active_expiry.has_expired_any else MAX_QUICK_MS
-    if server.blocked.deadlines:
-        return min(limit_ms, max(server.blocked.deadlines.first_ms - server.keyspace.steady_ms, 1))
-    return limit_ms
 
 
 cdef int64_t _steady_ns() noexcept:

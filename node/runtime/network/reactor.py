@@ -54,6 +54,9 @@ This avoids a pass through trio's scheduler, which costs as much as ten GETs. Li
 out once, and resumes when a wake-up comes within this time again.
 """
 
+MAX_ALARM_MS = 1000
+"""A later job needs no alarm yet, because each tick ends with `finish_turn`."""
+
 ONLY_HANG_UP = 0
 """epoll reports a hang-up even with an empty event mask."""
 
@@ -96,6 +99,8 @@ class Reactor:
         self.epoll = poller or new_poller()
         self.allows_quick_turns = True
         """If False, every turn of the compiled loop ends with `finish_turn`."""
+        self._alarm: trio.CancelScope | None = None
+        """Ends the wait for input, while there is one."""
         self._event_loop: EventLoop | None = None
         if HAS_EPOLL and poller is None and server.native_input is not None:
             self._event_loop = EventLoop(self, server.native_input)
@@ -111,7 +116,7 @@ class Reactor:
                 await trio.lowlevel.checkpoint()
                 lingers &= perf_counter() - left < LINGER_SECONDS  # busy tasks can use the time
             else:
-                await trio.lowlevel.wait_readable(self.epoll.fileno())
+                await self._sleep()
                 lingers = perf_counter() - left < LINGER_SECONDS
             if self._event_loop is not None:
                 lingers = self._event_loop.serve(STAY_SECONDS, lingers, others)
@@ -119,6 +124,24 @@ class Reactor:
                 lingers = self._serve(STAY_SECONDS, lingers)
                 while lingers and others.are_idle():
                     lingers = self._serve(STAY_SECONDS, lingers)
+
+    async def _sleep(self) -> None:
+        """Wait for input, or until a job needs a turn."""
+        self._alarm = alarm = trio.CancelScope()
+        self._set_alarm(alarm)
+        with alarm:
+            await trio.lowlevel.wait_readable(self.epoll.fileno())
+        self._alarm = None
+        if alarm.cancelled_caught:
+            self.turn([])
+
+    def _set_alarm(self, alarm: trio.CancelScope) -> None:
+        if (wait_ms := self.ms_until_job()) < MAX_ALARM_MS:
+            alarm.deadline = min(alarm.deadline, trio.current_time() + wait_ms / 1000)
+
+    def ms_until_job(self) -> int:
+        """How long no job needs a turn. The job's own millisecond counts, so that no timeout is short."""
+        return max(self.server.jobs.next_ms() + 1 - self._system.steady_ms(), 0)
 
     def _serve(self, seconds: float, lingers: bool) -> bool:
         """Run turns while there is work, for about `seconds`. Return whether to linger next time."""
@@ -233,6 +256,8 @@ class Reactor:
             self.node.perform_effects()
         if get_count()[0] > END_OF_TURN_THRESHOLD:
             self._system.collect_young()
+        if self._alarm is not None:  # the turn of another task may have made a job due
+            self._set_alarm(self._alarm)
 
     def _send_replies(self) -> None:
         if self._event_loop is not None:

@@ -79,9 +79,13 @@ class BlockedClients:
         for session in self.waiting_for(BlockReason.PAUSE):
             self.unblock(session)
 
-    def wake_due(self, steady_ms: int) -> None:
+    def end_pauses(self) -> None:
+        self._context.gates.pause.expire(self._context.keyspace.steady_ms)
+        self.resume_paused()
+
+    def wake_due(self) -> None:
         """Unblock the clients that have timed out."""
-        for session, blocked in self.deadlines.due(steady_ms):
+        for session, blocked in self.deadlines.due(self._context.keyspace.steady_ms):
             if blocked.on_timeout is None:
                 self.unblock(session)
             else:

@@ -167,11 +167,13 @@ class BlockedOnKeys:
             self.retries[blocked_key] = min(at_ms, self.retries.get(blocked_key, at_ms))
             self._first_retry_ms = min(at_ms, self._first_retry_ms)
 
+    def first_retry_ms(self) -> int:
+        keyspace = self._context.keyspace
+        return self._first_retry_ms - keyspace.now_ms + keyspace.steady_ms
+
     def retry_due(self) -> None:
-        """Mark the keys whose retry is due. Serving them writes, so it waits for the end of a pause."""
+        """Mark the keys whose retry is due."""
         now_ms = self._context.keyspace.now_ms
-        if now_ms < self._first_retry_ms or self._context.gates.pause.until_ms or self._context.gates.loading:
-            return
         for blocked_key in [blocked_key for blocked_key, at_ms in self.retries.items() if at_ms <= now_ms]:
             del self.retries[blocked_key]
             blocked_key.watched_key_changed()

@@ -19,10 +19,11 @@ from shoal.node.server.state.session import Session
 class PostponedCommands:
     def __init__(self, context: ServerContext, blocked: BlockedClients) -> None:
         self._context, self._blocked = context, blocked
+        self.sessions = blocked.by_reason(BlockReason.OUTAGE)
+        self.needs_retry = False
 
-    @property
-    def clients(self) -> list[Session]:
-        return self._blocked.waiting_for(BlockReason.OUTAGE)
+    def retry_soon(self) -> None:
+        self.needs_retry = bool(self.sessions)
 
     def add(self, session: Session, argv: Arguments, timeout_ms: int | None) -> None:
         """`timeout_ms` is None for a command that does not block, and 0 for one that blocks for ever."""
@@ -59,7 +60,8 @@ class PostponedCommands:
 
     def retry(self) -> None:
         """Try the commands again, oldest first. One that then blocks has only the rest of its timeout."""
-        for session in self.clients:
+        self.needs_retry = False
+        for session in list(self.sessions.values()):
             before = session.blocked
             if before is None or before.reason is not BlockReason.OUTAGE:
                 continue  # an earlier command has unblocked it

@@ -104,6 +104,7 @@ class ClusterMode:
         replication: Replication,
         propagation: Propagation,
         blocked_on_keys: BlockedOnKeys,
+        postponed: PostponedCommands,
         pubsub: PubSub,
         health_check: HealthCheck,
         sentinel_pubsub: PubSub,
@@ -112,13 +113,13 @@ class ClusterMode:
         self.machine = machine
         self._replication = replication
         self._propagation = propagation
-        self._blocked_on_keys = blocked_on_keys
+        self._blocked_on_keys, self._postponed = blocked_on_keys, postponed
         self._pubsub = pubsub
         self.settings = machine.settings
         self.link_buffer_limit_exceeded = 0
         self.dropped_message_type: int | None = None
         """Incoming packets of this type are dropped (DEBUG DROP-CLUSTER-PACKET-FILTER)."""
-        self.outage = Outage(context, machine.view, PostponedCommands(context, blocked_on_keys.clients))
+        self.outage = Outage(context, machine.view, postponed)
         self._single_shard: SingleShard | None = None
         self._sentinel_events: list[SentinelEvents] = []
         if context.config.cluster_single_shard:  # first, because its hook may refuse a change
@@ -285,7 +286,7 @@ class ClusterMode:
                 self.update_gates()
                 if not self._context.gates.delays_clients:
                     self._blocked_on_keys.redirect_clients()
-                self.outage.retry_soon()
+                self._postponed.retry_soon()
                 self._pubsub.leave_slots(self._is_ours)
                 self.releases.end_waits()
                 self._publish_sentinel_events()

@@ -36,8 +36,6 @@ class Outage:
         self.disconnect_applications: Callable[[], None] = lambda: None
         self.seems_replaced = False
         """Whether this primary has been cut off for so long that it acts as if it had been demoted."""
-        self.needs_retry = False
-        """Whether postponed commands should try again, at the start of the next turn."""
         self._since_ms: int | None = None
         self._cut_off_since_ms: int | None = None
         self._has_spared_clients = False
@@ -60,7 +58,7 @@ class Outage:
         )
         if conditions != self._conditions:
             self._conditions = conditions
-            self.retry_soon()
+            self._postponed.retry_soon()
             if gates.delays_clients or gates.cannot_confirm:
                 self._postponed.add_blocked_clients()
 
@@ -106,10 +104,3 @@ class Outage:
         return not view.state_ok and view.is_majority_where(
             lambda node: node.is_failing and not node.refused_ms
         )
-
-    def retry_soon(self) -> None:
-        self.needs_retry = bool(self._postponed.clients)
-
-    def retry_commands(self) -> None:
-        self.needs_retry = False
-        self._postponed.retry()

@@ -13,11 +13,13 @@ from __future__ import annotations
 from shoal.node.dataset.database import Database
 from shoal.node.dataset.expiry.field_expiry import expire_due_fields
 from shoal.node.server.jobs.lazy_free import LazyFree
+from shoal.node.server.jobs.schedule import NEVER, NOW
 from shoal.node.server.monitoring.command_timing import CommandTimer
 from shoal.node.server.state.context import ServerContext
 from shoal.node.server.writes.propagation import Propagation
 
 EXPIRE_EVERY_MS = 20
+LOOK_AHEAD_MS = 1000
 
 EXPIRED_KEYS_PER_TURN = 100
 
@@ -34,8 +36,8 @@ class ActiveExpiry:
         self._timer = timer
         self._lazy_free = LazyFree(context.keyspace)
         self.next_ms = 0
-        self.has_expired_any = False
-        """Whether the last cycle found an expired key or field."""
+        self._in_use = context.keyspace.databases[:1]
+        """Spares `latest_ms` the empty databases. The first key of another one waits for a tick."""
         self.is_on = True
         """Tests turn it off with DEBUG SET-ACTIVE-EXPIRE."""
         self._changes = 0
@@ -44,17 +46,22 @@ class ActiveExpiry:
         """For each database that still had expired keys after the last cycle, its number of expiries."""
         self._has_fields_left = False
 
-    @property
-    def is_behind(self) -> bool:
-        """Whether the last cycle left work behind."""
-        return self.next_ms <= self._context.keyspace.steady_ms
+    def latest_ms(self) -> int:
+        """When a cycle will find work. It asks the stores, so it also sees what quick turns have written."""
+        keyspace, first_ms = self._context.keyspace, NEVER
+        if self.next_ms != NOW and self.is_on and keyspace.deletes_expired:
+            until_ms = keyspace.now_ms + LOOK_AHEAD_MS
+            for database in self._in_use:
+                for found in (database.store.next_expiry(until_ms), database.expiring_hashes.next(until_ms)):
+                    if found is not None:
+                        first_ms = min(first_ms, found[0] - keyspace.now_ms + keyspace.steady_ms)
+        return NOW if self.next_ms == NOW else first_ms
 
-    def run(self, steady_ms: int) -> None:
+    def run(self) -> None:
         """Delete one batch of expired keys and fields from each database."""
-        self.next_ms = steady_ms + EXPIRE_EVERY_MS
         keyspace = self._context.keyspace
-        if self._lazy_free.run(self._timer.clock_ns):
-            self.next_ms = steady_ms
+        is_behind = self._lazy_free.run(self._timer.clock_ns)
+        self.next_ms = NOW if is_behind else keyspace.steady_ms + EXPIRE_EVERY_MS
         changes = min(max(keyspace.changes - self._changes, 0), MAX_COUNTED_CHANGES)
         self._changes = keyspace.changes
         expiries_left, self._expiries_left = self._expiries_left, {}
@@ -67,16 +74,15 @@ class ActiveExpiry:
         if not keyspace.deletes_expired:
             return
         began_ns = self._timer.clock_ns()
-        expired = keyspace.expired + keyspace.expired_fields
-        for database in keyspace.databases:
+        self._in_use = [db for db in keyspace.databases if db.store.expiry_count or len(db) or not db.index]
+        for database in self._in_use:
             if count := database.store.expiry_count:
                 self._expire_keys(database, added=count - expiries_left.get(database.index, count))
-            if len(database) and database.expiring_hashes.count:
+            if database.expiring_hashes.count:
                 # Fields with an expiry are not counted, so every change may have added one.
                 self._expire_fields(database, added=changes if had_fields_left else 0)
-        self.has_expired_any = keyspace.expired + keyspace.expired_fields > expired
         if self._expiries_left or self._has_fields_left:
-            self.next_ms = steady_ms
+            self.next_ms = NOW
         self._propagation.propagate_each()
         self._timer.record_spike("expire-cycle", began_ns)
 

@@ -1,7 +1,7 @@
 """Enforces `maxmemory`: evicts keys, and has writes refused if none can be evicted.
 
 Only data counts (`memory_usage.py`). Both dispatchers compare `keyspace.data_bytes` with its maximum before
-a command that may add data, and `make_room` is called if it is greater. Each turn calls it too.
+a command that may add data, and `make_room` is called if it is greater. It is also a job.
 
 Eviction frees a little more than it must. The writes that follow then find room, and keys are
 chosen and propagated in batches, which is several times faster than one by one.
@@ -18,6 +18,7 @@ from shoal.node.dataset.keyspace_state import NO_LIMIT
 from shoal.node.dataset.structures.lfu import LfuSettings
 from shoal.node.implementation import IS_COMPILED
 from shoal.node.server.jobs.memory_usage import EMPTY_SERVER_BYTES
+from shoal.node.server.jobs.schedule import NEVER, NOW
 from shoal.node.server.monitoring.command_timing import CommandTimer
 from shoal.node.server.state.context import ServerContext
 from shoal.node.server.writes.propagation import Propagation
@@ -56,6 +57,13 @@ class Eviction:
         self.limit = config.maxmemory
         keyspace.max_data_bytes = min(self.limit - EMPTY_SERVER_BYTES, NO_LIMIT) if self.limit else NO_LIMIT
         self.is_evicting = self._gates.is_out_of_memory = False
+
+    def due_ms(self) -> int:
+        is_tight = self.limit and (self._keyspace.is_over_limit or self._gates.is_out_of_memory)
+        return NOW if is_tight or self.is_evicting else NEVER
+
+    def latest_ms(self) -> int:
+        return NOW if self.is_evicting else NEVER
 
     def admit_import(self) -> bool:
         """Whether a message from the source of a migration may be read, or must wait for eviction."""

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from shoal.cluster.effects import Level
 from shoal.node.resp.replies import CommandError
+from shoal.node.server.jobs.schedule import NEVER, NOW
 from shoal.node.server.jobs.timers import Timers
 from shoal.node.server.state.context import ServerContext
 from shoal.node.server.state.remembered_pops import Pop
@@ -31,13 +32,15 @@ class PopReturns:
         """The records that this round has yet to visit."""
         self._next_round_ms = 0
 
+    def due_ms(self) -> int:
+        return NOW if self.round else self._next_round_ms if self._may_write else NEVER
+
     def run(self) -> None:
-        """Call this at the start of a turn, while there are abandoned pops or a round."""
         context, abandoned = self._context, self._log.abandoned
         if not self._may_write:
             self.round.clear()
             return
-        if not self.round and context.keyspace.steady_ms >= self._next_round_ms:
+        if not self.round:
             self.round = sorted(abandoned)
         for _ in range(min(POPS_PER_TURN, len(self.round))):
             if (number := self.round.pop()) not in abandoned:
@@ -53,7 +56,7 @@ class PopReturns:
         gates, cluster = self._context.gates, self._context.cluster
         if self._context.config.cluster_enabled and (cluster is None or cluster.view.myself.is_replica):
             return False
-        return gates.is_primary and gates.cluster_ok and not (gates.loading or gates.is_script_suspended)
+        return gates.is_primary and gates.cluster_ok and not gates.loading
 
     def _push(self, pop: Pop) -> bool:
         """Returns False if it must be tried again."""

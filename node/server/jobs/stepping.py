@@ -50,12 +50,6 @@ class Stepping:
         self._context, self._blocked, self._runner = context, blocked, runner
         self.sessions = blocked.by_reason(BlockReason.STEPS)
 
-    @property
-    def wants_turn(self) -> bool:
-        """A suspended script is atomic, and a dataset that loads is incomplete."""
-        gates = self._context.gates
-        return bool(self.sessions) and not (gates.is_script_suspended or gates.loading)
-
     def begin(self, session: Session, steps: Steps | Preparation) -> Reply:
         """Return the reply, or block the client if its first slice is not enough."""
         earlier = self._blocked.forget(session)  # set if the merge of a query for all shards goes on in steps

@@ -20,13 +20,14 @@ from shoal.node.resp.parser import Arguments
 from shoal.node.resp.replies import CommandError, Reply
 from shoal.node.server.clients.blocked_clients import BlockedClients
 from shoal.node.server.config.extensions import TIMERS, Timer
+from shoal.node.server.jobs.schedule import NEVER, NOW
 from shoal.node.server.runner import CommandRunner
 from shoal.node.server.state.command_entry import CommandEntry
 from shoal.node.server.state.command_table import CommandTable
 from shoal.node.server.state.context import ServerContext
 from shoal.node.server.state.session import Session
+from shoal.node.server.state.statistics import SAMPLE_INTERVAL_MS
 
-NEVER = 1 << 62
 MUST_WAIT = "TRYAGAIN The command would have to wait, and a timer cannot"
 
 
@@ -46,21 +47,19 @@ class Timers:
         self._table, self._admits, self._runner, self._blocked = table, admits, runner, blocked
         self._due_ms = dict.fromkeys(TIMERS, 0)
         self.next_ms = 0 if TIMERS else NEVER
-        self.is_behind = False
-        """Whether a timer has asked to be called again at once."""
+        self.latest_ms = NEVER
+        """A timer whose period is a tick or longer runs with the ticks, and wakes no idle node."""
         self._changes = 0
         """What `Keyspace.changes` is unless the running timer has written directly."""
 
-    def run(self, steady_ms: int) -> None:
-        self.is_behind = False
-        if self._context.gates.loading:
-            return
+    def run(self) -> None:
+        steady_ms = self._keyspace.steady_ms
         for timer, due_ms in self._due_ms.items():
             if steady_ms >= due_ms:
-                has_more = self._call(timer)
-                self._due_ms[timer] = steady_ms if has_more else steady_ms + timer.every_ms
-                self.is_behind |= has_more
+                self._due_ms[timer] = NOW if self._call(timer) else steady_ms + timer.every_ms
         self.next_ms = min(self._due_ms.values())
+        hurried = (ms for each, ms in self._due_ms.items() if ms == NOW or each.every_ms < SAMPLE_INTERVAL_MS)
+        self.latest_ms = min(hurried, default=NEVER)
 
     def execute_in(self, database: Database, *args: bytes) -> Reply:
         """Run a command of the server's own under the same rule. Raises CommandError for an error reply."""

@@ -12,6 +12,7 @@ from shoal.cluster.state.handoff_records import HANDOFFS_FIELD
 from shoal.node.resp.replies import CommandError
 from shoal.node.server.clients import blocked_on_replicas
 from shoal.node.server.clients.blocked_clients import BlockedClients
+from shoal.node.server.jobs.schedule import NEVER, NOW
 from shoal.node.server.persistence.aof_state import AofState
 from shoal.node.server.persistence.rdb_state import RdbState
 from shoal.node.server.replay import Replay
@@ -33,7 +34,6 @@ from shoal.node.server.state.effects import (
 from shoal.node.server.writes.replica import Replica
 from shoal.node.server.writes.replication_stream import ReplicationStream
 
-TICK_MS = 100
 _UNBLOCKED = "UNBLOCKED force unblock from blocking operation, instance state changed (master -> replica?)"
 
 
@@ -85,30 +85,29 @@ class Replication:
         self.loaded_handoffs = b""
         """The records of slot migrations at the offset from which this node resumed."""
         self.on_acknowledged: Callable[[], None] = lambda: None
-        self._next_tick_ms = 0
 
-    def begin_turn(self, steady_ms: int) -> None:
-        """Advance full syncs and catch-ups, and run the periodic checks when they are due."""
-        if self.stream.attached:
-            if self.full_sync.diskless or self.full_sync.from_disk:
-                self.full_sync.advance(steady_ms)
-            if self.stream.catching_up:
-                for replica in list(self.stream.catching_up):
-                    self.stream.catch_up(replica)
-        if steady_ms >= self._next_tick_ms:
-            self._next_tick_ms = steady_ms + TICK_MS
-            if self.primary_link is not None:
-                self.primary_link.tick(steady_ms)
-            self.failover.tick()
-            self.psync_server.tick(steady_ms)
+    def advance(self) -> None:
+        """Do one turn's share of the full syncs and catch-ups."""
+        if self.full_sync.diskless or self.full_sync.from_disk:
+            self.full_sync.advance(self._context.keyspace.steady_ms)
+        for replica in list(self.stream.catching_up):
+            self.stream.catch_up(replica)
 
-    @property
-    def wants_turn(self) -> bool:
-        """Whether there is work that waits for neither a socket nor a timer."""
-        catching_up, full_sync = self.stream.catching_up, self.full_sync
-        if catching_up and any(replica.has_room for replica in catching_up):
-            return True
-        return bool(full_sync.diskless or full_sync.from_disk) and full_sync.wants_turn
+    def tick(self, steady_ms: int) -> None:
+        if self.primary_link is not None:
+            self.primary_link.tick(steady_ms)
+        self.failover.tick()
+        self.psync_server.tick(steady_ms)
+
+    def due_ms(self) -> int:
+        return (
+            NOW if self.stream.catching_up or self.full_sync.diskless or self.full_sync.from_disk else NEVER
+        )
+
+    def latest_ms(self) -> int:
+        """NOW if `advance` has work that waits for neither a socket nor a timer."""
+        has_room = any(replica.has_room for replica in self.stream.catching_up)
+        return NOW if has_room or self.full_sync.wants_turn else NEVER
 
     def acknowledge(self, replica: Replica, offset: int) -> None:
         """Handle REPLCONF ACK, which may complete a FAILOVER, WAIT or WAITAOF."""

@@ -37,15 +37,16 @@ class Pause:
         else:
             self.only_writes, self.operator_until_ms = only_writes, until_ms
 
-    def expire(self, steady_ms: int) -> bool:
-        """End the pauses that are due and return whether there were any. A shutdown ends its own."""
-        is_operator_over = 0 < self.operator_until_ms <= steady_ms
-        is_failover_over = 0 < self.failover_until_ms <= steady_ms
-        if is_operator_over:
+    @property
+    def next_end_ms(self) -> int:
+        """A shutdown ends its own pause."""
+        return min(self.operator_until_ms or UNTIL_IT_ENDS, self.failover_until_ms or UNTIL_IT_ENDS)
+
+    def expire(self, steady_ms: int) -> None:
+        if 0 < self.operator_until_ms <= steady_ms:
             self.operator_until_ms = 0
-        if is_failover_over:
+        if 0 < self.failover_until_ms <= steady_ms:
             self.failover_until_ms = 0
-        return is_operator_over or is_failover_over
 
     def holds(self, *, is_write: bool) -> bool:
         """Whether a command has to wait."""

@@ -17,6 +17,7 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Mapping, Sequence
+from typing import Final
 
 from shoal.cluster.effects import Level
 from shoal.node.dataset.observers import KeyObserver, ObservedDatabase
@@ -52,9 +53,9 @@ class PopLog(KeyObserver):
     def __init__(self, context: ServerContext, propagation: Propagation, aof: AofState) -> None:
         self._context, self._propagation, self._aof = context, propagation, aof
         self._pops = context.pops
-        self.abandoned: dict[int, None] = {}
+        self.abandoned: Final[dict[int, None]] = {}
         """An ordered set of the records that no client of this node can answer for. On a replica, all."""
-        self.unwritten_receipts: list[int] = []
+        self.unwritten_receipts: Final[list[int]] = []
 
     # --- the clients of a primary ------------------------------------------------------------------
 
@@ -102,12 +103,13 @@ class PopLog(KeyObserver):
         pops, session.unreceived_pops = session.unreceived_pops, None
         if pops is not None:
             numbers = [number for _, numbers in pops.earlier for number in numbers] + pops.latest
-            self.abandoned |= {number: None for number in numbers if number in self._pops.by_number}
+            self.abandoned.update({number: None for number in numbers if number in self._pops.by_number})
 
     def step_down(self) -> None:
         """From now on, only the new primary's receipts count."""
         self.unwritten_receipts.clear()
-        self.abandoned = dict.fromkeys(self._pops.by_number)
+        self.abandoned.clear()
+        self.abandoned.update(dict.fromkeys(self._pops.by_number))
         for session in self._context.sessions.values():
             if session.unreceived_pops is not None:
                 session.unreceived_pops = None
@@ -116,14 +118,14 @@ class PopLog(KeyObserver):
         """These records are no longer needed."""
         for number in numbers:
             self.abandoned.pop(number, None)
-        self.unwritten_receipts += numbers
+        self.unwritten_receipts.extend(numbers)
         self.write_receipts()
 
     def write_receipts(self) -> None:
         """They wait for the end of a pause, during which the replication offset must not advance."""
         gates = self._context.gates
         if self.unwritten_receipts and not (gates.pause.until_ms or gates.loading):
-            numbers, self.unwritten_receipts = self.unwritten_receipts, []
+            numbers, self.unwritten_receipts[:] = self.unwritten_receipts[:], []
             self._forget(numbers)
             self._write(RECEIPT + b",".join(b"%d" % number for number in numbers))
 
@@ -183,4 +185,4 @@ class PopLog(KeyObserver):
         numbers = [pop.number for pop in pops]
         self._forget(numbers)
         if cause == "reset" and self._context.gates.is_primary:  # DEBUG RELOAD, which no replica sees
-            self.unwritten_receipts += numbers
+            self.unwritten_receipts.extend(numbers)

@@ -42,7 +42,7 @@ def paused(node, *argv):
 
 
 def replies_of(client):
-    while client.server.stepping.wants_turn:
+    while client.server.stepping.sessions:
         client.server.stepping.run()
     return client.received()
 

@@ -54,12 +54,10 @@ def held(monkeypatch):
     def run_another(stepping):
         for session in list(filter(is_held, stepping.sessions.values())):
             stepping.sessions[session.id] = stepping.sessions.pop(session.id)  # to the end of the line
-        run(stepping)
+        if not all(map(is_held, stepping.sessions.values())):
+            run(stepping)
 
     monkeypatch.setattr(Stepping, "run", run_another)
-    monkeypatch.setattr(
-        Stepping, "wants_turn", property(lambda it: not all(map(is_held, it.sessions.values())))
-    )
     return servers
 
 

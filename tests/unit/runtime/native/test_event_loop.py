@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import socket
+import time
 from contextlib import suppress
 from types import SimpleNamespace
 
@@ -13,6 +14,7 @@ from shoal.node.resp.writer import encode_command
 from shoal.node.runtime.network.reactor import Reactor
 from shoal.node.runtime.network.without_epoll import HAS_EPOLL
 from shoal.node.runtime.process import clock
+from shoal.node.server.jobs.active_expiry import EXPIRE_EVERY_MS
 from shoal.node.server.persistence.aof_state import AofMode
 from tests.patience import DEADLINE_SECONDS
 from tests.unit.runtime.network.test_reactor import new_server
@@ -128,3 +130,25 @@ def test_the_write_after_a_failed_append_is_refused(node):
     node.run()
     assert node.quick_turns == 1
     assert node.replies.split(b"\r\n")[node.persisted].startswith(b"-MISCONF")
+
+
+@pytest.mark.parametrize("command", ["BLPOP list 0.001", "SET k v PX 1"])
+def test_quick_turns_end_for_a_job_that_one_of_them_has_made_due(node, command):
+    """A request is always waiting and no task needs to run, so nothing else starts a full turn."""
+    server, append_pending, pending = node.server, node.append_pending, []
+
+    def append_and_watch():
+        if node.quick_turns == 3:
+            other.send(encode_command(command.encode().split()))
+        elif node.quick_turns == 6:
+            time.sleep(2 * EXPIRE_EVERY_MS / 1000)
+        elif node.quick_turns == 9:
+            pending.append(len(server.blocked) + server.keyspace.databases[0].store.expiry_count)
+        return append_pending()
+
+    node.append_pending = append_and_watch
+    with node.connect() as other:
+        node.client.send(INCR)
+        while node.reactor.epoll.poll(0):
+            node.reactor._event_loop.serve(0, False, SimpleNamespace(idle_seconds=lambda: 60, wakeup_fd=-1))
+    assert pending == [0] and server.statistics.commands == node.persisted + 1

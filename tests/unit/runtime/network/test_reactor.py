@@ -12,6 +12,7 @@ from random import Random
 
 import pytest
 import trio
+import trio.testing
 
 from shoal.node import builtin_commands
 from shoal.node.resp.writer import encode_command
@@ -415,3 +416,31 @@ async def test_a_client_gets_no_busy_error_right_after_a_debugger_has_left(
         without_checkpoint.sendall(b"PING\r\n")
     reactor.turn([(fd, READABLE) for fd in reactor.connections])
     assert await receive_exactly(other, 7) == b"+PONG\r\n"
+
+
+async def test_a_timeout_ends_the_sleep(connect: Connect) -> None:
+    """This reactor has no ticks, so nothing else would start a turn."""
+    client, began = connect(), time.monotonic()
+    await client.send_all(encode_command([b"BLPOP", b"list", b"0.02"]))
+    assert await receive_exactly(client, 5) == b"*-1\r\n"
+    assert time.monotonic() - began >= 0.02
+
+
+async def test_an_expiry_ends_the_sleep(connect: Connect) -> None:
+    listener, client = connect(), connect()
+    await listener.send_all(b"CONFIG SET notify-keyspace-events Ex\r\nSUBSCRIBE __keyevent@0__:expired\r\n")
+    await receive_exactly(
+        listener, len(b"+OK\r\n*3\r\n$9\r\nsubscribe\r\n$22\r\n__keyevent@0__:expired\r\n:1\r\n")
+    )
+    await client.send_all(encode_command([b"SET", b"k", b"v", b"PX", b"30"]))
+    expected = encode_command([b"message", b"__keyevent@0__:expired", b"k"])
+    assert await receive_exactly(listener, len(expected)) == expected
+
+
+async def test_a_job_that_another_task_leaves_ends_the_sleep(reactor: Reactor, connect: Connect) -> None:
+    client = connect()
+    await trio.testing.wait_all_tasks_blocked()
+    (session,) = reactor.server.sessions.values()
+    reactor.server.receive(session, b"BLPOP list 0.01\r\n")
+    reactor.finish_turn()
+    assert await receive_exactly(client, 5) == b"*-1\r\n"

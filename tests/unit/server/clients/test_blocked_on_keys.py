@@ -193,7 +193,7 @@ def test_stale_deadlines_are_removed(world, writer):
         say(client, "BLPOP", "k", 1000)
         writer("RPUSH", "k", 1)
         assert client.received() == [["k", "1"]]
-    assert len(world.server.blocked.deadlines) < 1100
+    assert len(world.server.blocked.deadlines.heap) < 1100
 
 
 def test_commands_after_a_blocked_one_run_once_it_is_served(world, writer):

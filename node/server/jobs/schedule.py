@@ -1,0 +1,53 @@
+"""Runs the jobs that are due, and tells the runtime when the next one is. `Server` has the list."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence, Sized
+from itertools import compress
+from typing import NamedTuple
+
+from shoal.node.server.state.gates import Gates
+
+NOW, NEVER = -1, 1 << 62
+SCRIPT, LOADING, PAUSE = 1, 2, 4
+
+
+class Job(NamedTuple):
+    """Times are on the steady clock. Each full turn asks for `due_ms`, so it must be cheap."""
+
+    run: Callable[[], object]
+    due_ms: Callable[[], int] = lambda: NOW
+    latest_ms: Callable[[], int] | None = None
+    """For a job that polls: until then, it is left to the turns that start anyway."""
+    work: Sized = (None,)
+    """While this is empty, the job is not even asked. Its owner must never replace it."""
+    waits_for: int = 0
+    """SCRIPT, LOADING or PAUSE. A job that waits is not due, so it cannot keep the node busy."""
+
+
+class Schedule:
+    def __init__(self, gates: Gates, jobs: Sequence[Job]) -> None:
+        self._gates, self._jobs = gates, [(job.due_ms, job) for job in jobs]
+        self._work = [job.work for job in jobs]
+
+    def run_due(self, steady_ms: int) -> bool:
+        has_run = False
+        for ask, job in compress(self._jobs, self._work):
+            if ask() <= steady_ms and not (job.waits_for and self._holds(job)):
+                job.run()
+                has_run = True
+        return has_run
+
+    def next_ms(self, until_ms: int = NEVER) -> int:
+        """When a job needs a turn, or `until_ms` if that is earlier."""
+        for ask, job in compress(self._jobs, self._work):
+            if (due_ms := ask()) < until_ms:
+                latest_ms = due_ms if job.latest_ms is None else job.latest_ms()
+                if latest_ms < until_ms and not (job.waits_for and self._holds(job)):
+                    until_ms = max(due_ms, latest_ms)
+        return until_ms
+
+    def _holds(self, job: Job) -> int:
+        gates = self._gates
+        causes = SCRIPT * gates.is_script_suspended | LOADING * gates.loading
+        return job.waits_for & (causes | PAUSE if gates.pause.until_ms else causes)
