@@ -164,8 +164,8 @@ class BlockedOnKeys:
     def _plan_retry(self, blocked_key: BlockedKey, wait: KeyWait) -> None:
         at_ms = None if wait.retry_at is None else wait.retry_at(blocked_key.key)
         if at_ms is not None:
+            self._first_retry_ms = min(at_ms, self._first_retry_ms) if self.retries else at_ms
             self.retries[blocked_key] = min(at_ms, self.retries.get(blocked_key, at_ms))
-            self._first_retry_ms = min(at_ms, self._first_retry_ms)
 
     def first_retry_ms(self) -> int:
         keyspace = self._context.keyspace
