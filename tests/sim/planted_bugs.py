@@ -44,6 +44,7 @@ from shoal.node.server.durable.durable_mode import DurableMode
 from shoal.node.server.durable.held_replies import HeldReplies
 from shoal.node.server.jobs.eviction import Eviction
 from shoal.node.server.jobs.pop_returns import PopReturns
+from shoal.node.server.jobs.schedule import NEVER, NOW
 from shoal.node.server.replication.last_copy import LastCopy
 from shoal.node.server.replication.marker_log import MarkerLog
 from shoal.node.server.state import leaving_keys
@@ -570,6 +571,7 @@ def evict_to_make_room_for_replication(patch: MonkeyPatch) -> None:
         genuine(eviction)
 
     patch.setattr(Eviction, "make_room", make_room)
+    patch.setattr(Eviction, "due_ms", lambda eviction: NOW if eviction.limit else NEVER)
 
 
 @bug("but other data", fault="pause", maxmemory=MAXMEMORY)

@@ -8,6 +8,7 @@ from hiredis import ReplyError
 
 from shoal.cluster.bus.messages import MessageType, Ping
 from shoal.node.runtime.disk import aof
+from shoal.node.server.jobs.schedule import Schedule
 from shoal.node.server.state.context import CannotContinue
 from tests.sim.nodes.cluster import NODE_TIMEOUT_MS, Cluster
 from tests.sim.nodes.node import BUS_PORT
@@ -96,6 +97,7 @@ def run_script(cluster, node, *commands):
 
     suspension, turns = node.server.suspension, count()
     node.clock_ns, node.server.context.stop, suspension.resume = clock_ns, stop, resume_now_and_then
+    node.server.jobs = Schedule(node.server.gates, node.server._list_jobs())  # with this `resume`
     client = send(cluster, node, *commands)
     assert node.server.scripts.busy is not None
     return client
