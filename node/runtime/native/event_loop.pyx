@@ -29,9 +29,11 @@ from time import perf_counter_ns
 
 from shoal.node.runtime.network import connection as connection_module
 from shoal.node.runtime.process import clock
+from shoal.node.server.jobs.active_expiry import EXPIRE_EVERY_MS
 from shoal.node.server.state.session import Session
 
 cdef object Connection = connection_module.Connection
+cdef int64_t EXPIRE_EVERY_NS = EXPIRE_EVERY_MS * 1_000_000
 cdef Py_ssize_t READ_SIZE = connection_module.READ_SIZE
 cdef Py_ssize_t MAX_SEND_BYTES = connection_module.MAX_SEND_BYTES
 
@@ -74,6 +76,7 @@ cdef class EventLoop:
     cdef int64_t _wall_ahead_ns, _steady_ahead_ns
     cdef int64_t _turn_ms, _bytes_since_full_turn
     cdef int64_t _yield_at_ns  # when a task is due; UNKNOWN after each full turn
+    cdef int64_t _job_at_ns, _asked_at_ns  # the latter is UNKNOWN after Python has run
     # Not yet in the server's statistics
     cdef int64_t _quick_turns, _writes, _output_bytes, _total_ns, _longest_ns
 
@@ -96,6 +99,7 @@ cdef class EventLoop:
         cdef int64_t check_at_ns = now_ns + interval_ns
         cdef int count
         self._needs_full_turn, self._wants_turn, self._yield_at_ns = True, self._server.wants_turn, UNKNOWN
+        self._asked_at_ns = UNKNOWN
         self._wall_ahead_ns, self._steady_ahead_ns = clock.offsets_ns()  # only another task changes them
         while True:
             if lingers and not self._wants_turn:
@@ -103,7 +107,7 @@ cdef class EventLoop:
             else:
                 count = self._poller.collect()
             began_ns = _steady_ns()
-            if not count and not self._wants_turn and (job_ns := self._until_job_ns()):
+            if not count and not self._wants_turn and (job_ns := self._until_job_ns(began_ns)):
                 free_ns = min(self._free_ns(others, began_ns), job_ns)
                 if not (free_ns and self._poller.sleep(others.wakeup_fd, free_ns)):
                     lingers = False
@@ -118,7 +122,7 @@ cdef class EventLoop:
             if now_ns >= check_at_ns:
                 if not self._free_ns(others, now_ns) or is_readable(others.wakeup_fd):
                     break
-                self._until_job_ns()
+                self._until_job_ns(now_ns)
                 check_at_ns = now_ns + interval_ns
         self._poller.stop_timer()
         self._hand_over()
@@ -131,12 +135,18 @@ cdef class EventLoop:
             self._yield_at_ns = now_ns + <int64_t>(free_ms * 1e6)
         return max(self._yield_at_ns - now_ns, 0)
 
-    cdef int64_t _until_job_ns(self) except -1:
-        """How long no job needs a turn. If one does now, the next turn is a full one, and starts at once."""
-        cdef int64_t wait_ms = self._reactor.ms_until_job()
-        if not wait_ms:
+    cdef int64_t _until_job_ns(self, int64_t now_ns) except -1:
+        """How long no job needs a turn. If one does now, the next turn is a full one, and starts at once.
+
+        A compiled handler can only add an expiry, so an answer holds for the pause between two expire cycles.
+        """
+        cdef int64_t until_ns = min(self._job_at_ns, self._asked_at_ns + EXPIRE_EVERY_NS)
+        if self._asked_at_ns == UNKNOWN or now_ns >= min(until_ns, self._asked_at_ns + EXPIRE_EVERY_NS // 2):
+            until_ns = now_ns + <int64_t>min(self._reactor.ms_until_job(), MAX_STAY_MS) * 1_000_000
+            self._job_at_ns, self._asked_at_ns = until_ns, now_ns
+        if until_ns == now_ns:
             self._needs_full_turn = self._wants_turn = True
-        return min(wait_ms, <int64_t>MAX_STAY_MS) * 1_000_000
+        return until_ns - now_ns
 
     cdef int _turn(self, int count) except -1:
         cdef int64_t now_ms = (_read_ns(CLOCK_REALTIME) + self._wall_ahead_ns) // 1_000_000
@@ -158,7 +168,7 @@ cdef class EventLoop:
         self._run_reads()
         self._needs_full_turn |= self._input.dispatcher.needs_full_turn
         if self._input.dispatcher.has_called_python:
-            self._input.dispatcher.has_called_python = False
+            self._input.dispatcher.has_called_python, self._asked_at_ns = False, UNKNOWN
             self._needs_full_turn = self._needs_full_turn or self._server.has_work_for_full_turn
         if not (is_full or self._needs_full_turn):
             self._finish_quick_turn()
@@ -166,7 +176,7 @@ cdef class EventLoop:
                 return 0
         self._input.publish()
         self._reactor.finish_turn()
-        self._yield_at_ns = UNKNOWN
+        self._yield_at_ns = self._asked_at_ns = UNKNOWN
         # A job that has just run may want to go on. One that a command has started can wait a millisecond.
         self._wants_turn = (ran_jobs or self._server.has_work_for_full_turn) and self._server.wants_turn
         self._needs_full_turn |= self._wants_turn or len(self._busy) > 0

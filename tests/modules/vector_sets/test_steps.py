@@ -109,7 +109,7 @@ def test_a_restore_does_not_overtake_an_earlier_one_of_its_key(tracking, first_l
     paused(node, "RESTORE", "v", 0, payload(), "REPLACE")
     second.send(encode_command([b"RESTORE", b"v", b"0", small, b"REPLACE"]))
     if first_leaves:
-        node.server.disconnect(next(iter(node.server.jobs.stepping.sessions.values())))
+        node.server.disconnect(next(iter(node.server.stepping.sessions.values())))
     assert replies_of(second) == ["OK"] and node("GET", "v") == b"newer"
     assert not node.keyspace.restores_in_steps
 
