@@ -11,6 +11,7 @@ cdef class Checks:
     cdef object _gates, _acl
     cdef Commands _commands
     cdef uint64_t _need_python  # the gates whose rules are not compiled
+    cdef uint64_t _closing_exec
 
     # Set by `begin`
     cdef uint64_t _closed_by_server
@@ -29,8 +30,9 @@ cdef class Checks:
     cdef void end_client(self) noexcept
     cdef bint is_open(self, Command command) except -1
     cdef int check(self, Command command, const Slice* argv, Py_ssize_t argc) except -2
+    cdef int check_nested(self, Command command, const Slice* argv, Py_ssize_t argc) except -2
     cdef bint allows_keys(self, Command command, const Slice* keys, Py_ssize_t count) except -1
 
     cdef bint _is_closed(self, Command command) except -1
     cdef int _check_by_declaration(self, Command command, const Slice* argv, Py_ssize_t argc) except -2
-    cdef bint _serves(self, Command command, int slot) except -1
+    cdef bint serves(self, Command command, int slot) except -1

@@ -32,6 +32,7 @@ cdef class Checks:
     def __cinit__(self, gates, acl, Commands commands not None):
         self._gates, self._acl, self._commands = gates, acl, commands
         self._need_python = gates.mask(lambda gate: not gate.is_compiled)
+        self._closing_exec = gates.closing_exec
 
     cdef int begin(self, bint is_replay) except -1:
         """Read the gates. Replayed commands have passed them before."""
@@ -63,7 +64,7 @@ cdef class Checks:
             for flags in possible_flags(command.entry):
                 gates |= <uint64_t>self._gates.closing(command.entry, flags)
             if command.kind == MULTI:  # compiled code runs it only together with its EXEC
-                gates &= <uint64_t>self._gates.closing_exec
+                gates &= self._closing_exec
             command.gates = gates
         if command.kind == EXEC and self._closed and load(self._session, TRANSACTION) is not None:
             gates |= <uint64_t>self._gates.closing_queued(load(self._session, TRANSACTION))
@@ -82,7 +83,7 @@ cdef class Checks:
             argv += command.first_key
             slot, span = slot_of(argv[0]), command.key_count or argc - command.first_key - command.after_keys
             if self.served is not None:
-                if (<char*>self.served)[slot] != SERVED and not self._serves(command, slot):
+                if (<char*>self.served)[slot] != SERVED and not self.serves(command, slot):
                     return REFUSED
                 position = command.key_step
                 while 0 < position < span and not self.spans_slots:
@@ -93,6 +94,14 @@ cdef class Checks:
         if self._permissions is None or self._permissions.allows(command, argv, span, command.key_step or 1):
             return slot
         return REFUSED
+
+    cdef int check_nested(self, Command command, const Slice* argv, Py_ssize_t argc) except -2:
+        """`check` within a script or a transaction that runs now. Some gates concern only the outermost."""
+        cdef uint64_t closed = self._closed
+        self._closed &= self._closing_exec
+        cdef int slot = self.check(command, argv, argc)
+        self._closed = closed
+        return slot
 
     cdef bint allows_keys(self, Command command, const Slice* keys, Py_ssize_t count) except -1:
         """Check the ACL rules for a script's command and its declared keys."""
@@ -114,9 +123,9 @@ cdef class Checks:
             return REFUSED if command.has_keys else NO_SLOT
         self.spans_slots = self.serves_any_slot and common == SEVERAL_SLOTS
         slot = slot if self.spans_slots else common
-        return slot if self._serves(command, slot) else REFUSED
+        return slot if self.serves(command, slot) else REFUSED
 
-    cdef bint _serves(self, Command command, int slot) except -1:
+    cdef bint serves(self, Command command, int slot) except -1:
         cdef char level = (<char*>self.served)[slot]
         if level == SERVED_IF_READONLY:
             return not command.is_write and load(self._session, READONLY)

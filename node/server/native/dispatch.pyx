@@ -130,9 +130,12 @@ cdef class NativeDispatcher:
         request.command = <void*>command
         return True
 
-    cdef bint allows(self, Request* request) except -1:
+    cdef bint allows(self, Request* request, Nesting nesting) except -1:
         """Check a request, and set its slot. If the result is False, only Python can decide."""
-        request.slot = self.checks.check(<Command>request.command, request.argv, request.argc)
+        if nesting == OUTERMOST:
+            request.slot = self.checks.check(<Command>request.command, request.argv, request.argc)
+        else:
+            request.slot = self.checks.check_nested(<Command>request.command, request.argv, request.argc)
         request.spans_slots = self.checks.spans_slots
         if self.timing.meter.rows is not NULL and request.slot >= 0:
             prefetch_memory(self.timing.meter.rows + request.slot)
@@ -185,7 +188,7 @@ cdef class NativeDispatcher:
             request = self._batch + count
             if not read(&ahead, request, self._arguments + used, MAX_BATCH_ARGUMENTS - used):
                 break
-            if not (self.identify(request) and is_kind(request, HANDLER) and self.allows(request)):
+            if not (self.identify(request) and is_kind(request, HANDLER) and self.allows(request, OUTERMOST)):
                 break
             count, used = count + 1, used + request.argc
         if count > 1:

@@ -125,7 +125,7 @@ cdef class NativeScripts(Bridge):
                 request.spans_slots |= slot_of(self.arguments[index]) != request.slot
             if request.spans_slots and not dispatcher.checks.serves_any_slot:
                 return False
-            if not dispatcher.checks._serves(<Command>request.command, request.slot):
+            if not dispatcher.checks.serves(<Command>request.command, request.slot):
                 return False
         return dispatcher.checks.allows_keys(<Command>request.command, self.arguments, count)
 
@@ -193,7 +193,7 @@ cdef class NativeScripts(Bridge):
         if not (dispatcher.identify(&request) and is_kind(&request, HANDLER)):
             return False
         dispatcher.enter(run.caller, &self._share)
-        if not (dispatcher.allows(&request) and self._may_call(run, &request)):
+        if not (dispatcher.allows(&request, IN_SCRIPT) and self._may_call(run, &request)):
             return False
         if (<Command>request.command).changes_data:
             run.wrote = True

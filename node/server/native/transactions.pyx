@@ -14,7 +14,9 @@ from shoal.node.resp.native.buffer cimport Slice, append, literal, release, rese
 from shoal.node.resp.native.writer cimport write_array, write_ok
 from shoal.node.server.native.attributes cimport Attribute, attribute, load, store
 from shoal.node.server.native.commands cimport EXEC, HANDLER, MULTI, UNWATCH, WATCH, Command, is_kind
-from shoal.node.server.native.dispatch cimport IN_TRANSACTION, MAX_BATCH_ARGUMENTS, MAX_BATCH_COMMANDS
+from shoal.node.server.native.dispatch cimport (
+    IN_TRANSACTION, MAX_BATCH_ARGUMENTS, MAX_BATCH_COMMANDS, OUTERMOST,
+)
 from shoal.node.server.native.requests cimport NO_SLOT, arguments_of, read, share_of, trim
 
 from shoal.node.server.state import transaction as transaction_module
@@ -93,7 +95,9 @@ cdef class NativeTransactions:
         if request is NULL or queued_bytes > self._config.client_query_buffer_limit:
             return False
         cdef Request* multi = self._all()
-        if not (dispatcher.allows(multi) and self._may_execute(session, multi + 1, count, request)):
+        if not dispatcher.allows(multi, OUTERMOST):
+            return False
+        if not self._may_execute(session, multi + 1, count, request):
             return False
         write_ok(&dispatcher.call.reply)
         for _ in range(count):
@@ -121,7 +125,9 @@ cdef class NativeTransactions:
 
     cdef bint _queue(self, transaction, Request* request) except -1:
         cdef NativeDispatcher dispatcher = self._dispatcher
-        if dispatcher.is_over_limit() or not (is_kind(request, HANDLER) and dispatcher.allows(request)):
+        if not (is_kind(request, HANDLER) and dispatcher.allows(request, OUTERMOST)):
+            return False
+        if dispatcher.is_over_limit():
             return False
         if transaction.queued_bytes + _queued_bytes(request) > self._config.client_query_buffer_limit:
             return False
@@ -138,10 +144,10 @@ cdef class NativeTransactions:
         """Whether `exec_` would run these commands, and refuse none of them."""
         cdef NativeDispatcher dispatcher = self._dispatcher
         cdef int index, slot = NO_SLOT
-        if not (is_kind(exec_, EXEC) and exec_.argc == 1 and dispatcher.allows(exec_)):
+        if not (is_kind(exec_, EXEC) and exec_.argc == 1 and dispatcher.allows(exec_, OUTERMOST)):
             return False
         for index in range(count):
-            if not (is_kind(queued + index, HANDLER) and dispatcher.allows(queued + index)):
+            if not (is_kind(queued + index, HANDLER) and dispatcher.allows(queued + index, IN_TRANSACTION)):
                 return False
             if queued[index].slot != NO_SLOT and dispatcher.checks.served is not None:
                 exec_.spans_slots |= queued[index].spans_slots or slot not in (NO_SLOT, queued[index].slot)
@@ -184,7 +190,9 @@ cdef class NativeTransactions:
         """WATCH or UNWATCH. Python deletes an expired key first."""
         cdef NativeDispatcher dispatcher = self._dispatcher
         cdef int position
-        if not ((is_kind(request, WATCH) or is_kind(request, UNWATCH)) and dispatcher.allows(request)):
+        if not (is_kind(request, WATCH) or is_kind(request, UNWATCH)):
+            return False
+        if not dispatcher.allows(request, OUTERMOST):
             return False
         for position in range(1, request.argc):
             if dispatcher.is_due(request.argv[position]):
