@@ -49,6 +49,7 @@ RENAMED_IN_CLASSES = {
     "dataset.types.hashes:HashValue": {"deadlines": "expiries", "put_words": "put_pairs"},
     "server.state.session:Session": {
         "hears_for_others": "is_redirect_target",
+        "is_primary_link": "is_replay",
         "refresh_plain": "_update_flags",
     },
 }

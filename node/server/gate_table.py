@@ -156,6 +156,6 @@ GATES = (
          when=lambda g: not g.cluster_ok),
     Gate("client needs Python", ALL, None, script=None,
          client=lambda c: (c.asking or c.no_touch or c.reply_mode is not ReplyMode.ON or c.is_redirect_target
-                           or c.is_primary_link or c.is_replica_link or c.divert or c.unreceived_pops)),
+                           or c.is_replay or c.is_replica_link or c.divert or c.unreceived_pops)),
 )
 # fmt: on

@@ -93,7 +93,7 @@ class ServerSession(Session):
 
     @property
     def has_databases(self) -> bool:
-        return self.server.gates.has_databases or self.is_primary_link
+        return self.server.gates.has_databases or self.is_replay
 
     def may_cross_slots(self, command: str) -> bool:
         if self.server.gates.serves_any_slot:
@@ -164,7 +164,7 @@ class ServerSession(Session):
 
     @property
     def can_wait(self) -> bool:
-        return not (self.in_exec or self.is_primary_link)
+        return not (self.in_exec or self.is_replay)
 
     def run_in_steps(self, steps: Steps | Preparation) -> Reply:
         # An invalidation must not overtake the reply that it makes stale.
@@ -177,7 +177,7 @@ class ServerSession(Session):
     def ask_shards(self, query: ShardQuery) -> Reply:
         if self.scope is not None:
             return self.scope.answer(self.server.context, query.part) if query.by_slot else query.part()
-        if self.server.shard_queries is None or self.is_primary_link:
+        if self.server.shard_queries is None or self.is_replay:
             return super().ask_shards(query)
         readable, writable = self._key_patterns(Access.READ), self._key_patterns(Access.WRITE)
         return self.server.shard_queries.ask(self if self.takes_replies else None, query, readable, writable)
@@ -277,7 +277,7 @@ class ReplaySession(ServerSession):
     ) -> None:
         super().__init__(server, session_id, address, "")
         self._on_end = on_end
-        self.is_primary_link = True
+        self.is_replay = True
         self.parser.restrict(False)
 
     def limit_input(self) -> None:

@@ -125,7 +125,7 @@ cdef class EventLoop:
                 self._until_job_ns(now_ns)
                 check_at_ns = now_ns + interval_ns
         self._poller.stop_timer()
-        self._hand_over()
+        self._prepare_for_python()
         return lingers
 
     cdef int64_t _free_ns(self, others, int64_t now_ns) except -1:
@@ -154,7 +154,7 @@ cdef class EventLoop:
         cdef bint ran_jobs = False
         cdef int index
         if is_full:
-            self._hand_over()
+            self._prepare_for_python()
             ran_jobs = self._server.begin_turn(*clock.both_ms())
             self._busy, self._bytes_since_full_turn = self._server.input.busy, 0
         else:
@@ -188,7 +188,7 @@ cdef class EventLoop:
         else:
             self._needs_full_turn = True
 
-    cdef int _hand_over(self) except -1:
+    cdef int _prepare_for_python(self) except -1:
         """Bring the server up to date, because Python code runs next."""
         self._needs_full_turn = True
         self._run_reads()
@@ -213,7 +213,7 @@ cdef class EventLoop:
         cdef Py_ssize_t size
         connection = self._connections.get(fd)
         if connection is None or events != EPOLLIN:
-            self._hand_over()
+            self._prepare_for_python()
             connection = self._reactor.handle_event(fd, events)
             if connection is None:
                 return 0
@@ -226,7 +226,7 @@ cdef class EventLoop:
         if size >= 0:
             self._receive(connection, Slice(buffer, size))
         elif errno != EAGAIN and errno != EINTR:
-            self._hand_over()
+            self._prepare_for_python()
             self._reactor.close_session(connection.session)
 
     cdef int _read_through(self, connection) except -1:
@@ -236,7 +236,7 @@ cdef class EventLoop:
         except BlockingIOError:
             return 0
         except OSError:
-            self._hand_over()
+            self._prepare_for_python()
             self._reactor.close_session(connection.session)
         else:
             self._receive(connection, slice_of(<bytes?>data))
@@ -245,7 +245,7 @@ cdef class EventLoop:
     cdef int _receive(self, connection, Slice data) except -1:
         if 0 < data.size < READ_SIZE:
             return self._add_read(load(connection, SESSION), data)
-        self._hand_over()
+        self._prepare_for_python()
         if data.size:
             self._reactor.handle_full_read(connection, to_bytes(data))
         else:

@@ -87,4 +87,4 @@ class ClientEviction:
 
 
 def _is_peer(session: Session) -> bool:
-    return session.is_replica_link or session.is_primary_link
+    return session.is_replica_link or session.is_replay

@@ -107,7 +107,7 @@ class ClientLimits:
             return
         since_ms = steady_ms - self._context.config.timeout * 1000
         for session in list(self._context.sessions.values()):
-            if not (session.is_primary_link or session.is_replica_link) and self._is_idle(session, since_ms):
+            if not (session.is_replay or session.is_replica_link) and self._is_idle(session, since_ms):
                 self._close_idle(session)
 
     def check_output(self, session: Session) -> None:

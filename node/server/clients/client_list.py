@@ -53,7 +53,7 @@ def describe(session: Session, *running: bytes) -> bytes:
         ("tot-mem", client_bytes(session)),
         ("events", "rw" if session.out_bytes else "r"),
         ("cmd", session.last_entry.spec.full_name if session.last_entry is not None else "NULL"),
-        ("user", "(superuser)" if session.is_primary_link else _text(session.user.name)),
+        ("user", "(superuser)" if session.is_replay else _text(session.user.name)),
         ("redir", redirection(session)),
         ("resp", session.resp),
         ("lib-name", _text(session.lib_name)),
@@ -83,7 +83,7 @@ def flags_of(session: Session) -> str:
     letters = ""
     if session.is_replica_link:
         letters += "S"
-    if session.is_primary_link:
+    if session.is_replay:
         letters += "M"
     if session.subscriptions is not None:
         letters += "P"
@@ -112,7 +112,7 @@ def _tracking_letters(tracker: Tracker) -> str:
 
 def type_of(session: Session) -> bytes:
     """The client's type for CLIENT LIST TYPE and CLIENT KILL TYPE."""
-    if session.is_primary_link:
+    if session.is_replay:
         return b"master"
     if session.is_replica_link:
         return b"replica"
@@ -144,7 +144,7 @@ class KillFilter:
         return (
             (self.id is None or session.id == self.id)
             and (self.type is None or type_of(session) == self.type)
-            and (self.user is None or (self.user is session.user and not session.is_primary_link))
+            and (self.user is None or (self.user is session.user and not session.is_replay))
             and (self.addr is None or session.address.encode() == self.addr)
             and (self.laddr is None or session.local_address.encode() == self.laddr)
             and (not self.max_age or killer.steady_ms - session.created_ms >= self.max_age * 1000)

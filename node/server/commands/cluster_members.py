@@ -92,7 +92,7 @@ def cluster_replicate(session: ServerSession, node_id: bytes) -> Reply:
 def cluster_failover(session: ServerSession, *options: bytes) -> Reply:
     cluster = cluster_of(session)
     successor = None
-    if session.is_primary_link and len(options) >= 2 and options[-2].lower() == b"replicaid":
+    if session.is_replay and len(options) >= 2 and options[-2].lower() == b"replicaid":
         options, successor = options[:-2], options[-1]
     modes = {(): FailoverMode.NORMAL, (b"force",): FailoverMode.FORCE, (b"takeover",): FailoverMode.TAKEOVER}
     mode = modes.get(tuple(option.lower() for option in options))

@@ -123,7 +123,7 @@ def cluster_flushslots(session: ServerSession) -> Reply:
 def cluster_setslot(session: ServerSession, slot: bytes, action: bytes, *rest: bytes) -> Reply:
     cluster = cluster_of(session)
     request = _request(parse_slot(slot), action.lower(), rest)
-    if session.is_primary_link:
+    if session.is_replay:
         cluster.step(SlotChangedByPrimary(request))
     elif cluster.machine.must_wait(request, now_ms := session.keyspace.steady_ms) and not session.in_exec:
         argv = [b"CLUSTER", b"SETSLOT", slot, action, *rest]
@@ -135,7 +135,7 @@ def cluster_setslot(session: ServerSession, slot: bytes, action: bytes, *rest: b
         cluster.request(request)
     if request.slot not in cluster.view.importing:
         session.server.imported_keys.slot_closed(request.slot)
-    if request.slot in cluster.view.releases and not session.is_primary_link:
+    if request.slot in cluster.view.releases and not session.is_replay:
         cluster.releases.block(session, request.slot)
         return NO_REPLY
     return OK

@@ -45,7 +45,7 @@ class _Request(NamedTuple):
     internal=True,
 )
 def cluster_syncslots(session: ServerSession, kind: bytes, *args: bytes) -> Reply:
-    if session.is_primary_link:
+    if session.is_replay:
         return _follow_valkey(session, kind.upper(), args)
     migrations, view = migrations_of(session), cluster_of(session).view
     match kind.upper():

@@ -162,7 +162,7 @@ def _stream_reaches_all(session: ServerSession) -> bool:
     """In a single shard, the stream is much cheaper than the bus. In durable mode, it would need a marker."""
     server = session.server
     assert server.cluster is not None
-    if session.is_primary_link:
+    if session.is_replay:
         return server.config.cluster_single_shard
     view = server.cluster.view
     is_leading = server.gates.serves_any_slot and server.is_primary and server.durable is None

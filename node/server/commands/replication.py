@@ -245,15 +245,15 @@ def replconf(session: ServerSession, *args: bytes) -> Reply:
     replication = session.server.replication
     for option, value in zip(args[::2], args[1::2], strict=True):
         name = option.lower()
-        if name == b"getack" and session.is_primary_link and value.startswith(pop_log.PREFIXES):
+        if name == b"getack" and session.is_replay and value.startswith(pop_log.PREFIXES):
             session.server.pop_log.apply(value)
             return NO_REPLY
         if name == b"getack":
-            if session.is_primary_link and value.startswith(marker_log.PREFIX):
+            if session.is_replay and value.startswith(marker_log.PREFIX):
                 replication.markers.apply(value)
-            if session.is_primary_link and value.startswith(provenance.PREFIX):
+            if session.is_replay and value.startswith(provenance.PREFIX):
                 replication.provenance.apply(value)
-            if session.is_primary_link and replication.primary_link is not None:
+            if session.is_replay and replication.primary_link is not None:
                 if session.server.slot_migrations is not None:
                     session.server.slot_migrations.journal.receive_getack(value)
                 replication.primary_link.acknowledge()

@@ -28,7 +28,7 @@ class Monitors:
 
     def feed(self, session: Session, argv: Arguments) -> None:
         """Show a command of `session` to every monitor, unless it comes from the AOF."""
-        if self._gates.loading and session.is_primary_link:
+        if self._gates.loading and session.is_replay:
             return
         line = Status(monitor_line(session, argv))
         for monitor in self.sessions:

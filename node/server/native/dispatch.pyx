@@ -34,7 +34,7 @@ from shoal.node.server.state.session import Session
 cdef Attribute DB = attribute(Session, "db")
 cdef Attribute RESP = attribute(Session, "resp")
 cdef Attribute TRACKER = attribute(Session, "_tracker")
-cdef Attribute IS_PRIMARY_LINK = attribute(Session, "_is_primary_link")
+cdef Attribute IS_REPLAY = attribute(Session, "_is_replay")
 cdef Attribute BLOCKED = attribute(Session, "blocked")
 cdef Attribute CLOSING = attribute(Session, "closing")
 cdef Attribute LAST_ENTRY = attribute(Session, "last_entry")
@@ -66,7 +66,7 @@ cdef class NativeDispatcher:
         if session is self._session:
             return 0
         if self.call.db is None:
-            self._is_replay = load(session, IS_PRIMARY_LINK)
+            self._is_replay = load(session, IS_REPLAY)
             self.checks.begin(self._is_replay)
             self.timing.begin(self._is_replay)
         if load(session, DB) is not self.call.db:

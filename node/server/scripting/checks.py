@@ -59,7 +59,7 @@ class ScriptChecks:
 
     def _closed(self, run: ScriptRun, entry: CommandEntry, flags: int) -> list[tuple[Gate, InScript]]:
         gates = self._gates
-        if run.caller.is_primary_link:
+        if run.caller.is_replay:
             return []
         closed = gates.closed_now() & gates.closed_for(run.caller) & gates.closing(entry, flags)
         return [(gate, script) for bit, gate, script in self._rows if closed & bit and script.only_if(run)]

@@ -52,9 +52,9 @@ class ScriptRun:
         if (
             session._user is not caller._user  # the properties cost three times as much
             or session.restricted is not caller.restricted
-            or session._is_primary_link is not caller._is_primary_link
+            or session._is_replay is not caller._is_replay
         ):
-            session.user, session.is_primary_link = caller.user, caller.is_primary_link
+            session.user, session.is_replay = caller.user, caller.is_replay
 
     def cross_slots(self) -> bool:
         """The script is about to use a second slot. Returns whether it may."""

@@ -125,9 +125,7 @@ class Scripts:
         slot = key_slot(arguments[0]) if is_routed else None
         is_spanning = is_routed and self._context.gates.serves_any_slot and spans_slots(arguments[:keys])
         run = ScriptRun(script, caller, read_only, self._timer.started_ns, slot, is_spanning)
-        run.is_ordinary = (
-            self.calls.debugger is None and caller.tracker is None and not caller.is_primary_link
-        )
+        run.is_ordinary = self.calls.debugger is None and caller.tracker is None and not caller.is_replay
         self.calls.checks.check_start(run)
         if script.is_bounded:
             return self._execute((run, keys, arguments))
@@ -189,7 +187,7 @@ class Scripts:
         run = self.busy
         if run is None:
             raise CommandError("NOTBUSY No scripts in execution right now.")
-        if run.caller.is_primary_link:
+        if run.caller.is_replay:
             raise CommandError(
                 "UNKILLABLE The busy script was sent by a master instance in the context of replication"
                 " and cannot be killed."
@@ -210,5 +208,5 @@ class Scripts:
 
     def step_down(self) -> None:
         """This cluster node has become a replica."""
-        if self.busy is not None and not self.busy.caller.is_primary_link:
+        if self.busy is not None and not self.busy.caller.is_replay:
             demotion.abandon(self._context, self.busy, self.suspension)

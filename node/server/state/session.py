@@ -59,7 +59,7 @@ class ClientConditions(ABC):
     readonly = FlagInput[bool]()
     asking = FlagInput[bool]()
     no_touch = FlagInput[bool]()
-    is_primary_link = FlagInput[bool]()
+    is_replay = FlagInput[bool]()
     """Whether the commands come from the primary or the AOF, so that no gate applies."""
     is_replica_link = FlagInput[bool]()
     skips_confirmation = FlagInput[bool]()
@@ -173,7 +173,7 @@ class Session(Call, ClientConditions):
         self._unreceived_pops: UnreceivedPops | None = None
         self._reply_mode = ReplyMode.ON
         self._readonly = self._asking = self._no_touch = self._is_redirect_target = False
-        self._is_primary_link = self._is_replica_link = self._skips_confirmation = False
+        self._is_replay = self._is_replica_link = self._skips_confirmation = False
         self._has_silent_command = self._reads_replica = False
         self.user_changed()
 
@@ -190,7 +190,7 @@ class Session(Call, ClientConditions):
         self.readonly = self.asking = self.no_evict = self.no_touch = self.debugs_scripts = False
 
     def _update_flags(self) -> None:
-        self.restricted = self._user.is_limited and not self._is_primary_link
+        self.restricted = self._user.is_limited and not self._is_replay
         self.must_authenticate = not (self._authenticated or self._default_user.is_open)
         self.closed_gates: int | None = None
         """See `Gates.closed_for`."""

@@ -68,7 +68,7 @@ class Propagation(KeyObserver):
     def record(self, session: Session, argv: Sequence[bytes]) -> None:
         """Add the command that just ran, or what it asked to propagate instead."""
         propagated, session.propagated = session.propagated, None
-        if not self._aof.is_recording and (session.is_primary_link or not self.is_wanted):
+        if not self._aof.is_recording and (session.is_replay or not self.is_wanted):
             return
         if propagated is not AS_TYPED:
             for write in (argv,) if propagated is None else propagated:
@@ -122,7 +122,7 @@ class Propagation(KeyObserver):
         operations = ((database, writes),)
         if writes and self._aof.is_recording:
             self._aof.append(operations, writes)
-        if writes and self.stream.is_recording and not writers[0].is_primary_link:
+        if writes and self.stream.is_recording and not writers[0].is_replay:
             self.stream.append(operations, writes)
         offset = self.stream.history.offset
         for session in writers:

@@ -59,7 +59,7 @@ def test_released_bytes_can_be_held_again():
 
 
 def test_a_replayed_write_has_no_limits(call):
-    call.is_primary_link = call.keyspace.is_replaying = True
+    call.is_replay = call.keyspace.is_replaying = True
     budget = Budget.for_write(call, work=1, size=1)
     budget.spend(1 << 40)
     budget.hold(1 << 40)

@@ -37,7 +37,7 @@ class SlotLoader:
         self._keyspace, self._table, self._propagation = context.keyspace, table, propagation
         self._context, self._replay, self._slots = context, replay, slots
         self._session = replay.new_session(0, "", lambda reply: None)
-        self._session.is_primary_link = False  # these writes are not in the replication stream yet
+        self._session.is_replay = False  # these writes are not in the replication stream yet
         self._session.in_exec = True  # they must not block
         self._rdb = RdbLoader(context.keyspace, keep_expired=True, verify_checksum=False)
 

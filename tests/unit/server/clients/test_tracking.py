@@ -158,7 +158,7 @@ def test_a_replica_invalidates_keys_that_its_primary_changes(world: World) -> No
     reader("CLIENT", "TRACKING", "on")
     reader("GET", "k")
     stream = world.client()
-    stream.session.is_primary_link = True
+    stream.session.is_replay = True
     world.server.replay.apply(stream.session, [b"SET", b"k", b"1"])
     assert reader.received() == [["invalidate", ["k"]]]
 
