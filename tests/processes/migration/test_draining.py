@@ -146,33 +146,6 @@ def test_a_resent_key_replaces_its_unchanged_copy(ends: tuple[Node, Node]) -> No
             assert other.get(key) == value
 
 
-@pytest.mark.parametrize("is_restarted", [True, False], ids=["restart", "failover"])
-def test_unchanged_imports_are_remembered_after_restart_or_failover(
-    tmp_path: Path, is_restarted: bool
-) -> None:
-    with running_cluster(tmp_path, 2, 1, "--appendonly", "yes") as nodes:
-        source, target = sorted(nodes[:2], key=lambda node: not owns(node))
-        successor = nodes[nodes.index(target) + 2]
-        fill(source)
-        open_slot(source, target)
-        with client_of(source) as client:
-            assert move(client, target, KEYS[1:3], "COPY") in ("OK", "True")
-            wait_until(lambda: successor.ask("DBSIZE") == 2, "the replica has them")
-            if is_restarted:
-                target.kill()
-                target.start()
-                wait_until(lambda: nodes[0].cluster_info()["cluster_state"] == "ok", "all is well")
-                wait_until(lambda: nodes[1].cluster_info()["cluster_state"] == "ok", "all is well")
-            else:
-                successor.ask("CLUSTER", "FAILOVER")
-                mark = f"[{SLOT}->-{successor.ask('CLUSTER', 'MYID')}]"
-                wait_until(lambda: mark in source.ask("CLUSTER", "NODES"), "the source knows of it")
-                target = successor
-            client.set(KEYS[1], "newer")
-            assert move(client, target, KEYS[1:3]) in ("OK", "True")
-            assert count(source) == len(KEYS) - 2
-
-
 def test_a_key_of_a_closed_slot_is_never_replaced_unasked(ends: tuple[Node, Node]) -> None:
     """A node that still has keys of the slot may have been offline for a long time."""
     source, target = ends

@@ -1,6 +1,7 @@
 """A half-migrated slot survives a crash, failover or restart of its source or target.
 
-Shoal and Valkey both replicate open slots, so this also holds in a shard with one of each.
+Shoal and Valkey both replicate open slots, so this holds in a shard with one of each.
+tests/sim/test_open_slots.py has shards of Shoal alone.
 """
 
 from __future__ import annotations
@@ -29,7 +30,6 @@ VALKEY = (str(VALKEY9_SERVER),)
 REDIS = (str(REDIS82_SERVER),)
 DIRECTIVES = ("--cluster-replica-validity-factor", "0", "--appendonly", "yes")
 KINDS = [
-    pytest.param((SHOAL,) * 4, id="ours"),
     pytest.param(
         (SHOAL, SHOAL, VALKEY, VALKEY), id="valkey-replicas", marks=[pytest.mark.peers, needs(VALKEY9_SERVER)]
     ),
@@ -131,8 +131,10 @@ def leads(node: Node) -> bool:
 @pytest.mark.parametrize("end", ["source", "target"])
 def test_clients_find_every_key_when_an_end_of_the_move_dies(half_moved: HalfMoved, end: str) -> None:
     dead: Node = getattr(half_moved, end)
+    successor = half_moved.successors[dead.port]
     dead.kill()
-    wait_until(partial(leads, half_moved.successors[dead.port]), "the replica has taken over")
+    successor.ask("CLUSTER", "FAILOVER", "FORCE")  # saves the wait for the node timeout
+    wait_until(partial(leads, successor), "the replica has taken over")
     assert half_moved.increments() == 6 * [101]
 
 
