@@ -16,5 +16,6 @@ KILLS = 2
 def test_applications_follow_the_primary_and_find_every_acknowledged_job() -> None:
     for package in ("celery", "rq", "django_redis"):
         python_client(package)
-    runs = run_trial(["Celery", "rq", "django-redis", "BullMQ", "node-redis"], KILLS, pause_seconds=0.05)
+    names = ["Celery", "rq", "django-redis", "BullMQ", "node-redis"]
+    runs = run_trial(names, KILLS, pause_seconds=0.15, burst_pause_seconds=1.5)
     assert {run.name: run.missing for run in runs} == {run.name: set() for run in runs}

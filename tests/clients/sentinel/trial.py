@@ -37,15 +37,16 @@ class Application:
     file: str
     workers: int = 1
     """The number of processes."""
+    has_bursts: bool = False
 
 
 APPLICATIONS = {
-    "Celery": Application("celery_jobs.py", workers=4),
+    "Celery": Application("celery_jobs.py", workers=4, has_bursts=True),
     "rq": Application("rq_jobs.py"),
     "django-redis": Application("django_cache.py", workers=0),
     "BullMQ": Application("bullmq.mjs"),
     "node-redis": Application("node_redis.mjs"),
-    "Sidekiq": Application("sidekiq_jobs.rb"),
+    "Sidekiq": Application("sidekiq_jobs.rb", has_bursts=True),
 }
 
 
@@ -115,6 +116,10 @@ class Run:
             wanted["result"] = 2
         self.wait(lambda: self.counts - before >= wanted, f"it reports {dict(wanted)}")
 
+    def wait_for_next_job(self) -> None:
+        before = len(self.events["queued"])
+        self.wait(lambda: len(self.events["queued"]) > before, "a burst is under way")
+
     @property
     def counts(self) -> Counter[str]:
         counts = Counter({event: len(numbers) for event, numbers in self.events.copy().items()})
@@ -158,6 +163,9 @@ def _wait_for_progress(runs: Sequence[Run]) -> None:
 
 def _kill_primary(shard: shoal.SingleShard, runs: Sequence[Run]) -> None:
     victim = shard.primary
+    for run in runs:
+        if run.application.has_bursts:
+            run.wait_for_next_job()
     shard.kill(victim)
     _wait_for_progress(runs)
     assert shard.primary is not victim
@@ -180,6 +188,7 @@ def run_trial(
     *,
     at_least_once: bool = True,
     outages: bool = False,
+    burst_pause_seconds: float | None = None,
 ) -> list[Run]:
     """Run the applications side by side, each in its own database.
 
@@ -188,7 +197,8 @@ def run_trial(
     """
     config = {"appendonly": True, "cluster-node-timeout": 10_000, "at-least-once-pops": at_least_once}
     with shoal.SingleShard(durable=True, password=PASSWORD, config=config) as shard, ExitStack() as stack:
-        runs = [Run(name, shard, stack, pause_seconds) for name in names]
+        pauses = {False: pause_seconds, True: burst_pause_seconds or pause_seconds}
+        runs = [Run(name, shard, stack, pauses[APPLICATIONS[name].has_bursts]) for name in names]
         _wait_for_progress(runs)
         for number in range(rounds):
             print(f"round {number + 1} of {rounds}", file=sys.stderr)

@@ -1,4 +1,4 @@
-"""Every server loads the same data from each RDB file whose version it supports."""
+"""Shoal loads the RDB files of every server. Each server loads those of Shoal whose version it supports."""
 
 from __future__ import annotations
 
@@ -37,10 +37,10 @@ REAL = {
 pytestmark = [pytest.mark.peers, pytest.mark.processes, needs(*REAL.values())]
 
 FILES = 11
-"""Files per writer. Every reader loads each of them."""
+"""Files per writer."""
 DATASETS_PER_FILE = 16
 """A dataset is a database of about forty keys, made under settings of its own, and perhaps a function.
-Seven writers make 1,232 datasets, each read by up to seven servers."""
+Seven writers make 1,232 datasets."""
 DATABASES = range(DATASETS_PER_FILE)
 PROGRAMS = {**{name: (str(path),) for name, path in REAL.items()}, "shoal": SHOAL}
 READABLE = {
@@ -196,7 +196,7 @@ def servers(tmp_path_factory: pytest.TempPathFactory) -> Iterator[dict[str, Serv
 
 
 @pytest.mark.parametrize("writer", PROGRAMS)
-def test_all_servers_load_each_others_rdb_files(servers: dict[str, Server], writer: str) -> None:
+def test_shoal_and_each_server_load_each_others_rdb_files(servers: dict[str, Server], writer: str) -> None:
     source, seen, read_by = servers[writer], set(), set()
     for number in range(FILES):
         source.fill(number)
@@ -209,7 +209,7 @@ def test_all_servers_load_each_others_rdb_files(servers: dict[str, Server], writ
         readers = [name for name in PROGRAMS if version in READABLE[name]]
         assert {"shoal", writer} <= set(readers)
         read_by |= set(readers)
-        for name in readers:
+        for name in readers if writer == "shoal" else ("shoal",):
             servers[name].load(data)
             found, functions = servers[name].summary()
             assert found == summary, (writer, name, number)

@@ -13,7 +13,8 @@ pytestmark = pytest.mark.processes
 
 def test_pods_form_a_cluster_and_keep_all_confirmed_writes_when_they_restart_with_new_addresses() -> None:
     require_namespaces()
-    command = [sys.executable, "-m", "tests.bench.pod_restarts", "--rounds", "1", "--one-by-one", "1"]
+    options = ("--rounds", "1", "--one-by-one", "1", "--rate", "25")
+    command = [sys.executable, "-m", "tests.bench.pod_restarts", *options]
     done = subprocess.run(command, cwd=MANIFESTS.parents[1], capture_output=True, text=True, check=False)
     assert done.returncode == 0, done.stdout + done.stderr
     assert "round 1, SIGKILL, new addresses" in done.stdout

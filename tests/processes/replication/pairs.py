@@ -6,12 +6,13 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path
 
+import hiredis
 import redis
 
 from tests.patience import DEADLINE_SECONDS, attempts
 from tests.ports import free_port
 from tests.processes.launcher import SHOAL, launch
-from tests.processes.nodes import check_dataset
+from tests.processes.nodes import ask, check_dataset
 
 OURS = SHOAL
 
@@ -28,7 +29,7 @@ def server(program: tuple[str, ...], directory: Path, *options: str) -> Iterator
     process = launch(command, directory, directory / "log")
     try:
         with redis.Redis(port=port, socket_timeout=DEADLINE_SECONDS) as client:
-            until(lambda: process.poll() is not None or _answers(client), "the server answers")
+            until(lambda: process.poll() is not None or _answers(port), "the server answers")
             assert process.poll() is None, f"the server ended with status {process.returncode}"
             yield client
         if program == OURS:
@@ -43,10 +44,11 @@ def until(condition: Callable[[], bool], what: str) -> None:
     assert any(condition() for _ in attempts()), f"not within {DEADLINE_SECONDS} s: {what}"
 
 
-def _answers(client: redis.Redis) -> bool:
+def _answers(port: int) -> bool:
+    """redis-py would sleep before it tries again."""
     try:
-        return bool(client.ping())
-    except redis.exceptions.RedisError:
+        return bool(ask(port, "PING") == "PONG")
+    except (OSError, hiredis.ReplyError):
         return False
 
 

@@ -16,7 +16,7 @@ from shoal.cluster.slots import SLOT_COUNT, key_slot
 from tests.patience import DEADLINE_SECONDS
 from tests.peers import REDIS7_CLI, REDIS8_CLI, VALKEY8_CLI, VALKEY9_CLI, needs
 from tests.processes.mixed_cluster import id_of, started, wait_for_agreement
-from tests.processes.nodes import HOST, SHOAL, Node, form_cluster, running_node, wait_until
+from tests.processes.nodes import HOST, SHOAL, Node, form_cluster, running_cluster, running_node, wait_until
 
 pytestmark = [pytest.mark.processes, pytest.mark.peers]
 
@@ -149,12 +149,13 @@ def test_fix_resolves_an_equal_copy_and_covers_an_unassigned_slot(tool: Tool) ->
 
 def test_rebalance_honors_weights_and_evens_out_again(tool: Tool) -> None:
     ids = tool.ids()
-    tool.on("rebalance", "--cluster-weight", f"{ids[0]}=1.05", f"{ids[1]}=1", f"{ids[2]}=1")
+    finely = ("--cluster-threshold", "0.1")  # the tool moves one slot at a time, so few should move
+    tool.on("rebalance", *finely, "--cluster-weight", f"{ids[0]}=1.01", f"{ids[1]}=1", f"{ids[2]}=1")
     wait_until(tool.passes_check, "the cluster is sound")
     assert (
-        abs(len(own_slots(tool.nodes[0])) - SLOT_COUNT * 1.05 / 3.05) < 2
+        abs(len(own_slots(tool.nodes[0])) - SLOT_COUNT * 1.01 / 3.01) < 2
     )  # the tool adds what rounding leaves
-    tool.on("rebalance", "--cluster-threshold", "1")
+    tool.on("rebalance", *finely)
     wait_until(tool.passes_check, "the cluster is sound")
     assert max(len(own_slots(node)) for node in tool.nodes) <= 5463
 
@@ -221,15 +222,18 @@ def test_info_counts_keys_and_a_simulated_rebalance_moves_nothing(tool: Tool) ->
     assert own_slots(tool.nodes[0]) == before
 
 
-@only_valkey9
-def test_check_finds_keys_on_a_node_that_does_not_own_their_slot(tool: Tool) -> None:
-    owner = tool.owner()
-    other = next(node for node in tool.nodes if node is not owner)
-    owner.ask("SET", KEY, "value")
-    other.ask("CLUSTER", "SETSLOT", SLOT, "IMPORTING", id_of(owner))
-    owner.ask("MIGRATE", HOST, other.port, KEY, 0, 60_000)
-    other.ask("CLUSTER", "SETSLOT", SLOT, "STABLE")
-    found = tool.run("check", owner.address, "--cluster-search-multiple-owners", status=1)
+@needs(VALKEY9_CLI)
+def test_check_finds_keys_on_a_node_that_does_not_own_their_slot(tmp_path: Path) -> None:
+    """The tool makes 16,384 round trips for each primary but one."""
+    with running_cluster(tmp_path, 2, 0, "--cluster-node-timeout", "300000") as nodes:
+        other, owner = nodes
+        owner.ask("SET", KEY, "value")
+        other.ask("CLUSTER", "SETSLOT", SLOT, "IMPORTING", id_of(owner))
+        owner.ask("MIGRATE", HOST, other.port, KEY, 0, 60_000)
+        other.ask("CLUSTER", "SETSLOT", SLOT, "STABLE")
+        found = Tool(VALKEY9_CLI, nodes).run(
+            "check", owner.address, "--cluster-search-multiple-owners", status=1
+        )
     assert f"Slot {SLOT} has 2 owners" in found.stdout
 
 

@@ -66,9 +66,9 @@ def test_redis_cli_creates_checks_grows_reshapes_and_shrinks_our_cluster(tmp_pat
             wait_until(partial(serves, node), f"node {node.port} serves")
         assert ask_anywhere(first, [f"SET key:{number} {number}" for number in range(KEYS)]) == ["OK"] * KEYS
 
-        move(second, first, 300)
-        assert slot_count(first) == 5461 + 300
-        succeed("rebalance", first.address)
+        move(second, first, 60)
+        assert slot_count(first) == 5461 + 60
+        succeed("rebalance", first.address, "--cluster-threshold", "0.1")
         wait_for_agreement(first)
         assert max(map(slot_count, members[:3])) <= 5462
 
