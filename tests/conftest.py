@@ -19,7 +19,7 @@ from hypothesis import HealthCheck, settings
 from hypothesis.internal.conjecture import providers
 
 from shoal.node import implementation
-from tests.processes.launcher import forking
+from tests.processes.launcher import forking, spawn_forked
 
 # Under CI, hypothesis would otherwise derive its examples from the test names and ignore the seed.
 settings.register_profile(
@@ -53,6 +53,16 @@ gc.set_threshold(50_000, 10, 100)
 @pytest.fixture(scope="session", autouse=True)
 def _fork_nodes() -> Iterator[None]:
     with forking():
+        yield
+
+
+@pytest.fixture(scope="module", autouse=True)
+def _fork_spawned_nodes(request: pytest.FixtureRequest) -> Iterator[None]:
+    """Fork the nodes that the tool and the Python API start from this process, except in the API's tests."""
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr("shoal.cli.local.nodes.spawn", spawn_forked)
+        if not request.path.is_relative_to(Path(__file__).with_name("embedded")):
+            patch.setattr("shoal.cli.embedded.process.spawn", spawn_forked)
         yield
 
 

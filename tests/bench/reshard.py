@@ -22,7 +22,7 @@ from shoal.cluster.slots import key_slot
 from tests.bench.load import cpu_seconds
 from tests.bench.migration_load import client, p99
 from tests.bench.servers import PROGRAMS, SHOAL, connected, send_all
-from tests.processes.local_cluster import CLI
+from tests.processes.launcher import TOOL
 from tests.processes.migration.atomic import is_idle, start
 from tests.processes.mixed_cluster import slots_view
 from tests.processes.nodes import Node, running_cluster, wait_until
@@ -55,7 +55,7 @@ def _atomic(source: Node, target: Node, slots: int) -> None:
 
 def _shoal(source: Node, target: Node, slots: int) -> None:
     options = ("--to", target.address, "--ranges", f"0-{slots - 1}", "--yes")
-    command = [*CLI, "reshard", source.address, *options]
+    command = [*TOOL, "reshard", source.address, *options]
     subprocess.run(command, stdout=subprocess.DEVNULL, timeout=GIVE_UP_AFTER_SECONDS, check=True)
 
 

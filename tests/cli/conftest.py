@@ -7,23 +7,27 @@ import io
 import json
 import os
 import socket
-import subprocess
 import sys
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack
 from dataclasses import dataclass, field
-from functools import partial
+from functools import cache, partial
+from itertools import combinations
 from pathlib import Path
 from typing import Any
 
 import pytest
 import redis
+from redis.maint_notifications import MaintNotificationsConfig
 
+from shoal.cli.arguments import build_parser
+from shoal.cli.console.command_parser import SubcommandParser
 from shoal.cli.main import main
 from tests.patience import DEADLINE_SECONDS, attempts
 from tests.peers import REDIS7_SERVER, needs
 from tests.ports import HOST, free_ports
-from tests.processes.launcher import SHOAL, Process, launch
+from tests.processes.launcher import SHOAL, TOOL, Process, launch, run
+from tests.processes.nodes import ask as ask_port
 from tests.processes.nodes import check_dataset
 
 SHOAL_SERVER = Path(sys.executable).with_name("shoal-server")
@@ -54,32 +58,32 @@ class Outcome:
 
 def shoal(*arguments: object, input: str = "") -> Outcome:
     """Run `shoal` in this process, which is faster than starting another."""
-    out, err, stdin = io.StringIO(), io.StringIO(), sys.stdin
-    sys.stdin = io.StringIO(input)
-    try:
-        with contextlib.redirect_stdout(out), contextlib.redirect_stderr(err):
-            status = main(list(map(str, arguments)))
-    finally:
-        sys.stdin = stdin
+    out, err = io.StringIO(), io.StringIO()
+    with (
+        pytest.MonkeyPatch.context() as patch,
+        contextlib.redirect_stdout(out),
+        contextlib.redirect_stderr(err),
+    ):
+        patch.setattr(sys, "stdin", io.StringIO(input))
+        patch.setattr("shoal.cli.running.build_parser", partial(_parser, os.environ.get("REDISCLI_AUTH")))
+        status = main(list(map(str, arguments)))
     return Outcome(status, out.getvalue(), err.getvalue())
 
 
+@cache
+def _parser(default_password: str | None) -> SubcommandParser:
+    """Building it takes as long as most commands. It reads that password from the environment."""
+    return build_parser()
+
+
 def shoal_process(*arguments: object, input: str = "", env: dict[str, str] | None = None) -> Outcome:
-    """Run `shoal` as a subprocess."""
-    done = subprocess.run(
-        shoal_command(*arguments),
-        input=input,
-        capture_output=True,
-        text=True,
-        timeout=DEADLINE_SECONDS,
-        env={**os.environ, **(env or {})},
-        check=False,
-    )
+    """Run `shoal` in a forked process."""
+    done = run(shoal_command(*arguments), text=input, variables=env)
     return Outcome(done.returncode, done.stdout, done.stderr)
 
 
 def shoal_command(*arguments: object) -> list[str]:
-    return [sys.executable, "-m", "shoal.cli.main", *map(str, arguments)]
+    return [*TOOL, *map(str, arguments)]
 
 
 def eventually(condition: Callable[[], bool], what: str) -> None:
@@ -114,7 +118,7 @@ class Nodes:
 
     def wipe(self, address: str, *directives: str) -> None:
         """Kill a node, and start one with an empty directory at its address."""
-        port = int(address.rpartition(":")[2])
+        port = port_of(address)
         self.kill(port)
         self._start_one(port, self.root / f"{port}-empty", directives, with_file=False)
         eventually(partial(self._answers, port), f"node {port} answers")
@@ -193,17 +197,31 @@ def nodes(server_program: Path, tmp_path: Path) -> Iterator[Nodes]:
 
 @pytest.fixture
 def cluster(nodes: Nodes) -> list[str]:
-    """Three primaries without replicas."""
+    """Three primaries without replicas, as `shoal create` would make them, but without its many checks."""
+
+    def is_formed(port: int) -> bool:
+        return {"cluster_state:ok", "cluster_known_nodes:3"} <= set(ask_port(port, "CLUSTER", "INFO").split())
+
     addresses = nodes.start(3)
-    made = shoal("create", *addresses, "--yes")
-    assert made.status == 0, made
+    ports = list(map(port_of, addresses))
+    for number, slots in enumerate([(0, 5460), (5461, 10922), (10923, 16383)]):
+        ask_port(ports[number], "CLUSTER", "ADDSLOTSRANGE", *slots)
+        ask_port(ports[number], "CLUSTER", "SET-CONFIG-EPOCH", number + 1)
+    for port, other in combinations(ports, 2):
+        ask_port(port, "CLUSTER", "MEET", HOST, other)
+    eventually(lambda: all(map(is_formed, ports)), "the cluster serves")
     return addresses
+
+
+def port_of(address: str) -> int:
+    return int(address.rpartition(":")[2])
 
 
 def client(address: str, **options: Any) -> redis.Redis:
     host, _, port = address.rpartition(":")
-    # Looking up the driver information takes longer than the command itself.
-    return redis.Redis(host, int(port), decode_responses=True, socket_timeout=10, driver_info=None, **options)
+    # The driver information and the request for notifications each take longer than the command itself.
+    plain = {"driver_info": None, "maint_notifications_config": MaintNotificationsConfig(enabled=False)}
+    return redis.Redis(host, int(port), decode_responses=True, socket_timeout=10, **plain, **options)
 
 
 def ask(address: str, *command: object) -> Any:
@@ -213,4 +231,9 @@ def ask(address: str, *command: object) -> Any:
 
 
 def node_id(address: str) -> str:
-    return str(ask(address, "CLUSTER MYID"))
+    return str(ask_port(port_of(address), "CLUSTER", "MYID"))
+
+
+def nodes_text(address: str) -> str:
+    """CLUSTER NODES as text, which redis-py would parse."""
+    return str(ask_port(port_of(address), "CLUSTER", "NODES"))

@@ -16,7 +16,7 @@ from shoal.cli.console.output import Printer
 from shoal.cli.network.addresses import parse_address
 from shoal.cli.network.client import Credentials
 from shoal.cli.topology.views import parse_cluster_nodes
-from tests.cli.conftest import Nodes, ask, client, eventually, node_id, shoal, shoal_process
+from tests.cli.conftest import Nodes, ask, client, eventually, node_id, nodes_text, shoal, shoal_process
 from tests.patience import DEADLINE_SECONDS
 from tests.peers import REDIS7_CLI, REDIS7_SERVER, needs
 
@@ -62,13 +62,6 @@ def test_create_asks_and_anything_but_yes_changes_nothing(nodes: Nodes) -> None:
     assert shoal("create", *addresses, input="yes\n").status == 0
 
 
-def nodes_text(address: str) -> str:
-    """CLUSTER NODES as text, which redis-py would parse."""
-    with client(address) as connection:
-        connection.set_response_callback("CLUSTER NODES", lambda text, **_: text)
-        return str(connection.execute_command("CLUSTER NODES"))
-
-
 def test_create_refuses_nodes_that_are_used_already(cluster: list[str]) -> None:
     refused = shoal("create", *cluster, "--yes")
     assert refused.status == 1
@@ -91,7 +84,8 @@ def test_create_if_needed_reconnects_nodes_after_all_addresses_changed(nodes: No
     assert shoal("create", *addresses, "--yes").status == 0
     ids = [node_id(address) for address in addresses]
     moved = nodes.move()
-    assert all("cluster_state:fail" in ask(address, "CLUSTER", "INFO") for address in moved)
+    # From two seconds after its start until the node timeout, a node takes the others for granted.
+    eventually(lambda: all("state:fail" in ask(each, "CLUSTER", "INFO") for each in moved), "they are apart")
     again = shoal("create", *moved, "--yes", "--if-needed")
     assert again.status == 0, again
     assert [node_id(address) for address in moved] == ids
@@ -119,24 +113,40 @@ def test_check_shows_open_slots_as_ranges_on_a_terminal_and_names_the_remedy(clu
     assert "The following slots are open: [7-9],[20]." in printer.warnings
 
 
-def test_check_prints_the_same_lines_as_redis_cli(cluster: list[str]) -> None:
-    def compare(expected_status: int, *options: str) -> list[str]:
-        ours = shoal("check", cluster[0], *options)
-        status, theirs = redis_cli("check", cluster[0], *options)
-        assert (ours.status, verdicts(ours.lines)) == (status, verdicts(theirs))
-        assert ours.status == expected_status
-        shown = {line for line in ours.lines if line.startswith(("M:", "   slots:", "127."))}
-        assert shown == {line.rstrip() for line in theirs if line.startswith(("M:", "   slots:", "127."))}
-        return ours.lines
+def compare_checks(seed: str, expected_status: int, *options: str) -> list[str]:
+    ours = shoal("check", seed, *options)
+    status, theirs = redis_cli("check", seed, *options)
+    assert (ours.status, verdicts(ours.lines)) == (status, verdicts(theirs))
+    assert ours.status == expected_status
+    shown = {line for line in ours.lines if line.startswith(("M:", "   slots:", "127."))}
+    assert shown == {line.rstrip() for line in theirs if line.startswith(("M:", "   slots:", "127."))}
+    return ours.lines
 
-    compare(0, "--cluster-search-multiple-owners")
+
+def test_the_search_for_multiple_owners_prints_the_same_lines_as_redis_cli(
+    cluster: list[str], nodes: Nodes
+) -> None:
+    """redis-cli gets a cluster of one node, because it makes 16,384 round trips for each further primary."""
+    option = "--cluster-search-multiple-owners"
+    (alone,) = nodes.start(1)
+    ask(alone, "CLUSTER ADDSLOTSRANGE", 0, 16383)
+    expected = [line.replace(alone, cluster[0]) for line in verdicts(compare_checks(alone, 0, option))]
+    ours = shoal("check", cluster[0], option)
+    assert (ours.status, verdicts(ours.lines)) == (
+        0,
+        [line.replace(" 1 master", " 3 master") for line in expected],
+    )
+
+
+def test_check_prints_the_same_lines_as_redis_cli(cluster: list[str]) -> None:
+    compare_checks(cluster[0], 0)
     ask(cluster[0], "CLUSTER SETSLOT", 7, "MIGRATING", node_id(cluster[1]))
     ask(cluster[1], "CLUSTER SETSLOT", 7, "IMPORTING", node_id(cluster[0]))
-    assert "[WARNING] The following slots are open: 7." in compare(1)
+    assert "[WARNING] The following slots are open: 7." in compare_checks(cluster[0], 1)
     for address in cluster[:2]:
         ask(address, "CLUSTER SETSLOT", 7, "STABLE")
     ask(cluster[0], "CLUSTER DELSLOTS", 1)
-    lines = compare(1)
+    lines = compare_checks(cluster[0], 1)
     assert "[ERR] Nodes don't agree about configuration!" in lines
     assert "[ERR] Not all 16384 slots are covered by nodes." in lines
 

@@ -26,8 +26,8 @@ LATER_FIELDS = (*FIRST_FIELDS, "program", "directives", "run_id", "tls")
 
 class Local(Bench):
     def run(self, command: str, *arguments: object) -> Outcome:
-        """Only `up` needs a process of its own, because it leaves children behind."""
-        return (shoal_process if command == "up" else shoal)(*self.argv(command, *arguments))
+        """In this process, which forks the nodes. In `test_local.py`, the tool starts them itself."""
+        return shoal(*self.argv(command, *arguments))
 
     def succeeds(self, command: str, *arguments: object) -> str:
         done = self.run(command, *arguments)
@@ -43,7 +43,7 @@ class Local(Bench):
         return ask(self.address(0), *command)
 
     def on_node(self, command: str, index: int = 0):
-        return shoal_process(command, self.port + index, "--dir", self.directory)
+        return shoal(command, self.port + index, "--dir", self.directory)
 
     def downgrade_record(self, fields: tuple[str, ...], **changes: object) -> None:
         path = self.directory / "cluster.json"
@@ -119,7 +119,7 @@ def test_a_directive_replaces_all_of_its_name_and_passwords_are_not_shown():
 
 def test_a_directive_in_the_wrong_place_is_explained(local):
     assert "maxmemory is not a directive" in local.fails("up", "--", "maxmemory", "100mb")
-    refused = local.run("up", "--maxmemory", "100mb")
+    refused = shoal_process(*local.argv("up", "--maxmemory", "100mb"))
     assert refused.status == 2 and "goes after --" in refused.err
 
 
@@ -191,7 +191,7 @@ def test_another_cluster_on_the_same_port_is_not_taken_for_this_one(local, tmp_p
     local.succeeds("up", *ALONE)
     local.succeeds("down")
     assert "was not running" in local.on_node("stop").out
-    assert shoal_process("up", *ALONE, "--port", local.port, "--dir", tmp_path / "other").status == 0
+    assert shoal("up", *ALONE, "--port", local.port, "--dir", tmp_path / "other").status == 0
     assert "another server uses its port" in local.fails("status")
     assert [local.on_node(action).status for action in ("kill", "stop", "pause", "restart")] == [1] * 4
     assert local.ask("PING")

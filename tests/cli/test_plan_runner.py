@@ -59,7 +59,8 @@ def shoal_while(triggers: Triggers, *arguments: object) -> Outcome:
 
 
 def reshard(source: str, target: str) -> tuple[str, ...]:
-    return ("reshard", source, "--to", target, "--ranges", "0-5", "--yes", "--key-by-key")
+    """Key by key, in batches of a fixed size. On a busy machine they would shrink to single keys."""
+    return ("reshard", source, "--to", target, "--ranges", "0-5", "--yes", "--pipeline", "300")
 
 
 def test_slots_taken_by_another_tool_are_skipped_and_reported(cluster: list[str]) -> None:

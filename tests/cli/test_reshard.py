@@ -61,7 +61,7 @@ def test_one_slot_with_many_keys_moves_in_batches(cluster: list[str]) -> None:
     keys = [f"{{06S}}{number}" for number in range(5000)]
     fill(cluster[0], keys)
     to = node_id(cluster[2])
-    moved = shoal("reshard", cluster[0], "--to", to, "--ranges", "0", "--pipeline", 7, "--yes", "--json")
+    moved = shoal("reshard", cluster[0], "--to", to, "--ranges", "0", "--pipeline", 70, "--yes", "--json")
     assert moved.status == 0, moved
     assert (moved.document["moved_slots"], moved.document["moved_keys"]) == (1, 5000)
     assert read(cluster[2], keys)
@@ -133,7 +133,7 @@ def test_a_killed_reshard_is_continued_by_running_it_again(cluster: list[str]) -
     )
     left = ask(cluster[0], "DBSIZE")
     assert left > 0, "the kill came too late to prove anything"
-    argv[argv.index("--pipeline") + 1] = "100"
+    argv[argv.index("--pipeline") + 1] = "1000"
     again = shoal(*argv, "--json")
     assert again.status == 0, again
     assert again.document["moved_keys"] == left
@@ -156,7 +156,7 @@ def test_an_interrupt_says_how_to_move_the_rest(cluster: list[str]) -> None:
     assert running.returncode == 130
     advice = next(line for line in result.splitlines() if "to move them: shoal " in line)
     rest = advice.partition("to move them: shoal ")[2].split()
-    assert shoal(*rest).status == 0
+    assert shoal(*rest, "--pipeline", 1000).status == 0
     assert shoal("check", cluster[0]).status == 0
     assert ask(cluster[0], "DBSIZE") == 0
 

@@ -19,9 +19,9 @@ pytestmark = pytest.mark.processes
 NUMBERS = [str(number) for number in range(100)]
 
 
-def scale(local, *words: object, run=shoal) -> list[tuple[int, str]]:
-    """Return the index and the role of each node. To start nodes, it needs a process of its own."""
-    done = run(*local.argv("scale", "--json", *words))
+def scale(local, *words: object) -> list[tuple[int, str]]:
+    """Return the index and the role of each node."""
+    done = shoal(*local.argv("scale", "--json", *words))
     assert done.status == 0, done
     return [
         (int(node["address"].split(":")[1]) - local.port, node["role"]) for node in done.document["nodes"]
@@ -92,7 +92,7 @@ def test_the_first_node_stays_when_all_replicas_go(local):
     local.succeeds("up", "--detach", "--single-shard", "--replicas", 0)
     local.ask("SET", "key", "value")
     assert "Not confirmed" in local.fails("scale", "--primaries", 2)
-    assert scale(local, "--replicas", 1, run=shoal_process) == [(0, "primary"), (1, "replica")]
+    assert scale(local, "--replicas", 1) == [(0, "primary"), (1, "replica")]
     assert "CONFIG REWRITE" not in (local.home / "server.conf").read_text()
     ask(local.address(1), "CLUSTER FAILOVER")
     eventually(lambda: local.ask("ROLE")[0] == "slave", "the replica takes over")
@@ -114,7 +114,7 @@ def test_a_node_that_could_not_be_added_is_no_member(local):
     settings = local.home / "server.conf"
     usable = settings.read_text()
     settings.write_text("no-such-directive yes\n")
-    failed = shoal_process(*local.argv("scale", "--replicas", 1))
+    failed = shoal(*local.argv("scale", "--replicas", 1))
     assert failed.status == 1 and "no-such-directive" in failed.err
     settings.write_text(usable)
     assert len(shoal(*local.argv("status", "--json")).document["nodes"]) == 1

@@ -213,7 +213,7 @@ def test_an_old_log_does_not_hide_why_a_later_start_failed(local, project):
 @pytest.mark.processes
 def test_restart_leaves_a_node_running_if_its_program_is_gone(local, project):
     (program := project / "shoal-server").symlink_to(SHOAL_SERVER)
-    local.succeeds("up", *STANDALONE, "--server", program)
+    assert shoal_process(*local.argv("up", *STANDALONE, "--server", program)).status == 0
     local.ask("SET", "key", "value")
     program.unlink()
     refused = local.on_node("restart")

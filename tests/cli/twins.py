@@ -15,7 +15,7 @@ import redis
 
 from shoal.cli.topology.views import NodeEntry, parse_cluster_nodes, slots_in
 from shoal.cluster.slots import SLOT_COUNT, key_slot
-from tests.cli.conftest import Nodes, ask, client, eventually, node_id, shoal
+from tests.cli.conftest import Nodes, ask, client, eventually, node_id, nodes_text, shoal
 
 PRIMARIES = 3
 FIRST_SLOT = 100
@@ -145,12 +145,6 @@ def _read_keys(address: str) -> dict[str, str]:
 
 def own_line(address: str) -> str:
     return next(line for line in nodes_text(address).splitlines() if "myself" in line)
-
-
-def nodes_text(address: str) -> str:
-    with client(address) as connection:
-        connection.set_response_callback("CLUSTER NODES", lambda text, **_: text)
-        return str(connection.execute_command("CLUSTER NODES"))
 
 
 @cache

@@ -1,44 +1,70 @@
-"""A process that imports the server once and then forks one node at a time. See `launcher.py`.
+"""A process that imports a program once and then forks one run of it at a time. See `launcher.py`.
 
-For each request it replies with the node's pid, and later with the node's exit status.
+A request is followed by three file descriptors, the standard streams. The reply is the child's pid, and later
+its exit status.
 """
 
 from __future__ import annotations
 
+import gc
 import os
 import sys
+from collections.abc import Callable
+from importlib import import_module
 from multiprocessing.connection import Connection
+from multiprocessing.reduction import recv_handle
 
-from shoal.node.runtime.launcher import preload
-from shoal.node.runtime.main import main
+Main = Callable[[], int | None]
 
 
-def serve(connection: Connection) -> None:
+def load_node() -> Main:
+    from shoal.node.runtime.launcher import preload
+    from shoal.node.runtime.main import main
+
     preload()
+    return main
+
+
+def load_tool() -> Main:
+    """The tool imports each command on first use. These bring most of what the others need."""
+    from shoal.cli.main import main
+
+    for name in ("running", "seeds", "node_names", "commands.up", "commands.local_node", "commands.scale"):
+        import_module(f"shoal.cli.{name}")
+    gc.freeze()  # a collection would write to every object, and so copy all pages
+    return main
+
+
+def serve(name: str, main: Main, connection: Connection) -> None:
     while True:
         try:
-            request = connection.recv()
+            arguments, directory, environment = connection.recv()
         except EOFError:
             os._exit(0)
+        streams = [recv_handle(connection) for _ in range(3)]
         pid = os.fork()
         if pid == 0:
             connection.close()
-            run_node(*request)
+            become([name, *arguments], directory, environment, streams)
+            sys.exit(main())
+        for fd in streams:
+            os.close(fd)
         connection.send(pid)
         connection.send(os.waitstatus_to_exitcode(os.waitpid(pid, 0)[1]))
 
 
-def run_node(arguments: list[str], directory: str, streams: list[str], environment: dict[str, str]) -> None:
-    """Run `shoal-server`, which ends by raising SystemExit. `streams` are its standard files."""
+def become(argv: list[str], directory: str, environment: dict[str, str], streams: list[int]) -> None:
+    """Make this process look as if it had been started on its own."""
     os.chdir(directory)
     os.environ.clear()
     os.environ.update(environment)
-    for fd, path in enumerate(streams):
-        with open(path, "ab" if fd else "rb") as file:
-            os.dup2(file.fileno(), fd)
-    sys.argv = ["shoal-server", *arguments]
-    main()
+    for standard, fd in enumerate(streams):
+        os.dup2(fd, standard)
+        os.close(fd)
+    sys.argv = argv
+    sys.path[:0] = [os.path.abspath(each) for each in os.environ.get("PYTHONPATH", "").split(":") if each]
 
 
 if __name__ == "__main__":
-    serve(Connection(int(sys.argv[1])))
+    _, name, fd = sys.argv
+    serve(name, {"shoal-server": load_node, "shoal": load_tool}[name](), Connection(int(fd)))

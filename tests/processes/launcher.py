@@ -1,10 +1,10 @@
-"""Starts server processes. Within `forking()`, Shoal nodes are forked from preloaded parents.
+"""Starts processes. Within `forking()`, Shoal's nodes and its tool are forked from preloaded parents.
 
-Imports are most of a node's startup time, and the tests start over a thousand nodes. A forked node is still a
+Imports are most of their startup time, and the tests start over a thousand nodes. A forked program is still a
 process of its own that runs the real `main`.
 
-A node inherits its parent's hash seed, and equal seeds could hide a dependence on set order. So each parent
-runs only one node at a time, and the parents take turns.
+A child inherits its parent's hash seed, and equal seeds could hide a dependence on set order. So each parent
+has only one child at a time, and the parents take turns.
 """
 
 from __future__ import annotations
@@ -14,26 +14,45 @@ import signal
 import subprocess
 import sys
 from collections import deque
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 from multiprocessing import Pipe
+from multiprocessing.reduction import send_handle
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
+from shoal.cli.local.processes import Launch, own_server
+from shoal.cli.local.state import OUTPUT_FILE
 from tests.patience import DEADLINE_SECONDS
 
 SHOAL = (sys.executable, "-m", "shoal.node.runtime.main")
+TOOL = (sys.executable, "-m", "shoal.cli.main")
 FORK_SERVER = (sys.executable, "-P", str(Path(__file__).with_name("fork_server.py")))
+_NAMES = {SHOAL: "shoal-server", TOOL: "shoal"}
 
 
 class Parent:
     """A running `fork_server.py`."""
 
-    def __init__(self) -> None:
+    def __init__(self, program: tuple[str, ...]) -> None:
+        self.program = program
         self.connection, remote = Pipe()
         with remote:
             fd = remote.fileno()
-            self._process = subprocess.Popen([*FORK_SERVER, str(fd)], stdin=subprocess.DEVNULL, pass_fds=[fd])
+            command = [*FORK_SERVER, _NAMES[program], str(fd)]
+            self._process = subprocess.Popen(
+                command, env=_parents_environment, stdin=subprocess.DEVNULL, pass_fds=[fd]
+            )
+
+    def fork(
+        self, arguments: Sequence[str], directory: Path, environment: dict[str, str], streams: Sequence[int]
+    ) -> int:
+        """Return the child's pid."""
+        self.connection.send((list(arguments), str(directory.absolute()), environment))
+        for fd in streams:
+            send_handle(self.connection, fd, self._process.pid)
+        pid: int = self.connection.recv()
+        return pid
 
     def close(self) -> None:
         self.connection.close()
@@ -41,28 +60,22 @@ class Parent:
 
 
 class ForkedProcess:
-    """A forked node, with the part of `subprocess.Popen`'s interface that tests use."""
+    """The child of a `Parent`, with the part of `subprocess.Popen`'s interface that tests use."""
 
-    def __init__(
-        self, idle: deque[Parent], arguments: Sequence[str], directory: Path, streams: Sequence[Path]
-    ) -> None:
-        self._idle = idle
-        # Skip the parent that became idle last, so that a restart changes the seed.
-        self._parent = idle.popleft() if len(idle) > 1 else Parent()
-        paths = list(map(str, streams))
-        self._parent.connection.send((list(arguments), str(directory), paths, dict(os.environ)))
-        self.pid: int = self._parent.connection.recv()
+    def __init__(self, parent: Parent, pid: int) -> None:
+        self._parent = parent
+        self.pid = pid
         self.returncode: int | None = None
 
     def poll(self, timeout: float | None = 0) -> int | None:
         if self.returncode is None and self._parent.connection.poll(timeout):
             self.returncode = self._parent.connection.recv()
-            self._idle.append(self._parent)
+            _idle_parents[self._parent.program].append(self._parent)
         return self.returncode
 
     def wait(self, timeout: float | None = None) -> int:
         if (status := self.poll(timeout)) is None:
-            raise subprocess.TimeoutExpired(SHOAL, timeout)
+            raise subprocess.TimeoutExpired(self._parent.program, timeout)
         return status
 
     def send_signal(self, number: int) -> None:
@@ -79,49 +92,95 @@ class ForkedProcess:
 
 Process = subprocess.Popen[bytes] | ForkedProcess
 
-_idle_parents: deque[Parent] = deque()
-_parent_variables: dict[str, str] | None = None
-"""The parents' PYTHON* variables. If a test changes one, its nodes get a fresh interpreter."""
+_idle_parents: dict[tuple[str, ...], deque[Parent]] = {program: deque() for program in _NAMES}
+_parents_environment: dict[str, str] | None = None
+"""None outside `forking()`."""
+_spawned: list[Process] = []
+"""Nobody waits for the nodes of `shoal up --detach`, but their parents are needed again."""
 
 
 def launch(command: Sequence[str], directory: Path, output: Path = Path(os.devnull)) -> Process:
     """Start a server in `directory`, and append its standard output and error to `output`."""
-    return _launch(command, directory, Path(os.devnull), output, output)
+    with open(os.devnull, "rb") as nothing, output.open("ab") as log:
+        return _launch(command, directory, (nothing.fileno(), log.fileno(), log.fileno()))
 
 
-def run(command: Sequence[str], directory: Path, text: str = "") -> subprocess.CompletedProcess[str]:
-    """Run a server that is expected to end by itself, with `text` as its standard input."""
+def run(
+    command: Sequence[str],
+    directory: Path = Path(),
+    text: str = "",
+    variables: Mapping[str, str] | None = None,
+    seconds: float = DEADLINE_SECONDS,
+) -> subprocess.CompletedProcess[str]:
+    """Run a program that is expected to end by itself, with `text` as its standard input."""
     with TemporaryDirectory() as folder:
         stdin, stdout, stderr = (Path(folder, name) for name in ("stdin", "stdout", "stderr"))
         stdin.write_text(text)
-        process = _launch(command, directory, stdin, stdout, stderr)
+        with stdin.open("rb") as source, stdout.open("ab") as output, stderr.open("ab") as errors:
+            streams = (source.fileno(), output.fileno(), errors.fileno())
+            process = _launch(command, directory, streams, variables)
         try:
-            status = process.wait(DEADLINE_SECONDS)
+            status = process.wait(seconds)
         finally:
             process.kill()
             process.wait()
         return subprocess.CompletedProcess(command, status, stdout.read_text(), stderr.read_text())
 
 
-def _launch(command: Sequence[str], directory: Path, stdin: Path, stdout: Path, stderr: Path) -> Process:
-    if tuple(command[: len(SHOAL)]) == SHOAL and _python_variables() == _parent_variables:
-        return ForkedProcess(_idle_parents, command[len(SHOAL) :], directory, (stdin, stdout, stderr))
-    with stdin.open("rb") as source, stdout.open("ab") as output, stderr.open("ab") as errors:
-        return subprocess.Popen(command, cwd=directory, stdin=source, stdout=output, stderr=errors)
+def spawn_forked(
+    program: Sequence[str], launches: Sequence[Launch], variables: Mapping[str, str]
+) -> list[Process]:
+    """Stands in for `shoal.cli.local.processes.spawn`, in tests whose subject is not the start of nodes."""
+    assert list(program) == own_server(), "another program needs the tool in a process of its own"
+    nodes = []
+    for each in launches:
+        with open(os.devnull, "rb") as nothing, (each.home / OUTPUT_FILE).open("wb") as output:
+            streams = (nothing.fileno() if each.stdin < 0 else each.stdin, output.fileno(), output.fileno())
+            nodes.append(_launch([*SHOAL, *each.arguments], each.home, streams, variables))
+            _spawned.append(nodes[-1])
+    return nodes
+
+
+def _launch(
+    command: Sequence[str],
+    directory: Path,
+    streams: Sequence[int],
+    variables: Mapping[str, str] | None = None,
+) -> Process:
+    environment = {**os.environ, **(variables or {})}
+    program, arguments = tuple(command[: len(SHOAL)]), command[len(SHOAL) :]
+    if program in _NAMES and _parents_suit(environment):
+        _spawned[:] = [node for node in _spawned if node.poll() is None]
+        # Skip the parent that became idle last, so that a restart changes the seed.
+        idle = _idle_parents[program]
+        parent = idle.popleft() if len(idle) > 1 else Parent(program)
+        return ForkedProcess(parent, parent.fork(arguments, directory, environment, streams))
+    stdin, stdout, stderr = streams
+    return subprocess.Popen(
+        command, cwd=directory, env=environment, stdin=stdin, stdout=stdout, stderr=stderr
+    )
 
 
 @contextmanager
 def forking() -> Iterator[None]:
-    """Let `launch` fork nodes within the block, and end their parents afterwards."""
-    global _parent_variables
-    _parent_variables = _python_variables()
+    """Let this module fork within the block, and end the parents afterwards."""
+    global _parents_environment
+    _parents_environment = dict(os.environ)
     try:
         yield
     finally:
-        _parent_variables = None
-        while _idle_parents:
-            _idle_parents.pop().close()
+        _parents_environment = None
+        for node in _spawned:
+            node.kill()
+            node.wait()
+        for idle in _idle_parents.values():
+            while idle:
+                idle.pop().close()
 
 
-def _python_variables() -> dict[str, str]:
-    return {name: value for name, value in os.environ.items() if name.startswith("PYTHON")}
+def _parents_suit(environment: Mapping[str, str]) -> bool:
+    """Python reads some variables only at its start. A child applies PYTHONPATH itself."""
+    if _parents_environment is None:
+        return False
+    changed = {name for name, _ in environment.items() ^ _parents_environment.items()} - {"PYTHONPATH"}
+    return not any(name.startswith(("PYTHON", "LANG", "LC_")) for name in changed)

@@ -1,28 +1,25 @@
-"""Runs `shoal up` and lets a test kill and restart its nodes."""
+"""Runs `shoal up` in the foreground."""
 
 from __future__ import annotations
 
 import json
-import os
 import signal
 import subprocess
-import sys
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
-from dataclasses import dataclass, field
+from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
+from shoal.cli.local.state import require_state
 from tests.ports import HOST, free_ports
+from tests.processes.launcher import TOOL, run
 from tests.processes.nodes import DEADLINE_SECONDS, check_dataset
-
-CLI = (sys.executable, "-m", "shoal.cli.main")
 
 
 def shoal(*arguments: object, seconds: float = DEADLINE_SECONDS) -> subprocess.CompletedProcess[str]:
     """Run a `shoal` command and wait for it to exit."""
-    command = [*CLI, *map(str, arguments)]
-    return subprocess.run(command, capture_output=True, text=True, timeout=seconds, check=False)
+    return run([*TOOL, *map(str, arguments)], seconds=seconds)
 
 
 @dataclass
@@ -31,7 +28,6 @@ class LocalCluster:
 
     process: subprocess.Popen[str]
     document: dict[str, Any]
-    restarted: dict[int, subprocess.Popen[bytes]] = field(default_factory=dict)
 
     @property
     def ports(self) -> list[int]:
@@ -44,43 +40,23 @@ class LocalCluster:
     def node_id(self, port: int) -> str:
         return str(self.document["nodes"][self.ports.index(port)]["id"])
 
-    def directory(self, port: int) -> Path:
-        return Path(self.document["directory"]) / str(port)
-
-    def kill(self, port: int) -> tuple[list[str], str]:
-        """Kill one node and return its command line and working directory.
-
-        Requires `--set-proc-title no`, because a title overwrites the command line.
-        """
-        pid = self.document["nodes"][self.ports.index(port)]["pid"]
-        args = Path(f"/proc/{pid}/cmdline").read_bytes().split(b"\0")[:-1]
-        folder = str(Path(f"/proc/{pid}/cwd").readlink())
-        os.kill(pid, signal.SIGKILL)
-        return [word.decode() for word in args], folder
-
-    def start_again(self, port: int, command: list[str], folder: str) -> None:
-        """Restart a node with the values that `kill` returned."""
-        self.restarted[port] = subprocess.Popen(command, cwd=folder, stdin=subprocess.DEVNULL)
+    @property
+    def directory(self) -> Path:
+        return Path(self.document["directory"])
 
     def interrupt(self) -> int:
         """Send Ctrl-C, wait for all nodes to exit and return the exit status of `shoal up`."""
-        for child in self.restarted.values():
-            child.terminate()
-            child.wait(DEADLINE_SECONDS)
         self.process.send_signal(signal.SIGINT)
         return self.process.wait(DEADLINE_SECONDS)
 
     def check_datasets(self) -> None:
         """Fail if any node's dataset is corrupt."""
-        for node, port in zip(self.document["nodes"], self.ports, strict=True):
-            again = self.restarted.get(port)
-            check_dataset(port, node["pid"] if again is None else again.pid)
+        recorded = require_state(self.directory)
+        for port, process in zip(recorded.ports, recorded.processes, strict=True):
+            check_dataset(port, process.pid)
 
     def end(self) -> None:
         """Leave no process behind."""
-        for child in self.restarted.values():
-            child.kill()
-            child.wait(DEADLINE_SECONDS)
         if self.process.poll() is None:
             self.process.terminate()
             with suppress(subprocess.TimeoutExpired):
@@ -93,7 +69,7 @@ class LocalCluster:
 def local_cluster(directory: Path, *options: object, port: int | None = None) -> Iterator[LocalCluster]:
     """Run `shoal up` for the duration of the block. `port` is the first node's port."""
     first = port or free_ports(6)[0]
-    command = [*CLI, "up", "--json", "--port", str(first), "--dir", str(directory)]
+    command = [*TOOL, "up", "--json", "--port", str(first), "--dir", str(directory)]
     process = subprocess.Popen(
         [*command, *map(str, options)], stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True
     )

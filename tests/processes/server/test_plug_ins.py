@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import os
 import re
-import subprocess
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
@@ -13,12 +12,12 @@ import pytest
 import redis
 
 from tests import peers
+from tests.processes.launcher import run
 from tests.processes.nodes import HOST, SHOAL, running_node, wait_until
 
 pytestmark = pytest.mark.processes
 
 EXAMPLE = Path(__file__).resolve().parents[3] / "deploy" / "plug-ins"
-START_SECONDS = 30
 
 
 @pytest.fixture(autouse=True)
@@ -32,9 +31,7 @@ def python_path(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
 
 def refusal(*directives: str) -> tuple[int, str]:
     """The exit status and last error line of a node that fails to start."""
-    ended = subprocess.run(
-        [*SHOAL, "--port", "0", *directives], capture_output=True, text=True, timeout=START_SECONDS
-    )
+    ended = run([*SHOAL, "--port", "0", *directives])
     return ended.returncode, ended.stderr.strip().splitlines()[-1]
 
 
