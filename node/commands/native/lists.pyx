@@ -205,7 +205,7 @@ cdef Outcome ltrim(NativeCall call) except FAILED:
     if value is None or not _parse_range(call, value, &kept):
         return DECLINED
     cdef Py_ssize_t count = value.elements.size - kept.count
-    if count > MAX_ELEMENTS:
+    if count > MAX_ELEMENTS or (not count and call.key_watchers is not None):  # WATCH notices even that
         return DECLINED
     write_ok(&call.reply)
     value.keep(kept.first, kept.first + kept.count)

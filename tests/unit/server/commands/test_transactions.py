@@ -157,6 +157,14 @@ def test_exec_runs_while_no_watched_key_has_changed(world, client, harmless):
     assert client("EXEC") == [2]
 
 
+def test_ltrim_aborts_the_transaction_even_if_it_removes_nothing(world, client):
+    client("RPUSH", "k", "a")
+    client("WATCH", "k")
+    world.client()("LTRIM", "k", 0, -1)
+    client("MULTI")
+    assert client("EXEC") is None
+
+
 def test_a_watched_key_that_expires_untouched_aborts_the_transaction(world, client):
     client("SET", "k", 1, "PX", 50)
     client("WATCH", "k")
