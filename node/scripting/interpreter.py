@@ -247,7 +247,10 @@ class Interpreter:
                 result = script(keys, None, *args)
         except LuaError as error:
             raise self.explain(name, error) from None
-        return self.to_reply(name, result)
+        reply = self.to_reply(name, result)
+        if isinstance(reply, CommandError):
+            raise reply
+        return reply
 
     def explain(self, name: bytes, error: Exception) -> Exception:
         """Turn a Lua error that escaped from a script into a CommandError."""
@@ -259,7 +262,7 @@ class Interpreter:
         return error
 
     def to_reply(self, name: bytes, result: Any) -> Reply:
-        """Convert what a compiled script has returned. Errors raise CommandError."""
+        """Convert what a compiled script has returned. That may be an error."""
         kind = type(result)
         if kind is bytes:
             return result  # type: ignore[no-any-return]
@@ -270,14 +273,11 @@ class Interpreter:
         marks, is_table, *values = result
         if marks == b"+":
             return OK if values[0] == b"OK" else Status(values[0])
+        if marks == b"-":
+            return script_error(values[0], counted=values[1])
         if marks == b"!":
-            return self._fail(name, *values)
-        if is_table:
-            values = values[0].values()
-        reply = from_lua(marks, iter(values), self._caller.resp)
-        if isinstance(reply, CommandError):
-            raise reply
-        return reply
+            return self._failure(name, *values)
+        return from_lua(marks, iter(values[0].values() if is_table else values), self._caller.resp)
 
     def debug(self, script: Script, name: bytes, keys: int, args: Sequence[bytes]) -> Reply:
         """`run`, with the caller's debugger called at each line."""
@@ -333,20 +333,20 @@ class Interpreter:
         """Run Lua's garbage collector."""
         self._lua.gccollect()
 
-    def _fail(
+    def _failure(
         self,
         name: bytes,
         text: bytes,
         source: bytes | Literal[False],
         line: bytes | Literal[False],
         counted: bool,
-    ) -> NoReturn:
+    ) -> CommandError:
         if text == _OUT_OF_MEMORY:
             self.collect()
             text = b"ERR Error running script " + name + b", not enough memory"
         elif source and line:
             text = b"%b script: %b, on %b:%b." % (text, name, source, line)
-        raise script_error(text, counted=counted)
+        return script_error(text, counted=counted)
 
     def call(self, *args: Any) -> Any:
         """Run a command with arguments from Lua, and convert its reply."""

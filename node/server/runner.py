@@ -14,7 +14,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from functools import partial
-from traceback import format_exc
+from traceback import format_exception
 from typing import NoReturn
 
 from shoal.cluster.effects import Level
@@ -156,7 +156,7 @@ class CommandRunner:
             self.stop(entry, error)
         if not isinstance(error, CommandError):
             internal = CommandError(f"{INTERNAL_ERROR} '{entry.spec.full_name}' command, see the log")
-            self._context.log(Level.WARNING, f"{internal}\n{format_exc()}")
+            self._context.log(Level.WARNING, "".join([f"{internal}\n", *format_exception(error)]))
             error = internal
         if isinstance(error.__cause__, RdbError):
             text = f"'{entry.spec.full_name}' was given bad data, integrity check failed: {error.__cause__}"

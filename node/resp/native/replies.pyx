@@ -2,7 +2,7 @@
 
 from cpython.long cimport PyLong_AsLongLongAndOverflow
 
-from shoal.node.resp.native.buffer cimport contents, release, slice_of, to_bytes
+from shoal.node.resp.native.buffer cimport append, contents, literal, release, slice_of, to_bytes
 from shoal.node.resp.native.writer cimport (
     write_array, write_bulk, write_double, write_integer, write_map, write_null, write_ok, write_set,
 )
@@ -19,6 +19,7 @@ cdef enum:
 
 cdef object OK = replies.OK, BulkStrings = replies.BulkStrings, BulkPairs = replies.BulkPairs
 cdef object SetReply = replies.SetReply, NO_REPLY = replies.NO_REPLY
+cdef object Status = replies.Status, CommandError = replies.CommandError
 
 
 def encode_common(reply, int resp):
@@ -55,6 +56,10 @@ cdef bint _write(Buffer* out, reply, int resp, int depth) except -1:
         write_ok(out)
     elif reply is None:
         write_null(out, resp)
+    elif kind is Status:
+        return _write_line(out, b"+", <bytes>reply)
+    elif kind is CommandError:
+        return _write_line(out, b"-", <bytes>reply.text) if isinstance(reply.text, bytes) else False
     elif kind is float:
         write_double(out, reply, resp)
     elif kind is list or kind is tuple or kind is BulkStrings:
@@ -71,6 +76,16 @@ cdef bint _write(Buffer* out, reply, int resp, int depth) except -1:
         return _write_all(out, [item for pair in (<dict>reply).items() for item in pair], resp, depth + 1)
     else:
         return reply is NO_REPLY
+    return True
+
+
+cdef bint _write_line(Buffer* out, const char* mark, bytes text) except -1:
+    """Python replaces line breaks."""
+    if c'\r' in text or c'\n' in text:
+        return False
+    append(out, literal(mark))
+    append(out, slice_of(text))
+    append(out, literal(b"\r\n"))
     return True
 
 

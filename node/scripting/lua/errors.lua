@@ -22,9 +22,12 @@ local function error_table(message)
             text = sub(message, 2)
         end
     end
-    -- Trailing line breaks are stripped from the reversed text. A pattern anchored at the end would take
-    -- quadratic time.
-    return { err = code .. " " .. reverse(strip_leading_breaks(reverse(strip_leading_breaks(text)))) }
+    if find(text, "\n", 1, true) or find(text, "\r", 1, true) then
+        -- Trailing line breaks are stripped from the reversed text. A pattern anchored at the end would take
+        -- quadratic time.
+        text = reverse(strip_leading_breaks(reverse(strip_leading_breaks(text))))
+    end
+    return { err = code .. " " .. text }
 end
 
 local function is_ours(info)

@@ -21,9 +21,11 @@ local function finished(ok, value)
         elseif type(value) ~= "table" then
             return value
         end
-        local status = rawget(value, "ok")
-        if type(status) == "string" and type(rawget(value, "err")) ~= "string" then
-            return "+", false, status -- a fast path for `flatten`
+        local status, text = rawget(value, "ok"), rawget(value, "err")
+        if type(text) == "string" then -- two fast paths for `flatten`
+            return "-", false, text, rawget(value, "ignore_error_stats_update") == true
+        elseif type(status) == "string" then
+            return "+", false, status
         end
         local marks, values = {}, {}
         flatten(value, marks, values, 0)

@@ -42,7 +42,7 @@ cdef class NativeInput:
         self._context, self._input = server.context, server.input
         self._reference, self._client_limits = server.dispatcher, server.client_limits
         self.dispatcher = NativeDispatcher(server.context, server.table, server.runner, server.acl)
-        self.scripts = NativeScripts(self.dispatcher, server.runner, server.scripts)
+        self.scripts = NativeScripts(self.dispatcher, server.runner, server.scripts, server.effects)
         self._transactions = NativeTransactions(server.config, self.dispatcher)
 
     # --- bytes -------------------------------------------------------------------------------------

@@ -13,6 +13,7 @@ cdef class NativeScripts(Bridge):
     cdef NativeDispatcher _dispatcher
     cdef object _scripts, _calls, _session, _runner
     cdef object _switch, _body  # bound methods, for `run`
+    cdef list _effects
     cdef Command _time
     cdef Py_ssize_t _written_bytes
 

@@ -46,9 +46,9 @@ cdef enum:
 cdef class NativeScripts(Bridge):
     """The compiled counterpart of `Scripts.run` and `ScriptCalls.call`. It implements `CompiledScripts`."""
 
-    def __cinit__(self, NativeDispatcher dispatcher not None, runner, scripts):
+    def __cinit__(self, NativeDispatcher dispatcher not None, runner, scripts, list effects not None):
         self._dispatcher, self._runner, self._scripts = dispatcher, runner, scripts
-        self._calls, self._session = scripts.calls, scripts.calls.session
+        self._calls, self._session, self._effects = scripts.calls, scripts.calls.session, effects
         self._time, self.arguments = dispatcher.commands.find(literal(b"time")), self._arguments + FIRST_KEY
 
     # --- starting ----------------------------------------------------------------------------------
@@ -154,8 +154,9 @@ cdef class NativeScripts(Bridge):
                 if not self.has_result:
                     reply = script.interpreter.to_reply(script.name, reply)
             except Exception as error:
-                self.has_result = False
-                reply = self._runner.failed(entry, script.interpreter.explain(script.name, error))
+                self.has_result, reply = False, script.interpreter.explain(script.name, error)
+            if isinstance(reply, Exception):
+                reply = self._runner.failed(entry, reply)
             if self._caller is None:
                 self._calls.end()
                 return reply
@@ -169,6 +170,7 @@ cdef class NativeScripts(Bridge):
     cdef int _finish(self, ScriptRun run, reply) except -1:
         cdef NativeDispatcher dispatcher = self._dispatcher
         store(self._calls, RUNNING, None)
+        dispatcher.needs_full_turn |= len(self._effects) > 0  # such as a line for the log
         dispatcher.enter(self._caller, &self._share)
         cdef Py_ssize_t output_bytes = dispatcher.output_bytes()
         if self.has_result:

@@ -57,7 +57,7 @@ class ScriptCalls:
         self.running = run
 
     def publish(self) -> None:
-        """Call this before Python does anything for a script that uses more than its `ScriptRun`."""
+        """Call this before Python runs a command for a script, or any other client's."""
         if self.compiled is not None:
             self.compiled.publish()
 

@@ -99,7 +99,6 @@ class ScriptApi:
         self._context.log(Level.WARNING, text)
 
     def log(self, level: int, text: bytes) -> None:
-        self._calls.publish()  # only a full turn writes the log
         self._context.log(_LEVELS[level], text.decode("utf-8", "replace"))
 
     def set_repl(self, targets: int) -> None:

@@ -16,7 +16,7 @@ from shoal.node.server.config.config import Config
 from shoal.node.server.server import Server
 from shoal.node.server.state.effects import ClosePrimaryLink, CloseSession, OpenPrimaryLink, SendToPrimary
 from shoal.node.server.state.session import Session
-from tests.unit.server.client import fields
+from tests.unit.server.client import Client, fields
 
 builtin_commands.load()
 NOW_MS = 1_700_000_000_000
@@ -479,3 +479,13 @@ def test_empty_lines_of_a_replica_that_loads_keep_its_link_open() -> None:
     assert CloseSession(session) not in primary.effects
     primary.begin_turn(pair.now_ms + (3 * timeout + 1) * 1000)
     assert CloseSession(session) in primary.effects
+
+
+def test_monitor_on_a_replica_shows_all_that_the_primary_sends() -> None:
+    pair = linked_pair()
+    watcher = Client(pair.replica, "127.0.0.1:7")
+    watcher("MONITOR")
+    lines = ["SET a 1", "MULTI", "INCR a", "EXEC"]
+    pair.to_replica.append(b"".join(encode_command(line.encode().split()) for line in lines))
+    pair.deliver()
+    assert [line.partition("] ")[2].replace('"', "") for line in watcher.received()] == lines

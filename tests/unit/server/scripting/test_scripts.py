@@ -162,6 +162,15 @@ def test_an_error_inside_a_script_is_one_error_and_a_failed_call_of_both(client:
     assert "failed_calls=3" in next(line for line in stats.split("\r\n") if line.startswith("cmdstat_eval:"))
 
 
+def test_set_repl_does_not_hold_back_the_deletion_of_an_expired_key(world: World, client: Client) -> None:
+    world.server.active_expiry.is_on = False
+    client("SET", "old", "v", "PX", 1)
+    world.pass_time(5)
+    world.server.aof.record(AofMode.ON, recording=True)
+    client("EVAL", "redis.set_repl(redis.REPL_NONE) return redis.call('APPEND', 'old', 'x')", 0)
+    assert world.server.aof.take().endswith(b"$3\r\nDEL\r\n$3\r\nold\r\n")
+
+
 def test_set_repl_selects_the_aof_or_the_replicas(world: World, client: Client) -> None:
     server = world.server
     propagated: dict[str, bytes] = {"log": b"", "replicas": b""}
