@@ -96,6 +96,7 @@ def test_cmsgpack_round_trip_matches_redis(both: Both, given_values: list[LuaVal
 @generated
 @given(data=st.binary(max_size=24), limit=st.integers(-1, 3), offset=st.integers(-1, 6))
 @example(data=b"\x81\xc0\x00", limit=0, offset=0)
+@example(data=b"\xcf\x80" + bytes(7), limit=0, offset=0)
 @example(data=b"\x81\xca\xff\xff\xff\xff\x00", limit=0, offset=0)
 def test_cmsgpack_unpacks_any_bytes_as_redis_does(both: Both, data: bytes, limit: int, offset: int) -> None:
     check(both, b"return all(cmsgpack.unpack(ARGV[1]))", data)

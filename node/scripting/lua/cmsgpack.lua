@@ -202,8 +202,8 @@ local function unpack_map(data, position, length)
     return map, position
 end
 
-local SIZES = { [204] = 1, [205] = 2, [206] = 4, [207] = 8 }
-local SIGNED_SIZES = { [208] = 1, [209] = 2, [210] = 4, [211] = 8 }
+local SIZES = { [204] = 1, [205] = 2, [206] = 4 }
+local SIGNED_SIZES = { [207] = 8, [208] = 1, [209] = 2, [210] = 4, [211] = 8 } -- Redis reads a uint64 as signed
 local TEXT_SIZES = { [217] = 1, [218] = 2, [219] = 4 }
 
 function unpack_value(data, position)
