@@ -232,7 +232,7 @@ class Server:
         keyspace, gates, pause, blocked = self.keyspace, self.gates, self.pause, self.blocked
         expiry, timers, eviction, pops = self.active_expiry, self.timers, self.eviction, self.pop_log
         replicas, on_keys, script = self.replication, self.blocked_on_keys, self.suspension
-        fill, postponed = partial(fill_indexes, self.context), self.postponed
+        fill, postponed, timeouts = partial(fill_indexes, self.context), self.postponed, blocked.deadlines
         return [
             Job(self._tick, lambda: self.statistics.next_sample_ms, latest_ms=lambda: NEVER),
             # First the script, so that the jobs which wait for it go on in the turn in which it ends.
@@ -247,7 +247,7 @@ class Server:
             Job(pops.write_receipts, work=pops.unwritten_receipts, waits_for=PAUSE | LOADING),
             Job(self.pop_returns.run, self.pop_returns.due_ms, work=pops.abandoned, waits_for=SCRIPT),
             Job(replicas.advance, replicas.due_ms, replicas.latest_ms, work=replicas.stream.attached),
-            Job(blocked.wake_due, blocked.deadlines.first_ms, work=blocked.deadlines.heap),
+            Job(blocked.wake_due, timeouts.first_ms, lambda: timeouts.next_batch_ms, work=timeouts.heap),
             Job(postponed.retry, lambda: NOW if postponed.needs_retry else NEVER, work=postponed.sessions),
             Job(on_keys.retry_due, on_keys.first_retry_ms, work=on_keys.retries, waits_for=PAUSE | LOADING),
             # Any job above may have made a key ready, or let a client go on.

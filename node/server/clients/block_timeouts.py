@@ -9,6 +9,9 @@ from itertools import count
 from shoal.node.server.state.client_state import Blocked
 from shoal.node.server.state.session import Session
 
+BATCH_MS = 10
+"""Timeouts wake a node at most this often. A thousand idle workers would wake it every millisecond."""
+
 _STALE_ENTRIES_MIN = 1000
 
 
@@ -20,6 +23,7 @@ class BlockTimeouts:
         self._number = count()
         """Breaks ties in favor of the client that blocked first."""
         self._compact_at = _STALE_ENTRIES_MIN
+        self.next_batch_ms = 0
 
     def first_ms(self) -> int:
         """No client times out earlier. The heap must not be empty."""
@@ -49,4 +53,5 @@ class BlockTimeouts:
             expired.append(heappop(self.heap))
         for _, _, session, blocked in expired:
             if session.blocked is blocked:
+                self.next_batch_ms = steady_ms + BATCH_MS
                 yield session, blocked

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import pytest
 
+from shoal.node.server.clients.block_timeouts import BATCH_MS
 from shoal.node.server.jobs.active_expiry import EXPIRE_EVERY_MS, EXPIRED_KEYS_PER_TURN
 from shoal.node.server.jobs.schedule import LOADING, NEVER, NOW, PAUSE, SCRIPT, Job, Schedule
 from tests.unit.server.client import NOW_MS, World
@@ -41,6 +42,19 @@ def test_the_timeouts_of_served_clients_do_not_hide_the_next_one() -> None:
     world.client().send(b"BLPOP empty 0.05\r\n")
     world.client()("LPUSH", "served", "x")
     assert world.server.jobs.next_ms() == NOW_MS + 50
+
+
+def test_dense_timeouts_wake_the_node_in_batches() -> None:
+    world = World()
+    clients = [world.client() for _ in range(5 * BATCH_MS + 1)]
+    for timeout_ms, client in enumerate(clients, 1):
+        client.send(b"WAIT 1 %d\r\n" % timeout_ms)
+    woken_ms = []
+    while (next_ms := world.server.jobs.next_ms()) != NEVER:
+        woken_ms.append(next_ms - NOW_MS)
+        world.pass_time(next_ms - world.server.keyspace.steady_ms)
+    assert woken_ms == [1 + batch * BATCH_MS for batch in range(6)]
+    assert all(client.received() == [0] for client in clients)
 
 
 def test_an_expiry_that_a_pause_holds_asks_for_no_turn() -> None:
