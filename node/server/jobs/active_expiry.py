@@ -20,6 +20,8 @@ from shoal.node.server.writes.propagation import Propagation
 
 EXPIRE_EVERY_MS = 20
 LOOK_AHEAD_MS = 1000
+MAX_WATCHED_DATABASES = 16
+"""`latest_ms` is asked before each sleep, so its cost must not grow with `databases`."""
 
 EXPIRED_KEYS_PER_TURN = 100
 
@@ -36,8 +38,8 @@ class ActiveExpiry:
         self._timer = timer
         self._lazy_free = LazyFree(context.keyspace)
         self.next_ms = 0
-        self._in_use = context.keyspace.databases[:1]
-        """Spares `latest_ms` the empty databases. The first key of another one waits for a tick."""
+        self._watched = context.keyspace.databases[:1]
+        """The first databases in use. An expiry in any other waits for a tick."""
         self.is_on = True
         """Tests turn it off with DEBUG SET-ACTIVE-EXPIRE."""
         self._changes = 0
@@ -51,7 +53,7 @@ class ActiveExpiry:
         keyspace, first_ms = self._context.keyspace, NEVER
         if self.next_ms != NOW and self.is_on and keyspace.deletes_expired:
             until_ms = keyspace.now_ms + LOOK_AHEAD_MS
-            for database in self._in_use:
+            for database in self._watched:
                 for found in (database.store.next_expiry(until_ms), database.expiring_hashes.next(until_ms)):
                     if found is not None:
                         first_ms = min(first_ms, found[0] - keyspace.now_ms + keyspace.steady_ms)
@@ -74,8 +76,9 @@ class ActiveExpiry:
         if not keyspace.deletes_expired:
             return
         began_ns = self._timer.clock_ns()
-        self._in_use = [db for db in keyspace.databases if db.store.expiry_count or len(db) or not db.index]
-        for database in self._in_use:
+        in_use = [db for db in keyspace.databases if db.store.expiry_count or len(db) or not db.index]
+        self._watched = in_use[:MAX_WATCHED_DATABASES]
+        for database in in_use:
             if count := database.store.expiry_count:
                 self._expire_keys(database, added=count - expiries_left.get(database.index, count))
             if database.expiring_hashes.count:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from shoal.node.server.clients.block_timeouts import BATCH_MS
-from shoal.node.server.jobs.active_expiry import EXPIRE_EVERY_MS, EXPIRED_KEYS_PER_TURN
+from shoal.node.server.jobs.active_expiry import EXPIRE_EVERY_MS, EXPIRED_KEYS_PER_TURN, MAX_WATCHED_DATABASES
 from shoal.node.server.jobs.schedule import LOADING, NEVER, NOW, PAUSE, SCRIPT, Job, Schedule
 from tests.unit.server.client import NOW_MS, World
 
@@ -55,6 +55,18 @@ def test_dense_timeouts_wake_the_node_in_batches() -> None:
         world.pass_time(next_ms - world.server.keyspace.steady_ms)
     assert woken_ms == [1 + batch * BATCH_MS for batch in range(6)]
     assert all(client.received() == [0] for client in clients)
+
+
+def test_expiries_beyond_the_watched_databases_are_left_to_the_ticks() -> None:
+    world = World(databases=100)
+    client, last = world.client(), MAX_WATCHED_DATABASES - 1
+    for index in range(100):
+        client("SELECT", index)
+        client("SET", "k", "v", "PX", 500 if index < last else 400 if index == last else 300)
+    world.pass_time(100)
+    assert world.server.jobs.next_ms() == NOW_MS + 400
+    world.pass_time(200)
+    assert len(world.server.keyspace) == MAX_WATCHED_DATABASES
 
 
 def test_an_expiry_that_a_pause_holds_asks_for_no_turn() -> None:
