@@ -55,7 +55,7 @@ out once, and resumes when a wake-up comes within this time again.
 """
 
 MAX_ALARM_MS = 1000
-"""A later job needs no alarm yet, because each tick ends with `finish_turn`."""
+"""A later job needs no alarm yet, because each tick ends with `finish_turn`. DEBUG can stop the ticks."""
 
 ONLY_HANG_UP = 0
 """epoll reports a hang-up even with an empty event mask."""
@@ -136,7 +136,7 @@ class Reactor:
             self.turn([])
 
     def _set_alarm(self, alarm: trio.CancelScope) -> None:
-        if (wait_ms := self.ms_until_job()) < MAX_ALARM_MS:
+        if (wait_ms := self.ms_until_job()) < MAX_ALARM_MS or self.server.cron_is_paused:
             alarm.deadline = min(alarm.deadline, trio.current_time() + wait_ms / 1000)
 
     def ms_until_job(self) -> int:

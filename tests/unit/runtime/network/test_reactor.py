@@ -426,6 +426,16 @@ async def test_a_timeout_ends_the_sleep(connect: Connect) -> None:
     assert time.monotonic() - began >= 0.02
 
 
+async def test_a_long_timeout_ends_the_sleep_while_the_ticks_are_paused(
+    reactor: Reactor, connect: Connect, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("shoal.node.runtime.network.reactor.MAX_ALARM_MS", 0)
+    reactor.server.cron_is_paused = True
+    client = connect()
+    await client.send_all(b"BLPOP list 0.15\r\n")
+    assert await receive_exactly(client, 5) == b"*-1\r\n"
+
+
 async def test_an_expiry_ends_the_sleep(connect: Connect) -> None:
     listener, client = connect(), connect()
     await listener.send_all(b"CONFIG SET notify-keyspace-events Ex\r\nSUBSCRIBE __keyevent@0__:expired\r\n")
