@@ -2,13 +2,16 @@
 
 from __future__ import annotations
 
+from random import Random
+
 import pytest
 from hypothesis import Phase, example, given, settings
 from hypothesis import strategies as st
 
 from shoal.node.implementation import IS_COMPILED
 from tests.unit.implementations import scenario, situations
-from tests.unit.implementations.grammar import BY_TYPE
+from tests.unit.implementations.grammar import BY_TYPE, KEYS, command
+from tests.unit.server.client import World
 
 pytestmark = pytest.mark.skipif(not IS_COMPILED, reason="needs the compiled implementation")
 
@@ -49,3 +52,24 @@ def test_the_grammar_has_every_command_with_a_compiled_handler():
     compiled = set(HANDLERS)
     assert "PING" in compiled
     assert compiled - {pattern.split()[0] for patterns in BY_TYPE.values() for pattern in patterns} == set()
+
+
+@pytest.mark.parametrize("kind", BY_TYPE)
+def test_a_compiled_handler_tells_the_same_watchers_as_the_python_one(kind):
+    """The dispatcher concludes from the count of changes whether the key has changed."""
+    rng, keys = Random(kind), [key.encode() for names in KEYS.values() for key in names]
+    compiled, reference = World().client(), World().client()
+    reference.server.gates.has_monitors = True  # leaves every command to Python
+    for _ in range(3000):
+        request, told = command(rng, BY_TYPE[kind]), []
+        for client in (compiled, reference):
+            for key in keys:
+                client.session.watch(key)
+            client.send(request)
+            client.server.blocked.forget(client.session)
+            client.session.out.clear()
+            client.session.out_bytes = 0
+            told.append(client.session.watched_changed)
+            client.session.watched_changed = False
+        assert told[0] == told[1], request
+    assert compiled.server.statistics.commands == reference.server.statistics.commands > 2000
