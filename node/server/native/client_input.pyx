@@ -76,7 +76,7 @@ cdef class NativeInput:
 
     cdef int feed(self, session, Slice data) except -1:
         """`ClientInput.receive`"""
-        if not self._reads:
+        if not self._reads:  # Python may have changed these since the last one
             self._credit_bytes, self._max_read_bytes = self._input.unchecked_sizes()
             self._steady_ms = self._context.keyspace.steady_ms
         if not self._may_run(session, data):
@@ -86,15 +86,15 @@ cdef class NativeInput:
             return 0
         store(session, LAST_SEEN_MS, self._steady_ms)
         self._reads, self._input_bytes = self._reads + 1, self._input_bytes + data.size
-        cdef Share share = Share(data, NULL, 0, 0, COMMANDS_PER_TURN, self._credit_bytes, 0)
+        cdef Share share = Share(data, NULL, 0, 0, COMMANDS_PER_TURN, self._credit_bytes, 0, False)
         cdef bint is_over = self._run(session, &share) or share.count == share.max_count
         cdef bint has_grown = <Py_ssize_t>load(session, OUT_BYTES) > share.max_output_bytes
         if share.size < data.size or has_grown or load(session, CLOSING):
             self.dispatcher.needs_full_turn = True
             self.publish()
             self._input.keep(session, to_bytes(unread(&share)), must_wait=is_over)
-        elif load(session, WATCHED) or load(session, TRANSACTION) is not None or not self._reads:
-            self._input.measure(session)  # it may have grown. Without `_reads`, Python has run a command.
+        elif load(session, WATCHED) or load(session, TRANSACTION) is not None or share.has_asked_python:
+            self._input.measure(session)  # it may have grown
             self.dispatcher.has_called_python = True
 
     cdef bint _may_run(self, session, Slice data) except -1:
@@ -183,7 +183,7 @@ cdef class NativeInput:
 
     cdef bint _ask_python(self, session, Share* share, list argv) except -1:
         """Let Python run or refuse one command. Returns whether the client's share is over."""
-        self.dispatcher.needs_full_turn = True
+        self.dispatcher.needs_full_turn = share.has_asked_python = True
         self.publish()
         share.until_ns = share.until_ns or self.dispatcher.timing.now_ns() + SHARE_NS
         self._reference.execute(session, argv)

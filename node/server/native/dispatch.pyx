@@ -237,7 +237,7 @@ cdef class NativeDispatcher:
                 self._call_reworded(session, request)
         elif call.changes != changes:
             if call.is_propagating:
-                self.writes.record(call, request, session if nesting == OUTERMOST else None)
+                self.writes.record(call, request, session, nesting == OUTERMOST)
             if call.key_watchers is not None:
                 for watcher in call.key_watchers:
                     watcher.watched_key_changed()
@@ -264,7 +264,7 @@ cdef class NativeDispatcher:
         elif load(session, PROPAGATED) is not None or (has_changed and self.writes.is_exporting):
             self.writes.propagation.record(session, arguments_of(request.argv, request.argc))
         elif has_changed:
-            self.writes.record(self.call, request, session if nesting == OUTERMOST else None)
+            self.writes.record(self.call, request, session, nesting == OUTERMOST)
         self.reply(reply, nesting != IN_SCRIPT)
         if (blocked := load(session, BLOCKED)) is not None:
             blocked.argv = arguments_of(request.argv, request.argc)

@@ -33,10 +33,11 @@ cdef struct Share:
     Py_ssize_t count, size  # of the commands that have been read
     Py_ssize_t max_count, max_output_bytes
     int64_t until_ns  # 0 until the first command starts
+    bint has_asked_python
 
 
 cdef inline Share share_of(parsed, Py_ssize_t max_output_bytes) except *:
-    return Share(Slice(NULL, 0), <void*>parsed, 0, 0, len(parsed), max_output_bytes, 0)
+    return Share(Slice(NULL, 0), <void*>parsed, 0, 0, len(parsed), max_output_bytes, 0, False)
 
 
 cdef inline Slice unread(const Share* share) noexcept:

@@ -18,7 +18,7 @@ cdef class NativeScripts(Bridge):
     cdef Py_ssize_t _written_bytes
 
     # The command whose script runs. The share is a copy, because the worker cannot read the caller's stack.
-    cdef object _caller  # None if Python has started the script, or if it has been suspended
+    cdef object _caller  # None if Python replies: it has started the script, or has suspended it
     cdef Share _share
     cdef Request _request
     cdef Slice[MAX_BATCH_ARGUMENTS] _arguments

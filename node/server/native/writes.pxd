@@ -14,6 +14,6 @@ cdef class Writes:
     cdef bint is_exporting
 
     cdef int select(self, database) except -1
-    cdef int record(self, NativeCall call, const Request* request, writer) except -1
+    cdef int record(self, NativeCall call, const Request* request, session, bint is_outermost) except -1
     cdef int finish(self, session, Command command) except -1
     cdef int _note(self, session) except -1

@@ -23,11 +23,10 @@ cdef class Writes:
         self.propagation.database, self._route = database, (database, EVERYWHERE, None)
         self.is_exporting = self.propagation.export is not None
 
-    cdef int record(self, NativeCall call, const Request* request, writer) except -1:
+    cdef int record(self, NativeCall call, const Request* request, session, bint is_outermost) except -1:
         """Add what a handler has written to `call.propagated`, or else its command.
 
-        `writer` is the client, or None for a command of a transaction or script. A unit of one write is
-        finished at once.
+        The usual unit, the one write of an outermost command, is finished at once.
         """
         cdef int index
         if not call.propagated.size and request.encoded.data is NULL:
@@ -35,10 +34,10 @@ cdef class Writes:
             for index in range(request.argc):
                 write_bulk(&call.propagated, request.argv[index])
         self.buffer.append(to_bytes(contents(&call.propagated) if call.propagated.size else request.encoded))
-        if writer is not None and not self._unit and not call.more_propagated:
-            return self._note(writer)
+        if is_outermost and not self._unit and not call.more_propagated:
+            return self._note(session)
         self._unit.append(self._route)
-        for _ in range(call.more_propagated):  # their bytes are in the first one's
+        for _ in range(call.more_propagated):  # each needs a route, but their bytes are in the first one's
             self.buffer.append(b"")
             self._unit.append(self._route)
 

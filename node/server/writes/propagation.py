@@ -41,7 +41,7 @@ class Propagation(KeyObserver):
         self.writes: list[bytes] = []
         """Those of finished commands, then those of the running one."""
         self.unit: list[Route] = []
-        """One route for each write of the running command."""
+        """One route for each write of the running command. So those are the last `len(unit)` of `writes`."""
         self.database = 0
         self.writers: list[Session] = []
         """The database and the clients of the finished writes."""
