@@ -48,7 +48,7 @@ class Timers:
         self._due_ms = dict.fromkeys(TIMERS, 0)
         self.next_ms = 0 if TIMERS else NEVER
         self.latest_ms = NEVER
-        """A timer whose period is a tick or longer runs with the ticks, and wakes no idle node."""
+        """A timer that rests, or whose period is a tick or longer, wakes no idle node."""
         self._changes = 0
         """What `Keyspace.changes` is unless the running timer has written directly."""
 
@@ -58,13 +58,16 @@ class Timers:
             if steady_ms >= due_ms:
                 self._due_ms[timer] = NOW if self._call(timer) else steady_ms + timer.every_ms
         self.next_ms = min(self._due_ms.values())
-        hurried = (ms for each, ms in self._due_ms.items() if ms == NOW or each.every_ms < SAMPLE_INTERVAL_MS)
+        hurried = (ms for each, ms in self._due_ms.items() if ms == NOW or self._is_frequent(each))
         self.latest_ms = min(hurried, default=NEVER)
 
     def execute_in(self, database: Database, *args: bytes) -> Reply:
         """Run a command of the server's own under the same rule. Raises CommandError for an error reply."""
         self._session.db, self._changes = database, self._keyspace.changes
         return self._execute(*args)
+
+    def _is_frequent(self, timer: Timer) -> bool:
+        return timer.every_ms < SAMPLE_INTERVAL_MS and self._is_awake(timer)
 
     def _is_awake(self, timer: Timer) -> bool:
         if not timer.for_types:

@@ -19,6 +19,7 @@ from shoal.node.server.config.config_file import (
     read_plug_in_lines,
 )
 from shoal.node.server.config.config_rewrite import rewritten
+from shoal.node.server.jobs.schedule import NEVER
 from shoal.node.server.state.context import NodeStopped
 from shoal.plugin import CommandError, Flag, KeyUse
 from shoal.type_kit.nodes import Node, rest_of
@@ -159,6 +160,15 @@ def test_a_timer_wakes_with_the_first_value_of_its_type_however_that_arrives():
     for node in nodes:
         node.turn()
     assert [id(node.keyspace) in woken for node in nodes] == [True, True, True, True, False]
+
+
+def test_a_frequent_timer_wakes_an_idle_node_only_once_it_has_data():
+    plugin.timer(every_ms=5, for_types=["vectorset"])(lambda call, execute: None)
+    world = World()
+    assert world.server.jobs.next_ms() == NEVER
+    world.client()("VADD", "v", "VALUES", 1, 1, "e")
+    world.pass_time(5)
+    assert world.server.jobs.next_ms() == world.server.keyspace.steady_ms + 5
 
 
 def test_a_timer_that_writes_directly_stops_the_node():
