@@ -9,7 +9,7 @@ from itertools import count
 from shoal.node.server.state.client_state import Blocked
 from shoal.node.server.state.session import Session
 
-BATCH_MS = 10
+BATCH_MS = 20
 """Timeouts wake a node at most this often. A thousand idle workers would wake it every millisecond."""
 
 _STALE_ENTRIES_MIN = 1000
