@@ -120,6 +120,8 @@ class Gates:
         for gate in table:
             if gate.script and gate.script.call is SAME and not isinstance(gate.refusal, str):
                 raise TypeError(f"the gate {gate.name!r} has no error for scripts")
+            if isinstance(gate.refusal, str):
+                gate.refusal.format(gates=self)  # a stray brace must fail now, not when the gate closes
         self.table = table
         self.closing_exec = self.mask(lambda gate: gate.closes_exec)
         config.on_any_change(self._update)

@@ -96,6 +96,11 @@ def test_a_rule_must_say_what_happens_in_scripts(client_of):
         client_of(Gate("pause", having(Flag.WRITE), GateChecks.hold_for_pause))
 
 
+def test_an_error_with_a_stray_brace_stops_the_start(client_of):
+    with pytest.raises(KeyError, match="tag"):
+        client_of(Gate("tags", WRITES, "ERR Use a {tag}.", when=lambda g: g.loading))
+
+
 def test_every_condition_of_a_client_is_watched():
     declared = {name: value for name, value in vars(ClientConditions).items() if not name.startswith("_")}
     assert all(isinstance(value, property) and value.fset for value in declared.values())
