@@ -128,6 +128,7 @@ class PlanRunner:
                     for move in moves or ():
                         await self._introduce_source(view, move)
                     if moves is not None and not running and await self._all_serve(view):
+                        await self._close_moved(view, {slot for slots in left.values() for slot in slots})
                         # The nodes may have finished a migration while we could not watch it.
                         self.slots_moved += sum(map(len, left.values())) - sum(
                             len(move.slots) for move in moves
@@ -150,6 +151,15 @@ class PlanRunner:
         await self._cluster.connection(target.id).call_many(
             [("CLUSTER", "SETSLOT", slot, "NODE", move.source) for slot in slots_of(opened & ~assigned)]
         )
+
+    async def _close_moved(self, view: Topology, slots: Collection[int]) -> None:
+        """Tell each source about its open slots that the target has taken. Redis would keep them open."""
+        owners = view.owners()
+        for node in view.primaries:
+            moved = [slot for slot, _ in node.line.migrating if slot in slots and node.id not in owners[slot]]
+            await self._cluster.connection(node.id).call_many(
+                [("CLUSTER", "SETSLOT", slot, "NODE", owners[slot][0]) for slot in moved]
+            )
 
     async def _all_serve(self, view: Topology) -> bool:
         links = [self._cluster.connection(node.id) for node in view.primaries]

@@ -15,6 +15,7 @@ from shoal.cli.main import main
 from shoal.cli.migration.key_mover import Route
 from shoal.cli.migration.other_tools import SlotGuard
 from shoal.cli.migration.plan_runner import moves_left
+from shoal.cli.migration.slot_mover import SlotMover
 from shoal.cli.network.addresses import Address
 from shoal.cli.network.client import Credentials, connected
 from shoal.cli.topology.slot_plans import Move
@@ -168,6 +169,26 @@ def test_a_reshard_resumes_when_the_target_knows_no_owner_of_an_open_slot(shards
     assert done.status == 0, done
     assert read(target, keys)
     assert shoal("check", third, "--search-multiple-owners").status == 0
+
+
+def test_a_reshard_that_resumes_closes_the_slots_that_only_the_target_was_given(
+    cluster: list[str], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """An error on one of the tool's connections cancels the work on the other, at any step."""
+    source, target, third = cluster
+    keys = keys_in_slots(range(6), 5)
+    fill(source, keys)
+
+    async def assign_half(mover: SlotMover, route: Route, slots: Sequence[int]) -> None:
+        monkeypatch.undo()
+        await route.target.call("CLUSTER", "SETSLOT", slots[0], "NODE", route.target_id)
+        raise UnavailableError("a node is away")
+
+    monkeypatch.setattr(SlotMover, "_assign", assign_half)
+    done = shoal(*reshard(source, target))
+    assert done.status == 0, done
+    assert read(target, keys) and "->-" not in own_line(source)
+    assert shoal("check", third).status == 0
 
 
 def test_a_reshard_resumes_while_its_seed_is_loading(shards: list[str], nodes: Nodes) -> None:
