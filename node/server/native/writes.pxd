@@ -1,6 +1,7 @@
 cimport cython
 
 from shoal.node.commands.native.call cimport NativeCall
+from shoal.node.resp.native.buffer cimport Slice
 from shoal.node.server.native.commands cimport Command
 from shoal.node.server.native.requests cimport Request
 
@@ -16,4 +17,5 @@ cdef class Writes:
     cdef int select(self, database) except -1
     cdef int record(self, NativeCall call, const Request* request, session, bint is_outermost) except -1
     cdef int finish(self, session, Command command) except -1
+    cdef int _add_finished(self, Slice write) except -1
     cdef int _note(self, session) except -1

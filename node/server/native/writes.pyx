@@ -1,6 +1,8 @@
 """Appends to the buffer of `writes/propagation.py`."""
 
 cimport cython
+from cpython.bytearray cimport PyByteArray_AS_STRING, PyByteArray_Resize
+from libc.string cimport memcpy
 
 from shoal.node.resp.native.buffer cimport contents, to_bytes
 from shoal.node.resp.native.writer cimport write_array, write_bulk
@@ -33,13 +35,24 @@ cdef class Writes:
             write_array(&call.propagated, request.argc)
             for index in range(request.argc):
                 write_bulk(&call.propagated, request.argv[index])
-        self.buffer.append(to_bytes(contents(&call.propagated) if call.propagated.size else request.encoded))
+        cdef Slice write = contents(&call.propagated) if call.propagated.size else request.encoded
         if is_outermost and not self._unit and not call.more_propagated:
+            self._add_finished(write)
             return self._note(session)
+        self.buffer.append(to_bytes(write))
         self._unit.append(self._route)
         for _ in range(call.more_propagated):  # each needs a route, but their bytes are in the first one's
             self.buffer.append(b"")
             self._unit.append(self._route)
+
+    cdef int _add_finished(self, Slice write) except -1:
+        """Consecutive ones share an item, because an object for each would cost a tenth of a SET."""
+        if not self.buffer or type(self.buffer[-1]) is not bytearray:
+            self.buffer.append(bytearray())
+        cdef bytearray last = self.buffer[-1]
+        cdef Py_ssize_t size = len(last)
+        PyByteArray_Resize(last, size + write.size)
+        memcpy(PyByteArray_AS_STRING(last) + size, write.data, write.size)
 
     cdef int finish(self, session, Command command) except -1:
         """Finish the unit of the outermost command. Python sends one that has to be sorted first."""
