@@ -25,6 +25,8 @@ ROOT = Path(__file__).resolve().parents[3]
 CATCHING = "pcall(redis.call, unpack(ARGV)) return 'went on'"
 WRITE = ("LINSERT", "list", "BEFORE", "a", "b")
 """It has no compiled handler, so BREAK reaches it in both implementations."""
+REWRITTEN = ("HEXPIRE", "hash", 1000, "FIELDS", 1, "field")
+"""It is propagated as another command, which Python records in both implementations."""
 
 
 @pytest.fixture(autouse=True)
@@ -92,7 +94,7 @@ def assert_exits(node: Node, reason: str) -> None:
         (("linsert", "bug"), [WRITE], "Unexpected RuntimeError('a bug') in LINSERT ("),
         (("linsert", "bug"), [("MULTI",), ("DEL", "hash"), WRITE, ("EXEC",)], "in LINSERT"),
         (("linsert", "memory"), [("EVAL", CATCHING, 0, *WRITE)], "Out of memory in LINSERT"),
-        (("recording", "memory"), [("EVAL", CATCHING, 0, *WRITE)], "Out of memory in LINSERT"),
+        (("recording", "memory"), [("EVAL", CATCHING, 0, *REWRITTEN)], "Out of memory in HEXPIRE"),
         (("lpos", "memory"), [("LPOS", "list", "a")], "Out of memory in LPOS"),
         (("lpos", "bug"), [("HALF", "hash", "memory")], "Out of memory in a plug-in"),
         (("lpos", "bug"), [("HALFFLUSH", "hash")], "flushed or swapped"),

@@ -228,6 +228,8 @@ def test_a_flush_drops_the_indexes_only_if_it_reaches_all_shards(flushed, pause_
 def test_an_index_outlives_a_slow_flush_of_all_shards(reason):
     cluster = filled((0, 0))
     first, second = (primary for primary, *_ in cluster.shards)
+    if reason == "an older release":
+        del second.server.table.entries[b"ft._flushed"]
     cluster.ask(first, *CREATE)
     cluster.ask(first, "FLUSHALL")
     wait_for(cluster, {"docs": 3})
@@ -235,8 +237,6 @@ def test_an_index_outlives_a_slow_flush_of_all_shards(reason):
         cluster.ask_all(first, [("FT.DROPINDEX", "docs"), CREATE])
     elif reason == "has a document":
         cluster.ask(first, "HSET", tag_of(0), "n", 1)
-    else:
-        del second.server.table.entries[b"ft._flushed"]
     cluster.ask(second, "FLUSHALL")
     wait_for(cluster, {"docs": 3})
 
@@ -245,12 +245,12 @@ def test_an_index_outlives_a_slow_flush_of_all_shards(reason):
 def test_an_index_can_be_created_again_right_after_a_slow_flush_of_all_shards(is_known):
     cluster = filled((0, 0))
     first, second = (primary for primary, *_ in cluster.shards)
+    if not is_known:
+        del second.server.table.entries[b"ft._flushed"]
     cluster.ask_all(first, [CREATE, ("FT.ALIASADD", "alias", "docs"), ("FLUSHALL",)])
     wait_for(cluster, {"docs": 3, "alias": "docs"})
     again = [("FT.CREATE", "docs", "SCHEMA", "n", "NUMERIC")]
     assert "already exists" in str(cluster.ask_all(first, again))
-    if not is_known:
-        del second.server.table.entries[b"ft._flushed"]
     first.server.keyspace.module_data[versions.Versions].next_comparison_ms += 2000
     cluster.ask(second, "FLUSHALL")
     assert ("OK" if is_known else "already exists") in str(cluster.ask_all(first, again))
