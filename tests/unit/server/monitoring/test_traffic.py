@@ -103,7 +103,8 @@ def test_refused_discarded_keyless_and_replayed_commands_do_not_count():
     replay = world.server.replay
     session = replay.new_session(0, "primary", print)
     replay.apply(session, [b"INCR", b"b"])
-    assert bool(replay.apply_compiled(session, deque([[b"INCR", b"b"]]))) == IS_COMPILED
+    size, _ = replay.apply_compiled(session, deque([[b"INCR", b"b"]]))
+    assert bool(size) == IS_COMPILED
     world.pass_time(1000)
     assert rates(client) == {}
     assert not any(world.server.traffic.slots.cells)
