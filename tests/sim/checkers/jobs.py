@@ -91,21 +91,24 @@ class JobsSurvive(Checker):
                     raise Violation(f"job {repeated[0]} of {queue.decode()} was repeated")
 
     def _check_losses(self, queue: bytes, found: Counter[int], *, may_lose: bool) -> None:
-        """A pop can have taken a job only after its push, and before a worker got one that was behind it."""
+        """A pop can have taken a job only after its push, and before a worker got one that was behind it.
+
+        Concurrent pushes arrive in any order. So the job that was passed first has the first choice of a pop.
+        """
         pushes, pops = self._pushes[queue], self._pops[queue]
         excuses = [pop for pop in pops if may_lose and pop.may_lose_a_job]
-        for push in pushes:
-            lost = [job for job in push.jobs if job not in found] if push.acknowledged_ms < inf else []
-            for job in lost:
+        lost = []
+        for push in (push for push in pushes if push.acknowledged_ms < inf):
+            for job in set(push.jobs) - found.keys():
                 behind = {
                     each for later in pushes if later.began_ms > push.acknowledged_ms for each in later.jobs
                 }
                 behind.update(range(job, push.jobs.stop))
                 passed_ms = min((pop.began_ms for pop in pops if pop.job in behind), default=inf)
-                fitting = [
-                    pop for pop in excuses if push.began_ms <= pop.ended_ms and pop.began_ms < passed_ms
-                ]
-                if not fitting:
-                    raise Violation(f"job {job} of {queue.decode()}, pushed at {push.began_ms}, has vanished")
-                excuses.remove(fitting[0])
-                self.world.counts["jobs lost with a connection"] += 1
+                lost.append((passed_ms, job, push.began_ms))
+        for passed_ms, job, pushed_ms in sorted(lost):
+            fitting = [pop for pop in excuses if pushed_ms <= pop.ended_ms and pop.began_ms < passed_ms]
+            if not fitting:
+                raise Violation(f"job {job} of {queue.decode()}, pushed at {pushed_ms}, has vanished")
+            excuses.remove(fitting[0])
+            self.world.counts["jobs lost with a connection"] += 1
