@@ -30,6 +30,7 @@ from shoal.cluster.events import (
     SetSlotStable,
 )
 from shoal.cluster.failover import election, manual_failover
+from shoal.cluster.layout import joining
 from shoal.cluster.membership import gossip, links, newcomer
 from shoal.cluster.sentinel import requested_failover
 from shoal.cluster.slot_owners import epochs, handoffs, ownership, setslot
@@ -166,6 +167,7 @@ def _reset(context: Context, *, hard: bool) -> None:
         links.forget(context, node)
     agreement.reset(context)
     newcomer.reset(context)
+    joining.reset(context, hard=hard)
     view.forgotten_until_ms.clear()
     context.forgotten_sent_to.clear()
     me.migrate_to = view.awaiting_failover = view.spares_replicas = False

@@ -5,6 +5,7 @@ from __future__ import annotations
 from enum import Enum
 
 from shoal.cluster.bus.messages import Message
+from shoal.cluster.settings import Layout
 from shoal.cluster.state.handoff_records import Handoff
 from shoal.cluster.state.health import Health
 from shoal.cluster.state.markers import Keeping, Marker
@@ -50,7 +51,7 @@ class LinkClosed:
 
 @dataclass(frozen=True, slots=True)
 class HostnameResolved:
-    """A name from `hostnames.to_resolve` has these IP addresses, the preferred one first."""
+    """One of `machine.names_to_resolve` has these IP addresses, if any. The preferred one is first."""
 
     hostname: str
     addresses: tuple[str, ...]
@@ -132,6 +133,20 @@ class PublishToCluster:
 @dataclass(frozen=True, slots=True)
 class SettingsChanged:
     """The machine's `ClusterSettings` object was modified."""
+
+
+@dataclass(frozen=True, slots=True)
+class LayoutSet:
+    """CONFIG SET has changed `cluster-layout`."""
+
+    layout: Layout
+
+
+@dataclass(frozen=True, slots=True)
+class LayoutRewritten:
+    """CONFIG REWRITE has written this `cluster-layout` to the configuration file."""
+
+    layout: Layout
 
 
 @dataclass(frozen=True, slots=True)
@@ -337,6 +352,8 @@ Event = (
     | WritesPaused
     | PublishToCluster
     | SettingsChanged
+    | LayoutSet
+    | LayoutRewritten
     | SlotChangedByPrimary
     | OpenSlotsCopied
     | HandoffEvent

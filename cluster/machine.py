@@ -22,7 +22,7 @@ from __future__ import annotations
 from math import inf
 from random import Random
 
-from shoal.cluster import admin, packets
+from shoal.cluster import admin, packets, rest
 from shoal.cluster.bus.messages import Header, Publish
 from shoal.cluster.durable import terms
 from shoal.cluster.effects import Effect, Level, TopologyChanged
@@ -35,6 +35,8 @@ from shoal.cluster.events import (
     HandoffsCopied,
     HealthChanged,
     HostnameResolved,
+    LayoutRewritten,
+    LayoutSet,
     LinkClosed,
     LinkConnected,
     LoginTried,
@@ -64,6 +66,7 @@ from shoal.cluster.failover import (
     resignation,
     shard_data,
 )
+from shoal.cluster.layout import calls, charters, joining
 from shoal.cluster.membership import gossip, hostnames, links, newcomer, vacancies
 from shoal.cluster.sentinel import quorums, reports, requested_failover
 from shoal.cluster.settings import ClusterSettings, Dataset
@@ -151,6 +154,16 @@ class ClusterMachine:
         """Why this node has refused to replace a lost one, if it has."""
         return self._context.replacing.newcomer.obstacle
 
+    @property
+    def founding_obstacle(self) -> str:
+        """Why this node with `cluster-seeds` is not in a cluster yet, if anything is in the way."""
+        return self._context.seeking.obstacle
+
+    def names_to_resolve(self, now_ms: int) -> set[str]:
+        """The names that the driver should look up now."""
+        names = hostnames.to_resolve(self.view, now_ms) if self.settings.resolve_hostnames else set()
+        return names | {seed.host for seed in self.settings.seeds if joining.is_seeking(self._context)}
+
     def saved(self) -> SavedConfig:
         """The configuration to write for a `PersistConfig` effect."""
         return self._context.view.saved()
@@ -184,10 +197,19 @@ class ClusterMachine:
         """Whether it is too early for this request. The caller asks again later."""
         return setslot.must_wait(self._context, request, now_ms)
 
-    def next_deadline(self) -> int:
-        """When the next `Tick` is due. This is at most `CRON_MS` away."""
+    @property
+    def is_calm(self) -> bool:
+        """Whether all is well, so that the driver may rest (see rest.py)."""
+        return rest.is_calm(self._context)
+
+    def next_deadline(self, *, is_resting: bool = False) -> int:
+        """When the next `Tick` is due. Unless the driver rests, this is at most `CRON_MS` away."""
         context = self._context
         due: float = self._last_cron_ms + CRON_MS
+        if is_resting:
+            random_ping_ms = self._last_random_ping_ms + gossip.RANDOM_PING_EVERY_MS
+            until_ms = min(random_ping_ms, self._last_cron_ms + rest.longest_pause_ms(context))
+            due = max(due, rest.next_quiet_ping_ms(context, until_ms))
         for node in context.view.nodes.values():
             if node.ping_sent_ms and (suspect_ms := failure_detection.suspect_at_ms(context, node)):
                 due = min(due, suspect_ms)
@@ -214,12 +236,15 @@ class ClusterMachine:
             case MessageReceived():
                 packets.receive(context, event)
             case LinkConnected(link):
+                charters.on_connected(context, link)
                 gossip.on_connected(context, link)
             case LinkClosed():
+                calls.on_closed(context, event)
                 if (peer := links.on_closed(context, event)) is not None:
                     fast_failover.suspect_if_exited(context, peer)
             case HostnameResolved():
                 hostnames.on_resolved(context, event)
+                calls.on_resolved(context, event)
             case LoginTried():
                 newcomer.on_login_tried(context, event)
             case DataLoaded(slots):
@@ -242,17 +267,27 @@ class ClusterMachine:
             case PublishToCluster():
                 _publish(context, event)
             case SettingsChanged():
-                if context.settings.announce_ip != context.announced_ip:
-                    links.warn_of_announced_ip(context)
-                _apply_settings(context)
-                context.changed(announce=True)
-                context.persist()
+                _on_settings_changed(context)
+            case LayoutSet(layout):
+                charters.on_set(context, layout)
+            case LayoutRewritten(layout):
+                charters.on_rewritten(context, layout)
             case _:
                 reply = admin.handle(context, event)
                 self._after_event()
                 context.emit(reply)
                 return context.finish()
         self._after_event()
+        return context.finish()
+
+    def relay(self, event: PublishToCluster | MessageReceived, now_ms: int) -> list[Effect]:
+        """`step` for a Pub/Sub message to forward, or one that `is_light_publish`. No rule has to run."""
+        context = self._context
+        context.begin(now_ms)
+        if isinstance(event, PublishToCluster):
+            _publish(context, event)
+        else:
+            packets.receive(context, event)
         return context.finish()
 
     def _set_slot(self, request: SetSlot) -> list[Effect]:
@@ -312,6 +347,9 @@ class ClusterMachine:
         if context.settings.replaces_lost_nodes:
             vacancies.advance(context)
             newcomer.advance(context)
+        if context.settings.seeds or context.seeking.calls or context.seeking.obstacle:
+            joining.advance(context)
+        charters.advance(context)
         links.expire_handshakes(context)
         links.recycle_stalled(context)
         links.connect_missing(context)
@@ -335,6 +373,7 @@ class ClusterMachine:
         links.warn_of_announced_ip(context)
         if context.settings.witness and not context.myself.is_witness:
             context.log(Level.WARNING, "cluster-witness is ignored while this node has slots or a primary.")
+        charters.start(context)
         cluster_state.delay_start(context)
         empty_restart.start_silence_if_empty(context)
         if context.myself.primary is not None:
@@ -384,15 +423,27 @@ def _publish(context: Context, event: PublishToCluster) -> None:
     knew the sender. Our first PING may have arrived before that. So each link carries one more message with a
     full header after the node has shown that it knows us.
     """
-    full = Publish(context.header(), event.channel, event.payload, event.sharded)
+    full: Publish | None = None
     light = Publish(None, event.channel, event.payload, event.sharded)
     primary = context.myself.shard_primary
     members = (primary, *primary.replicas) if event.sharded else context.view.nodes.values()
     for node in members:
         link = node.link
         if link is not None and link.connected and not node.handshake:
-            context.send(link, light if node.light_header_publish and link.is_identified else full)
+            if node.light_header_publish and link.is_identified:
+                context.send(link, light)
+            else:
+                full = full or Publish(context.header(), event.channel, event.payload, event.sharded)
+                context.send(link, full)
             link.is_identified = node.knows_us
+
+
+def _on_settings_changed(context: Context) -> None:
+    if context.settings.announce_ip != context.announced_ip:
+        links.warn_of_announced_ip(context)
+    _apply_settings(context)
+    context.changed(announce=True)
+    context.persist()
 
 
 def _apply_settings(context: Context) -> None:

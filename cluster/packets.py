@@ -24,16 +24,18 @@ from shoal.cluster.durable import terms
 from shoal.cluster.effects import DeliverPublish, Level
 from shoal.cluster.events import MessageReceived
 from shoal.cluster.failover import data_age, election, failure_detection, manual_failover, voting
+from shoal.cluster.layout import joining
 from shoal.cluster.membership import gossip, links, newcomer, probes, vacancies
 from shoal.cluster.sentinel import requested_failover
 from shoal.cluster.slot_owners import epochs, ownership
-from shoal.cluster.state import replacements, sentinel_state, term_state, voter_list
+from shoal.cluster.state import charter, replacements, seeking, sentinel_state, term_state, voter_list
 from shoal.cluster.state.context import Context, message_type
 from shoal.cluster.state.view import Link, Node
 from shoal.cluster.voters import agreement
 
 MAX_HANDSHAKES = 256
 """Beyond this many, a MEET from an unknown node is ignored. Each handshake holds a socket."""
+_OPEN_TO_STRANGERS = (replacements.MODULE_ID, seeking.MODULE_ID, charter.MODULE_ID)
 
 
 def receive(context: Context, event: MessageReceived) -> None:
@@ -47,12 +49,8 @@ def receive(context: Context, event: MessageReceived) -> None:
     if header is None:
         _receive_light(context, event, link)
         return
-    if isinstance(message, Module) and message.module == replacements.MODULE_ID:
-        # This link is not the sender's usual one, and the two nodes need not know each other.
-        if message.kind == replacements.INVITATION:
-            newcomer.receive_invitation(context, message, header, link, event.peer_ip)
-        elif message.kind == replacements.ANSWER:
-            vacancies.receive_answer(context, message, header.sender, link)
+    if isinstance(message, Module) and message.module in _OPEN_TO_STRANGERS:
+        _on_introduction(context, event, message, header, link)
         return
     sender = _sender(context, link, header)
     if sender is not None:
@@ -61,6 +59,20 @@ def receive(context: Context, event: MessageReceived) -> None:
         _on_ping(context, event, message, link, sender)
     elif sender is not None:
         _on_other(context, event, header, link, sender)
+
+
+def _on_introduction(
+    context: Context, event: MessageReceived, message: Module, header: Header, link: Link
+) -> None:
+    """The two nodes need not know each other, and this link need not be the sender's usual one."""
+    if message.module == seeking.MODULE_ID:
+        joining.receive_card(context, event, message, header, link)
+    elif message.module == charter.MODULE_ID:
+        joining.receive_notice(context, event, message, header, link)
+    elif message.kind == replacements.INVITATION:
+        newcomer.receive_invitation(context, message, header, link, event.peer_ip)
+    elif message.kind == replacements.ANSWER:
+        vacancies.receive_answer(context, message, header.sender, link)
 
 
 def _receive_light(context: Context, event: MessageReceived, link: Link) -> None:
@@ -103,7 +115,8 @@ def _on_ping(
 ) -> None:
     """Handle PING, PONG and MEET."""
     header = message.header
-    may_have_moved = context.settings.resolve_hostnames and sender is not None and not context.has_seen_own_ip
+    finds_peers = context.settings.resolve_hostnames or context.settings.seeds
+    may_have_moved = finds_peers and sender is not None and not context.has_seen_own_ip
     if message.kind is MessageType.MEET or not context.myself.ip or may_have_moved:
         context.has_seen_own_ip = True
         links.learn_own_ip(context, event.local_ip)

@@ -11,12 +11,11 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Callable, Iterator
-from dataclasses import replace
 from operator import attrgetter, itemgetter
 from typing import TypeAlias, Union
 
 from shoal.cluster.bus.messages import MessageType
-from shoal.cluster.nodes_conf.config_file import format_node, format_open_slots
+from shoal.cluster.nodes_conf.config_file import flag_names, format_open_slots, format_slots
 from shoal.cluster.routing import endpoint_of, port_of
 from shoal.cluster.state.view import ClusterView, Node
 from shoal.lazy_dataclasses import dataclass
@@ -58,12 +57,17 @@ def cluster_replicas(view: ClusterView, primary: Node, *, tls: bool = False) -> 
 
 def node_line(view: ClusterView, node: Node, *, tls: bool = False) -> str:
     """One line of CLUSTER NODES. A replica is shown with its primary's config epoch."""
-    shown = replace(
-        view.saved_node(node), tcp_port=port_of(node, tls=tls), config_epoch=node.shard_primary.config_epoch
+    line = (
+        f"{node.id} {node.ip}:{port_of(node, tls=tls)}@{node.bus_port}{node.hostname and ','}{node.hostname}"
+        f" {flag_names(node.flags)} {'-' if node.primary is None else node.primary.id}"
+        f" {view.unix_ms(node.ping_sent_ms)} {view.unix_ms(node.pong_received_ms)}"
+        f" {node.shard_primary.config_epoch} {'connected' if node.connected else 'disconnected'}"
     )
-    line = format_node(shown, auxiliary=False)
-    shows_open_slots = node.is_myself and node.is_primary  # only the primary reports a shard's open slots
-    return " ".join([line, *format_open_slots(view.saved())]) if shows_open_slots else line
+    if node.slot_count:
+        line += f" {format_slots(node.slot_ranges())}"
+    if node.is_myself and node.is_primary and (view.migrating or view.importing):  # a replica shows none
+        line = " ".join([line, *format_open_slots(view.saved())])
+    return line
 
 
 def cluster_slots(view: ClusterView, preferred_endpoint_type: str, *, tls: bool = False) -> list[Value]:

@@ -2,12 +2,41 @@
 
 from __future__ import annotations
 
-from typing import Protocol
+from typing import NamedTuple, Protocol
 
 from shoal.lazy_dataclasses import dataclass
 
 MAX_BUSY_SECONDS = 30.0
 DEFAULT_VALIDITY_FACTOR = 10
+MAX_LAYOUT_NODES = 250
+"""The plan of a founding names them all, and must fit in a packet from an unknown peer."""
+
+
+class Layout(NamedTuple):
+    """How many shards a cluster is to have, and how many replicas in each."""
+
+    shards: int
+    replicas: int
+
+    @property
+    def nodes(self) -> int:
+        return self.shards * (1 + self.replicas)
+
+    def checked(self) -> Layout:
+        """Return the layout, or raise ValueError."""
+        if self.shards < 1 or self.replicas < 0 or self.nodes > MAX_LAYOUT_NODES:
+            raise ValueError(f"a layout needs at least 1 shard, and at most {MAX_LAYOUT_NODES} nodes in all")
+        return self
+
+    def __str__(self) -> str:
+        return f"{self.shards} {self.replicas}"
+
+
+class Seed(NamedTuple):
+    """A name or an IP address at which other nodes may be found, with their bus port."""
+
+    host: str
+    bus_port: int
 
 
 @dataclass(slots=True)
@@ -46,6 +75,11 @@ class ClusterSettings:
     announce_human_name: str = ""
     availability_zone: str = ""
     resolve_hostnames: bool = False
+    seeds: tuple[Seed, ...] = ()
+    layout: Layout | None = None
+    """This node's directive. The layout in force is in `ClusterView.charter`."""
+    awaits_records: bool = False
+    """Whether this node has yet to catch up with the shared state. The server keeps it current."""
     tcp_port: int = 0
     tls_port: int = 0
     bus_port: int = 0
@@ -53,9 +87,14 @@ class ClusterSettings:
     tls_replication: bool = False
 
     @property
+    def keeps_layout(self) -> bool:
+        """Whether this node takes part in keeping the cluster's layout."""
+        return self.layout is not None
+
+    @property
     def replaces_lost_nodes(self) -> bool:
-        """Whether an empty node takes the place of a lost one by itself (see vacancies.py)."""
-        return self.single_shard
+        """Whether lost nodes are replaced by invitation (see vacancies.py). A layout has spares for that."""
+        return self.single_shard and not self.keeps_layout
 
     @property
     def allows_early_replacement(self) -> bool:

@@ -15,8 +15,26 @@ SUFFIX = EXTENSION_SUFFIXES[0]
 RECORD = f"compiled{os.path.splitext(SUFFIX)[0]}.txt"
 """Each Python version has its own modules and its own record."""
 FAILED = "the build failed: "
-OTHER_PYTHON_SOURCES = {"server/native/script_run": "server/scripting/script_run.py"}
-"""Compiled like the files whose names end in `_loops`."""
+OTHER_PYTHON_SOURCES = {
+    "dataset/native/expiry_heap": "dataset/structures/expiry_heap.py",
+    "dataset/native/field_expiries": "dataset/structures/field_expiries.py",
+    "dataset/native/key_access": "dataset/key_access.py",
+    "dataset/native/key_filters": "dataset/key_filters.py",
+    "dataset/native/keyspace_state": "dataset/keyspace_state.py",
+    "dataset/native/stream_group_loops": "dataset/types/stream_group_loops.py",
+    "dataset/native/stream_loops": "dataset/types/stream_loops.py",
+    "dataset/native/stream_node_loops": "dataset/types/stream_node_loops.py",
+    "dataset/native/stream_radix_tree": "dataset/types/stream_radix_tree.py",
+    "server/native/block_timeouts": "server/clients/block_timeouts.py",
+    "server/native/blocked_clients": "server/clients/blocked_clients.py",
+    "server/native/blocked_on_keys": "server/clients/blocked_on_keys.py",
+    "server/native/pubsub": "server/clients/pubsub.py",
+    "server/native/reply_queue": "server/durable/reply_queue.py",
+    "server/native/script_run": "server/scripting/script_run.py",
+    "server/native/tally": "server/durable/tally.py",
+    "server/native/tracked_keys": "server/clients/tracked_keys.py",
+}
+"""The Python sources that are not where `module_sources` expects them."""
 
 
 def sources(root: str) -> list[str]:
@@ -48,11 +66,11 @@ def module_sources(root: str) -> dict[str, str]:
         stem = file.rpartition(".")[0]
         if file.endswith(".pyx"):
             found[stem] = file
+        elif stem in OTHER_PYTHON_SOURCES:
+            found[stem] = OTHER_PYTHON_SOURCES[stem]
         elif stem.endswith("_loops"):
             home = "/" if stem.startswith("modules/") else "/algorithms/"
             found[stem] = stem.replace("/native/", home) + ".py"
-        elif stem in OTHER_PYTHON_SOURCES:
-            found[stem] = OTHER_PYTHON_SOURCES[stem]
     return found
 
 

@@ -19,8 +19,9 @@ from shoal.cli.topology.discovery import Cluster, open_cluster
 from shoal.cli.topology.key_counts import count_keys, estimate_bytes
 from shoal.cli.topology.load_plans import plan_by_load
 from shoal.cli.topology.single_shard import check_may_split
-from shoal.cli.topology.slot_plans import Move, plan_rebalance
+from shoal.cli.topology.slot_plans import plan_rebalance
 from shoal.cli.topology.views import Topology
+from shoal.cluster.plans import Move
 
 
 async def run_rebalance(

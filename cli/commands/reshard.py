@@ -19,8 +19,9 @@ from shoal.cli.topology.discovery import open_cluster
 from shoal.cli.topology.health import OpenSlot
 from shoal.cli.topology.reports import format_ranges, print_node
 from shoal.cli.topology.single_shard import check_may_split
-from shoal.cli.topology.slot_plans import Move, plan_named_slots, plan_reshard
+from shoal.cli.topology.slot_plans import plan_named_slots, plan_reshard
 from shoal.cli.topology.views import LiveNode, SlotRange, Topology, slots_in
+from shoal.cluster.plans import Move
 from shoal.cluster.slots import slot_ranges
 
 

@@ -42,8 +42,9 @@ from shoal.cli.topology.discovery import Cluster, open_cluster
 from shoal.cli.topology.durability import needed_replicas
 from shoal.cli.topology.readiness import SERVING_TIMEOUT, read_state
 from shoal.cli.topology.single_shard import check_may_split, failover_warnings
-from shoal.cli.topology.slot_plans import SAFE_PRIMARIES, Move, plan_rebalance
+from shoal.cli.topology.slot_plans import SAFE_PRIMARIES, plan_rebalance
 from shoal.cli.topology.views import LiveNode, Topology
+from shoal.cluster.plans import Move
 
 
 @dataclass(frozen=True, slots=True)

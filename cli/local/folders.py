@@ -96,7 +96,8 @@ def _aof_folders(storage: Storage) -> list[Path]:
 
 def _node_files(home: Path, storage: Storage) -> list[Path]:
     nodes, aof = escape(storage.nodes_file.name), escape(storage.aof_name)
-    beside = (*_TEMPORARY, f"{nodes}.reserve", f"{nodes}.boot", f"{nodes}.boot.tmp", f"{nodes}.tmp-[0-9]*")
+    endings = ("reserve", "boot", "boot.tmp", "shared", "shared.tmp", "tmp-[0-9]*")
+    beside = (*_TEMPORARY, *(f"{nodes}.{ending}" for ending in endings))
     in_aof = (*_TEMPORARY, f"temp-{aof}.*", *(aof + ending for ending in _AOF_ENDINGS))
     return [
         storage.snapshot,

@@ -12,7 +12,7 @@ from shoal.cli.tasks import for_each
 from shoal.cli.topology.discovery import Cluster, expect_text
 from shoal.cli.topology.info_fields import parse_info
 from shoal.cli.topology.key_counts import estimate_bytes
-from shoal.cli.topology.slot_plans import Move
+from shoal.cluster.plans import Move
 
 
 class Memory(NamedTuple):

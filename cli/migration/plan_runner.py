@@ -20,8 +20,8 @@ from shoal.cli.topology.discovery import Cluster
 from shoal.cli.topology.migrations import running_migrations
 from shoal.cli.topology.readiness import read_state, sees_whole_cluster
 from shoal.cli.topology.reports import format_ranges
-from shoal.cli.topology.slot_plans import Move
 from shoal.cli.topology.views import Topology
+from shoal.cluster.plans import Move
 from shoal.cluster.slot_sets import bits_of, ranges_to_bits, slots_of
 from shoal.cluster.slots import slot_ranges
 

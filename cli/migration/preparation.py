@@ -10,7 +10,7 @@ from shoal.cli.topology.discovery import Cluster
 from shoal.cli.topology.health import OpenSlot, check, find_open_slots
 from shoal.cli.topology.migrations import wait_for_migrations
 from shoal.cli.topology.reports import report
-from shoal.cli.topology.slot_plans import Move
+from shoal.cluster.plans import Move
 
 AGREEMENT_TIMEOUT = 5.0
 

@@ -17,7 +17,7 @@ from shoal.cli.tasks import for_each
 from shoal.cli.topology.discovery import Cluster, expect_ok
 from shoal.cli.topology.health import find_open_slots
 from shoal.cli.topology.key_counts import count_keys
-from shoal.cli.topology.slot_plans import Move
+from shoal.cluster.plans import Move
 from shoal.cluster.slots import SLOT_COUNT
 
 _CONCURRENT_SOURCES = 4

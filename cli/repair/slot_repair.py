@@ -41,8 +41,8 @@ from shoal.cli.tasks import for_each
 from shoal.cli.topology.discovery import Cluster
 from shoal.cli.topology.key_counts import count_keys
 from shoal.cli.topology.readiness import wait_until
-from shoal.cli.topology.slot_plans import Move
 from shoal.cli.topology.views import LiveNode
+from shoal.cluster.plans import Move
 
 _SLOTS_AT_ONCE = 256
 _SERVING_TIMEOUT = 10.0

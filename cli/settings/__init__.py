@@ -1,4 +1,4 @@
-"""What the nodes of a cluster should have in common, and no node passes on: users, functions and directives.
+"""What the nodes of a cluster should have in common: users, functions and directives.
 
 - reading.py: the settings of one node. Start here.
 - users.py, directives.py: what it means that two nodes have the same.

@@ -1,4 +1,4 @@
-"""Where nodes differ in users, functions, persistence or eviction.
+"""Where nodes differ in users, functions, persistence or eviction, or in whether they share those.
 
 Some differences are usual, and are not reported:
 
@@ -12,12 +12,12 @@ Some differences are usual, and are not reported:
 from __future__ import annotations
 
 from collections.abc import Callable, Hashable, Iterator, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 from shoal.cli.console.output import Json, text_of
 from shoal.cli.console.wording import count
 from shoal.cli.network.client import Client
-from shoal.cli.settings.directives import PERSISTENCE, meaning, shown
+from shoal.cli.settings.directives import PERSISTENCE, SHARING, meaning, shown
 from shoal.cli.settings.reading import Settings, read_all, read_catalog
 from shoal.cli.settings.users import Catalog, User
 from shoal.cli.topology.views import LiveNode
@@ -27,7 +27,17 @@ _CONFIG_REMEDY = "Send the same CONFIG SET to all nodes, and then CONFIG REWRITE
 _REMEDIES = {
     "users": "See ACL GETUSER. Send the same ACL SETUSER or ACL DELUSER to all nodes, and save the users.",
     "functions": "Send the same FUNCTION LOAD REPLACE or FUNCTION DELETE to all primaries.",
+    "sharing": (
+        f"Only nodes with {SHARING} yes get the shared users, functions and directives. Turn it on where the"
+        " server has it. Redis, Valkey and earlier versions of Shoal need each change themselves."
+    ),
 }
+_SHARED_REMEDIES = {
+    "users": "See ACL GETUSER. Send ACL SETUSER with only the name to a node that is right, or ACL DELUSER.",
+    "functions": "Send FUNCTION LOAD REPLACE or FUNCTION DELETE to a primary.",
+    "eviction": "Send CLUSTER CONFIG-SET to any node.",
+}
+"""For a cluster in which all nodes share their state."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -48,6 +58,7 @@ class Difference:
     subject: str
     variants: Sequence[Variant]
     """The most common comes first."""
+    all_share: bool = False
 
     def __str__(self) -> str:
         return f"{self.summary[:-1]}: {'; '.join(map(str, self.variants))}. {self.advice}"
@@ -58,7 +69,8 @@ class Difference:
 
     @property
     def advice(self) -> str:
-        return _REMEDIES.get(self.kind, _CONFIG_REMEDY)
+        remedies = _REMEDIES | _SHARED_REMEDIES if self.all_share else _REMEDIES
+        return remedies.get(self.kind, _CONFIG_REMEDY)
 
     def describe(self) -> Json:
         variants: list[Json] = [
@@ -82,8 +94,24 @@ class Comparison:
         return {subject: text for each in self.settings.values() for subject, text in each.refusals.items()}
 
     def differences(self) -> list[Difference]:
-        found = (*self._users(), *self._functions(), *self._persistence(), *self._eviction())
-        return [each for each in found if len(each.variants) > 1]
+        found = (
+            *self._sharing(),
+            *self._users(),
+            *self._functions(),
+            *self._persistence(),
+            *self._eviction(),
+        )
+        all_share = all(self._has_on(node.id, SHARING) for node in self.nodes)
+        return [replace(each, all_share=all_share) for each in found if len(each.variants) > 1]
+
+    def _sharing(self) -> Iterator[Difference]:
+        def state(node: LiveNode) -> str:
+            return text_of(self.settings[node.id].value(SHARING)) or "not available"
+
+        known = [node for node in self.nodes if self.settings[node.id].directives]
+        if any(self._has_on(node.id, SHARING) for node in known):
+            variants = [Variant(state(group[0]), group) for group in _grouped(known, state)]
+            yield Difference("sharing", SHARING, variants)
 
     def _users(self) -> Iterator[Difference]:
         known = [(node, users) for node in self.nodes if (users := self.settings[node.id].users) is not None]

@@ -12,6 +12,7 @@ Directives = Mapping[str, bytes]
 
 PERSISTENCE = ("appendonly", "appendfsync", "save")
 EVICTION = ("maxmemory", "maxmemory-policy")
+SHARING = "cluster-shared-state"
 
 _OWN = re.compile(
     r"""
@@ -25,6 +26,7 @@ _OWN = re.compile(
     | always-show-logo | disable-thp | ignore-warnings | hash-seed | availability-zone
     # Its part in the cluster.
     | replicaof | replica-priority | cluster-replica-no-failover | cluster-witness | import-mode
+    | cluster-seeds | cluster-layout
     # Without effect in cluster mode, where servers report different values.
     | databases
     """,

@@ -12,6 +12,7 @@ from shoal.cli.network.addresses import Address
 from shoal.cli.network.client import Client, Credentials, authenticate, connect
 from shoal.cli.settings.copying import Copier, most_typical_primary
 from shoal.cli.settings.differences import compare
+from shoal.cli.settings.directives import SHARING
 from shoal.cli.settings.reading import read_catalog, read_settings
 from shoal.cli.settings.saving import save_settings
 from shoal.cli.topology.discovery import Cluster
@@ -85,8 +86,11 @@ async def pass_on_settings(
     if not copier.changed:
         return
     problems = await save_settings(new.link, own, copier.changed, is_own=bool(local_ids))
+    lost = "the copied settings"
+    if own.value(SHARING) == b"yes":
+        lost = "any copied settings that the cluster does not share"
     for problem in problems:
-        printer.warning(f"{own.address} loses the copied settings when it restarts: {problem}.")
+        printer.warning(f"{own.address} loses {lost} when it restarts: {problem}.")
     if not problems and (local := [link for node_id, link in links.items() if node_id in local_ids]):
         await _save_members(local, copier.changed, printer)
 

@@ -5,7 +5,8 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from fractions import Fraction
 
-from shoal.cli.topology.slot_plans import Move, apportion
+from shoal.cli.topology.slot_plans import weights_of
+from shoal.cluster.plans import Move, apportion
 
 
 def plan_by_load(
@@ -21,7 +22,7 @@ def plan_by_load(
     other node keeps at least one slot, or it would become a replica.
     """
     held = {node: sum(loads[slot] for slot in own) for node, own in slots.items()}
-    shares = dict(zip(slots, apportion(sum(held.values()), [weights[node] for node in slots]), strict=True))
+    shares = dict(zip(slots, apportion(sum(held.values()), weights_of(slots, weights)), strict=True))
     surplus = {node: held[node] - shares[node] for node in slots}
     leaving = [node for node in slots if not weights[node] and slots[node]]
     if not leaving and all(abs(surplus[node]) * 100 <= threshold_percent * shares[node] for node in slots):

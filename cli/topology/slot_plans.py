@@ -1,19 +1,19 @@
 """Plans for slots and roles: the layout of a new cluster, and the moves of a reshard or rebalance.
 
-These functions are pure and deterministic, so the plan that is shown is the plan that runs.
+These functions are pure and deterministic, so the plan that is shown is the plan that runs. Those that
+nodes use too are in `shoal.cluster.plans`.
 """
 
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from fractions import Fraction
-from itertools import pairwise
 
 from shoal.cli.errors import CliError
 from shoal.cli.network.addresses import Address
-from shoal.cluster.slots import SLOT_COUNT
+from shoal.cluster.plans import Move, even_ranges, plan_transfer
 
 SAFE_PRIMARIES = 3
 
@@ -32,15 +32,6 @@ class Shard:
         """The number of nodes in the shard minus the number of distinct hosts."""
         hosts = [self.primary.host, *(replica.host for replica in self.replicas)]
         return len(hosts) - len(set(hosts))
-
-
-@dataclass(frozen=True, slots=True)
-class Move:
-    """Slots to move from one node to another, in ascending order. Nodes are ids."""
-
-    source: str
-    target: str
-    slots: tuple[int, ...]
 
 
 def plan_cluster(
@@ -66,12 +57,6 @@ def plan_cluster(
         Shard(primary, *bounds, tuple(replicas[index]))
         for index, (primary, bounds) in enumerate(zip(primaries, even_ranges(primary_count), strict=True))
     ]
-
-
-def even_ranges(count: int) -> list[tuple[int, int]]:
-    """All slots cut into `count` ranges whose sizes differ by at most one."""
-    edges = [(2 * SLOT_COUNT * index + count) // (2 * count) for index in range(count + 1)]
-    return [(first, following - 1) for first, following in pairwise(edges)]
 
 
 def _interleave(addresses: Sequence[Address], place_of: Callable[[Address], str]) -> list[Address]:
@@ -124,32 +109,12 @@ def _sharing(shard: Sequence[Address], places: Mapping[Address, str]) -> int:
     return (len(shard) - len(zones)) * len(places) + len(shard) - len(hosts)
 
 
-def apportion(total: int, weights: Sequence[Fraction | int]) -> list[int]:
-    """Split `total` in proportion to the weights by largest remainder. Ties go to the first."""
-    total_weight = sum(weights)
-    if total_weight <= 0:
-        raise CliError("all weights are zero; give at least one node a weight above 0")
-    exact = [Fraction(total) * weight / total_weight for weight in weights]
-    shares = [int(share) for share in exact]
-    by_remainder = sorted(range(len(shares)), key=lambda index: (shares[index] - exact[index], index))
-    for index in by_remainder[: total - sum(shares)]:
-        shares[index] += 1
-    return shares
-
-
 def plan_reshard(sources: Mapping[str, Sequence[int]], target: str, count: int) -> list[Move]:
-    """Take `count` slots from the sources in proportion to their sizes, lowest slots first."""
+    """`plan_transfer`, for a count that a user has given."""
     available = sum(len(slots) for slots in sources.values())
     if count > available:
         raise CliError(f"the sources have {available} slots, fewer than the {count} asked for; ask for less")
-    if count <= 0:
-        return []
-    shares = apportion(count, [len(slots) for slots in sources.values()])
-    return [
-        Move(source, target, tuple(sorted(slots)[:share]))
-        for (source, slots), share in zip(sources.items(), shares, strict=True)
-        if share
-    ]
+    return plan_transfer(sources, target, count)
 
 
 def plan_named_slots(owned: Mapping[str, Sequence[int]], target: str, wanted: Sequence[int]) -> list[Move]:
@@ -162,16 +127,6 @@ def plan_named_slots(owned: Mapping[str, Sequence[int]], target: str, wanted: Se
         Move(source, target, taken)
         for source, slots in owned.items()
         if source != target and (taken := tuple(sorted(chosen.intersection(slots))))
-    ]
-
-
-def plan_drain(source: str, slots: Sequence[int], targets: Sequence[str]) -> list[Move]:
-    """Divide a node's slots evenly among the targets."""
-    edges = [len(slots) * index // len(targets) for index in range(len(targets) + 1)]
-    return [
-        Move(source, target, tuple(slots[start:end]))
-        for target, (start, end) in zip(targets, pairwise(edges), strict=True)
-        if start < end
     ]
 
 
@@ -212,11 +167,17 @@ def plan_rebalance(
     return moves
 
 
+def weights_of(nodes: Iterable[str], weights: Mapping[str, Fraction]) -> list[Fraction]:
+    """Raises CliError if no node would get a share."""
+    chosen = [weights[node] for node in nodes]
+    if sum(chosen) <= 0:
+        raise CliError("all weights are zero; give at least one node a weight above 0")
+    return chosen
+
+
 def _surplus(slots: Mapping[str, Sequence[int]], weights: Mapping[str, Fraction]) -> dict[str, int]:
     """How many slots each node has beyond its share, rounded down; negative if it lacks some."""
-    total_weight = sum(weights[node] for node in slots)
-    if total_weight <= 0:
-        raise CliError("all weights are zero; give at least one node a weight above 0")
+    total_weight = sum(weights_of(slots, weights))
     total = sum(len(own) for own in slots.values())
     return {node: len(own) - int(total * weights[node] / total_weight) for node, own in slots.items()}
 

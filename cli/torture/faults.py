@@ -15,7 +15,6 @@ from shoal.cli.errors import CliError
 from shoal.cli.migration.key_mover import MigrateOptions
 from shoal.cli.migration.plan_runner import move_slots
 from shoal.cli.topology.discovery import open_cluster
-from shoal.cli.topology.slot_plans import Move
 from shoal.cli.topology.views import LiveNode, Topology
 from shoal.cli.torture.options import OVERLAPPING_FAULTS, SYNC_FAULTS, FaultKind
 from shoal.cli.torture.overlapping_faults import (
@@ -28,6 +27,7 @@ from shoal.cli.torture.overlapping_faults import (
 from shoal.cli.torture.plan import Fault
 from shoal.cli.torture.proxies import Direction
 from shoal.cli.torture.testbed import NO_LOGIN, Node, Testbed
+from shoal.cluster.plans import Move
 
 Injection = tuple[str, Callable[[], Awaitable[None]]]
 """The description of a fault, and a function that returns when the fault has ended."""

@@ -160,6 +160,11 @@ class Publish:
     sharded: bool = False
 
 
+def is_light_publish(message: Message) -> bool:
+    """Such a message says nothing about the cluster. So it triggers no rule, and may go with others."""
+    return type(message) is Publish and message.header is None
+
+
 @dataclass(frozen=True, slots=True)
 class FailoverAuthRequest:
     """A replica asks for a vote; the header carries its failed primary's slots and config epoch."""

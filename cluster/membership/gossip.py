@@ -40,7 +40,7 @@ def on_connected(context: Context, link_id: int) -> None:
     if link is None:
         return
     link.connected = True
-    if link.node is not None:  # otherwise it is for invitations (see vacancies.py)
+    if link.node is not None:  # otherwise it is for invitations or calls (see vacancies.py and calls.py)
         link.node.was_connected = True
         send_ping(context, link.node, MessageType.MEET if link.node.meet else MessageType.PING)
 
@@ -132,11 +132,15 @@ def _last_pong(node: Node) -> int:
     return node.pong_received_ms
 
 
+def quiet_ms(context: Context) -> int:
+    return context.settings.ping_interval_ms or context.settings.node_timeout_ms // 2
+
+
 def ping_quiet_nodes(context: Context) -> None:
     """Ping nodes whose last PONG is older than half the node timeout, to detect failures in time."""
     if context.view.awaiting_failover:  # the answer to a probe has only a few random addresses, so ask often
         ping_random_node(context)
-    interval = context.settings.ping_interval_ms or context.settings.node_timeout_ms // 2
+    interval = quiet_ms(context)
     for node in context.view.others():
         if node.ping_sent_ms:
             _repeat_lost_ping(context, node)

@@ -22,10 +22,10 @@ SILENCE_MS = 1000
 
 def to_resolve(view: ClusterView, now_ms: int) -> set[str]:
     """The hostnames that the driver should look up now."""
-    return {node.hostname for node in view.others() if node.hostname and _is_out_of_contact(node, now_ms)}
+    return {node.hostname for node in view.others() if node.hostname and is_out_of_contact(node, now_ms)}
 
 
-def _is_out_of_contact(node: Node, now_ms: int) -> bool:
+def is_out_of_contact(node: Node, now_ms: int) -> bool:
     """A recent packet is better evidence than a name server, and so is a link that has not been given up."""
     return not node.connected and (not node.data_received_ms or now_ms - node.data_received_ms > SILENCE_MS)
 
@@ -34,7 +34,7 @@ def on_resolved(context: Context, event: HostnameResolved) -> None:
     """Try a new address. One that has already failed is tried only once per node timeout."""
     settings = context.settings
     for node in context.view.others():
-        if node.hostname != event.hostname or not _is_out_of_contact(node, context.now_ms):
+        if node.hostname != event.hostname or not is_out_of_contact(node, context.now_ms):
             continue
         free = [ip for ip in event.addresses if not _is_taken(context.view, ip, node.bus_port)]
         if not free or not node.bus_port or node.ip in event.addresses:

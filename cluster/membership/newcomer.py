@@ -62,10 +62,10 @@ def _why_not_free(context: Context, invitation: Invitation) -> str:
         return "it is another member, which has moved to that address"
     if view.was_reset:
         return "it was reset with CLUSTER RESET"
-    return "it knows other nodes" if len(view.nodes) > 1 else _what_it_would_lose(context)
+    return "it knows other nodes" if len(view.nodes) > 1 else what_it_would_lose(context)
 
 
-def _what_it_would_lose(context: Context) -> str:
+def what_it_would_lose(context: Context) -> str:
     if not context.dataset.is_empty():
         return "it has keys"
     if context.myself.slot_count or context.view.importing or context.view.handoffs:

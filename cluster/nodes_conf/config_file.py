@@ -32,6 +32,8 @@ from shoal.cluster.nodes_conf.config_checks import (
 )
 from shoal.cluster.slot_sets import ALL_SLOTS, CACHED_SETS, ranges_to_bits
 from shoal.cluster.slots import SLOT_COUNT
+from shoal.cluster.state.charter import format_layout, parse_charter, parse_layouts
+from shoal.cluster.state.founding_plans import NO_PROMISES, parse_promises
 from shoal.cluster.state.handoff_records import Handoff, format_handoffs, parse_handoffs
 from shoal.cluster.state.markers import (
     NO_TERM,
@@ -54,6 +56,7 @@ __all__ = [
     "format_config",
     "format_node",
     "format_open_slots",
+    "format_slots",
     "parse_config",
 ]
 
@@ -76,6 +79,8 @@ _VOTERS, _BALLOT, _FORGOTTEN = "voters", "votersBallot", "votersForgotten"
 """Written only in a cluster that has used `cluster-replicas-vote`. See agreement.py."""
 _FORMER, _REPLACES, _WAS_RESET = "formerAddresses", "replaces", "wasReset"
 """Written only with `cluster-single-shard`. See vacancies.py and newcomer.py."""
+_CHARTER, _STARTED_WITH, _PROMISES = "charter", "startedWith", "foundingPromises"
+"""Written only in a cluster that has used `cluster-layout`. See cluster/layout/."""
 
 _HANDOFFS = "shoal-handoffs/"
 """During an atomic slot migration, its records take the place of this node's own name, after this prefix.
@@ -152,6 +157,9 @@ def parse_config(data: bytes, *, tls_cluster: bool = False, warn: Warn = lambda 
         outdated=_variable(text, _OUTDATED, parse_ids) or frozenset(),
         retired=_variable(text, _RETIRED, parse_ids) or frozenset(),
         former_shards=_variable(text, _FORMER_SHARDS, parse_ids) or frozenset(),
+        charter=_variable(text, _CHARTER, parse_charter),
+        started_with=_variable(text, _STARTED_WITH, parse_layouts) or (),
+        promises=_variable(text, _PROMISES, parse_promises) or NO_PROMISES,
     )
 
 
@@ -171,6 +179,12 @@ def format_config(saved: SavedConfig, *, tls_cluster: bool = False) -> bytes:
             words += format_open_slots(saved)
         lines.append(" ".join(words))
     variables = f"vars currentEpoch {saved.current_epoch} lastVoteEpoch {saved.last_vote_epoch}"
+    if saved.charter is not None:
+        variables += f" {_CHARTER} {saved.charter}"
+    if saved.started_with:
+        variables += f" {_STARTED_WITH} {'+'.join(map(format_layout, saved.started_with))}"
+    if saved.promises != NO_PROMISES:
+        variables += f" {_PROMISES} {saved.promises}"
     if saved.awaits_copy:
         variables += f" {_AWAITS_COPY} 1"
     if former := {node.id: node.former_address for node in saved.nodes if node.former_address}:
@@ -218,11 +232,11 @@ def _portable(node: SavedNode, by_id: dict[str, SavedNode]) -> SavedNode:
     return node
 
 
-def format_node(node: SavedNode, *, tls_cluster: bool = False, auxiliary: bool = True) -> str:
-    """One node's line without open slots. `CLUSTER NODES` shows it without the auxiliary fields."""
+def format_node(node: SavedNode, *, tls_cluster: bool = False) -> str:
+    """One node's line without open slots. `reports.node_line` has the same format for CLUSTER NODES."""
     port = node.tls_port if tls_cluster else node.tcp_port
     address = f"{node.ip}:{port}@{node.bus_port}"
-    fields = [f"{key}={value}" for key, value in _auxiliary_fields(node, tls_cluster)] if auxiliary else []
+    fields = [f"{key}={value}" for key, value in _auxiliary_fields(node, tls_cluster)]
     if node.hostname or fields:
         address = ",".join([address, node.hostname, *fields])
     words = [
@@ -236,12 +250,12 @@ def format_node(node: SavedNode, *, tls_cluster: bool = False, auxiliary: bool =
         "connected" if node.connected else "disconnected",
     ]
     if node.slots:
-        words.append(_format_slots(node.slots))
+        words.append(format_slots(node.slots))
     return " ".join(words)
 
 
 @lru_cache(CACHED_SETS)
-def _format_slots(ranges: tuple[tuple[int, int], ...]) -> str:
+def format_slots(ranges: tuple[tuple[int, int], ...]) -> str:
     return " ".join([str(first) if first == last else f"{first}-{last}" for first, last in ranges])
 
 

@@ -8,6 +8,7 @@ sent after the save (see `persist`).
 from __future__ import annotations
 
 from dataclasses import field
+from functools import cache
 from random import Random
 
 from shoal.cluster.bus.messages import (
@@ -31,6 +32,7 @@ from shoal.cluster.state.health import Health, Resignation
 from shoal.cluster.state.history import History, Kind, Note
 from shoal.cluster.state.markers import Marker
 from shoal.cluster.state.replacements import Replacing
+from shoal.cluster.state.seeking import Seeking
 from shoal.cluster.state.sentinel_state import SentinelState
 from shoal.cluster.state.term_state import TermState
 from shoal.cluster.state.view import ClusterView, Link, Node
@@ -178,6 +180,7 @@ class Context:
         self.logged_obstacle_ms = 0
         self.forgotten_sent_to: dict[str, set[str]] = {}
         self.replacing = Replacing()
+        self.seeking = Seeking()
 
         self.minority_seen_ms = 0
         self.not_writable_until_ms = 0
@@ -295,12 +298,8 @@ class Context:
         """Build a header from the current view. A replica reports its primary's slots and config epoch."""
         me, settings = self.view.myself, self.settings
         primary = me.shard_primary
-        if self.manual.offset_is_final and me.is_primary:
-            message_flags |= MessageFlag.PAUSED
-        if settings.allows_early_replacement:
-            message_flags |= MessageFlag.REPLACE_EARLY
-        if self.is_in_sync and self.health is not Health.UNSAVED:  # see data_age.py
-            message_flags |= MessageFlag.RECENT
+        is_paused = self.manual.offset_is_final and me.is_primary
+        is_recent = self.is_in_sync and self.health is not Health.UNSAVED  # see data_age.py
         return Header(
             sender=me.id,
             current_epoch=self.view.current_epoch,
@@ -314,7 +313,7 @@ class Context:
             secondary_port=settings.tcp_port if settings.tls_cluster else settings.tls_port,
             flags=me.flags,
             cluster_ok=self.view.state_ok,
-            message_flags=message_flags | MessageFlag.EXT_DATA | MessageFlag.COUNTS_ABSENCE,
+            message_flags=_with_flags(message_flags, is_paused, settings.allows_early_replacement, is_recent),
         )
 
     def send(self, link: Link | None, message: Message, *, despite_silence: bool = False) -> None:
@@ -336,6 +335,18 @@ class Context:
     def random_id(self) -> str:
         """A fresh 40-character node id."""
         return f"{self.rng.getrandbits(160):040x}"
+
+
+@cache
+def _with_flags(flags: MessageFlag, is_paused: bool, allows_early: bool, is_recent: bool) -> MessageFlag:
+    """Cached, because each operation on flags is several Python calls."""
+    if is_paused:
+        flags |= MessageFlag.PAUSED
+    if allows_early:
+        flags |= MessageFlag.REPLACE_EARLY
+    if is_recent:
+        flags |= MessageFlag.RECENT
+    return flags | MessageFlag.EXT_DATA | MessageFlag.COUNTS_ABSENCE
 
 
 def _outline(view: ClusterView) -> dict[str, Outline]:

@@ -96,13 +96,13 @@ def parse_marker(text: str, previous: Marker | None = None) -> Marker:
     if len(members) not in (1, 2):
         raise ValueError("a marker needs one or two sets of members")
     return Marker(
-        parse_number(sequence), parse_term(term), _parse_id(shard), tuple(map(parse_members, members))
+        parse_number(sequence), parse_term(term), parse_id(shard), tuple(map(parse_members, members))
     )
 
 
 def parse_term(text: str) -> Term:
     number, _, node = text.partition("-")
-    return Term(parse_number(number), _parse_id(node))
+    return Term(parse_number(number), parse_id(node))
 
 
 def parse_position(text: str) -> Position:
@@ -122,14 +122,14 @@ def parse_number(text: str) -> int:
 
 
 def parse_ids(text: str) -> frozenset[str]:
-    return frozenset(map(_parse_id, text.split("+")))
+    return frozenset(map(parse_id, text.split("+")))
 
 
 def format_ids(ids: AbstractSet[str]) -> str:
     return "+".join(sorted(ids))
 
 
-def _parse_id(text: str) -> str:
+def parse_id(text: str) -> str:
     if not (text.isascii() and text.isalnum() and len(text) == 40):
         raise ValueError(f"{text[:50]!r} is not a valid id")
     return text

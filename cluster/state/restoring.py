@@ -30,6 +30,9 @@ def restore_view(saved: SavedConfig, now_ms: int) -> ClusterView:
         recent_is_snapshot=saved.recent_is_snapshot,
         retired=saved.retired,
         former_shards=saved.former_shards,
+        charter=saved.charter,
+        started_with=saved.started_with,
+        promises=saved.promises,
     )
     for node in loaded.values():
         node.is_outdated = saved.recent_offset is None if node.is_myself else node.id in saved.outdated

@@ -12,6 +12,7 @@ from collections.abc import Callable, Collection, Iterator
 from dataclasses import field, replace
 
 from shoal.cluster.bus.messages import FAILING, MessageType, NodeFlag, node_flags
+from shoal.cluster.settings import Layout
 from shoal.cluster.slot_sets import (
     FEW_SLOTS,
     NO_SLOTS,
@@ -21,6 +22,8 @@ from shoal.cluster.slot_sets import (
     without,
 )
 from shoal.cluster.slots import SLOT_COUNT, bitmap_to_slots
+from shoal.cluster.state.charter import Charter
+from shoal.cluster.state.founding_plans import NO_PROMISES, Promises
 from shoal.cluster.state.handoff_records import Handoff
 from shoal.cluster.state.markers import NO_TERM, SavedPosition, Term
 from shoal.cluster.state.replacements import FormerAddress
@@ -148,6 +151,7 @@ class Node:
     taken_by: str = ""
     voter_status: VoterStatus | None = None
     sent_status: SentStatus | None = None
+    charter: Charter | None = None
 
     def __repr__(self) -> str:
         return f"<Node {self.id} {self.ip}:{self.bus_port} {self.flags!r}>"
@@ -269,6 +273,9 @@ class SavedConfig:
     outdated: frozenset[str] = frozenset()
     retired: frozenset[str] = frozenset()
     former_shards: frozenset[str] = frozenset()
+    charter: Charter | None = None
+    started_with: tuple[Layout, ...] = ()
+    promises: Promises = NO_PROMISES
 
 
 @dataclass(slots=True, eq=False, repr=False)
@@ -316,6 +323,11 @@ class ClusterView:
     """In durable mode, the failed nodes of the shard that no longer count (see terms.py)."""
     former_shards: frozenset[str] = frozenset()
     """Earlier ids of our shard's data, which data files may still have (see shard_data.py)."""
+    charter: Charter | None = None
+    """The cluster's id and the layout in force, if it manages itself."""
+    started_with: tuple[Layout, ...] = ()
+    """The `cluster-layout` of the last start, and of a later CONFIG REWRITE (see charters.py)."""
+    promises: Promises = NO_PROMISES
     state_ok: bool = False
     size: int = 0
     """The number of primaries with slots."""
@@ -530,6 +542,9 @@ class ClusterView:
             outdated=frozenset(node.id for node in self.others() if node.is_outdated),
             retired=self.retired,
             former_shards=self.former_shards,
+            charter=self.charter,
+            started_with=self.started_with,
+            promises=self.promises,
         )
 
     def _to_save(self, node: Node) -> SavedNode:

@@ -107,7 +107,7 @@ RENAMED = {
     "dataset.murmur": "dataset.algorithms.hll_loops",
     "dataset.radix_trees": "dataset.types.stream_radix_tree",
     "dataset.ranking": "dataset.structures.score_index",
-    "dataset.scored_algebra": "dataset.types.sorted_set_algebra",
+    "dataset.scored_algebra": "compatibility.weighted_sources",
     "dataset.shapes": "dataset.types.hash_shapes",
     "dataset.sparse_registers": "dataset.types.hyperloglog",
     "dataset.stream_filling": "dataset.types.stream_append",

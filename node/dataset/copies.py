@@ -49,4 +49,6 @@ class Copies:
         return sum(holder.held_bytes for holder in self._holders) if self._holders else 0
 
     def held_by(self, job: CopyJob) -> int:
+        if not self._holders:  # iterating over weak references is slow even then
+            return 0
         return sum(holder.held_bytes for holder, its_job in self._holders.items() if its_job is job)

@@ -12,8 +12,8 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import Protocol
 
-from shoal.node.dataset.observers import KeyIndex
-from shoal.node.dataset.subscriptions import IndexFactory, KeyFilter, failure_of
+from shoal.node.dataset.observers import KeyIndex, failure_of
+from shoal.node.dataset.subscriptions import IndexFactory, KeyFilter
 from shoal.node.dataset.types.values import Value
 
 KEYS_PER_SCAN = 64
@@ -62,7 +62,7 @@ class _Entry:
 
     def __init__(self, index: KeyIndex) -> None:
         self.index = index
-        self.keys = KeyFilter.of(index.types, index.prefixes)
+        self.keys = KeyFilter(index.types, index.prefixes)
         self.counted_bytes = 0
 
 
@@ -83,7 +83,7 @@ class Indexes:
     def refresh(self) -> None:
         """Call this after the attributes of an index have changed."""
         for entry in self._entries.values():
-            entry.keys = KeyFilter.of(entry.index.types, entry.index.prefixes)
+            entry.keys = KeyFilter(entry.index.types, entry.index.prefixes)
         self._list_entries()
 
     def _list_entries(self) -> None:

@@ -6,12 +6,18 @@ Its clocks, counters and observers are in the base class, in `keyspace_state.py`
 from __future__ import annotations
 
 from itertools import islice
+from typing import TYPE_CHECKING
 
 from shoal.node.dataset.database import Database
-from shoal.node.dataset.keyspace_state import KeyspaceState
 from shoal.node.dataset.structures.lfu import LfuSettings
 from shoal.node.dataset.subscriptions import IndexFactory
 from shoal.node.dataset.types.module_values import ModuleData
+from shoal.node.implementation import IS_COMPILED
+
+if IS_COMPILED and not TYPE_CHECKING:
+    from shoal.node.dataset.native.keyspace_state import KeyspaceState
+else:
+    from shoal.node.dataset.keyspace_state import KeyspaceState
 
 
 class Keyspace(KeyspaceState):

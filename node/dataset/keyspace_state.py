@@ -1,3 +1,4 @@
+# cython: annotation_typing=False
 """The state that all databases of a node share: clocks, counters, settings and observers.
 
 There are two clocks, and the server sets both once per turn. `now_ms` is Unix time, used for expiry and

@@ -75,7 +75,11 @@ class KeyObserver:
     """Leaves out the events after which the key has a value of another class."""
 
     def key_changed(self, event: KeyEvent) -> None:
-        """Called after each change. A command may make several."""
+        """Called for each change. A command may make several, and may have made all before the first call."""
+
+    def wants_expired_keys(self) -> bool:
+        """While no observer of `Change.EXPIRED` does, the active expire cycle deletes keys without events."""
+        return True
 
     def keys_replaced(self, databases: Sequence[ObservedDatabase], cause: str) -> None:
         """Called after all keys of some databases have changed at once. No event names these keys.
@@ -150,3 +154,13 @@ class Snapshot(Protocol):
 
     def write_early(self) -> None:
         """Write the keys that were preserved because they are about to change."""
+
+
+class ObserverError(Exception):
+    """An observer, an index or a snapshot has raised an exception."""
+
+
+def failure_of(subscriber: object, error: Exception) -> Exception:
+    if isinstance(error, MemoryError):
+        return MemoryError()
+    return ObserverError(f"{type(subscriber).__name__} has raised {error!r}")

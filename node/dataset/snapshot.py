@@ -27,9 +27,9 @@ from collections.abc import Iterable, Iterator
 from typing import NamedTuple, Protocol, runtime_checkable
 
 from shoal.node.dataset.keyspace import Keyspace
+from shoal.node.dataset.observers import ObserverError
 from shoal.node.dataset.storage.key_cursor import KeyCursor
 from shoal.node.dataset.storage.records import AccessInfo, Record, StringBatch
-from shoal.node.dataset.subscriptions import ObserverError
 from shoal.node.dataset.types.sizes import value_bytes
 from shoal.node.dataset.types.values import Value, effort_of, type_of
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator
 from random import Random
-from typing import TypeVar, cast
+from typing import TYPE_CHECKING, TypeVar, cast
 
 from shoal.cluster.slots import SLOT_COUNT, bitmap_to_slots, key_slot
 from shoal.node.dataset.expiry.field_expiry import ExpiringHashes
@@ -17,10 +17,10 @@ from shoal.node.dataset.subscriptions import IndexFactory
 from shoal.node.dataset.types.values import Value
 from shoal.node.implementation import IS_COMPILED
 
-if IS_COMPILED:
-    from shoal.node.dataset.native.key_store import KeyStore
+if IS_COMPILED and not TYPE_CHECKING:
+    from shoal.node.dataset.native.key_access import KeyAccess
 else:
-    from shoal.node.dataset.storage.key_store import KeyStore
+    from shoal.node.dataset.key_access import KeyAccess
 
 Index = TypeVar("Index", bound=KeyIndex)
 
@@ -29,14 +29,11 @@ MAX_DRAWS = 16
 """How often a sample tries to replace a hidden key."""
 
 
-class StoredKeys:
-    """The part of `Database` that owns its store and the indexes of that store."""
+class StoredKeys(KeyAccess):
+    """The part of `Database` that uses its store and its indexes as a whole."""
 
-    def __init__(self, keyspace: KeyspaceState) -> None:
-        self.keyspace = keyspace
-        self.store = KeyStore(keyspace)
-        self.indexes = Indexes(keyspace, self._index_factories())
-        self._hidden: frozenset[int] = frozenset()
+    def __init__(self, keyspace: KeyspaceState, index: int) -> None:
+        super().__init__(keyspace, index, Indexes(keyspace, _index_factories(keyspace)))
         self.hidden_bits = 0
 
     def exchange_keys(self, other: StoredKeys) -> None:
@@ -59,14 +56,6 @@ class StoredKeys:
     def data_bytes(self) -> int:
         """The memory of the keys and their indexes."""
         return self.store.data_bytes + self.indexes.data_bytes
-
-    def stored(self, key: bytes) -> Value | None:
-        """Return the key's value even if it is expired."""
-        return self.store.get(key)
-
-    def recount(self, key: bytes) -> None:
-        """Count the memory of a value that has changed in place. `Database.changed` does this too."""
-        self.store.recount(key)
 
     # --- indexes -----------------------------------------------------------------------------------
 
@@ -93,17 +82,10 @@ class StoredKeys:
         scan = self.indexes.filling.get(factory)
         return 1.0 if scan is None else scan.progress
 
-    @property
-    def expiring_hashes(self) -> ExpiringHashes:
-        return self.index_of(ExpiringHashes)
-
-    def _index_factories(self) -> list[IndexFactory]:
-        defined = [factory for data in self.keyspace.module_data.values() for factory in data.indexes()]
-        return [ExpiringHashes, *self.keyspace.index_factories, *defined]
-
     def build_indexes(self) -> None:
         """Bring the indexes in line with the keyspace's factories."""
-        wanted, indexes = dict.fromkeys(self._index_factories() + self.indexes.on_demand), self.indexes
+        indexes = self.indexes
+        wanted = dict.fromkeys(_index_factories(self.keyspace) + indexes.on_demand)
         for factory, index in indexes.by_factory.items():
             if factory not in wanted:
                 indexes.drop(factory)
@@ -187,9 +169,6 @@ class StoredKeys:
         for index in self.indexes.by_factory.values():
             index.slots_hidden(self._hidden)
 
-    def is_hidden(self, key: bytes) -> bool:
-        return bool(self._hidden) and key_slot(key) in self._hidden
-
     def is_visible(self, key: bytes) -> bool:
         return self.store.get(key) is not None and not self.is_hidden(key)
 
@@ -239,7 +218,7 @@ class StoredKeys:
     def random_key(self, rng: Random) -> bytes | None:
         """Return a random key, or None if there is none. The choice is uniform unless slots are hidden."""
         key = self.store.random_key(rng)
-        return self._any_visible_key(rng) if key is not None and key_slot(key) in self._hidden else key
+        return self._any_visible_key(rng) if key is not None and self.is_hidden(key) else key
 
     def sample(self, rng: Random, count: int) -> list[bytes]:
         """Return up to `count` uniformly random keys for eviction, possibly with repeats."""
@@ -272,6 +251,11 @@ class StoredKeys:
             if (slot := self.next_slot(start)) is not None:
                 return rng.choice(self.store.scan_slot(slot, 0, 16)[1])
         return None
+
+
+def _index_factories(keyspace: KeyspaceState) -> list[IndexFactory]:
+    defined = [factory for data in keyspace.module_data.values() for factory in data.indexes()]
+    return [ExpiringHashes, *keyspace.index_factories, *defined]
 
 
 def _reverse_bits(position: int) -> int:

@@ -9,11 +9,13 @@ from __future__ import annotations
 from collections.abc import Generator
 from io import BytesIO
 from itertools import chain
+from struct import Struct
 
 from shoal.node.dataset.snapshot import LARGE_VALUE_ELEMENTS
 from shoal.node.dataset.types.hashes import ExpiringHash
 from shoal.node.dataset.types.module_values import ModuleValue
 from shoal.node.dataset.types.values import Value, is_empty
+from shoal.node.implementation import IS_COMPILED
 from shoal.node.persistence import rdb_format as rdb
 from shoal.node.persistence.crc64 import crc64
 from shoal.node.persistence.errors import NeedMore, RdbError
@@ -25,6 +27,9 @@ from shoal.node.persistence.rdb_values import ValueReader
 from shoal.node.persistence.rdb_writer import encode_value
 from shoal.node.resp.replies import CommandError
 
+if IS_COMPILED:
+    from shoal.node.persistence.native.rdb_decoding import decode_value
+
 WRONG_CHECKSUM = "ERR DUMP payload version or checksum are wrong"
 BAD_FORMAT = "ERR Bad data format"
 BUSY_KEY = "BUSYKEY Target key name already exists."
@@ -32,7 +37,8 @@ INVALID_TTL = "ERR Invalid TTL value, must be >= 0"
 TOO_LARGE = "ERR the payload would be larger than 512 MB and proto-max-bulk-len"
 NO_MEMORY = "OOM the system has no memory for this value"
 MAX_BYTES = 512 << 20
-_FOOTER_BYTES = 10
+_FOOTER = Struct("<HQ")
+_FOOTER_BYTES = _FOOTER.size
 _STEP_BYTES, _LARGE_BYTES = 8 << 10, 64 << 10
 
 
@@ -71,21 +77,23 @@ def has_deadlines(value: Value) -> bool:
 
 def checked(payload: bytes, *, trusted: bool = False) -> bytes:
     """Verify and strip the footer, or raise CommandError. `trusted` skips the checksum."""
-    covered = payload[:-8]
-    if len(payload) < _FOOTER_BYTES or not rdb.readable_version(int.from_bytes(covered[-2:], "little")):
+    if len(payload) < _FOOTER_BYTES:
         raise CommandError(WRONG_CHECKSUM)
-    if not trusted and int.from_bytes(payload[-8:], "little") != crc64(covered):
+    version, checksum = _FOOTER.unpack_from(payload, -_FOOTER_BYTES)
+    if not rdb.readable_version(version) or (not trusted and checksum != crc64(payload[:-8])):
         raise CommandError(WRONG_CHECKSUM)
-    return covered[:-2]
+    return payload[:-_FOOTER_BYTES]
 
 
 def restore(payload: bytes, *, trusted: bool = False) -> Value:
     """Deserialize a payload. Raises RESTORE's CommandError if it is corrupt or unsupported."""
-    return read_value(checked(payload, trusted=trusted), int.from_bytes(payload[-10:-8], "little"))
+    return read_value(checked(payload, trusted=trusted), _FOOTER.unpack_from(payload, -_FOOTER_BYTES)[0])
 
 
 def read_value(body: bytes, version: int = rdb.RDB_VERSION) -> Value:
     """Decode exactly one type byte and value, or raise CommandError."""
+    if IS_COMPILED and (decoded := decode_value(body)) is not None:
+        return decoded
     source = RdbSource(body)
     try:
         value = ValueReader(rdb.object_type(source.byte(), version)).read(source)

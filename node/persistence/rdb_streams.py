@@ -12,7 +12,6 @@ There are five versions. Shoal reads all, and writes version 2, which Redis 7.0 
 from __future__ import annotations
 
 from collections.abc import Callable, Generator, Iterator
-from contextlib import suppress
 from typing import Any
 
 from shoal.node.dataset.algorithms.numbers import as_int64
@@ -22,11 +21,15 @@ from shoal.node.dataset.types.stream_groups import ConsumerGroup
 from shoal.node.dataset.types.stream_ids import ID_BYTES, SEQUENCE_BITS, SEQUENCE_MAX, make_id
 from shoal.node.dataset.types.stream_nodes import DELETED, SAME_FIELDS, StreamNode
 from shoal.node.dataset.types.streams import Stream
+from shoal.node.implementation import IS_COMPILED
 from shoal.node.persistence import rdb_format as rdb
 from shoal.node.persistence.errors import NeedMore, RdbError
 from shoal.node.persistence.rdb_encodings import listpack
 from shoal.node.persistence.rdb_primitives import StringEncoder, encode_length, encode_string
 from shoal.node.persistence.rdb_source import RdbSource
+
+if IS_COMPILED:
+    from shoal.node.persistence.native.rdb_decoding import read_elements
 
 NOTHING_READ = -1
 """Encodes an unknown count of read entries."""
@@ -211,8 +214,10 @@ def _read_released(group: ConsumerGroup, unassigned: Unassigned) -> Generator[Pr
 
 def _node(first_id: int, blob: bytes) -> StreamNode:
     """A node from its listpack: counts, the common fields, a zero, and the entries with their sizes."""
-    with suppress(ValueError):  # the slow way below rewrites an unusual node, or names the damage
+    try:
         return StreamNode.of_listpack(first_id, blob)
+    except ValueError:
+        pass  # the slow way below rewrites an unusual node, or names the damage
     try:
         return _node_of_elements(first_id, listpack(blob))
     except (IndexError, ValueError):
@@ -270,7 +275,10 @@ def _key_and_listpack(source: RdbSource) -> tuple[int, bytes]:
     key = source.string()
     if len(key) != ID_BYTES:
         raise RdbError("a stream's node has no id for a key")
-    return int.from_bytes(key, "big"), source.string()
+    blobs: list[bytes] = []
+    if IS_COMPILED:
+        read_elements(source, blobs, 1, False)
+    return int.from_bytes(key, "big"), blobs[0] if blobs else source.string()
 
 
 def _two_lengths(source: RdbSource) -> int:

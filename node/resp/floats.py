@@ -3,6 +3,12 @@
 from __future__ import annotations
 
 import math
+from collections.abc import Iterable
+
+from shoal.node.implementation import IS_COMPILED
+
+if IS_COMPILED:
+    from shoal.node.resp.native import floats as compiled
 
 _MAX_PLAIN = float(1 << 62)
 _MIN_PLAIN = -_MAX_PLAIN
@@ -22,6 +28,10 @@ def format_float(number: float) -> bytes:
     before, _, after = mantissa.partition(".")
     text = lay_out((before + after).lstrip("-0"), int(exponent or 0) - len(after))
     return (f"-{text}" if number < 0 else text).encode()
+
+
+def format_floats(numbers: Iterable[float]) -> list[bytes]:
+    return list(map(compiled.format_float if IS_COMPILED else format_float, numbers))
 
 
 def format_lua_number(number: float) -> bytes:

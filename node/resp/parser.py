@@ -76,7 +76,7 @@ class QueryBufferExceeded(ProtocolError):  # noqa: N818
 class CommandParser:
     """One client's incoming bytes. `feed` returns the commands completed by them, in order."""
 
-    __slots__ = ("_incremental", "at_boundary", "error", "has_more")
+    __slots__ = ("_incremental", "at_boundary", "awaited", "awaits_login", "error", "has_more")
 
     def __init__(self) -> None:
         self._incremental = IncrementalParser()
@@ -85,6 +85,10 @@ class CommandParser:
         self.has_more = False
         """Whether `feed` stopped early, so that feeding b"" may give more."""
         self.at_boundary = True
+        self.awaits_login = False
+        """Whether only `restricted` keeps it from being at a boundary."""
+        self.awaited = 0
+        """While a start is set aside, the least that is missing of it. Otherwise 0."""
 
     @property
     def buffered(self) -> int:
@@ -93,13 +97,15 @@ class CommandParser:
 
     @property
     def unparsed(self) -> int:
-        """The buffered bytes that do not form a complete argument yet."""
+        """The buffered bytes that do not form a complete argument yet. Parses a start that is set aside."""
+        if self.awaited:
+            self.feed(b"")
         return len(self._incremental.buffer)
 
     @property
     def lacking(self) -> int:
         """The bytes still missing from a partly received argument."""
-        return self._incremental.lacking
+        return self.awaited or self._incremental.lacking
 
     @property
     def restricted(self) -> bool:
@@ -109,12 +115,22 @@ class CommandParser:
     def restrict(self, restricted: bool) -> None:
         """Apply or lift the limits for a client that still has to authenticate."""
         self._incremental.restricted = restricted
+        self.awaited = 0
         self._update_boundary()
 
     def limit(self, max_bulk_bytes: int, max_query_bytes: int) -> None:
         """Set `proto-max-bulk-len` and `client-query-buffer-limit`."""
         self._incremental.max_bulk_bytes = max_bulk_bytes
         self._incremental.max_query_bytes = max_query_bytes
+
+    def set_aside(self, start: bytearray, awaited: int) -> None:
+        """Keep the start of a command unparsed. The compiled loop takes it back when more arrives."""
+        self._incremental.buffer, self.awaited, self.at_boundary = start, awaited, False
+
+    def take_back(self) -> bytearray:
+        start, self._incremental.buffer = self._incremental.buffer, bytearray()
+        self.awaited, self.at_boundary = 0, True
+        return start
 
     def feed(self, data: bytes) -> list[Arguments]:
         """Return the commands that are now complete, skipping empty ones (`*0` or a blank line).
@@ -123,6 +139,7 @@ class CommandParser:
         `has_more` is set, feed b"" to continue. Nothing is returned after an error.
         """
         commands: list[Arguments] = []
+        self.awaited = 0
         if not self.at_boundary and self.error is None:
             data = self._feed_incrementally(data, commands, only_one=True)
         if self.at_boundary and data and data[0] == _ARRAY and len(data) <= self._incremental.max_bulk_bytes:
@@ -153,9 +170,9 @@ class CommandParser:
         """Update `has_more`, and `at_boundary`, which allows the fast parsers for the next read."""
         incremental = self._incremental
         self.has_more = incremental.stopped_early and self.error is None
-        self.at_boundary = self.error is None and not (
-            incremental.buffer or incremental.missing or incremental.restricted
-        )
+        is_empty = self.error is None and not (incremental.buffer or incremental.missing)
+        self.at_boundary = is_empty and not incremental.restricted
+        self.awaits_login = is_empty and incremental.restricted and not self.has_more
 
 
 class FastParser:

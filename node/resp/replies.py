@@ -74,6 +74,8 @@ OK = Status(b"OK")
 PONG = Status(b"PONG")
 QUEUED = Status(b"QUEUED")
 
+NOT_AN_INTEGER = "ERR value is not an integer or out of range"
+
 
 class CommandError(Exception):
     """An error reply. `text` is the line after the `-`, and its first word is the error code.

@@ -171,6 +171,8 @@ def _tuple2(reply: tuple[Reply, ...]) -> bytes:
 def _pair_list2(reply: PairList) -> bytes:
     """Formats the scores first, so that `frame` can encode everything in bulk."""
     keys, values = reply.keys, reply.values
+    if IS_COMPILED and len(keys) == len(values) > PART:
+        return _pair_list_in_parts(reply, 2)
     if set(map(type, values)) != _ONLY_DOUBLES:
         return _array2([item for pair in zip(keys, values, strict=True) for item in pair])
     parts = [b"*%d\r\n" % (2 * len(keys))]
@@ -179,6 +181,15 @@ def _pair_list2(reply: PairList) -> bytes:
         texts = [b""] * (2 * len(scores))
         texts[::2], texts[1::2] = keys[start : start + PART], map(format_float, scores)
         parts.append(frame(texts))
+    return b"".join(parts)
+
+
+def _pair_list_in_parts(reply: PairList, resp: int) -> bytes:
+    """The compiled writer takes no long reply at once, because other threads must run meanwhile."""
+    parts = [b"*%d\r\n" % (len(reply.keys) * (1 if resp == 3 else 2))]
+    for start in range(0, len(reply.keys), PART):
+        part = PairList(reply.keys[start : start + PART], reply.values[start : start + PART])
+        parts.append(encode(part, resp).partition(b"\r\n")[2])
     return b"".join(parts)
 
 
@@ -241,6 +252,8 @@ def _pairs3(reply: Pairs | ByKey) -> bytes:
 
 
 def _pair_list3(reply: PairList) -> bytes:
+    if IS_COMPILED and len(reply.keys) == len(reply.values) > PART:
+        return _pair_list_in_parts(reply, 3)
     return _many3(b"*", [*map(list, zip(reply.keys, reply.values, strict=True))])
 
 

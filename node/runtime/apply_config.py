@@ -1,7 +1,7 @@
 """Where CONFIG SET takes effect for directives that need a socket, a file or the process.
 
 Hooks run in the order of registration, after those in `node/server/apply_config.py`. A directive that is read
-on every use, such as `tcp-keepalive` or `dbfilename`, needs no hook.
+on every use, such as `timeout` or `dbfilename`, needs no hook.
 """
 
 from __future__ import annotations
@@ -64,6 +64,7 @@ def register_node_hooks(
     config.on_change(["tls-port"], lambda: _rebind(listeners, log, PORT_TAKEN))
     config.on_change(["cluster-sentinel-port"], lambda: _apply_sentinel_port(config, listeners, log))
     config.on_change(["bind"], lambda: _rebind(listeners, log, ADDRESS_TAKEN))
+    config.on_change(["tcp-keepalive"], listeners.apply_keepalive)
     config.on_change(["maxclients"], lambda: _apply_maxclients(config))
     config.on_change(["cluster-link-sendbuf-limit", "bind-source-addr"], apply_bus)
     config.on_change(["oom-score-adj", "oom-score-adj-values"], apply_oom_score)

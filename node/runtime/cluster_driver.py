@@ -22,6 +22,8 @@ class ClusterDriver:
         self.server = server
         self._system = system
         self._finish_turn = finish_turn
+        self.is_resting = False
+        self.on_resting_tick: Callable[[], None] = lambda: None
         self._next_tick_ms = 0
         self._deadline_moved = self._system.Event()
         self._heartbeat: Heartbeat | None = None
@@ -36,16 +38,26 @@ class ClusterDriver:
     def cluster_event(self, event: Event) -> None:
         """Step the state machine and perform its effects."""
         assert self.server.cluster is not None
-        if (
-            self._unreachable_ids
-            and isinstance(event, MessageReceived)
-            and self._sender_of(event) in self._unreachable_ids
-        ):
-            self._lossy_links.add(event.link)
+        if self._unreachable_ids and isinstance(event, MessageReceived) and self._is_lost(event):
             return
         self._system.update_clocks(self.server.keyspace)
         self.server.cluster.step(event)
         self._finish_turn()
+
+    def publishes_received(self, events: Iterable[MessageReceived]) -> None:
+        """Deliver Pub/Sub messages with a light header, all in one turn."""
+        assert self.server.cluster is not None
+        self._system.update_clocks(self.server.keyspace)
+        for event in events:
+            if not (self._unreachable_ids and self._is_lost(event)):
+                self.server.cluster.relay(event)
+        self._finish_turn()
+
+    def _is_lost(self, event: MessageReceived) -> bool:
+        is_lost = self._sender_of(event) in self._unreachable_ids
+        if is_lost:
+            self._lossy_links.add(event.link)
+        return is_lost
 
     def simulate_partition(self, node_ids: Iterable[str]) -> None:
         """Drop the packets of exactly these nodes from now on, and close the links that have lost any.
@@ -85,13 +97,15 @@ class ClusterDriver:
         if self._system.needs_heartbeat:
             self._heartbeat.start()
         while True:
-            self._next_tick_ms = cluster.machine.next_deadline()
+            self._next_tick_ms = cluster.machine.next_deadline(is_resting=self.is_resting)
             seconds = (self._next_tick_ms - self._system.steady_ms()) / 1000
             if seconds <= 0:
                 if seconds < -LATE_SECONDS:
                     await let_links_read(self._system)
                 self.cluster_event(Tick())
                 self._heartbeat.mark_served(saves.limit_to_saved(cluster.machine.header()))
+                if self.is_resting:
+                    self.on_resting_tick()
                 await self._system.checkpoint()
             else:
                 self._deadline_moved = self._system.Event()
@@ -102,6 +116,10 @@ class ClusterDriver:
         """Bring the next tick forward if an event has made the deadline earlier."""
         if deadline_ms < self._next_tick_ms:
             self._deadline_moved.set()
+
+    def end_rest(self) -> None:
+        self.is_resting = False
+        self._deadline_moved.set()
 
     def stop_heartbeat(self) -> None:
         if self._heartbeat is not None:

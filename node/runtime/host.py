@@ -19,7 +19,7 @@ from shoal.node.runtime.process.heap import heap_meter
 from shoal.node.runtime.process.memory import peak_resident_bytes, resident_bytes, system_memory_bytes
 from shoal.node.runtime.process.trimming import trim_heap
 from shoal.node.runtime.process.working_directory import located
-from shoal.node.server.state.host import ProcessFacts
+from shoal.node.server.state.host import CpuTimes, ProcessFacts
 from shoal.text_files import read_text
 
 
@@ -27,8 +27,14 @@ class RealHost:
     def __init__(self, crash_report: CrashReport) -> None:
         self.is_asleep = False
         self._crash_report = crash_report
-        self._operating_system = f"{platform.system()} {platform.release()} {platform.machine()}"
-        self._system_memory = system_memory_bytes()
+        self._facts = ProcessFacts(
+            process_id=os.getpid(),
+            executable=sys.executable,
+            operating_system=f"{platform.system()} {platform.release()} {platform.machine()}",
+            python=platform.python_version(),
+            multiplexing="epoll" if HAS_EPOLL else "kqueue",
+            system_memory_bytes=system_memory_bytes(),
+        )
         self._disk = Disk()
 
     def heap_bytes(self) -> int | None:
@@ -39,22 +45,18 @@ class RealHost:
         return time.process_time()
 
     def facts(self) -> ProcessFacts:
+        return self._facts
+
+    def cpu_times(self) -> CpuTimes:
         own = resource.getrusage(resource.RUSAGE_SELF)
         children = resource.getrusage(resource.RUSAGE_CHILDREN)
-        return ProcessFacts(
-            process_id=os.getpid(),
-            executable=sys.executable,
-            operating_system=self._operating_system,
-            python=platform.python_version(),
-            multiplexing="epoll" if HAS_EPOLL else "kqueue",
-            resident_bytes=resident_bytes(),
-            peak_resident_bytes=peak_resident_bytes(),
-            system_memory_bytes=self._system_memory,
-            cpu_system=own.ru_stime,
-            cpu_user=own.ru_utime,
-            cpu_system_children=children.ru_stime,
-            cpu_user_children=children.ru_utime,
-        )
+        return CpuTimes(own.ru_stime, own.ru_utime, children.ru_stime, children.ru_utime)
+
+    def resident_bytes(self) -> int:
+        return resident_bytes()
+
+    def peak_resident_bytes(self) -> int:
+        return peak_resident_bytes()
 
     def release_memory(self) -> None:
         """Collect garbage and ask the C library to return its free pages."""

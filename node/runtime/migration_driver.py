@@ -1,4 +1,4 @@
-"""Gives atomic slot migrations and shard queries their turns, and moves the bytes of their connections."""
+"""Gives atomic migrations, shard queries and the shared state their turns, and moves their bytes."""
 
 from __future__ import annotations
 
@@ -93,7 +93,7 @@ class _Connection:
 
 
 class MigrationDriver:
-    """Performs the effects of `SlotMigrations` and `ShardQueries`, which share their `PeerLinks`."""
+    """Performs the effects of `SlotMigrations`, `ShardQueries` and `SharedState`, which share `PeerLinks`."""
 
     def __init__(
         self,
@@ -137,7 +137,11 @@ class MigrationDriver:
             self._finish_turn()  # a step relies on all earlier effects
             self._is_due = self._system.Event()
             self._system.update_clocks(self._server.keyspace)
-            delays_ms = self._migrations.advance(), self._queries.advance()
+            delays_ms = (
+                self._migrations.advance(),
+                self._queries.advance(),
+                self._server.shared_state.advance(),
+            )
             self._finish_turn()
             delay_ms = min(inf if each is None else each for each in delays_ms)
             with self._system.move_on_after(delay_ms / 1000):

@@ -16,9 +16,11 @@ from typing import cast
 
 import trio
 
+from shoal.cluster.bus.messages import is_light_publish
 from shoal.cluster.effects import (
     CloseLink,
     Connect,
+    DeliverPublish,
     LogLine,
     PersistConfig,
     ReplicateOpenSlots,
@@ -31,6 +33,7 @@ from shoal.cluster.state.view import SavedConfig
 from shoal.node.runtime.apply_config import register_node_hooks, register_tls_hooks
 from shoal.node.runtime.cluster_driver import ClusterDriver
 from shoal.node.runtime.disk.aof import AppendOnlyFile
+from shoal.node.runtime.disk.aof_loader import LoadingFailed
 from shoal.node.runtime.disk.boot_note import BootNote
 from shoal.node.runtime.disk.disk_sync_io import DiskSyncIo
 from shoal.node.runtime.disk.kept_copies import KeptCopies
@@ -38,6 +41,7 @@ from shoal.node.runtime.disk.loading import load_at_startup, reload_aof, reload_
 from shoal.node.runtime.disk.nodes_file import NodesFile
 from shoal.node.runtime.disk.nodes_file_saves import NodesFileSaves
 from shoal.node.runtime.disk.rdb_saver import RdbSaver
+from shoal.node.runtime.disk.shared_file import SharedFile
 from shoal.node.runtime.disk.snapshot_file import SnapshotFile
 from shoal.node.runtime.migration_driver import MigrationDriver
 from shoal.node.runtime.network.bus_guard import BusGuard
@@ -58,6 +62,7 @@ from shoal.node.runtime.process.fatal_errors import GuardedNursery
 from shoal.node.runtime.process.log import Log
 from shoal.node.runtime.process.oom_score import OomScore
 from shoal.node.runtime.process.trimming import Trimmer
+from shoal.node.runtime.rest import Rest
 from shoal.node.runtime.shutdown import ShutdownSequence
 from shoal.node.runtime.system import SYSTEM, System
 from shoal.node.server.cluster.settings import apply_config
@@ -92,6 +97,10 @@ from shoal.node.server.state.effects import (
 from shoal.node.server.state.session import Session
 
 CRON_SECONDS = 0.1
+RESTING_CRON_SECONDS = 1.05
+"""In a cluster, the tick of the state machine comes a little earlier, and both share one wake-up."""
+ROUTINE_EFFECTS = frozenset({Send, SendToPrimary})
+"""Those of a resting node."""
 
 
 class NodeRuntime:
@@ -127,7 +136,9 @@ class NodeRuntime:
         self.cluster_driver = ClusterDriver(server, self.finish_turn, system)
         self.oom_score = OomScore(server.config, log)
         self.exit_status = 0
-        self._cron_wanted = self.system.Event()
+        self.rest = Rest(server, system, self._has_periodic_work, self._end_rest)
+        self.cluster_driver.on_resting_tick = self._share_tick
+        self._cron_wanted, self._last_cron_ms = self.system.Event(), 0
         self._deferred_saves: deque[Session] = deque()
         """Clients whose SAVE waits for a script to end."""
         self.config_saves: NodesFileSaves | None = None
@@ -150,7 +161,7 @@ class NodeRuntime:
             self.reactor = Reactor(self.server, self, nursery)
             self.bus = Bus(self.cluster_driver, nursery, BusGuard(self.server.config, certificates, self.log))
             self.migrations = MigrateConnections(self.server, self.reactor, nursery, certificates)
-            self.primary_connection = PrimaryConnection(self.server, self.finish_turn, nursery, certificates)
+            self.primary_connection = PrimaryConnection(self.server, self.reactor, nursery, certificates)
             self.server.link_buffer = self.bus.link_buffer
             self.append_only.run_with(nursery.start_soon)
             tls = TlsClients(self.reactor, certificates, self.log)
@@ -160,16 +171,17 @@ class NodeRuntime:
             nursery.start_soon(certificates.watch_files)
             nursery.start_soon(self.reactor.run)
             nursery.start_soon(self._run_cron)
-            nursery.start_soon(Defragmenter(self.server).run)
+            nursery.start_soon(Defragmenter(self.server).run, self.rest)
             nursery.start_soon(self.shutdown.handle_signals, self._wake_cron)
             if sockets.http:
                 self._serve_http(sockets.http)
             self.log.notice("Server initialized")
             systemd.report(self.server.config.supervised, systemd.LOADING)
+            self._start_shared_state()
             await load_at_startup(self.server, self.log, self.append_only, saved)
             if self.nodes_file is not None:
                 machine = self._join_cluster(saved, sockets.bus)
-                nursery.start_soon(look_up_hostnames, machine, self.cluster_driver.cluster_event)
+                nursery.start_soon(look_up_hostnames, machine, self.cluster_driver.cluster_event, self.rest)
                 self.migration_driver = MigrationDriver(
                     self.server, self.finish_turn, nursery, certificates, self.append_only.appender
                 )
@@ -191,6 +203,16 @@ class NodeRuntime:
         http = build_http_server(self.server, self.log)
         for sock in listening:
             self.nursery.start_soon(http.serve, sock)
+
+    def _start_shared_state(self) -> None:
+        """Its users and directives apply from the first client on, and to loading. Raises LoadingFailed."""
+        if self.nodes_file is not None:
+            shared = self.server.shared_state
+            shared.store.file = SharedFile(self.nodes_file.path, self.append_only.directory.disk)
+            try:
+                shared.start()
+            except DirectiveError as error:
+                raise LoadingFailed(str(error)) from None
 
     def _join_cluster(self, saved: SavedConfig | None, listening: list[socket.socket]) -> ClusterMachine:
         """Start cluster mode. Other nodes rely on this one from here on, so the dataset must be loaded."""
@@ -235,11 +257,7 @@ class NodeRuntime:
         server, saves = self.server, self.config_saves
         while True:
             while server.effects or server.aof.pending:
-                for effect in server.take_effects():
-                    if saves is None or not saves.must_be_durable:
-                        self._perform(effect)
-                    elif (admitted := saves.admit(effect)) is not None:
-                        self._perform(admitted)
+                self._perform_all(server.take_effects())
             if saves is None or not saves.is_due:
                 break
             saves.end_turn()
@@ -247,17 +265,44 @@ class NodeRuntime:
                 break
         if self._boot_note is not None:
             self._boot_note.check()
+        if self.rest.is_resting:
+            self.rest.update()
         cluster = server.cluster
         if cluster is not None and cluster.has_stepped:
             cluster.has_stepped = False
-            self.cluster_driver.reschedule(cluster.machine.next_deadline())
+            self.cluster_driver.reschedule(cluster.machine.next_deadline(is_resting=self.rest.is_resting))
+
+    def _perform_all(self, effects: list[ServerEffect]) -> None:
+        """Consecutive Pub/Sub messages for other nodes are sent together."""
+        saves = self.config_saves
+        publishes: list[Send] = []
+        for effect in effects:
+            if type(effect) not in ROUTINE_EFFECTS:
+                self.rest.was_disturbed = True
+            needs_save = saves is not None and saves.must_be_durable
+            if type(effect) is Send and is_light_publish(effect.message) and not needs_save:
+                publishes.append(effect)
+                continue
+            if publishes:
+                self.bus.send_all(publishes)
+                publishes = []
+            if saves is None or not needs_save:
+                self._perform(effect)
+            elif (admitted := saves.admit(effect)) is not None:
+                self._perform(admitted)
+        if publishes:
+            self.bus.send_all(publishes)
 
     def _perform(self, effect: ServerEffect) -> None:
         match effect:
+            case SendToPrimary():  # listed first, because each marker has one
+                if self._boot_note is not None:
+                    self._boot_note.check()
+                self.primary_connection.send(effect)
             case Send():
                 self.bus.send(effect)
-            case TopologyChanged() | ReplicateOpenSlots() if self.server.cluster is not None:
-                self.server.cluster.apply(effect)  # listed early, because each SETSLOT has them
+            case DeliverPublish() | TopologyChanged() | ReplicateOpenSlots():
+                self._apply_to_cluster(effect)  # listed early, because each PUBLISH or SETSLOT has them
             case LogLine(level, text):
                 self.log.write(level, text)
             case PersistConfig(fsync):
@@ -311,30 +356,34 @@ class NodeRuntime:
                     self.oom_score.apply_config(is_primary=self.server.is_primary)
             case OpenPrimaryLink():
                 self.primary_connection.open(effect)
-            case SendToPrimary():
-                if self._boot_note is not None:
-                    self._boot_note.check()
-                self.primary_connection.send(effect)
             case ClosePrimaryLink():
                 self.primary_connection.close(effect)
             case CloseSession(session):
                 self.reactor.close_session(session)
             case _:
-                assert self.server.cluster is not None
-                self.server.cluster.apply(effect)
+                self._apply_to_cluster(effect)
+
+    def _apply_to_cluster(self, effect: ServerEffect) -> None:
+        assert self.server.cluster is not None
+        self.server.cluster.apply(effect)
 
     # --- background work ---------------------------------------------------------------------------
 
     async def _run_cron(self) -> None:
-        """Run periodic work ten times a second: a turn for the jobs that poll, save points and so on."""
+        """Run periodic work ten times a second: a turn for the jobs that poll, save points and so on.
+
+        A resting node does that once a second.
+        """
         after_clients = Trimmer()
         self.kept_copies.find()
         while True:
-            with self.system.move_on_after(CRON_SECONDS):
+            seconds = max(RESTING_CRON_SECONDS, CRON_SECONDS) if self.rest.is_resting else CRON_SECONDS
+            with self.system.move_on_after(seconds):
                 await self._cron_wanted.wait()
-            self._cron_wanted = self.system.Event()
+            self._cron_wanted, self._last_cron_ms = self.system.Event(), self.system.steady_ms()
             if self.server.cron_is_paused:
                 continue
+            self._review_rest()
             self.reactor.turn([])
             self.shutdown.tick()
             self.append_only.tick()
@@ -351,6 +400,26 @@ class NodeRuntime:
 
     def _wake_cron(self) -> None:
         self._cron_wanted.set()
+
+    def _review_rest(self) -> None:
+        self.rest.tick()
+        self.cluster_driver.is_resting = self.reactor.is_resting = self.rest.is_resting
+        if self.rest.is_resting and (link := self.server.replication.primary_link) and link.is_connected:
+            self.system.update_clocks(self.server.keyspace)
+            link.acknowledge()  # the next tick would be too late
+
+    def _has_periodic_work(self) -> bool:
+        has_saves = bool(self._deferred_saves) or (self.config_saves is not None and self.config_saves.is_due)
+        return has_saves or self.shutdown.has_begun or self.migrations.is_running
+
+    def _share_tick(self) -> None:
+        if self.system.steady_ms() - self._last_cron_ms >= 1000 * (RESTING_CRON_SECONDS - CRON_SECONDS):
+            self._wake_cron()
+
+    def _end_rest(self) -> None:
+        self.reactor.is_resting = False
+        self.cluster_driver.end_rest()
+        self._wake_cron()
 
     def _save(self, waiting: Session | None) -> None:
         """Start a snapshot, or defer it while a script is suspended.

@@ -62,6 +62,10 @@ class ShutdownSequence:
         self._saving: Shutdown | None = None
         self._waiting: list[Session] = []
 
+    @property
+    def has_begun(self) -> bool:
+        return bool(self._signaled or self._handing_over or self._pending or self._saving)
+
     def begin(self, request: Shutdown) -> None:
         """Shut down once the replicas have caught up. NOW skips the wait, even one already in progress."""
         server = self.server

@@ -197,5 +197,5 @@ def build_server(config: Config, log: Log) -> Server:
     register_process_hooks(config, crash_report)
     server.host = RealHost(crash_report)
     server.keyspace.unix_us = unix_us
-    server.memory.startup_bytes = server.host.facts().resident_bytes
+    server.memory.startup_bytes = server.host.resident_bytes()
     return server

@@ -20,6 +20,7 @@ from shoal.node.server.clients.keyspace_notifications import KeyspaceNotifier
 from shoal.node.server.clients.pubsub import PubSub
 from shoal.node.server.clients.tracking import Tracking
 from shoal.node.server.config.config import DIRECTIVES, Hook
+from shoal.node.server.config.config_file import check_self_managing
 from shoal.node.server.jobs.eviction import Eviction
 from shoal.node.server.monitoring.command_logs import CommandLogs
 from shoal.node.server.monitoring.command_timing import CommandTimer
@@ -59,6 +60,7 @@ def register_data_hooks(
 ) -> None:
     """The directives for storing, evicting, replicating and persisting data."""
     hooks: Hooks = [
+        (["cluster-seeds", "cluster-layout", "cluster-secret"], lambda: check_self_managing(context.config)),
         (["repl-backlog-size"], stream.resize_backlog),
         (_ENCODINGS, lambda: _apply_encodings(context)),
         (["stream-node-max-bytes", "stream-node-max-entries"], lambda: _apply_stream_nodes(context)),

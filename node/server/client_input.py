@@ -67,6 +67,7 @@ class ClientInput:
         if session.closing:
             return
         session.last_seen_ms = self._context.keyspace.steady_ms
+        self._context.active_clients.sessions.add(session)
         self._context.statistics.reads += 1
         self._context.statistics.input_bytes += len(data)
         if session.unreceived_pops is not None:
@@ -80,12 +81,12 @@ class ClientInput:
             self.receive(session, data)
 
     def unchecked_sizes(self) -> tuple[int, int]:
-        """The most output and the largest read for which no limit or log needs to see a client's commands."""
-        read_bytes = min(self._command_logs.request_bytes - 1, PARSE_BYTES)
+        """The most output and the most input for which no limit or log needs to see a client's commands."""
+        input_bytes = min(self._command_logs.request_bytes - 1, LARGE_READ_BYTES)
         if self._client_eviction.limit:
             unmeasured = self._client_eviction.unmeasured_bytes
-            return min(self._client_limits.credit_bytes, unmeasured), min(read_bytes, unmeasured)
-        return self._client_limits.credit_bytes, read_bytes
+            return min(self._client_limits.credit_bytes, unmeasured), min(input_bytes, unmeasured)
+        return self._client_limits.credit_bytes, input_bytes
 
     def measure(self, session: Session) -> None:
         """Apply `maxmemory-clients` to a client that has grown in the compiled dispatcher."""
@@ -94,9 +95,10 @@ class ClientInput:
             self._client_eviction.enforce()
 
     def keep(self, session: Session, rest: bytes, *, must_wait: bool) -> None:
-        """Take what the compiled loop has left of a read."""
+        """Take what the compiled loop has left of a read. If it stopped only to be measured, go on."""
         self._parse(session, rest)
-        if must_wait:
+        has_credit = self.unchecked_sizes()[0] < session.out_bytes <= self._client_limits.credit_bytes
+        if must_wait and (session.blocked is not None or not has_credit):
             self._client_limits.check_output(session)
             self._after_share(session)
         else:

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from hmac import compare_digest
+
 from shoal.cluster.routing import Request, Serve, route, spans_slots
 from shoal.node.commands.spec import Flag
 from shoal.node.resp.parser import Arguments
@@ -11,8 +13,9 @@ from shoal.node.server.clients.blocked_clients import BlockedClients
 from shoal.node.server.clients.postponed import PostponedCommands
 from shoal.node.server.clients.pubsub import check_runs_while_subscribed
 from shoal.node.server.clients.tracking import Tracking
+from shoal.node.server.cluster.migration.peer_links import own_credentials
 from shoal.node.server.cluster.single_shard.command_check import admit
-from shoal.node.server.durable.command_check import check_durable, is_frozen_read, request_marker
+from shoal.node.server.durable.command_check import check_durable, is_frozen_read
 from shoal.node.server.durable.outage_check import timeout_of, waits_for_outage
 from shoal.node.server.jobs.eviction import Eviction
 from shoal.node.server.scripting.scripts import Scripts
@@ -22,6 +25,9 @@ from shoal.node.server.state.context import ServerContext
 from shoal.node.server.state.leaving_keys import wait_of
 from shoal.node.server.state.session import Session
 from shoal.node.server.state.transaction import keys_of
+
+LOADING = "LOADING Redis is loading the dataset in memory"
+LOGINS = frozenset({"AUTH", "HELLO"})
 
 _WRITE, _MAY_WRITE = int(Flag.WRITE), int(Flag.WRITE | Flag.MAY_REPLICATE)
 """Ints are faster to test than enum members."""
@@ -79,6 +85,19 @@ class GateChecks:
 
     def check_acl(self, session: Session, entry: CommandEntry, argv: Arguments, flags: int) -> None:
         self._acl.check(session, entry.spec, argv)
+
+    def hold_for_records(self, session: Session, entry: CommandEntry, argv: Arguments, flags: int) -> bool:
+        """The nodes' own login never waits. If all start at once, they need it to catch up."""
+        if entry.spec.name in LOGINS:
+            passwords = own_credentials(self._context.config)[-1:]
+            has_password = any(argument.upper() == b"AUTH" for argument in argv)
+            if not has_password or any(compare_digest(own, each) for own in passwords for each in argv[1:]):
+                return False
+        if self._context.cluster is None:
+            raise CommandError(LOADING)
+        if is_held := self._context.keyspace.steady_ms < self._gates.records_due_ms:
+            self._blocked.block(session, Blocked(BlockReason.PAUSE, self._gates.records_due_ms, argv))
+        return is_held
 
     def hold_for_outage(self, session: Session, entry: CommandEntry, argv: Arguments, flags: int) -> bool:
         if not waits_for_outage(self._context, session, entry, may_write=bool(flags & _MAY_WRITE)):
@@ -162,7 +181,14 @@ class GateChecks:
         return wait is not None
 
     def request_marker(self, session: Session, entry: CommandEntry, argv: Arguments, flags: int) -> None:
-        request_marker(self._gates, entry, may_write=bool(flags & _MAY_WRITE))
+        """Make this turn end with a marker.
+
+        How it arises: a primary has been replaced and does not know it yet. A DEL finds no key there.
+        Why it matters: nothing has changed, so no marker would hold the reply. But the shard has that key.
+        The rule: every write command needs a marker, and with linearizable reads every read does.
+        """
+        if not _is_queued(session, entry):
+            self._gates.marker_requests.add(entry)
 
 
 def _is_queued(session: Session, entry: CommandEntry) -> bool:

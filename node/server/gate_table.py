@@ -12,11 +12,11 @@ from shoal.node.commands.spec import Flag
 from shoal.node.scripting.shebang import ScriptFlag
 from shoal.node.server.cluster.single_shard.command_check import uses_keys
 from shoal.node.server.durable.command_check import is_about_keys, uses_data
-from shoal.node.server.gate_checks import GateChecks
+from shoal.node.server.gate_checks import LOADING, LOGINS, GateChecks
 from shoal.node.server.scripting.checks import ScriptChecks
 from shoal.node.server.state.client_state import ReplyMode
-from shoal.node.server.state.command_entry import CommandEntry
-from shoal.node.server.state.gates import READ_ONLY_REPLICA, SAME, Gate, InScript
+from shoal.node.server.state.command_entry import SUBSCRIPTIONS, CommandEntry
+from shoal.node.server.state.gates import READ_ONLY_REPLICA, SAME, SHARED_IN_TRANSACTION, Gate, InScript
 
 
 def having(flags: Flag) -> Callable[[CommandEntry], object]:
@@ -37,12 +37,19 @@ def until_first_write(start: str = SAME) -> InScript:
 
 
 ALL, WRITES, MAY_WRITE = all_but(), having(Flag.WRITE), having(Flag.WRITE | Flag.MAY_REPLICATE)
+SHARED_CHANGES = frozenset(
+    {"ACL|SETUSER", "ACL|DELUSER", "ACL|LOAD", "CLUSTER|CONFIG-SET"}
+    | {"FUNCTION|LOAD", "FUNCTION|DELETE", "FUNCTION|FLUSH", "FUNCTION|RESTORE"}
+)
 
 OOM = "OOM command not allowed when used memory > 'maxmemory'."
-LOADING = "LOADING Redis is loading the dataset in memory"
 CANNOT_SAVE = (
     "MISCONF Redis is configured to save RDB snapshots, but it's currently unable to persist to disk. "
 )
+
+# The gates that compiled code knows by name
+MARKER_FOR_A_WRITE, MARKER_FOR_A_READ = "marker for a write", "marker for a read"
+REPLICA_NEEDS_PYTHON = "replica needs Python"
 
 # fmt: off
 GATES = (
@@ -50,6 +57,10 @@ GATES = (
          client=lambda c: c.must_authenticate, script=None),
     Gate("transaction", having(Flag.NO_MULTI), "ERR Command not allowed inside a transaction",
          client=lambda c: c.transaction, script=None),
+    Gate("shared change in a transaction", lambda command: command.spec.name in SHARED_CHANGES,
+         SHARED_IN_TRANSACTION, when=lambda g: g.shares_state, client=lambda c: c.transaction, script=None),
+    Gate("catching up", lambda command: uses_data(command) or command.spec.name in LOGINS,
+         GateChecks.hold_for_records, when=lambda g: g.records_due_ms, script=None),
     Gate("ACL", ALL, GateChecks.check_acl,
          client=lambda c: c.restricted, script=InScript(ScriptChecks.check_acl, rank=2), is_compiled=True),
 
@@ -79,6 +90,9 @@ GATES = (
     Gate("slot", lambda command: command.names_keys or command.writes_any_key, GateChecks.check_slot,
          when=lambda g: g.served, script=InScript(ScriptChecks.check_slots), is_compiled=True),
 
+    Gate("not caught up", uses_keys, "CLUSTERDOWN This node has not caught up with the shared state",
+         when=lambda g: g.awaits_records and not g.loading, script=None),
+
     Gate("eviction", ALL, GateChecks.make_room,
          when=lambda g: g.config.maxmemory and not g.is_script_suspended, script=None, is_compiled=True),
     Gate("out of memory", having(Flag.DENYOOM), OOM,
@@ -107,7 +121,7 @@ GATES = (
     Gate("unconfirmed read", is_about_keys, "NOREPLICAS Not enough good replicas to confirm a read.",
          when=lambda g: g.lacks_durable_replicas and g.has_linearizable_reads, script=None),
 
-    Gate("subscriber", ALL, GateChecks.check_subscriber,
+    Gate("subscriber", all_but(*SUBSCRIPTIONS), GateChecks.check_subscriber,
          client=lambda c: c.subscriptions is not None, script=None),
     Gate("stale replica", lacking(Flag.STALE),
          "MASTERDOWN Link with MASTER is down and replica-serve-stale-data is set to 'no'.",
@@ -131,10 +145,13 @@ GATES = (
     Gate("keys in flight", lambda command: command.is_write or command.writes_any_key,
          GateChecks.hold_leaving,
          when=lambda g: g.migrating_keys, script=None),
-    Gate("marker for a write", MAY_WRITE, GateChecks.request_marker,
-         when=lambda g: g.awaits_command, script=None),
-    Gate("marker for a read", is_about_keys, GateChecks.request_marker,
-         when=lambda g: g.awaits_command and g.has_linearizable_reads, script=None),
+
+    # Without enough replicas, writes are refused. A script that gets here all the same can only read.
+    Gate(MARKER_FOR_A_WRITE, lambda command: MAY_WRITE(command) and is_about_keys(command),
+         GateChecks.request_marker,
+         when=lambda g: g.sends_markers and not g.lacks_durable_replicas, script=None, is_compiled=True),
+    Gate(MARKER_FOR_A_READ, is_about_keys, GateChecks.request_marker,
+         when=lambda g: g.sends_markers and g.has_linearizable_reads, script=None, is_compiled=True),
 
     # Only for scripts
     Gate("script on a stale replica", lacking(Flag.STALE), None,
@@ -156,6 +173,8 @@ GATES = (
          when=lambda g: not g.cluster_ok),
     Gate("client needs Python", ALL, None, script=None,
          client=lambda c: (c.asking or c.no_touch or c.reply_mode is not ReplyMode.ON or c.is_redirect_target
-                           or c.is_replay or c.is_replica_link or c.divert or c.unreceived_pops)),
+                           or c.is_replay or c.divert or c.unreceived_pops)),
+    Gate(REPLICA_NEEDS_PYTHON, ALL, None, script=None,
+         client=lambda c: c.is_replica_link),
 )
 # fmt: on

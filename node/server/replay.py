@@ -18,6 +18,9 @@ from shoal.node.server.state.command_entry import RUN_INSIDE_MULTI, CommandEntry
 from shoal.node.server.state.command_table import CommandTable
 from shoal.node.server.state.session import Session
 
+Applied = tuple[int, list[CommandError], bytes | None, int]
+"""The size of some commands and their errors. Then the argument and the size of a REPLCONF GETACK, if any."""
+
 
 def errors_in(reply: Reply) -> list[CommandError]:
     """The errors in the reply to a command or a transaction."""
@@ -39,6 +42,7 @@ class Replay:
     ) -> None:
         self._keyspace = keyspace
         self.compiled: Callable[[Session, deque[Arguments]], tuple[int, list[CommandError]]] | None = None
+        self.in_place: Callable[[Session, bytes, int], Applied] | None = None
         self._table = table
         self._runner = runner
         self.suspension = suspension
@@ -58,6 +62,16 @@ class Replay:
         if self._runner.ready_keys:
             self._runner.serve_blocked()
         return outcome
+
+    def apply_in_place(self, session: Session, data: bytes, start: int) -> Applied:
+        """`apply_compiled` for unparsed input outside of a transaction. The caller answers the GETACK."""
+        if self.in_place is None or self._runner.monitors.sessions:
+            return 0, [], None, 0
+        with Replaying(self._keyspace):
+            applied = self.in_place(session, data, start)
+        if self._runner.ready_keys:
+            self._runner.serve_blocked()
+        return applied
 
     def apply(self, session: Session, argv: Arguments) -> Reply:
         """Run a command, or queue it inside MULTI. Returns NO_REPLY if it is suspended."""

@@ -51,7 +51,7 @@ class CommandRunner:
         self.timer = timer
         self.propagation = propagation
         self.replies = replies
-        self._blocked_on_keys = blocked_on_keys
+        self.blocked_on_keys = blocked_on_keys
         self.monitors = monitors
         self._keyspace, self._blocked = context.keyspace, blocked_on_keys.clients
         self._tracking, self._pubsub = replies.tracking, replies.pubsub
@@ -128,7 +128,7 @@ class CommandRunner:
         timer.started_ns = self.after_call(session, entry, argv, changes, timer.started_ns, is_resumed=True)
         return reply
 
-    def _retry(self, session: Session, attempt: Callable[[], Reply]) -> bool:
+    def retry(self, session: Session, attempt: Callable[[], Reply]) -> bool:
         """Retry the command of a client that is blocked on keys. Returns whether it has finished."""
         entry, blocked, timer = session.last_entry, session.blocked, self.timer
         assert entry is not None and blocked is not None
@@ -230,4 +230,4 @@ class CommandRunner:
 
     def serve_blocked(self) -> None:
         """Serve the clients that are blocked on `ready_keys`."""
-        self._blocked_on_keys.serve(self._retry)
+        self.blocked_on_keys.serve(self.retry)

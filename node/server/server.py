@@ -24,12 +24,9 @@ from shoal.node.server.apply_config import (
 )
 from shoal.node.server.client_input import ClientInput
 from shoal.node.server.clients.access import AccessControl
-from shoal.node.server.clients.blocked_clients import BlockedClients
-from shoal.node.server.clients.blocked_on_keys import BlockedOnKeys
 from shoal.node.server.clients.client_eviction import ClientEviction
 from shoal.node.server.clients.client_limits import ClientLimits
 from shoal.node.server.clients.postponed import PostponedCommands
-from shoal.node.server.clients.pubsub import PubSub
 from shoal.node.server.clients.replies import Replies
 from shoal.node.server.clients.tracking import Tracking
 from shoal.node.server.cluster.cluster_mode import ClusterMode, KeyCounts
@@ -39,6 +36,7 @@ from shoal.node.server.cluster.migrate import KeysInFlight
 from shoal.node.server.cluster.migration.journal import Journal
 from shoal.node.server.cluster.migration.slot_migrations import SlotMigrations
 from shoal.node.server.cluster.shard_queries.coordinator import ShardQueries
+from shoal.node.server.cluster.shared_state.shared_state import SharedState
 from shoal.node.server.cluster.trial_login import TrialLogin
 from shoal.node.server.config.config import Config
 from shoal.node.server.config.extensions import add_subscribers
@@ -62,6 +60,7 @@ from shoal.node.server.persistence.aof_state import AofState
 from shoal.node.server.persistence.rdb_state import AfterFlushAll, RdbState
 from shoal.node.server.replay import Replay
 from shoal.node.server.replication import open_slot_encoding
+from shoal.node.server.replication.failover import FailoverState
 from shoal.node.server.replication.replication import Replication
 from shoal.node.server.runner import CommandRunner
 from shoal.node.server.scripting.calls import ScriptCalls
@@ -75,6 +74,7 @@ from shoal.node.server.server_session import (
     ServerSession,
     TimerSession,
 )
+from shoal.node.server.state.active_clients import ties_of
 from shoal.node.server.state.command_entry import CommandEntry
 from shoal.node.server.state.command_table import CommandTable
 from shoal.node.server.state.context import ServerContext
@@ -87,6 +87,15 @@ from shoal.node.server.writes.replication_stream import ReplicationStream
 
 if IS_COMPILED:
     from shoal.node.server.native.client_input import NativeInput
+
+if IS_COMPILED and not TYPE_CHECKING:
+    from shoal.node.server.native.blocked_clients import BlockedClients
+    from shoal.node.server.native.blocked_on_keys import BlockedOnKeys
+    from shoal.node.server.native.pubsub import PubSub
+else:
+    from shoal.node.server.clients.blocked_clients import BlockedClients
+    from shoal.node.server.clients.blocked_on_keys import BlockedOnKeys
+    from shoal.node.server.clients.pubsub import PubSub
 
 if TYPE_CHECKING:
     from shoal.node.server.durable.durable_mode import DurableMode
@@ -118,6 +127,9 @@ class Server:
         self._create_client_parts(context)
         self._create_write_path(context)
         self._create_command_sources(context)
+        self.shared_state = SharedState(
+            context, self.acl, self.scripts.functions, self.propagation, self.blocked
+        )
         self.jobs = Schedule(self.gates, self._list_jobs())
         self._queues = self.runnable, self.blocked_on_keys.ready, self.stepping.sessions
         add_subscribers(self.keyspace)
@@ -201,6 +213,7 @@ class Server:
         if native is not None:
             self.input.execute_share = native.execute_share
             self.replay.compiled, calls.compiled = native.replay, native.scripts
+            self.replay.in_place = native.replay_in_place
         first = native or self.input
         self.receive, self.receive_all = first.receive, first.receive_all
 
@@ -233,6 +246,7 @@ class Server:
         expiry, timers, eviction, pops = self.active_expiry, self.timers, self.eviction, self.pop_log
         replicas, on_keys, script = self.replication, self.blocked_on_keys, self.suspension
         fill, postponed, timeouts = partial(fill_indexes, self.context), self.postponed, blocked.deadlines
+        libraries = self.shared_state.libraries
         return [
             Job(self._tick, lambda: self.statistics.next_sample_ms, latest_ms=lambda: NEVER),
             # First the script, so that the jobs which wait for it go on in the turn in which it ends.
@@ -244,6 +258,7 @@ class Server:
             Job(eviction.make_room, eviction.due_ms, eviction.latest_ms, waits_for=SCRIPT),
             # A pause ends before the timeouts of the commands that it holds, or it would hold them again.
             Job(blocked.end_pauses, lambda: pause.next_end_ms if pause.until_ms else NEVER),
+            Job(libraries.match_records, lambda: NOW if libraries.is_due else NEVER, work=libraries.records),
             Job(pops.write_receipts, work=pops.unwritten_receipts, waits_for=PAUSE | LOADING),
             Job(self.pop_returns.run, self.pop_returns.due_ms, work=pops.abandoned, waits_for=SCRIPT),
             Job(replicas.advance, replicas.due_ms, replicas.latest_ms, work=replicas.stream.attached),
@@ -280,8 +295,39 @@ class Server:
     @property
     def has_work_for_full_turn(self) -> bool:
         """Whether a command has left more than its writes and replies, or a client waits for its turn."""
-        leftovers = self.effects or self.closing or self.tracking.to_broadcast or self.client_eviction.touched
+        leftovers = self.effects or self.tracking.to_broadcast or self.client_eviction.touched
         return bool(leftovers) or any(self._queues)
+
+    @property
+    def awaits_acknowledgments(self) -> bool:
+        """Whether FAILOVER or a migration must learn of each REPLCONF ACK."""
+        is_migrating = self.slot_migrations is not None and self.slot_migrations.has_work
+        return is_migrating or self.replication.failover.state is FailoverState.WAITING
+
+    @property
+    def needs_ticks(self) -> bool:
+        """Whether something is pending that only periodic work would notice, or bring to an end."""
+        gates, rdb, aof, config, link = (
+            self.gates,
+            self.rdb,
+            self.aof,
+            self.config,
+            self.replication.primary_link,
+        )
+        replicas, cluster = self.replication.stream.attached, self.cluster
+        return bool(
+            (gates.loading or gates.is_script_suspended or gates.pause.until_ms or self.cron_is_paused)
+            or (gates.aof_error or not gates.last_save_ok or gates.durability_problem or gates.cannot_confirm)
+            or (rdb.in_progress_since is not None or rdb.save_scheduled)
+            or (aof.rewriting_since is not None or aof.rewrite_scheduled or aof.unwritten_bytes)
+            or (aof.is_recording and aof.synced != aof.appended and config.appendfsync == "everysec")
+            or (link is not None and not link.is_connected)
+            or not all(replica.is_caught_up for replica in replicas)
+            or (self.context.awaiting_confirmation or gates.exported_slots or gates.paused_slots)
+            or (config.timeout and len(self.sessions) > len(replicas))
+            or (self.timers.needs_ticks or self.active_expiry.needs_ticks or self.traffic.meter.profile)
+            or (cluster is not None and cluster.save_error)
+        )
 
     def _tick(self) -> None:
         steady_ms = self.keyspace.steady_ms
@@ -292,7 +338,10 @@ class Server:
         self.imported_keys.tick()
         self.traffic.tick()
         self.memory.tick()
+        self.context.active_clients.tick()
         self.replication.tick(steady_ms)
+        if self.cluster is not None:
+            self.shared_state.follow_cluster()
 
     def _replace_snapshot(self) -> None:
         """Abandon the snapshots in progress after the dataset was flushed."""
@@ -332,21 +381,30 @@ class Server:
         """Run the commands that a client has left over, up to its share of a turn."""
         self.input.run_pending(session)
 
+    def is_at_rest(self, session: Session) -> bool:
+        """Whether a client has nothing left to do, and `disconnect` would concern no other client or job."""
+        return not (any(ties_of(session)) or session in self.monitors.sessions)
+
     def disconnect(self, session: Session) -> None:
         """Release everything that a closed connection held."""
         self.sessions.pop(session.id, None)
-        self.blocked.forget(session)
+        if session.blocked is not None:
+            self.blocked.forget(session)
         if session.debugs_scripts:
             self.scripts.debugger_gone(session)
-        session.unwatch()
+        if session.watched:
+            session.unwatch()
         if session.unreceived_pops is not None:
             self.pop_log.abandon(session)
-        (self.sentinel_pubsub if session.is_on_sentinel_port else self.pubsub).forget(session)
-        self.tracking.end(session)
+        if session.subscriptions is not None:
+            (self.sentinel_pubsub if session.is_on_sentinel_port else self.pubsub).forget(session)
+        if session.tracker is not None:
+            self.tracking.end(session)
         self.replication.psync_server.forget(session)
         self.monitors.remove(session)
         self.client_limits.forget(session)
         self.client_eviction.forget(session)
+        self.context.active_clients.sessions.discard(session)
         session.closing = True
         session.forget_input()
 
@@ -436,7 +494,7 @@ class Server:
         if self.cluster.machine.terms is not None and self.durable is None:
             from shoal.node.server.durable.durable_mode import DurableMode
 
-            self.durable = DurableMode(self.context, self.cluster, self.replication, self.blocked)
+            self.durable = DurableMode(self.context, self.cluster, self.replication, self.blocked, self.aof)
         elif self.cluster.machine.terms is None and self.durable is not None:
             self.durable.turn_off()
             self.durable = None
@@ -459,3 +517,5 @@ class Server:
         links = self.slot_migrations.links
         cluster.trial_login = TrialLogin(context, links)
         self.shard_queries = ShardQueries(context, cluster.view, links, self.table, self.blocked)
+        cluster.topology_watchers.append(self.shared_state.follow_cluster)
+        self.shared_state.join(cluster.view, links)

@@ -27,6 +27,7 @@ from shoal.node.server.acl.selectors import Access
 from shoal.node.server.acl.users import default_user
 from shoal.node.server.clients.pubsub import PubSub
 from shoal.node.server.cluster.shard_queries.scope import Scope
+from shoal.node.server.cluster.shared_state.shared_state import SharedState
 from shoal.node.server.config.directive_types import ULONG_MAX
 from shoal.node.server.state.client_state import Blocked, BlockReason
 from shoal.node.server.state.session import Session
@@ -66,6 +67,8 @@ class ServerSession(Session):
             # Replicas come first, so that a write is on its way to them before it is acknowledged.
             outgoing = self.server.outgoing
             outgoing.insert(0 if self._is_replica_link else len(outgoing), self)
+            if self.id in self.server.sessions:
+                self.server.context.active_clients.sessions.add(self)
         self.out.append(data)
         self.out_bytes += len(data)
         if self._unreceived_pops is not None:
@@ -82,6 +85,11 @@ class ServerSession(Session):
     def pubsub(self) -> PubSub:
         """The channels that this client can subscribe to."""
         return self.server.pubsub
+
+    @property
+    def shared_state(self) -> SharedState | None:
+        """Set if this client's changes of users and functions are for all nodes."""
+        return self.server.shared_state if self.server.shared_state.is_on and not self.is_replay else None
 
     @property
     def is_primary(self) -> bool:

@@ -30,7 +30,7 @@ class SourceIndex:
         self.names: set[str] = set()
         """Modules, classes, functions, parameters, variables and attributes."""
         self.literals: set[str] = set()
-        """The first word of each string literal, which covers error codes, INFO fields and JSON keys."""
+        """The first word of each string literal and of its lines: error codes, INFO fields and JSON keys."""
         self._members: dict[str, set[str]] = defaultdict(set)
         self._bases: dict[str, set[str]] = defaultdict(set)
 
@@ -62,7 +62,7 @@ class SourceIndex:
                 case ast.Expr(value=ast.Constant()):
                     continue  # a docstring does not prove that a name exists
                 case ast.Constant(value=str(text)):
-                    self.literals.update(re.findall(r"^-?(\w+)", text))
+                    self.literals.update(re.findall(r"(?:^-?|\r\n)(\w+)", text))
                 case ast.arg(arg=name):
                     self.names.add(name)
                 case (

@@ -70,7 +70,10 @@ def test_a_planted_upward_cimport_is_found(graph: ImportGraph) -> None:
 
 def test_the_build_tracks_every_source_of_compiled_code() -> None:
     tracked = {ROOT / "node" / name for name in build_record.sources(str(ROOT / "node"))}
-    loops = *files("*_loops.py", PRODUCT), *files("script_run.py", PRODUCT)
+    loops = (
+        *files("*_loops.py", PRODUCT),
+        *(ROOT / "node" / name for name in build_record.OTHER_PYTHON_SOURCES.values()),
+    )
     assert {*cython_files(), *files("*.pxi", PRODUCT), *files("*.h", PRODUCT), *loops} == tracked
 
 

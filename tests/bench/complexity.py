@@ -30,7 +30,8 @@ from shoal.node.server.config.config import Config
 from shoal.node.server.server import Server
 from tests.bench.complexity_cases import CONSTANT, DATASET, LINEAR, QUADRATIC
 
-SIZES = (4_000, 8_000, 16_000, 32_000)
+SIZES = (10_000, 20_000, 40_000, 80_000)
+"""A compiled handler that leaves larger values to Python must do so below the first, or it fails here."""
 MAX_GROWTH = {"constant": 2.0, "linear": 24.0, "quadratic": 100.0}
 ATTEMPTS = 3
 CALLS = {"constant": 200, "linear": 5, "quadratic": 3}

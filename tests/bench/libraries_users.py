@@ -16,11 +16,16 @@ def use_rq(port: int, rounds: Iterable[int]) -> Iterator[None]:
     import redis
     import rq
 
+    class Worker(rq.SimpleWorker):
+        def unsubscribe(self) -> None:
+            """rq would also join its listener, which may just have begun a wait of 60 s."""
+            self.pubsub.unsubscribe()
+
     client = redis.Redis(port=port)
     queue = rq.Queue(connection=client)
     for count in rounds:
         jobs = [queue.enqueue(len, ORDER) for _ in range(count)]
-        rq.SimpleWorker([queue], connection=client).work(burst=True, logging_level="CRITICAL")
+        Worker([queue], connection=client).work(burst=True, logging_level="CRITICAL")
         assert all(job.return_value(refresh=True) == len(ORDER) for job in jobs)
         yield
 

@@ -1,13 +1,16 @@
-"""`python -m tests.bench.loading`: the CPU time that a server needs to load a snapshot when it starts.
+"""`python -m tests.bench.loading`: the CPU time that a server needs to load a snapshot.
 
-Each server loads the file that it has written itself. The time of an empty start is subtracted.
+Each server loads the file that it has written itself. A new server does that for DEBUG RELOAD NOSAVE, as it
+would at its start. The rest of a start varies by more than the file takes.
 """
 
 from __future__ import annotations
 
+import shutil
 import sys
 import tempfile
 from collections.abc import Callable, Iterator
+from pathlib import Path
 from random import Random
 from statistics import median
 
@@ -115,7 +118,7 @@ def main() -> int:
     for case in options.cases:
         commands = list(DATASETS[case](Random(1), options.size))
         figures = {name: loading_ms(name, commands, options.rounds) for name in options.servers}
-        table.add(case, figures, at_most=1 if case == "mixed" else None)
+        table.add(case, figures, at_most=1 if case == "mixed" else 1.3)
     return exit_status(table)
 
 
@@ -123,12 +126,14 @@ def loading_ms(name: str, commands: list[tuple[str | float, ...]], rounds: int) 
     program, figures = PROGRAMS[name].command, []
     with tempfile.TemporaryDirectory() as folder:
         with started(program, "--dir", folder) as server, connected(server.port) as connection:
-            empty = cpu_seconds(server.pid)
             send_all(connection, [*commands, ("SAVE",)])
             keys = ask(server.port, "DBSIZE")
         for _ in range(rounds):
-            with started(program, "--dir", folder) as server:
-                figures.append(cpu_seconds(server.pid) - empty)
+            with started(program, "--enable-debug-command", "yes") as server:
+                shutil.copy(Path(folder, "dump.rdb"), ask(server.port, "CONFIG", "GET", "dir")[1])
+                before = cpu_seconds(server.pid)
+                assert ask(server.port, "DEBUG", "RELOAD", "NOSAVE") == "OK"
+                figures.append(cpu_seconds(server.pid) - before)
                 assert ask(server.port, "DBSIZE") == keys
     return median(figures) * 1000
 

@@ -7,6 +7,7 @@ import re
 from argparse import ArgumentParser, Namespace
 from collections.abc import Collection, Mapping, Sequence
 from pathlib import Path
+from statistics import geometric_mean
 
 from shoal.node.implementation import IS_COMPILED
 from tests.bench.servers import PROGRAMS, USUAL_SERVERS
@@ -59,8 +60,10 @@ class Table:
     def add(
         self, label: str, figures: Mapping[str, float], *, at_least: float = 0, at_most: float | None = None
     ) -> None:
-        """Print a row. The limits are the target for its ratio."""
-        cells = [format(figures[name], self._number_format) for name in self._servers]
+        """Print a row. The limits are the target for its ratio. A missing figure leaves its cell empty."""
+        cells = [
+            format(figures[name], self._number_format) if name in figures else "" for name in self._servers
+        ]
         if self._has_ratio:
             ratio = figures["shoal"] / figures[self._reference]
             cells.append(f"{ratio:.2f}")
@@ -73,6 +76,12 @@ class Table:
         self.add(label, figures)
         if figures.get("shoal", 0) > at_most:
             self.missed.append(f"{self._title}, {label}: {figures['shoal']:.3f}, target {at_most}")
+
+
+def geometric_means(rows: Sequence[Mapping[str, float]]) -> dict[str, float]:
+    """For each server that has a figure in all rows."""
+    servers = [name for name in rows[0] if all(name in row for row in rows)]
+    return {name: geometric_mean(row[name] for row in rows) for name in servers}
 
 
 def exit_status(*tables: Table) -> int:

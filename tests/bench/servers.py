@@ -15,7 +15,14 @@ from typing import Any, NamedTuple
 import hiredis
 
 from tests.patience import DEADLINE_SECONDS
-from tests.peers import REDIS7_SERVER, REDIS82_SERVER, REDIS88_SERVER, STACK74_SERVER, VALKEY9_SERVER
+from tests.peers import (
+    REDIS7_SERVER,
+    REDIS82_SERVER,
+    REDIS88_SERVER,
+    STACK74_SERVER,
+    STACK88_SERVER,
+    VALKEY9_SERVER,
+)
 from tests.ports import HOST, free_port
 from tests.processes.nodes import ask, wait_until
 
@@ -40,7 +47,10 @@ PROGRAMS = {
     "redis88": Program("Redis 8.8", (str(REDIS88_SERVER),)),
     "valkey9": Program("Valkey 9.1", (str(VALKEY9_SERVER),)),
     "stack74": Program("Redis Stack 7.4", (str(STACK74_SERVER),)),
+    "stack88": Program("Redis 8.8 with modules", (str(STACK88_SERVER),)),
 }
+WITH_MODULES = {name: name for name in ("shoal", "pure", "stack74", "stack88")} | {"redis88": "stack88"}
+"""The program that stands for a server where JSON, search or another module is needed."""
 USUAL_SERVERS = ("shoal", "pure", "redis7", "redis82", "valkey9")
 NEWEST_SERVERS = ("shoal", "redis88", "valkey9")
 CLUSTER_MODE = ("--cluster-enabled", "yes")
@@ -91,6 +101,14 @@ def all_started(names: Iterable[str], *options: str, save: bool = False) -> Iter
         yield {
             name: stack.enter_context(started(PROGRAMS[name].command, *options, save=save)) for name in names
         }
+
+
+@contextmanager
+def all_started_with_modules(names: Iterable[str], *options: str) -> Iterator[dict[str, Server]]:
+    """Like `all_started`, but leave out the servers for which there are no modules."""
+    programs = {name: WITH_MODULES[name] for name in names if name in WITH_MODULES}
+    with all_started(programs.values(), *options) as servers:
+        yield {name: servers[program] for name, program in programs.items()}
 
 
 @contextmanager

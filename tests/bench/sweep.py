@@ -1,78 +1,102 @@
 """`python -m tests.bench.sweep`: the server's CPU time for every data command, with small and large values.
 
-One client keeps 16 commands in flight. `sweep_cases.py` has the commands. Valkey lacks some of them.
+One client keeps 16 commands in flight. `sweep_cases.py` and `sweep_module_cases.py` have the commands. Valkey
+lacks some of them. Each command with a compiled handler runs twice more: `observed` while a client subscribes
+to all keyspace events, and `in-multi` in transactions of 16.
 """
 
 from __future__ import annotations
 
+import shlex
 import sys
-from collections.abc import Iterator, Mapping, Sequence
+from argparse import Namespace
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import ExitStack
 from functools import lru_cache
 from random import Random
-from statistics import geometric_mean, median
-from typing import NamedTuple
+from statistics import median
+from typing import Any, NamedTuple
 
 import hiredis
 
+from shoal.node.commands.native.handlers import HANDLERS
 from tests.bench.load import own_cpu_seconds
-from tests.bench.report import Table, argument_parser, exit_status, parse_options
-from tests.bench.servers import Server, all_started, connected, read_reply, send_all
-from tests.bench.sweep_cases import CASES
+from tests.bench.report import Table, argument_parser, exit_status, geometric_means, parse_options
+from tests.bench.servers import Server, all_started, all_started_with_modules, connected, read_reply, send_all
+from tests.bench.sweep_cases import CASES, SIZES, Command, Size, cases_in, command_of, dataset, measured_part
+from tests.bench.sweep_module_cases import MODULE_CASES, document, vector
 
 IN_FLIGHT = 16
 REFERENCE = "redis88"
-TARGET, MEAN_TARGET = 4, 2
+TARGET, MEAN_TARGET = 4, 1.3
 """The maximum CPU time per command, as a multiple of that of Redis 8.8."""
 
-Command = tuple[str | bytes | float, ...]
+WITHOUT_KEYS = ("monitoring", "connection")
+MULTI, EXEC = (hiredis.pack_command((name,)) for name in ("MULTI", "EXEC"))
+
+Row = dict[str, float]
 
 
-class Size(NamedTuple):
-    elements: int
-    element_bytes: int
-    string_bytes: int
-    calls: int
-    """In each round."""
+class Group(NamedTuple):
+    """Cases that run on the same servers."""
 
-    def member(self, number: int, prefix: str = "m") -> str:
-        return f"{prefix}{number:06}".ljust(self.element_bytes, "x")
-
-
-SIZES = {"small": Size(10, 12, 16, 320), "large": Size(1000, 100, 10_000, 64)}
+    cases: Sequence[str]
+    data: Callable[[Size], Iterable[Command]] = dataset
+    sizes: Sequence[str] = tuple(SIZES)
+    needs_modules: bool = False
+    is_observed: bool = False
+    is_in_multi: bool = False
 
 
-def dataset(size: Size) -> Iterator[Command]:
-    rng, numbers = Random(1), range(size.elements)
-    members = [size.member(number) for number in numbers]
-    overlapping = [size.member(number + size.elements // 2) for number in numbers]
-    for suffix, elements in (("", members), ("2", overlapping)):
-        yield "SET", f"string{suffix}", rng.randbytes(size.string_bytes)
-        yield "RPUSH", f"list{suffix}", *elements
-        yield "SADD", f"set{suffix}", *elements
-        yield "PFADD", f"sketch{suffix}", *elements
-        yield from (("ZADD", f"zset{suffix}", score * 1.25, member) for score, member in enumerate(elements))
-    for number, member in enumerate(members):
-        yield "HSET", "hash", member, member
-        yield "HSETEX", "expiring", "EX", 900, "FIELDS", 1, member, member
-        yield "ZADD", "names", 0, member
-        yield "GEOADD", "places", rng.uniform(10, 11), rng.uniform(50, 51), member
-        yield "XADD", "stream", f"{number + 1}-0", "type", "click", "body", member
-        yield "SET", f"key:{number}", rng.randrange(10**6)
-    yield "RPUSH", "numbers", *rng.sample(numbers, size.elements)
-    yield "SETBIT", "bits", size.string_bytes * 8 - 1, 1
-    yield "XGROUP", "CREATE", "stream", "group", 0
-    yield "XREADGROUP", "GROUP", "group", "consumer", "STREAMS", "stream", ">"
+def first_cases_of_compiled_commands() -> list[str]:
+    first: dict[str, str] = {}
+    for name, text in CASES.items():
+        for case in () if name in WITHOUT_KEYS else cases_in(text):
+            first.setdefault(command_of(case), case)
+    return [case for command, case in first.items() if command in HANDLERS]
+
+
+GROUPS = {
+    **{name: Group(cases_in(text)) for name, text in CASES.items()},
+    "connection": Group(cases_in(CASES["connection"]), sizes=["small"]),
+    "observed": Group(first_cases_of_compiled_commands(), sizes=["small"], is_observed=True),
+    "in-multi": Group(first_cases_of_compiled_commands(), sizes=["small"], is_in_multi=True),
+    **{name: Group(cases_in(text), data, needs_modules=True) for name, (text, data) in MODULE_CASES.items()},
+}
+
+
+class Connection:
+    def __init__(self, server: Server, stack: ExitStack) -> None:
+        self.socket, self._reader = stack.enter_context(connected(server.port)), hiredis.Reader()
+
+    def ask(self, *command: str) -> Any:
+        self.socket.sendall(hiredis.pack_command(command))
+        return self.read()
+
+    def read(self) -> Any:
+        """Raises an error reply, also one in an array such as that of EXEC."""
+        reply = read_reply(self.socket, self._reader)
+        if isinstance(reply, list) and reply and isinstance(reply[-1], hiredis.ReplyError):
+            raise reply[-1]
+        return reply
+
+    def skip_messages(self) -> None:
+        reply = self.ask("PING")
+        while reply[0] != b"pong":
+            reply = self.read()
 
 
 class Client:
-    def __init__(self, server: Server, size: Size, stack: ExitStack) -> None:
-        self._pid, self._size = server.pid, size
-        self._socket, self._reader = stack.enter_context(connected(server.port)), hiredis.Reader()
-        send_all(self._socket, dataset(size))
-        self._socket.sendall(hiredis.pack_command(("DUMP", "hash")))
-        self._payload = read_reply(self._socket, self._reader)
+    def __init__(self, server: Server, group: Group, size: Size, stack: ExitStack) -> None:
+        self._pid, self._group, self._size = server.pid, group, size
+        self._connection = Connection(server, stack)
+        send_all(self._connection.socket, group.data(size))
+        self._binary = {"{payload}": self._connection.ask("DUMP", "hash"), "{vector}": vector(Random(0))}
         self._batches = lru_cache(maxsize=8)(self._pack)
+        self._subscriber = Connection(server, stack) if group.is_observed else None
+        if self._subscriber is not None:
+            self._subscriber.ask("CONFIG", "SET", "notify-keyspace-events", "KA")
+            self._subscriber.ask("PSUBSCRIBE", "__keyspace@*")
 
     def cpu_us(self, case: str) -> float:
         """The server's CPU time per call of the measured command."""
@@ -86,20 +110,23 @@ class Client:
         for text in undoing:
             self._run(self._batches(text))
         delete = ("DEL", "tmp", *(f"tmp:{number}" for number in range(self._size.calls)))
-        send_all(self._socket, [("SELECT", 1), delete, ("SELECT", 0), delete])
+        send_all(self._connection.socket, [("SELECT", 1), delete, ("SELECT", 0), delete])
+        if self._subscriber is not None:
+            self._subscriber.skip_messages()
         return spent / self._size.calls * 1e6
 
     def _run(self, batches: Sequence[bytes]) -> None:
+        before, after, more_replies = (MULTI, EXEC, 2) if self._group.is_in_multi else (b"", b"", 0)
         for batch in batches:
-            self._socket.sendall(batch)
-            for _ in range(IN_FLIGHT):
-                read_reply(self._socket, self._reader)
+            self._connection.socket.sendall(before + batch + after)
+            for _ in range(IN_FLIGHT + more_replies):
+                self._connection.read()
 
     def _pack(self, text: str) -> list[bytes]:
-        packed = [*map(hiredis.pack_command, self._calls(text))]
+        packed = [*map(hiredis.pack_command, self._calls(shlex.split(text)))]
         return [b"".join(packed[first : first + IN_FLIGHT]) for first in range(0, len(packed), IN_FLIGHT)]
 
-    def _calls(self, text: str) -> Iterator[Command]:
+    def _calls(self, words: Sequence[str]) -> Iterator[Command]:
         size = self._size
         fixed = {
             "a": size.member(1),
@@ -107,42 +134,46 @@ class Client:
             "text": "t" * size.string_bytes,
             "id": "2-0",
             "last": f"{size.elements}-0",
+            "document": document(size),
         }
         for number in range(size.calls):
             values = fixed | {"i": number, "new": size.member(number, "n")}
-            yield tuple(
-                self._payload if word == "{payload}" else word.format_map(values) for word in text.split()
-            )
+            yield tuple(self._binary.get(word) or word.format_map(values) for word in words)
 
 
 def main() -> int:
-    parser = argument_parser(__doc__, servers=("shoal", REFERENCE), cases=CASES)
+    parser = argument_parser(__doc__, servers=("shoal", REFERENCE), cases=GROUPS)
     parser.add_argument("--sizes", nargs="+", choices=list(SIZES), default=list(SIZES))
     parser.add_argument("--only", nargs="+", metavar="COMMAND", help="instead of all commands of the cases")
     parser.add_argument("--rounds", type=int, default=3, help="after one that warms up")
     options = parse_options(parser)
-    cases = [case for name in options.cases for case in CASES[name]]
-    cases = [case for case in cases if not options.only or measured_part(case).split()[0] in options.only]
-    table, rows = Table("CPU µs per command", options.servers, reference=REFERENCE), []
-    for name in options.sizes:
-        with all_started(options.servers) as servers, ExitStack() as stack:
-            clients = {server: Client(servers[server], SIZES[name], stack) for server in servers}
+    table, rows = Table("CPU µs per command", options.servers, reference=REFERENCE), {}
+    for name in options.cases:
+        for label, row in measure_group(GROUPS[name], options):
+            rows.setdefault(name, []).append(row)
+            table.add(f"{label} ({name})", row, at_most=TARGET)
+    if not rows:
+        parser.error("no case has such a command")
+    means = Table("Geometric mean", options.servers, reference=REFERENCE)
+    for name, of_group in rows.items():
+        means.add(f"{name} ({len(of_group)})", geometric_means(of_group))
+    everything = [row for of_group in rows.values() for row in of_group]
+    means.add(f"All ({len(everything)})", geometric_means(everything), at_most=MEAN_TARGET)
+    return exit_status(table, means)
+
+
+def measure_group(group: Group, options: Namespace) -> Iterator[tuple[str, Row]]:
+    cases = [case for case in group.cases if not options.only or command_of(case) in options.only]
+    start = all_started_with_modules if group.needs_modules else all_started
+    for size in (size for size in group.sizes if cases and size in options.sizes):
+        with start(options.servers) as servers, ExitStack() as stack:
+            clients = {name: Client(server, group, SIZES[size], stack) for name, server in servers.items()}
             for case in cases:
-                rows.append(measure(clients, case, options.rounds))
-                table.add(f"{measured_part(case)}, {name}", rows[-1], at_most=TARGET)
-    means = {server: geometric_mean(row[server] for row in rows) for server in options.servers}
-    table.add("Geometric mean", means, at_most=MEAN_TARGET)
-    return exit_status(table)
+                yield f"{measured_part(case)}, {size}", measure(clients, case, options.rounds)
 
 
-def measured_part(case: str) -> str:
-    return case.partition(" <= ")[0].rpartition(" => ")[2]
-
-
-def measure(clients: Mapping[str, Client], case: str, rounds: int) -> dict[str, float]:
-    figures: Sequence[dict[str, float]] = [
-        {name: client.cpu_us(case) for name, client in clients.items()} for _ in range(1 + rounds)
-    ]
+def measure(clients: Mapping[str, Client], case: str, rounds: int) -> Row:
+    figures = [{name: client.cpu_us(case) for name, client in clients.items()} for _ in range(1 + rounds)]
     return {name: median(row[name] for row in figures[1:]) for name in clients}
 
 

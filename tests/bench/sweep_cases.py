@@ -1,4 +1,4 @@
-"""The commands that `sweep.py` measures.
+"""The commands that `sweep.py` measures, and their data.
 
 In `A => B` and `B <= C`, only B is measured. A prepares each call, and C undoes it. The placeholders:
 
@@ -6,10 +6,30 @@ In `A => B` and `B <= C`, only B is measured. A prepares each call, and C undoes
 - `{a}` and `{b}` are members of each collection, and `{new}` is a member of none.
 - `{id}` and `{last}` are the ids of entries in the stream. `{payload}` is a dumped hash.
 
-The keys `tmp` and `tmp:{i}` are deleted after each round.
+Quotes work as in a shell. The keys `tmp` and `tmp:{i}` are deleted after each round.
 """
 
 from __future__ import annotations
+
+from collections.abc import Iterator
+from random import Random
+from typing import NamedTuple
+
+Command = tuple[str | bytes | float, ...]
+
+
+class Size(NamedTuple):
+    elements: int
+    element_bytes: int
+    string_bytes: int
+    calls: int
+    """In each round."""
+
+    def member(self, number: int, prefix: str = "m") -> str:
+        return f"{prefix}{number:06}".ljust(self.element_bytes, "x")
+
+
+SIZES = {"small": Size(10, 12, 16, 320), "large": Size(1000, 100, 10_000, 64)}
 
 STRINGS = """
 GET string; SET string {text}; SET string {text} GET; SET tmp:{i} {text} NX EX 100; SETNX tmp:{i} {text}
@@ -117,18 +137,95 @@ MONITORING = """
 INFO; INFO ALL; INFO replication; DBSIZE
 """
 
+CONNECTION = """
+PING; PING {a}; ECHO {text}; SELECT 0; TIME; PUBLISH news {text}; SPUBLISH news {text}; PUBSUB NUMSUB news
+CLIENT ID; CLIENT SETNAME web; CLIENT GETNAME; CLIENT SETINFO LIB-NAME web; CLIENT INFO; CLIENT LIST
+HELLO; HELLO 3 AUTH default secret SETNAME web <= HELLO 2; AUTH default secret; ACL WHOAMI; RESET
+WATCH string <= UNWATCH; UNWATCH; WAIT 0 0; ROLE; LASTSAVE; CONFIG GET maxmemory; COMMAND COUNT
+SCRIPT LOAD 'return 1'; SCRIPT EXISTS e0e1f9fabfc9d4800c877a703b823ac0578ff8db; EVAL 'return 1' 0
+"""
+
+OPTIONS = """
+SET tmp {text} PX 100000; SET tmp {text} EXAT 4000000000; SET tmp {text} PXAT 4000000000000
+SET string {text} XX; SET string {text} NX; SET string {text} KEEPTTL; SET string {text} XX GET EX 900
+SET tmp {a} => SET tmp {a} IFEQ {a}; GET none; MGET key:1 key:2 key:3 key:4 key:5 key:6 key:7 none
+GETEX string; GETEX string PERSIST; GETEX string2 PXAT 4000000000000; INCREX tmp; DEL none
+EXPIRE string2 900 NX; EXPIRE string2 900 XX; EXPIRE string2 9{i} GT; PEXPIRE string2 900000 LT
+SET tmp:{i} x => EXPIRE tmp:{i} 0; SCAN 0 TYPE hash COUNT 100; BITCOUNT bits 1 -1; BITPOS bits 1 3 -1 BIT
+BITOP OR tmp string string2; BITOP ONE tmp string string2; BITFIELD string2 SET u8 #1 200
+BITFIELD string2 OVERFLOW SAT INCRBY u4 0 1 OVERFLOW FAIL INCRBY i5 100 1 GET u63 1
+PFADD sketch2 {a} {b} {new}; HSET tmp:{i} a 1 b 2 c 3 d {text}; HSET expiring {b} {a}; HGET expiring {a}
+HGETALL expiring; HSCAN hash 0 MATCH *1* COUNT 100 NOVALUES; HEXPIRE expiring 900 GT FIELDS 2 {a} {b}
+HGETEX hash FIELDS 2 {a} {b}; HSETEX expiring FXX KEEPTTL FIELDS 1 {a} {b}; RPUSH tmp:{i} {a} {b} {new}
+LPUSH list {a} {b} => LPOP list 2; LPUSH list {a} {b} => LMPOP 2 none list LEFT COUNT 2; LINDEX list -2
+LMOVE list2 list2 RIGHT RIGHT; RPUSH tmp {a} => BLMOVE tmp tmp:0 RIGHT LEFT 0.5; LRANGE list -5 -1
+RPUSH tmp:{i} {a} {b} {a} => LREM tmp:{i} 0 {a}; LPOS list {b} RANK -1 COUNT 0; SADD tmp:{i} 1 2 3 {i}
+SADD tmp:{i} {a} {b} {new} => SPOP tmp:{i} 2; SRANDMEMBER set -5; SINTERCARD 2 set set2 LIMIT 3
+ZADD zset2 XX GT CH 1.{i}E3 {b}; ZADD zset2 NX INCR 1 {b}; GEOPOS places {a} {new}; ZMPOP 2 none tmp MAX
+ZADD zset2 NX 1 {b}; ZADD zset2 XX {i} {b}; ZADD zset2 LT -{i} {b}; ZADD zset2 INCR 1 {b}
+ZADD tmp:{i} 1 {a} 2 {b} 3 {new}; ZRANK zset {b} WITHSCORE; ZREVRANK zset {b}; ZCOUNT zset (2 +inf
+ZRANGE zset 0 9 REV WITHSCORES; ZRANGE zset (2 +inf BYSCORE LIMIT 2 10; ZRANGE zset 9 -inf BYSCORE REV
+ZRANGE names [{a} + BYLEX LIMIT 0 10; ZRANGEBYSCORE zset -inf 9 WITHSCORES LIMIT 0 1; ZREVRANGE zset 0 -1
+ZADD tmp:{i} 1 {a} 2 {b} 3 {new} => ZPOPMIN tmp:{i} 2; ZADD tmp:{i} 1 {a} 2 {b} => ZPOPMAX tmp:{i} 2
+ZADD zset -1 {new} => BZPOPMIN none zset 0.5; ZADD tmp:{i} 1 {a} 2 {b} 3 {new} => ZREMRANGEBYRANK tmp:{i} 0 -2
+ZADD tmp:{i} 1 {a} 2 {b} 3 {new} => ZREMRANGEBYSCORE tmp:{i} -inf (3; GEOADD tmp NX CH 10.5 50.5 {new}
+GEODIST places {a} {b}; GEOSEARCH places FROMLONLAT 10.5 50.5 BYRADIUS 20 mi DESC COUNT 5 ANY WITHHASH
+GEORADIUS places 10.5 50.5 20 km STOREDIST tmp; XADD tmp MAXLEN ~ 10 LIMIT 100 * field {a}
+XADD tmp 1-* a 1 b 2 c {a}; XADD none NOMKSTREAM * field {a}; XADD tmp ACKED MAXLEN 10 * field {a}
+XRANGE stream ({id} + COUNT 5; XREAD BLOCK 100 COUNT 5 STREAMS stream {id}; XREAD STREAMS stream +
+XREAD STREAMS stream none $ $; XREADGROUP GROUP group consumer STREAMS stream >
+XGROUP CREATE tmp:{i} g 0 MKSTREAM => XADD tmp:{i} * f {a} => XREADGROUP GROUP g c NOACK STREAMS tmp:{i} >
+XPENDING stream group IDLE 0 - + 10 consumer; XCLAIM stream group consumer 0 {id} JUSTID
+XAUTOCLAIM stream group consumer 0 0 COUNT 10 JUSTID; XAUTOCLAIM stream group consumer 900000 0 COUNT 5
+"""
+"""Further forms of the commands that have a compiled handler. Such a handler may decline an option."""
+
 CASES = {
-    name: [case.strip() for line in text.strip().splitlines() for case in line.split(";")]
-    for name, text in {
-        "strings": STRINGS,
-        "bitmaps": BITMAPS,
-        "hashes": HASHES,
-        "lists": LISTS,
-        "sets": SETS,
-        "sorted-sets": SORTED_SETS,
-        "places": PLACES,
-        "streams": STREAMS,
-        "keys": KEYS,
-        "monitoring": MONITORING,
-    }.items()
+    "strings": STRINGS,
+    "bitmaps": BITMAPS,
+    "hashes": HASHES,
+    "lists": LISTS,
+    "sets": SETS,
+    "sorted-sets": SORTED_SETS,
+    "places": PLACES,
+    "streams": STREAMS,
+    "keys": KEYS,
+    "options": OPTIONS,
+    "monitoring": MONITORING,
+    "connection": CONNECTION,
 }
+
+
+def cases_in(text: str) -> list[str]:
+    return [case.strip() for line in text.strip().splitlines() for case in line.split(";")]
+
+
+def measured_part(case: str) -> str:
+    return case.partition(" <= ")[0].rpartition(" => ")[2]
+
+
+def command_of(case: str) -> str:
+    return measured_part(case).split()[0]
+
+
+def dataset(size: Size) -> Iterator[Command]:
+    rng, numbers = Random(1), range(size.elements)
+    members = [size.member(number) for number in numbers]
+    overlapping = [size.member(number + size.elements // 2) for number in numbers]
+    for suffix, elements in (("", members), ("2", overlapping)):
+        yield "SET", f"string{suffix}", rng.randbytes(size.string_bytes)
+        yield "RPUSH", f"list{suffix}", *elements
+        yield "SADD", f"set{suffix}", *elements
+        yield "PFADD", f"sketch{suffix}", *elements
+        yield from (("ZADD", f"zset{suffix}", score * 1.25, member) for score, member in enumerate(elements))
+    for number, member in enumerate(members):
+        yield "HSET", "hash", member, member
+        yield "HSETEX", "expiring", "EX", 900, "FIELDS", 1, member, member
+        yield "ZADD", "names", 0, member
+        yield "GEOADD", "places", rng.uniform(10, 11), rng.uniform(50, 51), member
+        yield "XADD", "stream", f"{number + 1}-0", "type", "click", "body", member
+        yield "SET", f"key:{number}", rng.randrange(10**6)
+    yield "RPUSH", "numbers", *rng.sample(numbers, size.elements)
+    yield "SETBIT", "bits", size.string_bytes * 8 - 1, 1
+    yield "XGROUP", "CREATE", "stream", "group", 0
+    yield "XREADGROUP", "GROUP", "group", "consumer", "STREAMS", "stream", ">"

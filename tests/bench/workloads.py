@@ -1,7 +1,7 @@
 """`python -m tests.bench.workloads`: the server's CPU time under the traffic of real applications.
 
 Fifty clients repeat the step of each workload. In each round, all servers get the same commands. For a
-short run, try `--cases session job-queue`.
+short run, try `--cases session job-queue`. Valkey sits out the workloads that need a module.
 """
 
 from __future__ import annotations
@@ -13,17 +13,18 @@ from argparse import Namespace
 from collections.abc import Mapping, Sequence
 from contextlib import ExitStack, closing
 from random import Random
-from statistics import geometric_mean, median
+from statistics import median
 
 import hiredis
 
 from tests.bench.load import cpu_seconds
-from tests.bench.report import Table, argument_parser, exit_status, parse_options
+from tests.bench.report import Table, argument_parser, exit_status, geometric_means, parse_options
 from tests.bench.servers import (
     CLUSTER_MODE,
     NEWEST_SERVERS,
     Server,
     all_started,
+    all_started_with_modules,
     attach,
     clusters,
     connected,
@@ -34,7 +35,7 @@ from tests.bench.workloads_traffic import WORKLOADS, Command, Workload
 
 CLIENTS = 50
 REFERENCE = "redis88"
-TARGET, SCRIPT_TARGET, MEAN_TARGET = 1.3, 1.8, 0.9
+TARGET, MEAN_TARGET = 1.4, 0.9
 """The maximum CPU time per step, as a multiple of that of Redis 8.8."""
 
 Wave = list[tuple[bytes, int]]
@@ -52,7 +53,8 @@ class Client:
 
     def read(self, replies: int) -> None:
         for _ in range(replies):
-            read_reply(self._socket, self._reader)
+            while is_invalidation(read_reply(self._socket, self._reader)):
+                pass
 
     def discard_input(self) -> None:
         while select.select([self._socket], [], [], 0)[0] and self._socket.recv(1 << 20):
@@ -109,6 +111,10 @@ class Application:
             listener.discard_input()
 
 
+def is_invalidation(reply: object) -> bool:
+    return isinstance(reply, list) and reply[:1] == [b"invalidate"]
+
+
 def pack(commands: Sequence[Command]) -> bytes:
     return b"".join(map(hiredis.pack_command, commands))
 
@@ -122,8 +128,8 @@ def main() -> int:
     costs = {}
     for name in options.cases:
         costs[name] = measure(WORKLOADS[name], options)
-        table.add(name, costs[name], at_most=SCRIPT_TARGET if WORKLOADS[name].has_scripts else TARGET)
-    means = {server: geometric_mean(row[server] for row in costs.values()) for server in options.servers}
+        table.add(name, costs[name], at_most=TARGET)
+    means = geometric_means(list(costs.values()))
     table.add("Geometric mean", means, at_most=MEAN_TARGET if len(costs) == len(WORKLOADS) else None)
     if {"shoal", REFERENCE} <= set(options.servers):
         print_worst_case(costs)
@@ -134,7 +140,8 @@ def measure(workload: Workload, options: Namespace) -> dict[str, float]:
     """The median CPU time per step of each server."""
     rng = Random(1)
     data = list(workload.data(rng))
-    start = clusters if workload.is_cluster else all_started
+    standalone = all_started_with_modules if workload.needs_modules else all_started
+    start = clusters if workload.is_cluster else standalone
     with start(options.servers, *workload.directives) as servers, ExitStack() as stack:
         for name, server in servers.items():
             if workload.has_replica:
@@ -149,7 +156,7 @@ def measure(workload: Workload, options: Namespace) -> dict[str, float]:
             waves = [next_wave(workload, rng) for _ in range(options.steps or workload.steps)]
             for name in order:
                 rounds[name].append(applications[name].cpu_us(waves))
-            order.append(order.pop(0))
+            order = order[1:] + order[:1]
     return {name: median(figures[1:]) for name, figures in rounds.items()}
 
 

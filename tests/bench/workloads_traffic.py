@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass
 from random import Random
@@ -10,8 +11,10 @@ Command = tuple[str | bytes | int | float, ...]
 Step = Callable[[Random], list[Command]]
 
 VALUE = b"v" * 200
+PAGE = b"v" * 20_000
 LARGE_VALUE = b"v" * 100_000
 KEYS = 20_000
+DOCUMENTS = 5000
 PIPELINE = 16
 EXPIRED_KEYS = "__keyevent@*__:expired"
 UNLOCK = "if redis.call('GET', KEYS[1]) == ARGV[1] then return redis.call('DEL', KEYS[1]) end return 0"
@@ -37,7 +40,7 @@ class Workload:
     steps: int = 100
     """For each client in each round."""
     is_cluster: bool = False
-    has_scripts: bool = False
+    needs_modules: bool = False
     reconnects: bool = False
     """Whether each step uses a new connection."""
     blocking_command: Command | None = None
@@ -78,6 +81,29 @@ def place(rng: Random) -> tuple[float, float]:
 
 def tag_sets(rng: Random) -> list[Command]:
     return [("SADD", f"t:{tag}", *rng.sample(range(10_000), 1000)) for tag in range(50)]
+
+
+def consumer_group(rng: Random) -> list[Command]:
+    return [("XGROUP", "CREATE", "x", "g", "$", "MKSTREAM")]
+
+
+def players(rng: Random) -> list[Command]:
+    return [("ZADD", "top", rng.random() * 1e6, f"u:{number}") for number in range(KEYS)]
+
+
+def customers(rng: Random) -> Iterable[Command]:
+    cart = [{"sku": sku, "n": 1, "price": 9.5} for sku in range(5)]
+    for number in range(DOCUMENTS):
+        person = {"id": number, "name": f"user {number}", "city": f"c{number % 50}", "age": number % 80}
+        yield "JSON.SET", f"d:{number}", "$", json.dumps(person | {"cart": cart, "visits": 0})
+
+
+def products(rng: Random) -> Iterable[Command]:
+    schema = ("title", "TEXT", "brand", "TAG", "price", "NUMERIC", "SORTABLE")
+    yield "FT.CREATE", "i", "PREFIX", 1, "p:", "SCHEMA", *schema
+    for number in range(KEYS):
+        title, brand = f"red shoe number {number} for town", f"b{number % 100}"
+        yield "HSET", f"p:{number}", "title", title, "brand", brand, "price", number % 500, "stock", 5
 
 
 # --- steps -------------------------------------------------------------------------------------------
@@ -168,6 +194,54 @@ def large_values(rng: Random) -> list[Command]:
     return [("GET", name) if rng.random() < 0.8 else ("SET", name, LARGE_VALUE)]
 
 
+def leaderboard(rng: Random) -> list[Command]:
+    return [
+        ("ZINCRBY", "top", 5, key(rng, "u")),
+        ("ZREVRANK", "top", key(rng, "u")),
+        ("ZRANGE", "top", 0, 9, "REV", "WITHSCORES"),
+        ("ZMSCORE", "top", key(rng, "u"), key(rng, "u")),
+        ("ZCOUNT", "top", 1000, 2000),
+    ]
+
+
+def pages(rng: Random) -> list[Command]:
+    first, second, written = (key(rng, among=500) for _ in range(3))
+    return [("MGET", first, second), ("SETEX", written, 300, PAGE)]
+
+
+def stream_with_acks(rng: Random) -> list[Command]:
+    return [
+        ("XADD", "x", "MAXLEN", "~", 2000, "*", "a", VALUE),
+        ("XREADGROUP", "GROUP", "g", key(rng, "c", 8), "COUNT", 10, "STREAMS", "x", ">"),
+        ("XAUTOCLAIM", "x", "g", "c", 60_000, 0, "COUNT", 5),
+        ("XLEN", "x"),
+    ]
+
+
+def json_cart(rng: Random) -> list[Command]:
+    return [
+        ("JSON.GET", key(rng, "d", DOCUMENTS), "$.cart"),
+        ("JSON.NUMINCRBY", key(rng, "d", DOCUMENTS), "$.visits", 1),
+        ("JSON.SET", key(rng, "d", DOCUMENTS), "$.cart[1].n", 2),
+    ]
+
+
+def shop_search(rng: Random) -> list[Command]:
+    query = f"@brand:{{b{rng.randrange(100)}}} @price:[10 300]"
+    return [
+        ("FT.SEARCH", "i", query, "SORTBY", "price", "LIMIT", 0, 10),
+        ("HINCRBY", key(rng, "p"), "stock", 1),
+    ]
+
+
+def metrics_and_dedupe(rng: Random) -> list[Command]:
+    return [
+        ("TS.INCRBY", key(rng, "ts", 200), 1),
+        ("BF.MADD", "seen", key(rng, "e", 10**6), key(rng, "e", 10**6)),
+        ("TS.GET", "ts:0"),
+    ]
+
+
 WORKLOADS = {
     "plain-cache": Workload(mostly_reads, strings()),
     "cache-at-maxmemory": Workload(
@@ -185,11 +259,11 @@ WORKLOADS = {
     "cluster-readonly": Workload(reads, strings(), login=[("READONLY",)], is_cluster=True),
     "rate-limiter": Workload(rate_limiter),
     "sliding-window": Workload(sliding_window),
-    "token-bucket-script": Workload(lambda rng: [("EVAL", TOKEN_BUCKET, 1, key(rng, "b"))], has_scripts=True),
-    "lock": Workload(lock, has_scripts=True),
+    "token-bucket-script": Workload(lambda rng: [("EVAL", TOKEN_BUCKET, 1, key(rng, "b"))]),
+    "lock": Workload(lock),
     "session": Workload(session),
     "job-queue": Workload(job_queue),
-    "stream-group": Workload(stream_group, lambda rng: [("XGROUP", "CREATE", "x", "g", "$", "MKSTREAM")]),
+    "stream-group": Workload(stream_group, consumer_group),
     "blocking-queue": Workload(lambda rng: [("LPUSH", "q", VALUE)], blocking_command=("BRPOP", "q", 0)),
     "pub-sub": Workload(lambda rng: [("PUBLISH", "news", VALUE)], subscribers=20),
     "scan": Workload(lambda rng: [("SCAN", 0, "MATCH", "k:1*", "COUNT", 1000)], strings(), steps=40),
@@ -202,6 +276,25 @@ WORKLOADS = {
         strings(),
         steps=20,
         reconnects=True,
+    ),
+    "zset-waiters": Workload(
+        lambda rng: [("ZADD", "marker", 0, key(rng, "m", 10**9))], blocking_command=("BZPOPMIN", "marker", 0)
+    ),
+    "move-waiters": Workload(
+        lambda rng: [("LPUSH", "q", VALUE), ("LTRIM", "busy", 0, 9)],
+        blocking_command=("BLMOVE", "q", "busy", "RIGHT", "LEFT", 5),
+    ),
+    "tracked-and-written": Workload(
+        mostly_reads, strings(), login=[("HELLO", 3), ("CLIENT", "TRACKING", "on", "NOLOOP")]
+    ),
+    "health-checks": Workload(lambda rng: [("PING",), ("SELECT", 0), ("TIME",), ("DBSIZE",)]),
+    "leaderboard": Workload(leaderboard, players),
+    "pages-of-20k": Workload(pages, strings(500, PAGE), steps=30),
+    "stream-with-acks": Workload(stream_with_acks, consumer_group, steps=40),
+    "json-cart": Workload(json_cart, customers, steps=30, needs_modules=True),
+    "shop-search": Workload(shop_search, products, steps=10, needs_modules=True),
+    "metrics-and-dedupe": Workload(
+        metrics_and_dedupe, lambda rng: [("TS.CREATE", "ts:0")], steps=40, needs_modules=True
     ),
 }
 

@@ -91,3 +91,12 @@ def test_no_alias_is_copied_and_no_secret_is_shown():
             continue
         assert name == directive.name or directive.hidden or not is_shared(name), name
         assert not (directive.sensitive and may_show(name)) or name == "masteruser", name
+
+
+def test_shared_state_changes_the_advice_only_if_all_nodes_have_it():
+    sharing, policy = {"cluster-shared-state": "yes"}, {"maxmemory-policy": "allkeys-lru"}
+    (difference,) = two_shards(sharing | policy, sharing, sharing, sharing).differences()
+    assert "CLUSTER CONFIG-SET" in difference.advice
+    partly, difference = two_shards(sharing | policy, sharing, sharing, {}).differences()
+    assert partly.subject == "cluster-shared-state" and "no on 127.0.0.1:7003" in str(partly)
+    assert "CONFIG SET to all nodes" in difference.advice

@@ -18,8 +18,8 @@ from shoal.cli.migration.plan_runner import moves_left
 from shoal.cli.migration.slot_mover import SlotMover
 from shoal.cli.network.addresses import Address
 from shoal.cli.network.client import Credentials, connected
-from shoal.cli.topology.slot_plans import Move
 from shoal.cli.topology.views import LiveNode, Topology, parse_cluster_nodes
+from shoal.cluster.plans import Move
 from tests.cli.conftest import Nodes, Outcome, ask, client, eventually, node_id, shoal
 from tests.cli.test_fix_after_failover import port, shards, take_over
 from tests.cli.test_hostile_server import mock_server, nodes_reply

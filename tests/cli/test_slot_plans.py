@@ -12,15 +12,14 @@ from hypothesis import strategies as st
 from shoal.cli.errors import CliError
 from shoal.cli.network.addresses import Address
 from shoal.cli.topology.slot_plans import (
-    Move,
     Shard,
-    apportion,
-    even_ranges,
     plan_cluster,
     plan_named_slots,
     plan_rebalance,
     plan_reshard,
+    weights_of,
 )
+from shoal.cluster.plans import Move, apportion, even_ranges
 from shoal.cluster.slots import SLOT_COUNT
 
 addresses = st.lists(
@@ -105,8 +104,8 @@ def test_three_primaries_get_the_ranges_redis_gives_them() -> None:
 @given(st.integers(0, 20000), st.lists(st.fractions(0, 100), min_size=1, max_size=8))
 def test_shares_add_up_and_are_less_than_one_from_exact(total: int, weights: list[Fraction]) -> None:
     if not any(weights):
-        with pytest.raises(CliError):
-            apportion(total, weights)
+        with pytest.raises(CliError, match="all weights are zero"):
+            weights_of(["node"], {"node": Fraction(0)})
         return
     shares = apportion(total, weights)
     assert sum(shares) == total

@@ -86,11 +86,16 @@ def test_the_lock_of_redis_py_is_taken_extended_and_released(client: Any) -> Non
 RQ = """
 import rq, redis, sys
 from operator import mul
+
+class Worker(rq.SimpleWorker):
+    def unsubscribe(self):  # rq would also join its listener, which may just have begun a wait of 60 s
+        self.pubsub.unsubscribe()
+
 client = redis.Redis(port=int(sys.argv[1]))
 queue = rq.Queue(connection=client)
 jobs = [queue.enqueue(mul, 2, number) for number in range(3)]
 failing = queue.enqueue(mul)
-rq.SimpleWorker([queue], connection=client).work(burst=True, logging_level="CRITICAL")
+Worker([queue], connection=client).work(burst=True, logging_level="CRITICAL")
 print([job.return_value(refresh=True) for job in jobs], failing.get_status(refresh=True).value)
 """
 

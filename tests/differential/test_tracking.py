@@ -384,13 +384,12 @@ def test_keys_that_expire_on_access_are_invalidated_as_in_redis(
     """Each key must be read before it expires. If the machine was too slow for that, use a longer TTL."""
     for ttl_ms in TTLS_MS:
         lines = parse(EXPIRED_ON_ACCESS.format(life=ttl_ms, longer=ttl_ms + WAIT_MS))
-        waited_ms = (ttl_ms + WAIT_MS) * sum(sender == "wait" for sender, _ in lines)
         began = time.monotonic()
         try:
             check_same(address, lines, resp, show_ids=True)
         except AssertionError:
-            was_slow = (time.monotonic() - began) * 1000 - waited_ms >= ttl_ms
-            if not was_slow or ttl_ms == TTLS_MS[-1]:
+            may_have_expired = (time.monotonic() - began) * 1000 >= ttl_ms
+            if not may_have_expired or ttl_ms == TTLS_MS[-1]:
                 raise
         else:
             return

@@ -77,12 +77,15 @@ def ask(port: int, *args: str | int | bytes, tls: ssl.SSLContext | None = None) 
 def wait_for_replica(port: int) -> None:
     """Wait until the first replica has all writes so far. WAIT covers only those of its own connection."""
 
-    def offset(pattern: str) -> int:
+    def number(pattern: str) -> int:
         found = re.search(pattern + r"(\d+)", ask(port, "INFO", "replication"))
         return int(found[1]) if found else -1
 
-    written = offset("master_repl_offset:")
-    wait_until(lambda: offset("state=online,offset=") >= written, "the replica has all writes")
+    written = number("master_repl_offset:")
+    wait_until(lambda: number("state=online,offset=") >= written, "the replica has all writes")
+    if written == 0:  # it is online with that offset while it still loads its copy
+        replica = number(r"slave0:ip=[^,]*,port=")
+        wait_until(lambda: "link_status:up" in ask(replica, "INFO", "replication"), "the copy is loaded")
 
 
 def check_dataset(port: int, pid: int, tls: ssl.SSLContext | None = None) -> None:

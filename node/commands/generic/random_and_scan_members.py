@@ -2,18 +2,20 @@
 
 from __future__ import annotations
 
+from collections.abc import Mapping
+
 from shoal.node.commands.call import Call
 from shoal.node.commands.counts import parse_random_count, require_signed_count
 from shoal.node.commands.options import SCAN_ARGS, SYNTAX_ERROR, ScanOptions, parse_cursor, parse_scan_options
 from shoal.node.commands.registry import command
 from shoal.node.commands.spec import Arg, Flag, KeyUse, block, key_arg, one_key, token
 from shoal.node.dataset.algorithms.glob import select_matching
-from shoal.node.dataset.algorithms.numbers import format_float
 from shoal.node.dataset.expiry.live_fields import LiveFields
 from shoal.node.dataset.structures.table import Table
 from shoal.node.dataset.types.hashes import HashValue
 from shoal.node.dataset.types.sorted_sets import SortedSet
 from shoal.node.dataset.types.values import SetValue
+from shoal.node.resp.floats import format_floats
 from shoal.node.resp.replies import CommandError, PairList, Reply
 
 _READ = one_key(KeyUse.RO | KeyUse.ACCESS)
@@ -105,10 +107,9 @@ def zrandmember(call: Call, key: bytes, *options: bytes) -> Reply:
     value = call.db.read_as(key, SortedSet)
     if value is None:
         return []
-    members = _sample(call, value.scores, count)
-    if with_scores:
-        return PairList([*members], [value.scores[member] for member in members])
-    return list(members)
+    table = value.scores
+    members = _sample(call, table, count)
+    return PairList(members, [table[member] for member in members]) if with_scores else members
 
 
 def _sample(call: Call, table: Table[float] | HashValue | LiveFields | SetValue, count: int) -> list[bytes]:
@@ -194,11 +195,17 @@ def zscan(call: Call, key: bytes, cursor: bytes, *args: bytes) -> Reply:
     value = call.db.read_as(key, SortedSet)
     if value is None:
         return [b"0", []]
-    scores = value.scores
-    position, members = _scan(scores, position, parse_scan_options(args))
-    if len(value) <= call.encoding_limits.zset_max_listpack_entries:
-        members.sort(key=lambda member: (scores[member], member))  # libraries rely on the order of a listpack
-    return [b"%d" % position, [arg for member in members for arg in (member, format_float(scores[member]))]]
+    options = parse_scan_options(args)
+    scores: Mapping[bytes, float]
+    if len(value) <= call.encoding_limits.zset_max_listpack_entries:  # libraries rely on a listpack's order
+        position, scores = 0, dict(value.items())
+        members = list(scores) if options.pattern is None else select_matching(options.pattern, list(scores))
+    else:
+        scores = value.scores
+        position, members = _scan(value.scores, position, options)
+    found = members * 2
+    found[::2], found[1::2] = members, format_floats([scores[member] for member in members])
+    return [b"%d" % position, found]
 
 
 def _scan(

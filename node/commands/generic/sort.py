@@ -3,9 +3,8 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from dataclasses import field
-from functools import partial
 
 from shoal.cluster.slots import key_slot
 from shoal.lazy_dataclasses import dataclass
@@ -31,16 +30,18 @@ from shoal.node.dataset.structures import long_calls
 from shoal.node.dataset.types.hashes import ExpiringHash, HashValue
 from shoal.node.dataset.types.lists import ListValue
 from shoal.node.dataset.types.sorted_sets import SortedSet
-from shoal.node.dataset.types.values import SetValue
+from shoal.node.dataset.types.values import SetValue, Value
 from shoal.node.resp.replies import CommandError, Reply
 
 NOT_A_SCORE = "ERR One or more scores can't be converted into double"
 THE_ELEMENT = b"#"
 
 _WILDCARD = re.compile(rb"[*?\[\\]")
+_SORTABLE = (ListValue, SetValue, SortedSet)
 _BATCH_SIZE = 512
-_EXACT = 1 << 53
-"""A double represents every integer up to this exactly."""
+_SHORT_DIGITS = 20
+_PLAIN_INTEGERS = re.compile(rb"(?:,(?:-?[1-9][0-9]{0,14}|0))*")
+"""Each follows a comma. Two of them are equal as doubles only if their strings are."""
 
 _COMPLEXITY = "O(N+M*log(M)) for N elements and M returned, O(N) if BY skips sorting."
 _ACL = {"set", "sortedset", "list", "dangerous"}
@@ -128,13 +129,7 @@ class _SortOptions:
 def _parse(call: Call, args: tuple[bytes, ...], *, may_store: bool) -> _SortOptions:
     """Read the options of a command line; CommandError for an unknown, unfinished or forbidden one."""
     request = _SortOptions()
-    verdicts: list[bool] = []
-
-    def may_read_every_key() -> bool:
-        if not verdicts:  # it costs a pass over all arguments
-            verdicts.append(call.may_read_every_key(*args))
-        return verdicts[0]
-
+    may_read_every_key = False  # asked once, because it costs a pass over all arguments
     rest = list(reversed(args[2:]))
     while rest:
         arg = rest.pop().upper()
@@ -146,23 +141,21 @@ def _parse(call: Call, args: tuple[bytes, ...], *, may_store: bool) -> _SortOpti
             request.offset, request.count = require_integer(rest.pop()), require_integer(rest.pop())
         elif arg == b"STORE" and rest and may_store:
             request.destination = rest.pop()
-        elif arg == b"BY" and rest:
-            request.by = rest.pop()
-            if b"*" not in request.by:
-                request.keep_order = True
+        elif arg == b"BY" and rest and b"*" not in rest[-1]:
+            request.by, request.keep_order = rest.pop(), True
+        elif arg in (b"BY", b"GET") and rest:
+            may_read_every_key = may_read_every_key or call.may_read_every_key(*args)
+            _check_pattern(arg.decode(), rest[-1], call, args[1], may_read_every_key)
+            if arg == b"BY":
+                request.by = rest.pop()
             else:
-                _check_pattern("BY", request.by, call, args[1], may_read_every_key)
-        elif arg == b"GET" and rest:
-            _check_pattern("GET", rest[-1], call, args[1], may_read_every_key)
-            request.get.append(rest.pop())
+                request.get.append(rest.pop())
         else:
             raise CommandError(SYNTAX_ERROR)
     return request
 
 
-def _check_pattern(
-    option: str, pattern: bytes, call: Call, key: bytes, may_read_every_key: Callable[[], bool]
-) -> None:
+def _check_pattern(option: str, pattern: bytes, call: Call, key: bytes, may_read_every_key: bool) -> None:
     """Reject a pattern whose keys may be on another node or forbidden to this client."""
     may_be_elsewhere = (
         call.is_clustered and pattern != THE_ELEMENT and _pattern_slot(pattern) != key_slot(key)
@@ -172,7 +165,7 @@ def _check_pattern(
             f"ERR {option} option of SORT denied in Cluster mode when keys formed by the pattern may be in"
             " different slots."
         )
-    if not may_read_every_key():
+    if not may_read_every_key:
         raise CommandError(f"ERR {option} option of SORT denied due to insufficient ACL permissions.")
 
 
@@ -191,7 +184,7 @@ def _sorted(call: Call, key: bytes, request: _SortOptions) -> list[bytes | None]
     value = call.db.read(key)
     if value is None:
         return []
-    if not isinstance(value, ListValue | SetValue | SortedSet):
+    if not isinstance(value, _SORTABLE):
         raise CommandError(WRONG_TYPE)
     first = max(request.offset, 0)
     window = slice(first, None if request.count < 0 else first + request.count)
@@ -208,7 +201,7 @@ def _sorted(call: Call, key: bytes, request: _SortOptions) -> list[bytes | None]
         chosen = elements[window]
     if not request.get:
         return list(chosen)
-    return [_look_up(call, pattern, element) for element in chosen for pattern in request.get]
+    return _look_up(call, request.get, chosen)
 
 
 def _elements_at(value: ListValue | SortedSet, positions: range) -> list[bytes]:
@@ -222,40 +215,32 @@ def _elements_at(value: ListValue | SortedSet, positions: range) -> list[bytes]:
 
 def _sort(call: Call, elements: list[bytes], request: _SortOptions) -> None:
     """Sort by the elements or their BY weights. The elements' bytes break ties between numbers."""
-    weigh = partial(_look_up, call, request.by) if request.by is not None else None
-    if weigh is None and request.alpha:
-        long_calls.sort(elements, reverse=request.descending)
-    elif weigh is None and (integers := _plain_integers(elements)) is not None:
-        long_calls.sort(integers, reverse=request.descending)
-        elements[:] = long_calls.in_parts(map(b"%d".__mod__, integers))
-    elif weigh is None:
-        weighed = [(_number(element), element) for element in elements]
-        long_calls.sort(weighed, reverse=request.descending)
-        elements[:] = [element for _, element in weighed]
-    elif request.alpha:
-        weights = {element: weigh(element) for element in elements}
-        elements.sort(key=lambda element: _none_first(weights[element]), reverse=request.descending)
+    descending = request.descending
+    if request.by is None and request.alpha:
+        long_calls.sort(elements, reverse=descending)
+    elif request.by is None and _are_plain_integers(elements):
+        long_calls.sort(elements, key=float, reverse=descending)
+    elif request.by is not None and request.alpha:
+        weights = _look_up(call, [request.by], elements)
+        ranks = {element: _none_first(weight) for element, weight in zip(elements, weights, strict=True)}
+        elements.sort(key=lambda element: ranks[element], reverse=descending)
     else:
-        numbers = {element: _number(weigh(element)) for element in elements}
-        elements.sort(key=lambda element: (numbers[element], element), reverse=request.descending)
+        texts = elements if request.by is None else _look_up(call, [request.by], elements)
+        weighed = [
+            (float(text) if text and len(text) < _SHORT_DIGITS and text.isdigit() else _number(text), element)
+            for text, element in zip(texts, elements, strict=True)
+        ]
+        long_calls.sort(weighed, reverse=descending)
+        elements[:] = [element for _, element in weighed]
 
 
-def _plain_integers(elements: list[bytes]) -> list[int] | None:
-    """Return the elements as integers if all are canonical and exact as doubles, else None.
-
-    The integers can then be sorted instead of the strings, because equal integers have equal strings.
-    """
-    numbers: list[int] = []
+def _are_plain_integers(elements: list[bytes]) -> bool:
     for start in range(0, len(elements), _BATCH_SIZE):
         part = elements[start : start + _BATCH_SIZE]
-        try:
-            found = [*map(int, part)]
-        except ValueError:
-            return None
-        if [*map(b"%d".__mod__, found)] != part or max(found) > _EXACT or min(found) < -_EXACT:
-            return None
-        numbers += found
-    return numbers
+        joined = b"," + b",".join(part)
+        if not _PLAIN_INTEGERS.fullmatch(joined) or joined.count(b",") != len(part):
+            return False
+    return True
 
 
 def _none_first(weight: bytes | None) -> tuple[bool, bytes]:
@@ -264,41 +249,63 @@ def _none_first(weight: bytes | None) -> tuple[bool, bytes]:
 
 def _number(text: bytes | None) -> float:
     """Parse a weight as leniently as C does. A missing or empty weight is 0."""
-    text = text.partition(b"\0")[0] if text is not None else b""
-    if not text:
+    if not text or not text[0]:
         return 0.0
-    number = parse_float(text.lstrip(b" \t\n\v\f\r"))
+    number = parse_float(text)
+    if number is None:
+        number = parse_float(text.partition(b"\0")[0].lstrip(b" \t\n\v\f\r"))
     if number is None:
         raise CommandError(NOT_A_SCORE)
     return number
 
 
-def _look_up(call: Call, pattern: bytes, element: bytes) -> bytes | None:
-    """Resolve a BY or GET pattern to a string, a hash field (`key->field`) or the element itself (`#`).
+def _look_up(call: Call, patterns: list[bytes], elements: list[bytes]) -> list[bytes | None]:
+    """Resolve each BY or GET pattern for each element.
 
-    The element replaces the first `*`. Any non-empty text after the next `->` is the field.
+    A pattern stands for a string, a hash field (`key->field`) or the element itself (`#`). The element
+    replaces the first `*`. Any non-empty text after the next `->` is the field.
     """
-    if pattern == THE_ELEMENT:
-        return element
-    before, star, after = pattern.partition(b"*")
-    if not star:
-        return None
-    key_suffix, _, name = after.partition(b"->")
-    if not name:
-        value = call.db.read(before + element + after)
-        return bytes(value) if isinstance(value, bytes | bytearray) else None
-    key = before + element + key_suffix
-    fields = call.db.read(key)
-    if isinstance(fields, ExpiringHash):
-        live = live_fields(call.db, key, fields)
+    found: list[bytes | None] = [None] * (len(patterns) * len(elements))
+    affixes, names = [], {}
+    for column, pattern in enumerate(patterns):
+        before, star, after = pattern.partition(b"*")
+        if star:
+            key_suffix, _, name = after.partition(b"->")
+            affixes.append((before, key_suffix if name else after))
+            names[column] = name
+        elif pattern == THE_ELEMENT:
+            found[column :: len(patterns)] = elements
+    keys = [before + element + after for element in elements for before, after in affixes]
+    values = call.db.read_all(keys)
+    for first, (column, name) in enumerate(names.items()):
+        own = slice(first, None, len(names))
+        if name:
+            pairs = zip(keys[own], values[own], strict=True)
+            found[column :: len(patterns)] = [_field(call, key, value, name) for key, value in pairs]
+        else:
+            found[column :: len(patterns)] = [
+                value if value is None or type(value) is bytes else _string(value) for value in values[own]
+            ]
+    return found
+
+
+def _string(value: Value) -> bytes | None:
+    return bytes(value) if isinstance(value, bytearray) else None
+
+
+def _field(call: Call, key: bytes, value: Value | None, name: bytes) -> bytes | None:
+    if isinstance(value, ExpiringHash):
+        value = call.db.stored(key)  # the expiry of fields for an earlier element may have replaced it
+    if isinstance(value, ExpiringHash):
+        live = live_fields(call.db, key, value)
         return None if live is None else live.get(name)
-    return fields.get(name) if isinstance(fields, HashValue) else None
+    return value.get(name) if isinstance(value, HashValue) else None
 
 
 def _store(call: Call, destination: bytes, found: list[bytes | None]) -> int:
     """Store the result as a list, with missing values as empty strings. An empty result deletes the key."""
     if found:
-        call.db.set(destination, ListValue(element or b"" for element in found))
+        call.db.set(destination, ListValue([element or b"" for element in found]))
         call.db.changed(destination, "sortstore", len(found))
     elif call.db.delete(destination):
         call.db.changed(destination, "del")

@@ -1,7 +1,7 @@
 """BITCOUNT, BITPOS, BITOP and BITFIELD: the commands on many bits of a string."""
 
 from cpython.bytearray cimport PyByteArray_AS_STRING, PyByteArray_FromStringAndSize
-from libc.stdint cimport int64_t, uint8_t, uint64_t
+from libc.stdint cimport INT64_MIN, UINT64_MAX, int64_t, uint8_t, uint64_t
 from libc.string cimport memcpy, memset
 
 from shoal.node.commands.native.call cimport (
@@ -14,7 +14,6 @@ from shoal.node.resp.native.writer cimport write_array, write_bulk, write_intege
 cdef enum:
     WORD_BITS = 64
     MAX_FIELDS = 32
-    MAX_FIELD_BITS = 61  # so that no sum overflows
 
 
 cdef inline bint _bit_at(const char* data, int64_t offset) noexcept:
@@ -103,7 +102,7 @@ cdef Outcome bitpos(NativeCall call) except FAILED:
 cdef enum Operation:
     AND, OR, XOR, NOT
     DIFF, DIFF1, ANDOR  # these combine the first string with the union of the others
-    OTHER
+    ONE, OTHER
 
 
 cdef Operation _parse_operation(Slice name) noexcept:
@@ -113,16 +112,18 @@ cdef Operation _parse_operation(Slice name) noexcept:
         return AND if name.size == 3 else ANDOR
     if is_keyword(name, b"or") or is_keyword(name, b"xor"):
         return OR if name.size == 2 else XOR
+    if is_keyword(name, b"one"):
+        return ONE
     return NOT if is_keyword(name, b"not") else DIFF if is_keyword(name, b"diff") else OTHER
 
 
 cdef Outcome bitop(NativeCall call) except FAILED:
     cdef Operation operation = _parse_operation(call.argv[1])
-    cdef bint is_recent = operation >= DIFF
+    cdef bint is_recent = operation >= DIFF, has_others = DIFF <= operation <= ANDOR
     cdef Py_ssize_t size = 0
     cdef Slice text
     cdef int position
-    if operation == OTHER or (operation == NOT and call.argc > 4) or (is_recent and call.argc < 5):
+    if operation == OTHER or (operation == NOT and call.argc > 4) or (has_others and call.argc < 5):
         return DECLINED
     for position in range(3, call.argc):
         if not call.look_up(position) or not view_string(call.place.entry, &text):
@@ -135,12 +136,16 @@ cdef Outcome bitop(NativeCall call) except FAILED:
 
     result = PyByteArray_FromStringAndSize(NULL, size)
     cdef char* data = PyByteArray_AS_STRING(result)
+    cdef bytearray seen = bytearray(size) if operation == ONE else None
     memset(data, 0xFF if operation in (AND, NOT) else 0, size)
     for position in reversed(range(3, call.argc)):
         call.look_up(position)
         call.count_read()
         view_string(call.place.entry, &text)
-        _combine(data, size, text, OR if is_recent and position > 3 else operation)
+        if operation == ONE:
+            _keep_unique(data, PyByteArray_AS_STRING(seen), text)
+        else:
+            _combine(data, size, text, OR if has_others and position > 3 else operation)
     write_integer(&call.reply, size)
     if is_recent and call.is_propagating:  # older replicas do not know the operation
         write_array(&call.propagated, 3)
@@ -149,8 +154,22 @@ cdef Outcome bitop(NativeCall call) except FAILED:
         write_bulk(&call.propagated, Slice(data, size))
     call.look_up(2)
     call.add(result)
-    call.changes += 1
+    call.changed("set", 1)
     return DONE
+
+
+cdef void _keep_unique(char* data, char* seen, Slice text) noexcept:
+    """`seen` is the union of the strings so far. Of the bits in `text`, only those new to it stay set."""
+    cdef Py_ssize_t at = 0
+    cdef uint64_t word, new
+    while at + 8 <= text.size:
+        new = _word_at(text.data + at)
+        word = (_word_at(data + at) | new) & ~(_word_at(seen + at) & new)
+        memcpy(data + at, &word, 8)
+        at += 8
+    for at in range(at, text.size):
+        data[at] = (data[at] | text.data[at]) & ~(seen[at] & text.data[at])
+    _apply(seen, text, OR)
 
 
 cdef void _combine(char* data, Py_ssize_t size, Slice text, Operation operation) noexcept:
@@ -239,15 +258,14 @@ cdef bint _parse_field(const Slice* words, Field* field) noexcept:
         return False
     if not parse_integer(Slice(words[1].data + counts_fields, words[1].size - counts_fields), &field.offset):
         return False
-    if not 0 < field.width <= MAX_FIELD_BITS or field.offset >> 32:
-        return False
     field.is_signed = words[0].data[0] == c'i'
+    if not 0 < field.width < WORD_BITS + field.is_signed or field.offset >> 32:
+        return False
     field.offset *= field.width if counts_fields else 1
     if field.action != GET and not parse_integer(words[2], &field.operand):
         return False
-    if field.operand < 0 and field.action == SET and not field.is_signed:
-        return False
-    return field.operand >> MAX_FIELD_BITS in (0, -1)
+    # As in Redis, SET may take a lower number for one that is too high. Python has that rule.
+    return field.action != SET or field.operand >= (INT64_MIN // 2 if field.is_signed else 0)
 
 
 cdef Outcome bitfield(NativeCall call) except FAILED:
@@ -275,9 +293,11 @@ cdef Outcome _run_fields(NativeCall call, bint may_write) except FAILED:
     if writes and not (may_write and type(call.find_for_change()) is bytearray):
         return DECLINED
     write_array(&call.reply, count)
+    cdef int written = 0
     for index in range(count):
-        _run_field(call, <char*>text.data, fields + index)
+        written += _run_field(call, <char*>text.data, fields + index)
     if writes:
+        call.changed("setbit", written)
         call.count_growth(0)
         call.touch()
     else:
@@ -285,21 +305,26 @@ cdef Outcome _run_fields(NativeCall call, bint may_write) except FAILED:
     return DONE
 
 
-cdef int _run_field(NativeCall call, char* data, const Field* field) except -1:
-    cdef int64_t at, old = 0, size = <int64_t>1 << field.width, least = -(size >> 1) if field.is_signed else 0
+cdef bint _run_field(NativeCall call, char* data, const Field* field) except -1:
+    """Returns whether the field has changed. Values count from the least one, so that no sum overflows."""
+    cdef uint64_t top = UINT64_MAX >> WORD_BITS - field.width, zero = top // 2 + 1 if field.is_signed else 0
+    cdef uint64_t old = 0, operand = <uint64_t>field.operand
+    cdef int64_t at
     for at in range(field.offset, field.offset + field.width):
         old = old << 1 | _bit_at(data, at)
-    old = least + (old - least & size - 1)
-    cdef int64_t new = field.operand if field.action == SET else old + field.operand
-    if not least <= new < least + size:
-        if field.overflow == FAIL:
-            return write_null(&call.reply, call.resp)
-        new = least + (new - least & size - 1 if field.overflow == WRAP else 0 if new < least else size - 1)
+    old ^= zero
+    cdef uint64_t base = zero if field.action == SET else old, new = base + operand & top
+    cdef bint overflows = -operand > base if field.operand < 0 else operand > top - base
+    if overflows and field.overflow == FAIL:
+        write_null(&call.reply, call.resp)
+        return False
+    if overflows and field.overflow == SAT:
+        new = 0 if field.operand < 0 else top
     for at in range(field.width if new != old else 0):
         if (new ^ old) >> field.width - 1 - at & 1:
             data[field.offset + at >> 3] ^= 0x80 >> (field.offset + at & 7)
-    call.changes += new != old
-    return write_integer(&call.reply, new if field.action == INCRBY else old)
+    write_integer(&call.reply, <int64_t>((new if field.action == INCRBY else old) - zero))
+    return new != old
 
 
 HANDLERS = {

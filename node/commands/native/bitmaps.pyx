@@ -5,14 +5,12 @@ from libc.stdint cimport int64_t, uint8_t
 from shoal.node.commands.native.call cimport (
     DECLINED, DONE, FAILED, MAX_ELEMENTS, MAX_REPLY_BYTES, NativeCall, Outcome, handler
 )
-from shoal.node.commands.native.string_views cimport is_valid_bit, view_string
+from shoal.node.commands.native.string_views cimport is_valid_bit, recount_string, view_string
 from shoal.node.dataset.native cimport hll_loops
-from shoal.node.dataset.native.key_entry cimport reference_of
 from shoal.node.resp.native.buffer cimport Slice, parse_integer, to_bytes
 from shoal.node.resp.native.writer cimport write_integer
 
 from shoal.node.dataset.types.hyperloglog import CorruptSketchError
-from shoal.node.dataset.types.sizes import value_bytes
 
 cdef enum:
     MAX_GROWTH_BYTES = MAX_REPLY_BYTES
@@ -27,10 +25,12 @@ cdef inline bytearray _as_mutable(found):
     return <bytearray>found if type(found) is bytearray else None
 
 
-cdef Outcome _finish_write(NativeCall call, bytearray value, bint may_resize, int changes) except FAILED:
-    call.count_growth(value_bytes(value) - reference_of(call.place.entry).value_bytes if may_resize else 0)
+cdef Outcome _finish_write(
+    NativeCall call, str event, bytearray value, bint may_resize, int changes
+) except FAILED:
+    recount_string(call, value, may_resize)
     call.touch()
-    call.changes += changes
+    call.changed(event, changes)
     return DONE
 
 
@@ -55,7 +55,7 @@ cdef Outcome setbit(NativeCall call) except FAILED:
     cdef bint old = byte & mask != 0
     value[at] = byte | mask if bit else byte & ~mask
     write_integer(&call.reply, old)
-    return _finish_write(call, value, growth > 0, growth > 0 or old != bit)
+    return _finish_write(call, "setbit", value, growth > 0, growth > 0 or old != bit)
 
 
 cdef Outcome getbit(NativeCall call) except FAILED:
@@ -90,7 +90,7 @@ cdef Outcome pfadd(NativeCall call) except FAILED:
     if changes:
         sketch[OUT_OF_DATE_AT] |= OUT_OF_DATE
     write_integer(&call.reply, changes > 0)
-    return _finish_write(call, sketch, changes > 0, changes)
+    return _finish_write(call, "pfadd", sketch, changes > 0, changes)
 
 
 cdef Outcome pfcount(NativeCall call) except FAILED:
@@ -110,7 +110,7 @@ cdef Outcome pfcount(NativeCall call) except FAILED:
         for index in range(8):
             sketch[CARDINALITY_AT + index] = cardinality >> 8 * index & 255
         call.count_growth(0)
-        call.changes += 1
+        call.changed(None, 1)
     else:
         for index in range(8):
             cardinality |= <int64_t>sketch[CARDINALITY_AT + index] << 8 * index

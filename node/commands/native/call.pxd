@@ -5,12 +5,9 @@
 # then runs the command, so each error text and each rare rule exists only once. What a declining handler has
 # written to `reply` and `propagated` is discarded.
 #
-# The caller has checked the arity, the slot of every key and the gates. A command that adds to `changes` is
-# propagated as it was sent, unless it writes other commands to `propagated`.
-#
-# Handlers send no key events, so the lookups make them decline for a key that an observer follows. An index
-# needs only the final value: `publish` reports the keys that it may list. A watcher needs only to know that
-# its key has changed. `changes` says so for a command with one key, and any other declines.
+# The caller has checked the arity, the slot of every key and the gates. A handler records each change with
+# `changed`, as one in Python does. The command is then propagated as it was sent, unless it has written other
+# commands to `propagated`. Once it is done, `report` delivers the records to watchers and observers.
 
 cimport cython
 from libc.stdint cimport int64_t
@@ -26,9 +23,11 @@ cdef enum Outcome:
     DONE
 
 cdef enum:
-    # The Python handler runs a command that would touch more elements, or reply with more bytes.
+    # Most handlers leave a command to Python if it would touch more elements, or reply with more bytes. One
+    # that goes further must let other threads run (`long_calls.py`), and must not repeat data in its reply.
     MAX_ELEMENTS = 4096
     MAX_REPLY_BYTES = 256 * 1024
+    MAX_COPIED_BYTES = 16 * 1024  # a longer string is sent from its object, if possible
 
 
 @cython.final
@@ -37,7 +36,8 @@ cdef class NativeCall:
     cdef const Slice* argv
     cdef int argc
     cdef int slot  # of the first key, argv[1]
-    cdef bint has_one_key
+    cdef bint can_wait  # whether the client may block
+    cdef bint may_attach  # not if a script reads the reply
 
     # Set by `begin`. Valid until Python code runs a command or a turn starts; see `refresh`.
     cdef object session  # the Python `Call`, for `rng` and `encoding_limits`
@@ -49,48 +49,64 @@ cdef class NativeCall:
     cdef KeyStore store
     cdef object keyspace, lfu_settings
     cdef dict watchers, held_values
-    cdef tuple observed, indexed  # the `KeyFilter` of each observer of writes, and of each index
+    cdef tuple observed, observed_bookkeeping, indexed  # the `KeyFilter` of each observer and index
     cdef bint reports_misses
-    cdef dict to_index  # an ordered set of keys
     cdef Py_ssize_t max_table_bytes  # the size of the store at which the node reaches `maxmemory`
 
     cdef bint has_uncounted_change  # whether the container at `place` may have changed in place
     cdef Place place  # of the key that was looked up last
+    cdef type _stored_class  # of its value while `place.entry` is NULL, or None
 
     # Results
     cdef Buffer reply, propagated
+    cdef list attached  # (position in `reply`, string) for each long string that it leaves out
     cdef int more_propagated  # the number of commands in `propagated` after the first
     cdef int64_t changes, hits, misses
-    cdef object key_watchers  # to be told if the command adds to `changes`
+    cdef list records  # (key, change, event), only of keys that are watched or observed
+    cdef dict to_index  # an ordered set of keys
+    cdef object wait  # the `KeyWait` of `wait_for_keys`
+    cdef list again  # the command that serves the waiting client, if it is not this one
 
     cdef int begin(self, session) except -1
     cdef int publish(self) except -1
+    cdef int report(self) except -1
     cdef int refresh(self) except -1
     cdef int end(self) except -1
     cdef bint is_over_limit(self) noexcept
     cdef void prefetch(self, const Slice* keys, const int* slots, int count) noexcept
+    cdef Outcome wait_for_keys(self, int first, int count, type kind, int64_t timeout_ms) except FAILED
 
-    # The container at the first key
+    cdef bint attach(self, bytes text) except -1
+    cdef int discard_reply(self, Py_ssize_t position) except -1
+
+    # Lookups. Each sets `place`.
     cdef object find(self)
+    cdef object find_at(self, int position)
     cdef object find_for_change(self)
+    cdef object find_for_change_at(self, int position)
+    cdef bint look_up(self, int position) noexcept
+    cdef bint look_up_for_change(self, int position) except -1
+    cdef void prefetch_keys(self, int step) noexcept
+
+    # The key at `place`
     cdef int count_read(self) except -1
+    cdef void count_lookup(self) noexcept
     cdef int touch(self) except -1
     cdef int add(self, value) except -1
+    cdef int store_string(self, Slice text, int64_t expiry_ms) except -1
+    cdef int store_value(self, value, int64_t expiry_ms) except -1
     cdef int remove(self) except -1
     cdef int recount(self) except -1
     cdef void count_growth(self, Py_ssize_t added) noexcept
-
-    # Any key. `count_read`, `touch` and `remove` then apply to it.
-    cdef bint look_up(self, int position) noexcept
-    cdef bint look_up_for_change(self, int position) except -1
-    cdef bint look_up_for_bookkeeping(self, int position) except -1
-    cdef void count_lookup(self) noexcept
-    cdef void prefetch_keys(self, int step) noexcept
-    cdef int store_string(self, Slice text, int64_t expiry_ms) except -1
-    cdef bint _may_change(self, int position, type created) except -1
-    cdef bint _is_unobserved(self, tuple observed, type created) except -1
+    cdef int _note_write(self, Entry* entry, type kind) except -1
     cdef int _note_for_indexes(self, type kind) except -1
-    cdef int _record_write(self, Entry* entry) except -1
+
+    # Its changes. See the methods of `Database`.
+    cdef int changed(self, str event, int64_t elements) except -1
+    cdef int changed_unwatched(self, str event, int64_t elements) except -1
+    cdef int changed_unpropagated(self) except -1
+    cdef int announce(self, str event) except -1
+    cdef int _record(self, change, str event, tuple observed) except -1
 
 
 ctypedef Outcome (*HandlerFunction)(NativeCall call) except FAILED

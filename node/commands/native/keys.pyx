@@ -1,12 +1,19 @@
-"""DEL, UNLINK, EXISTS, EXPIRE, TTL and their variants."""
+"""DEL, EXISTS, TYPE, RENAME, EXPIRE, TTL and their variants."""
 
 from libc.stdint cimport INT64_MAX, uint64_t
 
 from shoal.node.commands.native.call cimport DECLINED, DONE, FAILED, Outcome, handler
-from shoal.node.dataset.native.key_entry cimport NO_EXPIRY, expiry_of
+from shoal.node.dataset.native.key_entry cimport NO_EXPIRY, expiry_of, object_of, value_of
 from shoal.node.dataset.native.key_table cimport write_expiry
-from shoal.node.resp.native.buffer cimport is_keyword, literal, parse_integer
-from shoal.node.resp.native.writer cimport write_array, write_bulk, write_bulk_integer, write_integer
+from shoal.node.resp.native.buffer cimport append, equals, is_keyword, literal, parse_integer, slice_of
+from shoal.node.resp.native.writer cimport (
+    write_array, write_bulk, write_bulk_integer, write_integer, write_ok
+)
+
+from shoal.node.dataset.types.hashes import ExpiringHash
+from shoal.node.dataset.types.lazy_freeing import counts_as_lazy
+from shoal.node.dataset.types.module_values import ModuleValue
+from shoal.node.dataset.types.value_type import VALUE_TYPES
 
 
 cdef bint may_change_all(NativeCall call, int step) except -1:
@@ -18,27 +25,39 @@ cdef bint may_change_all(NativeCall call, int step) except -1:
     return position >= call.argc
 
 
+cdef int propagate_for_key(NativeCall call, const char* name) except -1:
+    """Propagate a command whose only argument is the first key."""
+    if call.is_propagating:
+        write_array(&call.propagated, 2)
+        write_bulk(&call.propagated, literal(name))
+        write_bulk(&call.propagated, call.argv[1])
+
+
 cdef Outcome delete(NativeCall call) except FAILED:
+    return _delete(call, is_lazy=False)
+
+
+cdef Outcome unlink(NativeCall call) except FAILED:
+    return _delete(call, is_lazy=True)
+
+
+cdef Outcome _delete(NativeCall call, bint is_lazy) except FAILED:
     cdef int64_t before = call.changes
     cdef int position
     if not may_change_all(call, 1):
         return DECLINED
     for position in range(1, call.argc):
         call.look_up(position)
-        if call.place.entry is not NULL:
-            call.remove()
-            call.changes += 1
+        if call.place.entry is NULL:
+            continue
+        if is_lazy and call.place.entry.has_object:
+            if counts_as_lazy(value_of(call.place.entry), call.session.encoding_limits):
+                call.keyspace.lazily_freed += 1
+            call.look_up(position)  # a plug-in's code may have run
+        call.remove()
+        call.changed("del", 1)
     write_integer(&call.reply, call.changes - before)
     return DONE
-
-
-cdef Outcome unlink(NativeCall call) except FAILED:
-    cdef int position
-    for position in range(1, call.argc):
-        call.look_up(position)
-        if call.place.entry is not NULL and call.place.entry.has_object:
-            return DECLINED  # it may count as freed lazily
-    return delete(call)
 
 
 cdef Outcome exists(NativeCall call) except FAILED:
@@ -52,6 +71,57 @@ cdef Outcome exists(NativeCall call) except FAILED:
     call.misses += call.argc - 1 - found
     write_integer(&call.reply, found)
     return DONE
+
+
+cdef Outcome touch(NativeCall call) except FAILED:
+    cdef int position
+    if exists(call) == DECLINED:
+        return DECLINED
+    for position in range(1, call.argc):
+        call.look_up(position)
+        call.touch()
+    return DONE
+
+
+cdef Outcome type_(NativeCall call) except FAILED:
+    if not call.look_up(1):
+        return DECLINED
+    cdef bytes name = b"none" if call.place.entry is NULL else b"string"
+    if call.place.entry is not NULL and call.place.entry.has_object:
+        name = VALUE_TYPES[type(<object>object_of(call.place.entry))].name
+    append(&call.reply, literal(b"+"))
+    append(&call.reply, slice_of(name))
+    append(&call.reply, literal(b"\r\n"))
+    call.count_lookup()
+    return DONE
+
+
+cdef Outcome rename(NativeCall call) except FAILED:
+    """Stores the new key before it removes the old one, so that a failed allocation keeps the value."""
+    if not may_change_all(call, 1) or not call.look_up(1) or call.place.entry is NULL:
+        return DECLINED
+    value = value_of(call.place.entry)
+    cdef int64_t expiry_ms = expiry_of(call.place.entry)
+    if equals(call.argv[1], call.argv[2]) or isinstance(value, (ModuleValue, ExpiringHash)):
+        return DECLINED
+    if call.hides_expired and expiry_ms != NO_EXPIRY:  # a writable replica must remember the key
+        return DECLINED
+    write_ok(&call.reply)
+    call.touch()
+    call.look_up(2)
+    if call.place.entry is not NULL:
+        call.remove()
+        call.look_up(2)
+    call.store_value(value, expiry_ms)
+    call.look_up(1)
+    call.remove()
+    call.changed("rename_from", 1)
+    call.look_up(2)
+    call.announce("rename_to")
+    return DONE
+
+
+# --- expiry ------------------------------------------------------------------------------------------
 
 
 cdef int64_t parse_expiry(NativeCall call, Slice amount, int64_t scale, int64_t base_ms) noexcept:
@@ -94,14 +164,33 @@ cdef Outcome _expire(NativeCall call, int64_t scale, int64_t base_ms) except FAI
         call.touch()
         return DONE
     write_integer(&call.reply, 1)
-    if call.is_propagating:
+    call.touch()
+    set_expiry(call, at_ms)
+    return DONE
+
+
+cdef int set_expiry(NativeCall call, int64_t at_ms) except -1:
+    """Set or remove the expiry of the first key, which exists. A new one is propagated as PEXPIREAT."""
+    if call.is_propagating and at_ms != NO_EXPIRY:
         write_array(&call.propagated, 3)
         write_bulk(&call.propagated, literal(b"PEXPIREAT"))
         write_bulk(&call.propagated, call.argv[1])
         write_bulk_integer(&call.propagated, at_ms)
-    call.touch()
+    cdef bint moves = call.place.entry.has_expiry != (at_ms != NO_EXPIRY)
     write_expiry(&call.store.table, &call.place, at_ms)
-    call.changes += 1
+    if moves:
+        call.look_up(1)
+    call.changed("persist" if at_ms == NO_EXPIRY else "expire", 1)
+
+
+cdef Outcome persist(NativeCall call) except FAILED:
+    if not call.look_up_for_change(1):
+        return DECLINED
+    cdef bint has_expiry = call.place.entry is not NULL and call.place.entry.has_expiry
+    write_integer(&call.reply, has_expiry)
+    call.touch()
+    if has_expiry:
+        set_expiry(call, NO_EXPIRY)
     return DONE
 
 
@@ -121,7 +210,7 @@ cdef Outcome pexpireat(NativeCall call) except FAILED:
     return _expire(call, 1, 0)
 
 
-cdef Outcome _time_left(NativeCall call, int scale) except FAILED:
+cdef Outcome _time_left(NativeCall call, int scale, int64_t since_ms) except FAILED:
     cdef uint64_t left_ms
     if call.ignores_expiry or not call.look_up(1):
         return DECLINED
@@ -131,27 +220,41 @@ cdef Outcome _time_left(NativeCall call, int scale) except FAILED:
     elif not call.place.entry.has_expiry:
         write_integer(&call.reply, -1)
     else:
-        left_ms = expiry_of(call.place.entry) - call.now_ms
+        left_ms = expiry_of(call.place.entry) - since_ms
         write_integer(&call.reply, (left_ms + scale // 2) // scale)
     return DONE
 
 
 cdef Outcome ttl(NativeCall call) except FAILED:
-    return _time_left(call, 1000)
+    return _time_left(call, 1000, call.now_ms)
 
 
 cdef Outcome pttl(NativeCall call) except FAILED:
-    return _time_left(call, 1)
+    return _time_left(call, 1, call.now_ms)
+
+
+cdef Outcome expiretime(NativeCall call) except FAILED:
+    return _time_left(call, 1000, 0)
+
+
+cdef Outcome pexpiretime(NativeCall call) except FAILED:
+    return _time_left(call, 1, 0)
 
 
 HANDLERS = {
     "DEL": handler(delete),
     "UNLINK": handler(unlink),
     "EXISTS": handler(exists),
+    "TOUCH": handler(touch),
+    "TYPE": handler(type_),
+    "RENAME": handler(rename),
+    "PERSIST": handler(persist),
     "EXPIRE": handler(expire),
     "PEXPIRE": handler(pexpire),
     "EXPIREAT": handler(expireat),
     "PEXPIREAT": handler(pexpireat),
     "TTL": handler(ttl),
     "PTTL": handler(pttl),
+    "EXPIRETIME": handler(expiretime),
+    "PEXPIRETIME": handler(pexpiretime),
 }

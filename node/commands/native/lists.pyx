@@ -1,19 +1,20 @@
-"""Pushes, pops, moves, LREM, LTRIM, LLEN, LINDEX and LRANGE. A command that has to block is declined."""
+"""Pushes, pops, moves, and the commands for single elements and ranges."""
 
 from libc.stdint cimport INT64_MIN, int64_t
 
-from shoal.node.commands.native.blocking cimport begin_pop, first_container, has_valid_timeout
 from shoal.node.commands.native.call cimport (
     DECLINED, DONE, FAILED, MAX_ELEMENTS, NativeCall, Outcome, handler
 )
 from shoal.node.commands.native.removal cimport finish_removal
+from shoal.node.commands.native.timeouts cimport parse_timeout
 from shoal.node.commands.native.tree_replies cimport TEXTS, write_items, write_range
 from shoal.node.dataset.native.btree cimport Ranks, between, find, outermost, read_at
 from shoal.node.dataset.native.btree_items cimport Item, text_of
-from shoal.node.dataset.native.key_entry cimport object_of
 from shoal.node.dataset.native.lists cimport ListValue
-from shoal.node.resp.native.buffer cimport Slice, is_keyword, literal, parse_integer, slice_of
-from shoal.node.resp.native.writer cimport write_array, write_bulk, write_integer, write_null, write_ok
+from shoal.node.resp.native.buffer cimport Slice, is_keyword, literal, parse_integer, slice_of, to_bytes
+from shoal.node.resp.native.writer cimport (
+    write_array, write_bulk, write_integer, write_null, write_null_array, write_ok
+)
 
 cdef ListValue MISSING = ListValue()  # stands in for a missing key, and stays empty
 
@@ -37,25 +38,36 @@ cdef bint _parse_range(NativeCall call, ListValue value, Ranks* ranks) noexcept:
 
 
 cdef Outcome lpush(NativeCall call) except FAILED:
-    return _push(call, left=True)
+    return _push(call, left=True, creates=True)
 
 
 cdef Outcome rpush(NativeCall call) except FAILED:
-    return _push(call, left=False)
+    return _push(call, left=False, creates=True)
 
 
-cdef Outcome _push(NativeCall call, bint left) except FAILED:
+cdef Outcome lpushx(NativeCall call) except FAILED:
+    return _push(call, left=True, creates=False)
+
+
+cdef Outcome rpushx(NativeCall call) except FAILED:
+    return _push(call, left=False, creates=False)
+
+
+cdef Outcome _push(NativeCall call, bint left, bint creates) except FAILED:
     cdef ListValue found = _as_list(call.find_for_change())
     cdef int count = call.argc - 2
     if found is None or count > MAX_ELEMENTS:
         return DECLINED
+    if found is MISSING and not creates:
+        write_integer(&call.reply, 0)
+        return DONE
     cdef ListValue value = ListValue.__new__(ListValue) if found is MISSING else found
     write_integer(&call.reply, value.elements.size + count)
     call.touch()
     value.push(call.argv + 2, count, left)
     if found is MISSING:
         call.add(value)
-    call.changes += count
+    call.changed("lpush" if left else "rpush", count)
     return DONE
 
 
@@ -73,37 +85,19 @@ cdef Outcome _pop(NativeCall call, bint left) except FAILED:
     cdef int64_t count = 1
     if value is None or call.argc > 3:
         return DECLINED
-    if has_count and (value is MISSING or not parse_integer(call.argv[2], &count) or count < 0):
+    if has_count and (not parse_integer(call.argv[2], &count) or count < 0):
         return DECLINED
     cdef Ranks ranks = outermost(&value.elements, count, not left)
-    if has_count:
+    if has_count and value is MISSING:
+        write_null_array(&call.reply, call.resp)
+    elif has_count:
         write_array(&call.reply, ranks.count)
     elif value is MISSING:
         write_null(&call.reply, call.resp)
     if not write_items(call, &value.elements, ranks, TEXTS):
         return DECLINED
     value.drop(ranks)
-    return finish_removal(call, ranks.count, value.elements.size)
-
-
-cdef Outcome blpop(NativeCall call) except FAILED:
-    return _pop_first(call, left=True)
-
-
-cdef Outcome brpop(NativeCall call) except FAILED:
-    return _pop_first(call, left=False)
-
-
-cdef Outcome _pop_first(NativeCall call, bint left) except FAILED:
-    cdef ListValue value = first_container(call, ListValue)
-    if value is None:
-        return DECLINED
-    cdef Ranks ranks = outermost(&value.elements, 1, not left)
-    begin_pop(call, b"LPOP" if left else b"RPOP", 1)
-    if not write_items(call, &value.elements, ranks, TEXTS):
-        return DECLINED
-    value.drop(ranks)
-    return finish_removal(call, 1, value.elements.size)
+    return finish_removal(call, "lpop" if left else "rpop", ranks.count, value.elements.size)
 
 
 cdef Outcome lmove(NativeCall call) except FAILED:
@@ -126,12 +120,15 @@ cdef Outcome _move(
 
     A blocking command is propagated under `name`.
     """
-    cdef ListValue found = _find_destination(call), source = _as_list(call.find_for_change())
+    cdef ListValue found = _as_list(call.find_for_change_at(2)), source = _as_list(call.find_for_change())
     cdef Item item
+    cdef int64_t timeout_ms = 0
     if found is None or source is None:
         return DECLINED
-    if blocks and (source is MISSING or not has_valid_timeout(call)):
+    if blocks and not parse_timeout(call.argv[call.argc - 1], &timeout_ms):
         return DECLINED
+    if blocks and source is MISSING:
+        return _wait_for_source(call, timeout_ms)
     if source is MISSING:
         write_null(&call.reply, call.resp)
         return DONE
@@ -153,11 +150,20 @@ cdef Outcome _move(
     else:
         call.touch()
         call.recount()
+    call.changed("lpush" if to_left else "rpush", 1)
     call.look_up(1)
     source.drop(outermost(&source.elements, 1, not from_left))
-    call.changes += 1
+    call.announce("lpop" if from_left else "rpop")
     if not source.elements.size:
         call.remove()
+        call.announce("del")
+    return DONE
+
+
+cdef Outcome _wait_for_source(NativeCall call, int64_t timeout_ms) except FAILED:
+    if call.wait_for_keys(1, 1, ListValue, timeout_ms) == DECLINED:
+        return DECLINED
+    call.wait.destination = to_bytes(call.argv[2])
     return DONE
 
 
@@ -169,16 +175,18 @@ cdef int _propagate_without_timeout(NativeCall call, const char* name) except -1
         write_bulk(&call.propagated, call.argv[position])
 
 
-cdef ListValue _find_destination(NativeCall call):
-    """Like `find_for_change` and `_as_list`, for the second key."""
-    if not call._may_change(2, ListValue):
-        return None
-    if call.place.entry is NULL:
-        return MISSING
-    if not call.place.entry.has_object:
-        return None
-    found = <object>object_of(call.place.entry)
-    return None if call.held_values and id(found) in call.held_values else _as_list(found)
+cdef Outcome lset(NativeCall call) except FAILED:
+    cdef ListValue value = _as_list(call.find_for_change())
+    cdef int64_t index = 0
+    if value is None or not parse_integer(call.argv[2], &index):
+        return DECLINED
+    if not -value.elements.size <= index < value.elements.size:
+        return DECLINED
+    write_ok(&call.reply)
+    call.touch()
+    value[index + value.elements.size if index < 0 else index] = to_bytes(call.argv[3])
+    call.changed("lset", 1)
+    return DONE
 
 
 cdef Outcome lrem(NativeCall call) except FAILED:
@@ -196,7 +204,7 @@ cdef Outcome lrem(NativeCall call) except FAILED:
         rest = Ranks(place - 1, place, -1) if count < 0 else Ranks(place, value.elements.size - place, 1)
         removed += 1
     write_integer(&call.reply, removed)
-    return finish_removal(call, removed, value.elements.size)
+    return finish_removal(call, "lrem", removed, value.elements.size)
 
 
 cdef Outcome ltrim(NativeCall call) except FAILED:
@@ -205,11 +213,13 @@ cdef Outcome ltrim(NativeCall call) except FAILED:
     if value is None or not _parse_range(call, value, &kept):
         return DECLINED
     cdef Py_ssize_t count = value.elements.size - kept.count
-    if count > MAX_ELEMENTS or (not count and call.key_watchers is not None):  # WATCH notices even that
+    if count > MAX_ELEMENTS:
         return DECLINED
     write_ok(&call.reply)
     value.keep(kept.first, kept.first + kept.count)
-    return finish_removal(call, count, value.elements.size)
+    if not count and value is not MISSING:
+        call.announce("ltrim")
+    return finish_removal(call, "ltrim", count, value.elements.size)
 
 
 # --- reading -----------------------------------------------------------------------------------------
@@ -249,20 +259,74 @@ cdef Outcome lrange(NativeCall call) except FAILED:
     return DONE
 
 
+cdef struct Search:
+    # The options of LPOS
+    int64_t rank, count, max_length
+    bint has_count
+
+
+cdef bint _parse_search(NativeCall call, Search* search) noexcept:
+    cdef int64_t number = 0
+    cdef int position
+    search[0] = Search(1, 1, 0, False)
+    for position in range(3, call.argc, 2):
+        if position + 1 == call.argc or not parse_integer(call.argv[position + 1], &number):
+            return False
+        if is_keyword(call.argv[position], b"rank") and number != 0 and number != INT64_MIN:
+            search.rank = number
+        elif is_keyword(call.argv[position], b"count") and number >= 0:
+            search.count, search.has_count = number, True
+        elif is_keyword(call.argv[position], b"maxlen") and number >= 0:
+            search.max_length = number
+        else:
+            return False
+    return True
+
+
+cdef Outcome lpos(NativeCall call) except FAILED:
+    cdef ListValue value = _as_list(call.find())
+    cdef Search search
+    if value is None or not _parse_search(call, &search):
+        return DECLINED
+    cdef Ranks rest = outermost(&value.elements, search.max_length or value.elements.size, search.rank < 0)
+    cdef Py_ssize_t[MAX_ELEMENTS] places
+    cdef Py_ssize_t place, found = 0
+    cdef int64_t skipped = max(search.rank, -search.rank) - 1, wanted = search.count or rest.count
+    if rest.count > MAX_ELEMENTS:
+        return DECLINED
+    while found < wanted and (place := find(&value.elements, call.argv[2], rest)) >= 0:
+        rest = Ranks(place + rest.step, rest.count - (place - rest.first) * rest.step - 1, rest.step)
+        if skipped:
+            skipped -= 1
+        else:
+            places[found] = place
+            found += 1
+    if search.has_count:
+        write_array(&call.reply, found)
+    elif not found:
+        write_null(&call.reply, call.resp)
+    for place in places[:found]:
+        write_integer(&call.reply, place)
+    call.count_read()
+    return DONE
+
+
 HANDLERS = {
     "LPUSH": handler(lpush),
     "RPUSH": handler(rpush),
+    "LPUSHX": handler(lpushx),
+    "RPUSHX": handler(rpushx),
     "LPOP": handler(lpop),
     "RPOP": handler(rpop),
     "LMOVE": handler(lmove),
     "RPOPLPUSH": handler(rpoplpush),
-    "BLPOP": handler(blpop),
-    "BRPOP": handler(brpop),
     "BLMOVE": handler(lmove),
     "BRPOPLPUSH": handler(rpoplpush),
+    "LSET": handler(lset),
     "LREM": handler(lrem),
     "LTRIM": handler(ltrim),
     "LLEN": handler(llen),
     "LINDEX": handler(lindex),
     "LRANGE": handler(lrange),
+    "LPOS": handler(lpos),
 }

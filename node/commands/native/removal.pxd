@@ -3,10 +3,13 @@
 from shoal.node.commands.native.call cimport DONE, FAILED, NativeCall, Outcome
 
 
-cdef inline Outcome finish_removal(NativeCall call, Py_ssize_t removed, Py_ssize_t left) except FAILED:
-    """Count the access and the changes, and delete the key if its last element is gone."""
+cdef inline Outcome finish_removal(
+    NativeCall call, str event, Py_ssize_t removed, Py_ssize_t left
+) except FAILED:
+    """Count the access, record the change, and delete the key if its last element is gone."""
     call.touch()
-    call.changes += removed
+    call.changed(event, removed)
     if removed and not left:
         call.remove()
+        call.announce("del")
     return DONE

@@ -2,20 +2,21 @@
 
 from cpython.conversion cimport PyOS_string_to_double
 from libc.math cimport INFINITY
+from libc.string cimport memcpy
 
 from shoal.node.dataset.native.sorted_sets cimport ScoreBound
 from shoal.node.resp.native.buffer cimport Slice, is_keyword
 
 cdef enum:
     MAX_SCORE_BYTES = 40
-    MAX_EXACT_DIGITS = 15
+    MAX_EXACT_POWER = 22  # of ten
 
 
 cdef inline bint parse_score(Slice text, double* score) except -1:
-    """Read an optional sign, and then `inf` or a decimal number without an exponent."""
+    """Read an optional sign, and then infinity or a decimal number."""
     cdef bint has_sign = text.size > 0 and text.data[0] in b"+-"
     cdef Slice magnitude = Slice(text.data + has_sign, text.size - has_sign)
-    if is_keyword(magnitude, b"inf"):
+    if is_keyword(magnitude, b"inf") or is_keyword(magnitude, b"infinity"):
         score[0] = INFINITY
     elif not _parse_decimal(magnitude, score):
         return False
@@ -31,23 +32,43 @@ cdef inline bint parse_bound(Slice text, ScoreBound* bound) except -1:
 
 cdef inline bint _parse_decimal(Slice text, double* number) except -1:
     cdef char[MAX_SCORE_BYTES] terminated
-    cdef double numerator = 0, denominator = 1
+    cdef double digits = 0, scale = 1
     cdef bint has_point = False
-    cdef Py_ssize_t index
+    cdef int _, index = 0, power = 0, exponent = 0
     if text.size >= MAX_SCORE_BYTES:
         return False
-    for index in range(text.size):
-        terminated[index] = text.data[index]
+    while index < text.size and text.data[index] not in b"eE":
         if c'0' <= text.data[index] <= c'9':
-            numerator = numerator * 10 + (text.data[index] - c'0')
-            denominator *= 10 if has_point else 1
+            digits = digits * 10 + (text.data[index] - c'0')
+            power -= has_point
         elif text.data[index] == c'.' and not has_point:
             has_point = True
         else:
             return False
-    if text.size - has_point <= MAX_EXACT_DIGITS:  # both are exact, so the quotient is rounded correctly
-        number[0] = numerator / denominator
+        index += 1
+    cdef Slice rest = Slice(text.data + index, text.size - index)
+    if index == has_point or (rest.size and not _parse_exponent(rest, &exponent)):
+        return False
+    power += exponent
+    if digits < 1LL << 53 and abs(power) <= MAX_EXACT_POWER:  # both are exact, so only the result is rounded
+        for _ in range(abs(power)):
+            scale *= 10
+        number[0] = digits / scale if power < 0 else digits * scale
     else:
+        memcpy(terminated, text.data, text.size)
         terminated[text.size] = 0
         number[0] = PyOS_string_to_double(terminated, NULL, NULL)
-    return text.size > has_point
+    return True
+
+
+cdef inline bint _parse_exponent(Slice text, int* exponent) noexcept:
+    """Read `e`, a sign and up to two digits. So the number can neither overflow nor underflow."""
+    cdef int index, first = 1 + (text.size > 1 and text.data[1] in b"+-")
+    if not first < text.size <= first + 2:
+        return False
+    for index in range(first, text.size):
+        if not c'0' <= text.data[index] <= c'9':
+            return False
+        exponent[0] = exponent[0] * 10 + (text.data[index] - c'0')
+    exponent[0] *= -1 if text.data[1] == c'-' else 1
+    return True

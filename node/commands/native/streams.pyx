@@ -1,151 +1,183 @@
-"""XADD and XTRIM, if the stream exists. Python drops the nodes of an approximate trim."""
+"""XADD, XTRIM and XDEL. KEEPREF, DELREF and ACKED are left to Python."""
 
-from libc.stdint cimport UINT64_MAX, int64_t, uint64_t
+from libc.stdint cimport int64_t, uint64_t
 from libc.string cimport memchr
 
 from shoal.node.commands.native.call cimport (
     DECLINED, DONE, FAILED, MAX_ELEMENTS, NativeCall, Outcome, handler
 )
-from shoal.node.commands.native.stream_ids cimport parse_id, write_id
-from shoal.node.dataset.native.stream_append cimport MAX_ID_BYTES, EntryId, NodeFiller, format_id, join_id
+from shoal.node.commands.native.stream_ids cimport parse_id, parse_ids, write_id
+from shoal.node.dataset.native.stream_append cimport (
+    MAX_ID_BYTES, EntryId, NodeFiller, format_id, join_id, split_id
+)
+from shoal.node.dataset.native.stream_loops cimport StreamEntries
 from shoal.node.resp.native.buffer cimport Slice, equals, is_keyword, literal, parse_integer, to_bytes
 from shoal.node.resp.native.writer cimport write_array, write_bulk, write_bulk_integer, write_integer
 
+from shoal.node.commands.stream.add_options import default_limit
 from shoal.node.dataset.types import stream_nodes, streams
 
-cdef object Stream = streams.Stream, Trim = streams.Trim
+cdef object Stream = streams.Stream
 cdef Py_ssize_t OFFSET_BYTES = stream_nodes.OFFSET_BYTES
 
 
 cdef struct Cap:
-    # `MAXLEN | MINID [= | ~] threshold`
+    # `MAXLEN | MINID [= | ~] threshold [LIMIT count]`
     int threshold_at  # 0 if there is none
+    int end  # the position of what follows
     bint is_by_id, is_approximate
-    int64_t surplus  # of an exact MAXLEN, in entries
+    int64_t limit  # negative if there is none
 
 
-cdef bint _parse_cap(NativeCall call, int position, stream, int added, Cap* cap) except -1:
-    """Read the cap, if one is at this position. Returns False if it would trim more than a `surplus`."""
-    cdef int64_t max_length, length
-    cap[0] = Cap(0, is_keyword(call.argv[position], b"minid"), False, 0)
+cdef object _parse_cap(NativeCall call, int position, Cap* cap):
+    """Read the cap, if one is at this position. Returns its threshold or 0, or None to decline."""
+    cdef int64_t max_length
+    cap[0] = Cap(0, position, is_keyword(call.argv[position], b"minid"), False, -1)
     if not (cap.is_by_id or is_keyword(call.argv[position], b"maxlen")):
-        return True
+        return 0
     cap.is_approximate = equals(call.argv[position + 1], literal(b"~"))
     cap.threshold_at = position + 1 + (cap.is_approximate or equals(call.argv[position + 1], literal(b"=")))
-    if cap.threshold_at == call.argc or (first := stream.nodes.first()) is None:
-        return False
+    cap.end = cap.threshold_at + 1
+    if cap.end > call.argc:
+        return None
+    if cap.is_approximate and cap.end + 1 < call.argc and is_keyword(call.argv[cap.end], b"limit"):
+        if not parse_integer(call.argv[cap.end + 1], &cap.limit) or cap.limit < 0:
+            return None
+        cap.end += 2
     if cap.is_by_id:
-        min_id = parse_id(call.argv[cap.threshold_at], False)
-        return min_id is not None and min_id <= (first.last_id if cap.is_approximate else first.first_id)
+        return parse_id(call.argv[cap.threshold_at], False)
     if not parse_integer(call.argv[cap.threshold_at], &max_length) or max_length < 0:
-        return False
-    length = <int64_t>stream.length + added
+        return None
+    return max_length
+
+
+cdef Py_ssize_t _trim(NativeCall call, StreamEntries stream, const Cap* cap, threshold) except -1:
+    """Returns the number of dropped entries. See `TrimOptions.trim`."""
+    if not cap.threshold_at:
+        return 0
+    max_length, min_id, limit = None if cap.is_by_id else threshold, threshold, 0
     if cap.is_approximate:
-        return length <= max_length or length - len(first.offsets) < max_length
-    cap.surplus = max(length - max_length, 0)
-    return cap.surplus <= MAX_ELEMENTS
+        first = stream.nodes.first()
+        if first is None or not stream._trims_whole(first, max_length, min_id):
+            return 0
+        if not call.ignores_expiry:
+            limit = cap.limit if cap.limit >= 0 else default_limit(call.session.encoding_limits.stream_nodes)
+    call.has_uncounted_change = True
+    return stream.drop_front(max_length, min_id, cap.is_approximate, limit)
 
 
 cdef Outcome xtrim(NativeCall call) except FAILED:
-    """Handles the usual case that there is nothing to trim."""
-    stream = call.find_for_change()
     cdef Cap cap
-    if type(stream) is not Stream or not _parse_cap(call, 2, stream, 0, &cap):
+    stream, threshold = call.find_for_change(), _parse_cap(call, 2, &cap)
+    if type(stream) is not Stream or threshold is None or not cap.threshold_at or cap.end != call.argc:
         return DECLINED
-    if cap.threshold_at != call.argc - 1 or cap.surplus:
-        return DECLINED
-    write_integer(&call.reply, 0)
-    call.count_growth(0)
+    cdef Py_ssize_t dropped = _trim(call, stream, &cap, threshold)
+    write_integer(&call.reply, dropped)
     call.touch()
+    call.changed("xtrim", dropped)
+    if dropped and call.is_propagating:
+        _propagate(call, b"XTRIM", stream, &cap, Slice(NULL, 0))
     return DONE
 
 
 cdef Outcome xadd(NativeCall call) except FAILED:
-    stream = call.find_for_change()
-    if type(stream) is not Stream or call.argc > MAX_ELEMENTS:
-        return DECLINED
-    cdef NodeFiller filler = stream.filler
-    if filler is None or filler.limits is not call.session.encoding_limits.stream_nodes:
-        return DECLINED
-    if filler.last_id != stream.last_id:  # a plug-in may have assigned it
-        return DECLINED
-    cdef int cap_at = 2 + is_keyword(call.argv[2], b"nomkstream")
     cdef Cap cap
-    if not _parse_cap(call, cap_at, stream, 1, &cap):
+    cdef bint may_create = not is_keyword(call.argv[2], b"nomkstream")
+    found, threshold = call.find_for_change(), _parse_cap(call, 2 if may_create else 3, &cap)
+    cdef int count = call.argc - cap.end - 1
+    if threshold is None or not 2 <= count <= MAX_ELEMENTS or count % 2:
         return DECLINED
-    cdef int id_at = cap.threshold_at + 1 if cap.threshold_at else cap_at, count = call.argc - id_at - 1
-    if count < 2 or count % 2:
+    if type(found) is not Stream and not (found is None and may_create):
         return DECLINED
-    cdef const Slice* pairs = call.argv + id_at + 1
+    cdef StreamEntries stream = Stream() if found is None else found
     cdef EntryId entry_id
-    if not _choose_id(call.argv[id_at], filler.last, call.now_ms, &entry_id):
+    if not _choose_id(call.argv[cap.end], split_id(stream.last_id), call.now_ms, &entry_id):
         return DECLINED
 
     cdef char[MAX_ID_BYTES] space
     cdef Slice id_text = format_id(space, entry_id)
     write_bulk(&call.reply, id_text)
-    if call.is_propagating:
-        _propagate(call, stream, &cap, id_at, id_text)
-    call.touch()
-    _append(call, stream, filler, entry_id, pairs, count)
-    if cap.surplus:
-        stream.trim(Trim(stream.length - cap.surplus))
-        call.has_uncounted_change = True
-    call.changes += 1
+    _append(call, stream, entry_id, call.argv + cap.end + 1, count)
+    cdef Py_ssize_t dropped = _trim(call, stream, &cap, threshold)
+    if found is None:
+        call.add(stream)
+    else:
+        call.touch()
+    call.changed("xadd", 1)
+    if dropped:
+        call.announce("xtrim")
+    if call.is_propagating and (cap.is_approximate or not equals(call.argv[cap.end], id_text)):
+        _propagate(call, b"XADD", stream, &cap, id_text)
     return DONE
 
 
 cdef int _append(
-    NativeCall call, stream, NodeFiller filler, EntryId entry_id, const Slice* pairs, int count
+    NativeCall call, StreamEntries stream, EntryId entry_id, const Slice* pairs, int count
 ) except -1:
-    """A faster `Stream.append`, which calls it only to start a new node."""
-    if filler.has_room(pairs, count):
-        length, entries_added = stream.length + 1, stream.entries_added + 1
+    """A faster `Stream.append`, which calls it only to start a node. So the stream may be a new one."""
+    cdef NodeFiller filler = stream.filler
+    limits = call.session.encoding_limits.stream_nodes
+    if filler is not None and filler.limits is limits and filler.has_room(pairs, count):
+        entries_added = stream.entries_added + 1
         call.count_growth(filler.write(entry_id, pairs, count) + OFFSET_BYTES)
-        stream.length, stream.entries_added, stream.last_id = length, entries_added, filler.last_id
+        stream.length, stream.entries_added, stream.last_id = stream.length + 1, entries_added, filler.last_id
     else:
         texts = [to_bytes(pairs[index]) for index in range(count)]
-        stream.append(join_id(entry_id), tuple(texts), filler.limits)
+        stream.append(join_id(entry_id), tuple(texts), limits)
     return 0
 
 
 cdef bint _choose_id(Slice text, EntryId last, int64_t now_ms, EntryId* chosen) noexcept:
-    """Read `*` or `ms-seq`. Returns False for other forms, and unless the id is greater than `last`."""
+    """Read `*`, `ms-*` or `ms-seq`. Returns False for other forms, and unless the id is after `last`."""
     cdef const char* dash = <const char*>memchr(text.data, c'-', text.size)
-    cdef int64_t milliseconds = now_ms, sequence = 0
+    cdef int64_t number = 0
+    chosen.milliseconds = max(<uint64_t>now_ms, last.milliseconds)
     if dash is not NULL:
-        if not parse_integer(Slice(text.data, dash - text.data), &milliseconds):
+        if not parse_integer(Slice(text.data, dash - text.data), &number):
             return False
-        if not parse_integer(Slice(dash + 1, text.data + text.size - dash - 1), &sequence) or sequence < 0:
-            return False
-    elif not equals(text, literal(b"*")):
+        chosen.milliseconds, text = number, Slice(dash + 1, text.data + text.size - dash - 1)
+    if equals(text, literal(b"*")):
+        chosen.sequence = last.sequence + 1 if chosen.milliseconds == last.milliseconds else 0
+    elif dash is not NULL and parse_integer(text, &number) and number >= 0:
+        chosen.sequence = number
+    else:
         return False
-    elif <uint64_t>now_ms <= last.milliseconds:
-        chosen[0] = EntryId(last.milliseconds, last.sequence + 1)
-        return last.sequence < UINT64_MAX
-    chosen[0] = EntryId(milliseconds, sequence)
     if chosen.milliseconds == last.milliseconds:
         return chosen.sequence > last.sequence
     return chosen.milliseconds > last.milliseconds
 
 
-cdef int _propagate(NativeCall call, stream, const Cap* cap, int id_at, Slice id_text) except -1:
+cdef int _propagate(
+    NativeCall call, const char* name, StreamEntries stream, const Cap* cap, Slice id_text
+) except -1:
     """Replace an automatic id and an approximate trim by their results."""
     cdef int position
-    if not cap.is_approximate and equals(call.argv[id_at], id_text):
-        return 0
     write_array(&call.propagated, call.argc)
-    write_bulk(&call.propagated, literal(b"XADD"))
+    write_bulk(&call.propagated, literal(name))
     for position in range(1, call.argc):
         if not cap.is_approximate or not cap.threshold_at - 1 <= position <= cap.threshold_at:
-            write_bulk(&call.propagated, id_text if position == id_at else call.argv[position])
+            write_bulk(&call.propagated, id_text if position == cap.end else call.argv[position])
         elif position < cap.threshold_at:
             write_bulk(&call.propagated, literal(b"="))
         elif cap.is_by_id:
             write_id(&call.propagated, stream.trimmed_to)
         else:
-            write_bulk_integer(&call.propagated, stream.length + 1)
+            write_bulk_integer(&call.propagated, stream.length)
     return 0
 
 
-HANDLERS = {"XADD": handler(xadd), "XTRIM": handler(xtrim)}
+cdef Outcome xdel(NativeCall call) except FAILED:
+    stream = call.find_for_change()
+    cdef list ids = parse_ids(call.argv + 2, min(call.argc - 2, MAX_ELEMENTS))
+    if type(stream) is not Stream or len(ids) != call.argc - 2:
+        return DECLINED
+    cdef Py_ssize_t deleted = 0
+    for entry_id in ids:
+        deleted += (<StreamEntries>stream).delete(entry_id)
+    write_integer(&call.reply, deleted)
+    call.touch()
+    call.changed("xdel", deleted)
+    return DONE
+
+
+HANDLERS = {"XADD": handler(xadd), "XDEL": handler(xdel), "XTRIM": handler(xtrim)}

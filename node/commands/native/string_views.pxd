@@ -1,9 +1,10 @@
-# Reads a string in any of its forms, and checks offsets into it.
+# Reads a string in any of its forms, checks offsets into it, and counts its memory.
 
 from libc.stdint cimport int64_t
 
 from shoal.node.commands.native.call cimport NativeCall
-from shoal.node.dataset.native.key_entry cimport Entry, object_of, payload_of
+from shoal.node.dataset.native.allocation cimport allocated
+from shoal.node.dataset.native.key_entry cimport Entry, object_of, payload_of, reference_of
 from shoal.node.resp.native.buffer cimport Slice, literal, slice_of
 
 cdef enum:
@@ -28,3 +29,10 @@ cdef inline bint view_string(const Entry* entry, Slice* text) except -1:
     else:
         return False
     return True
+
+
+cdef inline int recount_string(NativeCall call, bytearray value, bint may_have_resized) except -1:
+    """`recount` for the string at `place`, which has changed in place."""
+    cdef Py_ssize_t counted = reference_of(call.place.entry).value_bytes
+    call.count_growth(allocated(value.__sizeof__()) - counted if may_have_resized else 0)
+    return 0

@@ -11,6 +11,10 @@ cdef enum Layout:
     NESTED_PAIRS  # each text is in an array with its score
 
 
+cdef inline Layout pairs_for(NativeCall call) noexcept:
+    return NESTED_PAIRS if call.resp == 3 else FLAT_PAIRS
+
+
 cdef inline bint write_range(NativeCall call, const Tree* tree, Ranks ranks, Layout layout) except -1:
     """Write an array of items. Returns False if it is too large for a compiled handler."""
     write_array(&call.reply, 2 * ranks.count if layout == FLAT_PAIRS else ranks.count)

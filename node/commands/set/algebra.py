@@ -19,6 +19,7 @@ from shoal.node.resp.replies import Reply, SetReply
 
 _READ = KeyUse.RO | KeyUse.ACCESS
 _EMPTY = SetValue()
+_PART = 64
 _KEYS = (key_arg(multiple=True),)
 _DESTINATION_AND_KEYS = (key_arg("destination"), key_arg(spec=1, multiple=True))
 _OVERWRITE_FROM_SETS = (key_at(1, KeyUse.OW | KeyUse.UPDATE), key_at(2, _READ, last=-1))
@@ -89,8 +90,7 @@ def sdiff(call: Call, *keys: bytes) -> Reply:
 )
 def sintercard(call: Call, numkeys: bytes, *rest: bytes) -> Reply:
     keys, limit = parse_intersection_limit(numkeys, rest)
-    common = intersection(_read_sets(call, keys))
-    return sum(1 for _ in islice(common, limit or None))
+    return len(list(islice(intersection(_read_sets(call, keys)), limit or None)))
 
 
 @command(
@@ -161,9 +161,16 @@ def intersection(sets: Sequence[SetValue]) -> Iterator[bytes]:
     """Yield the intersection by iterating over the smallest set and probing the others."""
     smallest, *others = sorted(sets, key=len)
     common = common_keys(smallest, others[0]) if others else iter(smallest)
-    for other in others[1:]:
-        common = filter(other.__contains__, common)
-    return common
+    return _also_in_all(common, others[1:]) if len(others) > 1 else common
+
+
+def _also_in_all(members: Iterator[bytes], sets: Sequence[SetValue]) -> Iterator[bytes]:
+    """Filters a part at a time. A chain of lazy filters, one for each set, could overflow the C stack."""
+    while part := list(islice(members, _PART)):
+        for other in sets:
+            if not (part := list(filter(other.__contains__, part))):
+                break
+        yield from part
 
 
 def iter_difference(sets: Sequence[SetValue]) -> Iterator[bytes]:

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from itertools import islice
 
 from shoal.lazy_dataclasses import dataclass
 from shoal.node.commands.call import Call
@@ -11,26 +10,18 @@ from shoal.node.commands.counts import require_count
 from shoal.node.commands.options import SYNTAX_ERROR
 from shoal.node.commands.registry import command
 from shoal.node.commands.results import store_result
-from shoal.node.commands.sorted_set.negative_zero import sorted_set_of
+from shoal.node.commands.sorted_set.negative_zero import as_stored
 from shoal.node.commands.spec import Arg, Flag, KeyUse, counted_keys, key_arg, key_at, token
 from shoal.node.dataset.algorithms.numbers import require_float, require_integer
+from shoal.node.dataset.algorithms.score_loops import MAX, MIN, SUM
 from shoal.node.dataset.database import WRONG_TYPE
-from shoal.node.dataset.structures import long_calls
-from shoal.node.dataset.types.sorted_set_algebra import (
-    Aggregate,
-    Source,
-    add,
-    difference,
-    greater,
-    intersection,
-    lesser,
-    union,
-)
+from shoal.node.dataset.types.sorted_set_algebra import Source, count_common, difference, intersection, union
 from shoal.node.dataset.types.sorted_sets import SortedSet
 from shoal.node.dataset.types.values import SetValue
 from shoal.node.resp.replies import CommandError, PairList, Reply
 
-_AGGREGATES: dict[bytes, Aggregate] = {b"SUM": add, b"MIN": lesser, b"MAX": greater}
+_AGGREGATES = {b"SUM": SUM, b"MIN": MIN, b"MAX": MAX}
+_EMPTY = SetValue()
 
 
 # --- arguments -------------------------------------------------------------------------------------
@@ -41,7 +32,8 @@ class Combination:
     """The sources and options of one command."""
 
     sources: list[Source]
-    aggregate: Aggregate = add
+    weights: list[float]
+    aggregate: int = SUM
     with_scores: bool = False
     limit: int = 0
 
@@ -55,7 +47,7 @@ def parse_combination(
         raise CommandError(f"ERR at least 1 input key is needed for '{name}' command")
     if size > len(rest):
         raise CommandError(SYNTAX_ERROR)
-    request = Combination([_read_source(call, key) for key in rest[:size]])
+    request = Combination([_read_source(call, key) for key in rest[:size]], [1.0] * size)
     position = size
     while position < len(rest):
         arg, left = rest[position].upper(), len(rest) - position - 1
@@ -65,8 +57,8 @@ def parse_combination(
             request.with_scores = True
             position += 1
         elif arg == b"WEIGHTS" and left >= size:
-            for source, weight in zip(request.sources, rest[position + 1 :], strict=False):
-                source.weight = require_float(weight, "ERR weight value is not a float")
+            weights = rest[position + 1 : position + 1 + size]
+            request.weights = [require_float(weight, "ERR weight value is not a float") for weight in weights]
             position += 1 + size
         elif arg == b"AGGREGATE" and left and rest[position + 1].upper() in _AGGREGATES:
             request.aggregate = _AGGREGATES[rest[position + 1].upper()]
@@ -80,13 +72,12 @@ def parse_combination(
 
 
 def _read_source(call: Call, key: bytes) -> Source:
-    match call.db.read(key):
-        case None:
-            return Source(SetValue())
-        case SetValue() | SortedSet() as members:
-            return Source(members)
-        case _:
-            raise CommandError(WRONG_TYPE)
+    value = call.db.read(key)
+    if value is None:
+        return _EMPTY
+    if not isinstance(value, (SortedSet, SetValue)):
+        raise CommandError(WRONG_TYPE)
+    return value
 
 
 _READ = KeyUse.RO | KeyUse.ACCESS
@@ -114,10 +105,8 @@ _SCORED = frozenset({b"WITHSCORES"})
 
 
 def _reply(scores: dict[bytes, float], with_scores: bool) -> Reply:
-    ordered = [(score, member) for member, score in scores.items()]
-    long_calls.sort(ordered)
-    members = [member for _, member in ordered]
-    return PairList(members, [score for score, _ in ordered]) if with_scores else members
+    members, numbers = SortedSet.in_order(scores)
+    return PairList(members, numbers) if with_scores else members
 
 
 @command(
@@ -133,7 +122,7 @@ def _reply(scores: dict[bytes, float], with_scores: bool) -> Reply:
 )
 def zunion(call: Call, numkeys: bytes, *rest: bytes) -> Reply:
     request = parse_combination(call, "zunion", numkeys, rest, _WEIGHTED | _SCORED)
-    return _reply(union(request.sources, request.aggregate), request.with_scores)
+    return _reply(union(request.sources, request.weights, request.aggregate), request.with_scores)
 
 
 @command(
@@ -149,7 +138,7 @@ def zunion(call: Call, numkeys: bytes, *rest: bytes) -> Reply:
 )
 def zinter(call: Call, numkeys: bytes, *rest: bytes) -> Reply:
     request = parse_combination(call, "zinter", numkeys, rest, _WEIGHTED | _SCORED)
-    return _reply(dict(intersection(request.sources, request.aggregate)), request.with_scores)
+    return _reply(intersection(request.sources, request.weights, request.aggregate), request.with_scores)
 
 
 @command(
@@ -181,8 +170,7 @@ def zdiff(call: Call, numkeys: bytes, *rest: bytes) -> Reply:
 )
 def zintercard(call: Call, numkeys: bytes, *rest: bytes) -> Reply:
     request = parse_combination(call, "zintercard", numkeys, rest, frozenset({b"LIMIT"}))
-    common = intersection(request.sources, request.aggregate)
-    return sum(1 for _ in islice(common, request.limit or None))
+    return count_common(request.sources, request.limit)
 
 
 # --- stored ----------------------------------------------------------------------------------------
@@ -201,8 +189,8 @@ def zintercard(call: Call, numkeys: bytes, *rest: bytes) -> Reply:
 )
 def zunionstore(call: Call, destination: bytes, numkeys: bytes, *rest: bytes) -> Reply:
     request = parse_combination(call, "zunionstore", numkeys, rest, _WEIGHTED)
-    result = sorted_set_of(call, union(request.sources, request.aggregate))
-    return store_result(call, destination, result, "zunionstore")
+    result = SortedSet.of(union(request.sources, request.weights, request.aggregate))
+    return store_result(call, destination, as_stored(call, result), "zunionstore")
 
 
 @command(
@@ -218,8 +206,8 @@ def zunionstore(call: Call, destination: bytes, numkeys: bytes, *rest: bytes) ->
 )
 def zinterstore(call: Call, destination: bytes, numkeys: bytes, *rest: bytes) -> Reply:
     request = parse_combination(call, "zinterstore", numkeys, rest, _WEIGHTED)
-    result = sorted_set_of(call, dict(intersection(request.sources, request.aggregate)))
-    return store_result(call, destination, result, "zinterstore")
+    result = SortedSet.of(intersection(request.sources, request.weights, request.aggregate))
+    return store_result(call, destination, as_stored(call, result), "zinterstore")
 
 
 @command(
@@ -235,5 +223,5 @@ def zinterstore(call: Call, destination: bytes, numkeys: bytes, *rest: bytes) ->
 )
 def zdiffstore(call: Call, destination: bytes, numkeys: bytes, *rest: bytes) -> Reply:
     request = parse_combination(call, "zdiffstore", numkeys, rest, frozenset())
-    result = sorted_set_of(call, difference(request.sources))
-    return store_result(call, destination, result, "zdiffstore")
+    result = SortedSet.of(difference(request.sources))
+    return store_result(call, destination, as_stored(call, result), "zdiffstore")

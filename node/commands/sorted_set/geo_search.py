@@ -121,7 +121,7 @@ Found = tuple[bytes, float, float]
 def geosearch(call: Call, key: bytes, *args: bytes) -> Reply:
     value = call.db.read_as(key, SortedSet)
     search = Search("geosearch")
-    _parse(search, value, args, _GEOSEARCH_OPTIONS | _PART_OPTIONS)
+    _parse(search, value, args, _SEARCH_OPTIONS)
     return _run_search(call, search, value)
 
 
@@ -145,7 +145,7 @@ def geosearch(call: Call, key: bytes, *args: bytes) -> Reply:
 def geosearchstore(call: Call, destination: bytes, source: bytes, *args: bytes) -> Reply:
     value = call.db.read_as(source, SortedSet)
     search = Search("geosearchstore", destination=destination)
-    _parse(search, value, args, _GEOSEARCH_OPTIONS | _PART_OPTIONS | {b"STOREDIST": 0})
+    _parse(search, value, args, _SEARCH_AND_STORE_OPTIONS)
     return _run_search(call, search, value)
 
 
@@ -297,6 +297,8 @@ _PART_OPTIONS: Options = {
 }  # fmt: skip
 _STORING_OPTIONS: Options = {b"STORE": 1, b"STOREDIST": 1}
 _GEOSEARCH_OPTIONS: Options = {b"FROMMEMBER": 1, b"FROMLONLAT": 2, b"BYRADIUS": 2, b"BYBOX": 3}
+_SEARCH_OPTIONS = _GEOSEARCH_OPTIONS | _PART_OPTIONS
+_SEARCH_AND_STORE_OPTIONS = _SEARCH_OPTIONS | {b"STOREDIST": 0}
 
 
 def _parse(search: Search, value: SortedSet | None, args: tuple[bytes, ...], options: Options) -> None:
@@ -399,19 +401,18 @@ def _find_matches(search: Search, value: SortedSet) -> list[Found]:
     order = search.order or (b"ASC" if search.count and not search.any else None)
     found = _inside(search.area, value, search.count if search.any else 0)
     if order is not None:
-        found.sort(key=itemgetter(0), reverse=order == b"DESC")
-    chosen = found[: search.count] if search.count else found
-    return [(*value.at(range(rank, rank + 1))[0], meters) for meters, rank in chosen]
+        found.sort(key=itemgetter(2), reverse=order == b"DESC")
+    return found[: search.count] if search.count else found
 
 
-def _inside(area: Area, value: SortedSet, limit: int) -> list[tuple[float, int]]:
-    """The distances and ranks of the members inside the area, cell by cell. A `limit` of 0 means all."""
-    found: list[tuple[float, int]] = []
+def _inside(area: Area, value: SortedSet, limit: int) -> list[Found]:
+    """The members inside the area, cell by cell. A `limit` of 0 means all."""
+    found: list[Found] = []
     shape = area.shape()
     for first, stop in shape.score_ranges():
         ranks = value.ranks_of_scores(ScoreRange(first, stop, False, True))
         for start in ranks[::_BATCH]:
-            found += shape.matches(value.scores_at(range(start, min(start + _BATCH, ranks.stop))), start)
+            found += shape.matches(value.at(range(start, min(start + _BATCH, ranks.stop))))
             if limit and len(found) >= limit:
                 return found[:limit]
     return found

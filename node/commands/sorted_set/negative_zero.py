@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Mapping
+from collections.abc import Collection
 from math import copysign
 
 from shoal.node.commands.call import Call
-from shoal.node.dataset.types.sorted_sets import SortedSet
+from shoal.node.dataset.types.sorted_sets import ScoreRange, SortedSet
+
+_ZERO = ScoreRange(0.0, 0.0)
 
 
 def stored_zero(call: Call, value: SortedSet, member: bytes, zero: float) -> float:
@@ -16,11 +18,13 @@ def stored_zero(call: Call, value: SortedSet, member: bytes, zero: float) -> flo
     return 0.0 if _fits_listpack(call, {member, *value.scores}) else zero
 
 
-def sorted_set_of(call: Call, scores: Mapping[bytes, float]) -> SortedSet:
-    """Build the result of a command."""
-    if _fits_listpack(call, scores):
-        scores = {member: score or 0.0 for member, score in scores.items()}
-    return SortedSet.of(scores)
+def as_stored(call: Call, result: SortedSet) -> SortedSet:
+    """The sorted set to store for the result of a command."""
+    if len(result) > call.encoding_limits.zset_max_listpack_entries or not result.ranks_of_scores(_ZERO):
+        return result
+    if not _fits_listpack(call, result.scores):
+        return result
+    return SortedSet.of({member: score or 0.0 for member, score in result.items()})
 
 
 def _fits_listpack(call: Call, members: Collection[bytes]) -> bool:

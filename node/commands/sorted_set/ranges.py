@@ -5,7 +5,7 @@ from __future__ import annotations
 from shoal.node.commands.call import Call
 from shoal.node.commands.registry import command
 from shoal.node.commands.results import store_result
-from shoal.node.commands.sorted_set.negative_zero import sorted_set_of
+from shoal.node.commands.sorted_set.negative_zero import as_stored
 from shoal.node.commands.sorted_set.range_options import By, RangeQuery, parse_query, parse_score_range
 from shoal.node.commands.spec import Arg, Flag, KeyUse, key_arg, key_at, one_key, one_of, token
 from shoal.node.dataset.algorithms.numbers import require_integer
@@ -217,5 +217,5 @@ def zrangestore(
 ) -> Reply:
     query = parse_query(start, stop, options, storing=True)
     value = call.db.read_as(source, SortedSet)
-    chosen = {} if value is None else dict(value.at(query.select(value)))
-    return store_result(call, destination, sorted_set_of(call, chosen), "zrangestore")
+    chosen = SortedSet() if value is None else value.part(query.select(value))
+    return store_result(call, destination, as_stored(call, chosen), "zrangestore")

@@ -11,6 +11,7 @@ from shoal.node.commands.options import SYNTAX_ERROR
 from shoal.node.commands.spec import Arg, block, one_of, token
 from shoal.node.commands.stream.references import KEEPREF, POLICIES
 from shoal.node.dataset.algorithms.numbers import require_integer
+from shoal.node.dataset.types.stream_append import NodeLimits
 from shoal.node.dataset.types.stream_ids import (
     SEQUENCE_BITS,
     SEQUENCE_MAX,
@@ -73,6 +74,11 @@ MOST_TRIMMED_AT_ONCE = 1_000_000
 _BOTH_STRATEGIES = "ERR syntax error, MAXLEN and MINID options at the same time are not compatible"
 
 
+def default_limit(nodes: NodeLimits) -> int:
+    """How many entries an approximate trim drops at most."""
+    return min(NODES_TRIMMED_AT_ONCE * nodes.max_entries or ENTRIES_TRIMMED_AT_ONCE, MOST_TRIMMED_AT_ONCE)
+
+
 def trim_args(*more: Arg, optional: bool) -> Arg:
     """`MAXLEN | MINID [= | ~] threshold [LIMIT count]` as COMMAND DOCS shows it."""
     return block(
@@ -123,8 +129,7 @@ class TrimOptions:
         elif self.limit is not None and not self.approximate:
             raise CommandError("ERR syntax error, LIMIT cannot be used without the special ~ option")
         elif self.limit is None and self.approximate:
-            entries = NODES_TRIMMED_AT_ONCE * call.encoding_limits.stream_nodes.max_entries
-            limit = min(entries or ENTRIES_TRIMMED_AT_ONCE, MOST_TRIMMED_AT_ONCE)
+            limit = default_limit(call.encoding_limits.stream_nodes)
         by_length = self.max_length if self.strategy == b"MAXLEN" else None
         return Trim(by_length, self.min_id, self.approximate, limit)
 

@@ -66,7 +66,7 @@ class GroupRead:
             return []
         entries = stream.read(group.last_id + 1, count=count)
         if entries and self._request.no_ack:
-            stream.deliver_all(group, entries)
+            stream.deliver_all(group, [entry_id for entry_id, _ in entries])
             return entries
         for entry_id, _ in entries:
             stream.deliver(group, entry_id)

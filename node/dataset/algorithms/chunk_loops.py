@@ -1,8 +1,9 @@
 # cython: annotation_typing=False
 """Finds, adds and deletes the keys of a `ChunkedMap`. `structures/chunked_map.py` describes it."""
 
-from bisect import bisect_left, bisect_right
 from typing import Any
+
+from shoal.node.dataset.algorithms import sorted_lists
 
 MAX_CHUNK_KEYS = 512
 _REQUIRED = object()
@@ -39,11 +40,11 @@ class SortedChunks:
         return self._find(key, default)
 
     def _find(self, key: Any, default: Any) -> Any:
-        index = bisect_left(self._last_keys, key)
+        index = sorted_lists.bisect_left(self._last_keys, key)
         if index == len(self._chunks):
             return default
         keys, values = self._chunks[index]
-        position = bisect_left(keys, key)
+        position = sorted_lists.bisect_left(keys, key)
         return values[position] if keys[position] == key else default
 
     def first(self) -> Any:
@@ -56,31 +57,48 @@ class SortedChunks:
 
     def at_or_before(self, key: Any) -> Any:
         """The value of the greatest key that is not greater than this one, or None."""
-        index = bisect_right(self._last_keys, key)
+        index = sorted_lists.bisect_right(self._last_keys, key)
         if index < len(self._chunks):
             keys, values = self._chunks[index]
-            position = bisect_right(keys, key)
+            position = sorted_lists.bisect_right(keys, key)
             if position:
                 return values[position - 1]
         return self._chunks[index - 1][1][-1] if index else None
 
     def after(self, key: Any) -> Any:
         """The value of the least key that is greater than this one, or None."""
-        index = bisect_right(self._last_keys, key)
+        index = sorted_lists.bisect_right(self._last_keys, key)
         if index == len(self._chunks):
             return None
         keys, values = self._chunks[index]
-        return values[bisect_right(keys, key)]
+        return values[sorted_lists.bisect_right(keys, key)]
+
+    def items_from(self, minimum: Any, count: int) -> tuple[list[Any], list[Any]]:
+        """Up to `count` keys that are not less than `minimum`, and their values."""
+        found_keys: list[Any] = []
+        found_values: list[Any] = []
+        index = sorted_lists.bisect_left(self._last_keys, minimum)
+        while index < len(self._chunks) and len(found_keys) < count:
+            keys, values = self._chunks[index]
+            start = sorted_lists.bisect_left(keys, minimum)
+            stop = start + min(count - len(found_keys), len(keys))
+            found_keys += keys[start:stop]
+            found_values += values[start:stop]
+            index += 1
+        return found_keys, found_values
 
     # --- changing ----------------------------------------------------------------------------------
 
     def __setitem__(self, key: Any, value: Any) -> None:
+        self._put(key, value)
+
+    def _put(self, key: Any, value: Any) -> None:
         if not self._length or key > self._last_keys[-1]:
             self._append(key, value)
             return
-        index = bisect_left(self._last_keys, key)
+        index = sorted_lists.bisect_left(self._last_keys, key)
         keys, values = self._unshared(index)
-        position = bisect_left(keys, key)
+        position = sorted_lists.bisect_left(keys, key)
         if keys[position] == key:
             values[position] = value
             return
@@ -109,8 +127,8 @@ class SortedChunks:
         return self._remove(key, default)
 
     def _remove(self, key: Any, default: Any) -> Any:
-        index = bisect_left(self._last_keys, key)
-        position = bisect_left(self._chunks[index][0], key) if index < len(self._chunks) else -1
+        index = sorted_lists.bisect_left(self._last_keys, key)
+        position = sorted_lists.bisect_left(self._chunks[index][0], key) if index < len(self._chunks) else -1
         if position < 0 or self._chunks[index][0][position] != key:
             if default is _REQUIRED:
                 raise KeyError(key)

@@ -8,11 +8,12 @@ enough for backtracking.
 
 from __future__ import annotations
 
-from shoal.lazy_dataclasses import dataclass
+from typing import NamedTuple
+
+_ONE_AMONG_ZEROS = b"0" * 255 + b"1" + b"0" * 255
 
 
-@dataclass(frozen=True, slots=True)
-class Match:
+class Match(NamedTuple):
     """A run of `length` equal bytes, at position `first` in one string and `second` in the other."""
 
     first: int
@@ -22,7 +23,7 @@ class Match:
 
 def longest_common_subsequence(first: bytes, second: bytes) -> list[Match]:
     """The runs of one longest common subsequence, the last run first, as LCS IDX lists them."""
-    rows = _rising_columns(first, second)
+    rows = _flat_columns(first, second)
     matches: list[Match] = []
     i, j, run = len(first), len(second), 0
     while i > 0 and j > 0:
@@ -33,25 +34,24 @@ def longest_common_subsequence(first: bytes, second: bytes) -> list[Match]:
             matches.append(Match(i, j, run))
             run = 0
         if rows[i - 1] >> (j - 1) & 1:
-            i -= 1
-        else:
             j -= 1
+        else:
+            i -= 1
     if run:
         matches.append(Match(i, j, run))
     return matches
 
 
-def _rising_columns(first: bytes, second: bytes) -> list[int]:
-    """Return one row per byte of `first`: a bit mask of the columns where the length grows."""
-    columns = (1 << len(second)) - 1
-    columns_of = dict.fromkeys(first, 0)
-    for column, byte in enumerate(second):
-        if byte in columns_of:
-            columns_of[byte] |= 1 << column
+def _flat_columns(first: bytes, second: bytes) -> list[int]:
+    """Return one row per byte of `first`: a bit mask of the columns where the length does not grow."""
+    columns, backwards = (1 << len(second)) - 1, second[::-1]
+    columns_of = [0] * 256
+    for byte in {*first}.intersection(second):
+        columns_of[byte] = int(backwards.translate(_ONE_AMONG_ZEROS[255 - byte : 511 - byte]), 2)
     flat = columns
     rows: list[int] = []
     for byte in first:
-        matching = flat & columns_of[byte]
-        flat = ((flat + matching) | (flat - matching)) & columns
-        rows.append(flat ^ columns)
+        if matching := flat & columns_of[byte]:
+            flat = (flat + matching & columns) | (flat ^ matching)
+        rows.append(flat)
     return rows

@@ -18,6 +18,7 @@ _MERCATOR_MAX = 20037726.37
 _RADIANS = math.pi / 180.0
 _EVERY_1, _EVERY_2, _EVERY_4 = 0x5555555555555555, 0x3333333333333333, 0x0F0F0F0F0F0F0F0F
 _EVERY_8, _EVERY_16, _EVERY_32 = 0x00FF00FF00FF00FF, 0x0000FFFF0000FFFF, 0x00000000FFFFFFFF
+_ALPHABET = b"0123456789bcdefghjkmnpqrstuvwxyz"
 # (east, north) of the neighbors, in the order in which they are searched
 _NEIGHBORS = ((0, 1), (0, -1), (1, 0), (-1, 0), (1, 1), (-1, 1), (1, -1), (-1, -1))
 
@@ -38,6 +39,15 @@ def longitude_of(bits: int) -> float:
 
 def latitude_of(bits: int) -> float:
     return _center(_every_second_bit(bits), _LATITUDE_LIMIT)
+
+
+def standard_text(longitude: float, latitude: float) -> bytes:
+    """The standard geohash, whose latitudes extend to the poles. Its last digit is always 0."""
+    bits = cell_at(longitude, latitude, _STEP_MAX, 90.0)
+    text = bytearray(b"00000000000")
+    for at in range(10):
+        text[at] = _ALPHABET[bits >> 2 * _STEP_MAX - 5 * (at + 1) & 31]
+    return bytes(text)
 
 
 def _index_of(degrees: float, limit: float, step: int) -> int:
@@ -140,15 +150,14 @@ class Shape:
         meters = distance(self._longitude, self._latitude, longitude, latitude)
         return -1 if meters > self._up else meters
 
-    def matches(self, scores: list[float], first_rank: int) -> list[tuple[float, int]]:
-        """The distance and the rank of each score that is inside. The scores are from `score_ranges`."""
+    def matches(self, pairs: list[tuple[bytes, float]]) -> list[tuple[bytes, float, float]]:
+        """Each member that is inside, with its score and its distance. The scores are from `score_ranges`."""
         found = []
-        for at in range(len(scores)):
-            score = scores[at]
+        for member, score in pairs:
             bits = int(score)
             meters = self.distance_inside(longitude_of(bits), latitude_of(bits))
             if meters >= 0:
-                found.append((meters, first_rank + at))
+                found.append((member, score, meters))
         return found
 
     def score_ranges(self) -> list[tuple[float, float]]:

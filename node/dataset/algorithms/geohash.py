@@ -22,9 +22,6 @@ LATITUDE_LIMIT = 85.05112878
 """The latitude at which the Mercator projection becomes a square."""
 LONGITUDE_LIMIT = 180.0
 
-_ALPHABET = "0123456789bcdefghjkmnpqrstuvwxyz"
-_GEOHASH_CHARACTERS = 10
-
 
 @dataclass(frozen=True, slots=True)
 class Place:
@@ -57,9 +54,7 @@ def _as_uint64(score: float) -> int:
 
 def standard_geohash(place: Place) -> str:
     """Return the standard geohash, whose latitudes extend to the poles. Its last digit is always 0."""
-    bits = geo_loops.cell_at(place.longitude, place.latitude, STEP_MAX, 90.0)
-    digits = [_ALPHABET[bits >> 2 * STEP_MAX - 5 * (at + 1) & 31] for at in range(_GEOHASH_CHARACTERS)]
-    return "".join(digits) + _ALPHABET[0]
+    return geo_loops.standard_text(place.longitude, place.latitude).decode()
 
 
 def distance(one: Place, other: Place) -> float:

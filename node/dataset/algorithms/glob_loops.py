@@ -22,8 +22,11 @@ class Automaton:
     def matches(self, text: bytes) -> bool:
         if len(text) == 0 or not text.startswith(self._prefix):
             return False
+        return self.matches_after_prefix(text, len(text))
+
+    def matches_after_prefix(self, text: bytes, size: int) -> bool:
         state = 1
-        for at in range(len(self._prefix), len(text)):
+        for at in range(len(self._prefix), size):
             if not state or state & self._stars & self._whole:
                 break
             byte = text[at]

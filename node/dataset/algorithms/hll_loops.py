@@ -32,6 +32,10 @@ _UINT64_MAX = 0xFFFFFFFFFFFFFFFF
 _INT64_MAX = 0x7FFFFFFFFFFFFFFF
 _ALPHA = 0.721347520444481703680  # 1 / (2 ln 2)
 
+# By the first byte of a run. A CPU cannot predict whether the next one is a ZERO or a VAL.
+_RANKS = [(run >> 2 & 31) + 1 if run & _VAL else 0 for run in range(256)]
+_SPANS = [(run & 3) + 1 if run & _VAL else run + 1 for run in range(256)]
+
 
 class CorruptSketchError(Exception):
     """The sketch does not have exactly 16,384 registers."""
@@ -113,15 +117,16 @@ def _raise_sparse(sketch: bytearray, at: int, first: int, register: int, rank: i
     data, size = sketch, len(sketch)
     previous, span = at, 0
     while at < size:
-        span = _span_at(data, at, size)
+        if _size_of(data[at]) == 2:  # a CPU predicts this branch, and would have to wait for a sum
+            span, following = _span_at(data, at, size), at + 2
+        else:
+            span, following = _SPANS[data[at]], at + 1
         if register < first + span:
             break
-        first += span
-        previous = at
-        at += _size_of(data[at])
+        first, previous, at = first + span, at, following
     else:
         raise CorruptSketchError
-    old_rank, old_size = _rank_of(data[at]), min(_size_of(data[at]), size - at)
+    old_rank, old_size = _RANKS[data[at]], min(_size_of(data[at]), size - at)
     if old_rank >= rank:
         return 0
     split = bytearray()
@@ -155,21 +160,15 @@ def _join(sketch: bytearray, at: int) -> None:
 
 def _size_of(run: int) -> int:
     """In bytes. `run` is the first of them."""
-    return 2 if run & (_VAL | _XZERO) == _XZERO else 1
-
-
-def _rank_of(run: int) -> int:
-    return (run >> 2 & 31) + 1 if run & _VAL else 0
+    return 2 if run >> 6 == 1 else 1
 
 
 def _span_at(data: bytearray, at: int, size: int) -> int:
     """How many registers a run stands for. An XZERO cut off by the end of the sketch lacks its low byte."""
     run = data[at]
-    if run & _VAL:
-        return (run & 3) + 1
-    if run & _XZERO:
+    if _size_of(run) == 2:
         return ((run & 63) << 8 | (data[at + 1] if at + 1 < size else 0)) + 1
-    return run + 1
+    return _SPANS[run]
 
 
 def _append_run(runs: bytearray, rank: int, span: int) -> None:
@@ -198,7 +197,7 @@ def describe(sketch: bytearray) -> bytes:
     """The runs as text: `z:n` and `Z:n` for ZERO and XZERO, `v:rank,n` for VAL."""
     words, at = [], _HEADER_SIZE
     while at < len(sketch):
-        rank, span, size = _rank_of(sketch[at]), _span_at(sketch, at, len(sketch)), _size_of(sketch[at])
+        rank, span, size = _RANKS[sketch[at]], _span_at(sketch, at, len(sketch)), _size_of(sketch[at])
         words.append(f"v:{rank},{span}" if rank else f"Z:{span}" if size == 2 else f"z:{span}")
         at += size
     return " ".join(words).encode()
@@ -224,7 +223,7 @@ def merge_into(ranks: bytearray, sketch: bytearray) -> None:
         return
     at, first = _HEADER_SIZE, 0
     while at < size:
-        rank, span = _rank_of(data[at]), _span_at(data, at, size)
+        rank, span = _RANKS[data[at]], _span_at(data, at, size)
         if first + span > _REGISTERS:
             raise CorruptSketchError
         if rank:
@@ -277,18 +276,26 @@ def _require_all(ranks: bytearray) -> None:
 
 def count(sketch: bytearray) -> int:
     """Estimate the cardinality of a sketch."""
-    if _is_dense(sketch):
-        ranks = bytearray(_REGISTERS)
-        merge_into(ranks, sketch)
-        return estimate(ranks)
     data, size = sketch, len(sketch)
+    if _is_dense(sketch):
+        tallies = [0] * 256
+        for at in range(_HEADER_SIZE, _DENSE_SIZE, 3):
+            bits = data[at] | data[at + 1] << 8 | data[at + 2] << 16
+            tallies[bits & 63] += 1
+            tallies[64 + (bits >> 6 & 63)] += 1
+            tallies[128 + (bits >> 12 & 63)] += 1
+            tallies[192 + (bits >> 18)] += 1
+        return _from_tallies(tallies)
     histogram = [0] * 64
     at, registers = _HEADER_SIZE, 0
     while at < size and registers <= _REGISTERS:
-        span = _span_at(data, at, size)
-        histogram[_rank_of(data[at])] += span
+        run = data[at]
+        if _size_of(run) == 2:
+            span, at = _span_at(data, at, size), at + 2
+        else:
+            span, at = _SPANS[run], at + 1
+        histogram[_RANKS[run]] += span
         registers += span
-        at += _size_of(data[at])
     if registers != _REGISTERS:
         raise CorruptSketchError
     return _from_histogram(histogram)
@@ -298,10 +305,20 @@ def estimate(ranks: bytearray) -> int:
     """Estimate the cardinality from the ranks."""
     _require_all(ranks)
     data = ranks
-    histogram = [0] * 64
-    for register in range(_REGISTERS):
-        histogram[data[register] & 63] += 1
-    return _from_histogram(histogram)
+    tallies = [0] * 256
+    for register in range(0, _REGISTERS, 4):
+        tallies[data[register] & 63] += 1
+        tallies[64 + (data[register + 1] & 63)] += 1
+        tallies[128 + (data[register + 2] & 63)] += 1
+        tallies[192 + (data[register + 3] & 63)] += 1
+    return _from_tallies(tallies)
+
+
+def _from_tallies(tallies: list[int]) -> int:
+    """There are four histograms, because most ranks are the same, and a CPU waits for each increment."""
+    for rank in range(64):
+        tallies[rank] += tallies[64 + rank] + tallies[128 + rank] + tallies[192 + rank]
+    return _from_histogram(tallies)
 
 
 def _from_histogram(histogram: list[int]) -> int:

@@ -50,6 +50,9 @@ def _checked_end(data: Packed, size: int) -> int:
 
 
 def _checked_following(data: Packed, at: int, end: int) -> int:
+    size = 1 if data[at] < _SHORT_TEXT else 1 + (data[at] & 0x3F)
+    if data[at] < _INTEGER_13_BITS and at + size < end and data[at + size] == size:
+        return at + size + 1  # a small number or a short string, as most are
     if data[at] > _INTEGER_64_BITS:
         raise ValueError(f"unknown entry {data[at]:#x}")
     if at + _head_bytes(data[at]) > end or _size(data, at) > end - at:
@@ -146,7 +149,7 @@ def _text(data: Packed, at: int) -> bytes:
 
 
 # --- stream nodes --------------------------------------------------------------------------------------
-# An entry is its flags, the two deltas of its id, and its strings. See `types/stream_nodes.py`.
+# An entry is its flags, the two deltas of its id, and its strings. See `types/stream_node_loops.py`.
 
 
 def id_at(packed: bytearray, offset: int, first_id: int) -> int:

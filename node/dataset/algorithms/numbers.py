@@ -6,15 +6,17 @@ import math
 import re
 from decimal import Decimal
 from fractions import Fraction
+from typing import TYPE_CHECKING
 
+from shoal.node.implementation import IS_COMPILED
 from shoal.node.resp.floats import format_float as format_float
+from shoal.node.resp.replies import NOT_AN_INTEGER as NOT_AN_INTEGER
 from shoal.node.resp.replies import CommandError
 
 INT64_MAX = (1 << 63) - 1
 INT64_MIN = -(1 << 63)
 UINT64_MAX = (1 << 64) - 1
 
-NOT_AN_INTEGER = "ERR value is not an integer or out of range"
 NOT_A_FLOAT = "ERR value is not a valid float"
 
 _INT64_DIGITS = 19
@@ -49,7 +51,7 @@ def as_int64(number: int) -> int:
 def parse_integer(text: bytes | bytearray) -> int | None:
     """Parse a signed 64-bit integer in canonical form: no plus sign, leading zero or space. Else None.
 
-    This is the hot path of INCR. A regular expression would take twice as long.
+    A regular expression would take twice as long.
     """
     if len(text) < _INT64_DIGITS and text.isdigit() and (text[0] != _ZERO or len(text) == 1):
         return int(text)
@@ -68,6 +70,10 @@ def require_integer(text: bytes | bytearray, error: str = NOT_AN_INTEGER) -> int
     return number
 
 
+if IS_COMPILED and not TYPE_CHECKING:
+    from shoal.node.dataset.native.integers import parse_integer
+
+
 def parse_c_unsigned(text: bytes) -> int | None:
     """Parse the whole text as C's `strtoull` does, or return None. `-1` wraps to the maximum."""
     found = _UNSIGNED.match(text)
@@ -82,7 +88,7 @@ def parse_float(text: bytes) -> float | None:
 
     Accepts infinity and hexadecimal. Rejects leading spaces, underscores, NaN, overflow and underflow.
     """
-    if len(text) < _SHORT_FLOAT and text.isdigit():  # most scores
+    if len(text) < _SHORT_FLOAT and text.removeprefix(b"-").replace(b".", b"", 1).isdigit():  # most scores
         return float(text)
     if len(text) >= _MAX_FLOAT_LENGTH or not _FLOAT.match(text):
         return _parse_hexadecimal(text) if _HEXADECIMAL.match(text) else None

@@ -26,10 +26,14 @@ from shoal.node.dataset.types.values import Value
 
 
 class ExpiringHashes(ExpiryIndex, KeyIndex):
-    """The hashes with expiring fields, by their earliest expiry."""
+    """The hashes with expiring fields, by a time no later than their earliest expiry."""
 
     types: tuple[type, ...] = ()
     """Stays empty until `watch_fields` sees such a hash, so that other datasets pay nothing."""
+    ignored_events = ("hincrby", "hincrbyfloat")
+    """They set no expiry. Compiled handlers also skip the index unless they set an earlier one: the listed
+    time is then at worst too early, and is corrected when it comes. So refreshing a TTL costs nothing here.
+    """
 
     def put(self, key: bytes, value: Value) -> None:
         assert isinstance(value, ExpiringHash)
@@ -83,7 +87,7 @@ def live_fields(
     keyspace = database.keyspace
     if keyspace.deletes_expired:
         value, _ = _expire_fields(database, key, value, inf if deletes_all else EXPIRED_PER_ACCESS)
-    if not keyspace.is_replaying and _has_expired_fields(value, keyspace.now_ms):
+    if not keyspace.is_replaying and value.expiries.has_due(keyspace.now_ms):
         return LiveFields(value, keyspace.now_ms)
     return value or None
 
@@ -101,13 +105,11 @@ def for_changing(
     return value or None
 
 
-def _has_expired_fields(value: ExpiringHash, now_ms: int) -> bool:
-    next_ms = value.expiries.next_ms()
-    return next_ms is not None and next_ms <= now_ms
-
-
 def expire_due_fields(database: HashStore, limit: int) -> int:
-    """Delete up to `limit` expired fields and return how many. Only a primary calls this."""
+    """Delete up to `limit` expired fields and return how many. Only a primary calls this.
+
+    A hash that was listed too early counts as one field.
+    """
     now_ms, expired = database.keyspace.now_ms, 0
     while expired < limit:
         key = database.expiring_hashes.pop_due(now_ms)
@@ -116,7 +118,7 @@ def expire_due_fields(database: HashStore, limit: int) -> int:
         value = database.stored(key)
         if isinstance(value, ExpiringHash):
             value, count = _expire_fields(database, key, value, limit - expired)
-            expired += count
+            expired += max(count, 1)
             watch_fields(database, key, value)
     return expired
 
@@ -129,7 +131,7 @@ def _expire_fields(
     Returns the hash, which may be a copy, and the number of deleted fields.
     """
     keyspace = database.keyspace
-    if not _has_expired_fields(value, keyspace.now_ms):
+    if not value.expiries.has_due(keyspace.now_ms):
         return value, 0
     value = database.writable(key, value)
     fields = value.take_due(keyspace.now_ms, limit)

@@ -12,7 +12,7 @@ valid after each split. A removal needs memory only to `unshare` its first and l
 
 cimport cython
 from libc.stdint cimport int64_t, uint8_t
-from libc.string cimport memcmp
+from libc.string cimport memcmp, memcpy
 
 from shoal.node.dataset.native.allocation cimport allocated
 from shoal.node.dataset.native.btree_items cimport (
@@ -365,7 +365,15 @@ cdef int unshare(Tree* tree, Py_ssize_t rank) except -1:
 
 
 cdef int replace(Tree* tree, Py_ssize_t rank, const Item* item) except -1:
+    """An item of the same size and key is overwritten in place, because then no branch changes."""
+    cdef uint8_t[MAX_PACKED_BYTES] space
+    cdef Cursor cursor = cursor_at(tree, rank)
     unshare(tree, rank)
+    _locate(&cursor)
+    cdef Packed old = packed_at(cursor.leaf, cursor.position), packed = pack(item, space)
+    if packed.size == old.size and packed.flags == old.flags and item.key == key_in(old) and not item.shared:
+        memcpy(<uint8_t*>old.data, packed.data, packed.size)
+        return 0
     insert(tree, rank, item)
     return remove(tree, rank + 1, rank + 2)
 

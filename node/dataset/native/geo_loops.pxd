@@ -7,6 +7,7 @@ from libc.stdint cimport int64_t, uint64_t
 cdef int _STEP_MAX
 cdef double _LATITUDE_LIMIT, _LONGITUDE_LIMIT, _EARTH_RADIUS, _MERCATOR_MAX, _RADIANS
 cdef uint64_t _EVERY_1, _EVERY_2, _EVERY_4, _EVERY_8, _EVERY_16, _EVERY_32
+cdef bytes _ALPHABET
 cdef tuple _NEIGHBORS
 
 
@@ -15,6 +16,11 @@ cpdef uint64_t cell_at(double longitude, double latitude, int step, double latit
 
 cpdef double longitude_of(uint64_t bits) noexcept
 cpdef double latitude_of(uint64_t bits) noexcept
+
+
+@cython.locals(bits=uint64_t, text=bytearray, at=int)
+cpdef bytes standard_text(double longitude, double latitude)
+
 cdef int64_t _index_of(double degrees, double limit, int step) except? -1
 cdef double _edge(double index, double limit, int step) noexcept
 
@@ -47,8 +53,8 @@ cdef class Shape:
     @cython.locals(north=double, meters=double)
     cpdef double distance_inside(self, double longitude, double latitude) noexcept
 
-    @cython.locals(found=list, at=Py_ssize_t, score=double, bits=uint64_t, meters=double)
-    cpdef list matches(self, list scores, Py_ssize_t first_rank)
+    @cython.locals(found=list, score=double, bits=uint64_t, meters=double)
+    cpdef list matches(self, list pairs)
 
     @cython.locals(
         across=double, up=double, step=int, column=int64_t, row=int64_t, east=int, north=int, ranges=list

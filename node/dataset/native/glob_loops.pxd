@@ -10,5 +10,7 @@ cdef class Automaton:
     cdef uint64_t[256] _accepting
     cdef uint64_t _stars, _whole
 
-    @cython.locals(state=uint64_t, at=Py_ssize_t, byte=uint8_t)
     cpdef bint matches(self, bytes text) except -1
+
+    @cython.locals(state=uint64_t, at=Py_ssize_t, byte=uint8_t)
+    cdef bint matches_after_prefix(self, const uint8_t* text, Py_ssize_t size) except -1

@@ -12,6 +12,7 @@ cdef int _XZERO, _VAL, _ZERO_MAX, _VAL_MAX, _RUNS_TO_JOIN, _NO_ROOM
 cdef uint64_t _SEED, _MULTIPLIER, _UINT64_MAX
 cdef int64_t _INT64_MAX
 cdef double _ALPHA
+cdef int[256] _RANKS, _SPANS
 
 
 @cython.locals(data=Input, size=size_t, at=size_t, state=uint64_t, word=uint64_t, byte=uint64_t)
@@ -33,7 +34,7 @@ cdef bint _raise(
 
 @cython.locals(
     data=Input, size=Py_ssize_t, previous=Py_ssize_t, span=int, old_rank=int, old_size=int, split=bytearray,
-    growth=Py_ssize_t,
+    growth=Py_ssize_t, following=Py_ssize_t,
 )
 cdef int _raise_sparse(
     bytearray sketch, Py_ssize_t at, int first, int register, int rank, int64_t max_bytes
@@ -44,7 +45,6 @@ cdef int _raise_sparse(
 cdef void _join(bytearray sketch, Py_ssize_t at) except *
 
 cdef int _size_of(int run) noexcept
-cdef int _rank_of(int run) noexcept
 
 
 @cython.locals(run=int)
@@ -74,12 +74,19 @@ cpdef void set_ranks(bytearray sketch, bytearray ranks) except *
 cdef void _require_all(bytearray ranks) except *
 
 
-@cython.locals(data=Input, size=Py_ssize_t, at=Py_ssize_t, histogram=cython.int[64], registers=int, span=int)
+@cython.locals(
+    data=Input, size=Py_ssize_t, at=Py_ssize_t, histogram=cython.int[64], tallies=cython.int[256], bits=int,
+    registers=int, span=int, run=int,
+)
 cpdef int64_t count(bytearray sketch) except -1
 
 
-@cython.locals(data=Input, histogram=cython.int[64], register=int)
+@cython.locals(data=Input, tallies=cython.int[256], register=int)
 cpdef int64_t estimate(bytearray ranks) except -1
+
+
+@cython.locals(rank=int)
+cdef int64_t _from_tallies(int* tallies) except -1
 
 
 @cython.locals(size=double, total=double, rank=int, cardinality=double)

@@ -31,13 +31,14 @@ from shoal.node.dataset.native.key_table cimport (
     next_slot,
     slot_at,
 )
+from shoal.node.dataset.native.keyspace_state cimport KeyspaceState
 from shoal.node.dataset.native.slot_keys cimport DiscardedKeys, Slot, disown, scheduled_slot
 from shoal.node.dataset.native.slots cimport slot_of
 from shoal.node.dataset.native.string_batch cimport UNKNOWN, StringBatch, StringRecord
 from shoal.node.dataset.native.timer_heap cimport Timer, TimerHeap, timer_at
 from shoal.node.resp.native.buffer cimport Slice, slice_of, to_bytes
 
-from shoal.node.dataset.types.sizes import value_bytes
+from shoal.node.dataset.types.value_type import VALUE_TYPES
 
 cdef enum:
     CACHED_KEYS = 4096  # the index of a slot with this many keys fits in the CPU cache
@@ -62,7 +63,8 @@ cdef class KeyStore:
     cdef int report_bytes(self) except -1:
         """Bring `keyspace.data_bytes` up to date, and pass on large values. Call this after changes."""
         if self.table.data_bytes != self.reported_bytes:
-            self.keyspace.data_bytes += self.table.data_bytes - self.reported_bytes
+            state = _state(self)
+            state.data_bytes += self.table.data_bytes - self.reported_bytes
             self.reported_bytes = self.table.data_bytes
         if self.table.large_values is not NULL:
             keyspace = self.keyspace
@@ -84,15 +86,15 @@ cdef class KeyStore:
         cdef Entry* entry = _unexpired(self, key)
         if entry is NULL:
             return None
-        record_access(entry, self.keyspace.steady_ms, self.keyspace.lfu_settings)
+        record_access(entry, _state(self).steady_ms, _state(self).lfu_settings)
         return value_of(entry)
 
     def put(self, key, value not None, expiry_ms, /):
-        cdef int64_t at_ms = _native_expiry(expiry_ms), steady_ms = self.keyspace.steady_ms
+        cdef int64_t at_ms = _native_expiry(expiry_ms), steady_ms = _state(self).steady_ms
         cdef Place place = _place(self, key)
         cdef bint is_new = place.entry is NULL
         cdef Entry* entry = key_table.write_value(&self.table, &place, value, at_ms)
-        record_access(entry, steady_ms, None if is_new else self.keyspace.lfu_settings)
+        record_access(entry, steady_ms, None if is_new else _state(self).lfu_settings)
         self.report_bytes()
         return is_new
 
@@ -117,6 +119,20 @@ cdef class KeyStore:
             if done % MAX_PREFETCHED == 0:
                 _prefetch_for_removal(self, keys[done : done + MAX_PREFETCHED])
             place = _existing(self, keys[done])
+            key_table.remove(&self.table, &place)
+            done += 1
+        self.report_bytes()
+        return done
+
+    def remove_due(self, int64_t until_ms, Py_ssize_t limit, /):
+        cdef Py_ssize_t done = 0
+        cdef Slot* slot
+        cdef Place place
+        while done < limit and self.table.schedule.size:
+            slot = scheduled_slot(timer_at(&self.table.schedule, 0))
+            if timer_at(&slot.expiries, 0).at_ms > until_ms:
+                break
+            locate(&self.table, key_of(entry_of(timer_at(&slot.expiries, 0))), slot.number, &place)
             key_table.remove(&self.table, &place)
             done += 1
         self.report_bytes()
@@ -154,7 +170,7 @@ cdef class KeyStore:
         cdef Place place = _place(self, key)
         if place.entry is NULL or not place.entry.has_object or type(value := value_of(place.entry)) is bytes:
             return
-        size = value_bytes(value)
+        size = (<dict>VALUE_TYPES)[type(value)].memory_bytes(value)
         place = _existing(self, key)  # a plug-in's code has run
         key_table.recount(&self.table, &place, size)
         self.report_bytes()
@@ -224,21 +240,25 @@ cdef class KeyStore:
         return key_samples.random_keys(&self.table, rng, count, True)
 
     def coldness(self, key, /):
-        return coldness(_existing(self, key).entry, self.keyspace.steady_ms, self.keyspace.lfu_settings)
+        return coldness(_existing(self, key).entry, _state(self).steady_ms, _state(self).lfu_settings)
 
     def coldest(self, rng, Py_ssize_t draws, Py_ssize_t count, /, *, bint only_expiring):
         return key_samples.coldest_keys(&self.table, self.keyspace, rng, draws, count, only_expiring)
 
-    def some_expiries(self, Py_ssize_t count, /):
-        cdef Slot* slot = next_slot(&self.table, 0) if self.table.expiry_count else NULL
-        cdef Py_ssize_t index, taken
-        expiries = []
-        while slot is not NULL and len(expiries) < count:
-            taken = min(slot.expiries.size, count - len(expiries))
+    def mean_ttl_ms(self, Py_ssize_t count, int64_t now_ms, /):
+        cdef Slot* slot = _next_near_expiries(&self.table, 0) if self.table.expiry_count else NULL
+        cdef Py_ssize_t index, taken, sampled = 0
+        cdef int64_t at_ms
+        cdef uint64_t ttl_ms, high = 0, low = 0  # the sum of whole TTLs could overflow
+        while slot is not NULL and sampled < count:
+            taken = min(slot.expiries.size, count - sampled)
             for index in range(taken):  # evenly spaced, because a heap starts with its earliest timers
-                expiries.append(timer_at(&slot.expiries, index * slot.expiries.size // taken).at_ms)
-            slot = next_slot(&self.table, slot.number + 1)
-        return expiries
+                at_ms = timer_at(&slot.expiries, index * slot.expiries.size // taken).at_ms
+                ttl_ms = at_ms - now_ms if at_ms > now_ms else 0
+                high, low = high + (ttl_ms >> 32), low + <uint32_t>ttl_ms
+            sampled += taken
+            slot = _next_near_expiries(&self.table, slot.number + 1)
+        return ((<object>high << 32) + low) // max(sampled, 1)
 
     # --- slots ---------------------------------------------------------------------------------------
 
@@ -297,8 +317,8 @@ cdef class KeyStore:
         return place.entry is not NULL and preserve(place.slot, place.entry, place.key_hash)
 
     def load(self, StringBatch strings not None, list values not None, *, bint keep_expired):
-        cdef int64_t now_ms = self.keyspace.now_ms, steady_ms = self.keyspace.steady_ms
-        cdef bint is_lfu = self.keyspace.lfu_settings is not None
+        cdef int64_t now_ms = self.keyspace.now_ms, steady_ms = _state(self).steady_ms
+        cdef bint is_lfu = _state(self).lfu_settings is not None
         cdef Py_ssize_t offset = 0, done = 0
         cdef StringRecord[MAX_PREFETCHED] records
         cdef int[MAX_PREFETCHED] slots
@@ -319,6 +339,10 @@ cdef class KeyStore:
         key_table.check(&self.table)
 
 
+cdef inline KeyspaceState _state(KeyStore store):
+    return <KeyspaceState?>store.keyspace
+
+
 cdef inline Place _place(KeyStore store, key) except *:
     if not isinstance(key, bytes):
         raise TypeError(f"a key must be bytes, not {type(key).__name__}")
@@ -336,7 +360,7 @@ cdef Place _existing(KeyStore store, key) except *:
 
 
 cdef Entry* _unexpired(KeyStore store, key) except? NULL:
-    cdef int64_t now_ms = store.keyspace.now_ms if store.table.expiry_count else 0
+    cdef int64_t now_ms = _state(store).now_ms if store.table.expiry_count else 0
     cdef Entry* entry = _place(store, key).entry
     return NULL if entry is NULL or is_due(entry, now_ms) else entry
 
@@ -417,3 +441,10 @@ cdef list _due_positions(const TimerHeap* heap, int64_t until_ms, Py_ssize_t lim
             due.append(position)
             waiting += (2 * position + 1, 2 * position + 2)
     return due
+
+
+cdef Slot* _next_near_expiries(const KeyTable* table, int number) noexcept:
+    """`next_slot`, but it first skips the groups of slots without any expiry."""
+    while number < SLOT_COUNT and not table.group_expiry_counts[number // GROUP_SLOTS]:
+        number += GROUP_SLOTS - number % GROUP_SLOTS
+    return next_slot(table, number)

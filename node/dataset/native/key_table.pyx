@@ -35,11 +35,15 @@ from shoal.node.dataset.native.slot_keys cimport disown, scheduled_slot
 from shoal.node.dataset.native.timer_heap cimport Timer
 from shoal.node.resp.native.buffer cimport slice_of, to_bytes
 
+from shoal.node.dataset.native.lists import ListValue
+from shoal.node.dataset.native.sorted_sets import SortedSet
+from shoal.node.dataset.native.table_values import HashValue, SetValue
 from shoal.node.dataset.structures.invariants import ensure
 from shoal.node.dataset.types.sizes import value_bytes as count_value
 
 cdef Py_ssize_t SLOT_BYTES = allocated(sizeof(Slot)) + 16  # even one key has an index of several cells
 cdef Py_ssize_t GROUP_BYTES = sizeof(Group)
+cdef frozenset CONTAINERS = frozenset({HashValue, ListValue, SetValue, SortedSet})  # counted without Python
 
 
 cdef Entry* write_string(KeyTable* table, const Place* place, Slice text, int64_t expiry_ms) except NULL:
@@ -57,7 +61,10 @@ cdef Entry* write_value(KeyTable* table, const Place* place, value, int64_t expi
         _keep_if_large(table, place.entry)
     if type(value) is bytes and len(<bytes>value) < SHORT_BYTES:
         return _write(table, place, slice_of(<bytes>value), False, expiry_ms)
-    reference.value_bytes = string_bytes(reference.value) if type(value) is bytes else count_value(value)
+    if type(value) is bytes:
+        reference.value_bytes = string_bytes(reference.value)
+    else:
+        reference.value_bytes = value.memory_bytes() if type(value) in CONTAINERS else count_value(value)
     return _write(table, place, Slice(<char*>&reference, sizeof(reference)), True, expiry_ms)
 
 
@@ -241,13 +248,15 @@ cdef bint _slot_precedes(const Timer* first, const Timer* second) noexcept:
 
 cdef Slot* next_slot(const KeyTable* table, int number) noexcept:
     """Return the first slot with keys from this number on, or NULL."""
-    while table.size and number < SLOT_COUNT:
-        if table.groups[number // GROUP_SLOTS] is NULL:
-            number += GROUP_SLOTS - number % GROUP_SLOTS
-        elif slot_at(table, number) is NULL:
-            number += 1
-        else:
-            return slot_at(table, number)
+    cdef unsigned int index = <unsigned int>number // GROUP_SLOTS, at = <unsigned int>number % GROUP_SLOTS
+    cdef Group* group
+    while table.size and index < GROUP_COUNT:
+        group = table.groups[index]
+        while group is not NULL and at < GROUP_SLOTS:
+            if group.slots[at] is not NULL:
+                return group.slots[at]
+            at += 1
+        index, at = index + 1, 0
     return NULL
 
 

@@ -5,6 +5,7 @@ from cpython.pyport cimport PY_SSIZE_T_MAX
 
 from shoal.node.dataset.native cimport btree
 from shoal.node.dataset.native.btree cimport TEXT, Cursor, lowest, outermost
+from shoal.node.dataset.native.btree_builder cimport TreeBuilder
 from shoal.node.dataset.native.btree_items cimport MAX_INLINE_BYTES, Item, as_bytes, set_text, text_of
 from shoal.node.resp.native.buffer cimport Buffer, contents, release, slice_of, to_bytes
 from shoal.node.resp.native.writer cimport write_bulk
@@ -19,7 +20,15 @@ cdef enum:
 @cython.final
 cdef class ListValue:
     def __init__(self, elements=()):
-        self._push_all(elements, False)
+        cdef TreeBuilder builder = TreeBuilder.__new__(TreeBuilder)
+        cdef Item item
+        item.key = item.value = 0
+        for element in elements:
+            text = as_bytes(element)
+            set_text(&item, slice_of(text), text, MAX_INLINE_BYTES)
+            builder.append(&item)
+        btree.release(&self.elements)
+        self.elements = builder.finish()
 
     def __dealloc__(self):
         btree.release(&self.elements)

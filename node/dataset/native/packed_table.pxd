@@ -10,6 +10,7 @@ cdef bint find(TableData* table, Slice key, Text* value, Digits* digits) noexcep
 cdef Text key_at(TableData* table, Py_ssize_t position, Digits* digits) noexcept
 cdef int visit_all(TableData* table, PairVisitor visit, void* context) except -1
 cdef int put(TableData* table, Text key, Text value) except -1
+cdef bint fill(TableData* table, const Slice* strings, Py_ssize_t size) except -1
 cdef bint discard(TableData* table, Slice key) noexcept
 cdef int copy(TableData* table, TableData* target) except -1
 cdef void release(TableData* table) noexcept

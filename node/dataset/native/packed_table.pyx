@@ -235,6 +235,38 @@ cdef inline bint _resize(TableData* table, Py_ssize_t size) noexcept:
 # --- the whole table ---------------------------------------------------------------------------------
 
 
+cdef bint fill(TableData* table, const Slice* strings, Py_ssize_t size) except -1:
+    """See `table.fill`. This takes up to MAX_SIZE keys, and no string beyond MAX_INLINE_BYTES."""
+    cdef Encoded[2 * MAX_SIZE] encoded
+    cdef uint8_t[MAX_SIZE] tags
+    cdef Py_ssize_t position, index, payload_bytes = 0, step = _strings_per_key(table)
+    cdef uint8_t* match
+    cdef Key key
+    for position in range(size):
+        index = position * step
+        key = _prepare(borrow(strings[index]))
+        tags[position], encoded[index] = key.tag, key.encoded
+        match = tags
+        while (match := <uint8_t*>memchr(match, key.tag, &tags[position] - match)) is not NULL:
+            if equals(strings[(match - &tags[0]) * step], key.text):
+                return False
+            match += 1
+        if table.has_values:
+            encoded[index + 1] = layout.encode(borrow(strings[index + 1]))
+    for index in range(size * step):
+        payload_bytes += payload_size(encoded[index].header)
+    if not _resize(table, payload_bytes + size * (step + 1)):
+        raise MemoryError
+    table.payload_bytes, table.packed_size = payload_bytes, size
+    cdef char* payload = table.storage.block
+    for index in range(size * step):
+        _headers(table, 0)[index] = encoded[index].header
+        layout.store(payload, encoded[index])
+        payload += payload_size(encoded[index].header)
+    memcpy(_tags(table), tags, size)
+    return True
+
+
 cdef int copy(TableData* table, TableData* target) except -1:
     """Fill a new table."""
     cdef Py_ssize_t index

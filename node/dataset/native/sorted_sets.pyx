@@ -7,12 +7,18 @@ cursor for ZSCAN. Both trees hold a copy of a short member, and share a long one
 """
 
 cimport cython
+from cpython.mem cimport PyMem_Free, PyMem_Malloc
 from libc.math cimport isnan
+from libc.stdint cimport uint32_t
+from libc.string cimport memcmp, memset
 
 from shoal.node.dataset.native cimport btree
 from shoal.node.dataset.native.btree cimport KEY, KEY_AND_TEXT, TEXT, TEXT_AND_KEY, Cursor, Part, outermost
-from shoal.node.dataset.native.btree_items cimport Item, as_bytes, set_text, text_of
+from shoal.node.dataset.native.btree_builder cimport TreeBuilder
+from shoal.node.dataset.native.btree_items cimport Item, as_bytes, set_text, text_of, unpack
+from shoal.node.dataset.native.btree_nodes cimport Node, packed_at
 from shoal.node.dataset.native.hash_index cimport hash_of
+from shoal.node.dataset.native.sorted_rows cimport Row, Rows
 from shoal.node.resp.native.buffer cimport equals, slice_of
 
 from shoal.node.dataset.structures.invariants import ensure
@@ -33,13 +39,16 @@ cdef class SortedSet:
     @staticmethod
     def of(scores):
         cdef SortedSet result = SortedSet.__new__(SortedSet)
+        cdef TreeBuilder builder = TreeBuilder.__new__(TreeBuilder)
+        cdef Rows rows = Rows(scores)
         cdef Item item
-        for member, score in scores.items():  # the members are distinct, so none has to be looked up
-            text = as_bytes(member)
-            item.key, item.value = score, 0
-            _require_number(item.key)
-            set_text(&item, slice_of(text), text, MAX_COPIED_MEMBER_BYTES)
-            _insert_sorted(&result.ordered, &item)
+        cdef Row row
+        for row in rows.rows[:rows.size]:
+            _require_number(row.score)
+            item.key, item.value = row.score, 0
+            set_text(&item, slice_of(<bytes>row.member), <bytes>row.member, MAX_COPIED_MEMBER_BYTES)
+            builder.append(&item)
+        result.ordered = builder.finish()
         _build_index(result)
         return result
 
@@ -47,6 +56,8 @@ cdef class SortedSet:
     def restored(members, scores):
         cdef SortedSet result = SortedSet.__new__(SortedSet)
         cdef Lookup found
+        if type(members) is list and _fill_from_objects(result, tuple(members), scores):
+            return result
         for member, score in zip(members, scores):
             text = as_bytes(member)
             result.look_up(slice_of(text), &found)
@@ -54,12 +65,51 @@ cdef class SortedSet:
             btree.pace(result.ordered.size)
         return result
 
+    cdef bint fill(self, const Slice* members, const double* scores, Py_ssize_t count) except -1:
+        """Fill a new set with distinct members in ascending or descending order. Otherwise returns False."""
+        cdef TreeBuilder builder = TreeBuilder.__new__(TreeBuilder)
+        cdef Py_ssize_t rank, at, step = -1 if count > 1 and _precedes(members, scores, 1, 0) else 1
+        cdef Item item
+        for rank in range(count):
+            at = rank if step > 0 else count - 1 - rank
+            if isnan(scores[at]) or (rank and not _precedes(members, scores, at - step, at)):
+                return False
+            item.key, item.value = scores[at], 0
+            _owner = set_text(&item, members[at], None, MAX_COPIED_MEMBER_BYTES)
+            builder.append(&item)
+        self.ordered = builder.finish()
+        if _build_index(self) if count > MAX_UNINDEXED_SIZE else _are_distinct(members, count):
+            return True
+        btree.release(&self.ordered)
+        return False
+
+    @staticmethod
+    def in_order(scores):
+        cdef Rows rows = Rows(scores)
+        cdef list members = [], numbers = []
+        cdef Row row
+        for row in rows.rows[:rows.size]:
+            members.append(<bytes>row.member)
+            numbers.append(row.score)
+            btree.pace(len(members))
+        return members, numbers
+
     def pieces(self):
         return btree.pieces(&self.ordered) + btree.pieces(&self.index)
 
     def copied(self):
         cdef SortedSet result = SortedSet.__new__(SortedSet)
         result.ordered, result.index = btree.copy(&self.ordered), btree.copy(&self.index)
+        return result
+
+    def part(self, ranks):
+        cdef Ranks kept = self._checked(ranks)
+        cdef SortedSet result = self.copied()
+        if kept.count < self.ordered.size:
+            btree.release(&result.index)
+            btree.remove(&result.ordered, btree.lowest(kept) + kept.count, result.ordered.size)
+            btree.remove(&result.ordered, 0, btree.lowest(kept))
+            _build_index(result)
         return result
 
     def __len__(self):
@@ -175,20 +225,23 @@ cdef class SortedSet:
         return _as_range(self.ranks_within(ScoreBound(low, low_open), ScoreBound(high, high_open)))
 
     def ranks_of_members(self, members):
-        if members.nothing or not self.ordered.size:
+        if members.nothing:
             return range(0)
         low, high = members.low, members.high
-        first = 0 if low is None else self._rank_of_bytes(low.member, low.open)
-        stop = len(self) if high is None else self._rank_of_bytes(high.member, not high.open)
+        first = 0 if low is None else _rank_of_bytes(self, low.member, low.open)
+        stop = len(self) if high is None else _rank_of_bytes(self, high.member, not high.open)
         return _as_range(Ranks(first, stop - first, 1))
 
-    cdef Py_ssize_t _rank_of_bytes(self, member, bint after) except -1:
-        text = as_bytes(member)
-        cdef Slice bound = slice_of(text)
-        last = _member_at(self, self.ordered.size - 1)
-        if last < text or (after and last == text):  # as in Redis, even if the scores differ
+    cdef Py_ssize_t rank_of_text(self, Slice text, bint after) except -1:
+        """Skip the members that are less than the text, and with `after` also an equal one."""
+        cdef Item last
+        if not self.ordered.size:
+            return 0
+        btree.read_at(&self.ordered, self.ordered.size - 1, &last)
+        cdef Py_ssize_t order = memcmp(last.text.data, text.data, min(last.text.size, text.size))
+        if (order or last.text.size - text.size) < after:  # as in Redis, even if the scores differ
             return self.ordered.size
-        return btree.bisect(&self.ordered, NULL, &bound, after).rank
+        return btree.bisect(&self.ordered, NULL, &text, after).rank
 
     cdef Ranks _checked(self, ranks) except *:
         """Convert a `range`."""
@@ -283,12 +336,27 @@ cdef class SortedSet:
         ensure(is_found, "the order holds each member once, with its score")
 
 
+cdef SortedSet MISSING = SortedSet()
+
+
+cdef SortedSet as_sorted_set(found):
+    """For what a handler has found. Another type gives None, and a missing key a set that stays empty."""
+    if found is None:
+        return MISSING
+    return <SortedSet>found if type(found) is SortedSet else None
+
+
 cdef inline double _hash(Slice member) noexcept:
     return hash_of(member) >> (64 - HASH_BITS)
 
 
 cdef inline Py_ssize_t _position(const Tree* tree, double key, Slice member) noexcept:
     return btree.bisect(tree, &key, &member, False).rank
+
+
+cdef Py_ssize_t _rank_of_bytes(SortedSet value, member, bint after) except -1:
+    text = as_bytes(member)
+    return value.rank_of_text(slice_of(text), after)
 
 
 cdef object _as_range(Ranks ranks):
@@ -317,19 +385,112 @@ cdef int _insert_sorted(Tree* tree, const Item* item) except -1:
     return btree.pace(tree.size)
 
 
-cdef int _build_index(SortedSet value) except -1:
-    """Give a set without an index one, if it is large enough."""
+cdef bint _fill_from_objects(SortedSet value, tuple members, scores) except -1:
+    cdef Py_ssize_t at, count = min(len(members), len(scores))
+    cdef Slice* texts = <Slice*>_allocated(count * (sizeof(Slice) + sizeof(double)))
+    cdef double* numbers = <double*>(texts + count)
+    try:
+        for at in range(count):
+            if type(members[at]) is not bytes:
+                return False
+            texts[at], numbers[at] = slice_of(<bytes>members[at]), scores[at]
+            btree.pace(at)
+        return value.fill(texts, numbers, count)
+    finally:
+        PyMem_Free(texts)
+
+
+cdef inline bint _precedes(const Slice* texts, const double* scores, size_t one, size_t other) noexcept:
+    if scores[one] != scores[other]:
+        return scores[one] < scores[other]
+    cdef int order = memcmp(texts[one].data, texts[other].data, min(texts[one].size, texts[other].size))
+    return order < 0 if order else texts[one].size < texts[other].size
+
+
+cdef bint _are_distinct(const Slice* texts, Py_ssize_t count) noexcept:
+    """For up to MAX_UNINDEXED_SIZE texts. Similar ones usually differ at the end."""
+    cdef char[MAX_UNINDEXED_SIZE] endings
+    cdef Py_ssize_t one, other
+    for one in range(count):
+        endings[one] = texts[one].data[texts[one].size - 1] if texts[one].size else 0
+        for other in range(one):
+            if endings[one] == endings[other] and equals(texts[one], texts[other]):
+                return False
+    return True
+
+
+cdef struct Hashed:
+    # A member's hash, and where it is in the order.
+    const Node* leaf
+    int position
+    uint32_t member_hash
+
+
+cdef bint _build_index(SortedSet value) except -1:
+    """Give a set without an index one, if it is large enough. Returns False instead if a member repeats."""
     if value.ordered.size <= MAX_UNINDEXED_SIZE:
-        return 0
+        return True
     cdef SortedSet indexed = value.copied()
+    cdef TreeBuilder builder = TreeBuilder.__new__(TreeBuilder)
     cdef Cursor cursor = btree.cursor_at(&indexed.ordered, 0)
+    cdef Py_ssize_t at, ties = 0, count = indexed.ordered.size
+    cdef Hashed* members = <Hashed*>_allocated(2 * count * sizeof(Hashed))
+    cdef Hashed* spare = members + count
     cdef Item item
-    while cursor.rank < indexed.ordered.size:
-        btree.read(&cursor, 1, &item)
-        item.key, item.value = _hash(item.text), item.key
-        _insert_sorted(&indexed.index, &item)
+    try:
+        for at in range(count):
+            btree.read(&cursor, 1, &item)
+            members[at] = Hashed(cursor.leaf, cursor.position - 1, <uint32_t>_hash(item.text))
+            btree.pace(at)
+        _sort_by_hash(members, spare, count)
+        for at in range(count):
+            if at and members[at].member_hash == members[at - 1].member_hash:  # rare; the texts decide
+                spare[ties] = members[at]
+                ties += 1
+            else:
+                _read_for_index(members[at], &item)
+                builder.append(&item)
+        indexed.index = builder.finish()
+        for at in range(ties):
+            _read_for_index(spare[at], &item)
+            if text_of(&item) in indexed.scores:
+                return False
+            _insert_sorted(&indexed.index, &item)
+    finally:
+        PyMem_Free(members)
     value.index, indexed.index = indexed.index, value.index
-    return 0
+    return True
+
+
+cdef inline void _read_for_index(Hashed member, Item* item) noexcept:
+    unpack(packed_at(member.leaf, member.position), item)
+    item.key, item.value = member.member_hash, item.key
+
+
+cdef int _sort_by_hash(Hashed* members, Hashed* spare, Py_ssize_t count) except -1:
+    """A radix sort, a byte at a time. After its four passes, the result is in `members` again."""
+    cdef Py_ssize_t[257] starts
+    cdef Py_ssize_t at
+    cdef int shift, byte
+    for shift in range(0, 32, 8):
+        memset(starts, 0, sizeof(starts))
+        for at in range(count):
+            starts[(members[at].member_hash >> shift & 255) + 1] += 1
+        for byte in range(256):
+            starts[byte + 1] += starts[byte]
+        for at in range(count):
+            byte = members[at].member_hash >> shift & 255
+            spare[starts[byte]] = members[at]
+            starts[byte] += 1
+            btree.pace(at)
+        members, spare = spare, members
+
+
+cdef void* _allocated(size_t size) except NULL:
+    cdef void* block = PyMem_Malloc(size)
+    if block is NULL:
+        raise MemoryError
+    return block
 
 
 @cython.final
@@ -399,7 +560,18 @@ cdef class Scores:
         return self.random_keys(rng, count) if count >= 0 else self.random_draws(rng, -count)
 
     def random_keys(self, rng, count):
-        return list(self) if count >= len(self) else self._members_at(rng.sample(range(len(self)), count))
+        """Shuffles the first ranks. `moved` has only those that are not at their own position."""
+        cdef Py_ssize_t at, other, size = len(self)
+        cdef dict moved = {}
+        cdef list ranks = []
+        if count >= size:
+            return list(self)
+        for at in range(count):
+            other = at + <Py_ssize_t>(<double>rng.random() * (size - at))
+            ranks.append(moved.get(other, other))
+            moved[other] = moved.get(at, at)
+            btree.pace(at)
+        return self._members_at(ranks)
 
     def random_draws(self, rng, count):
         if count > len(self):  # repeats then share one object

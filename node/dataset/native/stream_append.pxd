@@ -1,6 +1,8 @@
 cimport cython
+from cpython.long cimport PyLong_AsUnsignedLongLongMask
 from libc.stdint cimport uint64_t
 
+from shoal.node.dataset.native.stream_node_loops cimport StreamNode
 from shoal.node.resp.native.buffer cimport Slice
 
 cdef enum:
@@ -13,7 +15,8 @@ cdef struct EntryId:
 
 @cython.final
 cdef class NodeFiller:
-    cdef readonly object node, limits
+    cdef readonly StreamNode node
+    cdef readonly object limits
     cdef tuple fields
     cdef Py_ssize_t allowed_entries, allowed_bytes
     cdef Py_ssize_t fixed_bytes  # the size of the node without its entries and their counts
@@ -34,3 +37,7 @@ cdef Slice format_id(char* space, EntryId entry_id) noexcept
 cdef inline object join_id(EntryId entry_id):
     """The single integer that Python code uses."""
     return <object>entry_id.milliseconds << 64 | <object>entry_id.sequence
+
+
+cdef inline EntryId split_id(entry_id) except *:
+    return EntryId(entry_id >> 64, PyLong_AsUnsignedLongLongMask(entry_id))

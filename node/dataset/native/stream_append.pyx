@@ -2,7 +2,6 @@
 
 cimport cython
 from cpython.bytearray cimport PyByteArray_AS_STRING
-from cpython.long cimport PyLong_AsUnsignedLongLongMask
 from cpython.mem cimport PyMem_Calloc, PyMem_Free
 from cpython.pyport cimport PY_SSIZE_T_MAX
 from libc.stdint cimport UINT64_MAX, int64_t
@@ -12,24 +11,25 @@ from shoal.node.dataset.native.btree_items cimport as_bytes
 from shoal.node.dataset.native.listpack cimport append_integer, append_text, integer_bytes
 from shoal.node.resp.native.buffer cimport Buffer, contents, equals, release, slice_of, to_bytes
 
+from shoal.node.dataset.structures import listpack
 from shoal.node.dataset.types import stream_nodes
 
 cdef extern from "Python.h":
     int PyByteArray_Resize(object array, Py_ssize_t size) except -1
 
 cdef int ENTRY_OVERHEAD = stream_nodes.ENTRY_OVERHEAD, SAME_FIELDS = stream_nodes.SAME_FIELDS
+cdef int FRAME_BYTES = listpack.HEADER_BYTES + len(listpack.END)
 
 
 @cython.final
 cdef class NodeFiller:
-    def __cinit__(self, node, limits):
+    def __cinit__(self, StreamNode node not None, limits):
         self.node, self.limits = node, limits
         self.fields = _all_as_bytes(node.fields)
         self.allowed_entries = limits.max_entries or PY_SSIZE_T_MAX
         self.allowed_bytes = limits.allowed_bytes
-        count_bytes = integer_bytes(len(node)) + integer_bytes(node.deleted)
-        self.fixed_bytes = node.size - len(node.packed) - count_bytes
-        self.first = _split(node.first_id)
+        self.fixed_bytes = FRAME_BYTES + len(node._head)
+        self.first = split_id(node.first_id)
 
     def add_next(self, now_ms, pairs):
         cdef char[MAX_ID_BYTES] space
@@ -40,10 +40,10 @@ cdef class NodeFiller:
         return to_bytes(format_id(space, self.last))
 
     def add(self, entry_id, pairs):
-        return self._add(_split(entry_id), _all_as_bytes(pairs), True)
+        return self._add(split_id(entry_id), _all_as_bytes(pairs), True)
 
     def append(self, entry_id, pairs):
-        self._add(_split(entry_id), _all_as_bytes(pairs), False)
+        self._add(split_id(entry_id), _all_as_bytes(pairs), False)
 
     cdef bint _add(self, EntryId entry_id, tuple pairs, bint obeys_limits) except -1:
         cdef Py_ssize_t index, count = len(pairs)
@@ -76,7 +76,6 @@ cdef class NodeFiller:
             last_id = self.last_id + 1
         else:
             last_id = join_id(entry_id)
-        more_elements = self.node.more_elements + (elements - len(self.fields)) if has_own_fields else None
         try:
             append_integer(&entry, 0 if has_own_fields else SAME_FIELDS)
             append_integer(&entry, <int64_t>(entry_id.milliseconds - self.first.milliseconds))
@@ -92,7 +91,7 @@ cdef class NodeFiller:
         finally:
             release(&entry)
         if has_own_fields:
-            self.node.more_elements = more_elements
+            self.node.more_elements += elements - len(self.fields)
         self.node.last_id = self.last_id = last_id
         self.last = entry_id
         return size
@@ -122,10 +121,6 @@ cdef class NodeFiller:
 
 cdef tuple _all_as_bytes(texts):
     return tuple([as_bytes(text) for text in texts])
-
-
-cdef EntryId _split(entry_id) except *:
-    return EntryId(entry_id >> 64, PyLong_AsUnsignedLongLongMask(entry_id))
 
 
 cdef inline bint _is_successor(EntryId entry_id, EntryId previous) noexcept:

@@ -7,8 +7,8 @@ from libc.string cimport memset
 from shoal.node.dataset.native cimport indexed_table, integer_table, packed_table
 from shoal.node.dataset.native.allocation cimport allocated
 from shoal.node.dataset.native.table_layout cimport (
-    INDEXED, INTEGERS, MAX_INLINE_BYTES, PACKED, Digits, IndexedTable, PairVisitor, TableData, Text, no_text,
-    text_of
+    INDEXED, INTEGERS, MAX_INLINE_BYTES, PACKED, Digits, IndexedTable, PairVisitor, TableData, Text, borrow,
+    no_text, text_of
 )
 from shoal.node.resp.native.buffer cimport Slice, parse_integer, to_bytes
 
@@ -83,6 +83,24 @@ cdef inline int put(TableData* table, Text key, Text value, Py_ssize_t keys_to_c
     if table.form == INTEGERS:
         _pack(table)
     return packed_table.put(table, key, value)
+
+
+cdef inline bint fill(TableData* table, const Slice* strings, Py_ssize_t size) except -1:
+    """Put `size` keys into a new table, in a hash each with its value. Returns False if one repeats."""
+    cdef Py_ssize_t index, longest = 0, step = 1 + table.has_values
+    cdef int64_t number = 0
+    for index in range(size * step):
+        longest = max(longest, strings[index].size)
+    if 0 < size <= packed_table.MAX_SIZE and longest <= MAX_INLINE_BYTES:
+        if table.has_values or not parse_integer(strings[0], &number):
+            return packed_table.fill(table, strings, size)
+    cdef Text value = no_text()
+    for index in range(size):
+        if table.has_values:
+            value = borrow(strings[2 * index + 1])
+        if not put(table, borrow(strings[index * step]), value, size - index - 1):
+            return False
+    return True
 
 
 cdef inline int _pack(TableData* table) except -1:

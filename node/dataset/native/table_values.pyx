@@ -5,13 +5,13 @@ from cpython.object cimport PyTypeObject
 from cpython.ref cimport Py_INCREF
 
 from shoal.node.dataset.native cimport table
+from shoal.node.dataset.native.field_expiries cimport FieldExpiries
 from shoal.node.dataset.native.table_mapping cimport (
     KEYS_AND_VALUES, VALUES, iterate, put_object, share_interpreter
 )
 
 from math import inf
 
-from shoal.node.dataset.structures.field_expiries import FieldExpiries
 from shoal.node.dataset.structures.invariants import ensure
 
 cdef extern from "Python.h":

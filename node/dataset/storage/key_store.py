@@ -122,6 +122,14 @@ class KeyStore:
             if not self._access_times[group]:
                 self._access_times[group] = self._frequencies[group] = _NO_NUMBERS
 
+    def remove_due(self, until_ms: int, limit: int, /) -> int:
+        """`remove` up to `limit` keys that expire up to `until_ms`, the earliest first. Returns how many."""
+        for done in range(limit):
+            if (found := self.next_expiry(until_ms)) is None:
+                return done
+            self.remove(found[1])
+        return limit
+
     def remove_some(self, keys: list[bytes], wanted_bytes: int, /) -> int:
         """`remove` leading keys until they have freed this much. Returns how many."""
         left_bytes = self.data_bytes - wanted_bytes
@@ -268,9 +276,10 @@ class KeyStore:
         keys = self.sample_expiring(rng, draws) if only_expiring else self.sample(rng, draws)
         return dict(nlargest(count, ((key, self.coldness(key)) for key in keys), key=itemgetter(1)))
 
-    def some_expiries(self, count: int, /) -> list[int]:
-        """Return up to `count` expiries, to estimate their mean."""
-        return list(islice(self.expiries.values(), count))
+    def mean_ttl_ms(self, count: int, now_ms: int, /) -> int:
+        """The mean TTL of up to `count` keys that have one, or 0."""
+        sample = [max(at_ms - now_ms, 0) for at_ms in islice(self.expiries.values(), count)]
+        return sum(sample) // max(len(sample), 1)
 
     # --- slots -------------------------------------------------------------------------------------
 

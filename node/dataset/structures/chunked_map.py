@@ -20,7 +20,7 @@ if IS_COMPILED and not TYPE_CHECKING:
 else:
     from shoal.node.dataset.algorithms import chunk_loops
 
-K = TypeVar("K", int, bytes, tuple[int, int, int])
+K = TypeVar("K", int, bytes)
 V = TypeVar("V")
 
 

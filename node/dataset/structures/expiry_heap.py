@@ -1,9 +1,10 @@
+# cython: annotation_typing=False, nonecheck=True
 """A heap of keys or hash fields ordered by expiry, with lazy deletion."""
 
 from __future__ import annotations
 
 from collections.abc import Iterator
-from heapq import heapify, heappop, heappush
+from heapq import heapify, heappop, heappush, heapreplace
 from random import Random
 
 from shoal.node.dataset.structures.invariants import ensure
@@ -15,7 +16,7 @@ DRAWS_PER_NAME = 16
 
 
 class ExpiryHeap:
-    """Updates take O(log n). Finding the earliest expiry takes O(1), plus discarding stale entries."""
+    """Updates take O(log n) on average. Finding the earliest expiry takes O(1)."""
 
     __slots__ = ("_heap", "at")
 
@@ -23,12 +24,18 @@ class ExpiryHeap:
         self.at: dict[bytes, int] = {}
         """Each name's expiry in Unix milliseconds. Read-only for callers."""
         self._heap: list[tuple[int, bytes]] = []
-        """An entry is stale if it does not match `at`."""
+        """Each name has an entry no later than its expiry. An entry is stale if it does not match `at`.
+
+        So a later expiry, as for a refreshed session, adds no entry. The top is never stale.
+        """
 
     def set(self, name: bytes, at_ms: int) -> bool:
-        """Set a name's expiry. Returns whether it is earlier than every other entry."""
+        """Set a name's expiry. Returns whether it has become earlier than every entry."""
         at, heap = self.at, self._heap
-        at[name] = at_ms
+        old_ms, at[name] = at.get(name), at_ms
+        if old_ms is not None and old_ms <= at_ms:
+            self._correct_top()
+            return False
         is_earliest = not heap or at_ms < heap[0][0]
         heappush(heap, (at_ms, name))
         if len(heap) > 2 * len(at) + SLACK:
@@ -38,14 +45,27 @@ class ExpiryHeap:
 
     def discard(self, name: bytes) -> bool:
         """Remove a name's expiry. Returns False if it had none."""
-        return self.at.pop(name, None) is not None
+        if self.at.pop(name, None) is None:
+            return False
+        self._correct_top()
+        return True
+
+    def _correct_top(self) -> None:
+        """Each change does this. Left to a reader, the work for many heaps could come at once."""
+        heap, at = self._heap, self.at
+        while heap:
+            listed_ms, name = heap[0]
+            at_ms = at.get(name)
+            if at_ms is None:
+                heappop(heap)
+            elif at_ms != listed_ms:
+                heapreplace(heap, (at_ms, name))
+            else:
+                break
 
     def next(self) -> tuple[int, bytes] | None:
         """Return the earliest expiry and its name."""
-        heap, at = self._heap, self.at
-        while heap and at.get(heap[0][1]) != heap[0][0]:
-            heappop(heap)
-        return heap[0] if heap else None
+        return self._heap[0] if self._heap else None
 
     def count_due(self, now_ms: int) -> int:
         return sum(1 for _ in self.due(now_ms))
@@ -56,13 +76,13 @@ class ExpiryHeap:
     def due(self, now_ms: int) -> Iterator[bytes]:
         """Yield the expired names. Visits only the top of the heap, where they are."""
         heap, at = self._heap, self.at
-        due: set[bytes] = set()  # a name can have several entries with the same time
+        due: set[bytes] = set()  # a name can have several entries
         positions = [0]
         while positions:
             position = positions.pop()
             if position < len(heap) and heap[position][0] <= now_ms:
-                at_ms, name = heap[position]
-                if at.get(name) == at_ms and name not in due:
+                name = heap[position][1]
+                if name in at and at[name] <= now_ms and name not in due:
                     due.add(name)
                     yield name
                 positions += (2 * position + 1, 2 * position + 2)
@@ -77,8 +97,8 @@ class ExpiryHeap:
             return list(at)
         names: list[bytes] = []
         for _ in range(DRAWS_PER_NAME * count):
-            at_ms, name = heap[int(rng.random() * len(heap))]
-            if at.get(name) == at_ms:
+            name = heap[int(rng.random() * len(heap))][1]
+            if name in at:
                 names.append(name)
                 if len(names) == count:
                     return names
@@ -89,8 +109,9 @@ class ExpiryHeap:
         heap = self._heap
         in_order = all(heap[(index - 1) >> 1] <= heap[index] for index in range(1, len(heap)))
         ensure(in_order, "the heap is one: no entry is greater than those below it")
-        live = {name for at_ms, name in heap if self.at.get(name) == at_ms}
+        live = {name for at_ms, name in heap if name in self.at and at_ms <= self.at[name]}
         ensure(len(live) == len(self.at), "the heap holds the moment of every name")
+        ensure(not heap or self.at.get(heap[0][1]) == heap[0][0], "the top of the heap is not stale")
 
     def copy(self) -> ExpiryHeap:
         copy = ExpiryHeap()

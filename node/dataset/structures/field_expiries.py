@@ -1,3 +1,4 @@
+# cython: annotation_typing=False, nonecheck=True
 """The expiries of one hash's fields.
 
 A dict resizes, and a heap is compacted or copied, all at once. So a hash with many expiries spreads them over
@@ -6,14 +7,20 @@ small heaps by a checksum of the field. Copies share these parts until one of th
 
 from __future__ import annotations
 
-from collections.abc import ItemsView, Iterator, Mapping, ValuesView
+from collections.abc import ItemsView, Iterable, Iterator, Mapping, ValuesView
 from itertools import chain
-from typing import Any
+from typing import TYPE_CHECKING, Any
 from zlib import crc32
 
 from shoal.node.dataset.structures.allocation import DICT_ITEM_BYTES, STRING_BYTES
-from shoal.node.dataset.structures.expiry_heap import ExpiryHeap
 from shoal.node.dataset.structures.invariants import ensure
+from shoal.node.dataset.structures.long_calls import in_parts, let_threads_run
+from shoal.node.implementation import IS_COMPILED
+
+if IS_COMPILED and not TYPE_CHECKING:
+    from shoal.node.dataset.native.expiry_heap import ExpiryHeap
+else:
+    from shoal.node.dataset.structures.expiry_heap import ExpiryHeap
 
 MAX_FIELDS_IN_ONE_HEAP = 4096
 PARTS = 256
@@ -29,7 +36,7 @@ class FieldExpiries:
 
     __slots__ = ("_earliest", "_is_shared", "_parts", "at", "memory_bytes")
 
-    def __init__(self) -> None:
+    def __init__(self, expiries: Iterable[tuple[bytes, int]] = ()) -> None:
         self._parts = [ExpiryHeap()]
         self.at: Mapping[bytes, int] = self._parts[0].at
         """Each field's expiry in Unix milliseconds. Valid until the next change."""
@@ -38,18 +45,23 @@ class FieldExpiries:
         self._is_shared = 0
         """One bit for each part that a copy may share."""
         self.memory_bytes = EMPTY_BYTES
+        for field, at_ms in expiries:
+            self.set(field, at_ms)
 
-    def set(self, field: bytes, at_ms: int) -> None:
+    def __reduce__(self) -> tuple[Any, ...]:
+        return type(self), (list(self.at.items()),)
+
+    def set(self, field: bytes, at_ms: int) -> bool:
+        """Returns False only if an expiry at least as early was set since `next_ms`, or was its result."""
         if field not in self.at:
             self.memory_bytes += EXPIRY_BYTES + len(field)
         if self._earliest is None:
-            self._parts[0].set(field, at_ms)
+            is_earliest = self._unshared(0).set(field, at_ms)
             if len(self.at) > MAX_FIELDS_IN_ONE_HEAP:
                 self._split()
-            return
+            return is_earliest
         number = _part_of(field)
-        if self._unshared(number).set(field, at_ms):
-            self._earliest.set(bytes([number]), at_ms)
+        return self._unshared(number).set(field, at_ms) and self._earliest.set(bytes([number]), at_ms)
 
     def discard(self, field: bytes) -> bool:
         """Remove a field's expiry. Returns False if it had none."""
@@ -63,6 +75,11 @@ class FieldExpiries:
         found = self.next()
         return None if found is None else found[0]
 
+    def has_due(self, now_ms: int) -> bool:
+        """Whether a field has expired."""
+        first = self._parts[0] if self._earliest is None else self._earliest
+        return first.may_have_due(now_ms) and (found := self.next()) is not None and found[0] <= now_ms
+
     def pop_due(self, now_ms: int) -> bytes | None:
         """Remove and return the earliest field, if it has expired."""
         found = self.next()
@@ -75,8 +92,12 @@ class FieldExpiries:
         """Count the expired fields."""
         if self._earliest is None:
             return self._parts[0].count_due(now_ms)
-        due = (name[0] for name, at_ms in self._earliest.at.items() if at_ms <= now_ms)
-        return sum(self._parts[number].count_due(now_ms) for number in due)
+        count = 0
+        for name, at_ms in self._earliest.at.items():
+            if at_ms <= now_ms:
+                count += self._parts[name[0]].count_due(now_ms)
+                let_threads_run()
+        return count
 
     def next(self) -> tuple[int, bytes] | None:
         """Return the earliest expiry and its field. Corrects the times of parts that are too early."""
@@ -126,11 +147,12 @@ class FieldExpiries:
         """Check each heap, and that the earliest expiry can be found."""
         for number, part in enumerate(self._parts):
             part.check()
+            let_threads_run()
             if self._earliest is not None and part.at:
                 known_ms = self._earliest.at.get(bytes([number]))
                 is_known = known_ms is not None and known_ms <= min(part.at.values())
                 ensure(is_known, "each part is known no later than its first expiry")
-        counted = EMPTY_BYTES + sum(EXPIRY_BYTES + len(field) for field in self.at)
+        counted = EMPTY_BYTES + sum(EXPIRY_BYTES + len(field) for field in in_parts(self.at))
         ensure(self.memory_bytes == counted, "the bytes of the expiries are counted")
 
 

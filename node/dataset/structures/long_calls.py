@@ -7,7 +7,7 @@ that long.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from itertools import chain, islice
 from typing import TypeVar
 
@@ -32,9 +32,12 @@ def _parts(items: Iterable[T]) -> Iterator[list[T]]:
         yield part
 
 
-def sort(items: list[Sortable], *, reverse: bool = False) -> None:
+def sort(
+    items: list[Sortable], *, key: Callable[[Sortable], float] | None = None, reverse: bool = False
+) -> None:
     """Sort in place. A long list is sorted in batches first, which halves the time of the final call."""
     if len(items) > BATCH_SIZE:
         for start in range(0, len(items), BATCH_SIZE):
-            items[start : start + BATCH_SIZE] = sorted(items[start : start + BATCH_SIZE], reverse=reverse)
-    items.sort(reverse=reverse)
+            batch = slice(start, start + BATCH_SIZE)
+            items[batch] = sorted(items[batch], key=key, reverse=reverse)
+    items.sort(key=key, reverse=reverse)

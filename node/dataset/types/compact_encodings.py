@@ -109,4 +109,4 @@ def _packed_size(element: bytes, max_bytes: int) -> int:
 
 
 def _are_short(strings: Iterable[bytes], longest: int) -> bool:
-    return all(len(string) <= longest for string in strings)
+    return max(map(len, strings), default=0) <= longest

@@ -13,6 +13,7 @@ from sys import getsizeof
 from typing import NamedTuple
 
 from shoal.lazy_dataclasses import dataclass
+from shoal.node.dataset.structures import long_calls
 from shoal.node.dataset.structures.allocation import allocated
 from shoal.node.dataset.structures.invariants import ensure
 from shoal.node.dataset.structures.score_index import ScoreIndex
@@ -72,10 +73,21 @@ class SortedSet:
         result.order = ScoreIndex(zip(scores, members, strict=True))
         return result
 
+    @staticmethod
+    def in_order(scores: Mapping[bytes, float]) -> tuple[list[bytes], list[float]]:
+        """The members and the scores in the order that a sorted set of them would have."""
+        ordered = [(score, member) for member, score in scores.items()]
+        long_calls.sort(ordered)
+        return [member for _, member in ordered], [score for score, _ in ordered]
+
     def copied(self) -> SortedSet:
         result = SortedSet()
         result.scores, result.order = self.scores.copied(), self.order.copied()
         return result
+
+    def part(self, ranks: range) -> SortedSet:
+        """A copy of the members in a contiguous range of ranks."""
+        return SortedSet.restored(self.members(ranks), self.scores_at(ranks))
 
     def __len__(self) -> int:
         return len(self.scores)

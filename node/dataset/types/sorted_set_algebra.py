@@ -1,104 +1,91 @@
-"""Union, intersection and difference of sorted sets, and of sets, whose members then score 1."""
+"""Union, intersection and difference of sorted sets, and of sets, whose members then score 1.
+
+Smaller sources come first, as in Redis, so that sums round the same way. A source is read in full, unless
+looking up the members that are left takes fewer steps.
+"""
 
 from __future__ import annotations
 
-import math
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Iterable, Sequence
+from itertools import islice, repeat
+from typing import TYPE_CHECKING
 
-from shoal.lazy_dataclasses import dataclass
+from shoal.node.dataset.algorithms.score_loops import SUM
+from shoal.node.dataset.structures.long_calls import BATCH_SIZE
 from shoal.node.dataset.structures.table import LOOKUP_COST, Table
 from shoal.node.dataset.types.sorted_sets import SortedSet
 from shoal.node.dataset.types.values import SetValue
+from shoal.node.implementation import IS_COMPILED
 
-Aggregate = Callable[[float, float], float]
+if IS_COMPILED and not TYPE_CHECKING:
+    from shoal.node.dataset.native.score_loops import intersect, unite
+else:
+    from shoal.node.dataset.algorithms.score_loops import intersect, unite
 
-
-@dataclass(slots=True)
-class Source:
-    """One input: a sorted set's scores or a set, and the weight its scores are multiplied by."""
-
-    members: SortedSet | SetValue
-    weight: float = 1.0
-
-    def __len__(self) -> int:
-        return len(self.members)
-
-    @property
-    def table(self) -> Table[float] | SetValue:
-        """The members, for lookup and iteration."""
-        return self.members if isinstance(self.members, SetValue) else self.members.scores
-
-    def score(self, member: bytes) -> float | None:
-        """Return the weighted score, or None for a non-member. Infinity with weight 0 gives NaN."""
-        if isinstance(self.members, SetValue):
-            return self.weight if member in self.members else None
-        score = self.members.scores.get(member)
-        return None if score is None else score * self.weight
-
-    def scorer(self) -> Callable[[bytes], float | None]:
-        """Return `score`, or a faster equivalent."""
-        if self.weight == 1 and isinstance(self.members, SortedSet):
-            return self.members.scores.get
-        return self.score
-
-    def items(self) -> Iterator[tuple[bytes, float]]:
-        """Yield (member, weighted score), with NaN as 0. A sorted set is visited in order."""
-        if isinstance(self.members, SetValue):
-            return ((member, self.weight) for member in self.members)
-        if self.weight == 1:
-            return self.members.items()
-        return ((member, _number(score * self.weight)) for score, member in self.members)
+Source = SortedSet | SetValue
+_MIN_PART = 16
+"""A count with a limit tests at least this many members at a time."""
 
 
-def _number(score: float) -> float:
-    return 0.0 if math.isnan(score) else score
+def union(sources: Sequence[Source], weights: Sequence[float], aggregate: int) -> dict[bytes, float]:
+    totals: dict[bytes, float] = {}
+    for at in _by_size(sources):
+        unite(totals, _pairs(sources[at]), weights[at], aggregate)
+    return totals
 
 
-def add(total: float, score: float) -> float:
-    total += score
-    return 0.0 if math.isnan(total) else total
+def intersection(sources: Sequence[Source], weights: Sequence[float], aggregate: int) -> dict[bytes, float]:
+    smallest, *others = _by_size(sources)
+    totals: dict[bytes, float] = {}
+    unite(totals, _pairs(sources[smallest]), weights[smallest], SUM)
+    for at in others:
+        other = sources[at]
+        pairs = _pairs(other) if len(other) < LOOKUP_COST * len(totals) else _pairs_of(other, totals)
+        totals = intersect(totals, pairs, weights[at], aggregate)
+    return totals
 
 
-def lesser(total: float, score: float) -> float:
-    return score if score < total else total
-
-
-def greater(total: float, score: float) -> float:
-    return score if score > total else total
-
-
-def union(sources: Sequence[Source], aggregate: Aggregate) -> dict[bytes, float]:
-    """Return the union. Smaller sources come first, as in Redis, so that sums round the same way."""
-    scores: dict[bytes, float] = {}
-    for source in sorted(sources, key=len):
-        for member, score in source.items():
-            total = scores.get(member)
-            scores[member] = score if total is None else aggregate(total, score)
-    return scores
-
-
-def intersection(sources: Sequence[Source], aggregate: Aggregate) -> Iterator[tuple[bytes, float]]:
-    """Yield the intersection by iterating over the smallest source and probing the others."""
-    smallest, *others = sorted(sources, key=len)
-    scorers = [other.scorer() for other in others]
-    for member, total in smallest.items():
-        for score_of in scorers:
-            score = score_of(member)
-            if score is None:
-                break
-            total = aggregate(total, score)
-        else:
-            yield member, total
+def count_common(sources: Sequence[Source], limit: int) -> int:
+    """The size of the intersection, up to `limit` unless that is 0."""
+    smallest, *others = sorted(map(_table, sources), key=len)
+    limit = limit or len(smallest)
+    members, count = iter(smallest), 0
+    while count < limit and (part := set(islice(members, min(max(limit - count, _MIN_PART), BATCH_SIZE)))):
+        for other in others:
+            is_few = len(other) < LOOKUP_COST * len(part)
+            part = part.intersection(other) if is_few else set(filter(other.__contains__, part))
+        count += len(part)
+    return min(count, limit)
 
 
 def difference(sources: Sequence[Source]) -> dict[bytes, float]:
-    """Subtract the other sources from the first, by iteration or lookup, whichever is faster."""
-    left = dict(sources[0].items())
-    for other in sources[1:]:
+    """Subtract the other sources from the first."""
+    left = dict(_pairs(sources[0]))
+    for other in map(_table, sources[1:]):
         if len(other) < LOOKUP_COST * len(left):
-            for member in other.table:
+            for member in other:
                 left.pop(member, None)
         else:
-            table = other.table
-            left = {member: score for member, score in left.items() if member not in table}
+            left = {member: score for member, score in left.items() if member not in other}
     return left
+
+
+def _by_size(sources: Sequence[Source]) -> list[int]:
+    return sorted(range(len(sources)), key=[*map(len, sources)].__getitem__)
+
+
+def _table(source: Source) -> Table[float] | SetValue:
+    return source.scores if isinstance(source, SortedSet) else source
+
+
+def _pairs(source: Source) -> Iterable[tuple[bytes, float]]:
+    """A sorted set is visited in order, which makes the result cheap to sort."""
+    return source.items() if isinstance(source, SortedSet) else zip(source, repeat(1.0))
+
+
+def _pairs_of(source: Source, members: Iterable[bytes]) -> Iterable[tuple[bytes, float]]:
+    """The pairs of those members that the source has."""
+    if not isinstance(source, SortedSet):
+        return ((member, 1.0) for member in members if member in source)
+    score_of = source.scores.get
+    return ((member, score) for member in members if (score := score_of(member)) is not None)

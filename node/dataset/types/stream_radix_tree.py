@@ -1,3 +1,4 @@
+# cython: annotation_typing=False, nonecheck=True
 """Counts the nodes of the radix tree that Redis would build for a stream, for XINFO.
 
 The tree branches on the 16 bytes of each id. Every branch and every leaf is a node, and so is each compressed

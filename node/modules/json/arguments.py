@@ -95,8 +95,9 @@ def check_growth(
     """
     if not routes:
         return
-    room = (MAX_STORED_DEPTH if call.is_replaying else MAX_DEPTH) - max(map(len, routes))
-    if value[0] in (OBJECT, ARRAY) and text_loops.survey(value)[0] > room:
+    depth = len(routes[0]) if len(routes) == 1 else max(map(len, routes))
+    room = (MAX_STORED_DEPTH if call.is_replaying else MAX_DEPTH) - depth
+    if len(value) > 2 * room and value[0] in (OBJECT, ARRAY) and text_loops.survey(value)[0] > room:
         raise CommandError(TOO_DEEP)
     if len(document.node) + len(routes) * len(value) + extra > MAX_BYTES and not call.is_replaying:
         raise CommandError(TOO_LARGE)

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from contextlib import suppress
 from functools import partial
 
@@ -24,7 +24,6 @@ from shoal.node.modules.json.nodes import (
     ARRAY,
     NUMBERS,
     OBJECT,
-    Array,
     Node,
     are_equal,
     as_array,
@@ -32,6 +31,7 @@ from shoal.node.modules.json.nodes import (
     follow,
     kind_of,
     packed,
+    spliced,
 )
 from shoal.node.modules.json.path_parser import path_of
 from shoal.node.modules.json.paths import Match, Path
@@ -90,10 +90,15 @@ class _Sought:
             self._spellings = ()
 
     def index(self, start: int, stop: int, node: Node) -> int:
-        array = as_array(node)
         self._spend(2 * PYTHON_STEP)
-        start, stop = _clamped(start, array), slice(stop or None).indices(array.count)[1]
-        for run, count in array.cut(start, stop):
+        runs: Iterable[tuple[Node, int]]
+        if isinstance(node, bytes) and not (start or stop):
+            runs = ((node[1:-1], 0),)
+        else:
+            array = as_array(node)
+            start, stop = _clamped(start, array.count), slice(stop or None).indices(array.count)[1]
+            runs = array.cut(start, stop)
+        for run, count in runs:
             self._spend(PYTHON_STEP, 8 * len(run))
             if (at := self._position(run)) is not None:
                 return start + at
@@ -103,11 +108,11 @@ class _Sought:
     def _position(self, run: Node) -> int | None:
         if self._spellings:
             padded = b",%b," % run if isinstance(run, bytes) else b""
-            if not any(b",%b," % each in padded for each in self._spellings):
+            if not (seen := [each for each in self._spellings if padded.find(b",%b," % each) >= 0]):
                 return None
             texts = text_loops.split(padded, 1, len(padded) - 1)
             self._spend(len(texts))
-            return min((texts.index(each) for each in self._spellings if each in texts), default=None)
+            return min([texts.index(each) for each in seen if each in texts], default=None)
         self._spend(len(run) // 2)
         values = as_values(run := bytes(run))
         if self._value in values:  # Python also takes 1 for 1.0 and for true
@@ -117,22 +122,25 @@ class _Sought:
         return None
 
 
-def _clamped(index: int, array: Array) -> int:
+def _clamped(index: int, count: int) -> int:
     """The nearest index that exists, or 0."""
-    return max(index + array.count if index < 0 else min(index, array.count - 1), 0)
+    return max(index + count if index < 0 else min(index, count - 1), 0)
 
 
 def _change_each(
-    document: Document, path: Path, matches: Sequence[Match], change: Callable[[Array], Reply]
+    document: Document, path: Path, matches: Sequence[Match], change: Callable[[Node], tuple[Node, Reply]]
 ) -> Reply:
     """Change each match that is an array. Inner arrays come first, because the outer ones move them."""
+    if len(matches) == 1 and isinstance(text := matches[0][1], bytes) and text[0] == ARRAY:
+        node, result = change(text)
+        document.replace(matches[0][0], bytes(node))
+        return result if path.is_legacy else [result]
     results: list[Reply] = [None] * len(matches)
     targets = [at for at, (_, node) in enumerate(matches) if kind_of(node) == ARRAY]
 
     def changed(node: Node) -> Node:
-        array = as_array(node)
-        results[at] = change(array)
-        return array
+        node, results[at] = change(node)
+        return node
 
     for at in sorted(targets, key=lambda at: -len(matches[at][0])):
         document.update(matches[at][0], changed)
@@ -153,26 +161,17 @@ def _insert(
     values = [value_of(call, text) for text in texts]
     document = existing(for_change(call, key))
     matches = path.find(document.node, call.is_replaying)
-    targets = [(route, node) for route, node in matches if kind_of(node) == ARRAY]
+    targets = [route for route, node in matches if kind_of(node) == ARRAY]
     if path.is_legacy and not targets:
         raise no_such_path(path.written if index is None else path.text, NOT_AN_ARRAY)
-    if index is not None and any(abs(index) > count_of(node) for _, node in targets):
+    if index and any(kind_of(node) == ARRAY and abs(index) > count_of(node) for _, node in matches):
         raise CommandError("ERR index out of bounds")
-    check_growth(
-        call,
-        document,
-        [route for route, _ in targets],
-        b"[%b]" % b",".join(values),
-        work=PYTHON_STEP * (len(values) - 1),
-    )
+    check_growth(call, document, targets, b"[%b]" % b",".join(values), work=PYTHON_STEP * (len(values) - 1))
 
-    def insert(array: Array) -> int:
-        if index is None:
-            array.extend(values)
-        else:
-            at = index + array.count if index < 0 else index
-            array.splice(at, at, values)
-        return array.count
+    def insert(array: Node) -> tuple[Node, int]:
+        count = count_of(array)
+        at = count if index is None else index + count if index < 0 else index
+        return spliced(array, at, at, values), count + len(values)
 
     reply = _change_each(document, path, matches, insert)
     if targets:
@@ -190,20 +189,20 @@ def json_arrpop(call: Call, key: bytes, *arguments: bytes) -> Reply:
         layout = None if arguments[1] == b"STRINGS" else Layout(format=arguments[1])
         arguments, has_format = arguments[2:], True
     path, index = path_of(arguments[0] if arguments else b"."), -1
-    with suppress(CommandError):  # as in Redis, anything but an integer means the last element
-        index = integer_of(arguments[1]) if len(arguments) > 1 else -1
+    if len(arguments) > 1:
+        with suppress(CommandError):  # as in Redis, anything but an integer means the last element
+            index = integer_of(arguments[1])
     if path.is_legacy and layout is not None:
         raise CommandError("Legacy paths are supported only with FORMAT STRINGS")
     document = existing(for_change(call, key))
     matches = path.find(document.node, call.is_replaying)
     has_elements = any(len(node) > 2 for _, node in targets_of(matches, (ARRAY,), path, NOT_AN_ARRAY))
 
-    def pop(array: Array) -> Reply:
-        at = _clamped(index, array)
+    def pop(array: Node) -> tuple[Node, Reply]:
+        at = _clamped(index, count_of(array))
         if (element := follow(array, (at,))) is None:
-            return None
-        array.splice(at, at + 1, ())
-        return bytes(element) if layout is None else layout.expanded(element)
+            return array, None
+        return spliced(array, at, at + 1, ()), bytes(element) if layout is None else layout.expanded(element)
 
     reply = _change_each(document, path, matches, pop)
     if has_elements or path.is_legacy:
@@ -219,12 +218,13 @@ def json_arrtrim(call: Call, key: bytes, written: bytes, first: bytes, last: byt
     matches = path.find(document.node, call.is_replaying)
     targets = targets_of(matches, (ARRAY,), path, NOT_AN_ARRAY)
 
-    def trim(array: Array) -> int:
-        count = array.count
-        begin, end = slice(start, None).indices(count)[0], min(_clamped(stop, array) + 1, count)
-        array.splice(end, count, ())
-        array.splice(0, min(begin, end), ())
-        return array.count
+    def trim(array: Node) -> tuple[Node, int]:
+        count = count_of(array)
+        end = min(_clamped(stop, count) + 1, count)
+        begin = min(slice(start, None).indices(count)[0], end)
+        if end < count:
+            array = spliced(array, end, count, ())
+        return spliced(array, 0, begin, ()) if begin else array, end - begin
 
     reply = _change_each(document, path, matches, trim)
     if targets:

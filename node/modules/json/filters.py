@@ -7,7 +7,7 @@ import operator
 from collections.abc import Callable, Iterator, Sequence
 from functools import lru_cache, partial
 from itertools import repeat
-from typing import Any, NamedTuple, TypeAlias
+from typing import Any, TypeAlias
 
 from shoal.node.modules.json.limits import PYTHON_STEP
 from shoal.node.modules.json.nodes import (
@@ -19,11 +19,11 @@ from shoal.node.modules.json.nodes import (
     Node,
     Step,
     are_equal,
-    follow_each,
+    follow,
     kind_of,
 )
 from shoal.node.modules.json.paths import Batch, Search, Selector, route_of, select_children
-from shoal.node.modules.json.text import as_number, as_values, string_of
+from shoal.node.modules.json.text import as_number, as_values, string_of, text_loops
 from shoal.plugin import CommandError
 
 NEEDS_RE2 = "ERR the operator =~ needs the Python package google-re2 on the server"
@@ -42,19 +42,14 @@ _MIRRORED = {b"<": b">", b"<=": b">=", b">": b"<", b">=": b"<="}
 Column: TypeAlias = "Sequence[Node | None]"
 
 
-class Term(NamedTuple):
+class Term:
     """A literal or a path. Its value is None unless it has exactly one."""
 
-    text: bytes
-    selectors: Sequence[Selector] = ()
+    __slots__ = ("_route", "is_constant", "is_literal", "selectors", "text")
 
-    @property
-    def is_literal(self) -> bool:
-        return not self.text.startswith((b"@", b"$"))
-
-    @property
-    def is_constant(self) -> bool:
-        return not self.text.startswith(b"@")
+    def __init__(self, text: bytes, selectors: Sequence[Selector] = ()) -> None:
+        self.text, self.selectors, self._route = text, selectors, route_of(selectors)
+        self.is_literal, self.is_constant = not text.startswith((b"@", b"$")), not text.startswith(b"@")
 
     def constant(self, search: Search) -> Node | None:
         if self.is_literal:
@@ -67,11 +62,10 @@ class Term(NamedTuple):
         if self.is_constant:
             return [self.constant(search)] * len(nodes)
         search.spend(len(self.selectors) * PYTHON_STEP)
-        if (route := route_of(self.selectors)) is None:
+        if (route := self._route) is None:
             return self._only_matches(nodes, search)
-        search.scan(nodes)
-        search.spend(len(nodes) * bool(route))
-        return follow_each(nodes, route) if route else nodes
+        search.spend(PYTHON_STEP + len(nodes) * (2 if route else 1), text_loops.text_bytes(nodes))
+        return text_loops.follow_each(nodes, route, follow) if route else nodes
 
     def _only_matches(self, nodes: list[Node], search: Search) -> Column:
         """Search all values at once. The first step of a route tells in which of them a match is."""

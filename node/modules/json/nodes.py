@@ -137,7 +137,7 @@ class Object(Branch):
         return Object(members, self._length, size)
 
     def _joined_text(self) -> bytes:
-        return b"{%b}" % b",".join(map(b"%b:%b".__mod__, self.members.items()))
+        return text_loops.object_text(self.members)
 
     def add_text(self, parts: list[bytes]) -> Iterator[None]:
         batch = [b"{"]
@@ -185,6 +185,10 @@ class Array(Branch):
             texts = text_loops.split(run, 0, len(run)) if count > 1 and isinstance(run, bytes) else None
             yield range(start, start + count), texts or (run,)
             start += count
+
+    def runs_with(self, text: bytes) -> list[Node]:
+        """Return the runs that may have a text."""
+        return [run for run in self.runs if not isinstance(run, bytes) or run.find(text) >= 0]
 
     def parts_with(self, text: bytes) -> Iterator[tuple[range, Sequence[Node]]]:
         """Like `parts`, for the runs that may have a text."""
@@ -234,27 +238,47 @@ class Array(Branch):
         else:
             self.splice(self.count, self.count, elements)
 
+    def splice_in_run(self, start: int, stop: int, elements: Sequence[bytes]) -> bool:
+        """A shortcut for a `splice` that changes only one run. Returns False if it would do more."""
+        ends, runs = self._ends, self.runs
+        at = bisect_right(ends, start)
+        if at == len(ends) or stop > ends[at]:
+            return False
+        if not isinstance(old := runs[at], bytes) or len(old) >= PIECE_BYTES:
+            return False
+        begin = self._start_of(at)
+        new = text_loops.spliced(old, start - begin, stop - begin, b",".join(elements))
+        if not 0 < len(new) < PIECE_BYTES:
+            return False
+        for other in (at - 1, at + 1):
+            if 0 <= other < len(runs) and len(runs[other]) + len(new) + 1 < PIECE_BYTES:
+                return False
+        runs[at] = new
+        self._grow(len(new) - len(old))
+        text_loops.shift(ends, at, len(elements) - (stop - start))
+        return True
+
     def _start_of(self, run: int) -> int:
         return self._ends[run - 1] if run else 0
 
     def cut(self, start: int, stop: int) -> Iterator[tuple[Node, int]]:
         """Yield the runs of a range, or their parts in it, each with its number of elements."""
         at = bisect_right(self._ends, start)
+        skipped = start - self._start_of(at)
         while start < stop:
-            run, begin, end = self.runs[at], self._start_of(at), self._ends[at]
-            if isinstance(run, bytes):
-                if start > begin:
-                    run = run[text_loops.skip(run, start - begin) :]
-                if stop < end:
-                    run = run[: text_loops.skip(run, stop - start) - 1]
-            yield run, min(stop, end) - start
-            start, at = end, at + 1
+            run, end = self.runs[at], self._ends[at]
+            if skipped and isinstance(run, bytes):
+                run = run[text_loops.skip(run, skipped) :]
+            if stop < end and isinstance(run, bytes):
+                run, end = run[: text_loops.skip(run, stop - start) - 1], stop
+            yield run, end - start
+            start, at, skipped = end, at + 1, 0
 
     def copied(self) -> Array:
         return Array(list(map(copied, self.runs)), self._ends)
 
     def _joined_text(self) -> bytes:
-        return b"[%b]" % b",".join(map(bytes, self.runs))
+        return b"[%b]" % text_loops.joined(self.runs)
 
     def add_text(self, parts: list[bytes]) -> Iterator[None]:
         separator = b"["
@@ -285,7 +309,7 @@ def _joined(parts: Iterable[tuple[Node, int]]) -> tuple[list[Node], list[int]]:
 def packed(node: Node) -> Node:
     """Return the form in which a value is stored."""
     if not isinstance(node, bytes):
-        return bytes(node) if len(node) < PIECE_BYTES else node
+        return node._joined_text() if node._length + 1 < PIECE_BYTES else node
     return node if len(node) < PIECE_BYTES or node[0] == STRING else _read_long(node, 0)[0]
 
 
@@ -401,20 +425,55 @@ def children_in_parts(node: Node) -> Iterable[Children]:
     return ((texts[::2], texts[1::2]) if node[0] == OBJECT else (range(len(texts)), texts),)
 
 
+def elements_in_parts(node: Node) -> Iterable[Sequence[Node]]:
+    """Like `children_in_parts` for an array, without the indexes."""
+    if not isinstance(node, Array):
+        return (elements_of(node),)
+    return (
+        text_loops.split(run, 0, len(run)) if isinstance(run, bytes) and len(run) < PIECE_BYTES else (run,)
+        for run in node.runs
+    )
+
+
 def count_of(node: Node) -> int:
     """The number of elements or members."""
     if isinstance(node, bytes):
-        return len(text_loops.split(node, 1, len(node) - 1)) >> (node[0] == OBJECT)
+        return text_loops.count_values(node, 1, len(node) - 1) >> (node[0] == OBJECT)
     return node.count if isinstance(node, Array) else len(node.members)
 
 
-def follow_each(nodes: Iterable[Node], route: Route) -> list[Node | None]:
-    part = text_loops.part
-    return [part(node, 0, route, 0) if type(node) is bytes else follow(node, route) for node in nodes]
+def spliced(node: Node, start: int, stop: int, elements: Sequence[bytes]) -> Node:
+    """Replace a range of an array's elements. This is a `Change`."""
+    if isinstance(node, bytes):
+        return b"[%b]" % text_loops.spliced(node[1:-1], start, stop, b",".join(elements))
+    assert isinstance(node, Array)
+    if elements and start == node.count:
+        node.extend(elements)
+    elif not node.splice_in_run(start, stop, elements):
+        node.splice(start, stop, elements)
+    return node
+
+
+def with_member(name: bytes, text: bytes, node: Node) -> Node:
+    """Add a member that an object lacks. This is a `Change`."""
+    if isinstance(node, bytes):
+        return b"".join((node[:-1], b"" if node == b"{}" else b",", name, b":", text, b"}"))
+    as_object(node).add(name, text)
+    return node
+
+
+def without_member(name: bytes, node: Node) -> Node:
+    """Remove a member that an object has. This is a `Change`."""
+    if isinstance(node, bytes):
+        return text_loops.without_member(node, name)
+    as_object(node).remove(name)
+    return node
 
 
 def follow(node: Node, route: Route) -> Node | None:
     """Return the node at the end of a route."""
+    if type(node) is bytes and len(node) < PIECE_BYTES:
+        return text_loops.part(node, 0, route, 0) if route else node
     at = skipped = 0
     while not isinstance(node, bytes) and at < len(route):
         if (place := node.locate(route[at])) is None:

@@ -27,6 +27,8 @@ from shoal.plugin import CommandError
 MAX_CACHED_BYTES, MAX_CACHED_PATHS = 200, 1000
 
 _NAME = re.compile(rb"[-\w`~+#%$^/:]+")
+_PLAIN_STEP = re.compile(rb"\.(%b)|\[(0|[1-9]\d{0,17})\]" % _NAME.pattern)
+_PLAIN_PATH = re.compile(rb"\$(?:%b)*" % _PLAIN_STEP.pattern)
 _QUOTED = re.compile(rb""""(?:[^"\\]|\\["\\])*+"|'(?:[^'\\]|\\['\\])*+'""")
 _ESCAPE = re.compile(rb"\\(.)")
 _INTEGER = re.compile(rb"-?(?:[1-9]\d*|0)")
@@ -77,6 +79,11 @@ def _parse(written: bytes) -> Path:
         text = written
     else:
         text = b"$" if written == b"." else (b"$" if written.startswith(b".") else b"$.") + written
+    if _PLAIN_PATH.fullmatch(text):  # such a path often has an id, and so is new each time
+        steps = _PLAIN_STEP.findall(text)
+        return Path(
+            written, text, [Names([b'"%b"' % name]) if name else Indexes([int(at)]) for name, at in steps]
+        )
     parser = _Parser(text)
     try:
         return Path(written, text, parser.whole_path())

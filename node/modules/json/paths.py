@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from itertools import compress, repeat
-from typing import Any, NamedTuple, TypeAlias
+from typing import Any, TypeAlias
 
 from shoal.node.modules.json import limits
 from shoal.node.modules.json.limits import PYTHON_STEP
@@ -19,11 +19,12 @@ from shoal.node.modules.json.nodes import (
     Children,
     Node,
     Route,
+    Step,
     as_array,
     children_in_parts,
     count_of,
+    elements_in_parts,
     follow,
-    follow_each,
     kind_of,
 )
 from shoal.node.modules.json.text import decode, text_loops
@@ -34,9 +35,11 @@ BATCH_VALUES = 1024
 Match: TypeAlias = tuple[Route, Node]
 
 
-class Batch(NamedTuple):
-    nodes: list[Node]
-    routes: list[Route] | None
+class Batch:
+    __slots__ = ("nodes", "routes")
+
+    def __init__(self, nodes: list[Node], routes: list[Route] | None) -> None:
+        self.nodes, self.routes = nodes, routes
 
     def only(self, is_kept: Sequence[bool]) -> Batch:
         routes = None if self.routes is None else list(compress(self.routes, is_kept))
@@ -71,7 +74,7 @@ class Search:
 
     def scan(self, nodes: Sequence[Node | None]) -> None:
         """Pay for one pass over the text of some values."""
-        self.spend(PYTHON_STEP + len(nodes), sum([len(node) for node in nodes if type(node) is bytes]))
+        self.spend(PYTHON_STEP + len(nodes), text_loops.text_bytes(nodes))
 
     def batches(self, selectors: Sequence[Selector], start: Batch) -> Iterator[Batch]:
         waiting = [iter((start,))]
@@ -79,8 +82,7 @@ class Search:
             if (batch := next(waiting[-1], None)) is None:
                 waiting.pop()
                 continue
-            self.scan(batch.nodes)
-            self.spend(4 * PYTHON_STEP)
+            self.spend(5 * PYTHON_STEP + len(batch.nodes), text_loops.text_bytes(batch.nodes))
             if batch.routes:
                 self.spend(3 * len(batch.routes), 20 * sum(map(len, batch.routes)))
             if len(waiting) > len(selectors):
@@ -111,8 +113,8 @@ def _gathered(
 
 
 def _followed(batch: Batch, step: bytes | int) -> Batch:
-    children = follow_each(batch.nodes, (step,))
-    nodes = [child for child in children if child is not None]
+    children = text_loops.follow_each(batch.nodes, (step,), follow)
+    nodes = list(filter(None, children))
     if batch.routes is None:
         return Batch(nodes, None)
     return Batch(nodes, [(*route, step) for route in compress(batch.routes, children)])
@@ -178,7 +180,19 @@ def select_slice(part: slice, batch: Batch, search: Search) -> Iterator[Batch]:
 
 def select_children(batch: Batch, search: Search, keeps_scalars: bool = False) -> Iterator[Batch]:
     """`*`."""
+    if batch.routes is None and len(batch.nodes) == 1 and kind_of(batch.nodes[0]) == ARRAY:
+        return _elements(batch.nodes[0])  # the usual case
     return _gathered(batch, search, children_in_parts, keeps_scalars)
+
+
+def _elements(array: Node) -> Iterator[Batch]:
+    found: list[Node] = []
+    for part in elements_in_parts(array):
+        found += part
+        if len(found) >= BATCH_VALUES:
+            yield Batch(found, None)
+            found = []
+    yield Batch(found, None)
 
 
 def select_descendants(hint: bytes, batch: Batch, search: Search) -> Iterator[Batch]:
@@ -203,7 +217,10 @@ def select_descendants(hint: bytes, batch: Batch, search: Search) -> Iterator[Ba
 def _children_with(hint: bytes, route: Route | None, branch: Node, search: Search) -> Iterator[Match]:
     search.spend(4 * PYTHON_STEP)
     if isinstance(branch, Array):
-        search.spend(4 * len(branch.runs), 4 * sum([len(run) for run in branch.runs if type(run) is bytes]))
+        search.spend(4 * len(branch.runs), 4 * text_loops.text_bytes(branch.runs))
+        if hint and route is None:  # a name follows, which no array has. So a run may pass as an array.
+            yield from (((), b"[%b]" % run if type(run) is bytes else run) for run in branch.runs_with(hint))
+            return
     for steps, children in (
         branch.parts_with(hint) if isinstance(branch, Array) else children_in_parts(branch)
     ):
@@ -216,21 +233,33 @@ def _children_with(hint: bytes, route: Route | None, branch: Node, search: Searc
 
 def route_of(selectors: Sequence[Selector]) -> Route | None:
     """Return where the match of some segments is, if that does not depend on the document."""
-    steps = _single_steps(selectors)
-    is_fixed = len(steps) == len(selectors) and all(isinstance(step, bytes) or step >= 0 for step in steps)
-    return steps if is_fixed else None
+    steps = _fixed_steps(selectors)
+    return steps if len(steps) == len(selectors) else None
 
 
-def _single_steps(selectors: Sequence[Selector]) -> Route:
-    return tuple(
-        each.steps[0] for each in selectors if isinstance(each, Names | Indexes) and len(each.steps) == 1
-    )
+def _fixed_steps(selectors: Sequence[Selector]) -> Route:
+    """The route of the leading segments that have one."""
+    steps = []
+    for step in map(_single_step, selectors):
+        if step is None or (isinstance(step, int) and step < 0):
+            break
+        steps.append(step)
+    return tuple(steps)
+
+
+def _single_step(selector: Selector) -> Step | None:
+    return selector.steps[0] if isinstance(selector, (Names, Indexes)) and len(selector.steps) == 1 else None
+
+
+def _pay_for_reply(budget: Budget, values: int, size: int) -> None:
+    budget.spend(size // limits.PRINTED_BYTES_PER_UNIT)
+    budget.hold(size + limits.BYTES_PER_VALUE * values)
 
 
 class Path:
     """A path in either language. A legacy path stands for one value, and one with `$` for a list."""
 
-    __slots__ = ("error", "is_legacy", "is_static", "route", "selectors", "text", "written")
+    __slots__ = ("_start", "error", "is_legacy", "is_static", "route", "selectors", "text", "written")
 
     def __init__(self, written: bytes, text: bytes, selectors: list[Selector], error: bytes = b"") -> None:
         self.written = written
@@ -240,20 +269,22 @@ class Path:
         self.error = error
         """Why the path is invalid. Commands report that only once they have found their key."""
         self.is_legacy = written != text
-        self.is_static = len(_single_steps(selectors)) == len(selectors) and not error
+        self._start = _fixed_steps(selectors)
+        self.route = self._start if len(self._start) == len(selectors) and not error else None
+        self.is_static = self.route is not None or (None not in map(_single_step, selectors) and not error)
         """Whether it has at most one match."""
-        self.route = None if error else route_of(selectors)
 
     def select(self, root: Node, budget: Budget | None = None) -> list[Node]:
         """Return the matches for a read. A command with several paths or keys passes one budget for all."""
-        if self.route is not None and budget is None:
-            node = follow(root, self.route)
-            return [] if node is None else [node]
+        if self.route is not None:
+            if (node := follow(root, self.route)) is None:
+                return []
+            if budget is not None:
+                _pay_for_reply(budget, 1, len(node))
+            return [node]
         budget, nodes = budget or limits.budget_for(len(root)), []
-        for batch in self._batches(Search(root, budget), None):
-            size = sum(map(len, batch.nodes))
-            budget.spend(size // limits.PRINTED_BYTES_PER_UNIT)
-            budget.hold(size + limits.BYTES_PER_VALUE * len(batch.nodes))
+        for batch in self._batches(Search(root, budget), has_routes=False):
+            _pay_for_reply(budget, len(batch.nodes), sum(map(len, batch.nodes)))
             nodes += batch.nodes
         return nodes
 
@@ -263,8 +294,8 @@ class Path:
             node = follow(root, self.route)
             return [] if node is None else [(self.route, node)]
         budget, matches = budget or limits.budget_for(len(root), is_replay), list[Match]()
-        for batch in self._batches(Search(root, budget, is_replay), [()]):
-            texts = sum([len(node) for node in batch.nodes if type(node) is bytes])
+        for batch in self._batches(Search(root, budget, is_replay), has_routes=True):
+            texts = text_loops.text_bytes(batch.nodes)
             steps = sum(map(len, batch.routes or ()))
             budget.hold(texts + 8 * steps + limits.BYTES_PER_MATCH * len(batch.nodes))
             matches += batch.matches()
@@ -272,13 +303,13 @@ class Path:
             budget.spend(limits.REPEATED_WRITE * (len(matches) - len(dict(matches))))
         return matches
 
-    def _batches(self, search: Search, routes: list[Route] | None) -> Iterable[Batch]:
+    def _batches(self, search: Search, *, has_routes: bool) -> Iterable[Batch]:
         if self.error:
             raise CommandError(self.error)
-        if self.route is not None and routes is None:
-            node = follow(search.root, self.route)
-            return () if node is None else (Batch([node], None),)
-        return search.batches(self.selectors, Batch([search.root], routes))
+        start = self._start
+        if (node := follow(search.root, start)) is None:
+            return ()
+        return search.batches(self.selectors[len(start) :], Batch([node], [start] if has_routes else None))
 
     def texts(self, root: Node) -> list[bytes]:
         """Return the matches as JSON."""

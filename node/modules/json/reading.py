@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from functools import partial
+from itertools import chain
 from typing import NamedTuple
 
 from shoal.node.modules.json.arguments import existing, no_such_path, read, wrong_arity, wrong_kind
@@ -79,6 +80,9 @@ class Layout(NamedTuple):
         return list(map(self.expanded, elements_of(node))) if kind == ARRAY else string_of(bytes(node))
 
 
+_PLAIN = Layout()
+
+
 def json_get(call: Call, key: bytes, written: bytes = b".", *rest: bytes) -> Reply:
     path = path_of(written)
     if rest or (path.is_legacy and written.upper() in _OPTIONS):
@@ -89,7 +93,8 @@ def json_get(call: Call, key: bytes, written: bytes = b".", *rest: bytes) -> Rep
 
 def _text_at(path: Path, root: Node) -> bytes:
     if path.route is not None and (node := follow(root, path.route)) is not None:
-        return bytes(node) if path.is_legacy else b"[%b]" % bytes(node)
+        text = node if type(node) is bytes else bytes(node)
+        return text if path.is_legacy else b"[%b]" % text
     matches = path.select(root)
     if not path.is_legacy:
         return _as_list(matches)
@@ -98,13 +103,15 @@ def _text_at(path: Path, root: Node) -> bytes:
 
 def _as_list(matches: Sequence[Node]) -> bytes:
     _check_size(matches)
+    if len(matches) <= _JOINED_AT_ONCE:
+        return b"[%b]" % text_loops.joined(matches)
     parts = [b"["]
     for at in range(0, len(matches), _JOINED_AT_ONCE):  # `join` needs 80 bytes for each item
-        parts += (b",".join(map(bytes, matches[at : at + _JOINED_AT_ONCE])), b",")
-    return b"".join([*parts[:-1], b"]"]) if matches else b"[]"
+        parts += (text_loops.joined(matches[at : at + _JOINED_AT_ONCE]), b",")
+    return b"".join([*parts[:-1], b"]"])
 
 
-def _check_size(matches: Sequence[Node]) -> None:
+def _check_size(matches: Iterable[Node]) -> None:
     if sum(map(len, matches)) > MAX_BYTES:
         raise CommandError(TOO_LARGE_REPLY)
 
@@ -129,16 +136,24 @@ def _get_with_options(call: Call, key: bytes, arguments: Sequence[bytes]) -> Rep
     if is_expanded:
         each = [[] if path.error else _to_convert(path, document, budget) for path in paths]
         return [list(map(layout.expanded, matches)) for matches in each]
-    distinct = {path.written: path for path in paths if not path.error}
-    found = {written: path.select(document.node, budget) for written, path in distinct.items()}
-    _check_size([match for matches in found.values() for match in matches])
-    is_legacy, members = all(path.is_legacy for path in paths), []
+    return layout.text(_by_path(paths, document.node, budget))
+
+
+def _by_path(paths: Sequence[Path], root: Node, budget: Budget) -> bytes:
+    """Return an object with a member for each valid path."""
+    found: dict[bytes, list[Node]] = {}
+    is_legacy = True
+    for path in paths:
+        is_legacy &= path.is_legacy
+        if not path.error and path.written not in found:
+            found[path.written] = path.select(root, budget)
+    _check_size(chain.from_iterable(found.values()))
+    members = {}
     for written, matches in found.items():
         if is_legacy and not matches:
             raise no_such_path(written)
-        text = bytes(matches[0]) if is_legacy else _as_list(matches)
-        members.append(b"%b:%b" % (encode(written.decode()), text))
-    return layout.text(b"{%b}" % b",".join(members))
+        members[encode(written.decode())] = matches[0] if is_legacy else _as_list(matches)
+    return text_loops.object_text(members)
 
 
 def _to_convert(path: Path, document: Document, budget: Budget) -> list[Node]:
@@ -163,24 +178,24 @@ def _get_options(call: Call, arguments: Sequence[bytes]) -> tuple[list[Path], La
             if name == b"FORMAT" and value not in (b"STRING", b"EXPAND1", b"EXPAND"):
                 raise CommandError(WRONG_FORMAT)
             options[name.lower().decode()] = value
-    return paths or [path_of(b".")], Layout(**options, spacing=None)
+    return paths or [path_of(b".")], Layout(**options, spacing=None) if options else _PLAIN
 
 
 def json_mget(call: Call, *arguments: bytes) -> Reply:
     path, values = path_of(arguments[-1]), map(call.db.read, arguments[:-1])
-    documents = [value if isinstance(value, Document) else None for value in values]
+    documents = [value if type(value) is Document else None for value in values]
     distinct = set(filter(None, documents))
-    budget = budget_for(sum(len(each.node) for each in distinct), paths=len(distinct))
-    found = [_valid_matches(path, document, budget) for document in documents]
-    _check_size([match for matches in found for match in matches or ()])
+    budget = budget_for(sum([len(each.node) for each in distinct]), paths=len(distinct))
+    found = [None if each is None or path.error else path.select(each.node, budget) for each in documents]
+    _check_size(chain.from_iterable(filter(None, found)))
     if path.is_legacy:
         return [bytes(matches[0]) if matches else None for matches in found]
     return [None if matches is None else _as_list(matches) for matches in found]
 
 
-def _valid_matches(path: Path, document: Document | None, budget: Budget | None = None) -> list[Node] | None:
+def _valid_matches(path: Path, document: Document | None) -> list[Node] | None:
     """For the commands that treat an invalid path like a missing key."""
-    return None if document is None or path.error else path.select(document.node, budget)
+    return None if document is None or path.error else path.select(document.node)
 
 
 def type_name(node: Node) -> bytes:
@@ -208,11 +223,12 @@ def for_each(
     budget: Budget | None = None,
 ) -> Reply:
     """Answer for each match, or for each of a kind and with a null for the others."""
-    if path.route is None:
-        budget = budget or budget_for(2 * len(document.node))
+    if path.route is not None:
+        node = follow(document.node, path.route)
+        return [] if node is None else [answer(node) if kind in (None, kind_of(node)) else None]
+    budget = budget or budget_for(2 * len(document.node))
     matches = path.select(document.node, budget)
-    if budget is not None:
-        budget.spend(PYTHON_STEP * len(matches))
+    budget.spend(PYTHON_STEP * len(matches))
     return [answer(node) if kind in (None, kind_of(node)) else None for node in matches]
 
 
@@ -255,7 +271,7 @@ def json_objkeys(call: Call, key: bytes, written: bytes = b".", *ignored: bytes)
 
 def _names(budget: Budget, node: Node) -> Reply:
     budget.spend(PYTHON_STEP * count_of(node))
-    return list(map(string_of, members_of(node)))
+    return [string_of(name) for name in members_of(node)]
 
 
 def json_resp(call: Call, key: bytes, written: bytes = b".", *ignored: bytes) -> Reply:

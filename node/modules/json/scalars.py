@@ -17,7 +17,7 @@ from shoal.node.modules.json.arguments import (
     wrong_kind,
 )
 from shoal.node.modules.json.document import Document
-from shoal.node.modules.json.nodes import BOOLEANS, NUMBERS, STRING, Route, kind_of
+from shoal.node.modules.json.nodes import BOOLEANS, NUMBERS, STRING, Route, follow, kind_of
 from shoal.node.modules.json.path_parser import path_of
 from shoal.node.modules.json.paths import Match
 from shoal.node.modules.json.text import INT64, as_number, encode, text_loops
@@ -73,12 +73,15 @@ def _calculate(
     call: Call, key: bytes, written: bytes, text: bytes, operation: Operation, event: str
 ) -> Reply:
     path, document = path_of(written), existing(for_change(call, key))
+    route = path.route
+    if route is not None and type(old := follow(document.node, route)) is bytes and old[0] in NUMBERS:
+        document.replace(route, new := _result(call, operation, old, _operand(call, text)))
+        call.db.changed(key, event)
+        return [as_number(new)] if call.protocol == 3 else new if path.is_legacy else b"[%b]" % new
     matches = path.find(document.node, call.is_replaying)
     results: list[bytes | None] = [None] * len(matches)
     if any(kind_of(node) in NUMBERS for _, node in matches):
-        if (text := value_of(call, text, "ERR "))[0] not in NUMBERS:
-            raise CommandError("bad input number")
-        operand = as_number(text)
+        operand = _operand(call, text)
         results = _rewrite(document, matches, NUMBERS, lambda old: _result(call, operation, old, operand))
         call.db.changed(key, event)
     if call.protocol == 3:
@@ -87,6 +90,12 @@ def _calculate(
         targets_of(matches, NUMBERS, path, b"does not contains a number")
         return _last(results)
     return b"[%b]" % b",".join([result or b"null" for result in results])
+
+
+def _operand(call: Call, text: bytes) -> float:
+    if (text := value_of(call, text, "ERR "))[0] not in NUMBERS:
+        raise CommandError("bad input number")
+    return as_number(text)
 
 
 def _result(call: Call, operation: Operation, old: bytes, operand: float) -> bytes:
@@ -131,7 +140,7 @@ def json_strappend(call: Call, key: bytes, *arguments: bytes) -> Reply:
                 lengths[route] if route in lengths else text_loops.string_length(bytes(node))
             ) + added
         results.append(lengths.get(route))
-    repeats = Counter(route for route, _ in targets)
+    repeats = Counter(route for route, _ in targets) if len(targets) > 1 else {targets[0][0]: 1}
     for route, node in dict(targets).items():
         document.replace(route, b"".join((memoryview(bytes(node))[:-1], suffix[1:-1] * repeats[route], b'"')))
     call.db.changed(key, "json.strappend")

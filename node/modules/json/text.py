@@ -36,12 +36,15 @@ INT64 = range(-(1 << 63), 1 << 63)
 decode = msgspec.json.Decoder().decode
 encode = msgspec.json.Encoder().encode
 
+_BACKSLASH = ord("\\")
 _STRING = rb'"(?:[^"\\]++|\\.)*+"'
 _STRING_OR_NUMBER = re.compile(_STRING + rb"|(-?\d++)([.eE][-+.eE\d]*+)?")
 
 
 def canonical(text: bytes, max_depth: int) -> bytes:
     """Return the canonical form of a text. Raises JsonError."""
+    if text_loops.is_common(text) and max_depth >= 0:
+        return text
     depth, has_odd_numbers = text_loops.survey(text)
     if depth <= max_depth:
         try:
@@ -68,7 +71,7 @@ def as_number(text: bytes) -> int | float:
 
 def string_of(text: bytes) -> bytes:
     """Decode a string to UTF-8."""
-    string: bytes = decode(text).encode() if b"\\" in text else text[1:-1]
+    string: bytes = decode(text).encode() if _BACKSLASH in text else text[1:-1]
     return string
 
 

@@ -51,6 +51,12 @@ def next_value(text: bytes, start: int) -> int:
     return value_end(text, start, len(text) + 1) + 1
 
 
+def piece(text: bytes, start: int, stop: int) -> bytes:
+    """`text[start:stop]`. In C, a pointer is cut without the objects for a slice and its ends."""
+    data = text
+    return data[start:stop] if 0 <= start <= stop <= len(text) else text[start:stop]
+
+
 def child_start(text: bytes, start: int, step: Any) -> int:
     """Return where a child of the value at `start` begins, or -1. `step` is a quoted name or an index."""
     at = start + 1
@@ -85,7 +91,7 @@ def route_start(text: bytes, skipped: int, route: tuple[bytes | int, ...], first
 def part(text: bytes, skipped: int, route: tuple[bytes | int, ...], first: int) -> bytes | None:
     """Return the value at `route_start`."""
     start = route_start(text, skipped, route, first)
-    return None if start < 0 else text[start : next_value(text, start) - 1]
+    return None if start < 0 else piece(text, start, next_value(text, start) - 1)
 
 
 def with_part(
@@ -93,7 +99,9 @@ def with_part(
 ) -> bytes | None:
     """Return the text with another value at `route_start`, or None if it has none there."""
     start = route_start(text, skipped, route, first)
-    return None if start < 0 else b"".join((text[:start], value, text[next_value(text, start) - 1 :]))
+    if start < 0:
+        return None
+    return b"".join((piece(text, 0, start), value, piece(text, next_value(text, start) - 1, len(text))))
 
 
 def split(text: bytes, start: int, stop: int) -> list[bytes]:
@@ -101,9 +109,66 @@ def split(text: bytes, start: int, stop: int) -> list[bytes]:
     values = []
     while start < stop:
         end = next_value(text, start)
-        values.append(text[start : end - 1])
+        values.append(piece(text, start, end - 1))
         start = end
     return values
+
+
+def count_values(text: bytes, start: int, stop: int) -> int:
+    """Return how many values `split` would."""
+    count = 0
+    while start < stop:
+        start, count = next_value(text, start), count + 1
+    return count
+
+
+def spliced(run: bytes, start: int, stop: int, added: bytes) -> bytes:
+    """Replace a range of values that have commas between them. `added` has any number of values."""
+    begin = end = skip(run, start)
+    for _ in range(stop - start):
+        end = next_value(run, end)
+    return b",".join([text for text in (run[: max(begin - 1, 0)], added, run[end:]) if text])
+
+
+def without_member(text: bytes, name: bytes) -> bytes:
+    """Remove a member that an object has. As in Redis, the last one takes its place."""
+    value = child_start(text, 0, name)
+    start, end = value - len(name) - 1, next_value(text, value)
+    if end == len(text):
+        return text[: max(start - 1, 1)] + b"}"
+    last = after = end
+    while after < len(text):
+        last, after = after, next_value(text, next_value(text, after))
+    return b"".join((text[:start], text[last:-1], text[end - 1 : last - 1], b"}"))
+
+
+def follow_each(nodes: list[Any], route: tuple[bytes | int, ...], follow: Any) -> list[Any]:
+    """Return the `part` of each text. For a node that is no text, ask `follow`."""
+    return [part(node, 0, route, 0) if type(node) is bytes else follow(node, route) for node in nodes]
+
+
+def text_bytes(nodes: Any) -> int:
+    """Return the total length of the nodes that are texts."""
+    total = 0
+    for node in nodes:
+        if type(node) is bytes:
+            total += len(node)
+    return total
+
+
+def joined(nodes: Any) -> bytes:
+    """Return the texts of some nodes, with commas between them."""
+    return b",".join([node if type(node) is bytes else bytes(node) for node in nodes])
+
+
+def object_text(members: dict[bytes, Any]) -> bytes:
+    parts = [b"{"]
+    for name, node in members.items():
+        parts += (name, b":", node if type(node) is bytes else bytes(node), b",")
+    if members:
+        parts.pop()
+    parts.append(b"}")
+    return b"".join(parts)
 
 
 def descend(text: bytes, hint: bytes, route: tuple[Any, ...], nodes: list[Any], routes: Any) -> None:
@@ -120,8 +185,8 @@ def descend(text: bytes, hint: bytes, route: tuple[Any, ...], nodes: list[Any], 
         start = next_value(text, at) if is_object else at
         end = next_value(text, start)
         if not hint or text[start] in (OPEN_ARRAY, OPEN_OBJECT):
-            inner = route if routes is None else (*route, text[at : start - 1] if is_object else index)
-            descend(text[start : end - 1], hint, inner, nodes, routes)
+            inner = route if routes is None else (*route, piece(text, at, start - 1) if is_object else index)
+            descend(piece(text, start, end - 1), hint, inner, nodes, routes)
         at, index = end, index + 1
 
 
@@ -205,11 +270,16 @@ def take_members(text: bytes, start: int, limit: int, members: dict[bytes, Any])
         end = value_end(text, value_start, limit)
         if end < 0:
             return start
-        value = text[value_start:end]
-        members[text[start : value_start - 1]] = COMMON.get(value, value) if len(value) <= 5 else value
+        value = piece(text, value_start, end)
+        members[piece(text, start, value_start - 1)] = COMMON.get(value, value) if len(value) <= 5 else value
         if text[end] != COMMA:
             return end
         start = end + 1
+
+
+def is_common(text: bytes) -> bool:
+    """Whether a text is one of the short values that are known to be canonical."""
+    return len(text) <= 5 and text in COMMON
 
 
 def survey(text: bytes) -> tuple[int, bool]:

@@ -38,10 +38,15 @@ from shoal.node.modules.json.nodes import (
     Step,
     as_array,
     as_object,
+    follow,
     kind_of,
     members_of,
     overwritten,
     packed,
+    spliced,
+    updated,
+    with_member,
+    without_member,
 )
 from shoal.node.modules.json.path_parser import path_of
 from shoal.node.modules.json.paths import Names, Path
@@ -53,6 +58,7 @@ NOT_AT_ROOT = "ERR new objects must be created at the root"
 SYNTAX_ERROR = "ERR syntax error"
 FEW_DELETIONS = 32
 """With more in one array, rebuilding the range between them is faster."""
+_ALLOW_OVERWRITING = ((), (b"XX",))
 MERGING = 60
 """The work for a member of a patch."""
 
@@ -69,7 +75,7 @@ class Places(NamedTuple):
 
 def json_set(call: Call, key: bytes, written: bytes, text: bytes, *options: bytes) -> Reply:
     path = path_of(written)
-    if path.route is not None and not options and _overwrite(call, key, path.route, text):
+    if path.route is not None and options in _ALLOW_OVERWRITING and _overwrite(call, key, path.route, text):
         call.db.changed(key, "json.set")
         return OK
     condition, float_type = _options("json.set", options) if options else (None, None)
@@ -160,8 +166,8 @@ def _set(
         budget.spend(len(places.routes) * _work_of_copy(value))
     check_growth(call, document, places.routes, value, places.growth)
     for route in places.routes:
-        if places.are_new:
-            document.update(route[:-1], partial(_with_member, route[-1], value))
+        if places.are_new and isinstance(name := route[-1], bytes):
+            document.update(route[:-1], partial(with_member, name, value))
         else:
             document.replace(route, value)
     return bool(places.routes)
@@ -180,27 +186,26 @@ def _places(
     *leading, last = path.selectors
     if not isinstance(last, Names):
         raise CommandError("ERR array index out of range")
-    (name,), parents = last.steps, Path(b"", b"", leading).find(document.node, True)
+    (name,) = last.steps
+    if path.route is not None:
+        parent = follow(document.node, path.route[:-1])
+        return Places([path.route] if parent and kind_of(parent) == OBJECT else [], True, len(name) + 2)
+    parents = Path(b"", b"", leading).find(document.node, True)
     routes = [(*route, name) for route, parent in parents if kind_of(parent) == OBJECT]
     return Places(routes, True, len(name) + 2)
-
-
-def _with_member(name: Step, value: bytes, node: Node) -> Node:
-    assert isinstance(name, bytes)
-    branch = as_object(node)
-    branch.add(name, value)
-    return branch
 
 
 def json_mset(call: Call, *arguments: bytes) -> Reply:
     writes = []
     growth: dict[bytes, int] = defaultdict(int)
-    budget = _budget_of_many(call, arguments, 1)
+    budget = None
     for at in range(0, len(arguments), 3):
         key, *rest = arguments[at : at + 3]
         if len(rest) < 2:
             raise wrong_arity("json.mset")
         path = path_of(rest[0])
+        if path.route is None:
+            budget = budget or _budget_of_many(call, arguments, 1)
         document = _document(call, key, path)
         if document is None and path.route != ():
             raise CommandError(NOT_AT_ROOT)
@@ -210,9 +215,9 @@ def json_mset(call: Call, *arguments: bytes) -> Reply:
             check_growth(call, document, places.routes, value, places.growth + growth[key])
         growth[key] += len(value) if places is None else len(places.routes) * len(value) + places.growth
         writes.append((key, path, value))
-        if places is not None and len(places.routes) > 1:
+        if budget is not None and places is not None and len(places.routes) > 1:
             budget.spend(len(places.routes) * _work_of_copy(value))
-    return _set_all(call, writes, _budget_of_many(call, arguments, 2))
+    return _set_all(call, writes, budget and _budget_of_many(call, arguments, 2))
 
 
 def _work_of_copy(value: bytes) -> int:
@@ -220,7 +225,7 @@ def _work_of_copy(value: bytes) -> int:
 
 
 def _budget_of_many(call: Call, arguments: Sequence[bytes], factor: int) -> Budget:
-    """The values count too, since a later path may search an earlier one."""
+    """For paths without a route. The values count too, since a later path may search an earlier one."""
     documents = (call.db.peek(key) for key in set(arguments[::3]))
     size = sum(len(each.node) for each in documents if type(each) is Document) + sum(
         map(len, arguments[2::3])
@@ -228,13 +233,14 @@ def _budget_of_many(call: Call, arguments: Sequence[bytes], factor: int) -> Budg
     return budget_for(factor * size, call.is_replaying, factor * len(arguments) // 3)
 
 
-def _set_all(call: Call, writes: list[tuple[bytes, Path, bytes]], budget: Budget) -> Reply:
+def _set_all(call: Call, writes: list[tuple[bytes, Path, bytes]], budget: Budget | None) -> Reply:
     """The budget can end here only if the earlier writes have made the later paths far more costly."""
     applied: list[bytes] = []
     reply: Reply = OK
     for key, path, value in writes:
         try:
-            if _set(call, key, _document(call, key, path), path, value, None, budget):
+            is_set = path.route is not None and _overwrite(call, key, path.route, value)
+            if is_set or _set(call, key, _document(call, key, path), path, value, None, budget):
                 call.db.changed(key, "json.mset")
                 applied += (key, path.written, value)
         except CommandError as error:  # otherwise an earlier write to the same key has changed the place
@@ -248,7 +254,8 @@ def _set_all(call: Call, writes: list[tuple[bytes, Path, bytes]], budget: Budget
 
 def json_merge(call: Call, key: bytes, written: bytes, text: bytes, *options: bytes) -> Reply:
     path = path_of(written)
-    _options("json.merge", options)
+    if options:
+        _options("json.merge", options)
     document, value = for_change(call, key), value_of(call, text)
     places = None if document is None else _places(call, document, path)
     if document is None or places is None or places.are_new:
@@ -269,15 +276,19 @@ def _merged(patch: Node, node: Node) -> Node:
     """JSON Merge Patch, RFC 7396."""
     if kind_of(patch) != OBJECT:
         return bytes(patch)
-    branch = as_object(node if kind_of(node) == OBJECT else b"{}")
+    if kind_of(node) != OBJECT:
+        node = b"{}"
+    if not isinstance(patch, bytes):  # or each level of a long patch would be printed and read again
+        node = as_object(node)
     for name, member in members_of(patch).items():
+        exists = follow(node, (name,)) is not None
         if member != b"null":
-            if name not in branch.members:
-                branch.add(name, b"null")
-            branch.update(name, partial(_merged, member))
-        elif name in branch.members:
-            branch.remove(name)
-    return branch
+            node = updated(
+                node if exists else with_member(name, b"null", node), (name,), partial(_merged, member)
+            )
+        elif exists:
+            node = without_member(name, node)
+    return node
 
 
 def json_del(call: Call, key: bytes, written: bytes = b".", *ignored: bytes) -> Reply:
@@ -289,9 +300,10 @@ def json_del(call: Call, key: bytes, written: bytes = b".", *ignored: bytes) -> 
         call.db.delete(key)
         call.db.changed(key, "json.del")
         return 1
-    by_parent: dict[Route, list[Step]] = defaultdict(list)
-    for route in outermost([route for route, _ in path.find(document.node, call.is_replaying) if route]):
-        by_parent[route[:-1]].append(route[-1])
+    by_parent: dict[Route, list[Step]] = {}
+    routes = outermost([route for route, _ in path.find(document.node, call.is_replaying) if route])
+    for route in routes:
+        by_parent.setdefault(route[:-1], []).append(route[-1])
     # Removing an element moves the later ones, so the routes that lead through arrays come first.
     for parent in sorted(by_parent, key=len, reverse=True):
         document.update(parent, partial(_without, by_parent[parent]))
@@ -299,7 +311,7 @@ def json_del(call: Call, key: bytes, written: bytes = b".", *ignored: bytes) -> 
         if len(document.node) == len(b"{}"):
             _emptied(call, key)
         call.db.changed(key, "json.del")
-    return sum(map(len, by_parent.values()))
+    return len(routes)
 
 
 def _emptied(call: Call, key: bytes) -> None:
@@ -311,18 +323,17 @@ def _emptied(call: Call, key: bytes) -> None:
 
 def _without(steps: list[Step], node: Node) -> Node:
     if kind_of(node) == OBJECT:
-        branch = as_object(node)
-        for name in sorted(step for step in steps if isinstance(step, bytes)):
-            branch.remove(name)
-        return branch
-    array, indexes = as_array(node), {step for step in steps if isinstance(step, int)}
+        for name in sorted([step for step in steps if isinstance(step, bytes)]):
+            node = without_member(name, node)
+        return node
+    indexes = {step for step in steps if isinstance(step, int)}
     if len(indexes) <= FEW_DELETIONS:
         for index in sorted(indexes, reverse=True):
-            array.splice(index, index + 1, ())
-    else:
-        start, stop = min(indexes), max(indexes) + 1
-        kept = (each for index, each in enumerate(array.elements(start, stop), start) if index not in indexes)
-        array.splice(start, stop, kept)
+            node = spliced(node, index, index + 1, ())
+        return node
+    array, start, stop = as_array(node), min(indexes), max(indexes) + 1
+    kept = (each for index, each in enumerate(array.elements(start, stop), start) if index not in indexes)
+    array.splice(start, stop, kept)
     return array
 
 

@@ -15,6 +15,7 @@ from shoal.node.modules.probabilistic.bloom import (
 )
 from shoal.node.modules.probabilistic.filters import (
     EXISTS,
+    FEW_WRITES,
     NOT_FOUND,
     TOO_LARGE,
     UNKNOWN_ARGUMENT,
@@ -68,9 +69,9 @@ class Plan:
         error *= TIGHTENING if self.scales else 1
         if not error:
             raise CommandError("ERR could not create filter")
-        header = Header([Shape.planned(self.capacity, error, options)], options, self.expansion)
-        require_room(call, header.size, MAX_FILTER_BYTES, TOO_LARGE)
-        return header.build()
+        shape = Shape.planned(self.capacity, error, options)
+        require_room(call, shape.size, MAX_FILTER_BYTES, TOO_LARGE)
+        return BloomFilter([filter_loops.Layer(*shape)], options, self.expansion)
 
 
 def _caps_error_rate(call: Call) -> bool:
@@ -121,7 +122,12 @@ def add(call: Call, key: bytes, item: bytes) -> Reply:
 
 
 def madd(call: Call, key: bytes, *items: bytes) -> Reply:
-    return _add_all(call, key, call.db.change_as(key, BloomFilter) or _create(call, key, Plan(call)), items)
+    bloom = call.db.change_as(key, BloomFilter)
+    if bloom is None or (replies := bloom.add_few(items, FEW_WRITES)) is None:
+        return _add_all(call, key, bloom or _create(call, key, Plan(call)), items)
+    if True in replies:
+        call.db.changed_in_place(key, "bf.add")
+    return replies
 
 
 def insert(call: Call, key: bytes, *arguments: bytes) -> Reply:
@@ -237,11 +243,12 @@ def info(call: Call, key: bytes, *wanted: bytes) -> Reply:
     if len(wanted) > 1:
         raise wrong_count("bf.info")
     bloom = _existing(call, key)
+    layers = bloom.layers
     figures: list[Reply] = [
-        min(sum(layer.capacity for layer in bloom.layers), INT64_MAX),
-        REPORTED_FILTER_BYTES + REPORTED_LAYER_BYTES * len(bloom.layers) + bloom.size,
-        len(bloom.layers),
-        bloom.items,
+        min(sum([layer.capacity for layer in layers]), INT64_MAX),
+        REPORTED_FILTER_BYTES + sum([REPORTED_LAYER_BYTES + layer.size for layer in layers]),
+        len(layers),
+        sum([layer.count for layer in layers]),
         bloom.expansion if bloom.scales else None,
     ]
     fields = dict(zip(INFO_FIELDS.values(), figures, strict=True))

@@ -1,9 +1,20 @@
 # cython: annotation_typing=False
-"""Sorts and merges the centroids of a t-digest (Dunning and Ertl, 2019)."""
+"""Merges the centroids of a t-digest (Dunning and Ertl, 2019), and estimates from them.
+
+Between two centroids, the estimates are linear. A centroid of weight 1 is a known observation, so nothing is
+spread around it.
+"""
+
+from __future__ import annotations
 
 import math
+from array import array
+from bisect import bisect_left, bisect_right
+from collections.abc import Callable
+from typing import Any
 
 _TWO_PI = 6.283185307179586
+_NAN, _INFINITY = float("nan"), float("inf")
 _MAX_QUICKSORT = 6144
 """Quicksort can take quadratic time. This is enough for a compression of 1,000."""
 
@@ -11,7 +22,7 @@ _MAX_QUICKSORT = 6144
 def compress(means: list[float], weights: list[float], total: float, compression: float) -> None:
     """Merge neighbors, in place. A centroid may weigh the less, the nearer it is to either end."""
     if len(means) <= _MAX_QUICKSORT:
-        _quicksort(means, weights, 0, len(means) - 1, -math.inf)
+        _quicksort(means, weights, 0, len(means) - 1, -_INFINITY)
     else:
         order = sorted(range(len(means)), key=means.__getitem__)
         means[:], weights[:] = map(means.__getitem__, order), map(weights.__getitem__, order)
@@ -60,3 +71,145 @@ def _quicksort(means: list[float], weights: list[float], first: int, last: int, 
 def _swap(means: list[float], weights: list[float], one: int, other: int) -> None:
     means[one], means[other] = means[other], means[one]
     weights[one], weights[other] = weights[other], weights[one]
+
+
+# --- estimates -----------------------------------------------------------------------------------------
+
+
+def _share(value: float, low: float, high: float) -> float:
+    """How far a value is on the way from `low` to `high`."""
+    if math.isinf(high - low):
+        return (value / 2 - low / 2) / (high / 2 - low / 2)
+    return (value - low) / (high - low)
+
+
+class Estimates:
+    """Answers queries from sorted centroids. Without any, most answers are NaN.
+
+    Like Redis, it asks for them only if it needs them, since that compresses the digest.
+    """
+
+    __slots__ = ("_before", "_is_loaded", "_maximum", "_means", "_minimum", "_total", "_view", "_weights")
+
+    def __init__(self, view: Callable[[], Any], total: float, minimum: float, maximum: float) -> None:
+        self._view, self._total, self._minimum, self._maximum = view, total, minimum, maximum
+        self._is_loaded = False
+
+    def _load(self) -> None:
+        view = self._view()
+        self._means: array[float] = view.means
+        self._weights: array[float] = view.weights
+        self._before: array[float] = self._weights[:]
+        """The weight before each centroid, and then the total."""
+        self._before.append(0.0)
+        sums, total = self._before, 0.0
+        for index in range(len(sums)):
+            sums[index], total = total, total + sums[index]
+        self._is_loaded = True
+
+    def _center(self, index: int) -> float:
+        before, weight = self._before[index], self._weights[index]
+        return before + weight / 2
+
+    def quantile(self, fraction: float) -> float:
+        if not self._is_loaded:
+            self._load()
+        means, count, position = self._means, len(self._means), fraction * self._total
+        if count < 2:
+            return means[0] if count else _NAN
+        if position < 1:
+            return self._minimum
+        weight = self._weights[0]
+        if position < weight / 2:  # one of its observations is the minimum
+            return self._minimum + (position - 1) / (weight / 2 - 1) * (means[0] - self._minimum)
+        rest, weight = self._total - position, self._weights[-1]
+        if rest < 1 or (rest == 1 and weight > 1):
+            return self._maximum
+        if rest <= weight / 2:
+            return self._maximum - (rest - 1) / (weight / 2 - 1) * (self._maximum - means[-1])
+        left = min(bisect_right(self._before, position) - 1, count - 1)  # the centroid at the position
+        right = min(left + (self._center(left) <= position), count - 1)
+        return self._between(right - 1, right, position)
+
+    def _between(self, left: int, right: int, position: float) -> float:
+        low, high = self._means[left], self._means[right]
+        passed, ahead = position - self._center(left), self._center(right) - position
+        if self._weights[left] == 1:
+            if passed < 0.5:
+                return low
+            passed -= 0.5
+        if self._weights[right] == 1:
+            if ahead <= 0.5:
+                return high
+            ahead -= 0.5
+        return max(min(high, (low * ahead + high * passed) / (ahead + passed)), low)
+
+    def cdf(self, value: float) -> float:
+        """Return the fraction of the observations that are smaller, plus half of the equal ones."""
+        if not self._is_loaded:
+            self._load()
+        means, weights, total = self._means, self._weights, self._total
+        if not means:
+            return _NAN
+        if not self._minimum <= value <= self._maximum:
+            return 1.0 if value > self._maximum else 0.0
+        if len(means) == 1:
+            return 0.5
+        if value < means[0]:
+            return _tail(_share(value, self._minimum, means[0]), weights[0]) / total
+        if value > means[-1]:
+            return 1 - _tail(1 - _share(value, means[-1], self._maximum), weights[-1]) / total
+        first, end = bisect_left(means, value), bisect_right(means, value)
+        if first == end:
+            return self._weight_below(first - 1, first, value) / total
+        if first == len(means) - 1:
+            return 1 - 0.5 / total
+        return (self._before[first] + self._before[end]) / 2 / total
+
+    def _weight_below(self, left: int, right: int, value: float) -> float:
+        low, high = self._means[left], self._means[right]
+        start = self._center(left) + (0.5 if self._weights[left] == 1 else 0.0)
+        span = self._center(right) - (0.5 if self._weights[right] == 1 else 0.0) - start
+        step = span * (value - low) / (high - low)
+        return start + (step if 0 < step < _INFINITY else span * _share(value, low, high))
+
+    def rank(self, value: float, is_reversed: bool) -> int:
+        """Return -1 for a value before the first observation, and -2 if there is none."""
+        total = int(self._total)
+        if not total:
+            return -2
+        if not self._minimum <= value <= self._maximum:
+            return -1 if (value > self._maximum) == is_reversed else total
+        position = self.cdf(value) * total
+        whole = int(position)
+        fraction = position - whole
+        return total - whole - (fraction >= 0.5) if is_reversed else whole + (fraction > 0.5)
+
+    def by_rank(self, rank: int, is_reversed: bool) -> float:
+        if not self._total:
+            return _NAN
+        if rank == 0:
+            return self._maximum if is_reversed else self._minimum
+        if rank >= self._total:
+            return -_INFINITY if is_reversed else _INFINITY
+        return self.quantile((self._total - rank - 1 if is_reversed else rank) / self._total)
+
+    def trimmed_mean(self, low: float, high: float) -> float:
+        if not self._is_loaded:
+            self._load()
+        if len(self._means) == 1:
+            return self._means[0]
+        start, end = math.floor(self._total * low), math.ceil(self._total * high)
+        total = count = before = 0.0
+        for index in range(len(self._means)):
+            if before >= end:
+                break
+            mean, weight = self._means[index], self._weights[index]
+            kept = min(end - before, weight - min(max(start - before, 0.0), weight))
+            total, count, before = total + mean * kept, count + kept, before + weight
+        return total / count if count else _NAN
+
+
+def _tail(share: float, weight: float) -> float:
+    """The weight between an extreme observation and a value on the way to the nearest centroid."""
+    return 1 + share * (weight / 2 - 1) if share else 0.5

@@ -1,10 +1,11 @@
 # cython: annotation_typing=False
 """The lookups and updates of count-min and top-k sketches.
 
-In the compiled module, `data` is a C pointer. Only the scan of a heap uses one.
+In the compiled module, `data` and `out` are C pointers. Only the scan of a heap and a merge use them.
 """
 
 import math
+from array import array
 
 from shoal.node.modules.probabilistic import block_loops
 
@@ -68,19 +69,33 @@ class CountMin:
 def _sum_page(
     result: block_loops.Block, start: int, sources: list[block_loops.Block], weights: list[int]
 ) -> bool:
-    for cell in range(start >> 2, min(start + block_loops._IN_PAGE + 1, result.size) >> 2):
-        total = 0
-        for index in range(len(sources)):
-            source, weight = sources[index], weights[index]
-            count = source.word(cell)
-            if math.fabs(total) + math.fabs(weight) * count > _LARGEST_TERM:
+    cells = min(block_loops._IN_PAGE + 1, result.size - start) >> 2
+    totals = array("q", [0]) * cells
+    for index in range(len(sources)):
+        source, weight = sources[index], weights[index]
+        page = _checked(source._page(start), cells)
+        data = page
+        for cell in range(cells):
+            count = data[4 * cell + 3]
+            count = count << 24 | data[4 * cell + 2] << 16 | data[4 * cell + 1] << 8 | data[4 * cell]
+            if math.fabs(totals[cell]) + math.fabs(weight) * count > _LARGEST_TERM:
                 return False
-            total += count * weight
-        if total >> 32:
+            totals[cell] += count * weight
+    page = _checked(result._own_page(start), cells)
+    out = page
+    for cell in range(cells):
+        count = totals[cell]
+        if count >> 32:
             return False
-        if total:
-            result.set_word(cell, total)
+        for place in range(4):
+            out[4 * cell + place] = count >> 8 * place & 255
     return True
+
+
+def _checked(page: bytearray, cells: int) -> bytearray:
+    if len(page) != 4 * cells:
+        raise ValueError("the sketches differ in size")
+    return page
 
 
 class HeavyKeeper:

@@ -62,7 +62,7 @@ def reserve(call: Call, key: bytes, capacity: bytes, *options: bytes) -> Reply:
 
 
 def _option(options: Sequence[bytes], name: str, default: int, least: int, most: int) -> int:
-    if (at := position_of(name.encode(), options)) is None:
+    if not options or (at := position_of(name.encode(), options)) is None:
         return default
     number = require_integer(b"".join(options[at + 1 : at + 2]), f"Couldn't parse {name}")
     if not least <= number <= most:
@@ -86,7 +86,15 @@ def addnx(call: Call, key: bytes, item: bytes) -> Reply:
 
 
 def _add_one(call: Call, key: bytes, item: bytes, *, is_unique: bool) -> Reply:
-    (outcome,) = _add_all(call, key, _open(call, key, defaults.cf_initial_size(call)), (item,), is_unique)
+    cuckoo = call.db.change_as(key, CuckooFilter)
+    if cuckoo is not None and len(cuckoo.tables) < defaults.cf_max_expansions(call):
+        if is_unique and cuckoo.count(item):
+            return False
+        if cuckoo.add(item) == ADDED:  # otherwise nothing has changed
+            call.db.changed_in_place(key, "cf.add")
+            return True
+    cuckoo = _opened(call, key, cuckoo, defaults.cf_initial_size(call))
+    (outcome,) = _add_all(call, key, cuckoo, (item,), is_unique)
     if isinstance(outcome, CommandError):
         raise outcome
     if outcome == FULL:
@@ -96,13 +104,15 @@ def _add_one(call: Call, key: bytes, item: bytes, *, is_unique: bool) -> Reply:
 
 def insert(call: Call, key: bytes, *arguments: bytes) -> Reply:
     capacity, items = _parse_insert(call, "cf.insert", arguments)
-    outcomes = _add_all(call, key, _open(call, key, capacity), items, is_unique=False)
+    cuckoo = _opened(call, key, call.db.change_as(key, CuckooFilter), capacity)
+    outcomes = _add_all(call, key, cuckoo, items, is_unique=False)
     return _replies(outcomes, {ADDED: True, FULL: False if call.protocol == 3 else -1})
 
 
 def insertnx(call: Call, key: bytes, *arguments: bytes) -> Reply:
     capacity, items = _parse_insert(call, "cf.insertnx", arguments)
-    outcomes = _add_all(call, key, _open(call, key, capacity), items, is_unique=True)
+    cuckoo = _opened(call, key, call.db.change_as(key, CuckooFilter), capacity)
+    outcomes = _add_all(call, key, cuckoo, items, is_unique=True)
     return _replies(outcomes, {ADDED: 1, PRESENT: 0, FULL: -1})
 
 
@@ -129,9 +139,8 @@ def _parse_insert(call: Call, name: str, arguments: Sequence[bytes]) -> tuple[in
     return capacity if creates else None, items
 
 
-def _open(call: Call, key: bytes, capacity: int | None) -> CuckooFilter:
-    """Return the filter to add to. Create it if there is a capacity."""
-    cuckoo = call.db.change_as(key, CuckooFilter)
+def _opened(call: Call, key: bytes, cuckoo: CuckooFilter | None, capacity: int | None) -> CuckooFilter:
+    """Return the filter to add to. Create a missing one if there is a capacity."""
     if cuckoo is None:
         if capacity is None:
             raise CommandError(NOT_FOUND)
@@ -167,6 +176,7 @@ def _add_all(
             added.append(item)
     if added:
         call.db.changed(key, "cf.add", len(added))
+    if added and call.keyspace.is_propagating:
         call.propagate(b"CF.INSERT", key, b"ITEMS", *added)
     return outcomes
 

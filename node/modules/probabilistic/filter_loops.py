@@ -7,6 +7,8 @@ In the compiled module, `data` is a C pointer. Only `Layer` has one, and checks 
 from shoal.node.modules.probabilistic import block_loops
 
 _VALUE_OVERHEAD = 112
+_CACHED_BYTES = 256 * 1024
+"""A layer of this size stays in the processor's cache."""
 _UINT64_MAX = 0xFFFFFFFFFFFFFFFF
 _SHORT_HASH_SEED, _LONG_HASH_SEED = 0x9747B28C, 0xC6A4A7935BD1E995
 _FINGERPRINT_MIX = 0x5BD1E995
@@ -101,12 +103,19 @@ class Bloom:
     def add(self, item: bytes) -> int:
         hashed = self._hash(item)
         step, layer = self._step(item, hashed), self.newest
-        if layer._has(hashed, step, False) or _any_has(layer.older, hashed, step):
+        if layer._has(hashed, step, layer.size <= _CACHED_BYTES) or _any_has(layer.older, hashed, step):
             return _PRESENT
         if layer.count >= layer.capacity:
             return _FULL
         layer._set(hashed, step)
         return _ADDED
+
+    def add_few(self, items: tuple[bytes, ...], max_writes: int) -> list[bool] | None:
+        """Return whether each item is new. Add none unless all fit and set at most so many bits."""
+        layer, count = self.newest, len(items)
+        if layer.count + count > layer.capacity or count * layer.hashes > max_writes:
+            return None
+        return [self.add(item) == _ADDED for item in items]
 
     def _hash(self, item: bytes) -> int:
         is_long = self.options & _LONG_HASHES

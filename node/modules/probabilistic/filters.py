@@ -16,6 +16,8 @@ from shoal.plugin import Call, CommandError
 
 DUMP_CHUNK_BYTES, COMMAND_CHUNK_BYTES = 16 << 20, 64 << 10
 PROBED_BYTES = 64 << 20
+FEW_WRITES = PROBED_BYTES // block_loops.PAGE_BYTES
+"""So many need no check of the memory, and are never too much work."""
 NO_MEMORY = "OOM the system has no memory for these items"
 
 NOT_FOUND, EXISTS = "ERR not found", "ERR item exists"
@@ -65,7 +67,7 @@ def lacks_memory(call: Call, block: block_loops.Block, writes: int) -> CommandEr
 
     A block gets its pages on first use, and a failure in the middle of a write would stop the node.
     """
-    if min(block.size, writes * block_loops.PAGE_BYTES) > PROBED_BYTES and not call.is_replaying:
+    if writes > FEW_WRITES and block.size > PROBED_BYTES and not call.is_replaying:
         try:
             bytes(
                 min(block.shared_bytes(), writes * block_loops.PAGE_BYTES) + PROBED_BYTES
@@ -79,4 +81,5 @@ def store(call: Call, key: bytes, created: Filter, event: str | None) -> None:
     """Store an empty filter. Replicas get its header, because its shape may depend on directives."""
     call.db.set(key, created)
     call.db.changed(key, event)
-    call.propagate(created.load_command, key, b"1", created.header())
+    if call.keyspace.is_propagating:
+        call.propagate(created.load_command, key, b"1", created.header())

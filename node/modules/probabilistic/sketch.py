@@ -5,6 +5,7 @@ from __future__ import annotations
 import math
 from abc import abstractmethod
 from collections.abc import Iterable, Iterator, Sequence
+from functools import cache
 from typing import TypeVar
 
 from shoal.node.modules.probabilistic.loops import block_loops
@@ -120,8 +121,16 @@ def wrong_count(command: str) -> CommandError:
 
 def position_of(keyword: bytes, options: Iterable[bytes]) -> int | None:
     """Redis looks for its keywords among the options, and ignores all other words."""
-    return next((at for at, option in enumerate(options) if option.upper() == keyword), None)
+    for at, option in enumerate(options):
+        if option.upper() == keyword:
+            return at
+    return None
 
 
 def as_info(fields: dict[str, Reply]) -> Reply:
-    return {Status(name.encode()): value for name, value in fields.items()}
+    return {_as_status(name): value for name, value in fields.items()}
+
+
+@cache
+def _as_status(name: str) -> Status:
+    return Status(name.encode())

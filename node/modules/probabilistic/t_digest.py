@@ -21,7 +21,8 @@ import sys
 from collections.abc import Iterator, Sequence
 from typing import Self
 
-from shoal.node.modules.probabilistic.centroids import Centroids, Estimates
+from shoal.node.modules.probabilistic.centroids import Centroids
+from shoal.node.modules.probabilistic.loops import centroid_loops
 from shoal.node.modules.probabilistic.sketch import MAX_COUNT, require
 from shoal.plugin import Item, Items, Loading, ModuleValue, data_type
 
@@ -52,8 +53,8 @@ class TDigest(ModuleValue):
             self.view = self.centroids.compressed(self.compression)
         return self.view
 
-    def estimates(self) -> Estimates:
-        return Estimates(self.viewed, self.centroids.total, self.minimum, self.maximum)
+    def estimates(self) -> centroid_loops.Estimates:
+        return centroid_loops.Estimates(self.viewed, self.centroids.total, self.minimum, self.maximum)
 
     def compress(self) -> None:
         self.centroids, self.view = self.viewed(), None
@@ -66,11 +67,11 @@ class TDigest(ModuleValue):
             centroids = self.centroids
             end = start + max(limit - len(centroids.means), 1)
             centroids.means.extend(means[start:end])
-            centroids.weights.extend(weights[start:end])
-            centroids.total += sum(weights[start:end])
+            centroids.weights.extend(some := weights[start:end])
+            centroids.total += sum(some)
             start = end
         if means:
-            self.minimum, self.maximum = min(self.minimum, *means), max(self.maximum, *means)
+            self.minimum, self.maximum = min(self.minimum, min(means)), max(self.maximum, max(means))
 
     def copied(self) -> Self:
         copy = type(self)(self.compression)

@@ -90,7 +90,7 @@ def add(call: Call, key: bytes, *texts: bytes) -> Reply:
 
 
 def _observation(text: bytes) -> float:
-    if math.isinf(value := _number(text, "val parameter")):
+    if math.isinf(value := require_float(text, PREFIX + "error parsing val parameter")):
         raise _error("val parameter needs to be a finite number")
     return value
 
@@ -109,13 +109,14 @@ def merge(call: Call, key: bytes, numkeys: bytes, *arguments: bytes) -> Reply:
         raise _error("overflow detected")
     budget, seen = budget_for(call, 20 * len(set(sources))), set()
     for source in sources:
-        size = len(source.viewed().means)  # a source pays for itself once, and for a result of its own size
+        view = source.viewed()
+        size = len(view.means)  # a source pays for itself once, and for a result of its own size
         budget.spend(
             PER_CENTROID * max(len(digest.centroids.means) + (size + 40 if source in seen else -4 * size), 0)
         )
         seen.add(source)
         digest.compress()
-        digest.add(source.viewed().means, source.viewed().weights)
+        digest.add(view.means, view.weights)
     call.db.set(key, digest)
     call.db.changed(key, "tdigest.merge")
     return OK
@@ -149,7 +150,7 @@ def quantile(call: Call, key: bytes, *texts: bytes) -> Reply:
 
 
 def _fraction(text: bytes) -> float:
-    if not 0 <= (fraction := _number(text, "quantile")) <= 1:
+    if not 0 <= (fraction := require_float(text, PREFIX + "error parsing quantile")) <= 1:
         raise _error("quantile should be in [0,1]")
     return fraction
 

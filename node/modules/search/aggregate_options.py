@@ -38,8 +38,8 @@ class AggregateOptions(Options):
     cursor: tuple[int, int] | None = None
     """The rows per read, and the milliseconds that it may be idle."""
 
-    def __init__(self, words: Sequence[bytes], rng: Random, budget: Budget) -> None:
-        self._rng, self._budget = rng, budget
+    def __init__(self, words: Sequence[bytes], rng: Random) -> None:
+        self._rng = rng
         self._size = Budget(work=MAX_TOKENS, error=f"The pipeline has more than {MAX_TOKENS} tokens")
         self.loads: dict[bytes, bytes] = {}
         """The path or field that gives each name."""
@@ -98,7 +98,10 @@ class AggregateOptions(Options):
 
     def _add(self, stage: Stage) -> None:
         self.stages.append(stage)
-        if type(stage) is not Reveal and sum(type(each) is not Reveal for each in self.stages) > MAX_STAGES:
+        if (
+            len(self.stages) > MAX_STAGES
+            and sum(type(each) is not Reveal for each in self.stages) > MAX_STAGES
+        ):
             raise CommandError(f"The pipeline has more than {MAX_STAGES} steps")
 
     def _counted(self, words: Words, option: str) -> Sequence[bytes]:
@@ -119,7 +122,7 @@ class AggregateOptions(Options):
 
     def _expression(self, text: bytes) -> Expression:
         self._size.spend(0, len(text))
-        expression = parse_expression(text, self._budget)
+        expression = parse_expression(text)
         self._size.spend(expression.token_count)
         for name in expression.names:
             self._use(name, _NOT_IN_PIPELINE)

@@ -58,7 +58,7 @@ class Aggregation(QueryRequest):
         began_ns, memory = call.clock_ns(), call.module_data(Catalog).cursors.memory
         memory.limit = _memory_limit(call)
         budget = QueryBudget(memory)
-        options = self.options = AggregateOptions(words[1:], call.rng, budget)
+        options = self.options = AggregateOptions(words[1:], call.rng)
         super().__init__(call, name, words[0], options, budget)
         self.words, self.call = words, call
         self.page_size = options.cursor[0] if options.cursor else ALL_ROWS

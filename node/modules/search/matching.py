@@ -37,7 +37,7 @@ class QueryRequest:
         self.entry, self.db = found, call.db
         self.definition: Definition = found.definition
         self.dialect = options.dialect or DEFAULT_DIALECT(call)
-        stop_words = () if options.keeps_stop_words else self.definition.stop_words
+        stop_words = frozenset[bytes]() if options.keeps_stop_words else self.definition.stop_words
         query = parse_query(text, self.dialect, options.parameters, stop_words)
         root = self.root = query.root
         self.nearest = root if isinstance(root, Similar) and root.count is not None else None

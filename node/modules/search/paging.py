@@ -7,7 +7,7 @@ from dataclasses import dataclass
 from typing import Any
 
 from shoal.node.modules.search.aggregating import Aggregation, Ask
-from shoal.node.modules.search.aggregation.batches import Batch, rows_per_batch, values_of
+from shoal.node.modules.search.aggregation.batches import Batch, Column, replies_of, rows_per_batch, values_of
 from shoal.node.modules.search.aggregation.cursors import Cursor
 from shoal.node.modules.search.aggregation.output import MAX_BYTES_AT_ONCE, PART_BYTES, Output, spliced
 from shoal.node.modules.search.aggregation.values import as_reply
@@ -119,12 +119,12 @@ def _pages(query: Aggregation) -> Generator[Any, None, None]:
 def _write_rows(batch: Batch, output: Output, query: Aggregation) -> Iterator[None]:
     size = batch.size() + len(batch) * sum(len(name) + 16 for name in batch.columns)
     is_small = size <= MAX_BYTES_AT_ONCE
-    rows = _rows_of(batch, query.options.computed, as_reply if is_small else lambda value: value)
+    rows = _rows_of(batch, query.options.computed, replies_of if is_small else values_of)
     query.budget.spend(2 * len(batch) * (len(batch.columns) + 1), size * is_small)
     if output.protocol == 3:
         rows = [{b"extra_attributes": row, b"values": []} for row in rows]
     if is_small:
-        output.add(b"".join([encode_reply(row, output.protocol) for row in rows]))
+        output.add(encode_reply(rows, output.protocol).partition(b"\n")[2])  # without their count
     else:
         for row in rows:
             yield from output.write(row)
@@ -132,17 +132,19 @@ def _write_rows(batch: Batch, output: Output, query: Aggregation) -> Iterator[No
 
 
 def _rows_of(
-    batch: Batch, computed: Container[bytes], convert: Callable[[Any], Any]
+    batch: Batch, computed: Container[bytes], listed: Callable[[Column], list[Any]]
 ) -> list[dict[bytes, Any]]:
     """A field that a document lacks is left out. A null that a stage has computed is shown."""
     rows: list[dict[bytes, Any]] = [{} for _ in range(len(batch))]
     for name, column in batch.columns.items():
+        if name == EVERYTHING:
+            for row, words in zip(rows, values_of(column), strict=True):
+                _add_missing(row, words or ())
+            continue
         shows_null = name in computed
-        for row, value in zip(rows, values_of(column), strict=True):
-            if name == EVERYTHING:
-                _add_missing(row, value or ())
-            elif value is not None or shows_null:
-                row[name] = value if type(value) is bytes else convert(value)
+        for row, value in zip(rows, listed(column), strict=True):
+            if value is not None or shows_null:
+                row[name] = value
     return rows
 
 

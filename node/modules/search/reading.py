@@ -94,7 +94,9 @@ class Reader:
         return ids[self._is_unread[ids]] if self._skipped else ids
 
     def _without(self, ids: Ids, is_kept: Mask) -> Ids:
-        self.total -= len(ids) - int(is_kept.sum())
+        if not (dropped := len(ids) - int(np.count_nonzero(is_kept))):
+            return ids
+        self.total -= dropped
         self._is_unread[ids[~is_kept]] = False
         kept: Ids = ids[is_kept]
         return kept
@@ -179,7 +181,7 @@ class Reader:
         if self._error is not None:
             raise CommandError(self._error)
         self._is_unread[ids] = False
-        if len(ids) and not (is_readable := self.visibility.readable(ids)).all():
+        if len(ids) and (is_readable := self.visibility.readable(ids)) is not None:
             ids = self._without(ids, is_readable)
         if first is not None and len(ids):
             keys = self._given_of(ids) | loader.indexed(ids, [name for name, _ in first.keys])

@@ -256,8 +256,13 @@ class Search(QueryRequest):
         contents: list[list[bytes] | None] = [None] * len(keys)
         if options.no_content and not options.with_payloads:
             return payloads, contents
-        returned, as_array = self._returned(distances), self.dialect >= 3
         db, is_json, is_whole = call.db, definition.is_json, options.returned is None
+        is_plain = is_whole and not (is_json or distances) and definition.payload_field is None
+        if is_plain and len(keys) <= _ROWS_PER_CHECK:  # the usual page
+            hashes = map(db.read_hash, keys[skipped:])
+            contents[skipped:] = [[] if each is None else list(each.flattened()) for each in hashes]
+            return payloads, contents
+        returned, as_array = self._returned(distances), self.dialect >= 3
         hidden = None if is_json else definition.payload_field
         returned = [each for each in returned if each[1] != hidden]
         needs_documents = is_whole or bool(returned) or options.with_payloads

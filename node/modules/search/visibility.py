@@ -59,8 +59,10 @@ class Visibility:
         """Another command reads on, maybe for another user or after its rules have changed."""
         self._call, self._permits_now = call, call.key_limits(self._index.definition.prefixes).permits
 
-    def readable(self, ids: Ids) -> Mask:
-        """Which of the accepted documents may still be read."""
+    def readable(self, ids: Ids) -> Mask | None:
+        """Which of the accepted documents may still be read. None stands for all."""
+        if self._permits_now is None and not self._db.may_have_expired_keys():
+            return None
         mask = self.unexpired(ids)
         return mask if self._permits_now is None else mask & self._each(self._permits_now, ids)
 

@@ -31,6 +31,10 @@ _WIDTHS = b"\x00\x05\x08\x0b\x0f\x20\x40"
 _WIDEST = 6
 _MAX_LEADING = 31
 _PLACE_BITS = 11
+_MAX_VALUE_BITS = 2 + _PLACE_BITS + 64
+_GROWTH = 32
+_NO_WORDS, _ONE_WORD, _ONE_DOUBLE = array("Q"), array("Q", [0]), array("d", [0])
+"""Copying an array is much quicker than calling its class."""
 
 
 class Chunk:
@@ -38,11 +42,14 @@ class Chunk:
 
     def __init__(self, size: int, is_compressed: bool) -> None:
         self.size, self.is_compressed = size, is_compressed
-        self.full_words = array("Q")
+        self.full_words = _NO_WORDS[:]
         self.count = self.bits = self.last_word = 0
         self.first_time = self.last_time = self.step = 0
         self.first_value = self.last_value = 0.0
         self.leading = self.trailing = 32
+        # What `replace_last` needs to take the last value back.
+        self._last_width = self._earlier_leading = self._earlier_trailing = 0
+        self._earlier_value = 0.0
 
     def copied(self) -> Chunk:
         copy = Chunk(self.size, self.is_compressed)
@@ -51,6 +58,8 @@ class Chunk:
         copy.first_time, copy.last_time, copy.step = self.first_time, self.last_time, self.step
         copy.first_value, copy.last_value = self.first_value, self.last_value
         copy.leading, copy.trailing = self.leading, self.trailing
+        copy._last_width, copy._earlier_value = self._last_width, self._earlier_value
+        copy._earlier_leading, copy._earlier_trailing = self._earlier_leading, self._earlier_trailing
         return copy
 
     def append(self, time: int, value: float) -> bool:
@@ -68,31 +77,73 @@ class Chunk:
         self.count += 1
         return True
 
+    def replace_last(self, value: float) -> None:
+        """Give the last sample another value. The result is that of `pack`, so the chunk may grow."""
+        if not self.is_compressed:
+            self._take_back(64)
+            self._put(sample_casts.bits_of(value), 64)
+        elif self.count > 1:
+            self._take_back(self._last_width)
+            self.last_value = self._earlier_value
+            self.leading, self.trailing = self._earlier_leading, self._earlier_trailing
+            if self.bits + self._width_of(value) > self.size * 8:
+                self.size += _GROWTH
+            self._put_value(value)
+        if self.count == 1:
+            self.first_value = value
+        self.last_value = value
+
     def _compress(self, time: int, value: float) -> bool:
         step = time - self.last_time
         change = (step - self.step) & _ALL
         ones = _ones_for(change)
         prefix, width = min(ones + 1, _WIDEST), _WIDTHS[ones]
-        changed = sample_casts.bits_of(value) ^ sample_casts.bits_of(self.last_value)
-        leading, trailing, moves, needed = self.leading, self.trailing, False, prefix + width + 1
-        if changed:
-            before = min(sample_casts.leading_zeros(changed), _MAX_LEADING)
-            after = sample_casts.trailing_zeros(changed)
-            if before < leading or after < trailing or before + after >= leading + trailing + _PLACE_BITS:
-                leading, trailing, moves = before, after, True
-            needed += 1 + _PLACE_BITS * moves + 64 - leading - trailing
-        if self.bits + needed > self.size * 8:
+        room = self.size * 8 - self.bits - prefix - width
+        if room < _MAX_VALUE_BITS and room < self._width_of(value):
             return False
         self._put(_low_bits(_ALL, ones), prefix)
         self._put(_low_bits(change, width), width)
-        if moves:
-            self._put(3 | leading << 2 | (63 - leading - trailing) << 7, 2 + _PLACE_BITS)
-        else:
-            self._put(1 if changed else 0, 2 if changed else 1)
-        if changed:
-            self._put(changed >> trailing, 64 - leading - trailing)
-        self.step, self.leading, self.trailing = step, leading, trailing
+        self._put_value(value)
+        self.step = step
         return True
+
+    def _moves(self, before: int, after: int) -> bool:
+        """Whether bits with so many zeros around them get a place of their own."""
+        is_outside = before < self.leading or after < self.trailing
+        return is_outside or before + after >= self.leading + self.trailing + _PLACE_BITS
+
+    def _width_of(self, value: float) -> int:
+        changed = sample_casts.bits_of(value) ^ sample_casts.bits_of(self.last_value)
+        if not changed:
+            return 1
+        before = min(sample_casts.leading_zeros(changed), _MAX_LEADING)
+        after = sample_casts.trailing_zeros(changed)
+        if self._moves(before, after):
+            return _MAX_VALUE_BITS - before - after
+        return 2 + 64 - self.leading - self.trailing
+
+    def _put_value(self, value: float) -> None:
+        start, self._earlier_value = self.bits, self.last_value
+        self._earlier_leading, self._earlier_trailing = self.leading, self.trailing
+        changed = sample_casts.bits_of(value) ^ sample_casts.bits_of(self.last_value)
+        if changed:
+            before = min(sample_casts.leading_zeros(changed), _MAX_LEADING)
+            after = sample_casts.trailing_zeros(changed)
+            if self._moves(before, after):
+                self.leading, self.trailing = before, after
+                self._put(3 | before << 2 | (63 - before - after) << 7, 2 + _PLACE_BITS)
+            else:
+                self._put(1, 2)
+            self._put(changed >> self.trailing, 64 - self.leading - self.trailing)
+        else:
+            self._put(0, 1)
+        self._last_width = self.bits - start
+
+    def _take_back(self, width: int) -> None:
+        self.bits -= width
+        while len(self.full_words) > self.bits >> 6:
+            self.last_word = self.full_words.pop()
+        self.last_word = _low_bits(self.last_word, self.bits & 63)
 
     def _put(self, number: int, width: int) -> None:
         used = self.bits & 63
@@ -103,7 +154,10 @@ class Chunk:
         self.bits += width
 
     def words(self) -> array[int]:
-        return self.full_words + array("Q", [self.last_word] if self.bits & 63 else [])
+        words = self.full_words[:]
+        if self.bits & 63:
+            words.append(self.last_word)
+        return words
 
     def samples(self) -> tuple[array[int], array[float]]:
         """Return the timestamps and the values."""
@@ -132,7 +186,7 @@ def pack(times: array[int], values: array[float], size: int, is_compressed: bool
         if index and time_at[index] <= chunk.last_time:
             raise ValueError("the samples are not in order")
         while not chunk.append(time_at[index], value_at[index]):
-            chunk.size += 32 if is_compressed else 16
+            chunk.size += _GROWTH if is_compressed else 16
     return chunk
 
 
@@ -145,8 +199,10 @@ def unpack(
         raise ValueError("a chunk is too short for its samples")
     if not is_compressed:
         return words[: 2 * count : 2], array("d", words[1 : 2 * count : 2].tobytes())
-    times, values = array("Q", [time]) * count, array("d", [value]) * count
+    times, values = _ONE_WORD * count, _ONE_DOUBLE * count
     time_at, value_at = sample_casts.words(times), sample_casts.doubles(values)
+    if count:
+        time_at[0], value_at[0] = time, value
     bits, at, step, block, trailing = sample_casts.bits_of(value), 0, 0, 0, 32
     for index in range(1, count):
         head = _peek(data, length, at)

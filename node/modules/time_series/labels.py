@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 from collections.abc import Collection, Sequence
-from functools import partial
-from typing import Any, NamedTuple, TypeAlias
+from functools import lru_cache, partial
+from itertools import filterfalse
+from typing import Any, TypeAlias
 
 from shoal.plugin import Budget, CommandError, KeyIndex
 
@@ -15,19 +16,19 @@ _BYTES_PER_KEY, _BYTES_PER_ENTRY, _BYTES_PER_SET = 100, 60, 270
 FREE_LABELS, FREE_FILTERS = 2_000_000, 64
 """A query may test so many labels, and all labels of its candidates so many times."""
 _TOO_MANY_FILTERS = "ERR TSDB: too many filters for so many series"
+_MAX_CACHED_BYTES = 256
 _BAD_FILTER = "ERR TSDB: failed parsing labels"
 
 
-class Filter(NamedTuple):
-    name: bytes
-    values: frozenset[bytes] | None
-    """None stands for any value."""
-    is_wanted: bool
-    """Whether a series must have the label with one of the values. Otherwise it must not."""
+class Filter:
+    __slots__ = ("is_matcher", "is_wanted", "name", "values")
 
-    @property
-    def is_matcher(self) -> bool:
-        return self.is_wanted and self.values is not None
+    def __init__(self, name: bytes, values: frozenset[bytes] | None, is_wanted: bool) -> None:
+        self.name, self.values = name, values
+        """None stands for any value."""
+        self.is_wanted = is_wanted
+        """Whether a series must have the label with one of the values. Otherwise it must not."""
+        self.is_matcher = is_wanted and values is not None
 
     def allows(self, labels: Labels) -> bool:
         for name, value in labels:
@@ -36,11 +37,20 @@ class Filter(NamedTuple):
         return not self.is_wanted
 
 
-def parse_filters(texts: Sequence[bytes]) -> list[Filter]:
+def parse_filters(texts: Sequence[bytes]) -> Sequence[Filter]:
+    is_short = sum(map(len, texts)) + len(texts) <= _MAX_CACHED_BYTES
+    return (_usual_filters if is_short else _parse_filters)(tuple(texts))
+
+
+def _parse_filters(texts: tuple[bytes, ...]) -> Sequence[Filter]:
     filters = [_parse_filter(text) for text in dict.fromkeys(texts)]
     if not any(each.is_matcher for each in filters):
         raise CommandError("ERR TSDB: please provide at least one matcher")
     return filters
+
+
+_usual_filters = lru_cache(256)(_parse_filters)
+"""A dashboard sends the same filters again and again."""
 
 
 def _parse_filter(text: bytes) -> Filter:
@@ -81,9 +91,9 @@ class LabelIndex(KeyIndex):
             self._keys[label].add(key)
 
     def remove(self, key: bytes) -> None:
-        labels = self._labels.pop(key, ())
-        if labels:
-            self._bytes -= _bytes_of(key, labels)
+        if not (labels := self._labels.pop(key, ())):
+            return
+        self._bytes -= _bytes_of(key, labels)
         for label in set(labels):
             self._keys[label].remove(key)
             if not self._keys[label]:
@@ -100,18 +110,22 @@ class LabelIndex(KeyIndex):
         """Return the keys that pass all filters. The matcher with the fewest keys gives the candidates."""
         matchers = [(self._sets_of(each), each) for each in filters if each.is_matcher]
         sets, narrowest = min(matchers, key=lambda matcher: sum(map(len, matcher[0])))
-        keys: Collection[bytes] = set().union(*sets)
+        keys: Collection[bytes] = sets[0] if len(sets) == 1 else set().union(*sets)
         if len(filters) > FREE_FILTERS:
             labels = sum(len(self._labels[key]) + 1 for key in keys)
             Budget(work=FREE_LABELS, error=_TOO_MANY_FILTERS).spend((len(filters) - FREE_FILTERS) * labels)
         for each in filters:
-            if each is not narrowest:
+            if each is narrowest:
+                continue
+            if each.values is not None and len(each.values) == 1:
+                (having,) = self._sets_of(each) or [set()]
+                keys = list((filter if each.is_wanted else filterfalse)(having.__contains__, keys))
+            else:
                 keys = [key for key in keys if each.allows(self._labels[key])]
         return sorted(keys)
 
     def _sets_of(self, matcher: Filter) -> list[set[bytes]]:
-        labels = ((matcher.name, value) for value in matcher.values or ())
-        return [self._keys[label] for label in labels if label in self._keys]
+        return [keys for value in matcher.values or () if (keys := self._keys.get((matcher.name, value)))]
 
 
 def _bytes_of(key: bytes, labels: Labels) -> int:

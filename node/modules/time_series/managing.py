@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from itertools import chain
 from typing import Any
 
 from shoal.node.modules.time_series import declarations
@@ -47,8 +48,9 @@ def _parse_settings(options: Options) -> dict[str, Any]:
 def _parse_labels(options: Options) -> Labels:
     words = options.after(b"LABELS")
     labels = tuple(zip(words[::2], words[1::2], strict=False))
-    if not all(name and value and value.translate(None, b"(),") == value for name, value in labels):
-        raise CommandError("ERR TSDB: Couldn't parse LABELS")
+    for name, value in labels:
+        if not (name and value and value.translate(None, b"(),") == value):
+            raise CommandError("ERR TSDB: Couldn't parse LABELS")
     return labels
 
 
@@ -68,21 +70,19 @@ def _new_series(call: Call, key: bytes, settings: dict[str, Any]) -> Series:
     series.ignored_difference = parse_difference(declarations.IGNORED_DIFFERENCE(call))
     _apply(series, settings)
     call.db.set(key, series)
-    call.propagate(
-        *(
-            b"TS.CREATE",
-            key,
-            b"RETENTION",
-            b"%d" % series.retention,
-            b"CHUNK_SIZE",
-            b"%d" % series.chunk_size,
-        ),
-        *(b"ENCODING", b"COMPRESSED" if is_compressed else b"UNCOMPRESSED"),
-        *(b"DUPLICATE_POLICY", series.policy),
-        *(b"IGNORE", b"%d" % series.ignored_time, b"%r" % series.ignored_difference),
-        *(b"LABELS", *(word for label in series.labels for word in label)),
-    )
+    if call.keyspace.is_propagating:
+        call.propagate(b"TS.CREATE", key, *_as_options(series))
     return series
+
+
+def _as_options(series: Series) -> tuple[bytes, ...]:
+    return (
+        *(b"RETENTION", b"%d" % series.retention, b"CHUNK_SIZE", b"%d" % series.chunk_size),
+        *(b"ENCODING", b"COMPRESSED" if series.timeline.tail.is_compressed else b"UNCOMPRESSED"),
+        *(b"DUPLICATE_POLICY", series.policy or b""),
+        *(b"IGNORE", b"%d" % series.ignored_time, b"%r" % series.ignored_difference),
+        *(b"LABELS", *chain.from_iterable(series.labels)),
+    )
 
 
 def default_policy(call: Call) -> bytes:

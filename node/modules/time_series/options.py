@@ -9,27 +9,30 @@ from shoal.node.modules.time_series.series import POLICIES
 from shoal.plugin import CommandError, require_float, require_integer
 
 BAD_AGGREGATION = "ERR TSDB: Couldn't parse AGGREGATION"
+_AGGREGATORS = {name: kind for kind, name in enumerate(bucket_loops.AGGREGATORS) if kind}
 
 
-class Options:
-    """As in RedisTimeSeries, a keyword counts where it first appears, and unknown words are ignored.
+class Options(dict[bytes, int]):
+    """The position of each word, in upper case.
 
-    Clients depend on that: redis-py sends IGNORE after the labels.
+    As in RedisTimeSeries, a keyword counts where it first appears, and unknown words are ignored. Clients
+    depend on that: redis-py sends IGNORE after the labels.
     """
+
+    __slots__ = ("command", "words")
 
     def __init__(self, command: str, words: Sequence[bytes]) -> None:
         self.command, self.words = command, words
-        self.positions = {words[at].upper(): at for at in reversed(range(len(words)))}
-
-    def __contains__(self, keyword: bytes) -> bool:
-        return keyword in self.positions
+        for at, word in enumerate(words):
+            self.setdefault(word.upper(), at)
 
     def after(self, keyword: bytes) -> Sequence[bytes]:
-        return self.words[self.positions[keyword] + 1 :]
+        return self.words[self[keyword] + 1 :]
 
     def operands(self, keyword: bytes, count: int, error: str | None = None) -> Sequence[bytes]:
         """Return the words after a keyword. The default error is the one for a wrong number of arguments."""
-        operands = self.after(keyword)[:count]
+        start = self[keyword] + 1
+        operands = self.words[start : start + count]
         if len(operands) < count:
             raise wrong_arity(self.command) if error is None else CommandError(error)
         return operands
@@ -57,11 +60,11 @@ class Options:
         """Return the number of the aggregator, and the duration of a bucket."""
         name, text = self.operands(b"AGGREGATION", 2, BAD_AGGREGATION)
         duration = require_integer(text, BAD_AGGREGATION)
-        if name.lower() not in bucket_loops.AGGREGATORS[1:]:
+        if (kind := _AGGREGATORS.get(name.lower())) is None:
             raise CommandError("ERR TSDB: Unknown aggregation type")
         if duration <= 0:
             raise CommandError("ERR TSDB: bucketDuration must be greater than zero")
-        return bucket_loops.AGGREGATORS.index(name.lower()), duration
+        return kind, duration
 
 
 def wrong_arity(command: str) -> CommandError:

@@ -6,7 +6,7 @@ An answer is a list of rows. A row begins with a key, and holds samples as the b
 from __future__ import annotations
 
 from array import array
-from collections.abc import Iterator, Sequence
+from collections.abc import Sequence
 from itertools import chain, takewhile
 from operator import itemgetter
 from typing import Any, NamedTuple
@@ -18,10 +18,9 @@ from shoal.node.modules.time_series.options import Options, wrong_arity
 from shoal.node.modules.time_series.range_query import RangeQuery, parse_range
 from shoal.node.modules.time_series.ranges import read_for_group, read_range, reduced
 from shoal.node.modules.time_series.reading import last_sample
-from shoal.node.modules.time_series.replies import by_key, labels_reply, sample_reply, samples_reply
+from shoal.node.modules.time_series.replies import encode_last_samples, encode_samples, series_reply
 from shoal.node.modules.time_series.series import Series, SeriesIndex
-from shoal.node.modules.time_series.timeline import Samples
-from shoal.plugin import Answers, Budget, Call, CommandError, Reply, SetReply, ShardQuery
+from shoal.plugin import Answers, Call, CommandError, Reply, SetReply, ShardQuery, encode_reply
 
 MAX_SELECTED_LABELS = 50
 FREE_NAME_BYTES, MAX_NAME_BYTES = 2048, 64 << 20
@@ -32,15 +31,14 @@ _AFTER_SELECTED_LABELS = frozenset(
 
 
 def _matching(
-    call: Call, filters: list[Filter], shown: Sequence[bytes] = ()
-) -> Iterator[tuple[bytes, Series]]:
+    call: Call, filters: Sequence[Filter], shown: Sequence[bytes] = ()
+) -> list[tuple[bytes, Series]]:
     db, allows = call.db, call.key_filter()
     keys = db.use_index(SeriesIndex).matching(filters)
-    budget = Budget(size=MAX_NAME_BYTES, error="ERR TSDB: SELECTED_LABELS would add too much to the reply")
-    budget.hold(len(keys) * (sum(map(len, shown)) - FREE_NAME_BYTES))
-    for key in keys:
-        if (allows is None or allows(key)) and type(series := db.touch(key)) is Series:
-            yield key, series
+    if len(keys) * (sum(map(len, shown)) - FREE_NAME_BYTES) > MAX_NAME_BYTES:
+        raise CommandError("ERR TSDB: SELECTED_LABELS would add too much to the reply")
+    allowed, touch = keys if allows is None else filter(allows, keys), db.touch
+    return [(key, series) for key in allowed if type(series := touch(key)) is Series]
 
 
 def _sorted_rows(answers: Answers) -> list[Any]:
@@ -66,15 +64,18 @@ class ShownLabels(NamedTuple):
     names: Sequence[bytes]
 
     def of(self, labels: Labels) -> Sequence[tuple[bytes, bytes | None]]:
-        if self.has_all:
-            return labels
-        found = {label[0].lower(): label for label in reversed(labels)} if self.names else {}
+        if not self.names:
+            return labels if self.has_all else ()
+        found = {label[0].lower(): label for label in reversed(labels)}
         return [found.get(name.lower(), (name, None)) for name in self.names]
+
+
+_ALL_LABELS, _NO_LABELS = ShownLabels(True, ()), ShownLabels(False, ())
 
 
 def _parse_shown_labels(options: Options) -> ShownLabels:
     if b"SELECTED_LABELS" not in options:
-        return ShownLabels(b"WITHLABELS" in options, ())
+        return _ALL_LABELS if b"WITHLABELS" in options else _NO_LABELS
     if b"WITHLABELS" in options:
         raise CommandError("ERR TSDB: cannot accept WITHLABELS and SELECT_LABELS together")
     words = options.after(b"SELECTED_LABELS")
@@ -96,17 +97,15 @@ def get_many(call: Call, *words: bytes) -> Reply:
     shown, filters = _parse_shown_labels(options), parse_filters(options.after(b"FILTER"))
 
     def part() -> list[Any]:
+        db, has_latest = call.db, b"LATEST" in options
         return [
-            (key, shown.of(series.labels), last_sample(call.db, series, has_latest=b"LATEST" in options))
+            (key, shown.of(series.labels), last_sample(db, series, has_latest=has_latest))
             for key, series in _matching(call, filters, shown.names)
         ]
 
     def merge(answers: Answers) -> Reply:
         rows = _sorted_rows(answers)
-        return by_key(
-            call,
-            [(key, [labels_reply(call, labels), sample_reply(call, last)]) for key, labels, last in rows],
-        )
+        return series_reply(call, rows, encode_last_samples(call, [row[2] for row in rows]))
 
     return call.ask_shards(ShardQuery((b"TS.MGET", *words), part, merge))
 
@@ -129,7 +128,9 @@ def reversed_range_of_many(call: Call, *words: bytes) -> Reply:
 
 def _ranges(call: Call, command: str, words: Sequence[bytes], *, is_reversed: bool) -> Reply:
     everything = Options(command, words[2:])
-    options = Options(command, everything.words[: everything.positions.get(b"GROUPBY")])
+    options = (
+        Options(command, words[2 : 2 + everything[b"GROUPBY"]]) if b"GROUPBY" in everything else everything
+    )
     query = parse_range(words[0], words[1], options, is_reversed)
     if b"FILTER" not in everything:
         raise CommandError("ERR TSDB: missing FILTER argument")
@@ -140,7 +141,7 @@ def _ranges(call: Call, command: str, words: Sequence[bytes], *, is_reversed: bo
         raise CommandError("ERR TSDB: missing labels for filter argument")
     filters, grouping = parse_filters(options.after(b"FILTER")), _parse_grouping(everything)
 
-    read = read_range if grouping is None else read_for_group
+    read = read_for_group if grouping is not None and is_reversed else read_range
 
     def part() -> list[Any]:
         rows, empty_buckets = [], EmptyBuckets()
@@ -172,20 +173,20 @@ def _parse_grouping(options: Options) -> Grouping | None:
 
 
 def _group_of(series: Series, grouping: Grouping) -> bytes | None:
-    return next((value for name, value in series.labels if name == grouping.label), None)
-
-
-def _samples_in(row: Sequence[Any]) -> Samples:
-    return array("Q", row[2]), array("d", row[3])
+    for name, value in series.labels:
+        if name == grouping.label:
+            return value
+    return None
 
 
 def _by_series(call: Call, rows: list[Any], query: RangeQuery) -> Reply:
+    resp = call.protocol
+    endings = [encode_samples(array("Q", row[2]), array("d", row[3]), resp) for row in rows]
+    if resp != 3:
+        return series_reply(call, rows, endings)
     names = [] if query.aggregation is None else [bucket_loops.AGGREGATORS[query.aggregation.kind]]
-    facts: list[Reply] = [{b"aggregators": names}] if call.protocol == 3 else []
-    return by_key(
-        call,
-        [(row[0], [labels_reply(call, row[1]), *facts, samples_reply(_samples_in(row))]) for row in rows],
-    )
+    facts = encode_reply({b"aggregators": names}, 3)
+    return series_reply(call, rows, [facts + ending for ending in endings], 2)
 
 
 def _by_group(
@@ -194,7 +195,7 @@ def _by_group(
     groups: dict[bytes, list[Any]] = {}
     for row in rows:
         groups.setdefault(row[1], []).append(row)
-    replies, kind = [], bucket_loops.AGGREGATORS.index(grouping.reducer)
+    heads, endings, kind = [], [], bucket_loops.AGGREGATORS.index(grouping.reducer)
     for value, members in sorted(groups.items()):
         keys = [row[0] for row in members]
         labels: Labels = (
@@ -202,10 +203,12 @@ def _by_group(
             (b"__reducer__", grouping.reducer),
             (b"__source__", b",".join(keys)),
         )
-        facts: list[Reply] = []
+        facts = b""
         if call.protocol == 3:
-            facts = [{b"reducers": [grouping.reducer]}, {b"sources": keys}]
+            facts = encode_reply({b"reducers": [grouping.reducer]}, 3) + encode_reply({b"sources": keys}, 3)
             labels = labels[:1] if shown.has_all else labels
-        samples = samples_reply(reduced([_samples_in(row) for row in members], kind, query))
-        replies.append((b"%b=%b" % labels[0], [labels_reply(call, shown.of(labels)), *facts, samples]))
-    return by_key(call, replies)
+        times = array("Q", b"".join([row[2] for row in members]))
+        values = array("d", b"".join([row[3] for row in members]))
+        heads.append((b"%b=%b" % labels[0], shown.of(labels)))
+        endings.append(facts + encode_samples(*reduced(times, values, kind, query), call.protocol))
+    return series_reply(call, heads, endings, 3 if call.protocol == 3 else 1)

@@ -41,22 +41,24 @@ def parse_interval(start: bytes, end: bytes) -> tuple[int, int]:
 
 
 def parse_range(start: bytes, end: bytes, options: Options, is_reversed: bool) -> RangeQuery:
-    query = RangeQuery(*parse_interval(start, end), is_reversed, b"LATEST" in options)
-    query.count = _parse_count(options)
+    low, high = parse_interval(start, end)
+    query = RangeQuery(low, high, is_reversed, b"LATEST" in options)
+    if b"COUNT" in options:
+        query.count = _parse_count(options)
     if b"AGGREGATION" in options:
         query.aggregation = _parse_aggregation(options)
     if b"ALIGN" in options:
         _parse_alignment(query, options, start, end)
     if b"FILTER_BY_VALUE" in options:
         error = "ERR TSDB: FILTER_BY_VALUE one or more arguments are missing"
-        low, high = options.operands(b"FILTER_BY_VALUE", 2, error)
+        least, most = options.operands(b"FILTER_BY_VALUE", 2, error)
         query.value_range = (
-            require_float(low, "ERR TSDB: Couldn't parse MIN"),
-            require_float(high, "ERR TSDB: Couldn't parse MAX"),
+            require_float(least, "ERR TSDB: Couldn't parse MIN"),
+            require_float(most, "ERR TSDB: Couldn't parse MAX"),
         )
     if b"FILTER_BY_TS" in options:
         times = _parse_times(options.after(b"FILTER_BY_TS"))
-        query.times = frozenset(time for time in times if query.low <= time <= query.high)
+        query.times = frozenset(time for time in times if low <= time <= high)
     return query
 
 
@@ -64,7 +66,7 @@ def _parse_count(options: Options) -> int:
     """COUNT is also the name of an aggregator."""
     if b"COUNT" not in options:
         return MAX_TIME
-    if options.positions[b"COUNT"] - 1 == options.positions.get(b"AGGREGATION"):
+    if options[b"COUNT"] - 1 == options.get(b"AGGREGATION"):
         return _parse_count(Options(options.command, options.after(b"COUNT")))
     options.operands(b"COUNT", 1, "ERR TSDB: COUNT argument is missing")
     count = options.integer(b"COUNT", "ERR TSDB: Couldn't parse COUNT")
@@ -74,13 +76,13 @@ def _parse_count(options: Options) -> int:
 
 
 def _parse_aggregation(options: Options) -> Aggregation:
-    aggregation, at = Aggregation(*options.aggregation()), options.positions[b"AGGREGATION"]
+    aggregation, at = Aggregation(*options.aggregation()), options[b"AGGREGATION"]
     if b"EMPTY" in options:
-        if options.positions[b"EMPTY"] - at not in (3, 5):
+        if options[b"EMPTY"] - at not in (3, 5):
             raise CommandError("ERR TSDB: EMPTY flag should be the 3rd or 5th flag after AGGREGATION flag")
         aggregation.reports_empty = True
     if b"BUCKETTIMESTAMP" in options:
-        if options.positions[b"BUCKETTIMESTAMP"] - at not in (3, 4):
+        if options[b"BUCKETTIMESTAMP"] - at not in (3, 4):
             error = "ERR TSDB: BUCKETTIMESTAMP flag should be the 3rd or 4th flag after AGGREGATION flag"
             raise CommandError(error)
         match options.operands(b"BUCKETTIMESTAMP", 1)[0].lower():

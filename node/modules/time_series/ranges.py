@@ -20,22 +20,26 @@ _SCANNED_PER_LOOKUP = 32
 
 def read_range(db: Database, series: Series, query: RangeQuery, empty_buckets: EmptyBuckets) -> Samples:
     reader, aggregation = series.reader(), query.aggregation
-    batches = _filtered(reader, query, open_bucket(db, series) if query.has_latest else None)
-    if aggregation is None:
-        times, values = no_samples()
-        for more_times, more_values in batches:
-            times += more_times
-            values += more_values
-            if len(times) >= query.count:
-                break
+    if query.has_latest or query.times is not None or query.value_range is not None:
+        batches = _filtered(reader, query, open_bucket(db, series) if query.has_latest else None)
     else:
-        span: list[int] = []
-        times, values = _aggregated(reader, query, aggregation, _noting_span(batches, span))
+        batches = reader.batches(query.low, query.high, query.is_reversed)
+    if aggregation is None:
+        times, values = next(batches, None) or no_samples()
+        while len(times) < query.count and (more := next(batches, None)):
+            times += more[0]
+            values += more[1]
+    else:
         if aggregation.reports_empty:
-            times, values = empty_buckets.fill(reader, query, (times, values), span)
+            span: list[int] = []
+            buckets = _aggregated(reader, query, aggregation, _noting_span(batches, span))
+            times, values = empty_buckets.fill(reader, query, buckets, span)
+        else:
+            times, values = _aggregated(reader, query, aggregation, batches)
         if aggregation.shift:
             times = array("Q", [time + aggregation.shift for time in times])
-    del times[query.count :], values[query.count :]
+    if len(times) > query.count:
+        del times[query.count :], values[query.count :]
     return times, values
 
 
@@ -77,28 +81,28 @@ def _aggregated(
     reader: Reader, query: RangeQuery, aggregation: Aggregation, batches: Iterator[Samples]
 ) -> Samples:
     starts, results = no_samples()
-    if (first := next(batches, None)) is None:
+    if (batch := next(batches, None)) is None:
         return starts, results
     bucket = bucket_loops.Bucket(aggregation.kind, aggregation.duration, aggregation.alignment)
     bucket.earliest, bucket.latest = query.low, query.high
-    bucket.move_to(first[0][0])
-    if (previous := _neighbor(reader, bucket, is_later=query.is_reversed)) is not None:
+    bucket.move_to(batch[0][0])
+    is_weighted = bucket.is_weighted()
+    if is_weighted and (previous := _neighbor(reader, bucket, is_later=query.is_reversed)) is not None:
         bucket.precede(*previous)
-    for times, values in chain([first], batches):
-        bucket.aggregate(times, values, starts, results)
+    while batch is not None:
+        bucket.aggregate(batch[0], batch[1], starts, results)
         if len(starts) >= query.count:
             return starts, results
+        batch = next(batches, None)
     if bucket.count:
-        following = _neighbor(reader, bucket, is_later=not query.is_reversed)
+        following = _neighbor(reader, bucket, is_later=not query.is_reversed) if is_weighted else None
         starts.append(bucket.start)
         results.append(bucket.result() if following is None else bucket.close(*following))
     return starts, results
 
 
 def _neighbor(reader: Reader, bucket: bucket_loops.Bucket, *, is_later: bool) -> Sample | None:
-    """Return the nearest sample beyond an end of the range, if the aggregator has a use for it."""
-    if not bucket.is_weighted():
-        return None
+    """Return the nearest sample beyond an end of the range."""
     if is_later:
         return reader.first_number(min(bucket.end, bucket.latest + 1), MAX_TIME)
     return reader.first_number(0, max(bucket.start, bucket.earliest) - 1, True)
@@ -113,20 +117,12 @@ def read_for_group(db: Database, series: Series, query: RangeQuery, empty_bucket
     return times[-query.count :], values[-query.count :]
 
 
-def reduced(parts: list[Samples], kind: int, query: RangeQuery) -> Samples:
-    """Combine the values that several series have at each timestamp, for GROUPBY."""
-    times, values = no_samples()
-    for part_times, part_values in parts:
-        times += part_times
-        values += part_values
+def reduced(times: array[int], values: array[float], kind: int, query: RangeQuery) -> Samples:
+    """Combine the values at each timestamp, for GROUPBY. The samples of several series follow each other."""
     starts, results = no_samples()
     if times:
-        if len(parts) > 1 or query.is_reversed:
-            order = sorted(range(len(times)), key=times.__getitem__, reverse=query.is_reversed)
-            times, values = (
-                array("Q", map(times.__getitem__, order)),
-                array("d", map(values.__getitem__, order)),
-            )
+        order = sorted(range(len(times)), key=times.tolist().__getitem__, reverse=query.is_reversed)
+        times, values = array("Q", [times[at] for at in order]), array("d", [values[at] for at in order])
         bucket = bucket_loops.Bucket(kind, 1, 0)
         bucket.reports_empty = True
         bucket.move_to(times[0])

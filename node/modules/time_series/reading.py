@@ -12,16 +12,20 @@ from shoal.node.modules.time_series.ranges import read_range
 from shoal.node.modules.time_series.replies import by_key, labels_reply, sample_reply, samples_reply
 from shoal.node.modules.time_series.series import Series, as_series
 from shoal.node.modules.time_series.timeline import Sample
-from shoal.plugin import Call, CommandError, Database, Pairs, Reply, Status
+from shoal.plugin import Call, CommandError, Database, Reply, Status
 
 
 def get(call: Call, key: bytes, *words: bytes) -> Reply:
     if len(words) > 1:
         raise wrong_arity("ts.get")
-    series = as_series(call.db.read(key))
-    if words and words[0].upper() != b"LATEST":
+    series = call.db.read(key)
+    if type(series) is Series and not words:
+        tail = series.timeline.tail
+        return sample_reply(call, (tail.last_time, tail.last_value)) if tail.count else []
+    series = as_series(series)
+    if words[0].upper() != b"LATEST":
         raise CommandError("ERR TSDB: wrong 3rd argument")
-    return sample_reply(call, last_sample(call.db, series, has_latest=bool(words)))
+    return sample_reply(call, last_sample(call.db, series, has_latest=True))
 
 
 def last_sample(db: Database, series: Series, *, has_latest: bool) -> Sample | None:
@@ -89,4 +93,4 @@ def _describe_chunk(chunk: chunk_loops.Chunk) -> Reply:
 
 
 def _with_plain_names(fields: dict[bytes, Reply]) -> Reply:
-    return Pairs([(Status(name), value) for name, value in fields.items()])
+    return {Status(name): value for name, value in fields.items()}

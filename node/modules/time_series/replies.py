@@ -5,18 +5,20 @@ from __future__ import annotations
 from array import array
 from collections.abc import Iterable, Sequence
 from functools import partial
+from typing import Any
 
 from msgspec import json
 
 from shoal.node.modules.time_series.loops import sample_text_loops
 from shoal.node.modules.time_series.timeline import Sample, Samples
-from shoal.plugin import Call, Encodable, Pairs, Reply, Status
+from shoal.plugin import Call, Encodable, Pairs, Reply, Status, encode_reply
 
 _SAMPLES_AT_ONCE = 1024
+_as_json = json.Encoder().encode
 
 
 def samples_reply(samples: Samples) -> Reply:
-    return Encodable(partial(_encode_samples, *samples))
+    return Encodable(partial(encode_samples, *samples))
 
 
 def sample_reply(call: Call, sample: Sample | None) -> Reply:
@@ -24,26 +26,53 @@ def sample_reply(call: Call, sample: Sample | None) -> Reply:
         return sample or []
     time, value = sample
     if 1 <= abs(value) < 1e16:  # Python prints these in the same way
-        return [time, Status((b"%r" % value).removesuffix(b".0"))]
+        return [time, Status(b"%d" % value if value.is_integer() else b"%r" % value)]
     return Encodable(partial(_framed, array("Q", [time]), array("d", [value])))
 
 
-def _encode_samples(times: array[int], values: array[float], resp: int) -> bytes:
+def encode_samples(times: array[int], values: array[float], resp: int) -> bytes:
+    if len(times) <= _SAMPLES_AT_ONCE:
+        return b"*%d\r\n%b" % (len(times), _framed(times, values, resp))
     parts = [slice(start, start + _SAMPLES_AT_ONCE) for start in range(0, len(times), _SAMPLES_AT_ONCE)]
     return b"".join([b"*%d\r\n" % len(times), *(_framed(times[part], values[part], resp) for part in parts)])
 
 
 def _framed(times: array[int], values: array[float], resp: int) -> bytes:
     """msgspec finds the shortest digits of a double about ten times faster than `repr`."""
-    return bytes(sample_text_loops.frame_samples(times, values, json.encode(values.tolist()), resp))
+    return bytes(sample_text_loops.frame_samples(times, values, _as_json(values.tolist()), resp))
 
 
-def labels_reply(call: Call, labels: Iterable[Sequence[bytes | None]]) -> Reply:
-    if call.protocol == 3:
-        return Pairs([(name, value) for name, value in labels])
-    return [list(label) for label in labels]
+def labels_reply(call: Call, labels: Sequence[Sequence[bytes | None]]) -> Reply:
+    return Pairs([(name, value) for name, value in labels]) if call.protocol == 3 else labels
 
 
 def by_key(call: Call, rows: Iterable[tuple[bytes, list[Reply]]]) -> Reply:
     """A map in RESP3. In RESP2, an array of rows that begin with their keys."""
     return Pairs(list(rows)) if call.protocol == 3 else [[key, *row] for key, row in rows]
+
+
+# --- many series ---------------------------------------------------------------------------------------
+# Their replies are built as bytes, because an `Encodable` in each row would cost more than reading it.
+
+
+def encode_last_samples(call: Call, samples: Sequence[Sample | None]) -> list[bytes]:
+    present = list(filter(None, samples))
+    times, values = array("Q", [each[0] for each in present]), array("d", [each[1] for each in present])
+    framed = iter(_framed(times, values, call.protocol).split(b"*")[1:])  # only their headers have a star
+    return [b"*" + next(framed) if each else b"*0\r\n" for each in samples]
+
+
+def series_reply(
+    call: Call, rows: Sequence[Sequence[Any]], endings: Sequence[bytes], ending_size: int = 1
+) -> Reply:
+    """Like `by_key`, for rows that begin with a key and labels. An ending has the further elements."""
+    resp = call.protocol
+    if resp == 3:
+        head, form = b"%%%d\r\n" % len(rows), b"$%%d\r\n%%b\r\n*%d\r\n%%b" % (1 + ending_size)
+    else:
+        head, form = b"*%d\r\n" % len(rows), b"*%d\r\n$%%d\r\n%%b\r\n%%b" % (2 + ending_size)
+    parts, no_labels = [head], encode_reply(labels_reply(call, ()), resp)
+    for row, ending in zip(rows, endings, strict=True):
+        labels = encode_reply(labels_reply(call, row[1]), resp) if row[1] else no_labels
+        parts += form % (len(row[0]), row[0], labels), ending
+    return Encodable.of_parts([b"".join(parts)])

@@ -70,7 +70,7 @@ class Series(ModuleValue):
         return max(self.timeline.tail.last_time - self.retention, 0) if self.retention else 0
 
     def reader(self) -> Reader:
-        return Reader(self.timeline, self.earliest)
+        return Reader(self.timeline, self.earliest if self.retention else 0)
 
     def put(self, time: int, value: float) -> None:
         """Add or replace a sample, regardless of policies and rules."""
@@ -125,13 +125,10 @@ class Series(ModuleValue):
 
     def recount(self) -> None:
         """Call this after a change to a name, the labels or the rules."""
-        self.own_bytes = (
-            _BYTES_PER_SERIES
-            + len(self.name)
-            + len(self.source or b"")
-            + sum(_BYTES_PER_LABEL + len(name) + len(value) for name, value in self.labels)
-            + sum(_BYTES_PER_RULE + len(name) for name in self.rules)
-        )
+        total = _BYTES_PER_SERIES + len(self.name) + len(self.source or b"")
+        for name, value in self.labels:
+            total += _BYTES_PER_LABEL + len(name) + len(value)
+        self.own_bytes = total + _BYTES_PER_RULE * len(self.rules) + sum(map(len, self.rules))
 
     def memory_bytes(self) -> int:
         timeline = self.timeline

@@ -27,10 +27,11 @@ Samples: TypeAlias = "tuple[array[int], array[float]]"
 """Timestamps and their values."""
 
 _first_time, _last_time = attrgetter("first_time"), attrgetter("last_time")
+_NO_TIMES, _NO_VALUES = array("Q"), array("d")
 
 
 def no_samples() -> Samples:
-    return array("Q"), array("d")
+    return _NO_TIMES[:], _NO_VALUES[:]  # quicker than calling the class
 
 
 class Timeline:
@@ -40,7 +41,7 @@ class Timeline:
 
     def __init__(self, chunks: list[chunk_loops.Chunk]) -> None:
         self.chunks, self.tail = chunks, chunks[-1]
-        self.older_bytes = _bytes_of(chunks[:-1])
+        self.older_bytes = _bytes_of(chunks[:-1]) if len(chunks) > 1 else 0
         """The memory of all chunks but the tail."""
 
     def copied(self) -> Timeline:
@@ -75,6 +76,9 @@ class Timeline:
 
     def put(self, time: int, value: float, chunk_size: int) -> None:
         """Insert or replace a sample, which is not later than the last one."""
+        if time == self.tail.last_time and self.tail.size <= chunk_size * SPLIT_FACTOR:
+            self.tail.replace_last(value)
+            return
         index = self.index_of(time)
         chunk = self.chunks[index]
         if chunk.size > chunk_size * SPLIT_FACTOR and chunk.count > 1:
@@ -109,7 +113,7 @@ class Timeline:
 
 
 def _bytes_of(chunks: list[chunk_loops.Chunk]) -> int:
-    return sum(CHUNK_OVERHEAD + (chunk.bits >> 3) for chunk in chunks)
+    return sum([CHUNK_OVERHEAD + (chunk.bits >> 3) for chunk in chunks])
 
 
 def bounded(chunk: chunk_loops.Chunk) -> list[chunk_loops.Chunk]:
@@ -149,19 +153,28 @@ class Reader:
         return self._samples
 
     def _indexes(self, low: int, high: int) -> range:
-        return range(self._timeline.index_of(low), self._timeline.index_of(high) + 1)
+        timeline = self._timeline
+        if low >= timeline.tail.first_time or len(timeline.chunks) == 1:  # most reads want recent samples
+            return range(len(timeline.chunks) - 1, len(timeline.chunks))
+        return range(timeline.index_of(low), timeline.index_of(high) + 1)
 
     def batches(self, low: int, high: int, is_reversed: bool = False) -> Iterator[Samples]:
         """Yield the samples from `low` to `high`, a chunk at a time. The caller may change them."""
-        low = max(low, self.earliest)
-        for index in self._indexes(low, high)[:: -1 if is_reversed else 1]:
-            times, values = self._decoded(index)
-            start, end = bisect_left(times, low), bisect_right(times, high)
-            if start < end:
+        if low < self.earliest:
+            low = self.earliest
+        indexes = self._indexes(low, high)
+        for index in reversed(indexes) if is_reversed else indexes:
+            chunk = self._timeline.chunks[index]
+            if low <= chunk.first_time and chunk.last_time <= high and chunk is not self._chunk:
+                times, values = chunk.samples()
+            else:
+                times, values = self._decoded(index)
+                start, end = bisect_left(times, low), bisect_right(times, high)
                 times, values = times[start:end], values[start:end]
-                if is_reversed:
-                    times.reverse()
-                    values.reverse()
+            if is_reversed:
+                times.reverse()
+                values.reverse()
+            if times:
                 yield times, values
 
     def samples(self, low: int, high: int, is_reversed: bool = False) -> Iterator[Sample]:
@@ -175,7 +188,9 @@ class Reader:
         return (times[at], values[at]) if at >= 0 and times[at] >= self.earliest else None
 
     def at_or_after(self, time: int) -> Sample | None:
-        time = max(time, self.earliest)
+        time, first = max(time, self.earliest), self._timeline.chunks[0]
+        if time <= first.first_time and first.count:
+            return first.first_time, first.first_value
         index = bisect_left(self._timeline.chunks, time, key=_last_time)
         if index == len(self._timeline.chunks) or not self._timeline.tail.count:
             return None

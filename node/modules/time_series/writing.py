@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from math import isnan
+from itertools import chain
+from math import isnan, nan
 
 from shoal.node.modules.time_series.compaction import follow_append, follow_change
 from shoal.node.modules.time_series.late_runs import LateRuns
@@ -11,10 +12,10 @@ from shoal.node.modules.time_series.loops import sample_text_loops
 from shoal.node.modules.time_series.managing import create_for_sample, default_policy
 from shoal.node.modules.time_series.options import Options, wrong_arity
 from shoal.node.modules.time_series.range_query import parse_interval
-from shoal.node.modules.time_series.series import COUNTED_BITS, Series, as_series, changed_series
+from shoal.node.modules.time_series.series import COUNTED_BITS, WRONG_TYPE, Series, changed_series
 from shoal.node.modules.time_series.timeline import Sample
 from shoal.node.modules.time_series.write_limit import check_change, check_samples
-from shoal.plugin import Call, CommandError, Reply, Value, require_float, require_integer
+from shoal.plugin import Call, CommandError, Database, Reply, Value, require_float, require_integer
 
 _NOT_A_SERIES = "ERR TSDB: the key is not a TSDB key"
 _DUPLICATE = "ERR TSDB: Error at upsert, update is not supported when DUPLICATE_POLICY is set to BLOCK mode"
@@ -23,6 +24,7 @@ _BEYOND_RETENTION = (
     "ERR TSDB: When a series has compactions, deleting samples or compaction buckets"
     " beyond the series retention period is not possible"
 )
+_SHORT_NUMBER = 32
 
 parse_timestamp, parse_value = sample_text_loops.parse_timestamp, sample_text_loops.parse_value
 
@@ -65,10 +67,13 @@ def _store(
         return True
     if time < series.earliest:
         raise CommandError("ERR TSDB: Timestamp is older than retention")
-    if policy != b"last" and (old := series.reader().at_or_after(time)) is not None and old[0] == time:
-        if isnan(old[1]) and policy in (b"min", b"max", b"sum") and not call.is_replaying:
+    if policy != b"last" and (old := _value_at(series, time)) is not None:
+        if isnan(old) and policy in (b"min", b"max", b"sum") and not call.is_replaying:
             raise CommandError(_DUPLICATE_NAN)
-        value = _merged(policy, old[1], value)
+        value = _merged(policy, old, value)
+    if not series.rules:
+        series.put(time, value)
+        return True
     check_change(call, series, time)
     if runs is None:
         series.put(time, value)
@@ -80,32 +85,42 @@ def _store(
     return True
 
 
+def _value_at(series: Series, time: int) -> float | None:
+    if time == series.timeline.tail.last_time:
+        return series.timeline.tail.last_value
+    found = series.reader().at_or_after(time)
+    return found[1] if found is not None and found[0] == time else None
+
+
 def _merged(policy: bytes, old: float, new: float) -> float:
     if policy == b"block":
         raise CommandError(_DUPLICATE)
     return {b"first": old, b"min": min(new, old), b"max": max(new, old), b"sum": old + new}[policy]
 
 
+def _append(db: Database, key: bytes, series: Series, time: int, value: float, event: str) -> bool:
+    """A shortcut for `_store` and `changed`. It takes a later sample that fits in the last chunk."""
+    tail = series.timeline.tail
+    previous, bits = tail.last_time, tail.bits
+    if time <= previous or series.ignored_time or not tail.append(time, value):
+        return False
+    if series.rules:
+        follow_append(db, series, previous, time, value)
+    if tail.bits ^ bits < COUNTED_BITS:
+        db.changed_in_place(key, event)
+    else:
+        db.changed(key, event)
+    return True
+
+
 def add(call: Call, key: bytes, timestamp: bytes, text: bytes, *words: bytes) -> Reply:
-    """Handles the usual sample itself: a later one that fits in the last chunk, where no policy matters."""
     db, value = call.db, parse_value(text)
     series = db.for_change(key)
-    if type(series) is Series and not (words or series.ignored_time or isnan(value)):
-        tail, is_now = series.timeline.tail, timestamp == b"*"
-        time, previous, bits = (
-            call.now_ms if is_now else parse_timestamp(timestamp),
-            tail.last_time,
-            tail.bits,
-        )
-        if time > previous and tail.append(time, value):
-            if series.rules:
-                follow_append(db, series, previous, time, value)
-            if is_now:
+    if type(series) is Series and not (words or isnan(value)):
+        time = call.now_ms if timestamp == b"*" else parse_timestamp(timestamp)
+        if _append(db, key, series, time, value, "ts.add"):
+            if timestamp == b"*" and call.keyspace.is_propagating:
                 call.propagate(b"TS.ADD", key, b"%d" % time, text)
-            if tail.bits ^ bits < COUNTED_BITS:
-                db.changed_in_place(key, "ts.add")
-            else:
-                db.changed(key, "ts.add")
             return time
     return _add(call, key, series, timestamp, text, words)
 
@@ -125,7 +140,7 @@ def _add(
         policy, is_rewritten = default_policy(call), True
     if not _store(call, series, time, value, policy):
         return series.timeline.tail.last_time
-    if is_rewritten:
+    if is_rewritten and call.keyspace.is_propagating:
         call.propagate(b"TS.ADD", key, b"%d" % time, text, b"ON_DUPLICATE", policy)
     db.changed(key, "ts.add")
     return time
@@ -138,7 +153,7 @@ def add_many(call: Call, *words: bytes) -> Reply:
     """
     if len(words) % 3:
         raise wrong_arity("ts.madd")
-    db, keys, stored, policies = call.db, words[::3], [], []
+    db, keys, stored = call.db, words[::3], []
     found = {key: each for key in dict.fromkeys(keys) if type(each := db.peek(key)) is Series}
     is_one_by_one = any(each.policy is None or each.source in found for each in found.values())
     check_samples(call, found, keys, words[1::3], not is_one_by_one)
@@ -149,64 +164,89 @@ def add_many(call: Call, *words: bytes) -> Reply:
             time, value = _parse_sample(call, timestamp, text)
             if type(series := db.for_change(key)) is not Series:
                 raise CommandError(_NOT_A_SERIES)
-            if _store(call, series, time, value, policy := series.policy or default_policy(call), runs):
+            policy = series.policy or default_policy(call)
+            if series.rules or not _append(db, key, series, time, value, "ts.add"):
+                if not _store(call, series, time, value, policy, runs):
+                    replies.append(series.timeline.tail.last_time)
+                    continue
                 db.changed(key, "ts.add")
-                stored.append((key, b"%d" % time, text))
-                policies.append(policy)
-                replies.append(time)
-            else:
-                replies.append(series.timeline.tail.last_time)
+            stored.append((key, time, text, policy))
+            replies.append(time)
         except CommandError as error:
             replies.append(CommandError(error.text))  # without the traceback, which refers to the list
-    if runs is None:
-        for sample, policy in zip(stored, policies, strict=True):
-            call.propagate(b"TS.ADD", *sample, b"ON_DUPLICATE", policy)
-    elif stored:
+    if runs is not None:
         runs.finish()
-        call.propagate(b"TS.MADD", *(word for sample in stored for word in sample))
+    if stored and call.keyspace.is_propagating:
+        _propagate_samples(call, stored, is_one_by_one)
     return replies
 
 
+def _propagate_samples(
+    call: Call, stored: list[tuple[bytes, int, bytes, bytes]], is_one_by_one: bool
+) -> None:
+    if is_one_by_one:
+        for key, time, text, policy in stored:
+            call.propagate(b"TS.ADD", key, b"%d" % time, text, b"ON_DUPLICATE", policy)
+    else:
+        samples = [(key, b"%d" % time, text) for key, time, text, _ in stored]
+        call.propagate(b"TS.MADD", *chain.from_iterable(samples))
+
+
 def increase(call: Call, key: bytes, amount: bytes, *words: bytes) -> Reply:
-    return _change_by(call, key, amount, Options("ts.incrby", words), 1)
+    return _change_by(call, key, amount, words, "ts.incrby", 1)
 
 
 def decrease(call: Call, key: bytes, amount: bytes, *words: bytes) -> Reply:
-    return _change_by(call, key, amount, Options("ts.decrby", words), -1)
+    return _change_by(call, key, amount, words, "ts.decrby", -1)
 
 
-def _change_by(call: Call, key: bytes, amount: bytes, options: Options, sign: int) -> Reply:
+def _change_by(
+    call: Call, key: bytes, amount: bytes, words: Sequence[bytes], command: str, sign: int
+) -> Reply:
     db = call.db
-    series = None if db.peek(key) is None else as_series(db.for_change(key))
-    change = sign * require_float(amount, "ERR TSDB: invalid increase/decrease value")
-    (timestamp,) = options.operands(b"TIMESTAMP", 1) if b"TIMESTAMP" in options else (b"*",)
-    if (time := parse_timestamp(timestamp)) < 0:
-        time = _present_time(call, timestamp)
+    series = db.for_change(key)
+    if series is not None and type(series) is not Series:
+        raise CommandError(WRONG_TYPE)
+    change = parse_value(amount) if len(amount) <= _SHORT_NUMBER else nan
+    if isnan(change) or not change:  # an amount may have more forms than a value, and must not underflow
+        change = require_float(amount, "ERR TSDB: invalid increase/decrease value")
+    time = _time_among(call, Options(command, words)) if words else db.keyspace.now_ms
     if series is None:
-        series = create_for_sample(call, key, options)
+        series = create_for_sample(call, key, Options(command, words))
     tail = series.timeline.tail
     if time < tail.last_time:
         raise CommandError("TSDB: timestamp must be equal to or higher than the maximum existing timestamp")
     if isnan(tail.last_value) and not call.is_replaying:
         raise CommandError("ERR TSDB: cannot increment/decrement NaN value")
-    if not _store(call, series, time, tail.last_value + change, b"last"):
-        return tail.last_time
-    call.propagate(options.command.upper().encode(), key, amount, b"TIMESTAMP", b"%d" % time)
-    db.changed(key, options.command)
+    if not _append(db, key, series, time, value := tail.last_value + sign * change, command):
+        if not _store(call, series, time, value, b"last"):
+            return tail.last_time
+        db.changed(key, command)
+    if call.keyspace.is_propagating:
+        call.propagate(command.upper().encode(), key, amount, b"TIMESTAMP", b"%d" % time)
     return time
+
+
+def _time_among(call: Call, options: Options) -> int:
+    (timestamp,) = options.operands(b"TIMESTAMP", 1) if b"TIMESTAMP" in options else (b"*",)
+    time = parse_timestamp(timestamp)
+    return time if time >= 0 else _present_time(call, timestamp)
 
 
 def delete(call: Call, key: bytes, start: bytes, end: bytes) -> Reply:
     low, high = parse_interval(start, end)
     db = call.db
     series = changed_series(db, key)
-    if any(bucket.start_of(low) < series.earliest for bucket in series.rules_in_force(db).values()):
+    if series.rules and any(
+        bucket.start_of(low) < series.earliest for bucket in series.rules_in_force(db).values()
+    ):
         raise CommandError(_BEYOND_RETENTION)
     if low > high:
         return 0
     check_change(call, series, low, high)
     previous = series.timeline.tail.last_time
     count = series.timeline.delete(low, high)
-    follow_change(db, series, previous, low, high, series.rules)
+    if series.rules:
+        follow_change(db, series, previous, low, high, series.rules)
     db.changed(key, "ts.del")
     return count

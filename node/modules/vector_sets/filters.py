@@ -33,12 +33,14 @@ MAX_ATTRIBUTES_BYTES = 4 << 20
 """Decoded, they can take a hundred times as much."""
 
 _UNITS_PER_STEP = 5
-_NUMBER = rb"-?\d++\.?+\d*+(?:[eE]\d++)?+(?![\d.eE])"
+# Early releases of Python 3.11 keep what a failed round of a possessive group has read, if the round has a
+# repeat or a lookahead. So such a group is atomic here.
+_NUMBER = rb"-?\d++\.?+\d*+(?>(?:[eE]\d++)?)(?![\d.eE])"
 _STRING = rb"""\"(?:[^"\\]|\\.)*+"|'(?:[^'\\]|\\.)*+'"""
 _LITERAL = re.compile(b"%b|%b" % (_NUMBER, _STRING), re.DOTALL)
 _OPERAND = re.compile(
     rb"\s*+(?:(?P<literal>%b)|\.(?P<field>[\w-]+)|(?P<null>null)|(?P<prefix>\(|!|not)"
-    rb"|\[(?P<list>(?:\s*+(?:%b)\s*+(?:,|(?=\])))*+)\s*+\])" % (_LITERAL.pattern, _LITERAL.pattern),
+    rb"|\[(?P<list>(?>(?:\s*+(?:%b)\s*+(?:,|(?=\])))*))\s*+\])" % (_LITERAL.pattern, _LITERAL.pattern),
     re.DOTALL,
 )
 _OPERATOR = re.compile(rb"\s*+(\*\*|[<>=!]=|&&|\|\||and|or|in|[-+*/%<>)])")

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import math
 import struct
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from enum import IntEnum
 from functools import lru_cache
 from typing import Any
@@ -25,7 +25,8 @@ LINKS = 16
 """A record names this many older elements that were nearest when it was added. See `stored_form.py`."""
 TAIL = struct.Struct(f"<ffQ{LINKS}I")
 """Follows the code: the norm, the range of Q8, the id, and how much smaller the id of each link is, or 0."""
-_SCALE_BYTES = 8
+_SCALE_BYTES = _ID_BYTES = 8
+_Q8_SQUARED = np.float32(127 * 127)
 
 
 class Quantization(IntEnum):
@@ -44,7 +45,8 @@ class Layout:
         element, count = [("<f4", dimensions), ("i1", dimensions), ("u1", (dimensions + 63) // 64 * 8)][
             quantization
         ]
-        self.code_bytes = np.dtype(element).itemsize * count
+        self._element = np.dtype(element)
+        self.code_bytes = self._element.itemsize * count
         self._dtype = np.dtype(
             [("code", element, (count,)), ("norm", "<f4"), ("range", "<f4"), ("rest", f"V{TAIL.size - 8}")]
         )
@@ -78,9 +80,12 @@ class Layout:
     def tail(self, record: bytes) -> tuple[Any, ...]:
         return TAIL.unpack_from(record, self.code_bytes)
 
+    def ids(self, records: Iterable[bytes]) -> list[int]:
+        start = self.code_bytes + _SCALE_BYTES
+        return [int.from_bytes(record[start : start + _ID_BYTES], "little") for record in records]
+
     def code(self, record: bytes) -> NDArray[Any]:
-        code: NDArray[Any] = np.frombuffer(record, self._dtype)["code"][0]
-        return code
+        return np.frombuffer(record, self._element, self.code_bytes // self._element.itemsize)
 
     def shape(self, links: int, effort: int) -> Shape:
         if self.quantization is Quantization.bin:
@@ -109,14 +114,14 @@ class Layout:
     @np.errstate(all="ignore")
     def distances(self, query: bytes, records: Sequence[bytes]) -> Vector:
         """The cosine distance of each record from the query, between 0 and 2."""
-        rows, (wanted,) = np.frombuffer(b"".join(records), self._dtype), np.frombuffer(query, self._dtype)
+        rows, wanted = np.frombuffer(b"".join(records), self._dtype), self.code(query)
         if self.quantization is Quantization.bin:
-            different = np.unpackbits(rows["code"] ^ wanted["code"], axis=1).sum(axis=1, dtype=np.float32)
+            different = np.unpackbits(rows["code"] ^ wanted, axis=1).sum(axis=1, dtype=np.float32)
             products = 1 - different * np.float32(2 / self.dimensions)
         else:
-            products = rows["code"].astype(np.float32, copy=False) @ wanted["code"].astype(np.float32)
+            products = rows["code"].astype(np.float32, copy=False) @ wanted.astype(np.float32)
             if self.quantization is Quantization.int8:
-                products *= rows["range"] * (wanted["range"] / np.float32(127 * 127))
+                products *= rows["range"] * (np.float32(self.tail(query)[1]) / _Q8_SQUARED)
         distances: Vector = np.fmax(np.fmin(1 - products, 2), 0)  # a loaded vector may have NaNs
         return distances
 

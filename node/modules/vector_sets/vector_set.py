@@ -51,7 +51,7 @@ class VectorSet(ModuleValue):
 
     def put(self, name: bytes, record: bytes, effort: int) -> bool:
         """Add an element or replace its vector. Returns whether it is new."""
-        linked_ids = [self.layout.tail(self.records[row])[2] for row in self._rows_to_link(record)]
+        linked_ids = self.layout.ids(self._records_of(self._rows_to_link(record)))
         self.last_id += 1
         record = self.layout.with_links(record, self.last_id, linked_ids)
         row = self.rows.get(name)
@@ -109,15 +109,23 @@ class VectorSet(ModuleValue):
         return self.nearest_of(query, found[: 2 * count].tolist() + self.graph.unlinked().tolist(), count)
 
     def nearest_of(self, query: bytes, rows: Sequence[int], count: int) -> tuple[list[int], list[float]]:
-        step, records = max(_SCANNED_BYTES // self.layout.record_bytes, 1), self.records
+        step = max(_SCANNED_BYTES // self.layout.record_bytes, 1)
         parts = [
-            self.layout.distances(query, [records[row] for row in rows[start : start + step]])
+            self.layout.distances(query, self._records_of(rows[start : start + step]))
             for start in range(0, max(len(rows), 1), step)
         ]
-        distances = np.concatenate(parts)
-        best = np.argpartition(distances, count)[:count] if count < len(rows) // 4 else np.arange(len(rows))
-        best = best[distances[best].argsort(kind="stable")[:count]]
+        distances = parts[0] if len(parts) == 1 else np.concatenate(parts)
+        if count < len(rows) // 4:
+            best = distances.argpartition(count)[:count]
+            best = best[distances[best].argsort(kind="stable")]
+        else:
+            best = distances.argsort(kind="stable")[:count]
         return [rows[index] for index in best.tolist()], distances[best].tolist()
+
+    def _records_of(self, rows: Sequence[int]) -> list[bytes]:
+        if isinstance(rows, range):
+            return self.records[rows.start : rows.stop : rows.step]
+        return list(map(self.records.__getitem__, rows))
 
     def _rows_to_link(self, record: bytes) -> list[int]:
         if self.graph.linked > MIN_ROWS:

@@ -1,4 +1,6 @@
+from shoal.node.dataset.types.values import Value
 from shoal.node.persistence.rdb_batches import decode_batch as decode_batch
 from shoal.node.persistence.rdb_source import RdbSource
 
+def decode_value(body: bytes) -> Value | None: ...
 def read_elements(source: RdbSource, items: list[bytes], limit: int, has_scores: bool) -> int: ...

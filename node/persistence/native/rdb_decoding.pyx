@@ -4,29 +4,34 @@ It reports no errors. It stops before anything that is unusual, incomplete or co
 continues from there.
 """
 
+cimport cython
 from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_FromStringAndSize
-from libc.math cimport isnan
 from libc.stdint cimport int8_t, int16_t, int32_t, int64_t, uint8_t, uint64_t
 from libc.string cimport memcpy
 
+from shoal.node.dataset.native cimport listpack_loops, table
+from shoal.node.dataset.native.btree_builder cimport TreeBuilder
+from shoal.node.dataset.native.btree_items cimport MAX_INLINE_BYTES, Item, set_text
 from shoal.node.dataset.native.key_entry cimport NO_EXPIRY, SHORT_BYTES
+from shoal.node.dataset.native.listpack_texts cimport text_at
+from shoal.node.dataset.native.lists cimport ListValue
+from shoal.node.dataset.native.sorted_sets cimport SortedSet
 from shoal.node.dataset.native.string_batch cimport UNKNOWN, StringBatch, StringRecord
+from shoal.node.dataset.native.table_mapping cimport TableMapping
+from shoal.node.dataset.native.table_values cimport HashValue, SetValue
 from shoal.node.resp.native.buffer cimport (
-    MAX_INTEGER_BYTES, Slice, format_integer, parse_integer, slice_of, to_bytes,
+    MAX_INTEGER_BYTES, Buffer, Slice, format_integer, parse_integer, release, reserve, slice_of, to_bytes,
 )
 
 from shoal.node.dataset.algorithms.numbers import parse_float
-from shoal.node.dataset.native.listpack_loops import elements as elements_of
-from shoal.node.dataset.native.lists import ListValue
-from shoal.node.dataset.native.sorted_sets import SortedSet
-from shoal.node.dataset.native.table_values import HashValue, SetValue
+from shoal.node.dataset.structures import listpack
 from shoal.node.persistence import rdb_format as rdb
 
 cdef int EXPIRY_MS = rdb.EXPIRY_MS, IDLE = rdb.IDLE, FREQUENCY = rdb.FREQUENCY
 cdef int STRING = rdb.STRING, LIST = rdb.LIST, SET = rdb.SET, HASH = rdb.HASH, SORTED_SET = rdb.SORTED_SET
 cdef int LIST_NODES = rdb.LIST_QUICKLIST_2, PACKED_NODE = rdb.PACKED_NODE, SET_INTSET = rdb.SET_INTSET
 cdef int SET_LISTPACK = rdb.SET_LISTPACK, HASH_LISTPACK = rdb.HASH_LISTPACK
-cdef int SORTED_SET_LISTPACK = rdb.SORTED_SET_LISTPACK
+cdef int SORTED_SET_LISTPACK = rdb.SORTED_SET_LISTPACK, LISTPACK_HEADER_BYTES = listpack.HEADER_BYTES
 
 cdef enum:
     # The first byte of a length or a string
@@ -70,6 +75,7 @@ def decode_batch(bytes data not None, Py_ssize_t position):
     cdef StringBatch strings = StringBatch()
     cdef char[SHORT_BYTES] key_space, value_space
     cdef StringRecord record
+    cdef Elements elements = Elements()
     cdef int kind
     values = []
     while position < stop:
@@ -81,8 +87,8 @@ def decode_batch(bytes data not None, Py_ssize_t position):
         record.value = _read_short_string(&source, value_space) if kind == STRING else Slice(b"", 0)
         if kind != STRING or source.has_failed:
             source, record.value.size = before, 0
-            value = _read_value(&source, kind)
-            if source.has_failed or not value:
+            value = _read_value(&source, kind, elements)
+            if source.has_failed or value is None:
                 break
         strings.add(&record)
         values.append(value)
@@ -107,116 +113,181 @@ cdef int _read_attributes(Source* source, StringRecord* record) noexcept:
 # Where these functions return None, the value is left to Python.
 
 
-cdef object _read_value(Source* source, int kind):
+def decode_value(bytes body not None):
+    """Decode exactly one type byte and value."""
+    cdef Source source = _source_at(body, 0)
+    cdef int kind = _read_byte(&source)
+    value = _read_value(&source, kind, Elements())
+    return None if source.has_failed or source.rest.size else value
+
+
+@cython.final
+@cython.internal
+cdef class Elements:
+    """The strings and scores of one container. Most strings are borrowed from the input."""
+
+    cdef Buffer texts, scores
+    cdef Py_ssize_t count
+    cdef list owners  # of the other strings
+
+    def __cinit__(self):
+        self.owners = []
+
+    def __dealloc__(self):
+        release(&self.texts)
+        release(&self.scores)
+
+    cdef int clear(self) except -1:
+        self.count = 0
+        if self.owners:
+            self.owners = []
+
+    cdef Slice* extend(self, Py_ssize_t count) except NULL:
+        """Add `count` strings, and return the first. The caller sets them."""
+        self.count += count
+        reserve(&self.scores, self.count * sizeof(double))
+        return <Slice*>reserve(&self.texts, self.count * sizeof(Slice)) + self.count - count
+
+    cdef Slice keep(self, bytes text) except *:
+        self.owners.append(text)
+        return slice_of(text)
+
+    cdef char* space_for_numbers(self, Py_ssize_t count) except NULL:
+        return <char*>self.keep(PyBytes_FromStringAndSize(NULL, count * MAX_INTEGER_BYTES)).data
+
+    cdef bint read(self, Source* source, int per_element, bint has_scores) except -1:
+        cdef int64_t index, count = _read_length(source)
+        cdef uint64_t bits
+        if not 0 < count <= MAX_ELEMENTS:
+            return False
+        cdef Slice* texts = self.extend(count * per_element)
+        for index in range(self.count):
+            if source.rest.size and <uint8_t>source.rest.data[0] >= INTEGER_8_BITS:
+                texts[index] = self.keep(_read_string(source))
+            else:
+                texts[index] = _take(source, _read_length(source))
+            if has_scores:
+                bits = _read_little_endian(source, SCORE_BYTES)
+                memcpy(<double*>self.scores.data + index, &bits, SCORE_BYTES)
+            if source.has_failed:
+                return False
+        return True
+
+    cdef bint read_listpack(self, Source* source) except -1:
+        cdef Slice blob = self.keep(_read_string(source))
+        cdef const uint8_t* data = <const uint8_t*>blob.data
+        if source.has_failed or blob.size <= LISTPACK_HEADER_BYTES:
+            return False
+        cdef Py_ssize_t index, end, following, at = LISTPACK_HEADER_BYTES, count = data[4] | data[5] << 8
+        if not 0 < count <= MAX_ELEMENTS - self.count:
+            return False
+        cdef Slice* texts = self.extend(count)
+        cdef char* space = self.space_for_numbers(count)
+        try:
+            end = listpack_loops._checked_end(data, blob.size)
+            for index in range(count):
+                following = listpack_loops._checked_following(data, at, end)
+                texts[index], at = text_at(data, at, space + index * MAX_INTEGER_BYTES), following
+        except ValueError:
+            return False
+        return at == end
+
+    cdef bint read_nodes(self, Source* source) except -1:
+        cdef int64_t _, count = _read_length(source)
+        if not 0 < count <= MAX_NODES:
+            return False
+        for _ in range(count):
+            if not (_accept(source, PACKED_NODE) and self.read_listpack(source)):
+                return False
+        return True
+
+    cdef bint read_intset(self, Source* source) except -1:
+        cdef bytes blob = _read_string(source)
+        cdef Source inner = Source(slice_of(blob), source.has_failed)
+        cdef int64_t width = _read_little_endian(&inner, 4), count = _read_little_endian(&inner, 4)
+        cdef int64_t index, number, previous = 0
+        if inner.has_failed or width not in (2, 4, 8) or inner.rest.size != width * count:
+            return False
+        if not 0 < count <= MAX_ELEMENTS:
+            return False
+        cdef Slice* texts = self.extend(count)
+        cdef char* space = self.space_for_numbers(count)
+        for index in range(count):
+            number = <int64_t>(_read_little_endian(&inner, width) << 64 - 8 * width) >> 64 - 8 * width
+            if index and number <= previous:
+                return False
+            texts[index], previous = format_integer(space + index * MAX_INTEGER_BYTES, number), number
+        return True
+
+    cdef bint separate_scores(self) except -1:
+        """Turn every second string into the score of the one before it."""
+        cdef Slice* texts = <Slice*>self.texts.data
+        cdef double* scores = <double*>self.scores.data
+        cdef Py_ssize_t index
+        cdef int64_t number
+        if self.count % 2:
+            return False
+        self.count //= 2
+        for index in range(self.count):
+            texts[index] = texts[2 * index]
+            if parse_integer(texts[2 * index + 1], &number):
+                scores[index] = number
+            elif (score := parse_float(to_bytes(texts[2 * index + 1]))) is not None:
+                scores[index] = score
+            else:
+                return False
+        return True
+
+
+cdef object _read_value(Source* source, int kind, Elements elements):
     if kind == STRING:
         return _read_string(source)
-    if kind == SORTED_SET:
-        return _read_sorted_set(source)
+    if not _read_container(source, kind, elements):
+        return None
     if kind == LIST or kind == LIST_NODES:
-        items = _read_strings(source, 1) if kind == LIST else _read_nodes(source)
-        return items and ListValue(items)
-    if kind == SET or kind == SET_INTSET:
-        return _set(_read_strings(source, 1) if kind == SET else _read_intset(source))
+        return _list(elements)
     if kind == HASH or kind == HASH_LISTPACK:
-        return _hash(_read_strings(source, 2) if kind == HASH else _read_listpack(source))
-    if kind == SET_LISTPACK:
-        return _set(_read_listpack(source))
-    return _sorted_set_in_text(_read_listpack(source)) if kind == SORTED_SET_LISTPACK else None
+        return None if elements.count % 2 else _table(HashValue.__new__(HashValue), elements)
+    if kind == SORTED_SET or kind == SORTED_SET_LISTPACK:
+        return _sorted_set(elements)
+    return _table(SetValue.__new__(SetValue), elements)
 
 
-cdef object _set(list members):
-    value = members and SetValue.of(members)
-    return value if value and len(value) == len(members) else None
+cdef bint _read_container(Source* source, int kind, Elements elements) except -1:
+    elements.clear()
+    if kind == LIST or kind == SET or kind == HASH or kind == SORTED_SET:
+        return elements.read(source, 2 if kind == HASH else 1, kind == SORTED_SET)
+    if kind == SET_LISTPACK or kind == HASH_LISTPACK:
+        return elements.read_listpack(source)
+    if kind == SORTED_SET_LISTPACK:
+        return elements.read_listpack(source) and elements.separate_scores()
+    if kind == LIST_NODES:
+        return elements.read_nodes(source)
+    return kind == SET_INTSET and elements.read_intset(source)
 
 
-cdef object _hash(list items):
-    if not items or len(items) % 2:
-        return None
-    value = HashValue()
-    return value if 2 * value.put_pairs(items) == len(items) else None
+cdef object _list(Elements elements):
+    cdef ListValue value = ListValue.__new__(ListValue)
+    cdef TreeBuilder builder = TreeBuilder.__new__(TreeBuilder)
+    cdef Slice text
+    cdef Item item
+    item.key = item.value = 0
+    for text in (<Slice*>elements.texts.data)[:elements.count]:
+        _owner = set_text(&item, text, None, MAX_INLINE_BYTES)
+        builder.append(&item)
+    value.elements = builder.finish()
+    return value
 
 
-cdef object _sorted_set(list members, list scores):
-    value = SortedSet.restored(members, scores)
-    return value if len(value) == len(members) else None
+cdef object _table(TableMapping value, Elements elements):
+    cdef Py_ssize_t size = elements.count // (1 + value.data.has_values)
+    return value if table.fill(&value.data, <Slice*>elements.texts.data, size) else None
 
 
-cdef object _read_sorted_set(Source* source):
-    cdef int64_t _, count = _read_length(source)
-    cdef uint64_t bits
-    cdef double score = 0
-    if count > MAX_ELEMENTS:
-        return None
-    members, scores = [], []
-    for _ in range(count):
-        members.append(_read_string(source))
-        bits = _read_little_endian(source, SCORE_BYTES)
-        memcpy(&score, &bits, SCORE_BYTES)
-        if source.has_failed or isnan(score):
-            return None
-        scores.append(score)
-    return _sorted_set(members, scores)
-
-
-cdef object _sorted_set_in_text(list items):
-    cdef int64_t number
-    if not items or len(items) % 2:
-        return None
-    scores = [
-        <double>number if parse_integer(slice_of(text), &number) else parse_float(text)
-        for text in items[1::2]
-    ]
-    return None if None in scores else _sorted_set(items[::2], scores)
-
-
-cdef list _read_strings(Source* source, int per_element):
-    cdef int64_t _, count = _read_length(source)
-    if count > MAX_ELEMENTS:
-        return None
-    items = []
-    for _ in range(count * per_element):
-        items.append(_read_string(source))
-        if source.has_failed:
-            return None
-    return items
-
-
-cdef list _read_listpack(Source* source):
-    blob = _read_string(source)
-    try:
-        return None if source.has_failed else elements_of(blob)
-    except ValueError:
-        return None
-
-
-cdef list _read_nodes(Source* source):
-    cdef int64_t _, count = _read_length(source)
-    if count > MAX_NODES:
-        return None
-    items = []
-    for _ in range(count):
-        if not _accept(source, PACKED_NODE) or (node := _read_listpack(source)) is None:
-            return None
-        items += node
-    return items
-
-
-cdef list _read_intset(Source* source):
-    cdef bytes blob = _read_string(source)
-    cdef Source inner = Source(slice_of(blob), source.has_failed)
-    cdef int64_t width = _read_little_endian(&inner, 4), count = _read_little_endian(&inner, 4)
-    cdef int64_t _, number, previous = 0
-    cdef char[MAX_INTEGER_BYTES] space
-    if inner.has_failed or width not in (2, 4, 8) or inner.rest.size != width * count:
-        return None
-    members = []
-    for _ in range(count):
-        number = <int64_t>(_read_little_endian(&inner, width) << 64 - 8 * width) >> 64 - 8 * width
-        if members and number <= previous:
-            return None
-        members.append(to_bytes(format_integer(space, number)))
-        previous = number
-    return members
+cdef object _sorted_set(Elements elements):
+    cdef SortedSet value = SortedSet.__new__(SortedSet)
+    cdef double* scores = <double*>elements.scores.data
+    return value if value.fill(<Slice*>elements.texts.data, scores, elements.count) else None
 
 
 def read_elements(source, list items not None, limit, bint has_scores):
@@ -290,15 +361,19 @@ cdef bint _decompress(Slice packed, char* space, Py_ssize_t wanted) noexcept:
             literal = _take(&source, control + 1)
             if size + literal.size > wanted:
                 return False
-            memcpy(space + size, literal.data, literal.size)
+            if source.rest.size >= 32 and size + 32 <= wanted:  # a fixed size is faster
+                memcpy(space + size, literal.data, 32)
+            else:
+                memcpy(space + size, literal.data, literal.size)
             size += literal.size
             continue
         length = 2 + (control >> 5) + (_read_byte(&source) if control >> 5 == 7 else 0)
         distance = 1 + ((control & 31) << 8) + _read_byte(&source)
         if distance > size or size + length > wanted:
             return False
-        if length <= 16 <= distance and size + 16 <= wanted:  # a fixed size is faster
-            memcpy(space + size, space + size - distance, 16)
+        if distance >= 16 and size + length + 16 <= wanted:
+            for index in range(size, size + length, 16):
+                memcpy(space + index, space + index - distance, 16)
         else:
             for index in range(size, size + length):
                 space[index] = space[index - distance]
@@ -320,9 +395,10 @@ cdef inline int64_t _read_length(Source* source) noexcept:
 
 cdef inline uint64_t _read_little_endian(Source* source, int size) noexcept:
     cdef uint64_t number = 0
+    cdef Slice taken = _take(source, size)
     cdef int index
-    for index in range(size):
-        number |= <uint64_t>_read_byte(source) << 8 * index
+    for index in range(taken.size):
+        number |= <uint64_t><uint8_t>taken.data[index] << 8 * index
     return number
 
 

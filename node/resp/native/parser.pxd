@@ -10,6 +10,7 @@ cdef enum:
 
 
 cdef list take_command(Slice* rest)
+cdef Py_ssize_t missing_bytes(Slice data, Py_ssize_t max_count, Py_ssize_t max_bytes) noexcept
 
 
 cdef inline const char* parse_header(const char* at, const char* end, char mark, Py_ssize_t* length) noexcept:

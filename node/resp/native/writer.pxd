@@ -54,5 +54,9 @@ cdef inline int write_null(Buffer* out, int resp) except -1:
     return append(out, literal(b"_\r\n") if resp == 3 else literal(b"$-1\r\n"))
 
 
+cdef inline int write_null_array(Buffer* out, int resp) except -1:
+    return append(out, literal(b"_\r\n") if resp == 3 else literal(b"*-1\r\n"))
+
+
 cdef inline int write_ok(Buffer* out) except -1:
     return append(out, literal(b"+OK\r\n"))

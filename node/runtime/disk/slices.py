@@ -10,7 +10,9 @@ from shoal.node.runtime.system import System
 from shoal.node.server.config.config import Config
 
 SLICE_BYTES = 64 * 1024
-"""For loading and blocking saves, where latency does not matter."""
+"""For blocking saves, where latency does not matter."""
+LOADING_SLICE_BYTES = 256 * 1024
+"""The turn between two slices costs as much as loading about 10 KB."""
 
 STEP_BYTES = 8 * 1024
 BACKGROUND_SLICE_NS = 200_000
@@ -38,7 +40,7 @@ def background_slice(encoder: SnapshotEncoder, config: Config, system: System) -
 
 def bytes_to_load(config: Config) -> int:
     """The size of a slice during loading."""
-    return min(SLICE_BYTES, config.loading_process_events_interval_bytes)
+    return min(LOADING_SLICE_BYTES, config.loading_process_events_interval_bytes)
 
 
 async def between_slices(config: Config, has_failed: Callable[[], bool], system: System) -> None:

@@ -18,9 +18,10 @@ from posix.types cimport clockid_t
 from posix.uio cimport iovec, writev
 
 from shoal.node.resp.native.buffer cimport Slice, slice_of, to_bytes
+from shoal.node.runtime.native.acceptor cimport Acceptor
 from shoal.node.runtime.native.poller cimport LINGER_NS, Poller, is_readable
 from shoal.node.runtime.native.quick_writes cimport QuickWrites
-from shoal.node.runtime.native.system cimport EPOLLIN, recv, send
+from shoal.node.runtime.native.system cimport EPOLLOUT, recv, send
 from shoal.node.server.native.attributes cimport Attribute, attribute, load, store
 from shoal.node.server.native.client_input cimport NativeInput
 from shoal.node.server.native.dispatch cimport MAX_BATCH_COMMANDS
@@ -46,7 +47,7 @@ cdef Attribute OUT_BYTES = attribute(Session, "out_bytes")
 
 cdef enum:
     MAX_QUICK_BYTES = 128 * 1024
-    MAX_STAY_MS = 100
+    MAX_STAY_MS = 2000
     UNKNOWN = -1
     # A client's output is joined before it is sent, unless it has few pieces and they are long on average.
     MAX_PIECES = 64
@@ -60,10 +61,11 @@ cdef class EventLoop:
     cdef object _reactor, _server
     cdef NativeInput _input
     cdef QuickWrites _quick_writes
-    cdef dict _connections, _by_session
-    cdef list _outgoing
+    cdef dict _connections, _by_session, _callbacks
+    cdef list _outgoing, _closing
     cdef set _busy
     cdef Poller _poller
+    cdef Acceptor _acceptor
 
     # Reads wait here for `_run_reads`, so that their keys can be prefetched together.
     cdef bytearray _read_buffer
@@ -85,7 +87,9 @@ cdef class EventLoop:
         self._connections, self._by_session = reactor.connections, reactor.by_session
         self._outgoing, self._poller = reactor.server.outgoing, Poller(reactor.epoll)
         self._read_buffer, self._readers = bytearray(2 * READ_SIZE), [None] * MAX_BATCH_COMMANDS
+        self._callbacks = reactor.callbacks
         self._quick_writes = QuickWrites(reactor.server, reactor.node)
+        self._acceptor, self._closing = Acceptor(reactor), reactor.server.closing
         native_input.on_publish = self.publish
         if reactor.server.context.clock_ns is perf_counter_ns:  # the same clock, without a Python call
             native_input.dispatcher.timing.compiled_clock = _steady_ns
@@ -168,10 +172,14 @@ cdef class EventLoop:
         self._run_reads()
         self._needs_full_turn |= self._input.dispatcher.needs_full_turn
         if self._input.dispatcher.has_called_python:
-            self._input.dispatcher.has_called_python, self._asked_at_ns = False, UNKNOWN
+            self._asked_at_ns = UNKNOWN
+        if self._input.dispatcher.has_called_python or self._input.dispatcher.may_have_left_work:
+            self._input.dispatcher.has_called_python = self._input.dispatcher.may_have_left_work = False
             self._needs_full_turn = self._needs_full_turn or self._server.has_work_for_full_turn
         if not (is_full or self._needs_full_turn):
             self._finish_quick_turn()
+            if self._closing and not self._needs_full_turn:
+                self._needs_full_turn = not self._reactor.close_quitting()
             if not self._needs_full_turn:
                 return 0
         self._input.publish()
@@ -185,6 +193,7 @@ cdef class EventLoop:
     cdef int _finish_quick_turn(self) except -1:
         if self._quick_writes.propagate():
             self._send_replies()
+            self._needs_full_turn |= self._quick_writes.has_left_work()
         else:
             self._needs_full_turn = True
 
@@ -212,7 +221,11 @@ cdef class EventLoop:
         cdef char* buffer
         cdef Py_ssize_t size
         connection = self._connections.get(fd)
-        if connection is None or events != EPOLLIN:
+        if connection is None and self._acceptor.accept(fd):
+            return 0
+        if connection is None and fd in self._callbacks:
+            return self._call_back(fd)
+        if connection is None or events & EPOLLOUT:
             self._prepare_for_python()
             connection = self._reactor.handle_event(fd, events)
             if connection is None:
@@ -225,9 +238,29 @@ cdef class EventLoop:
         size = recv(fd, buffer, READ_SIZE, 0)
         if size >= 0:
             self._receive(connection, Slice(buffer, size))
-        elif errno != EAGAIN and errno != EINTR:
+            if size == READ_SIZE:
+                self._read_awaited(connection)
+        elif errno != EAGAIN and errno != EINTR and not self._reactor.close_if_at_rest(connection):
             self._prepare_for_python()
             self._reactor.close_session(connection.session)
+
+    cdef int _read_awaited(self, connection) except -1:
+        """Read on if a full read has ended in a long value. Growing it turn by turn would copy it often."""
+        self._run_reads()
+        cdef Py_ssize_t size = connection.session.parser.awaited
+        if not size or self._connections.get(load(connection, FD)) is not connection:
+            return 0
+        if len(self._read_buffer) < size:
+            self._read_buffer = bytearray(size)
+        if (size := recv(load(connection, FD), <char*>self._read_buffer, size, 0)) > 0:
+            self._add_read(load(connection, SESSION), Slice(<char*>self._read_buffer, size))
+
+    cdef int _call_back(self, int fd) except -1:
+        self._run_reads()
+        self._input.publish()
+        if not ((on_ready := self._callbacks.get(fd)) and on_ready()):
+            self._needs_full_turn = True
+        self._input.dispatcher.has_called_python = True
 
     cdef int _read_through(self, connection) except -1:
         """Read from a connection that decodes its input, as TLS does."""
@@ -243,8 +276,10 @@ cdef class EventLoop:
             self._run_reads()  # while `data` is alive
 
     cdef int _receive(self, connection, Slice data) except -1:
-        if 0 < data.size < READ_SIZE:
+        if 0 < data.size < READ_SIZE or (data.size and not _is_in_long_argument(connection)):
             return self._add_read(load(connection, SESSION), data)
+        if not data.size and self._reactor.close_if_at_rest(connection):
+            return 0
         self._prepare_for_python()
         if data.size:
             self._reactor.handle_full_read(connection, to_bytes(data))
@@ -308,6 +343,12 @@ cdef class EventLoop:
         if out:
             out[0] = out[0][sent:]
         return not out
+
+
+cdef bint _is_in_long_argument(connection) except -1:
+    """Whether Python is collecting one, so that it should read as much as it can."""
+    parser = connection.session.parser
+    return parser.lacking and not parser.awaited
 
 
 cdef Py_ssize_t _send_pieces(int fd, list out) except -2:

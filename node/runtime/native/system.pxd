@@ -26,6 +26,7 @@ cdef extern from * nogil:
     /* Other systems never run this loop, but it has to compile there. */
     struct epoll_event { unsigned events; struct { int fd; } data; };
     #define EPOLLIN 1
+    #define EPOLLOUT 4
     #define TFD_CLOEXEC 0
     #define epoll_wait(fd, events, count, timeout_ms) (errno = ENOSYS, -1)
     #define timerfd_create(clock_id, flags) (errno = ENOSYS, -1)
@@ -38,6 +39,7 @@ cdef extern from * nogil:
 
     enum:
         EPOLLIN
+        EPOLLOUT
         TFD_CLOEXEC
 
     int epoll_wait(int fd, epoll_event* events, int count, int timeout_ms)

@@ -9,15 +9,18 @@ from functools import partial
 
 import trio
 
-from shoal.node.runtime.network.listener import RETRY_AFTER_S, accept_forever, accept_some
+from shoal.node.runtime.network.listener import (
+    ACCEPT_SECONDS,
+    RETRY_AFTER_S,
+    accept_forever,
+    accept_some,
+    set_client_options,
+)
 from shoal.node.runtime.network.reactor import Reactor
 from shoal.node.runtime.network.sockets import ListeningFailed, Sockets, listen_for_clients
 from shoal.node.runtime.network.tls.clients import TlsClients
 
 OnSocket = Callable[[socket.socket], object]
-
-ACCEPT_SECONDS = 0.0003
-"""How long one turn accepts during a flood of connections."""
 
 
 class ClientListeners:
@@ -46,6 +49,10 @@ class ClientListeners:
                 undo.callback(port.move, *before)
             undo.pop_all()
 
+    def apply_keepalive(self) -> None:
+        for port in (self._plain, self._tls, self._sentinel):
+            port.apply_keepalive()
+
     def _accept_as_sentinel(self, sock: socket.socket) -> None:
         """The Sentinel port takes the node's passwords, so it uses TLS if any port does."""
         if self._config.tls_port:
@@ -55,6 +62,7 @@ class ClientListeners:
 
     def _watch(self, listening: socket.socket) -> None:
         self._reactor.register(listening, partial(self._accept_plain, listening))
+        self._reactor.client_listeners.add(listening.fileno())
 
     def _accept_plain(self, listening: socket.socket) -> None:
         reactor, limit = self._reactor, self._config.max_new_connections_per_cycle
@@ -92,6 +100,10 @@ class _Port:
         self._sockets = [sock for sock in sockets if sock.family != socket.AF_UNIX]
         for sock in sockets:
             self._start_accepting(sock)
+
+    def apply_keepalive(self) -> None:
+        for sock in self._sockets:
+            set_client_options(sock, self._config.tcp_keepalive)
 
     def move(self, bind: tuple[str, ...], number: int) -> None:
         """Listen on other addresses, or raise ListeningFailed and keep the old ones.

@@ -11,6 +11,7 @@ import errno
 import math
 import os
 import socket
+from collections.abc import Iterable, Iterator
 from contextlib import suppress
 from threading import Lock
 from typing import TYPE_CHECKING, Protocol
@@ -18,7 +19,7 @@ from typing import TYPE_CHECKING, Protocol
 import trio
 
 from shoal.cluster.bus.extensions import MalformedPacket
-from shoal.cluster.bus.messages import Message
+from shoal.cluster.bus.messages import Message, is_light_publish
 from shoal.cluster.bus.wire import MAX_PACKET_BYTES, FramingError, PacketReader, decode, encode
 from shoal.cluster.effects import CloseLink, Connect, Send
 from shoal.cluster.events import Event, LinkClosed, LinkConnected, MessageReceived
@@ -50,6 +51,9 @@ class BusHandler(Protocol):
 
     def cluster_event(self, event: Event) -> None:
         """Step the cluster state machine and perform its effects."""
+
+    def publishes_received(self, events: Iterable[MessageReceived]) -> None:
+        """`cluster_event` for consecutive messages that are `is_light_publish`."""
 
     def is_member(self, node_id: str) -> bool:
         """Whether the node with this id is known."""
@@ -122,13 +126,27 @@ class Bus:
 
     def send(self, effect: Send) -> None:
         """Send what the socket accepts now, before the next effect, and buffer the rest."""
-        link = self.links.get(effect.link)
+        self._send_packets(effect.link, self._encoded(effect.message))
+
+    def send_all(self, effects: Iterable[Send]) -> None:
+        """`send` with one system call for each link."""
+        packets: dict[int, list[bytes]] = {}
+        for effect in effects:
+            packets.setdefault(effect.link, []).append(self._encoded(effect.message))
+        for link_id, of_link in packets.items():
+            self._send_packets(link_id, b"".join(of_link))
+
+    def _encoded(self, message: Message) -> bytes:
+        if message is not self._last_message:  # a publish goes to every node
+            self._last_message, self._last_packet = message, encode(message)
+        return self._last_packet
+
+    def _send_packets(self, link_id: int, packets: bytes) -> None:
+        link = self.links.get(link_id)
         if link is None or link.socket is None or link.cancel_scope.cancel_called:
             return
-        if effect.message is not self._last_message:  # a publish goes to every node
-            self._last_message, self._last_packet = effect.message, encode(effect.message)
         with self._socket_lock:
-            is_sent = self._send_or_buffer(link, self._last_packet)
+            is_sent = self._send_or_buffer(link, packets)
         if not is_sent:
             link.writable.set()
             unsent = len(link.unsent)
@@ -283,25 +301,27 @@ class Bus:
                 continue
             except (OSError, FramingError):
                 return
-            packets = reader.feed(data)
-            while True:
-                try:
-                    packet = next(packets, None)
-                    message = decode(packet) if packet is not None else None
-                except MalformedPacket:
-                    continue
-                except FramingError:
-                    return
-                if message is None:
-                    break
+            publishes: list[MessageReceived] = []
+            for message in _decoded(reader.feed(data), link):
                 link.cancel_scope.deadline = math.inf
-                self.handler.cluster_event(MessageReceived(link.id, message, peer_ip, local_ip))
+                event = MessageReceived(link.id, message, peer_ip, local_ip)
+                if is_light_publish(message):
+                    publishes.append(event)
+                    continue
+                self._deliver(publishes)
+                self.handler.cluster_event(event)
                 if is_unknown and self._is_from_member(message):
                     is_unknown = False
                     self._unknown_peers.discard(link.cancel_scope)
                     reader.max_packet_bytes = MAX_PACKET_BYTES
                 if link.cancel_scope.cancel_called:
                     return
+            self._deliver(publishes)
+
+    def _deliver(self, publishes: list[MessageReceived]) -> None:
+        if publishes:
+            self.handler.publishes_received(publishes)
+            publishes.clear()
 
     def _is_from_member(self, message: Message) -> bool:
         return message.header is not None and self.handler.is_member(message.header.sender)
@@ -321,3 +341,16 @@ class Bus:
                 except OSError:
                     return
                 del link.unsent[:sent]
+
+
+def _decoded(packets: Iterator[bytes], link: BusLink) -> Iterator[Message]:
+    """Skips a malformed packet, and closes the link at a framing error."""
+    try:
+        for packet in packets:
+            try:
+                message = decode(packet)
+            except MalformedPacket:
+                continue
+            yield message
+    except FramingError:
+        link.close()

@@ -1,4 +1,4 @@
-"""Looks up the hostnames of nodes that are out of contact. See `cluster/membership/hostnames.py`."""
+"""Looks up seeds, and the hostnames of nodes that are out of contact. The state machine chooses them."""
 
 from __future__ import annotations
 
@@ -9,28 +9,28 @@ import trio
 
 from shoal.cluster.events import Event, HostnameResolved
 from shoal.cluster.machine import ClusterMachine
-from shoal.cluster.membership import hostnames
 from shoal.node.runtime.process.clock import steady_ms
+from shoal.node.runtime.rest import Rest
 
 INTERVAL_SECONDS = 0.5
 
 
-async def look_up_hostnames(machine: ClusterMachine, report: Callable[[Event], None]) -> None:
+async def look_up_hostnames(machine: ClusterMachine, report: Callable[[Event], None], rest: Rest) -> None:
     """Run until cancelled. Each name has its own task, so a slow answer does not delay the others."""
     running: set[str] = set()
 
     async def look_up(hostname: str) -> None:
-        if addresses := await _addresses_of(hostname, prefer_ipv6=":" in machine.view.myself.ip):
-            report(HostnameResolved(hostname, addresses))
+        addresses = await _addresses_of(hostname, prefer_ipv6=":" in machine.view.myself.ip)
+        report(HostnameResolved(hostname, addresses))
         running.remove(hostname)
 
     async with trio.open_nursery() as nursery:
         while True:
-            if machine.settings.resolve_hostnames:
-                for hostname in hostnames.to_resolve(machine.view, steady_ms()) - running:
-                    running.add(hostname)
-                    nursery.start_soon(look_up, hostname)
+            for hostname in machine.names_to_resolve(steady_ms()) - running:
+                running.add(hostname)
+                nursery.start_soon(look_up, hostname)
             await trio.sleep(INTERVAL_SECONDS)
+            await rest.wait_for_activity(steady_ms())
 
 
 async def _addresses_of(hostname: str, *, prefer_ipv6: bool) -> tuple[str, ...]:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import errno
+import os
 import shutil
 import socket
 import stat
@@ -14,21 +15,30 @@ from time import perf_counter
 
 import trio
 
+from shoal.node.server.state.session import UNKNOWN_ADDRESS
+
 ACCEPTS_PER_WAKE = 10
+ACCEPT_SECONDS = 0.0003
+"""How long one turn accepts during a flood of connections."""
 RETRY_AFTER_S = 0.1
 MAX_KEEPALIVE_S = 32767
 """The kernel's limit."""
 _OUT_OF_RESOURCES = {errno.EMFILE, errno.ENFILE, errno.ENOBUFS, errno.ENOMEM}
 
 
-def listen_tcp(host: str, port: int, backlog: int) -> socket.socket:
-    """Return a non-blocking listening socket. Raises OSError if the address cannot be bound."""
+def listen_tcp(host: str, port: int, backlog: int, client_keepalive: int | None = None) -> socket.socket:
+    """Return a non-blocking listening socket. Raises OSError if the address cannot be bound.
+
+    With `client_keepalive`, it has the options for clients before the first one connects.
+    """
     family = socket.AF_INET6 if ":" in host else socket.AF_INET
     sock = socket.socket(family, socket.SOCK_STREAM)
     try:
         sock.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
         if family == socket.AF_INET6:
             sock.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_V6ONLY, 1)
+        if client_keepalive is not None:
+            set_client_options(sock, client_keepalive)
         try:
             sock.bind((host, port))
         except TypeError:  # Python's error for a name that cannot be encoded
@@ -72,6 +82,27 @@ def keep_alive(sock: socket.socket, seconds: int) -> None:
         sock.setsockopt(socket.IPPROTO_TCP, idle, min(seconds, MAX_KEEPALIVE_S))
         sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPINTVL, max(1, min(seconds, MAX_KEEPALIVE_S) // 3))
         sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPCNT, 3)
+
+
+def set_client_options(listening: socket.socket, keepalive: int) -> None:
+    """Set the options that later clients inherit on Linux. The compiled loop relies on that."""
+    listening.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+    if keepalive:
+        keep_alive(listening, keepalive)
+    else:
+        listening.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 0)
+
+
+def address_of(sock: socket.socket, *, peer: bool) -> str:
+    """`ip:port` of one end, as CLIENT LIST shows it; `path:0` for a Unix socket."""
+    try:
+        name = sock.getpeername() if peer else sock.getsockname()
+    except OSError:
+        return UNKNOWN_ADDRESS
+    if not isinstance(name, tuple):
+        path = os.fsencode(name or sock.getsockname()).decode("utf-8", "replace")  # for display only
+        return f"{path}:0"
+    return f"[{name[0]}]:{name[1]}" if ":" in name[0] else f"{name[0]}:{name[1]}"
 
 
 async def accept_forever(

@@ -62,6 +62,10 @@ class MigrateConnections:
         else:
             self.nursery.start_soon(self._connect_and_start, exchange)
 
+    @property
+    def is_running(self) -> bool:
+        return bool(self._running)
+
     def tick(self) -> None:
         """Time out stalled exchanges and close idle connections."""
         now = self._system.current_time()

@@ -12,6 +12,7 @@ import trio
 
 from shoal.node.runtime.disk.slices import after_loading
 from shoal.node.runtime.network.dial import limit_retransmission
+from shoal.node.runtime.network.reactor import Reactor
 from shoal.node.runtime.network.tls.certificates import Certificates
 from shoal.node.runtime.system import SYSTEM, System
 from shoal.node.server.config.config import Config
@@ -31,7 +32,7 @@ class PrimaryConnection:
     def __init__(
         self,
         server: Server,
-        finish_turn: Callable[[], None],
+        reactor: Reactor,
         nursery: trio.Nursery,
         certificates: Certificates,
         system: System = SYSTEM,
@@ -39,7 +40,7 @@ class PrimaryConnection:
         self._system = system
         self._certificates = certificates
         self.server = server
-        self._finish_turn = finish_turn
+        self._reactor = reactor
         self.nursery = nursery
         self._scopes: dict[int, trio.CancelScope] = {}
         self._sockets: dict[int, socket.socket] = {}
@@ -107,6 +108,10 @@ class PrimaryConnection:
 
     async def _read(self, link: int, sock: socket.socket) -> None:
         while link in self._scopes:
+            primary_link = self.server.replication.link_by_id(link)
+            if primary_link is not None and primary_link.is_connected:
+                await self._stream(link, sock)
+                return
             await self._system.wait_readable(sock)
             try:
                 data = sock.recv(READ_SIZE)
@@ -117,6 +122,42 @@ class PrimaryConnection:
             keys = self._received(link, data)
             if keys:
                 await after_loading(self.server.config, keys, self._system)
+
+    async def _stream(self, link: int, sock: socket.socket) -> None:
+        """Let the reactor read the replication stream, until it ends. Waking a task would cost far more."""
+        has_ended = self._system.Event()
+        errors: list[OSError] = []
+
+        def read() -> bool:
+            if link not in self._scopes or has_ended.is_set():
+                return False
+            try:
+                data = sock.recv(READ_SIZE)
+            except BlockingIOError:
+                return True
+            except OSError as error:
+                errors.append(error)
+                data = b""
+            if not data:
+                has_ended.set()
+            return bool(data) and self._apply(link, data)
+
+        self._reactor.register(sock, read)
+        try:
+            await has_ended.wait()
+        finally:
+            self._reactor.unregister(sock)
+        if errors:
+            raise errors[0]
+
+    def _apply(self, link: int, data: bytes) -> bool:
+        """Returns whether this has left nothing for the end of the turn but output."""
+        primary_link, had_effects = self.server.replication.link_by_id(link), bool(self.server.effects)
+        if primary_link is None or not primary_link.received(data) or had_effects:
+            return False
+        if self.server.effects:
+            self._reactor.node.perform_effects()  # the AOF, then the acknowledgment
+        return True
 
     def _received(self, link: int, data: bytes) -> int:
         """Pass bytes to the primary link. Return how many snapshot keys they contained."""
@@ -129,13 +170,13 @@ class PrimaryConnection:
         incoming = primary_link.incoming if primary_link is not None else None
         return incoming.loader.loaded if incoming is not None else 0
 
-    def _turn(self, link: int, step: Callable[[PrimaryLink], None]) -> None:
+    def _turn(self, link: int, step: Callable[[PrimaryLink], object]) -> None:
         """Run `step` as one turn, unless the link has been replaced."""
         self._system.update_clocks(self.server.keyspace)
         primary_link = self.server.replication.link_by_id(link)
         if primary_link is not None:
             step(primary_link)
-            self._finish_turn()
+            self._reactor.finish_turn()
 
 
 def _network_timeout_ms(config: Config) -> int:

@@ -15,7 +15,6 @@ Back-pressure bounds each client's memory without disconnecting it:
 
 from __future__ import annotations
 
-import os
 import socket
 from collections.abc import Callable, Iterable
 from contextlib import suppress
@@ -28,7 +27,7 @@ import trio
 from shoal.node.implementation import IS_COMPILED
 from shoal.node.runtime.disk.aof_appender import AofAppender
 from shoal.node.runtime.network.connection import READ_SIZE, Connection
-from shoal.node.runtime.network.listener import keep_alive
+from shoal.node.runtime.network.listener import address_of, keep_alive
 from shoal.node.runtime.network.without_epoll import HAS_EPOLL, READABLE, WRITABLE, Poller, new_poller
 from shoal.node.runtime.process.garbage_collector import END_OF_TURN_THRESHOLD
 from shoal.node.runtime.process.other_tasks import OtherTasks
@@ -37,7 +36,7 @@ from shoal.node.server.client_input import LARGE_READ_BYTES
 from shoal.node.server.clients.client_limits import exceeds_unauthenticated_limit
 from shoal.node.server.jobs.stepping import outlasts_input
 from shoal.node.server.server import Server
-from shoal.node.server.state.session import UNIX_SOCKET_PORT, UNKNOWN_ADDRESS, Session
+from shoal.node.server.state.session import UNIX_SOCKET_PORT, Session
 
 if IS_COMPILED:
     from shoal.node.runtime.native.event_loop import EventLoop
@@ -54,7 +53,7 @@ This avoids a pass through trio's scheduler, which costs as much as ten GETs. Li
 out once, and resumes when a wake-up comes within this time again.
 """
 
-MAX_ALARM_MS = 1000
+MAX_ALARM_MS = 2000
 """A later job needs no alarm yet, because each tick ends with `finish_turn`. DEBUG can stop the ticks."""
 
 ONLY_HANG_UP = 0
@@ -92,13 +91,17 @@ class Reactor:
         self.connections: dict[int, Connection] = {}
         """By file descriptor."""
         self.by_session: dict[int, Connection] = {}
-        self.callbacks: dict[int, Callable[[], None]] = {}
+        self.callbacks: dict[int, Callable[[], bool | None]] = {}
         """The callbacks of sockets that are not clients, by file descriptor."""
+        self.client_listeners: set[int] = set()
+        """Those of these sockets on which the compiled loop may accept clients itself."""
         self.muted: set[Connection] = set()
         """Clients that are not read for now."""
         self.epoll = poller or new_poller()
         self.allows_quick_turns = True
         """If False, every turn of the compiled loop ends with `finish_turn`."""
+        self.is_resting = False
+        """If so, the node must see every turn. See `rest.py`."""
         self._alarm: trio.CancelScope | None = None
         """Ends the wait for input, while there is one."""
         self._event_loop: EventLoop | None = None
@@ -237,7 +240,8 @@ class Reactor:
             server.durable.perform_with_markers(self.node.perform_effects)
         if server.tracking.to_broadcast:
             server.tracking.broadcast()
-        self.allows_quick_turns = server.durable is None
+        is_steady = server.durable is None or server.durable.allows_quick_turns
+        self.allows_quick_turns = is_steady and not self.is_resting
         if server.durable is not None:
             server.durable.sort_output()
         while server.outgoing:
@@ -322,8 +326,11 @@ class Reactor:
 
     # --- sockets that are not clients --------------------------------------------------------------
 
-    def register(self, sock: socket.socket, on_ready: Callable[[], None]) -> None:
-        """Call `on_ready` within a turn whenever the socket is readable or closed."""
+    def register(self, sock: socket.socket, on_ready: Callable[[], bool | None]) -> None:
+        """Call `on_ready` within a turn whenever the socket is readable or closed.
+
+        It returns True if the turn may stay a quick one.
+        """
         self.callbacks[sock.fileno()] = on_ready
         self.epoll.register(sock.fileno(), READABLE)
 
@@ -334,6 +341,7 @@ class Reactor:
     def unregister(self, sock: socket.socket) -> None:
         """Stop watching a socket. Call this before closing it."""
         del self.callbacks[sock.fileno()]
+        self.client_listeners.discard(sock.fileno())
         self.epoll.unregister(sock.fileno())
 
     # --- back-pressure -----------------------------------------------------------------------------
@@ -384,20 +392,31 @@ class Reactor:
         as_sentinel: bool = False,
     ) -> Session | None:
         """Adopt a connected, non-blocking socket as a client, or reject it with an error reply."""
+        address, seconds = address_of(sock, peer=True), self.server.config.tcp_keepalive
+        if seconds and not address.endswith(UNIX_SOCKET_PORT):
+            with suppress(OSError):  # the peer may have disconnected
+                keep_alive(sock, seconds)
+        return self.admit(sock, address, address_of(sock, peer=False), adopt, as_sentinel)
+
+    def admit(
+        self,
+        sock: socket.socket,
+        address: str,
+        local_address: str,
+        adopt: Callable[[socket.socket, Session], Connection] = Connection,
+        as_sentinel: bool = False,
+    ) -> Session | None:
+        """`accept` for a socket that has its options. Below `maxclients`, this needs no full turn."""
         server = self.server
-        address = _address_of(sock, peer=True)
         error_reply = server.client_limits.refusal(address)
         if error_reply is not None:
             with suppress(OSError):
                 sock.send(error_reply)
             sock.close()
             return None
-        if server.effects:  # another client has to make room
+        if len(server.sessions) >= server.config.maxclients:  # another client has to make room
             self.finish_turn()
-        if server.config.tcp_keepalive and not address.endswith(UNIX_SOCKET_PORT):
-            with suppress(OSError):  # the peer may have disconnected
-                keep_alive(sock, server.config.tcp_keepalive)
-        session = server.connect(address, _address_of(sock, peer=False), as_sentinel=as_sentinel)
+        session = server.connect(address, local_address, as_sentinel=as_sentinel)
         connection = adopt(sock, session)
         session.fd = connection.fd
         self.connections[connection.fd] = connection
@@ -422,6 +441,23 @@ class Reactor:
         connection.socket.close()
         self.server.disconnect(connection.session)
 
+    def close_if_at_rest(self, connection: Connection) -> bool:
+        """Close a client, unless that needs a full turn. Return whether it is closed."""
+        if is_at_rest := self.server.is_at_rest(connection.session):
+            self._close(connection)
+        return is_at_rest
+
+    def close_quitting(self) -> bool:
+        """Close the clients in `Server.closing` as far as they are at rest. Return whether all were."""
+        closing = self.server.closing
+        while (
+            closing
+            and (connection := self.by_session.get(closing[-1].id))
+            and self.close_if_at_rest(connection)
+        ):
+            closing.pop()
+        return not closing
+
     def close_session(self, session: Session) -> None:
         """Close a client at once and discard its unsent output."""
         connection = self.by_session.get(session.id)
@@ -436,15 +472,3 @@ def _is_done(session: Session) -> bool:
 def _read_ahead_limit(session: Session) -> int:
     """The source of a migration waits when its socket is full, so its keys need not pile up here."""
     return READ_SIZE if session.must_authenticate or session.divert is not None else READ_AHEAD_BYTES
-
-
-def _address_of(sock: socket.socket, *, peer: bool) -> str:
-    """`ip:port` of one end, as CLIENT LIST shows it; `path:0` for a Unix socket."""
-    try:
-        name = sock.getpeername() if peer else sock.getsockname()
-    except OSError:
-        return UNKNOWN_ADDRESS
-    if not isinstance(name, tuple):
-        path = os.fsencode(name or sock.getsockname()).decode("utf-8", "replace")  # for display only
-        return f"{path}:0"
-    return f"[{name[0]}]:{name[1]}" if ":" in name[0] else f"{name[0]}:{name[1]}"

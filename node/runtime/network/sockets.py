@@ -88,7 +88,7 @@ def open_sockets(config: Config) -> Sockets:
 
 def listen_for_clients(config: Config, bind: tuple[str, ...], port: int) -> list[socket.socket]:
     """TCP sockets at these addresses; none for port 0. ListeningFailed leaves nothing open."""
-    return _listen(config, bind, port) if port else []
+    return _listen(config, bind, port, config.tcp_keepalive) if port else []
 
 
 def _listen_unix(config: Config) -> socket.socket:
@@ -101,7 +101,9 @@ def _listen_unix(config: Config) -> socket.socket:
         raise ListeningFailed(f"Failed opening Unix socket {path}: {error.strerror or error}") from None
 
 
-def _listen(config: Config, bind: tuple[str, ...], port: int) -> list[socket.socket]:
+def _listen(
+    config: Config, bind: tuple[str, ...], port: int, client_keepalive: int | None = None
+) -> list[socket.socket]:
     """One socket per bind address. A leading `-` marks an address that may be missing.
 
     An address that is in use always fails: clients that connect to it would reach another server.
@@ -111,7 +113,7 @@ def _listen(config: Config, bind: tuple[str, ...], port: int) -> list[socket.soc
         host = address.removeprefix("-")
         host = {"*": "0.0.0.0", "::*": "::"}.get(host, host)
         try:
-            opened.append(listen_tcp(host, port, config.tcp_backlog))
+            opened.append(listen_tcp(host, port, config.tcp_backlog, client_keepalive))
         except OSError as error:
             is_optional = address.startswith("-") or (host == "::" and opened)
             if error.errno in _UNSUPPORTED_PROTOCOL or (is_optional and error.errno != errno.EADDRINUSE):

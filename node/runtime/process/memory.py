@@ -9,10 +9,9 @@ from __future__ import annotations
 import os
 import resource
 import sys
-from pathlib import Path
+from functools import cache
 
 _IS_LINUX = sys.platform == "linux"
-_STATM = Path("/proc/self/statm")
 
 
 def resident_bytes() -> int:
@@ -21,9 +20,15 @@ def resident_bytes() -> int:
 
         return int(psutil.Process().memory_info().rss)
     try:
-        return int(_STATM.read_bytes().split()[1]) * resource.getpagesize()
+        return int(os.pread(_statm(os.getpid()), 256, 0).split()[1]) * resource.getpagesize()
     except OSError:  # /proc is not mounted, or no file descriptor is left
         return peak_resident_bytes()
+
+
+@cache
+def _statm(pid: int) -> int:
+    """The file stays open, because opening takes longer than a section of INFO. A fork gets its own."""
+    return os.open("/proc/self/statm", os.O_RDONLY)
 
 
 def peak_resident_bytes() -> int:

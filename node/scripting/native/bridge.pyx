@@ -3,19 +3,16 @@
 `lua/redis.lua`, `lua/replies.lua` and `scripting/conversion.py` are the reference.
 """
 
-from libc.math cimport fabs
+from libc.math cimport fabs, isnan
 from libc.stdint cimport int64_t, uint64_t
 from libc.string cimport memchr
 
-from shoal.node.resp.native.buffer cimport (
-    MAX_INTEGER_BYTES, equals, format_integer, literal, release, slice_of,
-)
+from shoal.node.resp.native.buffer cimport equals, literal, release
+from shoal.node.resp.native.floats cimport MAX_FLOAT_BYTES, float_text
 from shoal.node.resp.native.writer cimport write_array, write_bulk, write_integer, write_null, write_ok
 from shoal.node.scripting.native.lua cimport (
     BOOLEAN, DECLINED, MAX_DEPTH, NIL, NUMBER, STRING, TABLE, lua, pop, upvalue,
 )
-
-from shoal.node.resp.floats import format_lua_number
 
 cdef enum:
     MAX_ARGUMENTS = 1000
@@ -134,8 +131,7 @@ cdef int _call(State* state) noexcept nogil:
 
 cdef bint _run(State* state, Bridge bridge, int argc, Slice* reply) noexcept with gil:
     cdef Slice[MAX_ARGUMENTS] argv
-    cdef char[MAX_ARGUMENTS][MAX_INTEGER_BYTES] digits
-    cdef list fractions = None  # keeps their text alive
+    cdef char[MAX_ARGUMENTS][MAX_FLOAT_BYTES] digits
     cdef int index, kind
     cdef double number
     try:
@@ -144,15 +140,10 @@ cdef bint _run(State* state, Bridge bridge, int argc, Slice* reply) noexcept wit
             if kind == STRING:
                 argv[index] = _string_at(state, index + 1)
                 continue
-            if kind != NUMBER:
-                return False
             number = lua.tonumber(state, index + 1)
-            if fabs(number) < MAX_EXACT and number == <int64_t>number:
-                argv[index] = format_integer(digits[index], <int64_t>number)
-            else:
-                fractions = fractions or []
-                fractions.append(format_lua_number(number))
-                argv[index] = slice_of(<bytes?>fractions[-1])
+            if kind != NUMBER or isnan(number):
+                return False
+            argv[index] = float_text(digits[index], number + 0.0)  # zero loses its sign
         return bridge.run_command(argv, argc, reply)
     except BaseException as error:
         bridge.error = error

@@ -8,14 +8,21 @@ from shoal.node.server.acl.users import User
 
 def describe_line(user: User) -> bytes:
     """Return the `user` line."""
+    return b" ".join([b"user", user.name, *describe_rules(user)])
+
+
+def describe_rules(user: User) -> list[bytes]:
     passwords = [b"#" + digest.encode() for digest in user.passwords]
-    root, *others = map(describe_selector, user.selectors)
-    args = [b"user", user.name, *user.flags, *passwords, root, *[b"(%b)" % other for other in others]]
-    return b" ".join(args)
+    others = [b"(%b)" % describe_selector(selector) for selector in user.selectors[1:]]
+    return [*user.flags, *passwords, *_rules_of(user.root), *others]
 
 
 def describe_selector(selector: Selector) -> bytes:
+    return b" ".join(_rules_of(selector))
+
+
+def _rules_of(selector: Selector) -> list[bytes]:
     channels = (
         selector.channel_rules if selector.all_channels else [b"resetchannels", *selector.channel_rules]
     )
-    return b" ".join([*selector.key_rules, *channels, *selector.full_command_rules])
+    return [*selector.key_rules, *channels, *selector.full_command_rules]

@@ -57,9 +57,15 @@ class User:
         """Whether the user is enabled and the password is valid."""
         if not self.enabled:
             return False
-        digest = digest_of(password)
-        matches = [hmac.compare_digest(digest, own) for own in self.passwords]
-        return self.needs_no_password or any(matches)
+        digest, is_valid = digest_of(password), self.needs_no_password
+        for own in self.passwords:
+            is_valid |= hmac.compare_digest(digest, own)
+        return is_valid
+
+    def accepts_all_of(self, other: User) -> bool:
+        """Whether every password of another user is valid for this one."""
+        has_all = not other.needs_no_password and other.passwords.keys() <= self.passwords.keys()
+        return self.enabled and (self.needs_no_password or has_all)
 
     def with_rules(self, changes: Sequence[bytes], rules: RuleContext) -> User:
         """Return a copy with the rules applied. A RuleError names the invalid rule."""

@@ -23,6 +23,7 @@ from shoal.node.server.acl.users import (
 )
 from shoal.node.server.clients.client_list import describe
 from shoal.node.server.clients.revoking import has_forbidden_subscription
+from shoal.node.server.state.client_state import AwaitsMajority
 from shoal.node.server.state.context import ServerContext
 from shoal.node.server.state.session import Session
 
@@ -81,7 +82,7 @@ class AccessControl:
         self._replace(users)
         if config.aclfile:
             try:
-                self.load()
+                self.replace_all(self.read_file())
             except AclError as error:
                 raise AclError(f"Aborting Redis startup because of ACL errors: {error}") from None
 
@@ -161,43 +162,44 @@ class AccessControl:
 
     # --- changes -----------------------------------------------------------------------------------
 
-    def set_user(self, name: bytes, args: Sequence[bytes], by: Session) -> None:
-        """ACL SETUSER: create or change a user atomically."""
+    def with_rules(self, name: bytes, args: Sequence[bytes]) -> User:
+        """Return the user that ACL SETUSER would make."""
         if has_spaces(name):
             raise CommandError("ERR Usernames can't contain spaces or null characters")
         rules = self.rules
-        old = self.users.get(name)
         try:
-            new = (old or User(name, rules)).with_rules(join_selectors(args), rules)
+            return (self.users.get(name) or User(name, rules)).with_rules(join_selectors(args), rules)
         except UnmatchedParenthesis as error:
             raise CommandError(f"ERR Unmatched parenthesis in acl selector starting at '{error}'.") from None
         except RuleError as error:
             rule = error.rule.decode("utf-8", "replace")
             raise CommandError(f"ERR Error in ACL SETUSER modifier '{rule}': {error}") from None
-        if old is None:
-            self.users[name] = new
-            return
-        self._disconnect_subscribers({old: new}, by)
-        self._replace({name: new})
 
-    def delete(self, names: Iterable[bytes], by: Session) -> int:
-        """ACL DELUSER: delete users and disconnect their clients. Return how many users existed."""
-        removed = [self.users.pop(name) for name in dict.fromkeys(names) if name in self.users]
-        self._disconnect_users(removed, by)
+    def update(
+        self, users: dict[bytes, User], deleted: Iterable[bytes] = (), by: Session | None = None
+    ) -> int:
+        """Add, change and delete users, and disconnect the clients concerned. Returns how many it deleted."""
+        removed = [self.users.pop(name) for name in dict.fromkeys(deleted) if name in self.users]
+        if changes := {self.users[name]: user for name, user in users.items() if name in self.users}:
+            self._disconnect_subscribers(changes, by)
+            self._replace(users)
+        else:
+            self.users |= users
+        if removed:
+            self._disconnect_users(removed, by)
         return len(removed)
 
-    def load(self, by: Session | None = None) -> None:
-        """ACL LOAD: replace all users with those in the ACL file. Raises AclError."""
+    def read_file(self) -> dict[bytes, User]:
+        """Return the users in the ACL file. Raises AclError."""
         path = self.context.config.aclfile
         try:
             text = self.context.host.read_file(path)
         except OSError as error:
             raise AclError(f"Error loading ACLs, opening file '{path}': {error.strerror}") from None
-        users = read_acl_file(path, text, self.rules)
-        removed = [self.users.pop(name) for name in list(self.users) if name not in users]
-        self._disconnect_subscribers({old: users[name] for name, old in self.users.items()}, by)
-        self._replace(users)
-        self._disconnect_users(removed, by)
+        return read_acl_file(path, text, self.rules)
+
+    def replace_all(self, users: dict[bytes, User], by: Session | None = None) -> None:
+        self.update(users, [name for name in self.users if name not in users], by)
 
     def save(self) -> None:
         """ACL SAVE: write all users to the ACL file. Raises OSError."""
@@ -233,6 +235,13 @@ class AccessControl:
 
     # --- connected clients -------------------------------------------------------------------------
 
+    def disconnect_outdated_logins(self, users: dict[bytes, User]) -> None:
+        """Disconnect the clients whose login these versions of their users might have refused."""
+        for session in list(self.context.sessions.values()):
+            new = users.get(session.user.name)
+            if new is not None and not session.must_authenticate and not new.accepts_all_of(session.user):
+                self._disconnect(session, None)
+
     def _disconnect_users(self, users: Sequence[User], by: Session | None) -> None:
         for session in [client for client in self.context.sessions.values() if client.user in users]:
             session.user = self.default
@@ -250,6 +259,8 @@ class AccessControl:
         """Disconnect a client. The one that made the change gets its reply first."""
         if session is by:
             session.close_after_reply()
+        elif isinstance(session.blocked, AwaitsMajority):
+            session.blocked.must_close = True
         else:
             self.context.drop(session)
 

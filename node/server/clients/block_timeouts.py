@@ -1,10 +1,10 @@
-"""The timeouts of blocked clients."""
+# cython: annotation_typing=False
+"""The timeouts of blocked clients. A compiled node builds this file with the C types in `native/`."""
 
 from __future__ import annotations
 
 from collections.abc import Iterator
 from heapq import heapify, heappop, heappush
-from itertools import count
 
 from shoal.node.server.state.client_state import Blocked
 from shoal.node.server.state.session import Session
@@ -20,7 +20,7 @@ class BlockTimeouts:
 
     def __init__(self) -> None:
         self.heap: list[tuple[int, int, Session, Blocked]] = []
-        self._number = count()
+        self._number = 0
         """Breaks ties in favor of the client that blocked first."""
         self._compact_at = _STALE_ENTRIES_MIN
         self.next_batch_ms = 0
@@ -36,8 +36,9 @@ class BlockTimeouts:
         """Add the client's deadline, if it has one. A past one counts as now, so that a retry cannot spin."""
         if blocked.deadline_ms is None:
             return
-        deadline_ms = max(blocked.deadline_ms, session.steady_ms)
-        heappush(self.heap, (deadline_ms, next(self._number), session, blocked))
+        deadline_ms = max(blocked.deadline_ms, session.keyspace.steady_ms)
+        self._number += 1
+        heappush(self.heap, (deadline_ms, self._number, session, blocked))
         if len(self.heap) > self._compact_at:
             self.heap[:] = [entry for entry in self.heap if entry[2].blocked is entry[3]]
             heapify(self.heap)

@@ -1,19 +1,28 @@
+# cython: annotation_typing=False
 """Blocks and unblocks clients.
 
 A wait ends when its condition is met, when it times out, or when the client disconnects. Commands that the
 client sent in the meantime run afterwards.
+
+A compiled node builds this file with the C types in `native/`.
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping
+from typing import TYPE_CHECKING
 
+from shoal.node.implementation import IS_COMPILED
 from shoal.node.resp.replies import CommandError, Reply
-from shoal.node.server.clients.block_timeouts import BlockTimeouts
 from shoal.node.server.clients.replies import Replies
 from shoal.node.server.state.client_state import Blocked, BlockReason
 from shoal.node.server.state.context import ServerContext
 from shoal.node.server.state.session import Session
+
+if IS_COMPILED and not TYPE_CHECKING:
+    from shoal.node.server.native.block_timeouts import BlockTimeouts
+else:
+    from shoal.node.server.clients.block_timeouts import BlockTimeouts
 
 
 class BlockedClients:
@@ -88,8 +97,10 @@ class BlockedClients:
         for session, blocked in self.deadlines.due(self._context.keyspace.steady_ms):
             if blocked.on_timeout is None:
                 self.unblock(session)
-            else:
+            elif session.has_input or session.parser.error is not None:
                 self.end_wait(session, blocked.on_timeout())
+            else:
+                self._reply(session, blocked.on_timeout())
 
     def forget(self, session: Session) -> Blocked | None:
         """Clear a client's blocked state and return it."""

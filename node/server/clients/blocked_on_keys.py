@@ -1,3 +1,4 @@
+# cython: annotation_typing=False
 """Clients that are blocked on keys, as in BLPOP and XREAD BLOCK.
 
 Each such key has a `BlockedKey`, with one queue of clients per value type. It watches the key as WATCH does,
@@ -9,6 +10,9 @@ calls `serve` after the command has been propagated. Serving can make more keys 
 these are served after the earlier ones. This terminates: each round unblocks a client or leaves no key ready.
 
 A served client's next commands run in the next turn.
+
+A compiled node builds this file with the C types in `native/`. Blocking and waking then run no Python code,
+so their usual path calls no Python method. `native/waiters.pyx` connects it to the compiled handlers.
 """
 
 from __future__ import annotations
@@ -18,9 +22,9 @@ from collections.abc import Callable
 from functools import partial
 
 from shoal.cluster.routing import Serve, route_blocked
-from shoal.lazy_dataclasses import dataclass
 from shoal.node.commands.call import KeyWait
 from shoal.node.dataset.database import Database
+from shoal.node.resp.parser import Arguments
 from shoal.node.resp.replies import CommandError, Reply
 from shoal.node.server.clients.access import AccessControl
 from shoal.node.server.clients.blocked_clients import BlockedClients
@@ -36,6 +40,11 @@ Queue = OrderedDict[Session, KeyWait]
 Retry = Callable[[Session, Callable[[], Reply]], bool]
 """Runs another attempt at a blocked client's command and returns whether it has finished."""
 
+CompiledRetry = Callable[[Session], bool | None]
+"""The same with the compiled handler. Returns None, and has done nothing, if only Python can try."""
+
+_KEYS = BlockReason.KEYS
+
 
 class BlockedKey:
     """A key and the clients that are blocked on it."""
@@ -48,7 +57,7 @@ class BlockedKey:
         self.key = key
         self.queues: dict[type, Queue] = {}
         """Keyed by the value type that the clients wait for."""
-        self.if_gone: Queue = OrderedDict()
+        self.if_gone: dict[Session, KeyWait] = {}
         """The clients to wake if the key is deleted or changes its type."""
         self.is_ready = False
 
@@ -58,9 +67,9 @@ class BlockedKey:
             self.owner.ready.append(self)
 
     def join(self, session: Session, wait: KeyWait) -> None:
-        if wait.kind not in self.queues:
-            self.queues[wait.kind] = OrderedDict()
-        self.queues[wait.kind][session] = wait
+        if (queue := self.queues.get(wait.kind)) is None:
+            queue = self.queues[wait.kind] = OrderedDict()
+        queue[session] = wait
         if wait.needs_keys or wait.gone is not None:
             self.if_gone[session] = wait
 
@@ -75,17 +84,29 @@ class BlockedKey:
                 self.owner.drop(self)
 
 
-@dataclass(slots=True, kw_only=True)
 class WaitingForKeys(Blocked):
-    """The state of a client that is blocked on keys."""
+    """The state of a client that is blocked on keys. No dataclass, whose `__init__` would not be compiled."""
 
-    session: Session
-    wait: KeyWait
-    keys: list[BlockedKey]
+    __slots__ = ("again", "keys", "session", "wait")
+
+    def __init__(self, session: Session, wait: KeyWait, keys: list[BlockedKey], steady_ms: int) -> None:
+        self.reason, self.retry, self.argv = _KEYS, None, []
+        self.deadline_ms = steady_ms + wait.timeout_ms if wait.timeout_ms else None
+        self.on_timeout = lambda: wait.timeout_reply
+        self.session, self.wait, self.keys = session, wait, keys
+        self.again: Arguments | None = None
+        """If a compiled handler has blocked the client: the command that serves it."""
 
     def end(self) -> None:
         for blocked_key in self.keys:
             blocked_key.leave(self.session, self.wait)
+
+
+def run_again(session: Session, argv: Arguments, _ready: bytes) -> Reply:
+    """The `serve` of a client that a compiled handler has blocked."""
+    entry = session.last_entry
+    assert entry is not None
+    return entry.handler(session, *argv[entry.skip :])
 
 
 class BlockedOnKeys:
@@ -98,11 +119,14 @@ class BlockedOnKeys:
         propagate: Callable[[], None],
         acl: AccessControl,
     ) -> None:
-        self._context = context
+        self._context, self._gates, self._keyspace = context, context.gates, context.keyspace
         self.clients = clients
         self._propagate = propagate
         self._acl = acl
         self._is_serving = False
+        self._retry: Retry = lambda session, attempt: False
+        self._compiled_retry: CompiledRetry | None = None
+        """Those of the running `serve`."""
         self.ready: list[BlockedKey] = []
         """The keys that changed since they were last served, in order. Other parts hold this very list."""
         self._held: list[BlockedKey] = []
@@ -112,6 +136,8 @@ class BlockedOnKeys:
         """Keys with a client that can be served at a given Unix time even if the key does not change."""
         self._first_retry_ms = 0
         """No retry is due before this time."""
+        self.has_left_work = False
+        """Whether Python code has run, or a job is due sooner. Compiled code reads and clears this."""
 
     @property
     def keys(self) -> int:
@@ -126,33 +152,34 @@ class BlockedOnKeys:
     # --- waiting -----------------------------------------------------------------------------------
 
     def block(self, session: Session, wait: KeyWait) -> None:
-        """Block a client at the end of the queue of each of its keys."""
-        keys = [self._blocked_key(session.db, key) for key in dict.fromkeys(wait.keys)]
-        for blocked_key in keys:
+        """Block a client at the end of the queue of each of its keys. One that runs again keeps its place."""
+        if type(session.blocked) is WaitingForKeys:
+            return
+        keys = []
+        for key in dict.fromkeys(wait.keys) if len(wait.keys) > 1 else wait.keys:
+            blocked_key = self._blocked_key(session.db, key)
             blocked_key.join(session, wait)
             self._plan_retry(blocked_key, wait)
-        deadline_ms = session.steady_ms + wait.timeout_ms if wait.timeout_ms else None
-        blocked = WaitingForKeys(
-            BlockReason.KEYS,
-            deadline_ms,
-            on_timeout=lambda: wait.timeout_reply,
-            session=session,
-            wait=wait,
-            keys=keys,
-        )
-        self.clients.block(session, blocked)
+            keys.append(blocked_key)
+        self.clients.block(session, WaitingForKeys(session, wait, keys, self._keyspace.steady_ms))
+        timeouts = self.clients.deadlines.heap
+        if timeouts and timeouts[0][3] is session.blocked:
+            self.has_left_work = True
 
     def _blocked_key(self, database: Database, key: bytes) -> BlockedKey:
         blocked_key = self._keys.get((database, key))
         if blocked_key is None:
             blocked_key = self._keys[database, key] = BlockedKey(self, database, key)
-            database.watch(key, blocked_key)
+            database.watchers.setdefault(key, []).append(blocked_key)
         return blocked_key
 
     def drop(self, blocked_key: BlockedKey) -> None:
         """Stop watching a key that has no blocked clients left."""
-        del self._keys[blocked_key.database, blocked_key.key]
-        blocked_key.database.unwatch(blocked_key.key, blocked_key)
+        key, watchers = blocked_key.key, blocked_key.database.watchers
+        del self._keys[blocked_key.database, key]
+        watchers[key].remove(blocked_key)
+        if not watchers[key]:
+            del watchers[key]
         self.retries.pop(blocked_key, None)
 
     def wake(self, database: Database, key: bytes) -> None:
@@ -164,16 +191,16 @@ class BlockedOnKeys:
     def _plan_retry(self, blocked_key: BlockedKey, wait: KeyWait) -> None:
         at_ms = None if wait.retry_at is None else wait.retry_at(blocked_key.key)
         if at_ms is not None:
+            self.has_left_work = True
             self._first_retry_ms = min(at_ms, self._first_retry_ms) if self.retries else at_ms
             self.retries[blocked_key] = min(at_ms, self.retries.get(blocked_key, at_ms))
 
     def first_retry_ms(self) -> int:
-        keyspace = self._context.keyspace
-        return self._first_retry_ms - keyspace.now_ms + keyspace.steady_ms
+        return self._first_retry_ms - self._keyspace.now_ms + self._keyspace.steady_ms
 
     def retry_due(self) -> None:
         """Mark the keys whose retry is due."""
-        now_ms = self._context.keyspace.now_ms
+        now_ms = self._keyspace.now_ms
         for blocked_key in [blocked_key for blocked_key, at_ms in self.retries.items() if at_ms <= now_ms]:
             del self.retries[blocked_key]
             blocked_key.watched_key_changed()
@@ -181,63 +208,82 @@ class BlockedOnKeys:
 
     # --- serving -----------------------------------------------------------------------------------
 
-    def serve(self, retry: Retry) -> None:
+    def serve(self, retry: Retry, compiled_retry: CompiledRetry | None = None) -> None:
         """Serve the clients of all ready keys, unless a script is suspended."""
-        if self._is_serving or self._context.gates.is_script_suspended:
+        if self._is_serving or self._gates.is_script_suspended:
             return
         self._is_serving = True  # keys that a served command makes ready are left to this loop
+        self._retry, self._compiled_retry = retry, compiled_retry
         try:
             while self.ready:
                 batch = self.ready[:]
                 self.ready.clear()
                 for blocked_key in batch:
                     blocked_key.is_ready = False
-                    self._serve_key(blocked_key, retry)
+                    self._serve_key(blocked_key)
         finally:
             self._is_serving = False
 
-    def _serve_key(self, blocked_key: BlockedKey, retry: Retry) -> None:
-        value = blocked_key.database.peek(blocked_key.key)
-        self._propagate()
-        for session, wait in list(blocked_key.if_gone.items()):
-            if wait.kind is type(value):
-                continue
-            if wait.gone is None:
-                if not self._hold(session, wait, blocked_key):
-                    self._serve_client(session, wait, blocked_key, retry)
-            elif session.last_entry is not None:
-                session.last_entry.failed_calls += 1
-                self.clients.fail_wait(session, wait.gone)
-        if (queue := blocked_key.queues.get(type(value))) is None:
+    def _kind_at(self, blocked_key: BlockedKey) -> type:
+        """The type of the key's value. Only a key that has expired needs `Database.peek`."""
+        database, key = blocked_key.database, blocked_key.key
+        value = database.store.peek(key)
+        if value is None and database.store.expiry(key) is not None:
+            self.has_left_work = True
+            value = database.peek(key)
+            self._propagate()
+        return type(value)
+
+    def _serve_key(self, blocked_key: BlockedKey) -> None:
+        kind = self._kind_at(blocked_key)
+        if blocked_key.if_gone:
+            self._serve_if_gone(blocked_key, kind)
+        if (queue := blocked_key.queues.get(kind)) is None:
             return
         while queue:  # most of the time, served clients leave from its front, so it need not be copied
-            session, wait = next(iter(queue.items()))
-            if not self._offer(session, wait, blocked_key, retry):
+            session = next(iter(queue))
+            if not self._offer(session, queue[session], blocked_key):
                 return
             if session in queue:
                 break
-        for session, wait in list(queue.items())[1:]:
-            if not self._offer(session, wait, blocked_key, retry):
-                return
+        if len(queue) > 1:
+            for session, wait in list(queue.items())[1:]:
+                if not self._offer(session, wait, blocked_key):
+                    return
 
-    def _offer(self, session: Session, wait: KeyWait, blocked_key: BlockedKey, retry: Retry) -> bool:
+    def _serve_if_gone(self, blocked_key: BlockedKey, kind: type) -> None:
+        """Wake the clients that notice if their key does not hold a value of their type."""
+        for session, wait in list(blocked_key.if_gone.items()):
+            if wait.kind is kind:
+                continue
+            if wait.gone is None:
+                if not self._hold(session, wait, blocked_key):
+                    self._serve_client(session, wait, blocked_key)
+            elif session.last_entry is not None:
+                self.has_left_work = True
+                session.last_entry.failed_calls += 1
+                self.clients.fail_wait(session, wait.gone)
+
+    def _offer(self, session: Session, wait: KeyWait, blocked_key: BlockedKey) -> bool:
         """Try to serve a client. Returns False if the key can serve no more."""
-        if wait.kind is not type(blocked_key.database.peek(blocked_key.key)):
+        if wait.kind is not self._kind_at(blocked_key) or self._hold(session, wait, blocked_key):
             return False
-        if self._hold(session, wait, blocked_key):
-            return False
-        self._serve_client(session, wait, blocked_key, retry)
+        self._serve_client(session, wait, blocked_key)
         return True
 
-    def _serve_client(self, session: Session, wait: KeyWait, blocked_key: BlockedKey, retry: Retry) -> None:
+    def _serve_client(self, session: Session, wait: KeyWait, blocked_key: BlockedKey) -> None:
         if session.closing:  # killed in this turn: an element popped for it would be lost
             return
-        if session.restricted and not self._is_still_permitted(session):
-            return
-        if not retry(session, partial(wait.serve, blocked_key.key)):
+        has_finished = None if self._compiled_retry is None else self._compiled_retry(session)
+        if has_finished is None:
+            self.has_left_work = True
+            if session.restricted and not self._is_still_permitted(session):
+                return
+            has_finished = self._retry(session, partial(wait.serve, blocked_key.key))
+            if has_finished and session.has_input:
+                self._context.run_later(session)
+        if not has_finished:
             self._plan_retry(blocked_key, wait)
-        elif session.has_input:
-            self._context.run_later(session)
 
     def _is_still_permitted(self, session: Session) -> bool:
         """Check the blocked command against the current ACL rules. If it is denied, reply with the error."""
@@ -254,7 +300,7 @@ class BlockedOnKeys:
 
     def _hold(self, session: Session, wait: KeyWait, blocked_key: BlockedKey) -> bool:
         """Set a ready key aside if serving the client may reach a leaving key. Returns whether it did."""
-        gates, entry, blocked = self._context.gates, session.last_entry, session.blocked
+        gates, entry, blocked = self._gates, session.last_entry, session.blocked
         if not (gates.migrating_keys or gates.paused_slots) or entry is None or blocked is None:
             return False
         if not holds_blocked(gates, entry, blocked.argv, wait):

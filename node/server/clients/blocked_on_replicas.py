@@ -27,8 +27,12 @@ def end_waits(clients: BlockedClients) -> None:
         blocked = session.blocked
         assert isinstance(blocked, WaitingForCopies)
         reply = blocked.answer()
-        if reply is not None:
+        if reply is None:
+            continue
+        if session.has_input or session.parser.error is not None:
             clients.end_wait(session, reply)
+        else:
+            clients.end_wait_soon(session, reply)  # nothing follows, and this is much cheaper
 
 
 def fail_waits_for_local_aof(clients: BlockedClients) -> None:

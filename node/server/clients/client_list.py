@@ -23,59 +23,39 @@ def describe(session: Session, *running: bytes) -> bytes:
 
     As in Redis, the `running` command still counts as part of the query buffer.
     """
-    steady_ms = session.steady_ms
+    steady_ms = session.keyspace.steady_ms
     in_multi = len(session.transaction.queued) if session.transaction is not None else -1
-    unread = session.parser.unparsed + len(session.read_ahead)
+    unparsed, unread = session.parser.unparsed, len(session.read_ahead)
     if running:
         unread += len(encode_command(running))
-    facts: list[tuple[str, object]] = [
-        ("id", session.id),
-        ("addr", session.address),
-        ("laddr", session.local_address),
-        ("fd", session.fd),
-        ("name", _text(session.name)),
-        ("age", (steady_ms - session.created_ms) // 1000),
-        ("idle", (steady_ms - session.last_seen_ms) // 1000),
-        ("flags", flags_of(session)),
-        ("db", session.db.index),
-        *_subscription_counts(session),
-        ("multi", in_multi),
-        ("watch", len(session.watched)),
-        ("qbuf", unread),
-        ("qbuf-free", 0),
-        ("argv-mem", session.parser.buffered - session.parser.unparsed),
-        ("multi-mem", queued_bytes(session)),
-        ("rbs", 0),
-        ("rbp", 0),
-        ("obl", 0),
-        ("oll", len(session.out)),
-        ("omem", session.out_bytes),
-        ("tot-mem", client_bytes(session)),
-        ("events", "rw" if session.out_bytes else "r"),
-        ("cmd", session.last_entry.spec.full_name if session.last_entry is not None else "NULL"),
-        ("user", "(superuser)" if session.is_replay else _text(session.user.name)),
-        ("redir", redirection(session)),
-        ("resp", session.resp),
-        ("lib-name", _text(session.lib_name)),
-        ("lib-ver", _text(session.lib_version)),
-        ("io-thread", 0),
-    ]
-    return " ".join(f"{name}={value}" for name, value in facts).encode("utf-8", "surrogateescape")
+    channels, patterns, shard_channels = _subscription_counts(session.subscriptions)
+    command = session.last_entry.spec.full_name if session.last_entry is not None else "NULL"
+    user = "(superuser)" if session.is_replay else session.user.name.decode("utf-8", "surrogateescape")
+    line = (
+        f"id={session.id} addr={session.address} laddr={session.local_address} fd={session.fd}"
+        f" name={session.name.decode()} age={(steady_ms - session.created_ms) // 1000}"
+        f" idle={(steady_ms - session.last_seen_ms) // 1000} flags={flags_of(session)} db={session.db.index}"
+        f" sub={channels} psub={patterns} ssub={shard_channels} multi={in_multi} watch={len(session.watched)}"
+        f" qbuf={unparsed + unread} qbuf-free=0 argv-mem={session.parser.buffered - unparsed}"
+        f" multi-mem={queued_bytes(session)} rbs=0 rbp=0 obl=0 oll={len(session.out)}"
+        f" omem={session.out_bytes} tot-mem={client_bytes(session)}"
+        f" events={'rw' if session.out_bytes else 'r'} cmd={command} user={user} redir={redirection(session)}"
+        f" resp={session.resp} lib-name={session.lib_name.decode()} lib-ver={session.lib_version.decode()}"
+        " io-thread=0"
+    )
+    return line.encode("utf-8", "surrogateescape")
 
 
-def _subscription_counts(session: Session) -> list[tuple[str, object]]:
-    subscriptions = session.subscriptions or Subscriptions()
-    names = (("sub", Kind.CHANNEL), ("psub", Kind.PATTERN), ("ssub", Kind.SHARD))
-    return [(name, len(subscriptions.names[kind])) for name, kind in names]
+def _subscription_counts(subscriptions: Subscriptions | None) -> tuple[int, int, int]:
+    if subscriptions is None:
+        return 0, 0, 0
+    names = subscriptions.names
+    return len(names[Kind.CHANNEL]), len(names[Kind.PATTERN]), len(names[Kind.SHARD])
 
 
 def redirection(session: Session) -> int:
     """The ID of the client's redirect target, 0 if it has none, or -1 if tracking is off."""
     return session.tracker.redirect if session.tracker is not None else -1
-
-
-def _text(value: bytes) -> str:
-    return value.decode("utf-8", "surrogateescape")
 
 
 def flags_of(session: Session) -> str:

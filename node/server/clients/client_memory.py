@@ -12,6 +12,8 @@ from shoal.node.dataset.structures.allocation import allocated
 from shoal.node.server.state.session import Session
 
 PIECES_SAMPLED = 100
+PIECE_BYTES = 48
+"""The approximate overhead of a piece of output. It is measured only if there are many."""
 
 SESSION_BYTES = 2048
 """The approximate size of an idle client."""
@@ -23,16 +25,16 @@ NAME_BYTES = 200
 def output_bytes(session: Session) -> int:
     """The unsent output, plus the overhead of its chunks as estimated from a sample."""
     out = session.out
-    if not out:
-        return session.out_bytes
+    if len(out) < PIECES_SAMPLED:
+        return session.out_bytes + PIECE_BYTES * len(out)
     sample = out[:: -(-len(out) // PIECES_SAMPLED)]
-    kept = sum(allocated(getsizeof(piece)) - len(piece) for piece in sample)
+    kept = sum(map(allocated, map(getsizeof, sample))) - sum(map(len, sample))
     return session.out_bytes + kept * len(out) // len(sample) + getsizeof(out)
 
 
 def input_bytes(session: Session) -> int:
     """The input that has not run yet."""
-    waiting = sum(len(argument) for argv in session.pending for argument in argv)
+    waiting = sum([len(argument) for argv in session.pending for argument in argv]) if session.pending else 0
     return session.parser.buffered + len(session.read_ahead) + waiting
 
 

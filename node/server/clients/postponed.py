@@ -6,6 +6,7 @@ They wait as in a pause, except that a blocking command keeps its timeout.
 from __future__ import annotations
 
 from functools import partial
+from typing import cast
 
 from shoal.node.resp.parser import Arguments
 from shoal.node.resp.replies import NULL_ARRAY, Reply
@@ -39,8 +40,8 @@ class PostponedCommands:
         A read stays, because it would take `$` for a later entry if it ran again. It only has to time out.
         """
         for session in self._blocked.waiting_for(BlockReason.KEYS):
-            blocked, entry = session.blocked, session.last_entry
-            assert isinstance(blocked, WaitingForKeys) and entry is not None
+            blocked, entry = cast(WaitingForKeys, session.blocked), session.last_entry
+            assert entry is not None
             if entry.is_write:
                 self._blocked.forget(session)
                 self._add_blocking(session, blocked.argv, blocked.deadline_ms, blocked.wait.timeout_reply)

@@ -1,22 +1,40 @@
+# cython: annotation_typing=False
 """Subscriptions and message delivery.
 
 Channels, patterns and shard channels share one mechanism. A shard channel belongs to a slot, as a key does. A
 message is encoded once per protocol version. Its cost is linear in the number of receivers, plus one match
 per pattern. Messages are not stored, so a disconnected client misses them.
+
+A compiled node builds this file with the C types in `native/`.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Sequence
+from collections.abc import Callable, Sequence
+from typing import TYPE_CHECKING
 
 from shoal.cluster.slots import key_slot
 from shoal.node.commands.spec import CommandSpec
 from shoal.node.dataset.algorithms.glob import compile_glob
+from shoal.node.implementation import IS_COMPILED
 from shoal.node.resp.replies import CommandError, Push, Pushes, Reply
-from shoal.node.resp.writer import encode_command
 from shoal.node.server.clients.client_eviction import ClientEviction
 from shoal.node.server.state.client_state import Kind, Subscriptions
 from shoal.node.server.state.session import Session
+
+if IS_COMPILED and not TYPE_CHECKING:
+    from shoal.node.server.native.output import encode_message, send_bytes
+else:
+    from shoal.node.resp.writer import encode_command as encode_message
+
+    def send_bytes(session: Session, data: bytes) -> bool:
+        session.send_bytes(data)
+        return True
+
+
+_CHANNEL, _PATTERN, _SHARD = Kind
+_PREFIXES = {kind: kind.value for kind in Kind}
+"""Reading a member or its value runs Python code."""
 
 _WHILE_SUBSCRIBED = frozenset(
     [
@@ -64,11 +82,13 @@ class PubSub:
         self._channels_of_slot: dict[int, set[bytes]] = {}
         """The subscribed shard channels, by slot."""
         self.on_audience: Callable[[Kind, bytes, int], None] = lambda kind, name, change: None
-        """Called with 1 when a name gets its first subscriber, and with -1 when it loses its last."""
+        """Gets 1 when a name that `_may_hear_server` has its first subscriber, and -1 after its last."""
         self.running: Session | None = None
         """The client whose command is running. It may be None unless that client has subscribed."""
         self.held: list[tuple[Session, bytes]] = []
         """Messages that a command published to its own client. They follow its reply."""
+        self.has_left_work = False
+        """Whether a delivery may have to close a client. Compiled code reads and clears this."""
 
     # --- subscribing -------------------------------------------------------------------------------
 
@@ -80,14 +100,14 @@ class PubSub:
         replies: list[list[Reply]] = []
         for name in names:
             subscriptions.names[kind][name] = None
-            if name not in self._listeners[kind]:
+            if name not in self._listeners[kind] and _may_hear_server(kind, name):
                 self.on_audience(kind, name, 1)
             self._listeners[kind].setdefault(name, {})[session] = None
-            if kind is Kind.SHARD:
+            if kind is _SHARD:
                 self._channels_of_slot.setdefault(key_slot(name), set()).add(name)
-            elif kind is Kind.PATTERN and name not in self._matches:
+            elif kind is _PATTERN and name not in self._matches:
                 self._matches[name] = compile_glob(name)
-            replies.append([kind.value + b"subscribe", name, subscriptions.count(kind)])
+            replies.append([_PREFIXES[kind] + b"subscribe", name, _count(subscriptions, kind)])
         return Pushes(replies)
 
     def unsubscribe(self, session: Session, kind: Kind, names: Sequence[bytes]) -> Pushes:
@@ -96,14 +116,14 @@ class PubSub:
         Returns at least one confirmation, because the client waits for a reply.
         """
         subscriptions = session.subscriptions or Subscriptions()
-        word = kind.value + b"unsubscribe"
+        word = _PREFIXES[kind] + b"unsubscribe"
         replies: list[list[Reply]] = []
         for name in names or list(subscriptions.names[kind]):
             if name in subscriptions.names[kind]:
                 self._remove(session, subscriptions, kind, name)
-            replies.append([word, name, subscriptions.count(kind)])
+            replies.append([word, name, _count(subscriptions, kind)])
         if not replies:
-            replies.append([word, None, subscriptions.count(kind)])
+            replies.append([word, None, _count(subscriptions, kind)])
         self._end_if_empty(session)
         return Pushes(replies)
 
@@ -112,8 +132,8 @@ class PubSub:
         subscriptions = session.subscriptions
         if subscriptions is None:
             return
-        for kind in Kind:
-            for name in list(subscriptions.names[kind]):
+        for kind, names in subscriptions.names.items():
+            for name in list(names):
                 self._remove(session, subscriptions, kind, name)
         self._end_if_empty(session)
 
@@ -127,7 +147,7 @@ class PubSub:
                 for session in list(self.shard_channels[channel]):
                     assert session.subscriptions is not None
                     self._remove(session, session.subscriptions, Kind.SHARD, channel)
-                    left = session.subscriptions.count(Kind.SHARD)
+                    left = _count(session.subscriptions, _SHARD)
                     session.send(Push([b"sunsubscribe", channel, left]))
                     self._end_if_empty(session)
 
@@ -138,17 +158,18 @@ class PubSub:
         if listeners[name]:
             return
         del listeners[name]
-        self.on_audience(kind, name, -1)
-        if kind is Kind.PATTERN:
+        if _may_hear_server(kind, name):
+            self.on_audience(kind, name, -1)
+        if kind is _PATTERN:
             del self._matches[name]
-        elif kind is Kind.SHARD:
+        elif kind is _SHARD:
             slot = key_slot(name)
             self._channels_of_slot[slot].discard(name)
             if not self._channels_of_slot[slot]:
                 del self._channels_of_slot[slot]
 
     def _end_if_empty(self, session: Session) -> None:
-        if session.subscriptions is not None and session.subscriptions.is_empty:
+        if session.subscriptions is not None and not any(session.subscriptions.names.values()):
             session.subscriptions = None
 
     # --- publishing --------------------------------------------------------------------------------
@@ -182,8 +203,8 @@ class PubSub:
             if not session.closing:
                 session.send_bytes(message)
 
-    def _deliver(self, listeners: Collection[Session], parts: tuple[bytes, ...]) -> int:
-        array = encode_command(parts)
+    def _deliver(self, listeners: dict[Session, None], parts: tuple[bytes, ...]) -> int:
+        array = encode_message(parts)
         push, running = b"", self.running
         for session in listeners:
             if session.closing:
@@ -192,9 +213,21 @@ class PubSub:
                 self.held.append((session, b">" + array[1:] if session.resp == 3 else array))
             elif session.resp == 3:
                 push = push or b">" + array[1:]
-                session.send_bytes(push)
+                self.has_left_work |= send_bytes(session, push)
             else:
-                session.send_bytes(array)
+                self.has_left_work |= send_bytes(session, array)
         if self._client_eviction.limit:
             self._client_eviction.touched.update(listeners)
+            self.has_left_work = True
         return len(listeners)
+
+
+def _may_hear_server(kind: Kind, name: bytes) -> bool:
+    """The channels of keyspace notifications begin with two underscores."""
+    return kind is _PATTERN or name.startswith(b"__")
+
+
+def _count(subscriptions: Subscriptions, kind: Kind) -> int:
+    """The count in (un)subscribe replies. Channels and patterns count together, shard channels apart."""
+    names = subscriptions.names
+    return len(names[_SHARD]) if kind is _SHARD else len(names[_CHANNEL]) + len(names[_PATTERN])

@@ -18,50 +18,27 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Iterable, Sequence
+from typing import TYPE_CHECKING
 
 from shoal.node.commands.spec import Flag
-from shoal.node.dataset.observers import ALL_CHANGES, Change, KeyEvent, KeyObserver, ObservedDatabase
-from shoal.node.dataset.structures.table import Table
-from shoal.node.resp.replies import Push
-from shoal.node.server.clients.client_eviction import ClientEviction
-from shoal.node.server.state.client_state import Invalidation, Tracker
+from shoal.node.dataset.observers import ALL_CHANGES, Change, KeyObserver, ObservedDatabase
+from shoal.node.implementation import IS_COMPILED
+from shoal.node.server.state.client_state import Tracker
 from shoal.node.server.state.command_entry import CommandEntry
-from shoal.node.server.state.context import ServerContext
 from shoal.node.server.state.session import Session
 
-EVICTED_AT_ONCE = 1000
-"""The most keys that one call of `limit_table` removes."""
+if IS_COMPILED and not TYPE_CHECKING:
+    from shoal.node.server.native.tracked_keys import TrackedKeys
+else:
+    from shoal.node.server.clients.tracked_keys import TrackedKeys
 
 _READONLY, _PUBSUB = int(Flag.READONLY), int(Flag.PUBSUB)
 
 
-class Tracking(KeyObserver):
+class Tracking(TrackedKeys, KeyObserver):
     """The tracking table and the BCAST prefixes of one server."""
 
     changes = ALL_CHANGES - {Change.BOOKKEEPING, Change.LOADED}
-
-    def __init__(self, context: ServerContext, client_eviction: ClientEviction) -> None:
-        self._context, self._config = context, context.config
-        self._client_eviction = client_eviction
-        self._sessions: dict[Tracker, Session] = {}
-        self.trackers: dict[int, Tracker] = {}
-        """Keyed by client ID."""
-        self.items = 0
-        """The number of (key, client) pairs in the table."""
-        self.running: Session | None = None
-        """The client whose command is running. It may be None unless that client tracks."""
-        self._holders: Table[set[int] | frozenset[int]] = Table()
-        """The IDs of the clients that have read each key since it last changed."""
-        self._broadcasts: dict[bytes, dict[Tracker, None]] = {}
-        """The clients of each BCAST prefix."""
-        self._prefix_lengths: Counter[int] = Counter()
-        self.to_broadcast: dict[bytes, dict[bytes, Session | None]] = {}
-        """For each prefix, the keys that have changed in this turn, with their last writer."""
-
-    @property
-    def key_count(self) -> int:
-        """The number of keys in the table."""
-        return len(self._holders)
 
     @property
     def prefix_count(self) -> int:
@@ -70,7 +47,7 @@ class Tracking(KeyObserver):
 
     def _subscribe(self) -> None:
         """As in Redis, a client gets an invalidation before the keyspace notification of the same write."""
-        self.prefixes, self.exact_keys = self._broadcasts, self._holders
+        self.prefixes, self.exact_keys = self._broadcasts, self
         if self.trackers:
             self._context.keyspace.observers.add(self, first=True)
         else:
@@ -119,10 +96,10 @@ class Tracking(KeyObserver):
                 self._prefix_lengths -= Counter([len(prefix)])
         if not self.trackers:
             self._forget_keys()
-        elif tracker.prefixes:
+        if tracker.prefixes or not self.trackers:
             self._subscribe()
 
-    # --- reads -------------------------------------------------------------------------------------
+    # --- keys --------------------------------------------------------------------------------------
 
     def command_ran(self, tracker: Tracker, entry: CommandEntry, argv: Sequence[bytes]) -> None:
         """Track the keys that a command of the client, or of its script, has read."""
@@ -133,110 +110,7 @@ class Tracking(KeyObserver):
         for position in entry.spec.key_positions(argv):
             self.remember(tracker, argv[position])
 
-    def remember(self, tracker: Tracker, key: bytes) -> None:
-        holders = self._holders.get(key)
-        if holders is None:
-            self._holders.put(key, tracker.alone)
-            self.items += 1
-            if 0 < self._config.tracking_table_max_keys < len(self._holders):
-                self.limit_table()
-        elif tracker.client_id not in holders:
-            self.items += 1
-            if isinstance(holders, set):
-                holders.add(tracker.client_id)
-            else:
-                self._holders.put(key, {tracker.client_id, *holders})
-
-    def limit_table(self) -> None:
-        """Invalidate random keys while the table exceeds `tracking-table-max-keys`."""
-        limit = self._config.tracking_table_max_keys
-        if not limit:
-            return
-        for _ in range(min(len(self._holders) - limit, EVICTED_AT_ONCE)):
-            self._invalidate(self._holders.random_key(self._context.rng), None)
-
-    # --- writes ------------------------------------------------------------------------------------
-
-    def key_changed(self, event: KeyEvent) -> None:
-        key, writer = event.key, self.running if event.change is Change.WRITTEN else None
-        for length in self._prefix_lengths:
-            if key[:length] in self._broadcasts:
-                self.to_broadcast.setdefault(key[:length], {})[key] = writer
-        if key in self._holders:
-            self._invalidate(key, writer)
-
-    def _invalidate(self, key: bytes, writer: Session | None) -> None:
-        """Notify the clients that have read a key, and remove it from the table."""
-        holders = self._holders[key]
-        self._holders.discard(key)
-        self.items -= len(holders)
-        invalidation = Invalidation([key])
-        for client in holders:
-            tracker = self.trackers.get(client)
-            if tracker is None or tracker.prefixes is not None:
-                continue
-            if not (tracker.no_loop and self._sessions[tracker] is writer):
-                self._send_or_hold(tracker, invalidation)
-
     def keys_replaced(self, databases: Sequence[ObservedDatabase], cause: str) -> None:
         """Notify all clients that the dataset was flushed or replaced. As in Redis, SWAPDB sends nothing."""
-        if cause == "swapdb":
-            return
-        invalidation = Invalidation(None)
-        for tracker in list(self.trackers.values()):
-            self._send_or_hold(tracker, invalidation)
-        self._forget_keys()
-
-    def _forget_keys(self) -> None:
-        self._holders = Table()
-        self.items = 0
-        self._subscribe()
-
-    # --- sending -----------------------------------------------------------------------------------
-
-    def _send_or_hold(self, tracker: Tracker, invalidation: Invalidation) -> None:
-        if self._sessions[tracker] is self.running:
-            tracker.pending.append(invalidation)
-        else:
-            self._send(tracker, invalidation)
-
-    def send_pending(self, tracker: Tracker) -> None:
-        """Send the invalidations that were held back during the client's own command."""
-        pending, tracker.pending = tracker.pending, []
-        for invalidation in pending:
-            self._send(tracker, invalidation)
-
-    def broadcast(self) -> None:
-        """Send this turn's BCAST invalidations, one message per prefix."""
-        to_broadcast, self.to_broadcast = self.to_broadcast, {}
-        for prefix, changed in sorted(to_broadcast.items()):
-            invalidation = Invalidation(sorted(changed))
-            for tracker in list(self._broadcasts[prefix]):
-                if not tracker.no_loop:
-                    message = invalidation
-                else:
-                    message = Invalidation(
-                        sorted(key for key in changed if changed[key] is not self._sessions[tracker])
-                    )
-                if message.keys:
-                    self._send(tracker, message)
-
-    def _send(self, tracker: Tracker, invalidation: Invalidation) -> None:
-        """Send an invalidation to the client or its redirect target, if the receiver can accept pushes."""
-        receiver = self._sessions[tracker]
-        if tracker.redirect:
-            target = self._context.sessions.get(tracker.redirect)
-            if target is None or target.closing:
-                tracker.is_broken = True
-                if receiver.resp == 3:
-                    receiver.send(Push([b"tracking-redir-broken", tracker.redirect]))
-                return
-            receiver = target
-        if receiver.closing:
-            return
-        if receiver.resp == 3:
-            receiver.send_bytes(invalidation.push)
-        elif tracker.redirect and receiver.subscriptions is not None:
-            receiver.send_bytes(invalidation.message)
-        if self._client_eviction.limit:
-            self._client_eviction.touched.add(receiver)
+        if cause != "swapdb":
+            self.invalidate_all()

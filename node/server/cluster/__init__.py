@@ -9,6 +9,7 @@
 - `single_shard/` serves plain clients and answers as a Sentinel.
 - `migration/` moves whole slots atomically.
 - `shard_queries/` runs a command on all shards and merges the answers.
+- `shared_state/` gives all nodes the same users, functions and directives.
 
 These modules may import `shoal.cluster` and the parts of a server, but not `Server`.
 """

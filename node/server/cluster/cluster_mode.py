@@ -150,7 +150,7 @@ class ClusterMode:
         """The slot set whose keys are only the copy of a migration."""
         self.trial_login: TrialLogin | None = None
         """The server sets it."""
-        self.on_topology_changed: Callable[[], None] = lambda: None
+        self.topology_watchers: list[Callable[[], None]] = []
         self.on_durable_mode_changed: Callable[[], None] = lambda: None
         context.cluster = self.machine
         self.update_gates()
@@ -197,6 +197,8 @@ class ClusterMode:
         effects = self.machine.step(event, keyspace.steady_ms, keyspace.now_ms)
         if was_durable != (self.machine.terms is not None):
             self.on_durable_mode_changed()
+        if isinstance(event, Tick | MessageReceived):
+            self._show_layout_in_force()
         has_changed = any(isinstance(effect, (TopologyChanged, ClusterStateChanged)) for effect in effects)
         if has_changed and self._single_shard is not None:
             self._single_shard.update()
@@ -229,6 +231,12 @@ class ClusterMode:
     def _settings_changed(self) -> None:
         apply_config(self._context.config, self.settings)
         self.step(SettingsChanged())
+
+    def _show_layout_in_force(self) -> None:
+        """For CONFIG GET and CONFIG REWRITE."""
+        config, charter = self._context.config, self.view.charter
+        if charter is not None and config.cluster_layout not in (None, charter.layout):
+            config.cluster_layout = charter.layout
 
     def request(self, request: AdminRequest) -> Reply:
         """Handle an operator's request. The reply is sent after all of its effects."""
@@ -274,11 +282,21 @@ class ClusterMode:
 
     def publish(self, channel: bytes, message: bytes, *, sharded: bool) -> None:
         """Forward a message to all other nodes, or to those of this shard."""
-        self.step(PublishToCluster(channel, message, sharded))
+        me = self.view.myself
+        if me.is_replica or (me.replicas if sharded else len(self.view.nodes) > 1):
+            self.relay(PublishToCluster(channel, message, sharded))
+
+    def relay(self, event: PublishToCluster | MessageReceived) -> None:
+        """A cheaper `step` for Pub/Sub. See `ClusterMachine.relay`."""
+        if self.dropped_message_type is None or not self._is_dropped(event):
+            self._context.effects += self.machine.relay(event, self._context.keyspace.steady_ms)
 
     def apply(self, effect: ServerEffect) -> None:
         """Perform an effect that concerns the dataset or clients."""
         match effect:
+            case DeliverPublish():
+                publish = self._pubsub.publish_sharded if effect.sharded else self._pubsub.publish
+                publish(effect.channel, effect.payload)
             case TopologyChanged() | ClusterStateChanged():
                 if not self._is_topology_stale:
                     return  # one update covers all steps of a turn, which may move thousands of slots
@@ -290,7 +308,8 @@ class ClusterMode:
                 self._pubsub.leave_slots(self._is_ours)
                 self.releases.end_waits()
                 self._publish_sentinel_events()
-                self.on_topology_changed()
+                for watcher in self.topology_watchers:
+                    watcher()
             case BecomePrimary():
                 self._followed = None
                 self._replication.become_primary()
@@ -310,11 +329,6 @@ class ClusterMode:
                 self._blocked_on_keys.clients.resume_paused()
             case AnswerFailover(error):
                 answer_failover(self._blocked_on_keys.clients, error)
-            case DeliverPublish(channel, message, sharded):
-                if sharded:
-                    self._pubsub.publish_sharded(channel, message)
-                else:
-                    self._pubsub.publish(channel, message)
             case _:
                 raise AssertionError(f"unhandled effect {effect!r}")
 

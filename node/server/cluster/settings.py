@@ -5,14 +5,14 @@ from __future__ import annotations
 from shoal.cluster.settings import ClusterSettings
 from shoal.node.server.config.config import DIRECTIVES, Config
 from shoal.node.server.config.directive_types import DirectiveError
-
-BUS_PORT_OFFSET = 10000
+from shoal.node.server.config.directives.cluster import BUS_PORT_OFFSET, parse_seed
 
 _FIELDS = {directive: directive.cluster_field for directive in DIRECTIVES.values() if directive.cluster_field}
 
 CLUSTER_DIRECTIVES = (
     "appendonly",
     "tls-port",
+    "cluster-seeds",
     "cluster-announce-port",
     "cluster-announce-tls-port",
     "cluster-announce-bus-port",
@@ -48,6 +48,8 @@ def apply_config(config: Config, settings: ClusterSettings) -> ClusterSettings:
     for directive, field in _FIELDS.items():
         setattr(settings, field, config.value(directive))
     settings.has_aof = config.appendonly
+    settings.seeds = tuple(map(parse_seed, config.cluster_seeds))
+    settings.replicas_vote |= settings.keeps_layout  # or a layout of one or two shards could not fail over
     settings.replica_no_failover |= config.cluster_single_shard and not config.replica_priority
     tcp_port, tls_port = config.cluster_announce_port, config.cluster_announce_tls_port
     if config.tls_port and not (config.port or tls_port):  # cluster-announce-port can only mean the TLS port

@@ -13,6 +13,7 @@ from shoal.node.server.cluster.migration.peer_links import (
     PeerLink,
     PeerLinks,
     own_credentials,
+    printable,
     reply_timeout_ms,
 )
 from shoal.node.server.state.context import ServerContext
@@ -44,7 +45,7 @@ class TrialLogin:
         if (link := self._link) is None:
             return None
         if errors := [reply for reply in link.input if isinstance(reply, hiredis.ReplyError)]:
-            text = "".join(filter(str.isprintable, str(errors[0])[:200])).rstrip(".")
+            text = printable(str(errors[0])).rstrip(".")
             problem = f"{text}. Check masterauth and masteruser"
         elif len(link.input) >= self._replies:
             problem = ""

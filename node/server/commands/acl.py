@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from functools import partial
+
 from shoal.cluster.effects import Level, LogLine
 from shoal.node.commands.help import help_command
 from shoal.node.commands.registry import command, container
@@ -55,7 +57,9 @@ help_command("ACL", since="6.0.0")
     tips=("request_policy:all_nodes", "response_policy:all_succeeded"),
 )
 def acl_setuser(session: ServerSession, name: bytes, *rules: bytes) -> Reply:
-    session.server.acl.set_user(name, rules, session)
+    if shared := session.shared_state:
+        return shared.change(session, partial(shared.users.set_user, name, rules))
+    session.server.acl.update({name: session.server.acl.with_rules(name, rules)}, by=session)
     return OK
 
 
@@ -73,7 +77,9 @@ def acl_setuser(session: ServerSession, name: bytes, *rules: bytes) -> Reply:
 def acl_deluser(session: ServerSession, *names: bytes) -> Reply:
     if DEFAULT in names:
         raise CommandError("ERR The 'default' user cannot be removed")
-    return session.server.acl.delete(names, session)
+    if shared := session.shared_state:
+        return shared.change(session, partial(shared.users.delete, names))
+    return session.server.acl.update({}, names, session)
 
 
 @command(
@@ -238,9 +244,12 @@ def acl_genpass(session: ServerSession, *size: bytes) -> Reply:
 def acl_load(session: ServerSession) -> Reply:
     _require_file(session)
     try:
-        session.server.acl.load(session)
+        users = session.server.acl.read_file()
     except AclError as error:
         raise CommandError(f"ERR {error}") from None
+    if shared := session.shared_state:
+        return shared.change(session, partial(shared.users.replace_all, users))
+    session.server.acl.replace_all(users, session)
     return OK
 
 

@@ -15,7 +15,7 @@ from shoal.node.server.clients.client_list import (
     parse_kill_filter,
     type_of,
 )
-from shoal.node.server.commands.connection import checked_name
+from shoal.node.server.commands.connection import checked_name, find_unfit_byte
 from shoal.node.server.server_session import ServerSession
 from shoal.node.server.state.client_state import ReplyMode
 
@@ -238,7 +238,7 @@ def client_setinfo(session: ServerSession, attribute: bytes, value: bytes) -> Re
     keyword = attribute.lower()
     if keyword not in (b"lib-name", b"lib-ver"):
         raise CommandError(f"ERR Unrecognized option '{attribute.decode('utf-8', 'replace')}'")
-    if any(not 33 <= byte <= 126 for byte in value):
+    if find_unfit_byte(value):
         shown = keyword.decode()
         raise CommandError(f"ERR {shown} cannot contain spaces, newlines or special characters.")
     if keyword == b"lib-name":

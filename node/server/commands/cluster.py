@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from collections.abc import Mapping
+
 from shoal.cluster import reports
 from shoal.cluster.admin import RESTARTED_EMPTY
 from shoal.cluster.slots import SLOT_COUNT, key_slot
@@ -60,7 +62,27 @@ def cluster_info_text(server: Server, cluster: ClusterMode) -> bytes:
     )
     assert server.slot_migrations is not None
     text += b"cluster_slot_migration_active_tasks:%d\r\n" % len(server.slot_migrations.running)
+    if server.config.cluster_seeds or cluster.view.charter is not None:
+        text += _charter_info(cluster)
+    if (shared := server.shared_state).is_on:
+        text += b"cluster_shared_state:%b\r\n" % (b"ok" if shared.has_caught_up else b"catching-up")
+        text += b"cluster_shared_changes:%d\r\n" % shared.store.records.counter
     return text + _single_shard_info(server) if server.config.cluster_single_shard else text
+
+
+def _info_lines(fields: Mapping[str, object]) -> bytes:
+    return "".join(f"{name}:{value}\r\n" for name, value in fields.items()).encode()
+
+
+def _charter_info(cluster: ClusterMode) -> bytes:
+    charter = cluster.view.charter
+    fields = {
+        "cluster_id": charter.cluster_id if charter else "",
+        "cluster_layout": charter.layout if charter else "",
+        "cluster_layout_version": charter.version if charter else "",
+        "cluster_founding_obstacle": cluster.machine.founding_obstacle.replace(":", "."),  # as below
+    }
+    return _info_lines(fields)
 
 
 def _single_shard_info(server: Server) -> bytes:
@@ -74,7 +96,7 @@ def _single_shard_info(server: Server) -> bytes:
         "cluster_cross_slot_commands": calls.total(),
         "cluster_cross_slot_calls": ",".join(f"{name}={count}" for name, count in calls.most_common()),
     }
-    return "".join(f"{name}:{value}\r\n" for name, value in fields.items()).encode()
+    return _info_lines(fields)
 
 
 @command(

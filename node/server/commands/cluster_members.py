@@ -124,7 +124,9 @@ def cluster_reset(session: ServerSession, *options: bytes) -> Reply:
     args = tuple(option.lower() for option in options)
     if args not in ((), (b"hard",), (b"soft",)):
         raise CommandError("ERR syntax error")
-    return cluster.request(Reset(hard=args == (b"hard",)))
+    reply = cluster.request(Reset(hard=args == (b"hard",)))
+    session.server.shared_state.leave_cluster()
+    return reply
 
 
 @command(

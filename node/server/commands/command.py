@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from dataclasses import replace
 
 from shoal.node.commands.help import help_command
@@ -33,7 +33,7 @@ _PER_ARGUMENT = "O(N) for N arguments."
     tips=_UNORDERED,
 )
 def all_commands(session: ServerSession) -> Reply:
-    return [command_info(spec) for spec in _commands(session).values()]
+    return _fixed(session, _all_infos)
 
 
 @command(
@@ -84,9 +84,10 @@ def command_info_(session: ServerSession, *names: bytes) -> Reply:
     tips=_UNORDERED,
 )
 def command_docs_(session: ServerSession, *names: bytes) -> Reply:
+    if not names:
+        return _fixed(session, _all_docs)
     commands = _commands(session)
-    specs = [_find(commands, name) for name in names] if names else list(commands.values())
-    return {spec.full_name.encode(): command_docs(spec) for spec in specs if spec}
+    return _all_docs({name: spec for name in names if (spec := _find(commands, name))})
 
 
 @command(
@@ -159,6 +160,21 @@ def command_getkeys(session: ServerSession, *argv: bytes) -> Reply:
 )
 def command_getkeysandflags(session: ServerSession, *argv: bytes) -> Reply:
     return [[key, SetReply([Status(name.encode()) for name in use_names(use)])] for key, use in _keys(argv)]
+
+
+def _all_infos(commands: Mapping[bytes, CommandSpec] = COMMANDS) -> Reply:
+    return [command_info(spec) for spec in commands.values()]
+
+
+def _all_docs(commands: Mapping[bytes, CommandSpec] = COMMANDS) -> Reply:
+    return {spec.full_name.encode(): command_docs(spec) for spec in commands.values()}
+
+
+def _fixed(session: ServerSession, describe: Callable[..., Reply]) -> Reply:
+    """Describing all commands takes milliseconds, and clients ask when they connect. Sentinel has few."""
+    if session.is_on_sentinel_port:
+        return describe(_commands(session))
+    return session.server.table.fixed_reply(describe)
 
 
 def _commands(session: ServerSession) -> Mapping[bytes, CommandSpec]:

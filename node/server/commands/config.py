@@ -2,16 +2,19 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
+
 from shoal.cluster.effects import Level, LogLine
+from shoal.cluster.events import LayoutRewritten, LayoutSet
 from shoal.node.commands.help import help_command
 from shoal.node.commands.registry import command, container
 from shoal.node.commands.spec import Arg, Flag, block
 from shoal.node.dataset.algorithms.glob import compile_glob
 from shoal.node.resp.replies import OK, CommandError, Reply
 from shoal.node.server.config.config import DIRECTIVES, ChangeError
-from shoal.node.server.config.config_file import split_line
+from shoal.node.server.config.config_file import split_value
 from shoal.node.server.config.config_rewrite import hints_about, rewritten
-from shoal.node.server.config.directive_types import DirectiveError
 from shoal.node.server.server import Server
 from shoal.node.server.server_session import ServerSession
 
@@ -42,15 +45,15 @@ def config_get(session: ServerSession, *patterns: bytes) -> Reply:
     found: dict[str, bytes] = {}  # the reply spells a name as the client did
     for pattern in patterns:
         name = pattern.lower().decode("utf-8", "replace")
-        if not any(char in name for char in "[*?"):
+        if not ("*" in name or "?" in name or "[" in name):
             if name in DIRECTIVES:
                 found.setdefault(name, pattern)
             continue
         matches = compile_glob(pattern.lower())
         for name, directive in DIRECTIVES.items():
-            if not directive.hidden and matches(name.encode()):
+            if not directive.hidden and (pattern == b"*" or matches(name.encode())):
                 found.setdefault(name, name.encode())
-    return {spelled: _bytes(config.shown(name)) for name, spelled in found.items()}
+    return {spelled: config.shown(name).encode("utf-8", "surrogateescape") for name, spelled in found.items()}
 
 
 @command(
@@ -66,18 +69,35 @@ def config_get(session: ServerSession, *patterns: bytes) -> Reply:
     tips=("request_policy:all_nodes", "response_policy:all_succeeded"),
 )
 def config_set(session: ServerSession, *args: bytes) -> Reply:
+    with refusing_changes():
+        session.server.config.change(parse_changes(session, args))
+    _share_layout(session.server, args[::2])
+    return OK
+
+
+def parse_changes(session: ServerSession, args: Sequence[bytes]) -> list[tuple[str, list[str]]]:
+    """Return each directive with its arguments. Raises CommandError or ChangeError."""
     if len(args) % 2:
         raise CommandError("ERR syntax error")
     names = [name.decode("utf-8", "replace") for name in args[::2]]
     _refuse_unchangeable(session, names)
-    changes: list[tuple[str, list[str]]] = []
+    pairs = zip(map(str.lower, names), args[1::2], strict=True)
+    return [(name, split_value(name, value)) for name, value in pairs]
+
+
+@contextmanager
+def refusing_changes() -> Iterator[None]:
     try:
-        for name, value in zip(names, args[1::2], strict=True):
-            changes.append((name.lower(), _split_value(name.lower(), value)))
-        session.server.config.change(changes)
+        yield
     except ChangeError as error:
         raise _refusal(error.name, error.reason) from None
-    return OK
+
+
+def _share_layout(server: Server, names: tuple[bytes, ...]) -> None:
+    """Not a hook, because a hook may be undone, and a layout that other nodes have seen cannot."""
+    layout = server.config.cluster_layout
+    if server.cluster is not None and layout is not None and b"cluster-layout" in map(bytes.lower, names):
+        server.cluster.step(LayoutSet(layout))
 
 
 def _refuse_unchangeable(session: ServerSession, names: list[str]) -> None:
@@ -97,16 +117,6 @@ def _refuse_unchangeable(session: ServerSession, names: list[str]) -> None:
         if directive.name in seen:
             raise _refusal(name, "duplicate parameter")
         seen.add(directive.name)
-
-
-def _split_value(name: str, value: bytes) -> list[str]:
-    text = value.decode("utf-8", "surrogateescape")
-    if not DIRECTIVES[name].is_variadic or not text:
-        return [text]
-    try:
-        return split_line(text)
-    except DirectiveError:
-        raise ChangeError(name, "Invalid argument") from None
 
 
 def _refusal(name: str, reason: str) -> CommandError:
@@ -155,12 +165,10 @@ def rewrite_config(server: Server, *, with_defaults: bool = False) -> Reply:
         )
     except OSError as error:
         raise CommandError(f"ERR Rewriting config file: {error.strerror}") from None
+    if server.cluster is not None and config.cluster_layout is not None:
+        server.cluster.step(LayoutRewritten(config.cluster_layout))
     for hint in hints_about(text):
         server.effects.append(LogLine(Level.NOTICE, f"{config.file} has {hint}."))
     if users:
         server.acl.log_newer_rules(config.file)
     return OK
-
-
-def _bytes(text: str) -> bytes:
-    return text.encode("utf-8", "surrogateescape")

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import re
+
 from shoal.cluster.state.names import safe_zone
 from shoal.node.commands.options import check_database, parse_int32
 from shoal.node.commands.registry import command
@@ -19,6 +21,8 @@ NO_PASSWORD_SET = (
 )
 
 _HANDSHAKE = Flag.NOSCRIPT | Flag.LOADING | Flag.STALE | Flag.FAST | Flag.NO_AUTH | Flag.ALLOW_BUSY
+find_unfit_byte = re.compile(rb"[^!-~]").search
+"""Spaces and control characters would break the format of CLIENT LIST."""
 
 
 @command(
@@ -128,7 +132,7 @@ def hello(session: ServerSession, *args: bytes) -> Reply:
         if version not in (2, 3):
             raise CommandError("NOPROTO unsupported protocol version")
         resp = version
-    name = _hello_options(session, args[1:])
+    name = _hello_options(session, args[1:]) if len(args) > 1 else None
     if not session.authenticated:
         raise CommandError(
             "NOAUTH HELLO must be called with the client already authenticated, otherwise the HELLO <proto> "
@@ -139,22 +143,19 @@ def hello(session: ServerSession, *args: bytes) -> Reply:
         session.name = name
     session.resp = resp
     server = session.server
-    zone = safe_zone(server.config.availability_zone)
-    basics: dict[bytes, Reply] = {
+    reply: dict[bytes, Reply] = {
         b"server": b"redis",
         b"version": REDIS_VERSION.encode(),
         b"proto": resp,
         b"id": session.id,
     }
     if session.is_on_sentinel_port:
-        return {**basics, b"mode": b"sentinel", b"modules": []}
-    return {
-        **basics,
-        b"mode": b"standalone" if server.cluster is None else b"cluster",
-        b"role": server.role_name,
-        b"modules": loaded_modules(),
-        **({b"availability_zone": zone.encode()} if zone else {}),
-    }
+        return {**reply, b"mode": b"sentinel", b"modules": []}
+    reply[b"mode"] = b"standalone" if server.cluster is None else b"cluster"
+    reply[b"role"], reply[b"modules"] = server.role_name, server.table.fixed_reply(loaded_modules)
+    if server.config.availability_zone:
+        reply[b"availability_zone"] = safe_zone(server.config.availability_zone).encode()
+    return reply
 
 
 def _hello_options(session: ServerSession, args: tuple[bytes, ...]) -> bytes | None:
@@ -178,8 +179,7 @@ def _hello_options(session: ServerSession, args: tuple[bytes, ...]) -> bytes | N
 
 
 def checked_name(name: bytes) -> bytes:
-    """Validate a client name. Spaces and control characters would break the format of CLIENT LIST."""
-    if any(not 33 <= byte <= 126 for byte in name):
+    if find_unfit_byte(name):
         raise CommandError("ERR Client names cannot contain spaces, newlines or special characters.")
     return name
 

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from functools import partial
+
 from shoal.node.commands.help import help_command
 from shoal.node.commands.registry import command, container
 from shoal.node.commands.spec import Arg, Flag, KeyUse, counted_keys, key_arg, one_of, token
@@ -96,6 +98,8 @@ def function_load(session: ServerSession, *args: bytes) -> Reply:
     for option in options:
         if option.lower() != b"replace":
             raise CommandError(b"ERR Unknown option given: " + option)
+    if shared := session.shared_state:
+        return shared.change(session, partial(shared.libraries.load, code, replace=bool(options)))
     return session.server.scripts.functions.load(code, replace=bool(options))
 
 
@@ -111,6 +115,8 @@ def function_load(session: ServerSession, *args: bytes) -> Reply:
     summary="Removes a library.",
 )
 def function_delete(session: ServerSession, name: bytes) -> Reply:
+    if shared := session.shared_state:
+        return shared.change(session, partial(shared.libraries.delete, name))
     session.server.scripts.functions.delete(name)
     return OK
 
@@ -133,6 +139,8 @@ def function_flush(session: ServerSession, *mode: bytes) -> Reply:
         )
     if mode and mode[0].lower() not in (b"async", b"sync"):
         raise CommandError("ERR FUNCTION FLUSH only supports SYNC|ASYNC option")
+    if shared := session.shared_state:
+        return shared.change(session, partial(shared.libraries.restore, (), flush=True, replace=False))
     session.server.scripts.functions.flush()
     return OK
 
@@ -267,7 +275,8 @@ def function_restore(session: ServerSession, payload: bytes, *policy: bytes) -> 
     how = policy[0].lower() if policy else b"append"
     if how not in (b"flush", b"append", b"replace"):
         raise CommandError("ERR Wrong restore policy given, value should be either FLUSH, APPEND or REPLACE.")
-    session.server.scripts.functions.restore(
-        restore_functions(payload), flush=how == b"flush", replace=how == b"replace"
-    )
+    codes, flush, replace = restore_functions(payload), how == b"flush", how == b"replace"
+    if shared := session.shared_state:
+        return shared.change(session, partial(shared.libraries.restore, codes, flush=flush, replace=replace))
+    session.server.scripts.functions.restore(codes, flush=flush, replace=replace)
     return OK

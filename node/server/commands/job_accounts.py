@@ -13,15 +13,18 @@ class Account(NamedTuple):
     stats_field: bytes
 
 
-def held_by_jobs(server: Server) -> dict[Account, int]:
-    """The names for a migration are Valkey's."""
-    held_by = server.keyspace.copies.held_by
+ACCOUNTS = (
+    Account("mem_rdb_copies", b"rdb.copies"),
+    Account("mem_aof_rewrite_copies", b"aof.rewrite.copies"),
+    Account("mem_full_sync_copies", b"fullsync.copies"),
+    Account("mem_cluster_slot_export", b"cluster.slot_export"),  # Valkey's names
+    Account("mem_held_replies", b"held.replies"),
+    Account("mem_remembered_pops", b"remembered.pops"),
+)
+_COPYING = CopyJob.SAVE, CopyJob.AOF_REWRITE, CopyJob.FULL_SYNC, CopyJob.MIGRATION
+
+
+def held_by_jobs(server: Server) -> tuple[int, ...]:
+    """The size of each of `ACCOUNTS`."""
     replies = 0 if server.durable is None else server.durable.held.held_bytes
-    return {
-        Account("mem_rdb_copies", b"rdb.copies"): held_by(CopyJob.SAVE),
-        Account("mem_aof_rewrite_copies", b"aof.rewrite.copies"): held_by(CopyJob.AOF_REWRITE),
-        Account("mem_full_sync_copies", b"fullsync.copies"): held_by(CopyJob.FULL_SYNC),
-        Account("mem_cluster_slot_export", b"cluster.slot_export"): held_by(CopyJob.MIGRATION),
-        Account("mem_held_replies", b"held.replies"): replies,
-        Account("mem_remembered_pops", b"remembered.pops"): server.context.pops.memory_bytes,
-    }
+    return *map(server.keyspace.copies.held_by, _COPYING), replies, server.context.pops.memory_bytes

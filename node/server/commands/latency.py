@@ -178,7 +178,7 @@ def latency_histogram(session: ServerSession, *commands: bytes) -> Reply:
     wanted = [name.decode("utf-8", "replace").lower() for name in commands]
     return {
         entry.spec.full_name.encode(): _distribution(entry)
-        for entry in session.server.dispatcher.all_entries
+        for entry in session.server.table.used_entries()
         if entry.calls and (not wanted or _is_wanted(entry.spec.full_name, wanted))
     }
 

@@ -10,7 +10,7 @@ from shoal.node.commands.registry import command, container
 from shoal.node.commands.spec import Arg, Flag, KeyUse, key_arg, key_at
 from shoal.node.dataset.algorithms.numbers import require_integer
 from shoal.node.resp.replies import OK, CommandError, Reply, Verbatim
-from shoal.node.server.commands.job_accounts import held_by_jobs
+from shoal.node.server.commands.job_accounts import ACCOUNTS, held_by_jobs
 from shoal.node.server.jobs.memory_usage import EMPTY_SERVER_BYTES
 from shoal.node.server.server import Server
 from shoal.node.server.server_session import ServerSession
@@ -64,13 +64,13 @@ def memory_stats(session: ServerSession) -> Reply:
     memory = server.memory
     used, keys = memory.used_bytes(), len(server.keyspace)
     dataset, peak = server.keyspace.data_bytes, memory.peak_bytes
-    overhead, resident = used - dataset, server.host.facts().resident_bytes
+    overhead, resident = used - dataset, server.host.resident_bytes()
     held = used + memory.startup_bytes
     return {
         b"peak.allocated": peak,
         b"total.allocated": used,
         b"startup.allocated": EMPTY_SERVER_BYTES,
-        **{account.stats_field: size for account, size in held_by_jobs(server).items()},
+        **{account.stats_field: size for account, size in zip(ACCOUNTS, held_by_jobs(server), strict=True)},
         b"clients.normal": memory.client_bytes(),
         b"overhead.total": overhead,
         b"keys.count": keys,
@@ -99,15 +99,15 @@ def memory_doctor(session: ServerSession) -> Reply:
 
 
 def _findings(server: Server) -> Iterator[str]:
-    facts, config = server.host.facts(), server.config
+    facts, config, resident = server.host.facts(), server.config, server.host.resident_bytes()
     if server.gates.is_out_of_memory:
         yield "More memory is used than maxmemory allows: commands that need more are refused."
-    if not config.maxmemory and facts.resident_bytes * MUCH_OVERHEAD > facts.system_memory_bytes > 0:
+    if not config.maxmemory and resident * MUCH_OVERHEAD > facts.system_memory_bytes > 0:
         yield "Half of this machine's memory is used, and no maxmemory is set."
-    if facts.peak_resident_bytes > MUCH_OVERHEAD * facts.resident_bytes:
+    if server.host.peak_resident_bytes() > MUCH_OVERHEAD * resident:
         yield "There was a time when much more memory was used than now."
     waiting = sum(client.out_bytes for client in server.sessions.values())
-    if waiting * 10 > facts.resident_bytes > 0:
+    if waiting * 10 > resident > 0:
         yield "Much memory holds answers that clients have not taken: CLIENT LIST shows which (omem)."
 
 

@@ -265,7 +265,7 @@ def replconf(session: ServerSession, *args: bytes) -> Reply:
             offset = parse_integer(value)
             if args[2:3] and args[2].lower() == b"fack":
                 replica.synced_offset = parse_integer(args[3]) or 0
-            if session.is_replica_link and offset is not None:
+            if session.is_replica_link and offset is not None:  # `native/acknowledgments.pyx` does the same
                 if session.server.durable is not None and args[-2] == b"MARKER":
                     session.server.durable.acknowledge(replica, parse_integer(args[-1]) or 0)
                 replication.acknowledge(replica, offset)

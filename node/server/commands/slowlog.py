@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from itertools import islice
+
 from shoal.node.commands.help import help_command
 from shoal.node.commands.registry import command, container
 from shoal.node.commands.spec import Arg, Flag
@@ -52,8 +54,7 @@ def parse_count(text: bytes) -> int:
 
 def describe_entries(log: Slowlog, count: int) -> Reply:
     """The newest entries of a log."""
-    entries = list(log.entries)
-    return [_describe(entry) for entry in (entries if count == -1 else entries[:count])]
+    return [_describe(entry) for entry in (log.entries if count == -1 else islice(log.entries, count))]
 
 
 def _describe(entry: SlowEntry) -> Reply:

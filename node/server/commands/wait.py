@@ -81,14 +81,20 @@ def waitaof(session: ServerSession, numlocal: bytes, numreplicas: bytes, timeout
     return NO_REPLY if counts is None else counts
 
 
+def _end_of_writes(session: ServerSession) -> tuple[int, int]:
+    """The replication offset after the client's last write, and the position of the AOF."""
+    session.server.propagation.flush()  # compiled code leaves finished writes in the buffer
+    return session.client.write_offset, session.server.aof.position
+
+
 def _wait_for_replicas(session: ServerSession, replicas: int, timeout_ms: int) -> Reply:
     """The number of replicas that have the client's last write, or None if it blocks for more."""
-    server, offset, position = session.server, session.client.write_offset, session.server.aof.position
+    server, (offset, position) = session.server, _end_of_writes(session)
 
     def count() -> int:
         return 0 if server.aof.lacks(position) else server.replication.stream.count_acknowledged(offset)
 
-    return _wait(session, timeout_ms, count, lambda: count() >= replicas)
+    return _wait(session, timeout_ms, count, lambda: found if (found := count()) >= replicas else None)
 
 
 def _wait_for_disks(session: ServerSession, here: int, replicas: int, timeout_ms: int) -> Reply:
@@ -96,32 +102,33 @@ def _wait_for_disks(session: ServerSession, here: int, replicas: int, timeout_ms
 
     The local AOF counts once all writes so far are durable, including those of other clients.
     """
-    server, offset, position = session.server, session.client.write_offset, session.server.aof.position
+    server, (offset, position) = session.server, _end_of_writes(session)
 
     def count() -> tuple[int, int]:
         is_here = server.aof.is_whole and server.aof.synced >= position
         on_replicas = 0 if server.aof.lacks(position) else server.replication.stream.count_durable(offset)
         return int(is_here), on_replicas
 
-    def is_enough() -> bool:
+    def answer() -> Reply:
         found = count()
-        return found[0] >= here and found[1] >= replicas
+        return list(found) if found[0] >= here and found[1] >= replicas else None
 
-    return _wait(session, timeout_ms, lambda: list(count()), is_enough, needs_local_aof=bool(here))
+    return _wait(session, timeout_ms, lambda: list(count()), answer, needs_local_aof=bool(here))
 
 
 def _wait(
     session: ServerSession,
     timeout_ms: int,
     count: Callable[[], Reply],
-    is_enough: Callable[[], bool],
+    answer: Callable[[], Reply],
     *,
     needs_local_aof: bool = False,
 ) -> Reply:
-    """Return the count if it is enough. Otherwise block the client and return None."""
+    """`answer` returns the count if it is enough. Otherwise this blocks the client and returns None."""
     server = session.server
-    if is_enough() or session.in_exec:
-        return count()
+    reply = count() if session.in_exec else answer()
+    if reply is not None:
+        return reply
     deadline_ms = server.keyspace.steady_ms + timeout_ms if timeout_ms else None
     server.blocked.block(
         session,
@@ -129,7 +136,7 @@ def _wait(
             BlockReason.WAIT,
             deadline_ms,
             on_timeout=count,
-            answer=lambda: count() if is_enough() else None,
+            answer=answer,
             needs_local_aof=needs_local_aof,
         ),
     )

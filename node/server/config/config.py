@@ -76,7 +76,7 @@ class Config(
     def shown(self, name: str) -> str:
         """Return a directive's value as CONFIG GET prints it. Raises KeyError for an unknown name."""
         directive = DIRECTIVES[name]
-        return directive.show(self.value(directive))
+        return directive.show(self.__dict__[directive.attribute])
 
     def read(self, name: str, args: Sequence[str], *, adding: bool = False) -> None:
         """Set a directive from its arguments, without running hooks.

@@ -15,7 +15,7 @@ from shoal.lazy_dataclasses import dataclass
 from shoal.node.resp import hidden_characters
 from shoal.node.resp.inline import UnbalancedQuotes, split_words
 from shoal.node.server.acl.lines import AclError, read_user_line
-from shoal.node.server.config.config import DIRECTIVES, Config, Renaming
+from shoal.node.server.config.config import DIRECTIVES, ChangeError, Config, Renaming
 from shoal.node.server.config.directive_types import WRONG_COUNT, DirectiveError
 from shoal.node.server.config.loadmodule import REDIS_8_PREFIXES, module_options
 
@@ -162,6 +162,18 @@ def check_combinations(config: Config) -> None:
         raise DirectiveError("cluster-sentinel-port needs cluster-single-shard yes")
     if config.cluster_databases > 1 and not config.cluster_single_shard:
         raise DirectiveError("cluster-databases can be more than 1 only with cluster-single-shard yes")
+    check_self_managing(config)
+
+
+def check_self_managing(config: Config) -> None:
+    """The secret is required, because such nodes trust whatever a name leads to."""
+    for name in ("cluster-seeds", "cluster-layout"):
+        if config.shown(name) and not config.cluster_enabled:
+            raise DirectiveError(f"{name} needs cluster-enabled yes")
+        if config.shown(name) and not config.cluster_secret:
+            raise DirectiveError(f"{name} needs cluster-secret")
+    if config.cluster_single_shard and config.cluster_layout and config.cluster_layout.shards > 1:
+        raise DirectiveError("cluster-single-shard needs a cluster-layout of 1 shard")
 
 
 def split_line(line: str) -> list[str]:
@@ -171,3 +183,14 @@ def split_line(line: str) -> list[str]:
     except UnbalancedQuotes:
         raise DirectiveError("Unbalanced quotes in configuration line") from None
     return [arg.decode("utf-8", "surrogateescape") for arg in args]
+
+
+def split_value(name: str, value: bytes) -> list[str]:
+    """Return the arguments in a value of CONFIG SET. Raises ChangeError."""
+    text = value.decode("utf-8", "surrogateescape")
+    if not DIRECTIVES[name].is_variadic or not text:
+        return [text]
+    try:
+        return split_line(text)
+    except DirectiveError:
+        raise ChangeError(name, "Invalid argument") from None

@@ -48,6 +48,8 @@ class Traits(TypedDict, total=False):
     """CONFIG SET may change it."""
     protected: bool
     """CONFIG SET may change it only if `enable-protected-configs` allows."""
+    shareable: bool
+    """CLUSTER CONFIG-SET may give all nodes one value. Never for an address, a path, a login or a role."""
     refused_while_loading: bool
     hidden: bool
     """CONFIG GET shows it by exact name only."""
@@ -76,6 +78,7 @@ class Directive(Generic[T]):
         self.origin = traits.get("origin", "redis 7.0")
         self.mutable = traits.get("mutable", True)
         self.protected = traits.get("protected", False)
+        self.shareable = traits.get("shareable", False)
         self.refused_while_loading = traits.get("refused_while_loading", False)
         self.hidden = traits.get("hidden", False)
         self.sensitive = traits.get("sensitive", False)

@@ -36,30 +36,11 @@ def check_durable(gates: Gates, session: Session, entry: CommandEntry) -> None:
         raise CommandError(f"CLUSTERDOWN {gates.durability_problem}")
 
 
-def request_marker(gates: Gates, entry: CommandEntry, *, may_write: bool) -> None:
-    """Make this turn end with a marker, if the command that is about to run needs one.
-
-    How it arises: a primary has been replaced and does not know it yet. A DEL finds no key there.
-    Why it matters: nothing has changed, so no marker would hold the reply. But the shard has that key.
-    The rule: every write command needs a marker, and with linearizable reads every read does. The gate
-    opens once the turn's first such command has come here. That command's marker covers the others.
-
-    Without enough replicas, writes are refused. A script that gets here all the same can only read.
-    """
-    if _is_linearizable_read(gates, entry) or (
-        may_write and is_about_keys(entry) and not gates.lacks_durable_replicas
-    ):
-        gates.awaits_command = False
-
-
 def is_frozen_read(gates: Gates, entry: CommandEntry) -> bool:
     """Whether a read must wait like a write, because a failover or a shutdown allows no marker now."""
     is_frozen = gates.pause.failover_until_ms or gates.pause.shutdown_until_ms
-    return bool(is_frozen) and gates.awaits_command and _is_linearizable_read(gates, entry)
-
-
-def _is_linearizable_read(gates: Gates, entry: CommandEntry) -> bool:
-    return gates.has_linearizable_reads and is_about_keys(entry)
+    needs_marker = gates.sends_markers and gates.has_linearizable_reads and is_about_keys(entry)
+    return bool(is_frozen) and needs_marker and not gates.marker_requests
 
 
 def is_about_keys(entry: CommandEntry) -> bool:

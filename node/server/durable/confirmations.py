@@ -2,43 +2,46 @@
 
 from __future__ import annotations
 
-from collections import deque
-from collections.abc import Set as AbstractSet
+from typing import TYPE_CHECKING
 
 from shoal.cluster.durable.terms import nodes_in_shard
 from shoal.cluster.effects import Level
-from shoal.cluster.state.markers import Marker, Members, Term
+from shoal.cluster.state.markers import Members, Term
 from shoal.cluster.state.term_state import TermState
 from shoal.cluster.state.view import ClusterView
+from shoal.node.implementation import IS_COMPILED
 from shoal.node.server.replication.replication import Replication
 from shoal.node.server.state.context import ServerContext
-from shoal.node.server.writes.replica import Replica
+
+if IS_COMPILED and not TYPE_CHECKING:
+    from shoal.node.server.native.tally import Tally
+else:
+    from shoal.node.server.durable.tally import Tally
 
 MAX_WAITING_TIMES = 1000
 """Keys still expire while nothing is confirmed, so markers can pile up for days."""
 
 
-class Confirmations:
+class Confirmations(Tally):
     """Lasts as long as this node is a primary, which may be several terms."""
 
     def __init__(self, context: ServerContext, view: ClusterView, replication: Replication) -> None:
+        super().__init__(context, replication.stream, MAX_WAITING_TIMES)
         self._context, self._view, self._replication = context, view, replication
-        self._stream = stream = replication.stream
-        self._sequence = stream.confirmed_sequence = 0 if stream.marker is None else stream.marker.sequence
-        self._marker: Marker | None = None
-        """The last marker that we sent."""
-        self._acknowledged: dict[str, int] = {}
-        """The last marker of the current term that each replica has applied."""
         self._members_changed_at = 0
         """The sequence number of the first marker with the current term and members."""
-        self._in_shard: frozenset[str] = frozenset()
-        self._unconfirmed: deque[tuple[int, int]] = deque()
-        """Sequence numbers, each with the time when it was first needed."""
-        stream.needs_marker = True  # the data that we start with may be unconfirmed
+        self._stream.needs_marker = True  # the data that we start with may be unconfirmed
 
     @property
     def is_waiting(self) -> bool:
         return bool(self._unconfirmed)
+
+    @property
+    def is_steady(self) -> bool:
+        """Whether the current term and members are confirmed."""
+        marker = self._marker
+        is_current = marker is not None and marker.term == self._view.promised_term
+        return is_current and self._stream.confirmed_sequence >= self._members_changed_at
 
     @property
     def waited_ms(self) -> int:
@@ -72,7 +75,7 @@ class Confirmations:
             self._start_waiting(stream.needed_sequence)
         if term is None or not self._may_send:
             return
-        if marker is None or marker.term != term:
+        if marker is None or marker.term != term or marker.shard != state.shard:  # each shard counts from 1
             self._begin_term(state, term)
         elif stream.needs_marker:
             self._send(term, marker.shard, marker.members)
@@ -97,34 +100,12 @@ class Confirmations:
             self._send(term, state.shard, last.members)
 
     def _send(self, term: Term, shard: str, members: tuple[Members, ...]) -> None:
-        self._sequence += 1
-        last, self._marker = self._marker, Marker(self._sequence, term, shard, members)
+        last, marker = self._marker, self._next_marker(term, shard, members)
         if last is None or last.term != term or last.members != members:
-            self._members_changed_at = self._sequence
-        self._start_waiting(self._sequence)
-        self._replication.markers.send(self._marker)
-
-    def _start_waiting(self, sequence: int) -> None:
-        """Times are kept to a tenth of a second, so that the queue stays short."""
-        now_ms, unconfirmed = self._context.keyspace.steady_ms, self._unconfirmed
-        if unconfirmed:
-            last, since_ms = unconfirmed[-1]
-            if last == sequence or since_ms // 100 == now_ms // 100 or len(unconfirmed) >= MAX_WAITING_TIMES:
-                now_ms = unconfirmed.pop()[1]
-        unconfirmed.append((sequence, now_ms))
+            self._members_changed_at = marker.sequence
+        self._replication.markers.send(marker)
 
     # --- acknowledgments --------------------------------------------------------------------------
-
-    def acknowledge(self, replica: Replica, sequence: int) -> None:
-        stream, marker, node = self._stream, self._marker, replica.node_id
-        if marker is None or replica.term != marker.term or sequence > self._sequence:
-            return
-        self._acknowledged[node] = max(sequence, self._acknowledged.get(node, 0))
-        for candidate in self._acknowledged.values():
-            if candidate > stream.confirmed_sequence and self._is_confirmed(marker, candidate):
-                stream.confirmed_sequence = candidate
-        while self._unconfirmed and self._unconfirmed[0][0] <= stream.confirmed_sequence:
-            self._unconfirmed.popleft()
 
     def confirm_if_unused(self, state: TermState) -> bool:
         """A lone node without slots or keys confirms its own markers. Returns whether this is one.
@@ -136,20 +117,9 @@ class Confirmations:
             return False
         if marker is None or state.nodes.union(*(each.ids for each in marker.members)) != {view.myself.id}:
             return False
-        self._stream.confirmed_sequence = self._sequence
+        self._stream.confirmed_sequence = self.sequence
         self._unconfirmed.clear()
         return True
-
-    def _holders(self, marker: Marker, sequence: int) -> set[str]:
-        return {marker.term.node, *(node for node, last in self._acknowledged.items() if last >= sequence)}
-
-    def _is_confirmed(self, marker: Marker, sequence: int) -> bool:
-        """A shard that is too small may still change its members, but confirms no write."""
-        holders = self._holders(marker, sequence)
-        return len(marker.members[-1].ids & holders) >= self._copies and self._is_quorum(marker, holders)
-
-    def _is_quorum(self, marker: Marker, holders: AbstractSet[str]) -> bool:
-        return all(members.is_write_quorum(holders, self._in_shard) for members in marker.members)
 
     @property
     def _copies(self) -> int:

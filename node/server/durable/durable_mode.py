@@ -11,9 +11,11 @@ from shoal.node.server.clients.blocked_clients import BlockedClients
 from shoal.node.server.cluster.cluster_mode import ClusterMode
 from shoal.node.server.durable.confirmations import Confirmations
 from shoal.node.server.durable.held_replies import HeldReplies
+from shoal.node.server.persistence.aof_state import AofState
 from shoal.node.server.replication.replication import Replication
 from shoal.node.server.state.client_state import BlockReason
 from shoal.node.server.state.context import ServerContext
+from shoal.node.server.state.statistics import SAMPLE_INTERVAL_MS
 from shoal.node.server.writes.replica import Replica
 
 RECONNECT_MS = 1000
@@ -29,15 +31,20 @@ class DurableMode:
     """Exists with `cluster-durable-replicas`, and on a follower (see `shoal.cluster.durable.followers`)."""
 
     def __init__(
-        self, context: ServerContext, cluster: ClusterMode, replication: Replication, blocked: BlockedClients
+        self,
+        context: ServerContext,
+        cluster: ClusterMode,
+        replication: Replication,
+        blocked: BlockedClients,
+        aof: AofState,
     ) -> None:
-        self._context, self._cluster, self._blocked = context, cluster, blocked
+        self._context, self._cluster, self._blocked, self._aof = context, cluster, blocked, aof
         self._replication, self._stream = replication, replication.stream
         self.held = HeldReplies(context)
         self.confirmations: Confirmations | None = None
         """None on a replica."""
         self.disconnected_clients = 0
-        self._had_replicas_ms = 0
+        self._had_replicas, self._had_replicas_ms = False, 0
         self._reviewed_ms = self._cleaned_up_ms = 0
         context.gates.is_durable = True
         for session in context.sessions.values():
@@ -68,6 +75,27 @@ class DurableMode:
         while self._advance():
             perform_effects()
 
+    @property
+    def allows_quick_turns(self) -> bool:
+        """Whether turns may end with `finish_quick_turn`, because no acknowledgment could open a gate."""
+        gates = self._context.gates
+        is_troubled = gates.durability_problem or gates.cannot_confirm
+        return self.confirmations is None or (self.confirmations.is_steady and not is_troubled)
+
+    def finish_quick_turn(self, append_pending: Callable[[], bool]) -> bool:
+        """End a turn that has only run commands and counted acknowledgments. Its writes must be flushed.
+
+        The gates and the members wait for the next full turn. Returns False if this one has to end as such:
+        the marker could not be sent, or the AOF does not have it.
+        """
+        if self._stream.needs_marker or self._context.gates.marker_requests:
+            self.mark_writes()
+        aof = self._aof
+        if self._stream.needs_marker or (aof.pending and not append_pending()) or aof.unwritten_bytes:
+            return False
+        self.sort_output()
+        return True
+
     def _check_position_removed(self) -> None:
         """Call this after the effects, which include any durable save of nodes.conf."""
         if self._cluster.view.saved_position is None and not self._cluster.save_error:
@@ -83,16 +111,18 @@ class DurableMode:
     def mark_writes(self) -> None:
         """Send a marker if the commands so far need one. Call this before the replication stream freezes."""
         if self.confirmations is not None:
-            if not self._context.gates.awaits_command:  # see `request_marker`
-                self._stream.needs_marker = self._context.gates.awaits_command = True
+            self._take_marker_requests()
             self.confirmations.send_marker(self.state)
+
+    def _take_marker_requests(self) -> None:
+        if requests := self._context.gates.marker_requests:
+            self._stream.needs_marker = True
+            requests.clear()
 
     def sort_output(self) -> None:
         """Leave in `outgoing` only what may be sent now."""
-        needed, confirmed = self._stream.needed_sequence, self._stream.confirmed_sequence
-        if self.confirmations is not None and (needed > confirmed or self.held.clients):
-            self.held.hold(needed)
-            self.held.release(confirmed)
+        if self.confirmations is not None:
+            self.held.sort(self._stream.needed_sequence, self._stream.confirmed_sequence)
 
     def _advance(self) -> bool:
         """Returns whether there may be new effects."""
@@ -119,6 +149,7 @@ class DurableMode:
     def _follow_role(self) -> None:
         if self.confirmations is None and self._context.gates.is_primary:
             self.confirmations = Confirmations(self._context, self._cluster.view, self._replication)
+            self._context.gates.sends_markers = True
             self._had_replicas_ms = self._context.keyspace.steady_ms
 
     def _update_gates(self, confirmations: Confirmations, *, is_unused: bool) -> None:
@@ -127,6 +158,9 @@ class DurableMode:
         has_replicas = is_unused or confirmations.has_enough_replicas
         if has_replicas or gates.pause.until_ms:
             self._had_replicas_ms = now_ms
+        elif self._had_replicas:  # the last review of a resting node may be a second ago
+            self._had_replicas_ms = max(self._had_replicas_ms, now_ms - SAMPLE_INTERVAL_MS)
+        self._had_replicas = has_replicas
         lacks_replicas = now_ms - self._had_replicas_ms > RECONNECT_MS
         problem = ""
         if not state.has_directive:
@@ -173,7 +207,7 @@ class DurableMode:
     def step_down(self) -> None:
         """This node has become a replica, so nothing more will be confirmed."""
         if self.confirmations is not None:
-            self._stream.needs_marker |= not self._context.gates.awaits_command
+            self._take_marker_requests()
             self._disconnect_waiting_clients()
             for reason in (BlockReason.SCRIPT, BlockReason.STEPS):  # they may have read unconfirmed writes
                 for session in self._blocked.waiting_for(reason):
@@ -195,10 +229,11 @@ class DurableMode:
 
     def _open_gates(self) -> None:
         self.confirmations = None
-        self._context.gates.awaits_command = False
+        self._context.gates.sends_markers = False
+        self._context.gates.marker_requests.clear()
         self._set_gates("", lacks_replicas=False, cannot_confirm=False)
 
-    def info_fields(self) -> list[tuple[str, object]]:
+    def info_lines(self) -> str:
         marker, gates = self._stream.marker, self._context.gates
         if gates.durability_problem in (MAY_BE_OUTDATED, NO_DIRECTIVE) or self.state.is_recovering:
             status = "recovering"
@@ -206,13 +241,13 @@ class DurableMode:
             status = "unconfirmed"
         else:
             status = "no-replicas" if gates.lacks_durable_replicas else "ok"
-        return [
-            ("durable_replicas", self._context.config.cluster_durable_replicas),
-            ("durable_status", status),
-            ("durable_obstacle", self.state.obstacle),
-            ("durable_term", self._cluster.view.promised_term.number),
-            ("durable_members", 0 if marker is None else len(marker.members[0].ids)),
-            ("durable_marker", 0 if marker is None else marker.sequence),
-            ("durable_waiting_clients", len(self.held.clients)),
-            ("durable_disconnected_clients", self.disconnected_clients),
-        ]
+        return (
+            f"durable_replicas:{self._context.config.cluster_durable_replicas}\r\n"
+            f"durable_status:{status}\r\n"
+            f"durable_obstacle:{self.state.obstacle}\r\n"
+            f"durable_term:{self._cluster.view.promised_term.number}\r\n"
+            f"durable_members:{0 if marker is None else len(marker.members[0].ids)}\r\n"
+            f"durable_marker:{0 if marker is None else marker.sequence}\r\n"
+            f"durable_waiting_clients:{len(self.held.clients)}\r\n"
+            f"durable_disconnected_clients:{self.disconnected_clients}\r\n"
+        )

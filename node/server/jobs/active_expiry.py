@@ -19,7 +19,7 @@ from shoal.node.server.state.context import ServerContext
 from shoal.node.server.writes.propagation import Propagation
 
 EXPIRE_EVERY_MS = 20
-LOOK_AHEAD_MS = 1000
+LOOK_AHEAD_MS = 2000
 MAX_WATCHED_DATABASES = 16
 """`latest_ms` is asked before each sleep, so its cost must not grow with `databases`."""
 
@@ -47,6 +47,13 @@ class ActiveExpiry:
         self._expiries_left: dict[int, int] = {}
         """For each database that still had expired keys after the last cycle, its number of expiries."""
         self._has_fields_left = False
+
+    @property
+    def needs_ticks(self) -> bool:
+        """Whether there may be work that `latest_ms` does not see."""
+        keyspace = self._context.keyspace
+        is_freeing = keyspace.discarded or keyspace.discarded_values
+        return bool(is_freeing or keyspace.local_expiries) or len(self._watched) == MAX_WATCHED_DATABASES
 
     def latest_ms(self) -> int:
         """When a cycle will find work. It asks the stores, so it also sees what quick turns have written."""

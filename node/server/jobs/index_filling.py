@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from shoal.node.dataset.subscriptions import ObserverError
+from shoal.node.dataset.observers import ObserverError
 from shoal.node.server.state.context import ServerContext
 
 SLICE_NS = 1_000_000

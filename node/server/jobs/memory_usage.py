@@ -7,7 +7,7 @@ limit, because evicting keys would not shrink it.
 
 from __future__ import annotations
 
-from shoal.node.server.clients.client_memory import client_bytes, output_bytes
+from shoal.node.server.clients.client_memory import SESSION_BYTES, client_bytes, output_bytes
 from shoal.node.server.persistence.aof_state import AofState
 from shoal.node.server.state.context import ServerContext
 from shoal.node.server.writes.replication_stream import ReplicationStream
@@ -47,16 +47,20 @@ class MemoryUsage:
 
     def job_bytes(self) -> int:
         """The memory for replication, the AOF, copies, remembered pops and the unfinished work of modules."""
-        outputs = [output_bytes(each.session) for each in self._replication.attached if each.is_online]
-        for_replicas = max([self.backlog_bytes, *outputs])  # the chunks are shared
+        for_replicas = self.backlog_bytes
+        for replica in self._replication.attached:
+            if replica.is_online:
+                for_replicas = max(for_replicas, output_bytes(replica.session))  # the chunks are shared
         held = self._keyspace.copies.held_bytes + self._context.pops.memory_bytes
-        held += sum(data.held_bytes() for data in self._keyspace.module_data.values())
+        for data in self._keyspace.module_data.values():
+            held += data.held_bytes()
         return for_replicas + self._aof.unwritten_bytes + held
 
     def client_bytes(self) -> int:
         """The memory of all clients but replicas."""
-        sessions = self._context.sessions.values()
-        return sum(client_bytes(session) for session in sessions if not session.is_replica_link)
+        active = self._context.active_clients.all()
+        idle_bytes = SESSION_BYTES * (len(self._context.sessions) - len(active))
+        return idle_bytes + sum([client_bytes(session) for session in active if not session.is_replica_link])
 
     @property
     def backlog_bytes(self) -> int:

@@ -15,7 +15,7 @@ from traceback import format_exc
 from shoal.cluster.effects import Level
 from shoal.node.commands.lazy_functions import LazyFunction
 from shoal.node.dataset.database import Database
-from shoal.node.dataset.subscriptions import ObserverError
+from shoal.node.dataset.observers import ObserverError
 from shoal.node.resp.parser import Arguments
 from shoal.node.resp.replies import CommandError, Reply
 from shoal.node.server.clients.blocked_clients import BlockedClients
@@ -49,37 +49,37 @@ class Timers:
         self.next_ms = 0 if TIMERS else NEVER
         self.latest_ms = NEVER
         """A timer that rests, or whose period is a tick or longer, wakes no idle node."""
+        self.needs_ticks = False
+        """Whether any timer is awake."""
         self._changes = 0
         """What `Keyspace.changes` is unless the running timer has written directly."""
 
     def run(self) -> None:
-        steady_ms = self._keyspace.steady_ms
+        steady_ms, self.latest_ms, self.needs_ticks = self._keyspace.steady_ms, NEVER, False
         for timer, due_ms in self._due_ms.items():
+            is_awake = self._is_awake(timer)
             if steady_ms >= due_ms:
-                self._due_ms[timer] = NOW if self._call(timer) else steady_ms + timer.every_ms
+                self._due_ms[timer] = NOW if is_awake and self._call(timer) else steady_ms + timer.every_ms
+            if is_awake and (self._due_ms[timer] == NOW or timer.every_ms < SAMPLE_INTERVAL_MS):
+                self.latest_ms = min(self.latest_ms, self._due_ms[timer])
+            self.needs_ticks |= is_awake
         self.next_ms = min(self._due_ms.values())
-        hurried = (ms for each, ms in self._due_ms.items() if ms == NOW or self._is_frequent(each))
-        self.latest_ms = min(hurried, default=NEVER)
 
     def execute_in(self, database: Database, *args: bytes) -> Reply:
         """Run a command of the server's own under the same rule. Raises CommandError for an error reply."""
         self._session.db, self._changes = database, self._keyspace.changes
         return self._execute(*args)
 
-    def _is_frequent(self, timer: Timer) -> bool:
-        return timer.every_ms < SAMPLE_INTERVAL_MS and self._is_awake(timer)
-
     def _is_awake(self, timer: Timer) -> bool:
         if not timer.for_types:
             return not isinstance(timer.function, LazyFunction) or timer.function.is_imported
         values, data = self._keyspace.value_types, self._keyspace.module_data
-        return any(name.encode() in values for name in timer.for_types) or any(
-            cls.type_name in timer.for_types for cls in data
-        )
+        for name in timer.for_types:
+            if name.encode() in values:
+                return True
+        return bool(data) and any(cls.type_name in timer.for_types for cls in data)
 
     def _call(self, timer: Timer) -> bool:
-        if not self._is_awake(timer):
-            return False
         self._session.db, self._changes = self._keyspace.databases[0], self._keyspace.changes
         has_more = False
         try:

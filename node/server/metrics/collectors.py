@@ -3,16 +3,15 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
-from itertools import islice
+from itertools import accumulate
 
 from shoal import __version__
 from shoal.node.server.commands.cluster import cluster_info_text
-from shoal.node.server.commands.info_constants import constant_fields
-from shoal.node.server.commands.info_sections import SECTIONS, average_ttl_ms
+from shoal.node.server.commands.info_sections import average_ttl_ms, info_text
 from shoal.node.server.metrics import names
 from shoal.node.server.metrics.exposition import Metric
 from shoal.node.server.metrics.readiness import why_not_ready
-from shoal.node.server.monitoring.latency import percentile_us
+from shoal.node.server.monitoring.latency import percentiles_us
 from shoal.node.server.server import Server
 from shoal.node.server.state.command_entry import CommandEntry
 
@@ -32,8 +31,7 @@ def _counter(name: str, description: str) -> Metric:
     return Metric(f"redis_{name}", "counter", description)
 
 
-def _number(value: object) -> float:
-    text = str(value)
+def _number(text: str) -> float:
     return _STATES[text] if text in _STATES else float(text)
 
 
@@ -50,9 +48,7 @@ def _node(server: Server) -> Iterator[Metric]:
 
 
 def _info(server: Server) -> Iterator[Metric]:
-    info: dict[str, object] = {}
-    for section in _PLAIN_SECTIONS:
-        info.update(SECTIONS[section](server) + constant_fields(section))
+    info = dict([line.partition(":")[::2] for line in info_text(server, _PLAIN_SECTIONS).split("\r\n")])
     for new_metric, fields in ((_gauge, names.GAUGES), (_counter, names.COUNTERS)):
         for field, name in fields.items():
             if field in info:
@@ -65,7 +61,7 @@ def _info(server: Server) -> Iterator[Metric]:
         yield from _primary_link(info)
 
 
-def _primary_link(info: Mapping[str, object]) -> Iterator[Metric]:
+def _primary_link(info: Mapping[str, str]) -> Iterator[Metric]:
     address = {field: info[field] for field in ("master_host", "master_port")}
     yield _gauge("slave_info", "This replica's primary.").add(1, **address, read_only=info["slave_read_only"])
     for field, name in names.PRIMARY_LINK_GAUGES.items():
@@ -76,7 +72,11 @@ def _replicas(server: Server) -> Iterator[Metric]:
     offsets = _gauge("connected_slave_offset_bytes", "The offset that a replica has acknowledged.")
     lags = _gauge("connected_slave_lag_seconds", "The time since a replica last reported.")
     for replica in server.replication.stream.attached:
-        labels = {"slave_ip": replica.host, "slave_port": replica.port, "slave_state": replica.reported_state}
+        labels: dict[str, str | int] = {
+            "slave_ip": replica.host,
+            "slave_port": replica.port,
+            "slave_state": replica.reported_state,
+        }
         offsets.add(replica.acked_offset, **labels)
         lags.add(replica.lag_seconds(server.keyspace.steady_ms) if replica.is_online else 0, **labels)
     yield from (offsets, lags)
@@ -111,13 +111,12 @@ def _commands(server: Server) -> Iterator[Metric]:
     seconds = _counter("commands_duration_seconds_total", "The time spent in a command.")
     rejected = _counter("commands_rejected_calls_total", "Calls that were refused before they ran.")
     failed = _counter("commands_failed_calls_total", "Calls that ran and returned an error.")
-    for entry in server.dispatcher.all_entries:
-        if entry.calls or entry.rejected_calls or entry.failed_calls:
-            name = entry.spec.full_name
-            calls.add(entry.calls, cmd=name)
-            seconds.add(entry.microseconds / 1e6, cmd=name)
-            rejected.add(entry.rejected_calls, cmd=name)
-            failed.add(entry.failed_calls, cmd=name)
+    for entry in server.table.used_entries():
+        name = entry.spec.full_name
+        calls.add(entry.calls, cmd=name)
+        seconds.add(entry.microseconds / 1e6, cmd=name)
+        rejected.add(entry.rejected_calls, cmd=name)
+        failed.add(entry.failed_calls, cmd=name)
     errors = _counter("errors_total", "Error replies, by their first word.")
     for code, count in server.statistics.error_counts.items():
         errors.add(count, err=code)
@@ -126,14 +125,15 @@ def _commands(server: Server) -> Iterator[Metric]:
 
 def _tracked_commands(server: Server) -> Iterator[tuple[str, CommandEntry]]:
     if server.config.latency_tracking:
-        yield from ((entry.spec.full_name, entry) for entry in server.dispatcher.all_entries if entry.calls)
+        yield from ((entry.spec.full_name, entry) for entry in server.table.used_entries() if entry.calls)
 
 
 def _percentiles(server: Server) -> Iterator[Metric]:
     metric = Metric("redis_latency_percentiles_usec", "summary", "Percentiles of a command's duration.")
+    percents = server.config.latency_tracking_info_percentiles
     for name, entry in _tracked_commands(server):
-        for percent in server.config.latency_tracking_info_percentiles:
-            metric.add(percentile_us(entry.histogram, percent), cmd=name, quantile=f"{percent:g}")
+        for percent, microseconds in zip(percents, percentiles_us(entry.histogram, percents), strict=True):
+            metric.add(microseconds, cmd=name, quantile=f"{percent:g}")
         metric.add(entry.microseconds, "_sum", cmd=name).add(entry.calls, "_count", cmd=name)
     yield metric
 
@@ -141,9 +141,9 @@ def _percentiles(server: Server) -> Iterator[Metric]:
 def _histograms(server: Server) -> Iterator[Metric]:
     metric = Metric("redis_commands_latencies_usec", "histogram", "The distribution of a command's duration.")
     for name, entry in _tracked_commands(server):
-        total = sum(entry.histogram)
+        *below, total = accumulate(entry.histogram)
         for exponent in _BUCKET_EXPONENTS:
-            metric.add(sum(islice(entry.histogram, exponent + 1)), "_bucket", cmd=name, le=1 << exponent)
+            metric.add(below[exponent], "_bucket", cmd=name, le=1 << exponent)
         metric.add(total, "_bucket", cmd=name, le="+Inf")
         metric.add(entry.microseconds, "_sum", cmd=name).add(total, "_count", cmd=name)
     yield metric

@@ -5,6 +5,7 @@ from __future__ import annotations
 import re
 from collections.abc import Iterable
 from dataclasses import field
+from functools import lru_cache
 from typing import Literal, Self
 
 from shoal.lazy_dataclasses import dataclass
@@ -24,10 +25,9 @@ class Metric:
     description: str
     series: dict[str, float] = field(default_factory=dict)
 
-    def add(self, value: float, suffix: str = "", /, **labels: object) -> Self:
+    def add(self, value: float, suffix: str = "", /, **labels: str | int) -> Self:
         """Set the value of one series. Histograms and summaries use suffixes such as `_count`."""
-        pairs = ",".join(f'{name}="{_escape(str(label))}"' for name, label in labels.items())
-        self.series[f"{suffix}{{{pairs}}}" if pairs else suffix] = value
+        self.series[suffix + _braces(*labels.items()) if labels else suffix] = value
         return self
 
 
@@ -38,8 +38,13 @@ def encode(metrics: Iterable[Metric]) -> bytes:
         if metric.series:
             name = _NOT_IN_NAMES.sub("_", metric.name)
             lines.append(f"# HELP {name} {metric.description}\n# TYPE {name} {metric.kind}\n")
-            lines += (f"{name}{series} {value:.16g}\n" for series, value in metric.series.items())
+            lines += [f"{name}{series} {value:.16g}\n" for series, value in metric.series.items()]
     return "".join(lines).encode()
+
+
+@lru_cache(maxsize=4096)  # each scrape has nearly the same series
+def _braces(*labels: tuple[str, str | int]) -> str:
+    return "{" + ",".join([f'{name}="{_escape(str(label))}"' for name, label in labels]) + "}"
 
 
 def _escape(label: str) -> str:

@@ -24,6 +24,8 @@ def why_not_ready(server: Server) -> str | None:
     # For one node timeout after a restart, the cluster state may be ok although no other node is reachable.
     if cluster is not None and not cluster.view.has_heard_from_majority():
         return f"no contact with the majority of the {cluster.view.voters.name} yet"
+    if gates.awaits_records:
+        return "catching up with the shared state"
     if cluster is not None and cluster.view.myself.is_replica and server.is_primary:
         return "the address of the primary is unknown"
     if cluster is not None and (terms := cluster.machine.terms) is not None and terms.is_recovering:

@@ -7,6 +7,7 @@ checks anyway. A reply threshold below that credit leaves every command to Pytho
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Iterable, Sequence
 
 from shoal.node.commands.spec import Flag
@@ -17,6 +18,8 @@ from shoal.node.server.state.context import ServerContext
 from shoal.node.server.state.session import CREDIT_BYTES, Session
 
 NEVER = 1 << 62
+_FEW_ARGUMENTS = 64
+"""More are measured faster by counting those of each length."""
 
 
 class CommandLogs:
@@ -66,6 +69,9 @@ def _threshold(directive: int) -> int:
 def request_size(argv: Sequence[bytes]) -> int:
     """The size of a command in RESP."""
     size = len(str(len(argv))) + len("*\r\n") + len(argv) * len("$\r\n\r\n")
+    if len(argv) > _FEW_ARGUMENTS:
+        lengths = Counter(map(len, argv))
+        return size + sum((len(str(length)) + length) * times for length, times in lengths.items())
     for length in map(len, argv):
         size += len(str(length)) + length
     return size

@@ -114,7 +114,7 @@ class KeyProfile:
         self.nanoseconds, self.net_bytes = KeyCosts(options.count), KeyCosts(options.count)
         self.is_active = True
         self.started_unix_ms = context.keyspace.now_ms
-        self._started_ms, self._facts_at_start = context.keyspace.steady_ms, context.host.facts()
+        self._started_ms, self._cpu_at_start = context.keyspace.steady_ms, context.host.cpu_times()
         self.duration_ms = self.user_ms = self.system_ms = 0
 
     def add(self, keys: Sequence[bytes], nanoseconds: int, net_bytes: int) -> None:
@@ -130,7 +130,7 @@ class KeyProfile:
 
     def update_times(self) -> None:
         if self.is_active:
-            before, now = self._facts_at_start, self._context.host.facts()
+            before, now = self._cpu_at_start, self._context.host.cpu_times()
             self.duration_ms = self._context.keyspace.steady_ms - self._started_ms
-            self.user_ms = int(1000 * (now.cpu_user - before.cpu_user))
-            self.system_ms = int(1000 * (now.cpu_system - before.cpu_system))
+            self.user_ms = int(1000 * (now.user - before.user))
+            self.system_ms = int(1000 * (now.system - before.system))

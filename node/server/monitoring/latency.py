@@ -6,9 +6,11 @@ costs one addition per command and is precise enough to show a change.
 
 from __future__ import annotations
 
+from bisect import bisect_left
 from collections import deque
 from collections.abc import Sequence
 from dataclasses import field
+from itertools import accumulate
 
 from shoal.lazy_dataclasses import dataclass
 
@@ -47,15 +49,10 @@ class LatencyMonitor:
         return len(forgotten)
 
 
-def percentile_us(histogram: Sequence[int], percent: float) -> float:
-    """An upper bound, a power of two, of the given percentile in microseconds; 0 for no calls."""
-    target = sum(histogram) * percent / 100
-    seen = 0
-    for bucket, count in enumerate(histogram):
-        seen += count
-        if count and seen >= target:
-            return float(1 << bucket)
-    return 0.0
+def percentiles_us(histogram: Sequence[int], percents: Sequence[float]) -> tuple[int, ...]:
+    """An upper bound, a power of two, of each percentile in microseconds. There must have been a call."""
+    seen = list(accumulate(histogram))
+    return tuple([1 << bisect_left(seen, seen[-1] * percent / 100 or 1) for percent in percents])
 
 
 def cumulative(histogram: Sequence[int]) -> list[tuple[int, int]]:

@@ -11,7 +11,7 @@ REDACTED = b"(redacted)"
 def redacted(argv: Arguments) -> Arguments:
     """Return the arguments with all secrets replaced."""
     name = argv[0].upper()
-    if name == b"AUTH":
+    if name in (b"AUTH", b"SHARED-SYNC"):
         hidden = list(range(1, len(argv)))
     elif name in (b"HELLO", b"MIGRATE"):
         hidden = _after_auth(argv)

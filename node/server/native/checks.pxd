@@ -11,10 +11,12 @@ cdef class Checks:
     cdef object _gates, _acl
     cdef Commands _commands
     cdef uint64_t _need_python  # the gates whose rules are not compiled
-    cdef uint64_t _closing_exec
+    cdef uint64_t _closing_exec, _for_markers, _for_read_markers, _for_replicas
+    cdef set _marker_requests
 
     # Set by `begin`
     cdef uint64_t _closed_by_server
+    cdef uint64_t marking  # the closed gates that request a marker
     cdef bytearray served  # None unless slots are checked
     cdef bint serves_any_slot
 
@@ -31,6 +33,8 @@ cdef class Checks:
     cdef bint is_open(self, Command command) except -1
     cdef int check(self, Command command, const Slice* argv, Py_ssize_t argc) except -2
     cdef int check_nested(self, Command command, const Slice* argv, Py_ssize_t argc) except -2
+    cdef int check_as_client(self, Command command, const Slice* argv, Py_ssize_t argc) except -2
+    cdef int request_marker(self, Command command, bint may_write) except -1
     cdef bint allows_keys(self, Command command, const Slice* keys, Py_ssize_t count) except -1
 
     cdef bint _is_closed(self, Command command) except -1

@@ -12,6 +12,7 @@ from shoal.node.server.native.attributes cimport Attribute, attribute, load
 from shoal.node.server.native.commands cimport EXEC, MULTI
 from shoal.node.server.native.requests cimport NO_SLOT, REFUSED, arguments_of
 
+from shoal.node.server.gate_table import MARKER_FOR_A_READ, MARKER_FOR_A_WRITE, REPLICA_NEEDS_PYTHON
 from shoal.node.server.scripting.checks import possible_flags
 from shoal.node.server.state import command_entry
 from shoal.node.server.state.session import Session
@@ -32,12 +33,16 @@ cdef class Checks:
     def __cinit__(self, gates, acl, Commands commands not None):
         self._gates, self._acl, self._commands = gates, acl, commands
         self._need_python = gates.mask(lambda gate: not gate.is_compiled)
-        self._closing_exec = gates.closing_exec
+        self._closing_exec, self._marker_requests = gates.closing_exec, gates.marker_requests
+        self._for_markers = gates.mask(lambda gate: gate.name in (MARKER_FOR_A_WRITE, MARKER_FOR_A_READ))
+        self._for_read_markers = gates.mask(lambda gate: gate.name == MARKER_FOR_A_READ)
+        self._for_replicas = gates.mask(lambda gate: gate.name == REPLICA_NEEDS_PYTHON)
 
     cdef int begin(self, bint is_replay) except -1:
         """Read the gates. Replayed commands have passed them before."""
         cdef uint64_t closed = 0 if is_replay else PyLong_AsUnsignedLongLongMask(self._gates.closed_now())
         self._closed = self._closed_by_server = closed & self._need_python
+        self.marking = closed & self._for_markers
         self.served = None if is_replay else self._gates.served
         self.serves_any_slot = self.served is not None and self._gates.serves_any_slot
 
@@ -102,6 +107,23 @@ cdef class Checks:
         cdef int slot = self.check(command, argv, argc)
         self._closed = closed
         return slot
+
+    cdef int check_as_client(self, Command command, const Slice* argv, Py_ssize_t argc) except -2:
+        """`check` for a command of a replica that has no reply."""
+        cdef uint64_t closed = self._closed
+        self._closed &= ~self._for_replicas
+        cdef int slot = self.check(command, argv, argc)
+        self._closed = closed
+        return slot
+
+    cdef int request_marker(self, Command command, bint may_write) except -1:
+        """`GateChecks.request_marker`, if a gate calls for it. Only a script can tell that it won't write."""
+        if self._marker_requests:
+            return 0
+        if command.gates == UINT64_MAX:
+            self._is_closed(command)
+        if command.gates & self.marking & (self._for_markers if may_write else self._for_read_markers):
+            self._marker_requests.add(command.entry)
 
     cdef bint allows_keys(self, Command command, const Slice* keys, Py_ssize_t count) except -1:
         """Check the ACL rules for a script's command and its declared keys."""

@@ -1,6 +1,7 @@
 cimport cython
 
 from shoal.node.resp.native.buffer cimport Slice
+from shoal.node.server.native.acknowledgments cimport Acknowledgments
 from shoal.node.server.native.dispatch cimport NativeDispatcher
 from shoal.node.server.native.requests cimport Share
 from shoal.node.server.native.scripts cimport NativeScripts
@@ -11,20 +12,24 @@ from shoal.node.server.native.transactions cimport NativeTransactions
 cdef class NativeInput:
     cdef NativeDispatcher dispatcher
     cdef readonly NativeScripts scripts
+    cdef readonly object replay_in_place
     cdef object on_publish  # the runtime may set a function that publishes its own counters
 
     cdef object _context, _input, _reference, _client_limits
+    cdef set _active
     cdef NativeTransactions _transactions
+    cdef Acknowledgments _acknowledgments
 
     # Valid from the first `feed` until `publish`
     cdef object _steady_ms
-    cdef Py_ssize_t _reads, _input_bytes, _credit_bytes, _max_read_bytes
+    cdef Py_ssize_t _reads, _input_bytes, _credit_bytes, _max_input_bytes
 
     cdef void prefetch(self, const Slice* reads, int count) noexcept
     cdef int set_clocks(self, now_ms, steady_ms) except -1
     cdef int feed(self, session, Slice data) except -1
     cdef int publish(self) except -1
 
+    cdef int _run_input(self, session, Slice data, bytearray owner) except -1
     cdef bint _may_run(self, session, Slice data) except -1
     cdef bint _run(self, session, Share* share) except -1
     cdef bint _run_compiled(self, session, Share* share) except -1

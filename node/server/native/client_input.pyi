@@ -1,13 +1,15 @@
 from collections import deque
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 
 from shoal.node.resp.parser import Arguments
 from shoal.node.resp.replies import CommandError
+from shoal.node.server.replay import Applied
 from shoal.node.server.scripting.calls import CompiledScripts
 from shoal.node.server.state.session import Session
 
 class NativeInput:
     scripts: CompiledScripts
+    replay_in_place: Callable[[Session, bytes, int], Applied]
     def __init__(self, server: object) -> None: ...
     def receive(self, session: Session, data: bytes) -> None: ...
     def receive_all(self, received: Iterable[tuple[Session, bytes]]) -> None: ...

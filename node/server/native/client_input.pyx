@@ -1,26 +1,32 @@
 """The loop over a client's commands. It runs them straight from their bytes, without making objects of them.
 
-If compiled code cannot run a command, Python's `Dispatcher` runs that one, and the loop goes on. Input that
-is incomplete or has to wait goes to `ClientInput`, which brings it back to this loop once it is parsed.
+If compiled code cannot run a command, Python's `Dispatcher` runs that one, and the loop goes on. The start of
+a command is set aside until the rest arrives. Input that has to wait, or is unusual or very long, goes to
+`ClientInput`, which brings it back to this loop once it is parsed.
 """
 
 cimport cython
+from cpython.bytearray cimport PyByteArray_FromStringAndSize, PyByteArray_Resize
 from cpython.pyport cimport PY_SSIZE_T_MAX
+from libc.string cimport memcpy
 
 from shoal.node.resp.native.buffer cimport slice_of, to_bytes
-from shoal.node.resp.native.parser cimport parse_bulk, take_command
+from shoal.node.resp.native.parser cimport missing_bytes, parse_bulk, parse_header, take_command
 from shoal.node.server.native.attributes cimport Attribute, attribute, load, store
-from shoal.node.server.native.commands cimport HANDLER, MULTI, OTHER, SCRIPT
-from shoal.node.server.native.dispatch cimport MAX_BATCH_COMMANDS
+from shoal.node.server.native.commands cimport CONNECTION, HANDLER, MULTI, OTHER, REPORT, SCRIPT
+from shoal.node.server.native.dispatch cimport MAX_BATCH_ARGUMENTS, MAX_BATCH_COMMANDS
 from shoal.node.server.native.requests cimport parse_name, share_of, unread
 
+from shoal.node.resp import limits
 from shoal.node.resp.parser import CommandParser
 from shoal.node.server import client_input
 from shoal.node.server.monitoring.command_timing import SHARE_NS
+from shoal.node.server.native.stream_input import StreamInput
 from shoal.node.server.state.session import Session
 
 cdef Attribute TRANSACTION = attribute(Session, "_transaction")
 cdef Attribute UNRECEIVED_POPS = attribute(Session, "_unreceived_pops")
+cdef Attribute IS_REPLICA_LINK = attribute(Session, "_is_replica_link")
 cdef Attribute WATCHED = attribute(Session, "watched")
 cdef Attribute PARSER = attribute(Session, "parser")
 cdef Attribute BLOCKED = attribute(Session, "blocked")
@@ -30,8 +36,13 @@ cdef Attribute READ_AHEAD = attribute(Session, "read_ahead")
 cdef Attribute OUT_BYTES = attribute(Session, "out_bytes")
 cdef Attribute LAST_SEEN_MS = attribute(Session, "last_seen_ms")
 cdef Attribute AT_BOUNDARY = attribute(CommandParser, "at_boundary")
+cdef Attribute AWAITED = attribute(CommandParser, "awaited")
+cdef Attribute AWAITS_LOGIN = attribute(CommandParser, "awaits_login")
 
 cdef int COMMANDS_PER_TURN = client_input.COMMANDS_PER_CLIENT_PER_TURN
+cdef Py_ssize_t MAX_READ_BYTES = client_input.PARSE_BYTES
+cdef Py_ssize_t MAX_LOGIN_ARGUMENTS = limits.UNAUTHENTICATED_MAX_ARGUMENTS
+cdef Py_ssize_t MAX_LOGIN_BYTES = limits.UNAUTHENTICATED_MAX_BULK_BYTES
 
 
 @cython.final
@@ -40,15 +51,18 @@ cdef class NativeInput:
 
     def __cinit__(self, server):
         self._context, self._input = server.context, server.input
+        self._active = server.context.active_clients.sessions
         self._reference, self._client_limits = server.dispatcher, server.client_limits
         self.dispatcher = NativeDispatcher(server.context, server.table, server.runner, server.acl)
         self.scripts = NativeScripts(self.dispatcher, server.runner, server.scripts, server.effects)
-        self._transactions = NativeTransactions(server.config, self.dispatcher)
+        self._transactions = NativeTransactions(server.config, self.dispatcher, self.scripts)
+        self.replay_in_place = StreamInput(self.dispatcher, self._transactions).run
+        self._acknowledgments = Acknowledgments(server, self.dispatcher)
 
     # --- bytes -------------------------------------------------------------------------------------
 
     def receive(self, session, bytes data not None):
-        if session.parser.lacking:  # part of a large argument, which `feed` would copy
+        if session.parser.lacking > session.parser.awaited:  # a very long argument, which `feed` would copy
             self._input.receive(session, data)
         else:
             self.receive_all(((session, data),))
@@ -77,7 +91,7 @@ cdef class NativeInput:
     cdef int feed(self, session, Slice data) except -1:
         """`ClientInput.receive`"""
         if not self._reads:  # Python may have changed these since the last one
-            self._credit_bytes, self._max_read_bytes = self._input.unchecked_sizes()
+            self._credit_bytes, self._max_input_bytes = self._input.unchecked_sizes()
             self._steady_ms = self._context.keyspace.steady_ms
         if not self._may_run(session, data):
             self.dispatcher.needs_full_turn = True
@@ -85,31 +99,63 @@ cdef class NativeInput:
             self._input.receive(session, to_bytes(data))
             return 0
         store(session, LAST_SEEN_MS, self._steady_ms)
+        self._active.add(session)
         self._reads, self._input_bytes = self._reads + 1, self._input_bytes + data.size
+        if not load(load(session, PARSER), AWAITED):
+            return self._run_input(session, data, None)
+        cdef bytearray joined = load(session, PARSER).take_back()
+        PyByteArray_Resize(joined, len(joined) + data.size)
+        memcpy(<char*>joined + len(joined) - data.size, data.data, data.size)
+        self._run_input(session, Slice(<char*>joined, len(joined)), joined)
+
+    cdef int _run_input(self, session, Slice data, bytearray owner) except -1:
+        """Run input that starts with a command, and keep the rest. `owner` is None if `data` is borrowed."""
         cdef Share share = Share(data, NULL, 0, 0, COMMANDS_PER_TURN, self._credit_bytes, 0, False)
-        cdef bint is_over = self._run(session, &share) or share.count == share.max_count
+        cdef bint is_over = False
+        if load(load(session, PARSER), AWAITS_LOGIN):  # only one command runs, unless it logs the client in
+            share.max_count = 1
+            is_over = self._run(session, &share)
+            if load(load(session, PARSER), AT_BOUNDARY):
+                share.max_count = COMMANDS_PER_TURN
+        is_over = is_over or self._run(session, &share) or share.count == share.max_count
         cdef bint has_grown = <Py_ssize_t>load(session, OUT_BYTES) > share.max_output_bytes
-        if share.size < data.size or has_grown or load(session, CLOSING):
+        cdef Slice rest = unread(&share)
+        if rest.size and not (is_over or has_grown) and load(load(session, PARSER), AT_BOUNDARY):
+            if awaited := missing_bytes(rest, MAX_BATCH_ARGUMENTS, self._max_input_bytes):
+                if owner is None or share.size:
+                    owner = PyByteArray_FromStringAndSize(rest.data, rest.size)
+                load(session, PARSER).set_aside(owner, awaited)
+                rest.size, share.may_have_grown = 0, True
+        if rest.size or has_grown:
             self.dispatcher.needs_full_turn = True
             self.publish()
-            self._input.keep(session, to_bytes(unread(&share)), must_wait=is_over)
-        elif load(session, WATCHED) or load(session, TRANSACTION) is not None or share.has_asked_python:
+            self._input.keep(session, to_bytes(rest), must_wait=is_over)
+        elif load(session, WATCHED) or load(session, TRANSACTION) is not None or share.may_have_grown:
             self._input.measure(session)  # it may have grown
+            self.dispatcher.may_have_left_work = True
+        elif load(session, CLOSING):  # that may have left an effect
             self.dispatcher.has_called_python = True
 
     cdef bint _may_run(self, session, Slice data) except -1:
+        parser = load(session, PARSER)
+        cdef Py_ssize_t room = self._max_input_bytes
+        if load(parser, AWAITS_LOGIN):
+            room = min(room, MAX_LOGIN_BYTES) if _has_few_arguments(data) else -1
+        elif not load(parser, AT_BOUNDARY):
+            room = room - <Py_ssize_t>parser.buffered if load(parser, AWAITED) else -1
         return (
-            data.size <= self._max_read_bytes
-            and load(load(session, PARSER), AT_BOUNDARY)
+            data.size <= min(room, MAX_READ_BYTES + <Py_ssize_t>load(parser, AWAITED))
             and load(session, BLOCKED) is None
             and load(session, UNRECEIVED_POPS) is None
             and not (load(session, PENDING) or load(session, READ_AHEAD))
-            and not (<Py_ssize_t>load(session, OUT_BYTES) or load(session, CLOSING))
+            and <Py_ssize_t>load(session, OUT_BYTES) <= self._credit_bytes // 2
+            and not load(session, CLOSING)
         )
 
     cdef int publish(self) except -1:
         """Bring the server up to date, because Python runs next."""
         self.dispatcher.publish()
+        self._acknowledgments.is_current = False
         if self._reads:
             statistics = self._context.statistics
             statistics.reads += self._reads
@@ -168,22 +214,23 @@ cdef class NativeInput:
     cdef bint _run_compiled(self, session, Share* share) except -1:
         """Run at least the next command, or return False and do nothing."""
         cdef NativeDispatcher dispatcher = self.dispatcher
+        if load(session, IS_REPLICA_LINK):
+            return self._acknowledgments.run(session, share)
         command = dispatcher.peek(share)
         if command is None or (command.kind == OTHER and command.subcommands is None):
             return False
+        if command.kind == REPORT:
+            self.publish()
         dispatcher.enter(session, share)
-        if command.kind in (HANDLER, OTHER) and load(session, TRANSACTION) is None:
-            is_caching = dispatcher.tracker is not None and dispatcher.tracker.caching
-            return not is_caching and dispatcher.run_batch(share)
-        if dispatcher.tracker is not None:
-            return False
+        if command.kind in (HANDLER, CONNECTION, REPORT, OTHER) and load(session, TRANSACTION) is None:
+            return dispatcher.run_batch(share)
         if command.kind == SCRIPT and load(session, TRANSACTION) is None:
             return self.scripts.run(session, share)
         return self._transactions.run(session, share)
 
     cdef bint _ask_python(self, session, Share* share, list argv) except -1:
         """Let Python run or refuse one command. Returns whether the client's share is over."""
-        self.dispatcher.needs_full_turn = share.has_asked_python = True
+        self.dispatcher.needs_full_turn = share.may_have_grown = True
         self.publish()
         share.until_ns = share.until_ns or self.dispatcher.timing.now_ns() + SHARE_NS
         self._reference.execute(session, argv)
@@ -193,6 +240,13 @@ cdef class NativeInput:
             or <Py_ssize_t>load(session, OUT_BYTES) > share.max_output_bytes
             or self.dispatcher.timing.now_ns() > share.until_ns
         )
+
+
+cdef bint _has_few_arguments(Slice data) noexcept:
+    """Whether a client that has not logged in may send the first command."""
+    cdef Py_ssize_t count = 0
+    cdef const char* end = parse_header(data.data, data.data + data.size, c'*', &count)
+    return end is not NULL and count <= MAX_LOGIN_ARGUMENTS
 
 
 cdef list _take(Share* share):

@@ -11,6 +11,8 @@ cdef enum:
 
 cdef enum Kind:
     HANDLER  # uses nothing but keys; only such a command joins a batch
+    CONNECTION  # changes nothing but its client, and ends a batch
+    REPORT  # only reads the server, which is published first; it starts a batch
     OTHER  # is left to the Python dispatcher
     SCRIPT
     MULTI
@@ -26,7 +28,7 @@ cdef class Command:
     cdef void* next  # the next `Command` in its bucket
     cdef HandlerFunction run  # NULL without a compiled handler
     cdef Kind kind
-    cdef dict subcommands  # of a container: those that are direct, by their names in lower case
+    cdef dict subcommands  # of a container: those that this dispatcher runs, by their names in lower case
     cdef int first_argument  # of its Python handler
     cdef int index  # in `Commands.all`
     cdef uint64_t gates  # those that can close it; all of them until `Checks` has asked
@@ -38,7 +40,8 @@ cdef class Command:
     cdef int key_count  # 0 if it varies
     cdef int after_keys  # if it varies, the number of arguments that follow the keys
     cdef int access  # the ACL permissions on its keys that are enough for any arguments
-    cdef bint may_grow, is_read, is_write, changes_data, runs_in_scripts
+    cdef bint may_grow, is_read, is_write, changes_data, runs_in_scripts, is_subscription
+    cdef bint may_add_job  # whether its Python handler may make a job due
     cdef bint is_counted
     cdef int64_t nanoseconds, cross_slot_calls
     cdef int64_t[HISTOGRAM_BUCKETS] histogram_ns

@@ -10,7 +10,8 @@ from shoal.node.commands.native.handlers import HANDLERS
 from shoal.node.commands.spec import Flag
 from shoal.node.server.acl.permissions import needed_access
 from shoal.node.server.acl.selectors import Access
-from shoal.node.server.state.command_entry import NO_SINGLE_KEY, UNKNOWN
+from shoal.node.server.native import publishing
+from shoal.node.server.state.command_entry import NO_SINGLE_KEY, SUBSCRIPTIONS, UNKNOWN
 
 cdef extern from *:
     int leading_zeros "__builtin_clzll" (unsigned long long word) noexcept
@@ -19,6 +20,8 @@ cdef dict KINDS = {
     "EVAL": SCRIPT, "EVALSHA": SCRIPT, "FCALL": SCRIPT,
     "EVAL_RO": SCRIPT, "EVALSHA_RO": SCRIPT, "FCALL_RO": SCRIPT,
     "MULTI": MULTI, "EXEC": EXEC, "WATCH": WATCH, "UNWATCH": UNWATCH,
+    "INFO": REPORT, "ROLE": REPORT,
+    "WAIT": REPORT, "WAITAOF": REPORT,  # they may also block, and add a GETACK to the replicas' output
 }
 
 cdef enum:
@@ -35,21 +38,24 @@ cdef class Command:
     def __cinit__(self, bytes name not None, entry, int index):
         spec = entry.spec
         self.name, self.entry, self.index = name, entry, index
-        self.kind = KINDS.get(spec.name, HANDLER if entry.is_direct else OTHER)
+        self.kind = KINDS.get(spec.name, CONNECTION if entry.changes_client else OTHER)
+        if entry.is_direct:
+            self.kind = HANDLER
         self.first_argument = entry.skip
         if name != spec.name.partition("|")[0].lower().encode():  # it has been renamed
             self.kind = OTHER
         self.min_args, self.max_args, self.may_grow = entry.min_args, entry.max_args, entry.may_grow
         self.gates, self.is_write = UINT64_MAX, entry.is_write
         self.is_read, self.changes_data = Flag.READONLY in spec.flags, entry.changes_data
-        self.runs_in_scripts = entry.runs_in_scripts
+        self.runs_in_scripts, self.is_subscription = entry.runs_in_scripts, spec.name in SUBSCRIPTIONS
+        self.may_add_job = not (entry.changes_client or spec.name in publishing.HANDLERS)
         for keys in spec.keys:
             self.access |= needed_access(keys.use) if keys.used_as is None else Access.BOTH
-        if self.kind in (HANDLER, WATCH):  # the arguments of scripts and EXEC decide where their keys are
+        if self.kind in (HANDLER, CONNECTION, WATCH):  # scripts and EXEC have keys that vary
             self.has_keys = entry.names_keys
             self.is_irregular = spec.channels is not None or (self.has_keys and not _locate_keys(self))
-        if spec.name in HANDLERS:
-            self.run = (<Handler?>HANDLERS[spec.name]).run
+        if (compiled := HANDLERS.get(spec.name) or publishing.HANDLERS.get(spec.name)) is not None:
+            self.run = (<Handler?>compiled).run
 
 
 cdef bint _locate_keys(Command command) except -1:
@@ -89,7 +95,7 @@ cdef class Commands:
         return self._add(to_bytes(name).lower())
 
     cdef Command resolve(self, Command command, const Slice* argv, Py_ssize_t argc):
-        """For a container, find the subcommand if it is direct."""
+        """For a container, find the subcommand if this dispatcher runs it."""
         if argc < 2 or argv[1].size > MAX_NAME_BYTES:
             return command
         return command.subcommands.get(to_bytes(argv[1]).lower(), command)
@@ -101,7 +107,7 @@ cdef class Commands:
         direct = {
             child: self._create(name, entry)
             for child, entry in self._subcommands.get(name, {}).items()
-            if entry.is_direct
+            if entry.is_direct or entry.changes_client
         }
         command.subcommands = direct or None
         cdef int bucket = _bucket_of(slice_of(name))

@@ -5,14 +5,17 @@ from shoal.node.commands.native.call cimport NativeCall
 from shoal.node.resp.native.buffer cimport Buffer, Slice
 from shoal.node.server.native.checks cimport Checks
 from shoal.node.server.native.commands cimport Command, Commands
+from shoal.node.server.native.pubsub cimport PubSub
 from shoal.node.server.native.requests cimport Request, Share
 from shoal.node.server.native.timing cimport Timing
+from shoal.node.server.native.waiters cimport Waiters
 from shoal.node.server.native.writes cimport Writes
 
 cdef enum:
     MAX_BATCH_COMMANDS = 16
-    MAX_BATCH_ARGUMENTS = 1024
-    MAX_REQUEST_BYTES = 64 * 1024
+    MAX_BATCH_ARGUMENTS = 8192
+    MAX_NESTED_ARGUMENTS = 1024  # of one command in a transaction, or of the call of a script
+    MAX_REQUEST_BYTES = 1024 * 1024  # no limit for clients can be lower
 
 cdef enum Nesting:
     OUTERMOST
@@ -31,10 +34,13 @@ cdef class NativeDispatcher:
     cdef list errors  # of replayed commands
 
     # The runtime clears these.
-    cdef bint has_called_python  # if so, there may be work for the end of the turn
+    cdef bint has_called_python  # if so, work may be left for the end of the turn, and a job be due sooner
+    cdef bint may_have_left_work  # only the former
     cdef bint needs_full_turn
 
     cdef object _keyspace, _runner, _table, _tracking
+    cdef Waiters _waiters
+    cdef PubSub _pubsub
     cdef list _outgoing, _ready_keys
     cdef bint _is_replay
 
@@ -67,11 +73,15 @@ cdef class NativeDispatcher:
     cdef int64_t finish(self, const Request* request) except? -1
     cdef void check_share(self) noexcept
     cdef int serve_blocked(self) except -1
+    cdef inline int _report(self) except -1
     cdef int _call_python(self, session, Request* request, Nesting nesting) except -1
     cdef int _call_reworded(self, session, const Request* request) except -1
+    cdef int _forget_client(self, Command command) except -1
     cdef int _track(self, const Request* request) except -1
+    cdef int _finish_tracking(self, Command command) except -1
 
     cdef int reply(self, reply, bint may_queue) except -1
     cdef Py_ssize_t output_bytes(self) noexcept
     cdef int queue_replies(self) except -1
+    cdef int _queue_attached(self) except -1
     cdef int _queue(self, bytes data) except -1

@@ -11,18 +11,21 @@ may publish halfway, because its writes and its record are not kept here.
 cimport cython
 from cpython.ref cimport Py_INCREF
 from cpython.tuple cimport PyTuple_New, PyTuple_SET_ITEM
+from libc.string cimport memmove
 
-from shoal.node.commands.native.call cimport DECLINED
+from shoal.node.commands.native.call cimport DECLINED, MAX_COPIED_BYTES
 from shoal.node.dataset.native cimport key_entry
 from shoal.node.dataset.native.hash_index cimport prefetch_memory
 from shoal.node.dataset.native.key_table cimport Place, locate
+from shoal.node.dataset.native.keyspace_state cimport KeyspaceState
 from shoal.node.dataset.native.slots cimport slot_of
 from shoal.node.resp.native.buffer cimport append, contents, literal, slice_of, to_bytes
 from shoal.node.resp.native.replies cimport write_reply
 from shoal.node.resp.native.writer cimport write_header
 from shoal.node.server.native.attributes cimport Attribute, attribute, load, store
-from shoal.node.server.native.commands cimport HANDLER, is_kind
+from shoal.node.server.native.commands cimport CONNECTION, HANDLER, MULTI, REPORT, SCRIPT, is_kind
 from shoal.node.server.native.requests cimport REFUSED, arguments_of, read, read_name, share_of, skip, trim
+from shoal.node.server.native.tracked_keys cimport TrackedKeys
 
 from shoal.node.commands.call import Call
 from shoal.node.resp.replies import CommandError
@@ -45,19 +48,19 @@ cdef Attribute PYTHON_HANDLER = attribute(CommandEntry, "handler")
 
 cdef int64_t SHARE_NS = command_timing.SHARE_NS
 
-cdef enum:
-    MAX_COPIED_REPLY_BYTES = 16 * 1024
-
 
 @cython.final
 cdef class NativeDispatcher:
     def __cinit__(self, context, table, runner, acl):
-        self._keyspace, self._outgoing, self._runner = context.keyspace, context.outgoing, runner
+        self._keyspace = <KeyspaceState?>context.keyspace
+        self._outgoing, self._runner = context.outgoing, runner
         self._tracking, self._ready_keys = runner.replies.tracking, runner.ready_keys
         self._table, self.commands = table, Commands(table, context.statistics)
         self.checks = Checks(context.gates, acl, self.commands)
         self.timing = Timing(runner.timer, self.commands)
         self.call, self.writes, self.errors = NativeCall(), Writes(runner.propagation), []
+        self._waiters = Waiters(runner, self.call, self.commands, self.timing, self.writes)
+        self._pubsub = <PubSub?>runner.replies.pubsub
 
     # --- the state ---------------------------------------------------------------------------------
 
@@ -75,7 +78,8 @@ cdef class NativeDispatcher:
                 self.call.end()
             self.call.begin(session)
             self.writes.select(self.call.db.index)
-        self._session, self.call.resp, self.tracker = session, load(session, RESP), load(session, TRACKER)
+        self._session = self.call.session = session
+        self.call.resp, self.tracker = load(session, RESP), load(session, TRACKER)
         if self.tracker is not None:
             self._tracking.running, self._tracks_reads = session, self.tracker.remembers
         self.checks.begin_client(session)
@@ -100,6 +104,8 @@ cdef class NativeDispatcher:
     cdef int publish(self) except -1:
         """Bring the server up to date, because Python runs next."""
         if self.call.db is None:
+            if self.writes.propagation.catch_up is not None:  # direct markers can begin after a `publish`
+                self.writes.propagation.flush()
             return 0
         self.leave()
         self.writes.propagation.flush()
@@ -180,7 +186,7 @@ cdef class NativeDispatcher:
     # --- running -----------------------------------------------------------------------------------
 
     cdef bint run_batch(self, Share* share) except -1:
-        """Run the next commands that use only keys, up to a batch. Returns whether it ran any."""
+        """Run the next commands that can form a batch. Returns whether it ran any."""
         cdef Share ahead = share[0]
         cdef Request* request = self._batch
         cdef int index, count = 0, used = 0
@@ -188,9 +194,13 @@ cdef class NativeDispatcher:
             request = self._batch + count
             if not read(&ahead, request, self._arguments + used, MAX_BATCH_ARGUMENTS - used):
                 break
-            if not (self.identify(request) and is_kind(request, HANDLER) and self.allows(request, OUTERMOST)):
+            if not self.identify(request) or not _joins_batch(request, count):
+                break
+            if not self.allows(request, OUTERMOST):
                 break
             count, used = count + 1, used + request.argc
+            if is_kind(request, CONNECTION):
+                break
         if count > 1:
             self.prefetch(self._batch, count)
         for index in range(count):
@@ -200,10 +210,11 @@ cdef class NativeDispatcher:
             if not self.run(self._session, request, OUTERMOST):
                 return index > 0
             skip(share, request)
-            if self.tracker is not None:
-                self._track(request)
             self.timing.meter_call(self.call.db, request, self.finish(request))
             self.serve_blocked()
+        if count and is_kind(request, CONNECTION):
+            share.may_have_grown = True
+            self._forget_client(<Command>request.command)
         return count > 0
 
     cdef bint run(self, session, Request* request, Nesting nesting) except -1:
@@ -218,53 +229,71 @@ cdef class NativeDispatcher:
         cdef int64_t changes = call.changes
         cdef bint is_done
         call.argv, call.argc, call.slot = request.argv, request.argc, request.slot
-        call.has_one_key, call.key_watchers = command.key_count == 1, None
+        call.can_wait = nesting == OUTERMOST and not self._is_replay
         call.propagated.size, call.more_propagated, call.has_uncounted_change = 0, 0, False
+        call.may_attach = nesting != IN_SCRIPT and not self._is_replay
         try:
             is_done = command.run is not NULL and command.run(call) != DECLINED
             if is_done:
                 call.recount()
+                self._report()
+                if call.attached:
+                    self._queue_attached()
         except Exception as error:
-            call.reply.size, is_done = replied, True
+            call.discard_reply(replied)
+            is_done = True
             self.reply(self._runner.failed(command.entry, error), False)
         if not is_done:
-            call.reply.size, call.propagated.size, call.more_propagated = replied, 0, 0
+            call.discard_reply(replied)
+            call.propagated.size, call.more_propagated = 0, 0
             if not self._is_replay:
                 self._call_python(session, request, nesting)
             elif nesting == OUTERMOST:
                 return False
             else:
                 self._call_reworded(session, request)
-        elif call.changes != changes:
-            if call.is_propagating:
-                self.writes.record(call, request, session, nesting == OUTERMOST)
-            if call.key_watchers is not None:
-                for watcher in call.key_watchers:
-                    watcher.watched_key_changed()
+        elif call.changes != changes and call.is_propagating:
+            self.writes.record(call, request, session, nesting == OUTERMOST)
+        if self.tracker is not None:
+            self._track(request)
+        if call.wait is not None:
+            self.has_called_python |= self._waiters.block(session, request)
+            self.is_share_over = True
         request.reply_bytes = self.output_bytes() - output_bytes
-        if call.to_index:
-            call.publish()
         return True
+
+    cdef inline int _report(self) except -1:
+        """Tell indexes, watchers and observers what a compiled handler has changed."""
+        if self.call.to_index:
+            self.call.publish()
+        if self.call.records:
+            self.call.report()
+            self.has_called_python |= bool(self.call.observed or self.call.observed_bookkeeping)
+        if self._pubsub.has_left_work:
+            self.may_have_left_work, self._pubsub.has_left_work = True, False
 
     cdef int _call_python(self, session, Request* request, Nesting nesting) except -1:
         """`CommandRunner.call` without the timing. The handler needs only the keys to be current."""
         entry = (<Command>request.command).entry
-        self.has_called_python = True
+        self.has_called_python |= (<Command>request.command).may_add_job
+        self.may_have_left_work = True
         self.call.publish()
-        changes = self._keyspace.changes
+        cdef int64_t changes = (<KeyspaceState>self._keyspace).changes
         store(session, LAST_ENTRY, entry)
         try:
             reply = load(entry, PYTHON_HANDLER)(*_handler_arguments(session, request))
         except Exception as error:
             reply = self._runner.failed(entry, error)
         self.call.refresh()
-        cdef bint has_changed = self._keyspace.changes != changes
+        cdef bint has_changed = (<KeyspaceState>self._keyspace).changes != changes
         if not self.call.is_propagating:
             store(session, PROPAGATED, None)
         elif load(session, PROPAGATED) is not None or (has_changed and self.writes.is_exporting):
             self.writes.propagation.record(session, arguments_of(request.argv, request.argc))
         elif has_changed:
             self.writes.record(self.call, request, session, nesting == OUTERMOST)
+        if is_kind(request, CONNECTION):
+            self.call.resp = load(session, RESP)
         self.reply(reply, nesting != IN_SCRIPT)
         if (blocked := load(session, BLOCKED)) is not None:
             blocked.argv = arguments_of(request.argv, request.argc)
@@ -280,26 +309,46 @@ cdef class NativeDispatcher:
 
     # --- after the outermost command ---------------------------------------------------------------
 
+    cdef int _forget_client(self, Command command) except -1:
+        """Have `enter` read the client again. A subscription may also change which keys are observed."""
+        if command.is_subscription and _have_observers_changed(self.call):
+            self.publish()
+        else:
+            self.leave()
+
     cdef int _track(self, const Request* request) except -1:
-        """Remember the keys that a client with CLIENT TRACKING has read, and send its own invalidations."""
+        """Remember the keys that a client with CLIENT TRACKING has read."""
         cdef Command command = <Command>request.command
         if self._tracks_reads and command.is_read:
             if command.key_count == 1:
-                self._tracking.remember(self.tracker, to_bytes(request.argv[command.first_key]))
+                key = to_bytes(request.argv[command.first_key])
+                (<TrackedKeys?>self._tracking).remember(self.tracker, key)
             else:
                 argv = arguments_of(request.argv, request.argc)
                 self._tracking.command_ran(self.tracker, command.entry, argv)
             self.has_called_python = True
-        if self.tracker.pending and load(self._session, BLOCKED) is None:
+
+    cdef int _finish_tracking(self, Command command) except -1:
+        """End CLIENT CACHING, and send the client's own invalidations. See `Replies.send`."""
+        if load(self._session, BLOCKED) is not None:
+            return 0
+        if self.tracker.caching and command.kind != MULTI and command.name != b"client":
+            self.tracker.caching = False
+            self._tracks_reads = self.tracker.remembers
+        if self.tracker.pending:
             self.queue_replies()
             self._tracking.send_pending(self.tracker)
 
     cdef int64_t finish(self, const Request* request) except? -1:
         """Finish the unit of a command that has replied, and count the command. Returns how long it ran."""
         self.writes.finish(self._session, <Command>request.command)
+        if self.tracker is not None:
+            self._finish_tracking(<Command>request.command)
+        if self.checks.marking and not is_kind(request, SCRIPT):
+            self.checks.request_marker(<Command>request.command, True)
         cdef int64_t elapsed_ns = self.timing.count(self._session, request)
         (<Command>request.command).cross_slot_calls += request.spans_slots
-        if request.reply_bytes > MAX_COPIED_REPLY_BYTES and not self._is_replay:
+        if request.reply_bytes > MAX_COPIED_BYTES and not self._is_replay:
             argv = arguments_of(request.argv, request.argc)
             self._runner.replies.command_logs.record_reply(self._session, argv, request.reply_bytes)
         self.check_share()
@@ -319,12 +368,10 @@ cdef class NativeDispatcher:
         if self.tracker is not None:
             self.queue_replies()  # invalidations may follow
             self._tracking.running = None
-        self.call.publish()
-        self._runner.serve_blocked()
-        self.call.refresh()
+        self.has_called_python |= self._waiters.serve()
         if self.tracker is not None:
             self._tracking.running = self._session
-        self.timing.started_ns, self.has_called_python = self.timing.now_ns(), True
+        self.timing.started_ns = self.timing.now_ns()
 
     # --- replies -----------------------------------------------------------------------------------
 
@@ -335,7 +382,7 @@ cdef class NativeDispatcher:
         if self._is_replay:
             if isinstance(reply, CommandError):
                 self.errors.append(reply)
-        elif may_queue and type(reply) is bytes and len(<bytes>reply) > MAX_COPIED_REPLY_BYTES:
+        elif may_queue and type(reply) is bytes and len(<bytes>reply) > MAX_COPIED_BYTES:
             write_header(replies, c'$', len(<bytes>reply))
             self.queue_replies()
             self._queue(<bytes>reply)
@@ -343,7 +390,7 @@ cdef class NativeDispatcher:
         elif not write_reply(replies, reply, self.call.resp):
             replies.size = replied
             data = <bytes?>encode(reply, self.call.resp)
-            if may_queue and len(data) > MAX_COPIED_REPLY_BYTES:
+            if may_queue and len(data) > MAX_COPIED_BYTES:
                 self.queue_replies()
                 self._queue(data)
             else:
@@ -358,6 +405,18 @@ cdef class NativeDispatcher:
             self._queue(to_bytes(contents(&self.call.reply)))
         self.call.reply.size = 0
 
+    cdef int _queue_attached(self) except -1:
+        """Queue the replies up to the last of the strings that the handler has not copied."""
+        cdef Buffer* replies = &self.call.reply
+        cdef Py_ssize_t position, queued = 0
+        for position, text in self.call.attached:
+            self._queue(to_bytes(Slice(replies.data + queued, position - queued)))
+            self._queue(text)
+            queued = position
+        replies.size -= queued
+        memmove(replies.data, replies.data + queued, replies.size)
+        del self.call.attached[:]
+
     cdef int _queue(self, bytes data) except -1:
         session = self._session
         cdef list out = load(session, OUT)
@@ -366,6 +425,18 @@ cdef class NativeDispatcher:
         out.append(data)
         store(session, OUT_BYTES, <Py_ssize_t>load(session, OUT_BYTES) + len(data))
         self._queued_bytes += len(data)
+
+
+cdef inline bint _joins_batch(const Request* request, int position) noexcept:
+    is_first_report = position == 0 and is_kind(request, REPORT)
+    return is_kind(request, HANDLER) or is_kind(request, CONNECTION) or is_first_report
+
+
+cdef bint _have_observers_changed(NativeCall call) except -1:
+    observers = call.keyspace.observers
+    if observers.writes is not call.observed or observers.bookkeeping is not call.observed_bookkeeping:
+        return True
+    return <bint>observers.misses != call.reports_misses
 
 
 cdef tuple _handler_arguments(session, const Request* request):

@@ -33,7 +33,7 @@ cdef struct Share:
     Py_ssize_t count, size  # of the commands that have been read
     Py_ssize_t max_count, max_output_bytes
     int64_t until_ns  # 0 until the first command starts
-    bint has_asked_python
+    bint may_have_grown  # whether Python has run a command that may have changed the client
 
 
 cdef inline Share share_of(parsed, Py_ssize_t max_output_bytes) except *:

@@ -3,7 +3,7 @@ cimport cython
 from shoal.node.resp.native.buffer cimport Slice
 from shoal.node.scripting.native.bridge cimport Bridge
 from shoal.node.server.native.commands cimport Command
-from shoal.node.server.native.dispatch cimport MAX_BATCH_ARGUMENTS, NativeDispatcher
+from shoal.node.server.native.dispatch cimport MAX_NESTED_ARGUMENTS, NativeDispatcher
 from shoal.node.server.native.requests cimport Request, Share
 from shoal.node.server.native.script_run cimport ScriptRun
 
@@ -11,7 +11,7 @@ from shoal.node.server.native.script_run cimport ScriptRun
 @cython.final
 cdef class NativeScripts(Bridge):
     cdef NativeDispatcher _dispatcher
-    cdef object _scripts, _calls, _session, _runner
+    cdef object _scripts, _calls, _session, _runner, _tracking
     cdef object _switch, _body  # bound methods, for `run`
     cdef list _effects
     cdef Command _time
@@ -21,16 +21,21 @@ cdef class NativeScripts(Bridge):
     cdef object _caller  # None if Python replies: it has started the script, or has suspended it
     cdef Share _share
     cdef Request _request
-    cdef Slice[MAX_BATCH_ARGUMENTS] _arguments
+    cdef Slice[MAX_NESTED_ARGUMENTS] _arguments
 
     cdef bint run(self, session, Share* share) except -1
+    cdef bint may_nest(self, session, Request* request) except -1
+    cdef int run_nested(self, session, const Share* share, Request* request) except -1
 
     cdef int _suspend(self, session, outcome, ScriptRun run) except -1
     cdef ScriptRun _start(self, bint may_be_long)
+    cdef object _check(self, session, Request* request)
+    cdef ScriptRun _begin(self, script)
     cdef bint _allows_keys(self, Request* request) except -1
     cdef object _find(self, const Request* request)
     cpdef object _execute_all(self, ScriptRun run)
-    cdef int _finish(self, ScriptRun run, reply) except -1
+    cdef object _call(self, ScriptRun run)
+    cdef int _reply(self, ScriptRun run, reply) except -1
     cdef int _tell_time(self, caller) except -1
     cdef bint _may_call(self, ScriptRun run, const Request* request) except -1
     cpdef int publish(self) except -1

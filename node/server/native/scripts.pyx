@@ -24,6 +24,7 @@ from shoal.node.server.state.session import Session
 cdef Attribute DB = attribute(Session, "db")
 cdef Attribute RESP = attribute(Session, "resp")
 cdef Attribute DEBUGS_SCRIPTS = attribute(Session, "debugs_scripts")
+cdef Attribute IS_REPLAY = attribute(Session, "_is_replay")
 cdef Attribute TIME_US = attribute(Session, "time_us")
 cdef Attribute NAME = attribute(Runnable, "name")
 cdef Attribute FLAGS = attribute(Runnable, "flags")
@@ -48,8 +49,9 @@ cdef class NativeScripts(Bridge):
 
     def __cinit__(self, NativeDispatcher dispatcher not None, runner, scripts, list effects not None):
         self._dispatcher, self._runner, self._scripts = dispatcher, runner, scripts
+        self._tracking = runner.replies.tracking
         self._calls, self._session, self._effects = scripts.calls, scripts.calls.session, effects
-        self._time, self.arguments = dispatcher.commands.find(literal(b"time")), self._arguments + FIRST_KEY
+        self._time = dispatcher.commands.find(literal(b"time"))
 
     # --- starting ----------------------------------------------------------------------------------
 
@@ -74,6 +76,7 @@ cdef class NativeScripts(Bridge):
         if self._request.spans_slots:
             session.may_cross_slots(entry.spec.full_name)  # counts the call
         argv = arguments_of(self._request.argv, self._request.argc)
+        self._tracking.running = None
         self._scripts.suspension.adopt(session, entry, argv, outcome, run.started_ns)
         self._dispatcher.is_share_over = True
 
@@ -82,10 +85,21 @@ cdef class NativeScripts(Bridge):
         cdef NativeDispatcher dispatcher = self._dispatcher
         cdef Request* request = &self._request
         cdef Share ahead = self._share
-        if not (read(&ahead, request, self._arguments, MAX_BATCH_ARGUMENTS) and dispatcher.identify(request)):
+        if not read(&ahead, request, self._arguments, MAX_NESTED_ARGUMENTS):
             return None
+        if not dispatcher.identify(request):
+            return None
+        script = self._check(self._caller, request)
+        if script is None or not (may_be_long or load(script, IS_BOUNDED)):
+            return None
+        skip(&self._share, request)
+        return self._begin(script)
+
+    cdef object _check(self, session, Request* request):
+        """The script that a request calls, if it may run here."""
+        cdef NativeDispatcher dispatcher = self._dispatcher
         cdef Command command = <Command>request.command
-        if command.kind != SCRIPT or load(self._caller, DEBUGS_SCRIPTS) or dispatcher.is_over_limit():
+        if command.kind != SCRIPT or load(session, DEBUGS_SCRIPTS) or dispatcher.is_over_limit():
             return None
         if not (dispatcher.checks.is_open(command) and self._allows_keys(request)):
             return None
@@ -95,13 +109,20 @@ cdef class NativeScripts(Bridge):
         cdef int flags = load(script, FLAGS)
         if flags & NO_CLUSTER and dispatcher.checks.served is not None:
             return None
-        if not (command.is_write or flags & (COMPATIBLE | NO_WRITES)):
-            return None
-        if not (may_be_long or load(script, IS_BOUNDED)):
-            return None
-        skip(&self._share, request)
-        dispatcher.timing.last_command, self.resp = command, dispatcher.call.resp
-        is_read_only = not command.is_write or flags & NO_WRITES != 0
+        return script if command.is_write or flags & (COMPATIBLE | NO_WRITES) else None
+
+    cdef ScriptRun _begin(self, script):
+        """Make the script of `_request`, which has passed `_check`, the running one."""
+        cdef NativeDispatcher dispatcher = self._dispatcher
+        cdef Request* request = &self._request
+        cdef Command command = <Command>request.command
+        cdef int64_t key_count = 0
+        parse_integer(request.argv[FIRST_KEY - 1], &key_count)
+        self.arguments, self.argument_count = request.argv + FIRST_KEY, request.argc - FIRST_KEY
+        self.key_count, self.resp, dispatcher.timing.last_command = key_count, dispatcher.call.resp, command
+        is_read_only = not command.is_write or <int>load(script, FLAGS) & NO_WRITES != 0
+        if dispatcher.checks.marking:
+            dispatcher.checks.request_marker(command, not is_read_only)
         slot = None if request.slot == NO_SLOT else request.slot
         started_ns = dispatcher.timing.started_ns
         run = ScriptRun(script, self._caller, is_read_only, started_ns, slot, request.spans_slots)
@@ -118,16 +139,16 @@ cdef class NativeScripts(Bridge):
             return False
         if not 0 <= count <= request.argc - FIRST_KEY:
             return False
-        self.key_count, self.argument_count = count, request.argc - FIRST_KEY
+        cdef const Slice* keys = request.argv + FIRST_KEY
         if count and dispatcher.checks.served is not None:
-            request.slot = slot_of(self.arguments[0])
+            request.slot = slot_of(keys[0])
             for index in range(1, count):
-                request.spans_slots |= slot_of(self.arguments[index]) != request.slot
+                request.spans_slots |= slot_of(keys[index]) != request.slot
             if request.spans_slots and not dispatcher.checks.serves_any_slot:
                 return False
             if not dispatcher.checks.serves(<Command>request.command, request.slot):
                 return False
-        return dispatcher.checks.allows_keys(<Command>request.command, self.arguments, count)
+        return dispatcher.checks.allows_keys(<Command>request.command, keys, count)
 
     cdef object _find(self, const Request* request):
         """The script or function, or None if it is unknown or has to be compiled first."""
@@ -141,33 +162,54 @@ cdef class NativeScripts(Bridge):
             from_eval.move_to_end(load(script, NAME))  # `ScriptCache.use`
         return script
 
+    # --- in a transaction --------------------------------------------------------------------------
+
+    cdef bint may_nest(self, session, Request* request) except -1:
+        """Check a script, and set its slot. It must be bounded, because nothing here can be suspended."""
+        script = None if load(session, IS_REPLAY) else self._check(session, request)
+        return script is not None and load(script, IS_BOUNDED)
+
+    cdef int run_nested(self, session, const Share* share, Request* request) except -1:
+        """Run a script that has passed `may_nest`. No command since then can have removed it."""
+        self._caller, self._share, self._request = session, share[0], request[0]
+        run = self._begin(self._find(request))
+        self._reply(run, self._call(run))
+        self._caller, request.reply_bytes = None, self._request.reply_bytes
+
     # --- running -----------------------------------------------------------------------------------
 
     cpdef object _execute_all(self, ScriptRun run):
         """Run a script and those that follow. Returns FINISHED, or the reply of one that was suspended."""
+        cdef NativeDispatcher dispatcher = self._dispatcher
         cdef bint is_in_worker = not load(run.script, IS_BOUNDED)
         while run is not None:
-            script, entry = run.script, (<Command>self._request.command).entry
-            self.result.size, self.has_result = 0, False
-            try:
-                reply = load(script, COMPILED)()
-                if not self.has_result:
-                    reply = script.interpreter.to_reply(script.name, reply)
-            except Exception as error:
-                self.has_result, reply = False, script.interpreter.explain(script.name, error)
-            if isinstance(reply, Exception):
-                reply = self._runner.failed(entry, reply)
+            reply = self._call(run)
             if self._caller is None:
                 self._calls.end()
                 return reply
-            self._finish(run, reply)
-            run = None if self._dispatcher.is_share_over else self._start(is_in_worker)
+            self._reply(run, reply)
+            elapsed_ns = dispatcher.finish(&self._request)
+            dispatcher.timing.meter_call(dispatcher.call.db, &self._request, elapsed_ns)
+            dispatcher.serve_blocked()
+            run = None if dispatcher.is_share_over else self._start(is_in_worker)
         return FINISHED
+
+    cdef object _call(self, ScriptRun run):
+        """Returns the script's reply, unless the bridge has encoded it."""
+        script, entry = run.script, (<Command>self._request.command).entry
+        self.result.size, self.has_result = 0, False
+        try:
+            reply = load(script, COMPILED)()
+            if not self.has_result:
+                reply = script.interpreter.to_reply(script.name, reply)
+        except Exception as error:
+            self.has_result, reply = False, script.interpreter.explain(script.name, error)
+        return self._runner.failed(entry, reply) if isinstance(reply, Exception) else reply
 
     cdef bint takes_result(self) except -1:
         return self._caller is not None and load(self._session, RESP) == 2
 
-    cdef int _finish(self, ScriptRun run, reply) except -1:
+    cdef int _reply(self, ScriptRun run, reply) except -1:
         cdef NativeDispatcher dispatcher = self._dispatcher
         store(self._calls, RUNNING, None)
         dispatcher.needs_full_turn |= len(self._effects) > 0  # such as a line for the log
@@ -180,8 +222,6 @@ cdef class NativeScripts(Bridge):
             dispatcher.reply(reply, True)
         self._request.reply_bytes = dispatcher.output_bytes() - output_bytes
         dispatcher.timing.started_ns = run.started_ns
-        dispatcher.timing.meter_call(dispatcher.call.db, &self._request, dispatcher.finish(&self._request))
-        dispatcher.serve_blocked()
 
     # --- the script's commands ---------------------------------------------------------------------
 
@@ -244,5 +284,7 @@ cdef class NativeScripts(Bridge):
         if self.error is not None:
             error, self.error = self.error, None
             raise error
+        running = self._tracking.running  # its own invalidations still have to wait for the script's reply
         self._dispatcher.needs_full_turn = True
         self._dispatcher.publish()
+        self._tracking.running = running

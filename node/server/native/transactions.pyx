@@ -1,9 +1,9 @@
 """The compiled counterpart of `commands/transactions.py`.
 
 How it arises: clients send MULTI, the commands and EXEC in one piece. Queueing costs more than the commands.
-The rule: such a transaction is not queued, if all of its commands use only keys and pass every check. One
-that arrives in parts is queued, and checked again at EXEC. Either runs here from start to end, or not at all:
-then Python gets it unchanged.
+The rule: such a transaction is not queued, if all of its commands pass every check, and use only keys or call
+a bounded script. One that arrives in parts is queued, and checked again at EXEC. Either runs here from start
+to end, or not at all: then Python gets it unchanged.
 Why it is safe: no other client runs between MULTI and EXEC, so one check stands for those at both times.
 """
 
@@ -13,9 +13,9 @@ from shoal.node.commands.native.call cimport MAX_REPLY_BYTES
 from shoal.node.resp.native.buffer cimport Slice, append, literal, release, reserve, slice_of, to_bytes
 from shoal.node.resp.native.writer cimport write_array, write_ok
 from shoal.node.server.native.attributes cimport Attribute, attribute, load, store
-from shoal.node.server.native.commands cimport EXEC, HANDLER, MULTI, UNWATCH, WATCH, Command, is_kind
+from shoal.node.server.native.commands cimport EXEC, HANDLER, MULTI, SCRIPT, UNWATCH, WATCH, Command, is_kind
 from shoal.node.server.native.dispatch cimport (
-    IN_TRANSACTION, MAX_BATCH_ARGUMENTS, MAX_BATCH_COMMANDS, OUTERMOST,
+    IN_TRANSACTION, MAX_BATCH_COMMANDS, MAX_NESTED_ARGUMENTS, OUTERMOST,
 )
 from shoal.node.server.native.requests cimport NO_SLOT, arguments_of, read, share_of, trim
 
@@ -35,8 +35,8 @@ cdef Slice QUEUED = literal(b"+QUEUED\r\n")
 
 @cython.final
 cdef class NativeTransactions:
-    def __cinit__(self, config, NativeDispatcher dispatcher not None):
-        self._config, self._dispatcher = config, dispatcher
+    def __cinit__(self, config, NativeDispatcher dispatcher not None, NativeScripts scripts not None):
+        self._config, self._dispatcher, self._scripts = config, dispatcher, scripts
 
     def __dealloc__(self):
         release(&self._requests)
@@ -47,6 +47,7 @@ cdef class NativeTransactions:
         cdef Share ahead = share[0]
         cdef Request* first = self._read(&ahead)
         cdef bint has_run
+        self._share = share
         if first is NULL:
             has_run = False
         elif (transaction := load(session, TRANSACTION)) is not None:
@@ -67,8 +68,8 @@ cdef class NativeTransactions:
     cdef Request* _read(self, Share* share) except? NULL:
         """Add the next command to `_requests`. The result is valid until the next call."""
         cdef Request* request = <Request*>reserve(&self._requests, sizeof(Request))
-        cdef Slice* argv = <Slice*>reserve(&self._arguments, MAX_BATCH_ARGUMENTS * sizeof(Slice))
-        if not (read(share, request, argv, MAX_BATCH_ARGUMENTS) and self._dispatcher.identify(request)):
+        cdef Slice* argv = <Slice*>reserve(&self._arguments, MAX_NESTED_ARGUMENTS * sizeof(Slice))
+        if not (read(share, request, argv, MAX_NESTED_ARGUMENTS) and self._dispatcher.identify(request)):
             return NULL
         self._requests.size += sizeof(Request)
         self._arguments.size += request.argc * sizeof(Slice)
@@ -89,7 +90,7 @@ cdef class NativeTransactions:
         cdef Request* request = self._read(ahead)
         cdef Py_ssize_t queued_bytes = 0
         cdef int count = 0
-        while request is not NULL and is_kind(request, HANDLER):
+        while request is not NULL and (is_kind(request, HANDLER) or is_kind(request, SCRIPT)):
             count, queued_bytes = count + 1, queued_bytes + _queued_bytes(request)
             request = self._read(ahead)
         if request is NULL or queued_bytes > self._config.client_query_buffer_limit:
@@ -147,7 +148,7 @@ cdef class NativeTransactions:
         if not (is_kind(exec_, EXEC) and exec_.argc == 1 and dispatcher.allows(exec_, OUTERMOST)):
             return False
         for index in range(count):
-            if not (is_kind(queued + index, HANDLER) and dispatcher.allows(queued + index, IN_TRANSACTION)):
+            if not self._may_nest(session, queued + index):
                 return False
             if queued[index].slot != NO_SLOT and dispatcher.checks.served is not None:
                 exec_.spans_slots |= queued[index].spans_slots or slot not in (NO_SLOT, queued[index].slot)
@@ -158,6 +159,11 @@ cdef class NativeTransactions:
             if database is not load(session, DB) or dispatcher.is_due(slice_of(<bytes?>key)):
                 return False
         return not (load(session, WATCHED_CHANGED) or dispatcher.is_over_limit())
+
+    cdef bint _may_nest(self, session, Request* request) except -1:
+        if is_kind(request, SCRIPT):
+            return self._scripts.may_nest(session, request)
+        return is_kind(request, HANDLER) and self._dispatcher.allows(request, IN_TRANSACTION)
 
     cdef int _execute(self, session, Request* queued, int count, Request* exec_) except -1:
         cdef NativeDispatcher dispatcher = self._dispatcher
@@ -171,9 +177,14 @@ cdef class NativeTransactions:
         for index in range(count):
             if index % MAX_BATCH_COMMANDS == 0 and count - index > 1:
                 dispatcher.prefetch(queued + index, min(count - index, <int>MAX_BATCH_COMMANDS))
-            dispatcher.run(session, queued + index, IN_TRANSACTION)
+            if is_kind(queued + index, SCRIPT):
+                self._scripts.run_nested(session, self._share, queued + index)
+            else:
+                if dispatcher.checks.marking:
+                    dispatcher.checks.request_marker(<Command>queued[index].command, True)
+                dispatcher.run(session, queued + index, IN_TRANSACTION)
             queued[index].nanoseconds = dispatcher.timing.count(session, queued + index)
-            sharing += (<Command>queued[index].command).has_keys
+            sharing += _is_metered(queued + index)
             if dispatcher.call.reply.size > MAX_REPLY_BYTES:
                 dispatcher.queue_replies()
         store(session, IN_EXEC, False)
@@ -181,7 +192,7 @@ cdef class NativeTransactions:
         dispatcher.finish(exec_)
         cdef Py_ssize_t remainder = exec_.reply_bytes % max(sharing, 1)
         for index in range(count):  # the commands with keys share the size of the reply
-            if (<Command>queued[index].command).has_keys:
+            if _is_metered(queued + index):
                 queued[index].reply_bytes, remainder = exec_.reply_bytes // sharing + remainder, 0
                 dispatcher.timing.meter_call(dispatcher.call.db, queued + index, queued[index].nanoseconds)
         dispatcher.serve_blocked()
@@ -207,6 +218,10 @@ cdef class NativeTransactions:
         request.reply_bytes = dispatcher.output_bytes() - output_bytes
         dispatcher.timing.meter_call(dispatcher.call.db, request, dispatcher.finish(request))
         return True
+
+
+cdef inline bint _is_metered(const Request* request) noexcept:
+    return (<Command>request.command).has_keys or is_kind(request, SCRIPT)
 
 
 cdef inline Py_ssize_t _queued_bytes(const Request* request) noexcept:

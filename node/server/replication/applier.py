@@ -38,6 +38,8 @@ class LinkControl(Protocol):
 
     def script_ended(self) -> None: ...
 
+    def answer(self, request: bytes) -> None: ...
+
 
 class ReplicationApplier:
     """Parses and runs the commands of one primary."""
@@ -68,15 +70,41 @@ class ReplicationApplier:
         )
         self.cursor.session.db = context.keyspace.databases[database_index]
 
-    def apply(self, data: bytes) -> None:
+    def apply(self, data: bytes) -> bool:
         """Run the commands that `data` completes, then forward exactly their bytes.
 
         A transaction counts only after its EXEC. Otherwise a node that is promoted in the middle of one would
         claim an offset that includes commands it never applied.
+
+        Returns whether there were only commands on keys and requests for an acknowledgment.
         """
+        cursor, is_at_boundary = self.cursor, not self._raw
         self._raw += data
-        self._waiting.extend(self.cursor.session.parser.feed(data))
+        if IS_COMPILED and is_at_boundary and not cursor.session.parser.error:
+            if not self._run_in_place(data):
+                return False
+            if cursor.position == len(data):
+                self._end_batch()
+                return True
+            data = data[cursor.position :]
+        self._waiting.extend(cursor.session.parser.feed(data))
         self._run_waiting()
+        return False
+
+    def _run_in_place(self, data: bytes) -> bool:
+        """Run the leading commands that need not be parsed first. Returns False if replication stops."""
+        cursor = self.cursor
+        while (start := cursor.position) < len(data):
+            size, errors, request, request_size = self._replay.apply_in_place(cursor.session, data, start)
+            cursor.position = cursor.committed = start + size
+            if errors and self._must_stop_at(errors, [b"EXEC"], start):  # only a transaction has errors
+                return False
+            if request is not None:
+                self._link.answer(request)
+                cursor.position = cursor.committed = start + size + request_size
+            elif not size:
+                break
+        return True
 
     def _run_waiting(self) -> None:
         cursor, waiting, failure = self.cursor, self._waiting, None

@@ -18,6 +18,7 @@ FIELD = b"shoal-marker"
 
 
 def marker_command(text: Marker | int) -> bytes:
+    """`runtime/native/quick_writes.pyx` writes the short form too."""
     return encode_command((b"REPLCONF", b"GETACK", PREFIX + str(text).encode()))
 
 

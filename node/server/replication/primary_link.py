@@ -38,6 +38,7 @@ from shoal.node.server.state.effects import (
     ClosePrimaryLink,
     OpenPrimaryLink,
     SendToPrimary,
+    ServerEffect,
 )
 from shoal.node.server.state.session import Session
 from shoal.node.server.writes.replication_stream import ReplicationStream
@@ -107,6 +108,7 @@ class PrimaryLink:
         self.has_discarded_input = False
         """Whether the last working connection ended with input that was held back."""
         self._next_ack_ms = 0
+        self._last_ack: ServerEffect | None = None
         self._retries_after_script = False
 
     @property
@@ -184,14 +186,20 @@ class PrimaryLink:
         self._context.record(Kind.REPLICATION, f"has no link to its primary: {reason}")
         self._retry()
 
-    def received(self, data: bytes) -> None:
-        """Handle input from the primary."""
+    def received(self, data: bytes) -> bool:
+        """Handle input from the primary. Returns whether it has only changed keys and asked for ACKs."""
         self._last_input_ms = self.session.last_seen_ms = self._context.keyspace.steady_ms
         if self._held or self._is_keeping or self._must_hold():
             self._held += data
             self.catch_up()
+        elif self.state is LinkState.CONNECTED:
+            is_plain = self._applier.apply(data)
+            if self.state is LinkState.CONNECTED:
+                self.last_seen_ms = self._last_input_ms
+            return is_plain
         else:
             self._feed(data)
+        return False
 
     def catch_up(self) -> None:
         """Process the held input, if that is allowed now."""
@@ -392,10 +400,20 @@ class PrimaryLink:
         self._context.log(Level.NOTICE, "MASTER <-> REPLICA sync: Finished with success")
         self._connected()
 
+    def answer(self, request: bytes) -> None:
+        """Handle a GETACK whose argument is a marker or `*`, as `replconf` does."""
+        if request != b"*":
+            self._markers.apply(request)
+        self.acknowledge()
+
     def acknowledge(self) -> None:
         """Send REPLCONF ACK. This happens every second, and on GETACK."""
         self._next_ack_ms = self._context.keyspace.steady_ms + ACK_PERIOD_MS
         aof = self._aof
         fsynced = (b"FACK", b"%d" % aof.synced_offset) if aof.is_whole else ()
         marker = () if self._term is None else self._markers.acknowledgment(self._term)
+        effects = self._context.effects
+        if effects and effects[-1] is self._last_ack:  # one read may bring several requests
+            effects.pop()
         self._send(encode_command((b"REPLCONF", b"ACK", b"%d" % self.offset, *fsynced, *marker)))
+        self._last_ack = effects[-1]

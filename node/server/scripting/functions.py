@@ -80,18 +80,11 @@ class Functions:
 
     def load(self, code: bytes, *, replace: bool) -> bytes:
         """Add a library and return its name. An error changes nothing."""
-        name, _ = split_header(code)
-        libraries = self.libraries
-        if name in libraries and not replace:
-            raise CommandError(b"ERR Library '" + name + b"' already exists")
-        others = {known: library for known, library in libraries.items() if known != name}
-        self._store({**others, name: self._compile(code, others)})
-        return name
+        self._store(self.with_loaded(code, replace=replace))
+        return split_header(code)[0]
 
     def delete(self, name: bytes) -> None:
-        if name not in self.libraries:
-            raise CommandError("ERR Library not found")
-        self._store({known: library for known, library in self.libraries.items() if known != name})
+        self._store(self.without(name))
 
     def flush(self) -> None:
         """Remove every library, and the Lua state with them."""
@@ -100,6 +93,24 @@ class Functions:
 
     def restore(self, codes: Iterable[bytes], *, flush: bool, replace: bool) -> None:
         """Add the libraries of a payload, all or none."""
+        self._store(self.with_restored(codes, flush=flush, replace=replace))
+
+    # --- the libraries after a change, or its error -------------------------------------------------
+
+    def with_loaded(self, code: bytes, *, replace: bool) -> dict[bytes, Library]:
+        name, _ = split_header(code)
+        libraries = self.libraries
+        if name in libraries and not replace:
+            raise CommandError(b"ERR Library '" + name + b"' already exists")
+        others = {known: library for known, library in libraries.items() if known != name}
+        return {**others, name: self._compile(code, others)}
+
+    def without(self, name: bytes) -> dict[bytes, Library]:
+        if name not in self.libraries:
+            raise CommandError("ERR Library not found")
+        return {known: library for known, library in self.libraries.items() if known != name}
+
+    def with_restored(self, codes: Iterable[bytes], *, flush: bool, replace: bool) -> dict[bytes, Library]:
         libraries = {} if flush else dict(self.libraries)
         for code in codes:
             name, _ = split_header(code)
@@ -107,7 +118,7 @@ class Functions:
                 raise CommandError(b"ERR Library " + name + b" already exists")
             libraries.pop(name, None)
             libraries[name] = self._compile(code, libraries)
-        self._store(libraries)
+        return libraries
 
     def _store(self, libraries: dict[bytes, Library]) -> None:
         self._keyspace.functions = tuple(library.code for library in libraries.values())

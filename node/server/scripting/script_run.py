@@ -34,7 +34,7 @@ class ScriptRun:
         self.spans_slots = spans_slots
         """Whether it is known to use several slots, and may."""
         self.is_ordinary = True
-        """Whether compiled code may run its commands. It knows no debugger, tracking, replay or `targets`."""
+        """Whether compiled code may run its commands. It knows no debugger, replay or `targets`."""
         self.is_busy = False
         """Whether it has exceeded `busy-reply-threshold`."""
         self.wrote = self.killed = False

@@ -125,7 +125,7 @@ class Scripts:
         slot = key_slot(arguments[0]) if is_routed else None
         is_spanning = is_routed and self._context.gates.serves_any_slot and spans_slots(arguments[:keys])
         run = ScriptRun(script, caller, read_only, self._timer.started_ns, slot, is_spanning)
-        run.is_ordinary = self.calls.debugger is None and caller.tracker is None and not caller.is_replay
+        run.is_ordinary = self.calls.debugger is None and not caller.is_replay
         self.calls.checks.check_start(run)
         if script.is_bounded:
             return self._execute((run, keys, arguments))

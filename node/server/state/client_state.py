@@ -9,12 +9,10 @@ from collections import deque
 from collections.abc import Callable
 from dataclasses import field
 from enum import Enum
-from functools import cached_property
 
 from shoal.lazy_dataclasses import dataclass
 from shoal.node.resp.parser import Arguments
-from shoal.node.resp.replies import Push, Reply
-from shoal.node.resp.writer import encode
+from shoal.node.resp.replies import Reply
 
 INVALIDATION_CHANNEL = b"__redis__:invalidate"
 """The channel on which a RESP2 client receives invalidations that are redirected to it."""
@@ -27,6 +25,8 @@ class ReplyMode(Enum):
     OFF = "off"
     SKIP = "skip"
     SKIP_NEXT = "skip_next"
+
+    __hash__ = object.__hash__  # that of `Enum` is written in Python
 
 
 class BlockReason(Enum):
@@ -66,12 +66,25 @@ class Blocked:
         """Called when the wait ends for any reason."""
 
 
+@dataclass(slots=True)
+class AwaitsMajority(Blocked):
+    """The wait of a client that changes the shared state."""
+
+    must_close: bool = False
+    """Whether its user has gone meanwhile. It still gets its reply."""
+
+
 class Kind(Enum):
     """A kind of subscription. The value is the prefix of its messages, as in `psubscribe` and `pmessage`."""
 
     CHANNEL = b""
     PATTERN = b"p"
     SHARD = b"s"
+
+    __hash__ = object.__hash__
+
+
+_CHANNEL, _PATTERN, _SHARD = Kind
 
 
 class Subscriptions:
@@ -80,35 +93,7 @@ class Subscriptions:
     __slots__ = ("names",)
 
     def __init__(self) -> None:
-        self.names: dict[Kind, dict[bytes, None]] = {kind: {} for kind in Kind}
-
-    def count(self, kind: Kind) -> int:
-        """The count in (un)subscribe replies. Channels and patterns count together, shard channels apart."""
-        names = self.names
-        if kind is Kind.SHARD:
-            return len(names[Kind.SHARD])
-        return len(names[Kind.CHANNEL]) + len(names[Kind.PATTERN])
-
-    @property
-    def is_empty(self) -> bool:
-        return not any(self.names.values())
-
-
-class Invalidation:
-    """A message about changed keys (None for all keys), encoded at most once per protocol."""
-
-    def __init__(self, keys: list[bytes] | None) -> None:
-        self.keys = keys
-
-    @cached_property
-    def push(self) -> bytes:
-        """For a client that speaks RESP3."""
-        return encode(Push([b"invalidate", self.keys]), 3)
-
-    @cached_property
-    def message(self) -> bytes:
-        """For a subscriber that speaks RESP2."""
-        return encode([b"message", INVALIDATION_CHANNEL, self.keys], 2)
+        self.names: dict[Kind, dict[bytes, None]] = {_CHANNEL: {}, _PATTERN: {}, _SHARD: {}}
 
 
 @dataclass(slots=True, eq=False)
@@ -130,13 +115,13 @@ class Tracker:
     """CLIENT CACHING was given for the next command or transaction."""
     is_broken: bool = False
     """An invalidation was lost because the redirect target had disconnected."""
-    pending: list[Invalidation] = field(default_factory=list)
-    """Invalidations caused by the client's running command."""
-    alone: frozenset[int] = frozenset()
-    """A set of just this client. All keys that only it has read share this object."""
+    pending: list[list[bytes] | None] = field(default_factory=list)
+    """The keys of each invalidation that the client's running command has caused. None stands for all."""
+    alone: tuple[int, ...] = ()
+    """Just this client's ID. All keys that only it has read share this object."""
 
     def __post_init__(self) -> None:
-        self.alone = frozenset([self.client_id])
+        self.alone = (self.client_id,)
 
     @property
     def remembers(self) -> bool:
@@ -146,7 +131,7 @@ class Tracker:
         return self.caching if self.opt_in else not (self.opt_out and self.caching)
 
 
-@dataclass(slots=True)
+@dataclass(slots=True, eq=False)
 class UnreceivedPops:
     """The numbers of a client's remembered pops. See `writes/pop_log.py`."""
 

@@ -28,7 +28,19 @@ ANY_SLOT, SEVERAL_SLOTS = SLOT_COUNT, SLOT_COUNT + 1
 RUN_INSIDE_MULTI = frozenset({"EXEC", "DISCARD", "MULTI", "WATCH", "QUIT", "RESET"})
 """Commands that a transaction does not queue."""
 
-_ALSO_DIRECT = frozenset({"PING", "ECHO", "TIME", "PUBLISH", "SPUBLISH"})
+SUBSCRIPTIONS = frozenset(
+    {"SUBSCRIBE", "PSUBSCRIBE", "SSUBSCRIBE", "UNSUBSCRIBE", "PUNSUBSCRIBE", "SUNSUBSCRIBE"}
+)
+
+_ALSO_DIRECT = frozenset(
+    {"PING", "ECHO", "TIME", "PUBLISH", "SPUBLISH", "SCRIPT|EXISTS", "ACL|WHOAMI", "WAIT", "WAITAOF"}
+    | {"CLIENT|ID", "CLIENT|GETNAME", "CLUSTER|KEYSLOT", "CLUSTER|MYID", "CLUSTER|SLOTS"}
+    | {"CONFIG|GET", "COMMAND|COUNT", "LASTSAVE", "SLOWLOG|GET", "SLOWLOG|LEN", "LATENCY|LATEST"}
+)
+_CHANGE_THEIR_CLIENT = SUBSCRIPTIONS | {
+    *("HELLO", "AUTH", "SELECT", "QUIT", "READONLY", "READWRITE"),
+    *("CLIENT|SETNAME", "CLIENT|SETINFO", "CLIENT|CACHING"),
+}
 
 
 def nothing_served() -> bytearray:
@@ -42,6 +54,7 @@ class CommandEntry:
     """A command's declaration, unpacked for speed, and its statistics."""
 
     __slots__ = (
+        "changes_client",
         "changes_data",
         "count_position",
         "failed_calls",
@@ -74,6 +87,8 @@ class CommandEntry:
         self.max_args = spec.max_args
         self.is_direct = _is_direct(spec)
         """Whether it changes nothing but keys, so that the compiled dispatcher can call its handler."""
+        self.changes_client = spec.name in _CHANGE_THEIR_CLIENT
+        """Whether it changes nothing but its client. The compiled dispatcher then reads that again."""
         self.is_metered = False
         """Whether calls count for their slot and keys. See `monitoring/traffic.py`."""
         self.is_write = Flag.WRITE in spec.flags or Flag.MAY_REPLICATE in spec.flags

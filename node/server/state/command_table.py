@@ -4,12 +4,14 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Sequence
 from copy import copy
+from functools import cache
 
 from shoal.node.commands.foreign_commands import FOREIGN_COMMANDS, REWORDINGS
 from shoal.node.commands.registry import COMMANDS
 from shoal.node.commands.spec import CommandSpec, Handler
 from shoal.node.resp.parser import Arguments
-from shoal.node.resp.replies import CommandError, quoted
+from shoal.node.resp.replies import CommandError, Encodable, Reply, quoted
+from shoal.node.resp.writer import encode
 from shoal.node.server.config.config import Renaming
 from shoal.node.server.state.command_entry import CommandEntry
 
@@ -34,6 +36,7 @@ class CommandTable:
         self._bare_containers: dict[bytes, CommandEntry] = {}
         """Containers that also run without a subcommand, such as COMMAND."""
         self.all_entries: list[CommandEntry] = []
+        self._fixed_replies: dict[Callable[[], Reply], Encodable] = {}
         self._foreign = {
             spec.full_name.encode(): CommandEntry(spec, spec.handler)
             for spec in FOREIGN_COMMANDS
@@ -53,6 +56,23 @@ class CommandTable:
         table.entries, table._bare_containers = kept(self.entries), kept(self._bare_containers)
         table.subcommands = {name: some for name, each in self.subcommands.items() if (some := kept(each))}
         return table
+
+    def used_entries(self) -> list[CommandEntry]:
+        """The commands that have statistics. Counting calls is slow, so their time is tested first."""
+        return [
+            entry
+            for entry in self.all_entries
+            if (entry.nanoseconds and any(entry.histogram_ns))
+            or entry.histogram_ns[0]
+            or entry.rejected_calls
+            or entry.failed_calls
+        ]
+
+    def fixed_reply(self, describe: Callable[[], Reply]) -> Encodable:
+        """A description of the commands or plug-ins, which stay the same. It is encoded only once."""
+        if describe not in self._fixed_replies:
+            self._fixed_replies[describe] = Encodable(cache(lambda protocol: encode(describe(), protocol)))
+        return self._fixed_replies[describe]
 
     def knows(self, argv: Arguments) -> bool:
         """Whether there is such a command, whatever its arguments."""

@@ -16,6 +16,7 @@ from shoal.cluster.state.history import Kind, Note
 from shoal.node.dataset.keyspace import Keyspace
 from shoal.node.dataset.types.compact_encodings import EncodingLimits
 from shoal.node.server.config.config import Config
+from shoal.node.server.state.active_clients import ActiveClients
 from shoal.node.server.state.effects import CloseSession, ServerEffect
 from shoal.node.server.state.gates import Gate, Gates
 from shoal.node.server.state.host import Host, NoHost
@@ -62,6 +63,7 @@ class ServerContext:
 
         self.sessions: dict[int, Session] = {}
         """The connected clients, by ID."""
+        self.active_clients = ActiveClients()
         self.last_session_id = 0
         self.runnable: OrderedDict[Session, None] = OrderedDict()
         """The queue of clients with commands left over for the next turn."""

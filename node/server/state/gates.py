@@ -15,13 +15,16 @@ from shoal.node.dataset.keyspace import Keyspace
 from shoal.node.resp.parser import Arguments
 from shoal.node.server.config.config import Config
 from shoal.node.server.state.client_pause import Pause
+from shoal.node.server.state.client_state import ReplyMode
 from shoal.node.server.state.command_entry import UNKNOWN, CommandEntry, nothing_served
-from shoal.node.server.state.session import ClientConditions, Session
+from shoal.node.server.state.session import ClientConditions, Session, conditions_of
 from shoal.node.server.state.transaction import Transaction
 from shoal.node.server.state.write_guard import WriteGuard
 
 READ_ONLY_REPLICA = "READONLY You can't write against a read only replica."
+SHARED_IN_TRANSACTION = "ERR This change needs other nodes, so it cannot run in a transaction"
 SAME = "the gate's refusal"
+_FLAG_TYPES = frozenset({bool, type(None), ReplyMode})
 
 
 class InScript(NamedTuple):
@@ -85,8 +88,8 @@ class Gates:
     is_durable = False
     durability_problem = ""
     """Why a primary in durable mode must not serve its data, if it must not."""
-    awaits_command = False
-    """Whether it must see the next command that needs a marker of its own."""
+    sends_markers = False
+    """Whether this node is a primary in durable mode."""
     cannot_confirm = False
     """Whether it has too few working replicas at this moment."""
     lacks_durable_replicas = False
@@ -103,6 +106,12 @@ class Gates:
     demoted_ms: int | None = None
     """When this node last stopped being the primary of a single shard."""
 
+    shares_state = False
+    awaits_records = False
+    """Whether this node may have missed changes of the shared state."""
+    records_due_ms = 0
+    """Until then, commands wait for those changes."""
+
     table: Sequence[Gate] = ()
 
     def __init__(self, table: Sequence[Gate], config: Config, keyspace: Keyspace) -> None:
@@ -113,8 +122,12 @@ class Gates:
         """In cluster mode, a level from NOT_SERVED to SERVED for each slot. `ClusterMode` maintains it."""
         self.has_databases = not config.cluster_enabled or config.cluster_single_shard
         """Whether clients may use databases other than 0."""
+        self.marker_requests: set[CommandEntry] = set()
+        """The commands of this turn that need a marker even if they change nothing. No gate depends on it."""
         self._closed = -1
         self._closing: dict[tuple[CommandEntry, int], int] = {}
+        self._closed_by_flags: dict[tuple[object, ...], int] = {}
+        """For clients whose conditions are all flags, as those of each new connection are."""
         self._conditions = [(1 << index, gate.when) for index, gate in enumerate(table) if gate.when]
         self._of_clients = [(1 << index, gate.client) for index, gate in enumerate(table) if gate.client]
         for gate in table:
@@ -155,7 +168,12 @@ class Gates:
     def closed_for(self, session: Session) -> int:
         """The gates whose `client` holds."""
         if session.closed_gates is None:
-            session.closed_gates = ~sum([bit for bit, holds in self._of_clients if not holds(session)])
+            conditions = conditions_of(session)
+            session.closed_gates = self._closed_by_flags.get(conditions)
+            if session.closed_gates is None:
+                session.closed_gates = ~sum([bit for bit, holds in self._of_clients if not holds(session)])
+                if _FLAG_TYPES.issuperset(map(type, conditions)):
+                    self._closed_by_flags[conditions] = session.closed_gates
         return session.closed_gates
 
     def closing(self, entry: CommandEntry, flags: int) -> int:

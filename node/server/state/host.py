@@ -7,20 +7,23 @@ from typing import NamedTuple, Protocol
 
 
 class ProcessFacts(NamedTuple):
-    """Memory in bytes, processor time in seconds."""
+    """What does not change while a process runs."""
 
     process_id: int = 0
     executable: str = ""
     operating_system: str = ""
     python: str = ""
     multiplexing: str = ""
-    resident_bytes: int = 0
-    peak_resident_bytes: int = 0
     system_memory_bytes: int = 0
-    cpu_system: float = 0.0
-    cpu_user: float = 0.0
-    cpu_system_children: float = 0.0
-    cpu_user_children: float = 0.0
+
+
+class CpuTimes(NamedTuple):
+    """In seconds."""
+
+    system: float = 0.0
+    user: float = 0.0
+    system_of_children: float = 0.0
+    user_of_children: float = 0.0
 
 
 class Host(Protocol):
@@ -36,7 +39,16 @@ class Host(Protocol):
         """The processor time that this process has used."""
 
     def facts(self) -> ProcessFacts:
-        """The current state of the process."""
+        """The process and its machine."""
+
+    def cpu_times(self) -> CpuTimes:
+        """`cpu_seconds` in detail."""
+
+    def resident_bytes(self) -> int:
+        """The size of the process."""
+
+    def peak_resident_bytes(self) -> int:
+        """Its largest size so far."""
 
     def release_memory(self) -> None:
         """Return free memory to the operating system, where possible."""
@@ -73,6 +85,15 @@ class NoHost:
 
     def facts(self) -> ProcessFacts:
         return ProcessFacts()
+
+    def cpu_times(self) -> CpuTimes:
+        return CpuTimes()
+
+    def resident_bytes(self) -> int:
+        return 0
+
+    def peak_resident_bytes(self) -> int:
+        return 0
 
     def release_memory(self) -> None:
         return

@@ -9,6 +9,7 @@ from __future__ import annotations
 from abc import ABC, abstractmethod
 from collections import deque
 from collections.abc import Callable
+from operator import attrgetter
 from random import Random
 from typing import ClassVar
 
@@ -39,8 +40,8 @@ UNKNOWN_ADDRESS = "?:0"
 
 def is_local_address(address: str) -> bool:
     """Whether `address` is a loopback address or a Unix socket."""
-    is_unix_socket = address.endswith(UNIX_SOCKET_PORT) and address != UNKNOWN_ADDRESS
-    return is_unix_socket or address.startswith(("127.", "[::1]"))
+    is_loopback = address.startswith(("127.", "[::1]"))
+    return is_loopback or (address.endswith(UNIX_SOCKET_PORT) and address != UNKNOWN_ADDRESS)
 
 
 class ClientConditions(ABC):
@@ -49,6 +50,7 @@ class ClientConditions(ABC):
     __slots__ = ()
 
     user = FlagInput[User]()
+    """A gate reads only what follows from it: `must_authenticate` and `restricted`."""
     authenticated = FlagInput[bool]()
     transaction = FlagInput[Transaction | None]()
     subscriptions = FlagInput[Subscriptions | None]()
@@ -82,11 +84,16 @@ class ClientConditions(ABC):
     def _update_flags(self) -> None: ...
 
 
+_INPUTS = [f"_{name}" for name, member in vars(ClientConditions).items() if isinstance(member, property)]
+conditions_of = attrgetter(*ClientConditions.__annotations__, *[name for name in _INPUTS if name != "_user"])
+"""The values of a client's conditions, as a tuple."""
+
+
 class Session(Call, ClientConditions):
     """The state of one client. The subclasses in `server_session.py` connect it to a server."""
 
     __slots__ = (
-        *[f"_{name}" for name, member in vars(ClientConditions).items() if isinstance(member, property)],
+        *_INPUTS,
         "_default_user",
         "address",
         "blocked",
@@ -175,19 +182,22 @@ class Session(Call, ClientConditions):
         self._readonly = self._asking = self._no_touch = self._is_redirect_target = False
         self._is_replay = self._is_replica_link = self._skips_confirmation = False
         self._has_silent_command = self._reads_replica = False
-        self.user_changed()
+        self._update_flags()
+        if self.must_authenticate:
+            self.parser.restrict(True)
 
     def reset(self) -> None:
         """RESET: return to the state of a new connection."""
         self.resp = 2
         self.db = self.keyspace.databases[0]
-        self.user = self._default_user
-        self.authenticated = self.user.is_open
-        self.parser.restrict(self.must_authenticate)
-        self.end_transaction()
-        self.reply_mode = ReplyMode.ON
         self.name = b""
-        self.readonly = self.asking = self.no_evict = self.no_touch = self.debugs_scripts = False
+        self.no_evict = self.debugs_scripts = False
+        if self.watched:
+            self.unwatch()
+        self._user, self._authenticated = self._default_user, self._default_user.is_open
+        self._transaction, self._reply_mode = None, ReplyMode.ON
+        self._readonly = self._asking = self._no_touch = self.watched_changed = False
+        self.user_changed()
 
     def _update_flags(self) -> None:
         self.restricted = self._user.is_limited and not self._is_replay
@@ -241,8 +251,7 @@ class Session(Call, ClientConditions):
 
     def become(self, user: User) -> None:
         """Log in as `user`."""
-        self.user = user
-        self.authenticated = True
+        self._user, self.authenticated = user, True
         self.parser.restrict(False)
 
     @property

@@ -12,7 +12,7 @@ BYTES_PER_ARGUMENT = 64
 """The approximate overhead of storing one argument of a queued command."""
 
 
-@dataclass(slots=True)
+@dataclass(slots=True, eq=False)
 class Transaction:
     """A client's state between MULTI and EXEC."""
 

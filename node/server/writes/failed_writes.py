@@ -12,11 +12,11 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable
 from functools import partial
-from operator import is_
+from operator import attrgetter, is_
 from typing import TypeVar
 
 from shoal.node.dataset.database import Database
-from shoal.node.dataset.subscriptions import ObserverError
+from shoal.node.dataset.observers import ObserverError
 from shoal.node.dataset.types.values import is_empty
 from shoal.node.persistence.aof_writer import restoring
 from shoal.node.resp.replies import CommandError, Reply
@@ -29,6 +29,8 @@ INTERNAL_ERROR = "ERR internal error in"
 """How the reply to a command begins whose handler has raised an unexpected exception."""
 
 T = TypeVar("T")
+
+_store_of = attrgetter("store")
 
 
 def is_fatal(entry: CommandEntry, error: Exception) -> bool:
@@ -52,6 +54,7 @@ class PlugInCalls:
 
     def __init__(self, context: ServerContext, propagation: Propagation) -> None:
         self._context, self._keyspace, self._propagation = context, context.keyspace, propagation
+        self._marker = ChangingKeys()
 
     def guard(self, entries: Iterable[CommandEntry]) -> None:
         """Route the handlers of plug-ins through `call`. Built-in commands pay nothing for it."""
@@ -60,24 +63,24 @@ class PlugInCalls:
                 entry.handler = partial(self._call_handler, entry.handler)
 
     def _call_handler(self, handler: Callable[..., Reply], session: Session, *arguments: bytes) -> Reply:
-        return self.call(session, partial(handler, session, *arguments))
+        return self.call(session, handler, session, *arguments)
 
-    def call(self, session: Session, work: Callable[[], T]) -> T:
+    def call(self, session: Session, work: Callable[..., T], *arguments: object) -> T:
         """Return or raise what `work` does."""
-        keyspace, marker = self._keyspace, ChangingKeys()
-        changes, stores = keyspace.changes, [database.store for database in keyspace.databases]
+        keyspace, marker = self._keyspace, self._marker
+        changes, stores = keyspace.changes, list(map(_store_of, keyspace.databases))
         module_data_changes = keyspace.module_data_changes
         touched: dict[tuple[int, bytes], None] = {}
         outer, keyspace.changing_keys = keyspace.changing_keys, touched
         keyspace.snapshots.append(marker)
         try:
-            return work()
+            return work(*arguments)
         except MemoryError as error:
             self._context.stop("a plug-in's command", error)
         except Exception as error:
             if isinstance(error, CommandError) and keyspace.changes == changes:
                 raise
-            if not all(map(is_, stores, (database.store for database in keyspace.databases))):
+            if not all(map(is_, stores, map(_store_of, keyspace.databases))):
                 self._context.stop("a plug-in's command that flushed or swapped a database", error)
             if keyspace.module_data_changes != module_data_changes:
                 self._context.stop("a plug-in's command that changed data outside of keys", error)

@@ -87,6 +87,9 @@ class Propagation(KeyObserver):
             name = b"DEL" if event.change is Change.EXPIRED else b"HDEL"
             self.add(event.database.index, (name, event.key, *event.fields))
 
+    def wants_expired_keys(self) -> bool:
+        return self.is_wanted
+
     def record_deletions(self, database: int, keys: Sequence[bytes]) -> None:
         """`record_deletion` with one command for each key, because they may be in different slots."""
         for key in keys:

@@ -90,7 +90,7 @@ class Replica:
         Even offset 0 needs a report. It stands for the writes from before the first replica, which are in a
         snapshot that may still be loading.
         """
-        return self.is_online and self.has_acknowledged and self.acked_offset >= offset
+        return self.acked_offset >= offset and self.has_acknowledged and self.is_online
 
     @property
     def reported_state(self) -> str:

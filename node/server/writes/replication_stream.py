@@ -186,7 +186,10 @@ class ReplicationStream:
 
     def count_acknowledged(self, offset: int) -> int:
         """Count the replicas that have applied everything up to `offset`."""
-        return sum(replica.has_applied(offset) for replica in self.attached)
+        count = 0
+        for replica in self.attached:  # faster than `sum`
+            count += replica.has_applied(offset)
+        return count
 
     def count_durable(self, offset: int) -> int:
         """Count the replicas whose AOF is fsynced up to `offset`."""

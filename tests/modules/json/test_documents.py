@@ -87,6 +87,28 @@ def test_a_long_array_acts_like_a_list(monkeypatch, seed):
     assert ask(server, "DEBUG", "CHECK-DATASET") == b"OK"
 
 
+@pytest.mark.parametrize("piece_bytes", [nodes.PIECE_BYTES, 40])
+def test_the_last_member_takes_the_place_of_a_removed_one(monkeypatch, piece_bytes):
+    monkeypatch.setattr(nodes, "PIECE_BYTES", piece_bytes)
+    rng, server, model = Random(1), Ours(), {}
+    ask(server, "JSON.SET", "k", "$", '{"o":{}}')
+    for _ in range(300):
+        name, value = rng.choice(("a", "ab", "b", "c", "d", "e")), rng.choice((1, '},"a":', [{"a": 1}]))
+        if rng.random() < 0.5:
+            model[name] = value
+            commands = ("SET", f"$.o.{name}", compact(value)), ("MERGE", "$.o", compact({name: value}))
+        else:
+            if name in model:
+                members = list(model.items())
+                members[list(model).index(name)] = members[-1]
+                model = dict(members[:-1])
+            commands = ("DEL", f"$.o.{name}"), ("MERGE", "$.o", compact({name: None}))
+        command, *arguments = rng.choice(commands)
+        ask(server, f"JSON.{command}", "k", *arguments)
+        assert ask(server, "JSON.GET", "k", "o") == compact(model)
+    assert ask(server, "DEBUG", "CHECK-DATASET") == b"OK"
+
+
 LARGE = {
     "rows": [{"id": n, "name": f"row {n}"} for n in range(20_000)],
     "by id": dict.fromkeys(range(9000), 1),
@@ -211,6 +233,21 @@ def test_what_the_oracle_cannot_judge(before, command, after):
     ask(server, "JSON.SET", "k", "$", before)
     ask(server, f"JSON.{command[0]}", "k", *command[1:])
     assert ask(server, "JSON.GET", "k") == after.encode()
+
+
+def test_a_plain_path_means_what_it_means_with_a_space_after_it(seed=0):
+    rng, pieces = (
+        Random(seed),
+        (".", ".a", ".0", "$", "-", "[0]", "[12]", "[01]", "[-1]", f"[{'9' * 20}]", "]"),
+    )
+    for _ in range(2000):
+        text = "".join(["$.a", *rng.choices(pieces, k=rng.randrange(4))]).encode()
+        plain, spaced = path_of(text), path_of(text + b" ")
+        assert (plain.route, plain.is_static, not plain.error) == (
+            spaced.route,
+            spaced.is_static,
+            not spaced.error,
+        )
 
 
 def test_a_pattern_takes_linear_time():

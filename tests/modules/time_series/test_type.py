@@ -52,6 +52,29 @@ def test_a_chunk_returns_any_samples_and_is_the_same_in_both_implementations(is_
         assert list(map(bytes, chunk.samples())) == [bytes(times), bytes(values)]
 
 
+@pytest.mark.parametrize("chunks", [chunk_loops, pure_chunks])
+@pytest.mark.parametrize("is_compressed", [True, False])
+def test_replacing_the_last_value_gives_the_same_chunk_as_packing_again(chunks, is_compressed):
+    def state(chunk):
+        ends = array("d", [chunk.first_value, chunk.last_value]).tobytes()
+        return chunk.words(), chunk.bits, chunk.size, chunk.step, chunk.leading, chunk.trailing, ends
+
+    rng = Random(3)
+    for _ in range(30):
+        chunk, times, values = chunks.Chunk(48, is_compressed), array("Q"), array("d")
+        for _ in range(60):
+            value = rng.choice((0.0, 1.0, 2.0, 2.5, rng.random(), unpack("<d", rng.randbytes(8))[0]))
+            time, size = chunk.last_time + rng.choice((1, 1000)), chunk.size
+            if rng.random() < 0.5 and chunk.count:
+                chunk = chunk.copied()
+                chunk.replace_last(value)
+                values[-1] = value
+            elif chunk.append(time, value):
+                times.append(time)
+                values.append(value)
+            assert state(chunk) == state(chunks.pack(times, values, size, is_compressed))
+
+
 def test_a_value_is_a_finite_number_of_json_and_nothing_else():
     rng = Random(2)
     for _ in range(5000):

@@ -160,6 +160,14 @@ def test_any_text_is_a_filter_or_a_syntax_error(text):
         assert [*expression.passing(range(len(texts)), texts)] == alone
 
 
+@pytest.mark.parametrize(
+    "text", [b".a in [1e]", b".a in [1, 2E]", b".a > 1e", b".a in [1 2]", b".a in [1, -]"]
+)
+def test_half_a_number_in_a_filter_is_a_syntax_error(text):
+    with pytest.raises(CommandError, match="syntax error"):
+        Filter(text, Budget())
+
+
 def test_a_filter_may_be_nested_deeply():
     expression = Filter(b"(" * 9000 + b".a" + b" + 1)" * 9000 + b" == 9001", Budget())
     assert [*expression.passing([0, 1], [b'{"a": 2}', b'{"a": 1}'])] == [1]

@@ -7,6 +7,7 @@ from typing import Any
 
 import pytest
 
+from shoal.cluster.settings import Layout
 from shoal.node.server.config.config import DIRECTIVES, Config
 from shoal.node.server.config.config_rewrite import rewritten
 from shoal.node.server.config.directive_syntax import BufferLimit
@@ -110,6 +111,8 @@ VALUES = {
     },
     "cluster-announce-client-ipv4": "127.0.0.1",
     "cluster-announce-client-ipv6": "::1",
+    "cluster-layout": Layout(3, 1),
+    "cluster-seeds": ("127.0.0.1:6379",),
     "cluster-secret": ("sixteen-or-more-characters",),
     "latency-tracking-info-percentiles": (50.0, 99.25),
     "locale-collate": "C",

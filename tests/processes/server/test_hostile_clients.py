@@ -302,8 +302,15 @@ def test_idle_clients_are_closed_after_timeout_seconds(tmp_path):
 
 @pytest.mark.skipif(not Path("/proc/net/tcp").exists(), reason="timers of sockets are not shown here")
 @pytest.mark.parametrize(("seconds", "watched"), [(300, True), (0, False)])
-def test_tcp_keepalive_controls_the_socket_timer(tmp_path, seconds, watched):
-    with running_node(tmp_path, "--tcp-keepalive", str(seconds)) as node, connected(node) as client:
+@pytest.mark.parametrize("is_set_later", [False, True])
+def test_tcp_keepalive_controls_the_socket_timer(tmp_path, seconds, watched, is_set_later):
+    at_start = 300 - seconds if is_set_later else seconds
+    with running_node(tmp_path, "--tcp-keepalive", str(at_start)) as node, ExitStack() as stack:
+        if is_set_later:
+            admin = stack.enter_context(connected(node))
+            admin.sendall(b"CONFIG SET tcp-keepalive %d\r\n" % seconds)
+            assert read_replies(admin, 1) == [b"OK"]
+        client = stack.enter_context(connected(node))
         client.sendall(PING)
         assert read_replies(client, 1) == [b"PONG"]
         here, there = f"{node.port:04X}", f"{client.getsockname()[1]:04X}"

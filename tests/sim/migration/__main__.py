@@ -9,8 +9,8 @@ from collections.abc import Iterator, Sequence
 from itertools import count, islice
 from random import Random
 
-from tests.sim.checkers import Violation
 from tests.sim.migration.trial import FAULTS, KILLS, Trial, record_steps
+from tests.sim.trials import finds_violation
 
 
 def trials(first_seed: int, faults: Sequence[str], stride: int) -> Iterator[tuple[int, str, int]]:
@@ -42,14 +42,8 @@ def main() -> int:
     for seed, fault, step in islice(chosen, options.runs):
         trial = Trial(seed, fault, step)
         runs += 1
-        try:
-            trial.run()
-        except Violation as violation:
-            failures += 1
-            print(f"--seed {seed} --faults {fault} --step {step}: {violation}", flush=True)
-        finally:
-            if is_replay:
-                print("\n".join(trial.cluster.log))
+        replay = f"--seed {seed} --faults {fault} --step {step}"
+        failures += finds_violation(trial.run, trial.cluster, replay, prints_log=is_replay)
     print(f"{runs} migrations up to seed {seed}, {failures} violations")
     return int(failures > 0)
 

@@ -35,6 +35,10 @@ class Bus:
         if socket := self.links.get(effect.link):
             socket.send(decode(encode(effect.message)) if self._network.encodes_bus else effect.message)
 
+    def send_all(self, effects: list[Send]) -> None:
+        for effect in effects:
+            self.send(effect)
+
     def send_heartbeat(self, packet: bytes) -> None:
         for link, socket in self.links.items():
             if link > 0:

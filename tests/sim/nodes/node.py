@@ -74,8 +74,7 @@ class Node:
 
     @property
     def is_stopping(self) -> bool:
-        shutdown = self.process.runtime.shutdown
-        return bool(shutdown._signaled or shutdown._handing_over or shutdown._pending or shutdown._saving)
+        return self.process.runtime.shutdown.has_begun
 
     def log(self, text: str) -> None:
         self._log.append(f"{self.network.scheduler.now} {self} {text}")

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from functools import partial
 from random import Random
 from types import SimpleNamespace
@@ -18,6 +18,7 @@ from shoal.node.runtime.migration_driver import MigrationDriver
 from shoal.node.runtime.network.migrate_connections import MigrateConnections
 from shoal.node.runtime.network.primary_connection import PrimaryConnection
 from shoal.node.runtime.network.reactor import Reactor
+from shoal.node.runtime.network.without_epoll import READABLE
 from shoal.node.runtime.node import NodeRuntime
 from shoal.node.runtime.process.log import Log
 from shoal.node.server.config.config import Config
@@ -136,17 +137,42 @@ class _Log(Log):
 
 
 class _Reactor(Reactor):
+    """In durable mode, it ends a turn as a quick one whenever the compiled loop could."""
+
     def __init__(self, process: Process, runtime: _Runtime) -> None:
         super().__init__(process.server, runtime, runtime.nursery, process.system, poller=process.poller)
         self._process = process
+        self._ready: list[tuple[int, int]] = []
+
+    def turn(self, ready: Iterable[tuple[int, int]]) -> None:
+        self._ready = list(ready)
+        super().turn(self._ready)
 
     def send(self, session: Session) -> bool:
         self._process.step(session)
         return super().send(session)
 
     def finish_turn(self) -> None:
-        super().finish_turn()
+        ready, self._ready = self._ready, []
+        if not (ready and all(self._is_plain(*event) for event in ready) and self._finish_quickly()):
+            super().finish_turn()
         self._process.end_turn()
+
+    def _is_plain(self, fd: int, events: int) -> bool:
+        connection = self.connections.get(fd)
+        entry = connection.session.last_entry if connection is not None and events == READABLE else None
+        return entry is not None and (entry.is_direct or entry.spec.name == "REPLCONF")
+
+    def _finish_quickly(self) -> bool:
+        server, durable = self.server, self.server.durable
+        if durable is None or durable.confirmations is None or not self.allows_quick_turns:
+            return False
+        if server.has_work_for_full_turn or server.client_limits.deferred or self.muted:
+            return False
+        if not durable.finish_quick_turn(self.node.aof_appender.append_pending):
+            return False
+        self._send_replies()
+        return not (server.has_work_for_full_turn or server.outgoing)
 
 
 class _Runtime(NodeRuntime):
@@ -163,15 +189,14 @@ class _Runtime(NodeRuntime):
         self.reactor = _Reactor(process, self)
         self.bus = Bus(node.network, node.host, process.run, self.cluster_driver.cluster_event)
         self.migrations = MigrateConnections(server, self.reactor, self.nursery, _NO_TLS, self.system)
-        self.primary_connection = PrimaryConnection(
-            server, self.finish_turn, self.nursery, _NO_TLS, self.system
-        )
+        self.primary_connection = PrimaryConnection(server, self.reactor, self.nursery, _NO_TLS, self.system)
         append_only.run_with(self.nursery.start_soon)
         server.config.on_change(["appendonly"], append_only.apply_config)
 
     async def start(self) -> None:
         server, saved = self.server, self.nodes_file.load()
         server.begin_loading()
+        self._start_shared_state()
         await load_at_startup(server, self.log, self.append_only, saved)
         self._join_cluster(saved, [])
         self.migration_driver = MigrationDriver(

@@ -69,7 +69,7 @@ def test_a_change_is_counted_and_notifies_listeners_and_watchers(
         server.run(*line.split())
     events = named_events(server.keyspace)
     watchers = {key: FlaggingWatcher() for key in (b"k", b"j")}
-    server.call.db.watchers = {key: [watcher] for key, watcher in watchers.items()}
+    server.call.db.watchers.update({key: [watcher] for key, watcher in watchers.items()})
     changes = server.keyspace.changes
     server.run(*command.split())
     assert events == expected
@@ -113,7 +113,7 @@ def test_consumer_group_changes_are_counted_but_do_not_trigger_watch(
         server.run(*line.split())
     events = named_events(server.keyspace)
     watcher = FlaggingWatcher()
-    server.call.db.watchers = {b"k": [watcher]}
+    server.call.db.watchers.update({b"k": [watcher]})
     changes = server.keyspace.changes
     server.run(*command.split())
     assert events == expected

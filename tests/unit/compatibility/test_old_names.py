@@ -8,6 +8,7 @@ import pytest
 from shoal.node.compatibility import old_names
 from shoal.node.dataset.keyspace import Keyspace
 from shoal.node.dataset.structures.lfu import NEW, LfuSettings
+from shoal.node.dataset.types.sets import SetValue
 from shoal.node.dataset.types.sorted_sets import SortedSet
 
 old_names.install()
@@ -20,6 +21,15 @@ def test_the_order_of_a_sorted_set():
     assert order.members(1, 3) == order.members_of_scores(1, 3, True, False) == [b"b", b"c"]
     assert order.members(3, 3) == []
     assert order.scores(0, 2) == [1, 2]
+
+
+def test_the_algebra_of_weighted_sources():
+    old = import_module("shoal.node.dataset.scored_algebra")
+    sources = [old.Source(SortedSet.of({b"a": 1.0, b"b": 2.0}), 10), old.Source(SetValue.of([b"b", b"c"]), 3)]
+    assert old.union(sources, old.add) == {b"a": 10, b"b": 23, b"c": 3}
+    assert dict(old.intersection(sources, lambda total, score: total * score)) == {b"b": 60}
+    assert old.difference(sources) == {b"a": 10}
+    assert (old.lesser(1, 2), old.greater(1, 2)) == (1, 2)
 
 
 def test_the_runs_of_a_sketch_from_any_position():

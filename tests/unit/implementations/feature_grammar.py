@@ -64,6 +64,7 @@ def around(draw: Draw, is_cluster: bool) -> Draw:
             return grammar.command(rng, _split(_CHANGES))
         sources = rng.choices([patterns, rare], [1, 0.04], k=rng.choice([0, 1, 2, 2, 3, 5]))
         end = rng.choices(["EXEC", "DISCARD", "EXEC NX b"], [20, 1, 1])[0]
-        return b"".join(grammar.command(rng, source) for source in [["MULTI"], *sources, [end]])
+        queued = [(draw if source is patterns else grammar.command)(rng, source) for source in sources]
+        return b"".join([grammar.command(rng, ["MULTI"]), *queued, grammar.command(rng, [end])])
 
     return command

@@ -78,6 +78,7 @@ def outcomes(
         if disturbance or with_features or any(session.blocked for session in sessions):
             for session, data in received:
                 server.receive(session, data)
+                world.pass_time(0)  # with `maxmemory-clients`, a compiled share may end sooner
         else:
             server.receive_all(received)
         world.pass_time(rng.choice([0, 1, 3, 1000]))

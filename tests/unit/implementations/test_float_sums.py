@@ -7,8 +7,6 @@ from random import Random
 import pytest
 
 from shoal.node.dataset.algorithms.numbers import add_as_long_double, parse_long_double
-from shoal.node.resp.floats import format_float
-from shoal.node.resp.writer import encode
 from tests.unit.server.client import World
 
 
@@ -23,10 +21,3 @@ def test_running_sums_are_rounded_as_by_the_reference(command):
             increment = f"{rng.choice('+-')}{whole}.{decimals}".encode()
             total = add_as_long_double(parse_long_double(total), parse_long_double(increment))
             assert client(*command, increment) == total.decode()
-
-
-def test_short_decimals_are_written_as_python_formats_them():
-    rng = Random(1)
-    for _ in range(5000):
-        number = round(rng.uniform(-1, 1) * 10 ** rng.randint(-2, 17), rng.randint(0, 8))
-        assert encode([number], 3) == b"*1\r\n,%b\r\n" % format_float(number)

@@ -38,7 +38,5 @@ def outcome(world: World, members: list[bytes]) -> list[object]:
 def test_replies_propagation_and_counters_are_the_same(size: int, width: int) -> None:
     members = [b"%0*d" % (width, number) for number in range(size)]
     in_python = World()
-    assert in_python.client()("CONFIG", "SET", "notify-keyspace-events", "KEA") == "OK"
-    in_python.client()("PSUBSCRIBE", "*")  # compiled handlers send no events, so they do not run
-    assert in_python.server.keyspace.observers.writes
+    in_python.server.gates.has_monitors = True  # leaves every command to Python
     assert outcome(World(), members) == outcome(in_python, members)

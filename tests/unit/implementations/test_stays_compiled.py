@@ -7,6 +7,7 @@ import pytest
 from shoal.cluster.events import SetSlotMigrating, SlotChangedByPrimary
 from shoal.cluster.slots import key_slot
 from shoal.node.implementation import IS_COMPILED
+from shoal.node.resp.parser import CommandParser
 from shoal.node.resp.writer import encode_command
 from shoal.node.server.persistence.aof_state import AofMode
 from tests.cluster.stage import A, B, D
@@ -123,6 +124,22 @@ def test_a_transaction_with_watch_for_a_restricted_user_of_a_cluster():
     assert not client.session.watched
 
 
+@pytest.mark.parametrize("cut", [1, 5], ids=["in parts", "whole"])
+def test_a_transaction_with_scripts(cut):
+    world = World()
+    world.server.aof.record(AofMode.ON, recording=True)
+    client = world.client()
+    add = client("SCRIPT", "LOAD", "return {redis.call('INCRBY', KEYS[1], ARGV[1])}")
+    fail = client("SCRIPT", "LOAD", "redis.call('SET', 'f', 1) redis.call('SELECT', 1) redis.call('NOSUCH')")
+    lines = ["MULTI", f"EVALSHA {add} 1 n 5", f"EVALSHA {fail} 0", "INCR n", "EXEC"]
+    if cut < len(lines):
+        run(client, "; ".join(lines[:-cut]))
+    assert dispatched_by_python(client, "; ".join(lines[-cut:])) == []
+    added, failed, incremented = client.received()[-1]
+    assert (added, str(failed).split()[0], incremented) == ([5], "ERR", 6)
+    assert world.server.aof.take().endswith(encoded("MULTI; INCRBY n 5; SET f 1; INCR n; EXEC"))
+
+
 def test_a_transaction_that_arrives_in_parts():
     client = World().client()
     run(client, "MULTI; INCR n")
@@ -191,9 +208,130 @@ def dispatched_by_python(client: Client, lines: str) -> list[str]:
 def test_python_dispatches_only_the_commands_that_use_more_than_keys(setup):
     client = World().client()
     client(*setup.split())
-    lines = "SORT a; XGROUP CREATE x g $ MKSTREAM; SELECT 1; ZUNION 1 z; PUBLISH c m; INCR x; BLPOP l 1"
-    assert dispatched_by_python(client, lines) == ["SELECT"]
+    lines = (
+        "SORT a; XGROUP CREATE x g $ MKSTREAM; SELECT 1; FLUSHDB; ZUNION 1 z; PUBLISH c m; INFO; BLPOP l 1"
+    )
+    assert dispatched_by_python(client, lines) == ["FLUSHDB"]
     assert client.session.blocked.argv == [b"BLPOP", b"l", b"1"]
+
+
+def test_wait_needs_no_python_dispatch_and_asks_after_the_write():
+    pair = linked_pair()
+    client, history = Client(pair.primary, "127.0.0.1:50002"), pair.primary.replication.history
+    assert dispatched_by_python(client, "SET a 1; WAIT 1 0; GET a") == []
+    assert client.received() == ["OK"]
+    tail = encoded("SET a 1; REPLCONF GETACK *")
+    assert history.backlog.read_from(history.offset + 1 - len(tail), len(tail)) == tail
+    pair.catch_up()
+    assert client.received() == [1, "1"]
+
+
+def test_direct_writing_ends_before_python_runs_even_if_no_compiled_command_came_between():
+    """After BGREWRITEAOF, a direct marker would go to whichever client has got the old file's descriptor."""
+    client, events = World().client(), []
+    propagation = client.server.propagation
+    propagation.catch_up = lambda: events.append(client.server.statistics.commands)
+    client.send(encoded("LASTSAVE"))
+    assert (events, propagation.catch_up) == ([0], None)
+
+
+def test_a_new_connection_needs_no_python_dispatch():
+    world = World()
+    user_of(world, "~a* &* +@all")
+    client = world.client()
+    lines = (
+        "HELLO 3 AUTH ann x; CLIENT SETINFO LIB-NAME l; CLIENT SETNAME n; SELECT 2; SET a 1; CLIENT GETNAME"
+    )
+    assert dispatched_by_python(client, f"{lines}; GET b; SUBSCRIBE c; UNSUBSCRIBE; GET a2; QUIT") == ["GET"]
+    hello, *replies = client.received()
+    assert hello["proto"] == 3
+    assert replies[:6] == ["OK"] * 4 + ["n", NO_KEY]
+    assert replies[-2:] == [None, "OK"]
+    assert len(world.server.keyspace.databases[2]) == 1
+
+
+def test_a_subscription_has_the_next_write_of_the_same_turn_announced():
+    world = World()
+    listener, writer = world.client(), world.client()
+    writer("CONFIG", "SET", "notify-keyspace-events", "EA")
+    reads = [(writer, "SET a 1"), (listener, "SUBSCRIBE __keyevent@0__:set"), (writer, "SET b 1")]
+    world.server.receive_all([(client.session, encoded(lines)) for client, lines in reads])
+    assert listener.received()[1:] == [["message", "__keyevent@0__:set", "b"]]
+
+
+@pytest.mark.parametrize("size", [1, 20, 70_000, 1_000_000])
+def test_a_command_that_arrives_in_parts_is_not_parsed_by_python(size, monkeypatch):
+    client, value = World().client(), "v" * size
+    monkeypatch.delattr(CommandParser, "feed")
+    data = encoded(f"SET k {value}; STRLEN k; INCR n")
+    step, replies = 1 + size // 40, []
+    for start in range(0, len(data), step):
+        client.send(data[start : start + step])
+        replies += client.received()
+    assert replies == ["OK", size, 1]
+    assert client.session.parser.at_boundary
+
+
+@pytest.mark.parametrize("rest", [b"x", b"1\r\nx", b"1\r\n$-1\r\n", b"1\r\n$999999999\r\n", b"1\r\n$1x\r\n"])
+def test_an_error_after_a_start_that_was_set_aside_is_reported_at_once(rest):
+    client = World().client()
+    for byte in b"*" + rest + b"\r\n":
+        client.send(bytes([byte]))
+    (error,) = client.received()
+    assert error.startswith("ERR Protocol error")
+
+
+@pytest.mark.parametrize("lines", ["GET a; MGET b none a; PING", "MULTI; GET a; MGET b none a; EXEC"])
+def test_long_strings_are_sent_without_a_copy(lines):
+    client, a, b = World().client(), "a" * 20_000, "b" * 300_000
+    client("MSET", "a", a, "b", b)
+    client.send(encoded(lines))
+    assert sum(piece is client.session.db.stored(b"a") for piece in client.session.out) == 2
+    replies = client.received()
+    assert (replies[-1] if "EXEC" in lines else replies)[:2] == [a, [b, None, a]]
+
+
+def test_a_declined_command_leaves_no_long_string_behind():
+    client, a = World().client(), "a" * 20_000
+    run(client, f"SET a {a}; RPUSH list x")
+    assert run(client, "MGET a list; GET a") == ([[a, None], a], ["MGET"])
+
+
+@pytest.mark.parametrize(
+    "read", ["GET a", "MULTI; PTTL a; GET a; EXEC", "EVAL return(redis.call('GET','a')) 0"]
+)
+def test_client_caching_lasts_for_one_command_transaction_or_script(read):
+    world = World()
+    client, writer = world.client(), world.client()
+    run(client, f"HELLO 3; {read}; CLIENT TRACKING ON OPTIN")
+    assert dispatched_by_python(client, f"CLIENT CACHING YES; CLIENT ID; {read}; GET b") == []
+    client.received()
+    writer("MSET", "a", 1, "b", 1)
+    assert client.received() == [["invalidate", ["a"]]]
+
+
+def test_a_scripts_own_invalidation_follows_its_reply_although_python_has_run_a_command():
+    client = World().client()
+    source = "redis.pcall('NOSUCH') redis.call('SET', 'a', 1) redis.pcall('NOSUCH') return 7"
+    digest = client("SCRIPT", "LOAD", source)
+    run(client, "HELLO 3; CLIENT TRACKING ON; GET a")
+    assert dispatched_by_python(client, f"EVALSHA {digest} 0") == []
+    assert client.received() == [7, ["invalidate", ["a"]]]
+
+
+def test_a_command_with_thousands_of_keys():
+    keys = " ".join(f"k{number}" for number in range(4000))
+    assert run(World().client(), f"MSET {keys}; DEL {keys}") == (["OK", 2000], [])
+
+
+def test_a_handler_sees_the_permissions_of_its_own_client_after_another_one():
+    world = World()
+    client, other = user_of(world, "~list +@all"), world.client()
+    run(other, "RPUSH list 1; SET secret:1 x")
+    reads = [(other, "GET secret:1"), (client, "SORT list GET secret:*")]
+    world.server.receive_all([(each.session, encoded(lines)) for each, lines in reads])
+    (reply,) = client.received()
+    assert "insufficient ACL permissions" in reply
 
 
 def test_min_replicas_to_write_closes_the_gate_only_while_replicas_are_missing():
@@ -227,8 +365,8 @@ def test_a_consumer_reads_and_acknowledges_while_another_is_blocked():
 @pytest.mark.parametrize("command", ["EVALSHA", "EVALSHA_RO"])
 def test_a_script_goes_on_after_time_and_after_a_python_handler(command):
     client = World().client()
-    source = "redis.call('TIME') redis.call('TYPE', 'k') return redis.call('LLEN', 'k')"
-    assert run(client, f"{command} {client('SCRIPT', 'LOAD', source)} 0") == ([0], ["TYPE"])
+    source = "redis.call('TIME') redis.call('DUMP', 'k') return redis.call('LLEN', 'k')"
+    assert run(client, f"{command} {client('SCRIPT', 'LOAD', source)} 0") == ([0], ["DUMP"])
 
 
 def test_a_read_only_script_on_a_replica():
@@ -242,7 +380,7 @@ def test_a_read_only_script_on_a_replica():
     ("middle", "in_python"),
     [
         ("redis.log(redis.LOG_WARNING, 'x')", []),
-        ("redis.call('PUBLISH', 'c', 'm')", ["PUBLISH"]),
+        ("redis.call('PUBLISH', 'c', 'm')", []),
         ("redis.call('FLUSHDB')", ["FLUSHDB"]),
         ("redis.pcall('NOSUCH')", []),
         (
@@ -285,3 +423,37 @@ def test_a_push_that_wakes_a_client_and_a_write_that_aborts_a_transaction():
     assert run(client, "LPUSH l x; SET s v") == ([1, "OK"], [])
     assert waiting.received() == [["l", "x"]]
     assert run(watching, "MULTI; EXEC")[0] == ["OK", None]
+
+
+def test_a_login_and_the_rest_of_its_read():
+    client = World(requirepass="secret").client()
+    assert run(client, "AUTH secret; SET k v; GET k") == (["OK", "OK", "v"], ["AUTH"])
+
+
+def test_the_string_list_and_key_commands_that_libraries_send():
+    lines = """SET s v GET; SET s w IFEQ v KEEPTTL; GETSET s x; GETEX s EX 9; PERSIST s; APPEND s y; GET s;
+        SETRANGE s 5 z; GETRANGE s 0 1; RENAME s t; TYPE t; TOUCH t; GETDEL t; MSETNX a 1 b 2;
+        DELEX a IFEQ 1; INCREX b UBOUND 5 EX 9 ENX; LPUSHX l 1; RPUSH l 2 1; LSET l 0 3; LPOS l 1;
+        SORT l BY w* GET # STORE m; LPOP none 2; UNLINK l m; SCAN 0 MATCH b* TYPE string"""
+    replies, in_python = run(World().client(), lines)
+    assert (replies[-1], in_python) == (["0", ["b"]], [])
+
+
+def test_a_standalone_node_without_replicas_publishes_in_compiled_code():
+    world = World()
+    world.server.aof.record(AofMode.ON, recording=True)
+    subscriber = world.client()
+    run(subscriber, "SUBSCRIBE c; PSUBSCRIBE c*; SSUBSCRIBE c")
+    assert run(world.client(), "PUBLISH c 1; SPUBLISH c 2; PUBLISH other 3") == ([2, 1, 0], [])
+    messages = [["message", "c", "1"], ["pmessage", "c*", "c", "1"], ["smessage", "c", "2"]]
+    assert subscriber.received() == messages
+    assert world.server.aof.take() == b""
+
+
+def test_a_subscription_to_key_events_hears_the_next_write_of_the_same_turn():
+    world = World()
+    subscriber, writer = world.client(), world.client()
+    writer("CONFIG", "SET", "notify-keyspace-events", "E$")
+    lines = {writer: "SET a 1", subscriber: "SUBSCRIBE __keyevent@0__:set", world.client(): "SET b 1"}
+    world.server.receive_all([(client.session, encoded(line)) for client, line in lines.items()])
+    assert subscriber.received()[1:] == [["message", "__keyevent@0__:set", "b"]]

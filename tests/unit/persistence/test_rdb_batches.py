@@ -12,14 +12,17 @@ from shoal.node.dataset.structures.lfu import LfuSettings
 from shoal.node.dataset.structures.listpack import assemble, encode_text
 from shoal.node.dataset.types.hashes import hash_of
 from shoal.node.dataset.types.lists import ListValue
+from shoal.node.dataset.types.sizes import value_bytes
 from shoal.node.dataset.types.sorted_sets import SortedSet
-from shoal.node.dataset.types.values import SetValue
-from shoal.node.persistence import rdb_reader
+from shoal.node.dataset.types.values import SetValue, type_of
+from shoal.node.implementation import IS_COMPILED
+from shoal.node.persistence import dump_payload, rdb_reader
 from shoal.node.persistence.errors import RdbError
 from shoal.node.persistence.rdb_loader import RdbLoader
-from shoal.node.persistence.rdb_primitives import encode_string
+from shoal.node.persistence.rdb_primitives import encode_compressed, encode_string
 from shoal.node.persistence.rdb_reader import EntryBatch, RdbReader
-from shoal.node.persistence.rdb_writer import RdbWriter
+from shoal.node.persistence.rdb_writer import RdbWriter, encode_value
+from shoal.node.resp.replies import CommandError
 from tests.unit.samples import NOW_MS, plain_keyspace
 
 INTEGERS = b"\0\xc0\xff\xc1\x00\x80" + b"\0\xc2\1\2\3\x84\xc0\x07"
@@ -27,7 +30,8 @@ COMPRESSED = b"\0\1z\xc3\x05\x1e\0a\xe0\x14\0"
 
 
 def container(rng):
-    texts = [rng.choice([b"m%d", b"%d", b"-7%d000", b"long" * 40 + b"%d"]) % number for number in range(1, 7)]
+    forms = rng.sample([b"m%d", b"%d", b"-7%d000", b"long" * 40 + b"%d"], rng.choice([1, 2, 4]))
+    texts = [rng.choice(forms) % number for number in range(1, 7)]
     builders = [ListValue, SetValue.of, hash_of, lambda texts: SortedSet.restored(texts, [0.5, -3] * 3)]
     return rng.choice(builders)(texts)
 
@@ -77,6 +81,28 @@ def test_batches_load_the_same_keys_or_give_the_same_error(damaged_bytes):
         with patch.object(rdb_reader, "decode_batch", lambda data, position: ((), (), position)):
             expected = loaded(bytes(data), lfu_settings)
         assert loaded(bytes(data), lfu_settings) == expected, seed
+
+
+def restored(body):
+    try:
+        value = dump_payload.read_value(body)
+    except CommandError as error:
+        return str(error)
+    type_of(value).check(value)
+    return dump_payload.dump(value), value_bytes(value)
+
+
+@pytest.mark.skipif(not IS_COMPILED, reason="the pure implementation has only one decoder")
+@pytest.mark.parametrize("damaged_bytes", [0, 1])
+def test_restore_reads_the_same_value_or_gives_the_same_error(damaged_bytes):
+    for seed in range(600):
+        rng = Random(seed)
+        body = bytearray(b"".join(encode_value(container(rng), encode_compressed)))
+        for _ in range(damaged_bytes):  # a byte from elsewhere often makes an element repeat
+            body[rng.randrange(len(body))] = rng.choice([rng.choice(body), rng.randrange(256)])
+        with patch.object(dump_payload, "IS_COMPILED", False):
+            expected = restored(bytes(body))
+        assert restored(bytes(body)) == expected, seed
 
 
 @pytest.mark.parametrize("compress", [False, True])

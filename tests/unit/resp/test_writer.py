@@ -177,3 +177,11 @@ def test_a_command_holds_only_strings(word):
     """If a plug-in could propagate anything else, the AOF would not load."""
     with pytest.raises(TypeError):
         encode_command((b"SET", b"k", word))
+
+
+@pytest.mark.parametrize(("resp", "header"), [(2, b"*2402\r\n"), (3, b"*1201\r\n")])
+def test_a_pair_list_that_is_too_large_for_one_compiled_call(resp, header):
+    keys, scores = [b"%d" % number for number in range(1200)] + [bytes(100_000)], [n / 7 for n in range(1201)]
+    pairs = [encode([key, score], resp) for key, score in zip(keys, scores, strict=True)]
+    expected = header + b"".join(pairs if resp == 3 else [pair.removeprefix(b"*2\r\n") for pair in pairs])
+    assert encode(PairList(keys, scores), resp) == expected

@@ -101,6 +101,19 @@ def test_an_unauthenticated_client_is_closed_for_a_long_command():
     assert client.session.closing
 
 
+@pytest.mark.parametrize("failed_first", [False, True])
+@pytest.mark.parametrize(
+    ("argv", "error"), [([b"ECHO"] * 11, "multibulk length"), ([b"AUTH", bytes(16385)], "bulk length")]
+)
+def test_the_limits_before_login_hold_for_complete_commands(argv, error, failed_first):
+    world = World(requirepass="secret")
+    client = world.client()
+    client.send(encode_command([b"AUTH", b"wrong"]) * failed_first + encode_command(argv))
+    while world.server.wants_turn:
+        world.pass_time(0)
+    assert client.received()[failed_first:] == [f"ERR Protocol error: unauthenticated {error}"]
+
+
 def test_the_password_comes_before_every_other_gate(world):
     world = World(requirepass="secret")
     close_gates(world, "memory", "loading")

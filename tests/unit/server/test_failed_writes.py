@@ -9,6 +9,7 @@ from shoal.node.dataset.database import Database
 from shoal.node.server.cluster.migration.job import MigrationError
 from shoal.node.server.cluster.migration.slot_loader import SlotLoader
 from shoal.node.server.state.context import NodeStopped
+from tests.unit.dataset.observing import observe
 from tests.unit.server.client import World
 
 
@@ -16,11 +17,11 @@ def fail(*arguments: object) -> None:
     raise RuntimeError("a bug")
 
 
-def test_a_write_that_fails_for_a_blocked_client_stops_the_node(monkeypatch):
+def test_a_write_that_fails_for_a_blocked_client_stops_the_node():
     world = World()
     waiting = world.client()
     waiting.send(b"BLPOP list 0\r\n")
-    monkeypatch.setattr(Database, "delete_if_empty", fail)
+    observe(world.server.keyspace, lambda event: event.name == "lpop" and fail())
     with pytest.raises(NodeStopped, match="BLPOP"):
         world.client()("RPUSH", "list", "a")
     assert waiting.received() == []

@@ -7,7 +7,8 @@ from typing import NoReturn
 
 import pytest
 
-from shoal.node.dataset.expiry.field_expiry import EXPIRED_PER_ACCESS
+from shoal.cluster.slots import key_slot
+from shoal.node.dataset.expiry.field_expiry import EXPIRED_PER_ACCESS, expire_due_fields
 from shoal.node.dataset.keyspace import Keyspace
 from shoal.node.dataset.snapshot import SnapshotIterator
 from shoal.node.dataset.types.hashes import ExpiringHash
@@ -83,6 +84,37 @@ def test_expired_fields_are_deleted_and_the_hash_with_the_last_one(
     assert take_events(events) == ["hexpired h", "del h"]
     assert not database.expiring_hashes.count
     assert fields(client("INFO", "stats"))["expired_subkeys"] == "3"
+
+
+@pytest.mark.parametrize(
+    "refresh", ["HPEXPIRE h {} FIELDS 1 a", "HGETEX h PX {} FIELDS 1 a", "HSETEX h PX {} FIELDS 1 a 1"]
+)
+def test_the_background_follows_an_expiry_that_becomes_later_or_earlier(
+    world: World, client: Client, refresh: str
+) -> None:
+    database = world.server.keyspace.databases[0]
+    client("HSETEX", "h", "PX", 500, "FIELDS", 1, "a", 1)
+    client(*refresh.format(9000).split())
+    world.pass_time(1000)
+    assert database.stored(b"h") is not None
+    assert database.expiring_hashes.next() == (NOW_MS + 9000, b"h")
+    client(*refresh.format(500).split())
+    world.pass_time(1000)
+    assert database.stored(b"h") is None
+
+
+def test_a_batch_corrects_a_limited_number_of_hashes_that_are_listed_too_early(
+    world: World, client: Client
+) -> None:
+    world.server.active_expiry.is_on = False
+    for key in range(10):
+        client("HSETEX", key, "PX", 9000, "FIELDS", 1, "a", 1)
+    database = world.server.keyspace.databases[0]
+    for key in range(10):
+        database.expiring_hashes.set(key_slot(b"%d" % key), b"%d" % key, NOW_MS + 500)
+    world.pass_time(1000)
+    assert [expire_due_fields(database, 4) for _ in range(4)] == [4, 4, 2, 0]
+    assert len(database) == 10
 
 
 def test_field_commands_are_propagated_as_in_redis(world: World, propagated: list[tuple[bytes, ...]]) -> None:

@@ -111,8 +111,8 @@ def test_every_condition_of_a_client_is_watched():
 def test_a_closed_gate_stops_exactly_the_commands_that_it_names(client_of, gate):
     """The second gate keeps Python from running anything. Compiled code ignores it."""
     closed = Gate(gate.name, gate.closes, "CLOSED")
-    client = client_of(closed, Gate("the rest", ALL, "PASSED", is_compiled=True))
-    for entry in client.server.table.all_entries:
-        argv = entry.spec.name.split("|")
+    server = client_of(closed, Gate("the rest", ALL, "PASSED", is_compiled=True)).server
+    for entry in server.table.all_entries:
+        client, argv = Client(server, "127.0.0.1:50000"), entry.spec.name.split("|")
         client.send(encode_command([word.encode() for word in argv + ["x"] * (entry.min_args - len(argv))]))
         assert (client.received() == ["CLOSED"]) is bool(gate.closes(entry)), argv

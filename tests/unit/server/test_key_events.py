@@ -132,22 +132,19 @@ def test_the_released_listeners_still_hear_of_changes() -> None:
     ("setup", "in_python"),
     [
         (["CONFIG SET notify-keyspace-events Ex", "PSUBSCRIBE *"], []),
-        (["CONFIG SET notify-keyspace-events Kh", "PSUBSCRIBE *"], ["HSET h f 2"]),
+        (["CONFIG SET notify-keyspace-events Kh", "PSUBSCRIBE *"], []),
         (["CONFIG SET notify-keyspace-events Em", "PSUBSCRIBE *"], ["GET missing"]),
-        (["CONFIG SET notify-keyspace-events KEA", "SUBSCRIBE __keyevent@0__:hdel"], ["HSET h f 2"]),
+        (["CONFIG SET notify-keyspace-events KEA", "SUBSCRIBE __keyevent@0__:hdel"], []),
         (["CONFIG SET notify-keyspace-events KEA", "PSUBSCRIBE __keyevent@*__:expired"], []),
         (["CONFIG SET notify-keyspace-events KEA", "PSUBSCRIBE news:*"], []),
         (["CONFIG SET notify-keyspace-events KEA", "PSUBSCRIBE *", "PUNSUBSCRIBE"], []),
-        (
-            ["CONFIG SET notify-keyspace-events KEA", "PSUBSCRIBE _*"],
-            ["SET a:1 2", "SET b:1 2", "HSET h f 2"],
-        ),
-        (["CLIENT TRACKING ON BCAST PREFIX a:"], ["SET a:1 2"]),
-        (["CLIENT TRACKING ON", "GET b:1"], ["SET b:1 2"]),
+        (["CONFIG SET notify-keyspace-events KEA", "PSUBSCRIBE _*"], []),
+        (["CLIENT TRACKING ON BCAST PREFIX a:"], []),
+        (["CLIENT TRACKING ON", "GET b:1"], []),
         (["HEXPIRE h 100 FIELDS 1 f"], []),
     ],
 )
-def test_only_an_observed_key_leaves_the_compiled_path(setup: list[str], in_python: list[str]) -> None:
+def test_only_an_observed_miss_leaves_the_compiled_path(setup: list[str], in_python: list[str]) -> None:
     world, declined = World(), []
     world.server.keyspace.add_index(Mirror)
     other, client = world.client(), world.client()

@@ -19,6 +19,10 @@ cpdef Py_ssize_t value_end(bytes text, Py_ssize_t start, Py_ssize_t limit) excep
 cpdef Py_ssize_t next_value(bytes text, Py_ssize_t start) except -2
 
 
+@cython.locals(data=cython.p_uchar)
+cdef bytes piece(bytes text, Py_ssize_t start, Py_ssize_t stop)
+
+
 @cython.locals(at=Py_ssize_t, name=bytes, _=Py_ssize_t)
 cpdef Py_ssize_t child_start(bytes text, Py_ssize_t start, step) except -2
 
@@ -37,6 +41,28 @@ cpdef bytes with_part(bytes text, Py_ssize_t skipped, tuple route, Py_ssize_t fi
 
 @cython.locals(end=Py_ssize_t)
 cpdef list split(bytes text, Py_ssize_t start, Py_ssize_t stop)
+
+
+@cython.locals(count=Py_ssize_t)
+cpdef Py_ssize_t count_values(bytes text, Py_ssize_t start, Py_ssize_t stop) except -2
+
+
+@cython.locals(begin=Py_ssize_t, end=Py_ssize_t, _=Py_ssize_t)
+cpdef bytes spliced(bytes run, Py_ssize_t start, Py_ssize_t stop, bytes added)
+
+
+@cython.locals(value=Py_ssize_t, start=Py_ssize_t, end=Py_ssize_t, last=Py_ssize_t, after=Py_ssize_t)
+cpdef bytes without_member(bytes text, bytes name)
+
+cpdef list follow_each(list nodes, tuple route, follow)
+
+
+@cython.locals(total=Py_ssize_t)
+cpdef Py_ssize_t text_bytes(nodes) except -2
+
+
+@cython.locals(parts=list)
+cpdef bytes object_text(dict members)
 
 
 @cython.locals(

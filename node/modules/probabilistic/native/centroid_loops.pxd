@@ -2,8 +2,11 @@
 
 cimport cython
 from libc cimport math
+from libc.stdint cimport int64_t
 
-cdef double _TWO_PI
+ctypedef double[::1] Doubles
+
+cdef double _TWO_PI, _NAN, _INFINITY
 
 
 @cython.locals(
@@ -17,3 +20,46 @@ cpdef void compress(list means, list weights, double total, double compression) 
 cdef void _quicksort(list means, list weights, Py_ssize_t first, Py_ssize_t last, double floor) except *
 
 cdef int _swap(list means, list weights, Py_ssize_t one, Py_ssize_t other) except -1
+
+cdef double _share(double value, double low, double high) noexcept
+
+
+@cython.final
+cdef class Estimates:
+    cdef object _view, _means, _weights, _before
+    cdef double _total, _minimum, _maximum
+    cdef bint _is_loaded
+
+    @cython.locals(sums=Doubles, total=double, index=Py_ssize_t)
+    cdef void _load(self) except *
+
+    @cython.locals(before=double, weight=double)
+    cdef double _center(self, Py_ssize_t index) except? -1
+
+    @cython.locals(
+        count=Py_ssize_t, position=double, weight=double, rest=double, left=Py_ssize_t, right=Py_ssize_t,
+    )
+    cpdef double quantile(self, double fraction) except? -1
+
+    @cython.locals(low=double, high=double, passed=double, ahead=double)
+    cdef double _between(self, Py_ssize_t left, Py_ssize_t right, double position) except? -1
+
+    @cython.locals(total=double, first=Py_ssize_t, end=Py_ssize_t)
+    cpdef double cdf(self, double value) except? -1
+
+    @cython.locals(low=double, high=double, start=double, span=double, step=double)
+    cdef double _weight_below(self, Py_ssize_t left, Py_ssize_t right, double value) except? -1
+
+    @cython.locals(total=int64_t, position=double, whole=int64_t, fraction=double)
+    cpdef int64_t rank(self, double value, bint is_reversed) except? -3
+
+    cpdef double by_rank(self, int64_t rank, bint is_reversed) except? -1
+
+    @cython.locals(
+        start=double, end=double, total=double, count=double, before=double, index=Py_ssize_t, mean=double,
+        weight=double, kept=double,
+    )
+    cpdef double trimmed_mean(self, double low, double high) except? -1
+
+
+cdef double _tail(double share, double weight) noexcept

@@ -8,6 +8,8 @@ from shoal.node.modules.probabilistic.native cimport block_loops
 from shoal.node.modules.probabilistic.native.block_loops cimport Block
 
 ctypedef const uint8_t* Input
+ctypedef uint8_t* Output
+ctypedef long long[::1] Totals
 
 cdef Py_ssize_t _VALUE_OVERHEAD, _NAME_OVERHEAD
 cdef uint64_t _UINT32_MAX, _UINT64_MAX, _GOLDEN, _FIRST_MIX, _SECOND_MIX, _FINGERPRINT_SEED
@@ -32,8 +34,13 @@ cdef class CountMin:
     cpdef bint set_to_sum(self, list sources, list weights) except -1
 
 
-@cython.locals(source=Block, cell=Py_ssize_t, index=Py_ssize_t, total=int64_t, weight=int64_t, count=int64_t)
+@cython.locals(
+    source=Block, cells=Py_ssize_t, cell=Py_ssize_t, index=Py_ssize_t, totals=Totals, weight=int64_t,
+    count=int64_t, page=bytearray, data=Input, out=Output, place=int,
+)
 cdef bint _sum_page(Block result, Py_ssize_t start, list sources, list weights) except -1
+
+cdef bytearray _checked(bytearray page, Py_ssize_t cells)
 
 
 cdef class HeavyKeeper:

@@ -9,7 +9,7 @@ from shoal.node.modules.probabilistic.native.block_loops cimport Block
 ctypedef const uint8_t* Input
 ctypedef uint8_t* Output
 
-cdef Py_ssize_t _VALUE_OVERHEAD
+cdef Py_ssize_t _VALUE_OVERHEAD, _CACHED_BYTES
 cdef uint64_t _UINT64_MAX, _SHORT_HASH_SEED, _LONG_HASH_SEED, _FINGERPRINT_MIX
 cdef int _LONG_HASHES, _PRESENT, _ADDED, _FULL
 
@@ -50,6 +50,9 @@ cdef class Bloom:
 
     @cython.locals(hashed=uint64_t, step=uint64_t, layer=Layer)
     cpdef int add(self, bytes item) except -1
+
+    @cython.locals(layer=Layer, count=uint64_t)
+    cpdef list add_few(self, tuple items, uint64_t max_writes)
 
     @cython.locals(is_long=bint)
     cdef uint64_t _hash(self, bytes item) except? 0

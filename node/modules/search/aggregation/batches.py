@@ -15,8 +15,10 @@ from typing import Any, TypeAlias
 
 import numpy as np
 
-from shoal.node.modules.search.aggregation.values import VALUE_BYTES, Value, as_number, size_of
+from shoal.node.modules.search.aggregation.values import VALUE_BYTES, Value, as_number, as_reply, size_of
 from shoal.node.modules.search.index.parts import Ids, Mask, Numbers
+from shoal.node.modules.search.words import rounded
+from shoal.plugin import Reply
 
 Column: TypeAlias = "Numbers | list[Value] | Coded"
 """In an array, NaN stands for null. A computed NaN needs a list."""
@@ -110,9 +112,19 @@ def values_of(column: Column) -> list[Value]:
     return values
 
 
+def replies_of(column: Column) -> list[Reply]:
+    if isinstance(column, np.ndarray):
+        return [rounded(number) if number == number else None for number in column.tolist()]
+    return [value if type(value) is bytes else as_reply(value) for value in values_of(column)]
+
+
+def has_nan(numbers: Numbers) -> bool:
+    return bool(np.count_nonzero(np.isnan(numbers)))  # `any` costs several times as much for a few rows
+
+
 def as_column(numbers: Numbers) -> Column:
     """Turn results into a column. None of them is null."""
-    if not np.isnan(numbers).any():
+    if not has_nan(numbers):
         return numbers
     return [number if number == number else math.nan for number in numbers.tolist()]
 

@@ -10,6 +10,7 @@ import math
 import operator
 import re
 from collections.abc import Callable
+from functools import lru_cache
 from typing import Any, NamedTuple, TypeAlias
 
 import numpy as np
@@ -23,7 +24,8 @@ from shoal.plugin import Budget, CommandError
 MAX_TOKENS = 10_000
 MAX_DEPTH = 64
 
-Evaluate: TypeAlias = Callable[[Row], Value]
+Evaluate: TypeAlias = Callable[[Row, Budget], Value]
+"""It spends the budget on long strings and on arrays."""
 OfColumns: TypeAlias = Callable[[Row], Any]
 Operator: TypeAlias = Callable[[Value, Value], Value]
 
@@ -36,7 +38,7 @@ _TOKEN = re.compile(
 
 class Expression(NamedTuple):
     evaluate: Evaluate
-    names: list[bytes]
+    names: tuple[bytes, ...]
     """The fields that it reads."""
     of_columns: OfColumns | None
     """Takes arrays of numbers without a null. Its result holds only if numpy signals no error."""
@@ -102,17 +104,23 @@ _SHORT = 256
 """The number of tokens already accounts for the work on shorter strings."""
 
 
-def parse_expression(text: bytes, budget: Budget | None = None) -> Expression:
-    """An evaluation spends the budget on long strings and on arrays."""
-    parser = _Parser(text, budget or Budget())
+def parse_expression(text: bytes) -> Expression:
+    return (_usual_expression if len(text) <= _SHORT else _parsed)(text)
+
+
+def _parsed(text: bytes) -> Expression:
+    parser = _Parser(text)
     term = parser.expression(1)
     parser.expect(b"")
-    return Expression(term.evaluate, list(parser.names), term.of_columns, parser.token_count)
+    return Expression(term.evaluate, tuple(parser.names), term.of_columns, parser.token_count)
+
+
+_usual_expression = lru_cache(256)(_parsed)
+"""An application sends many queries with the same few expressions."""
 
 
 class _Parser:
-    def __init__(self, text: bytes, budget: Budget) -> None:
-        self._budget = budget
+    def __init__(self, text: bytes) -> None:
         self._tokens: list[tuple[bytes, int]] = []
         for match in _TOKEN.finditer(text):
             self._tokens.append((match[0], match.start()))
@@ -158,21 +166,23 @@ class _Parser:
             return inner
         if self._skip(b"!"):
             negated = self.expression(_NOT)
-            return _Term(lambda row: float(not negated.evaluate(row)), _mapped(np.logical_not, negated))
+            of_columns = _mapped(np.logical_not, negated)
+            return _Term(lambda row, budget: float(not negated.evaluate(row, budget)), of_columns)
         if self._skip(b"-") or self._skip(b"+"):
             signed, sign = self.expression(_SIGN), -1.0 if token == b"-" else 1.0
             of_columns = _mapped(np.negative if sign < 0 else np.positive, signed)
-            return _Term(lambda row: _NEGATE(signed.evaluate(row), sign), of_columns)
+            return _Term(lambda row, budget: _NEGATE(signed.evaluate(row, budget), sign), of_columns)
         if len(token) > 1 and token.startswith(b"@"):
             name = unescaped(self._tokens.pop()[0][1:])
             self.names[name] = None
-            return _Term(_field(name, self._budget), operator.itemgetter(name))
+            return _Term(_field(name), operator.itemgetter(name))
         constant: Value = (
             unescaped(token[1:-1]) if len(token) > 1 and token[0] in b"\"'" else to_number(token)
         )
         if constant is not None or token.upper() == b"NULL":
             self._tokens.pop()
-            return _Term(lambda row: constant, (lambda row: constant) if type(constant) is float else None)
+            of_columns = (lambda columns: constant) if type(constant) is float else None
+            return _Term(lambda row, budget: constant, of_columns)
         if token[:1].isalpha() and self._tokens[-2][0] == b"(":
             return self._call()
         raise self._error()
@@ -192,15 +202,15 @@ class _Parser:
         if not function.fewest <= len(arguments) <= function.most:
             raise CommandError(f"Invalid number of arguments for function '{shown(name)}'")
         of_columns = None if function.of_column is None else _mapped(function.of_column, arguments[0])
-        return _Term(_called(function.run, [each.evaluate for each in arguments], self._budget), of_columns)
+        return _Term(_called(function.run, [each.evaluate for each in arguments]), of_columns)
 
 
 def _is_large(value: Any) -> bool:
     return len(value) > _SHORT if isinstance(value, bytes) else isinstance(value, list)
 
 
-def _field(name: bytes, budget: Budget) -> Evaluate:
-    def evaluate(row: Row) -> Value:
+def _field(name: bytes) -> Evaluate:
+    def evaluate(row: Row, budget: Budget) -> Value:
         value: Value = row.get(name)
         if type(value) is not float and _is_large(value):
             budget.spend(0, size_of(value))
@@ -209,11 +219,11 @@ def _field(name: bytes, budget: Budget) -> Evaluate:
     return evaluate
 
 
-def _called(run: Callable[..., Value], arguments: list[Evaluate], budget: Budget) -> Evaluate:
-    def evaluate(row: Row) -> Value:
+def _called(run: Callable[..., Value], arguments: list[Evaluate]) -> Evaluate:
+    def evaluate(row: Row, budget: Budget) -> Value:
         values, held = [], 0
         for argument in arguments:
-            values.append(value := argument(row))
+            values.append(value := argument(row, budget))
             if _is_large(value):
                 held += (size := size_of(value))
                 budget.hold(size)
@@ -230,15 +240,15 @@ def _chain(first: _Term, rest: list[tuple[bytes, _Term]]) -> Evaluate:
     links = [(symbol, _OPERATORS[symbol][1], term.evaluate) for symbol, term in rest]
     start = first.evaluate
 
-    def evaluate(row: Row) -> Value:
-        value = start(row)
+    def evaluate(row: Row, budget: Budget) -> Value:
+        value = start(row, budget)
         for symbol, compute, operand in links:
             if compute is not None:
-                value = compute(value, operand(row))
+                value = compute(value, operand(row, budget))
             elif symbol == b"&&":
-                value = float(bool(value and operand(row)))
+                value = float(bool(value and operand(row, budget)))
             else:
-                value = float(bool(value or operand(row)))
+                value = float(bool(value or operand(row, budget)))
         return value
 
     return evaluate

@@ -15,12 +15,14 @@ from shoal.node.modules.search.aggregation.batches import (
     Batch,
     Column,
     Stream,
+    has_nan,
     values_of,
 )
 from shoal.node.modules.search.aggregation.expressions import Expression
 from shoal.node.modules.search.aggregation.grouping import Group
 from shoal.node.modules.search.aggregation.sorting import Arrange
 from shoal.node.modules.search.aggregation.values import VALUE_BYTES, Value, size_of
+from shoal.node.modules.search.index.parts import Numbers
 from shoal.plugin import Budget
 
 HIDDEN = b"\0load "
@@ -44,16 +46,18 @@ def _evaluated(expression: Expression, batch: Batch, budget: Budget) -> Iterator
 
 def _of_columns(expression: Expression, batch: Batch, budget: Budget) -> Column | None:
     """Return None where the rules for null, strings or a division by zero may apply."""
-    columns: list[Any] = [batch.columns[name] for name in expression.names]
-    are_numbers = all(type(each) is np.ndarray and not np.isnan(each).any() for each in columns)
-    if expression.of_columns is None or not are_numbers:
+    if expression.of_columns is None:
         return None
+    for name in expression.names:
+        if not isinstance(column := batch.columns[name], np.ndarray) or has_nan(column):
+            return None
     budget.spend(expression.token_count * (CALL_UNITS + len(batch) // (8 * ROWS_PER_UNIT)))
     try:
         with np.errstate(all="raise"):
-            return np.broadcast_to(expression.of_columns(batch.columns), len(batch))
+            results: Numbers = expression.of_columns(batch.columns)
     except FloatingPointError:
         return None
+    return results if np.ndim(results) else np.full(len(batch), results)
 
 
 def _row_by_row(expression: Expression, batch: Batch, budget: Budget) -> Iterator[tuple[Batch, Column]]:
@@ -62,7 +66,7 @@ def _row_by_row(expression: Expression, batch: Batch, budget: Budget) -> Iterato
     results: list[Value] = []
     start = size = 0
     for stop, values in enumerate(rows, 1):
-        result = evaluate(dict(zip(names, values, strict=False)))
+        result = evaluate(dict(zip(names, values, strict=False)), budget)
         results.append(result if result == result else math.nan)  # as one object, so that it forms one group
         size += VALUE_BYTES if type(result) is float else size_of(result)
         if budget.spend(units) or size > _MAX_BYTES_AT_ONCE or stop == len(batch):
@@ -100,7 +104,8 @@ class Filter:
                 yield batch
                 continue
             for piece, results in _evaluated(self.expression, batch, budget):
-                kept = np.flatnonzero(list(map(bool, results)) if isinstance(results, list) else results)
+                truths = np.array(list(map(bool, results))) if isinstance(results, list) else results
+                kept = truths.nonzero()[0]
                 self.passed += len(kept)
                 self.dropped += len(piece) - len(kept)
                 budget.spend(piece.work)

@@ -78,7 +78,7 @@ class Folding(Reducer):
         if not isinstance(column, np.ndarray):
             budget.spend(len(column))
         numbers, is_number = numbers_of(column)
-        if not is_number.all():
+        if np.count_nonzero(is_number) < len(numbers):
             groups, numbers = groups[is_number], numbers[is_number]
         self.merge(groups, self._of_rows(numbers), budget)
 

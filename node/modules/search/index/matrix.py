@@ -75,8 +75,8 @@ class Matrix:
 
     def closest(self, query: Vector, count: int, rows: Ids | None, check: Callable[[], None]) -> Neighbors:
         """Return at least the `count` nearest of these rows, or of all. `check` may raise a timeout."""
-        if rows is not None and len(rows) <= _FEW_ROWS:
-            return self.measured(query, rows, check)
+        if len(self if rows is None else rows) <= _FEW_ROWS:
+            return self.measured(query, np.arange(len(self)) if rows is None else rows, check)
         lowest, highest = self._bounds(query, rows, check)
         limit = np.partition(highest, count - 1)[count - 1] if count < len(highest) else np.inf
         near = (~(lowest > limit)).nonzero()[0]  # a bound that has overflowed is NaN
@@ -90,7 +90,7 @@ class Matrix:
 
     def measured(self, query: Vector, rows: Ids, check: Callable[[], None]) -> Neighbors:
         if self._is_euclidean:
-            distances = self._each(rows, lambda batch: np.square(batch - query).sum(axis=1), check)
+            distances = self._each(rows, lambda batch: np.add.reduce(np.square(batch - query), 1), check)
         else:
             distances = np.fmin(1 - self._each(rows, lambda batch: batch.dot(query), check), np.inf)
         order = distances.argsort(kind="stable")

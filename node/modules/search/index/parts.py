@@ -50,7 +50,9 @@ def distinct(ids: Ids) -> Ids:
 
 
 def grown(column: NDArray[Any], capacity: int, blank: float = 0) -> NDArray[Any]:
-    return np.concatenate((column, np.full(capacity - len(column), blank, column.dtype)))
+    longer = np.empty(capacity, column.dtype)
+    longer[: len(column)], longer[len(column) :] = column, blank
+    return longer
 
 
 def grow_list(column: list[Any], capacity: int) -> None:

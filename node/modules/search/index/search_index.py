@@ -31,7 +31,7 @@ from shoal.node.modules.search.index.text import TextIndex
 from shoal.node.modules.search.index.vectors import VectorIndex
 from shoal.node.modules.search.words import to_number
 from shoal.node.modules.vector_graph import Backlog
-from shoal.plugin import CommandError, HashValue, KeyIndex, Value, key_slot
+from shoal.plugin import Budget, CommandError, HashValue, KeyIndex, Value, key_slot
 
 _DOCUMENT_BYTES = BYTES_OVERHEAD + 110
 
@@ -218,7 +218,7 @@ class SearchIndex(KeyIndex):
             field = self.definition.by_name.get(name)
             row[name] = key if name == b"__key" else document.first(field.path if field else name)
         try:
-            return bool(self._filter.evaluate(row))
+            return bool(self._filter.evaluate(row, Budget()))
         except CommandError:
             return False
 

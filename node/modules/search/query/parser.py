@@ -12,9 +12,10 @@ A method returns None for a part that has only stop words. Such a part is left o
 from __future__ import annotations
 
 import math
-from collections.abc import Container, Mapping
-from dataclasses import replace
+import re
+from collections.abc import Container, Mapping, Sequence
 from functools import lru_cache
+from typing import Any
 
 from shoal.node.modules.search.index.places import METERS, is_on_earth
 from shoal.node.modules.search.index.tokens import lowered, split_words, unescaped
@@ -42,7 +43,7 @@ from shoal.plugin import CommandError
 
 MAX_DEPTH = 128
 
-_ONLY_NEAREST = (b"*=>[", b"(*)=>[")
+_ONLY_WORDS = re.compile(rb"[\w\x80-\xff ]*")
 _MAX_CACHED_BYTES = 256
 _CLOSERS = frozenset((END, b")", b"|"))
 _SHAPE_RELATIONS = (b"WITHIN", b"CONTAINS", b"INTERSECTS", b"DISJOINT")
@@ -50,23 +51,36 @@ _VECTOR_SETTINGS = (b"ef_runtime", b"epsilon", b"hybrid_policy", b"batch_size")
 
 
 def parse_query(
-    text: bytes, dialect: int, parameters: Mapping[bytes, bytes], stop_words: Container[bytes]
+    text: bytes, dialect: int, parameters: Mapping[bytes, bytes], stop_words: frozenset[bytes]
 ) -> Query:
-    if text.startswith(_ONLY_NEAREST) and len(text) <= _MAX_CACHED_BYTES and len(parameters) == 1:
-        ((name, blob),) = parameters.items()
-        if len(name) < len(text) and (node := _usual_nearest(text, dialect, name)) is not None:
-            node = replace(node, blob=blob)
-            return Query(node, [node])
+    """Several requests may share the result, so only a KNN node may be changed."""
+    if len(text) <= _MAX_CACHED_BYTES:
+        if _ONLY_WORDS.fullmatch(text):  # as from a search box, so it seldom repeats
+            words = [Word(word, None) for word in map(lowered, text.split()) if word not in stop_words]
+            return Query(_combined(And, words), [])
+        if DOLLAR not in text:
+            return _usual_query(text, dialect, stop_words)
+        if len(parameters) == text.count(DOLLAR) == 1 and text.find(b"=>") >= 0:
+            ((name, blob),) = parameters.items()
+            if len(name) < len(text) and (node := _usual_nearest(text, dialect, name, stop_words)):
+                node = Similar(**dict[str, Any](vars(node), blob=blob))  # quicker than `replace`
+                return Query(node, [node])
     return _Parser(text, dialect, parameters, stop_words).query()
 
 
 @lru_cache(256)
-def _usual_nearest(text: bytes, dialect: int, name: bytes) -> Similar | None:
-    """An application sends the same KNN query with many vectors. Returns None if more than that may vary."""
+def _usual_query(text: bytes, dialect: int, stop_words: frozenset[bytes]) -> Query:
+    return _Parser(text, dialect, {}, stop_words).query()
+
+
+@lru_cache(256)
+def _usual_nearest(text: bytes, dialect: int, name: bytes, stop_words: frozenset[bytes]) -> Similar | None:
+    """An application sends the same KNN query with many vectors. Returns None for another kind of query."""
     try:
-        return _Parser(text, dialect, {name: b""}, ()).query().similar[0] if text.count(b"$") == 1 else None
+        root = _Parser(text, dialect, {name: b""}, stop_words).query().root
     except CommandError:
         return None
+    return root if isinstance(root, Similar) and root.count is not None else None
 
 
 def circle(field: bytes, longitude: float, latitude: float, radius: float, unit: bytes) -> Circle:
@@ -308,7 +322,7 @@ class _Parser(Scanner):
         self.expect(b"}")
 
 
-def _combined(kind: type[And] | type[Or], nodes: list[Node | None] | list[Word | None]) -> Node | None:
+def _combined(kind: type[And] | type[Or], nodes: Sequence[Node | None]) -> Node | None:
     if len(nodes) == 1:
         return nodes[0]
     children: list[Node] = [node for node in nodes if node is not None]

@@ -37,6 +37,8 @@ def matching_terms(pattern: Pattern, keeps_case: bool, terms: SortedList[bytes])
     has_sigma = not keeps_case and _SIGMA in _with_one_sigma(text)
     if has_sigma:
         text, start = _with_one_sigma(text), _with_one_sigma(start).partition(_SIGMA)[0]
+    elif kind == "PREFIX":
+        return _batches(terms, start)
     select = _selector(kind, text)
     return (
         list(compress(batch, select(list(map(_with_one_sigma, batch)) if has_sigma else batch)))
@@ -68,6 +70,8 @@ def _batches(terms: SortedList[bytes], start: bytes) -> Iterator[list[bytes]]:
     beyond = stem[:-1] + bytes([stem[-1] + 1]) if stem else None
     while batch := list(islice(terms.irange(lowest, beyond, (True, False)), _BATCH)):
         yield batch
+        if len(batch) < _BATCH:
+            return
         lowest = batch[-1] + b"\0"
 
 

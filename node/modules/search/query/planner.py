@@ -15,7 +15,7 @@ from shoal.node.modules.search.index.places import METERS
 from shoal.node.modules.search.index.postings import Postings
 from shoal.node.modules.search.index.search_index import SearchIndex
 from shoal.node.modules.search.index.text import FIELD_BITS, TextField
-from shoal.node.modules.search.index.tokens import STEM_MARK, lowered, stems_of
+from shoal.node.modules.search.index.tokens import MIN_STEMMED_LENGTH, STEM_MARK, lowered, stems_of
 from shoal.node.modules.search.index.vectors import to_vector
 from shoal.node.modules.search.options import Options
 from shoal.node.modules.search.query import nodes, steps
@@ -33,7 +33,8 @@ _NEEDS_INDEXEMPTY = "Use `INDEXEMPTY` in field creation in order to index and qu
 
 def expansions(word: bytes, language: bytes) -> list[bytes]:
     """Return the terms that a word finds: itself, the words with its stem, and that stem as a word."""
-    stem = stems_of(language).stem(word)
+    stems = stems_of(language)
+    stem = stems.stem(word) if len(word) < MIN_STEMMED_LENGTH else stems[word][len(STEM_MARK) :] or word
     return [word, STEM_MARK + stem] if stem == word else [word, STEM_MARK + stem, stem]
 
 

@@ -86,6 +86,8 @@ class Progress:
 
     def for_documents(self, subject: Hashable, index: SearchIndex, ids: Ids, compute: PerDocument) -> Ids:
         notes = self._notes.get(subject)
+        if notes is None and 0 < len(ids) <= self._batch:
+            return np.array(self._computed(compute, ids, False), np.int64)
         results = np.full(len(ids), _UNKNOWN, np.int64) if notes is None else notes.of(ids)
         unknown = (results == _UNKNOWN).nonzero()[0]
         while len(unknown):

@@ -12,7 +12,7 @@ from collections.abc import Mapping
 from shoal.node.modules.search.index.tokens import unescaped
 from shoal.node.modules.search.query.nodes import Fields, Pattern
 from shoal.node.modules.search.words import shown, to_number
-from shoal.plugin import Budget, CommandError
+from shoal.plugin import CommandError
 
 MAX_QUERY_BYTES = 1 << 20
 MAX_TOKENS = 50_000
@@ -20,7 +20,6 @@ MAX_PARAMETER_BYTES = 4 << 20
 """A parameter counts each time that the query uses it."""
 END = b" "
 
-_TOO_MANY_PARAMETER_BYTES = f"The parameters add more than {MAX_PARAMETER_BYTES} bytes to the query"
 _TERM = rb"(?:[\w\x80-\xff]++|\\[\s!-/:-@\[-`{-~])++"
 _NUMBER = rb"[+-]?\d*+\.\d++(?:[eE][+-]?\d++)?|[+-]\d++(?:[eE][+-]?\d++)?|\d++[eE][+-]\d++|[+-](?i:inf)\b"
 _DOUBLE_QUOTED = rb'"(?:[^"\\]++|\\.)*+"'
@@ -54,8 +53,7 @@ class Scanner:
         if len(tokens) > MAX_TOKENS:
             raise CommandError(f"The query has more than {MAX_TOKENS} tokens")
         self._tokens = [*tokens, END, END]
-        self._position = 0
-        self._budget = Budget(size=MAX_PARAMETER_BYTES, error=_TOO_MANY_PARAMETER_BYTES)
+        self._position = self._parameter_bytes = 0
         self.token = self._tokens[0]
 
     def take(self) -> bytes:
@@ -158,7 +156,9 @@ class Scanner:
         value = self._parameters.get(token[1:])
         if value is None:
             raise CommandError(f"No such parameter `{shown(token[1:])}`")
-        self._budget.hold(len(value))
+        self._parameter_bytes += len(value)
+        if self._parameter_bytes > MAX_PARAMETER_BYTES:
+            raise CommandError(f"The parameters add more than {MAX_PARAMETER_BYTES} bytes to the query")
         return value
 
 

@@ -34,6 +34,12 @@ def own_credentials(config: Config) -> tuple[bytes, ...]:
     return tuple(text.encode("utf-8", "surrogateescape") for text in texts if text)
 
 
+def printable(text: str | bytes) -> str:
+    """The start of another node's message, made safe for a log line or a reply."""
+    decoded = text if isinstance(text, str) else text.decode("utf-8", "replace")
+    return "".join(filter(str.isprintable, decoded[:200]))
+
+
 class PeerLink:
     """One connection. Output may be queued before it is established."""
 

@@ -77,7 +77,7 @@ class SlotMigrations:
         self._importers: dict[Job, Importer] = {}
         self._paused_since: dict[Job, int] = {}
         self._lacks_replica_since: dict[Job, int] = {}
-        cluster.on_topology_changed = self.wake
+        cluster.topology_watchers.append(self.wake)
         journal.on_primary_finished = self._snapshots.schedule
         self._discard_unsaved_imports()
         self.wake()
@@ -170,9 +170,13 @@ class SlotMigrations:
 
     # --- advancing ---------------------------------------------------------------------------------
 
+    @property
+    def has_work(self) -> bool:
+        return bool(self.running or self._view.handoffs or not self.journal.is_published)
+
     def wake(self) -> None:
         """Request a call of `advance`, because something has happened that a migration may wait for."""
-        if self.running or self._view.handoffs or not self.journal.is_published:
+        if self.has_work:
             self._context.effects.append(AdvanceMigrations())
 
     def advance(self) -> int | None:

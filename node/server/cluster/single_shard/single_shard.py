@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from functools import partial
+from typing import cast
 
 from shoal.cluster.routing import Refusal, sole_owner, spans_slots
 from shoal.cluster.state.view import ClusterView
@@ -79,8 +80,7 @@ class SingleShard:
 
     def _end_waits_across_slots(self) -> None:
         for session in self._blocked.waiting_for(BlockReason.KEYS):
-            assert isinstance(session.blocked, WaitingForKeys)
-            wait = session.blocked.wait
+            wait = cast(WaitingForKeys, session.blocked).wait
             if spans_slots(wait.keys if wait.destination is None else (*wait.keys, wait.destination)):
                 self._blocked.fail_wait(session, CommandError(Refusal.CROSS_SLOT.value))
 

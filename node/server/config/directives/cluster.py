@@ -2,13 +2,16 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Sequence
 
+from shoal.cluster.settings import Layout, Seed
 from shoal.node.server.config.directive_types import (
     INT_MAX,
     LONG_MAX,
     ULONG_MAX,
     Choice,
+    Directive,
     DirectiveError,
     Integer,
     Memory,
@@ -18,10 +21,15 @@ from shoal.node.server.config.directive_types import (
     YesNo,
 )
 
+BUS_PORT_OFFSET = 10000
 MAX_HOSTNAME_LENGTH = 256
 MIN_SECRET_LENGTH = 16
 _ONE_ADDRESS = "none: clients and nodes are told the same address, cluster-announce-ip"
 _ONE_PORT = "none: clients and nodes are told the same port, cluster-announce-port"
+_match_seed = re.compile(
+    r"(?:\[(?P<ipv6>[0-9A-Fa-f:.]{2,45})\]|(?P<host>[A-Za-z0-9._-]{1,255}))"
+    r":(?P<port>[0-9]{1,5})(?:@(?P<bus_port>[0-9]{1,5}))?"
+).fullmatch
 
 
 def _hostname(name: str) -> None:
@@ -53,14 +61,60 @@ class _Secrets(Words):
         return secrets
 
 
+def parse_seed(text: str) -> Seed:
+    """`HOST:PORT` names a client port. The bus port is 10000 higher, unless `@BUS-PORT` follows."""
+    match = _match_seed(text)
+    if match is None:
+        raise DirectiveError("a seed must be HOST:PORT, [IPV6]:PORT or HOST:PORT@BUS-PORT")
+    port = int(match["port"])
+    bus_port = int(match["bus_port"] or port + BUS_PORT_OFFSET)
+    if not (0 < port < 65536 and 0 < bus_port < 65536):
+        raise DirectiveError("a seed's port and bus port must be between 1 and 65535")
+    return Seed(match["ipv6"] or match["host"], bus_port)
+
+
+class _Seeds(Words):
+    def read(self, args: Sequence[str], current: tuple[str, ...]) -> tuple[str, ...]:
+        seeds = tuple(" ".join(args).split())
+        for seed in seeds:
+            parse_seed(seed)
+        return seeds
+
+
+class _Layout(Directive[Layout | None]):
+    """`cluster-layout <shards> <replicas>`. An empty argument turns it off."""
+
+    is_variadic = True
+
+    def read(self, args: Sequence[str], current: Layout | None) -> Layout | None:
+        if list(args) == [""]:
+            return None
+        match = re.fullmatch(r"([0-9]{1,9}) ([0-9]{1,9})", " ".join(args))
+        if match is None:
+            raise DirectiveError("a layout is two numbers: the shards, and the replicas of each")
+        try:
+            return Layout(int(match[1]), int(match[2])).checked()
+        except ValueError as problem:
+            raise DirectiveError(str(problem)) from None
+
+    def show(self, value: Layout | None) -> str:
+        return "" if value is None else str(value)
+
+    def file_lines(self, value: Layout | None) -> list[str]:
+        return [self.show(value) or '""']
+
+
 class ClusterDirectives:
     """Times are in milliseconds unless the declaration says otherwise."""
 
     cluster_enabled = YesNo(False, mutable=False)
     cluster_config_file = Text("nodes.conf", mutable=False)
-    cluster_node_timeout = Integer(15000, 0, LONG_MAX, cluster_field="node_timeout_ms")
+    cluster_node_timeout = Integer(15000, 0, LONG_MAX, cluster_field="node_timeout_ms", shareable=True)
     cluster_port = Integer(0, 0, 65535, mutable=False)
     cluster_secret = _Secrets((), sensitive=True, origin="shoal")
+    cluster_seeds = _Seeds((), origin="shoal")
+    cluster_layout = _Layout(None, refused_while_loading=True, cluster_field="layout", origin="shoal")
+    cluster_shared_state = YesNo(False, origin="shoal")
     cluster_single_shard = YesNo(False, mutable=False, cluster_field="single_shard", origin="shoal")
     cluster_sentinel_name = Text("mymaster", _sentinel_name, cluster_field="sentinel_name", origin="shoal")
     cluster_sentinel_port = Integer(0, 0, 65535, origin="shoal")
@@ -79,7 +133,7 @@ class ClusterDirectives:
     cluster_announce_bus_port = Integer(0, 0, 65535)
     cluster_announce_hostname = Text("", _hostname, cluster_field="announce_hostname")
     cluster_fast_failover = Choice(
-        "auto", ("auto", "yes", "no"), cluster_field="fast_failover", origin="shoal"
+        "auto", ("auto", "yes", "no"), cluster_field="fast_failover", origin="shoal", shareable=True
     )
     cluster_resolve_hostnames = YesNo(False, cluster_field="resolve_hostnames", origin="shoal")
     cluster_announce_human_nodename = Text(
@@ -92,21 +146,23 @@ class ClusterDirectives:
     cluster_preferred_endpoint_type = Choice(
         "ip", ("ip", "hostname", "unknown-endpoint"), cluster_field="preferred_endpoint_type"
     )
-    cluster_require_full_coverage = YesNo(True, cluster_field="require_full_coverage")
+    cluster_require_full_coverage = YesNo(True, cluster_field="require_full_coverage", shareable=True)
     cluster_replica_validity_factor = Integer(
-        10, alias="cluster-slave-validity-factor", cluster_field="replica_validity_factor"
+        10, alias="cluster-slave-validity-factor", cluster_field="replica_validity_factor", shareable=True
     )
     cluster_replica_no_failover = YesNo(
         False, alias="cluster-slave-no-failover", cluster_field="replica_no_failover"
     )
-    cluster_replicas_vote = YesNo(False, cluster_field="replicas_vote", origin="shoal")
+    cluster_replicas_vote = YesNo(False, cluster_field="replicas_vote", origin="shoal", shareable=True)
     cluster_witness = YesNo(False, mutable=False, cluster_field="witness", origin="shoal")
     cluster_durable_replicas = Integer(0, 0, 16, cluster_field="durable_replicas", origin="shoal")
-    cluster_durable_linearizable_reads = YesNo(False, origin="shoal")
-    cluster_migration_barrier = Integer(1, cluster_field="migration_barrier")
-    cluster_allow_replica_migration = YesNo(True, cluster_field="allow_replica_migration")
-    cluster_allow_reads_when_down = YesNo(False, cluster_field="allow_reads_when_down")
-    cluster_allow_pubsubshard_when_down = YesNo(True, cluster_field="allow_pubsubshard_when_down")
+    cluster_durable_linearizable_reads = YesNo(False, origin="shoal", shareable=True)
+    cluster_migration_barrier = Integer(1, cluster_field="migration_barrier", shareable=True)
+    cluster_allow_replica_migration = YesNo(True, cluster_field="allow_replica_migration", shareable=True)
+    cluster_allow_reads_when_down = YesNo(False, cluster_field="allow_reads_when_down", shareable=True)
+    cluster_allow_pubsubshard_when_down = YesNo(
+        True, cluster_field="allow_pubsubshard_when_down", shareable=True
+    )
     cluster_migrate_ahead = YesNo(
         True, caveat="none: MIGRATE moves only the keys that it names", origin="shoal"
     )

@@ -30,7 +30,7 @@ class NetworkDirectives:
     unixsocketperm = Octal(0, 0, 0o777, mutable=False)
     unixsocketgroup = Text(mutable=False, origin="newer")
     tcp_backlog = Integer(511, mutable=False)
-    tcp_keepalive = Integer(300)
+    tcp_keepalive = Integer(300, shareable=True)
     bind_source_addr = Text()
     protected_mode = YesNo(True)
     socket_mark_id = Integer(0, 0, UINT_MAX, mutable=False, caveat="none: sockets are not marked")
@@ -40,21 +40,22 @@ class NetworkDirectives:
     rdma_rx_size = Integer(1 << 20, 64 << 10, 16 << 20, mutable=False, caveat=_NO_RDMA, origin="newer")
     rdma_completion_vector = Integer(-1, -1, 1024, mutable=False, caveat=_NO_RDMA, origin="newer")
 
-    maxclients = Integer(10000, 1, UINT_MAX)
+    maxclients = Integer(10000, 1, UINT_MAX, shareable=True)
     max_new_connections_per_cycle = Integer(10, 1, 1000, origin="newer")
     max_new_tls_connections_per_cycle = Integer(1, 1, 1000, origin="newer")
-    timeout = Integer(0)
+    timeout = Integer(0, shareable=True)
     client_output_buffer_limit = OutputBufferLimits(
         {
             "normal": BufferLimit(0, 0, 0),
             "replica": BufferLimit(256 << 20, 64 << 20, 60),
             "pubsub": BufferLimit(32 << 20, 8 << 20, 60),
-        }
+        },
+        shareable=True,
     )
-    client_query_buffer_limit = Memory(1 << 30, 1 << 20, LONG_MAX)
-    proto_max_bulk_len = Memory(MAX_BULK_BYTES, LOWEST_MAX_BULK_BYTES, LONG_MAX)
-    maxmemory_clients = MemoryOrPercent(0, 0, LONG_MAX)
-    tracking_table_max_keys = Integer(1_000_000, 0, LONG_MAX)
+    client_query_buffer_limit = Memory(1 << 30, 1 << 20, LONG_MAX, shareable=True)
+    proto_max_bulk_len = Memory(MAX_BULK_BYTES, LOWEST_MAX_BULK_BYTES, LONG_MAX, shareable=True)
+    maxmemory_clients = MemoryOrPercent(0, 0, LONG_MAX, shareable=True)
+    tracking_table_max_keys = Integer(1_000_000, 0, LONG_MAX, shareable=True)
     io_threads = Integer(1, 1, 128, mutable=False, caveat=_NO_THREADS)
     io_threads_do_reads = YesNo(False, mutable=False, caveat=_NO_THREADS)
     events_per_io_thread = Integer(2, hidden=True, caveat=_NO_THREADS, origin="newer")
@@ -62,7 +63,7 @@ class NetworkDirectives:
 
     requirepass = Text(sensitive=True)
     aclfile = Text(mutable=False)
-    acllog_max_len = Integer(128, 0, LONG_MAX)
+    acllog_max_len = Integer(128, 0, LONG_MAX, shareable=True)
     acl_pubsub_default = Choice("resetchannels", ("allchannels", "resetchannels"))
     enable_protected_configs = Choice("no", ("no", "yes", "local"), mutable=False)
     enable_debug_command = Choice("no", ("no", "yes", "local"), mutable=False)

@@ -40,7 +40,7 @@ class WorkingDirectory(Text):
 class PersistenceDirectives:
     dir = WorkingDirectory(".", protected=True, refused_while_loading=True)
     dbfilename = Text("dump.rdb", _dbfilename, protected=True)
-    save = SavePoints(((3600, 1), (300, 100), (60, 10000)))
+    save = SavePoints(((3600, 1), (300, 100), (60, 10000)), shareable=True)
     rdbchecksum = YesNo(True, mutable=False)
     rdbcompression = YesNo(True, caveat="for files, and where python-lzf is installed")
     rdb_version_check = Choice(
@@ -53,7 +53,7 @@ class PersistenceDirectives:
     rdb_listpack_format = Choice("padded", ("padded", "minimal"), origin="shoal")
     rdb_del_sync_files = YesNo(False)
     rdb_save_incremental_fsync = YesNo(True)
-    stop_writes_on_bgsave_error = YesNo(True)
+    stop_writes_on_bgsave_error = YesNo(True, shareable=True)
     sanitize_dump_payload = Choice(
         "no",
         ("no", "yes", "clients"),
@@ -76,14 +76,14 @@ class PersistenceDirectives:
     appenddirname = Text(
         "appendonlydir", lambda name: _file_name(name, "appenddirname", "dirname"), mutable=False
     )
-    appendfsync = Choice("everysec", ("everysec", "always", "no"))
-    no_appendfsync_on_rewrite = YesNo(False)
-    auto_aof_rewrite_percentage = Integer(100)
-    auto_aof_rewrite_min_size = Memory(64 << 20, 0, LONG_MAX)
+    appendfsync = Choice("everysec", ("everysec", "always", "no"), shareable=True)
+    no_appendfsync_on_rewrite = YesNo(False, shareable=True)
+    auto_aof_rewrite_percentage = Integer(100, shareable=True)
+    auto_aof_rewrite_min_size = Memory(64 << 20, 0, LONG_MAX, shareable=True)
     aof_load_truncated = YesNo(True)
     aof_use_rdb_preamble = YesNo(True)
     aof_timestamp_enabled = YesNo(False)
     aof_disable_auto_gc = YesNo(False)
     aof_rewrite_incremental_fsync = YesNo(True)
 
-    shutdown_timeout = Integer(10)
+    shutdown_timeout = Integer(10, shareable=True)

@@ -74,7 +74,7 @@ class ProcessDirectives:
     watchdog_period = Integer(0, hidden=True, caveat="none: see latency-monitor-threshold instead")
 
     hide_user_data_from_log = YesNo(False, caveat="none: what clients store is not logged", origin="newer")
-    loglevel = Choice("notice", ("debug", "verbose", "notice", "warning", "nothing"))
+    loglevel = Choice("notice", ("debug", "verbose", "notice", "warning", "nothing"), shareable=True)
     logfile = Text(mutable=False)
     log_format = Choice("legacy", ("legacy", "logfmt", "json"), origin="newer")
     log_timestamp_format = Choice("legacy", ("legacy", "iso8601", "milliseconds"), origin="newer")
@@ -83,22 +83,22 @@ class ProcessDirectives:
     syslog_facility = Choice("local0", _FACILITIES, mutable=False, caveat=_NO_SYSLOG)
 
     slowlog_log_slower_than = Integer(
-        10000, -1, LONG_MAX, alias="commandlog-execution-slower-than", origin="newer alias"
+        10000, -1, LONG_MAX, alias="commandlog-execution-slower-than", origin="newer alias", shareable=True
     )
     slowlog_max_len = Integer(
-        128, 0, LONG_MAX, alias="commandlog-slow-execution-max-len", origin="newer alias"
+        128, 0, LONG_MAX, alias="commandlog-slow-execution-max-len", origin="newer alias", shareable=True
     )
-    commandlog_request_larger_than = Integer(1 << 20, -1, LONG_MAX, origin="newer")
-    commandlog_large_request_max_len = Integer(128, 0, LONG_MAX, origin="newer")
-    commandlog_reply_larger_than = Integer(1 << 20, -1, LONG_MAX, origin="newer")
-    commandlog_large_reply_max_len = Integer(128, 0, LONG_MAX, origin="newer")
+    commandlog_request_larger_than = Integer(1 << 20, -1, LONG_MAX, origin="newer", shareable=True)
+    commandlog_large_request_max_len = Integer(128, 0, LONG_MAX, origin="newer", shareable=True)
+    commandlog_reply_larger_than = Integer(1 << 20, -1, LONG_MAX, origin="newer", shareable=True)
+    commandlog_large_reply_max_len = Integer(128, 0, LONG_MAX, origin="newer", shareable=True)
     hotkeys_top_k = Integer(16, 0, 1000, origin="newer")
     hotkeys_sampling_percentage = Integer(1, 1, 100, origin="newer")
     hotkeys_window_seconds = Integer(1, 1, 3600, origin="newer")
-    latency_monitor_threshold = Integer(0, 0, LONG_MAX)
-    latency_tracking = YesNo(True)
+    latency_monitor_threshold = Integer(0, 0, LONG_MAX, shareable=True)
+    latency_tracking = YesNo(True, shareable=True)
     latency_tracking_info_percentiles = Percentiles((50.0, 99.0, 99.9))
-    busy_reply_threshold = Integer(5000, 0, LONG_MAX, alias="lua-time-limit")
+    busy_reply_threshold = Integer(5000, 0, LONG_MAX, alias="lua-time-limit", shareable=True)
     extended_redis_compatibility = YesNo(
         False, caveat="none: clients always see Redis's name and version", origin="newer"
     )

@@ -7,6 +7,7 @@ import pytest
 from shoal.node.commands.call import Call
 from tests.unit.allocations import traced
 from tests.unit.commands.client import Client
+from tests.unit.server.client import World
 
 
 @pytest.mark.parametrize("is_primary", [True, False])
@@ -55,3 +56,16 @@ def test_in_a_cluster_a_stored_result_of_patterns_is_propagated_as_a_list(
     client("SET {a}name1 one")
     assert client("SORT {a}items GET {a}name* GET # STORE {a}stored") == 4
     assert client.sent == ["DEL {a}stored", "RPUSH {a}stored one 1  2"]
+
+
+@pytest.mark.parametrize("has_monitors", [False, True], ids=["any handler", "in Python"])
+@pytest.mark.parametrize(
+    "ordered", [["-1", "", "1"], ["-0", "0", "2", "10"], ["01", "1", " 2", "3\0x"], ["1", "1.5", "inf"]]
+)
+def test_elements_sort_by_number_and_then_by_bytes(ordered, has_monitors):
+    client = World().client()
+    client.server.gates.has_monitors = has_monitors
+    client("RPUSH", "list", *reversed(ordered))
+    assert client("SORT", "list") == ordered
+    client("RPUSH", "list", "1,2")
+    assert client("SORT", "list") == "ERR One or more scores can't be converted into double"

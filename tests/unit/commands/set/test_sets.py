@@ -124,6 +124,10 @@ def test_algebra_of_large_sets_matches_python_sets(sets: list[set[bytes]]) -> No
         check_algebra(sets)
 
 
+def test_an_intersection_of_very_many_keys_does_not_overflow_the_stack() -> None:
+    assert list(intersection([SetValue.of([b"a"])] * 400_000)) == [b"a"]
+
+
 def check_algebra(sets: list[set[bytes]]) -> None:
     values = [SetValue.of(members) for members in sets]
     assert union(values) == set[bytes]().union(*sets)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from itertools import pairwise
+from random import Random
 
 import pytest
 from hypothesis import given
@@ -12,6 +13,7 @@ from shoal.node.dataset.algorithms.common_subsequence import longest_common_subs
 from shoal.node.resp.limits import MAX_BULK_BYTES
 from tests.differential.comparison import Command
 from tests.differential.executor import LocalServer
+from tests.unit.server.client import World
 
 TOO_LONG = ("error", "ERR string exceeds maximum allowed size (proto-max-bulk-len)")
 BAD_OFFSET = ("error", "ERR bit offset is not an integer or out of range")
@@ -85,3 +87,14 @@ def table_length(first: bytes, second: bytes) -> int:
         for column, other in enumerate(second):
             row.append(above[column] + 1 if byte == other else max(above[column + 1], row[column]))
     return row[-1]
+
+
+def test_lcs_replies_with_the_runs_that_it_lists() -> None:
+    """The compiled version works in words of 64 bits, and leaves IDX to Python."""
+    client, rng = World().client(), Random(1)
+    for _ in range(150):
+        sizes = rng.choices([0, 1, 63, 64, 65, 128, 200, 511, 512], k=2)
+        first, second = ("".join(rng.choices("abcdefgh"[: rng.choice([1, 2, 8])], k=size)) for size in sizes)
+        client("MSET", "a", first, "b", second)
+        runs = reversed(client("LCS", "a", "b", "IDX")[1])
+        assert client("LCS", "a", "b") == "".join(first[start : end + 1] for (start, end), _ in runs)

@@ -31,6 +31,8 @@ def test_copies_that_change_at_random_match_their_models(monkeypatch, seed):
             assert list(mapping.items()) == sorted(model.items())
             assert mapping.get(low) == model.get(low)
             assert list(mapping.irange(low, high)) == [key for key in sorted(model) if low <= key <= high]
+            wanted = [key for key in sorted(model) if key >= low][: high // 4]
+            assert mapping.items_from(low, high // 4) == (wanted, [model[key] for key in wanted])
             values = [None, *(model[key] for key in sorted(model)), None]
             through_low = sum(key <= low for key in model)
             assert [mapping.at_or_before(low), mapping.after(low)] == values[through_low : through_low + 2]

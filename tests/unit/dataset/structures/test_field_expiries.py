@@ -5,9 +5,15 @@ from random import Random
 
 import pytest
 
-from shoal.node.dataset.structures import field_expiries
-from shoal.node.dataset.structures.field_expiries import FieldExpiries
+from shoal.node.implementation import IS_COMPILED
 from tests.unit.allocations import traced
+
+if IS_COMPILED:
+    from shoal.node.dataset.native import field_expiries
+else:
+    from shoal.node.dataset.structures import field_expiries
+
+FieldExpiries = field_expiries.FieldExpiries
 
 
 @pytest.mark.parametrize("seed", range(5))
@@ -15,19 +21,24 @@ def test_copies_that_change_at_random_match_their_models(monkeypatch, seed):
     monkeypatch.setattr(field_expiries, "MAX_FIELDS_IN_ONE_HEAP", 8)
     monkeypatch.setattr(field_expiries, "PARTS", 4)
     random = Random(seed)
-    copies = [(FieldExpiries(), {})]
+    copies, listed = [(FieldExpiries(), {})], {}  # the time at which an index would list each
     for _ in range(800):
         expiries, model = random.choice(copies)
         field, at_ms, action = b"%d" % random.randrange(30), random.randrange(40), random.random()
         if action < 0.05:
             copies = [*copies[-2:], (expiries.copy(), model.copy())]
+            listed[copies[-1][0]] = copies[-1][0].next_ms() if model else 99
         elif action < 0.55:
-            expiries.set(field, at_ms)
+            is_earlier = at_ms < min(model.values(), default=at_ms + 1)
+            assert expiries.set(field, at_ms) or not is_earlier or at_ms >= listed.get(expiries, at_ms + 1)
+            listed[expiries] = min(at_ms, listed.get(expiries, at_ms))
             model[field] = at_ms
         elif action < 0.75:
             assert expiries.discard(field) == (model.pop(field, None) is not None)
         elif action < 0.85:
             assert expiries.next_ms() == min(model.values(), default=None)
+            listed[expiries] = min(model.values(), default=99)
+            assert expiries.has_due(at_ms) == (listed[expiries] <= at_ms)
         elif (earliest := min(model.values(), default=at_ms + 1)) <= at_ms:
             assert model.pop(expiries.pop_due(at_ms)) == earliest
         else:

@@ -126,6 +126,54 @@ def test_the_size_is_close_to_what_is_allocated_and_all_of_it_is_freed(build, ch
     assert left < 1000
 
 
+def restored(size: int) -> SortedSet:
+    return SortedSet.restored([*map(element, range(size))], range(size))
+
+
+@pytest.mark.parametrize("build", [a_list, restored])
+def test_building_a_value_without_memory_fails_cleanly(build) -> None:
+    allocator, expected = pytest.importorskip("_testcapi"), list(build(150))
+    for failing in range(0, 700, 3):
+        value = None
+        allocator.set_nomemory(failing, failing + 1)
+        try:
+            value = build(150)
+        except MemoryError:
+            pass
+        finally:
+            allocator.remove_mem_hooks()
+        if value is not None:
+            value.check()
+            assert list(value) == expected
+
+
+@pytest.mark.parametrize("size", [0, 1, 2, 128, 129, 1100, 40_000])
+@pytest.mark.parametrize("order", ["ascending", "descending", "shuffled"])
+def test_a_sorted_set_is_restored_from_any_order(size: int, order: str) -> None:
+    pairs = sorted(
+        (number // 3 - 5.0, b"%d" % number if number % 7 else element(number)) for number in range(size)
+    )
+    given = pairs[::-1] if order == "descending" else pairs[:]
+    if order == "shuffled":
+        Random(1).shuffle(given)
+    value = SortedSet.restored([member for _, member in given], [score for score, _ in given])
+    value.check()
+    assert list(value) == pairs
+
+
+def test_members_with_the_same_hash_are_all_in_the_index() -> None:
+    """Among this many, about nine pairs have the same 31 bits."""
+    members = [b"m%d" % number for number in range(200_000)]
+    value = SortedSet.restored(members, range(len(members)))
+    assert [*map(value.scores.get, members)] == [*range(len(members))]
+
+
+@pytest.mark.parametrize("size", [2, 128, 129, 1000])
+def test_a_restored_member_that_repeats_counts_once(size: int) -> None:
+    value = SortedSet.restored([*map(element, range(size - 1)), element(0)], range(size))
+    assert len(value) == size - 1
+
+
 def test_a_list_shares_a_long_element_with_its_caller() -> None:
     text = bytes(1000)
     references = getrefcount(text)

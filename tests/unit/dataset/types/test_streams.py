@@ -7,7 +7,7 @@ from hypothesis import example, given, settings
 from hypothesis import strategies as st
 
 from shoal.node.dataset.structures.chunked_map import ChunkedMap
-from shoal.node.dataset.structures.listpack import encode_text, text_at
+from shoal.node.dataset.structures.listpack import encode_text, entries_at, text_at
 from shoal.node.dataset.types.stream_append import NodeFiller, NodeLimits, Pairs
 from shoal.node.dataset.types.stream_ids import (
     MAX_ID,
@@ -265,13 +265,12 @@ def test_an_approximate_trim_drops_whole_nodes_up_to_its_limit():
 
 def test_only_requested_entries_are_decoded(monkeypatch):
     stream, unpacked = filled(100_000, NodeLimits()), []
-    real = StreamNode.entries
 
-    def counted(node, start, stop):
-        unpacked.extend(range(start, stop))
-        return real(node, start, stop)
+    def counted(packed, offsets, *rest):
+        unpacked.extend(offsets)
+        return entries_at(packed, offsets, *rest)
 
-    monkeypatch.setattr(StreamNode, "entries", counted)
+    monkeypatch.setattr(f"{StreamNode.__module__}.entries_at", counted)
     start = make_id(77_777, 0)
     assert stream.read(start, count=1)[0][0] == start
     assert stream.read_backwards(0, start, 1)[0][0] == start

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import socket
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 
 import pytest
 import trio
@@ -25,10 +25,14 @@ class RecordingHandler:
 
     def __init__(self) -> None:
         self.events: list[Event] = []
-        self.dropped = 0
+        self.dropped = self.turns = 0
 
     def cluster_event(self, event: Event) -> None:
         self.events.append(event)
+
+    def publishes_received(self, events: Iterable[MessageReceived]) -> None:
+        self.events += events
+        self.turns += 1
 
     def count_link_over_limit(self) -> None:
         self.dropped += 1
@@ -120,3 +124,31 @@ async def test_the_oldest_unknown_peer_is_closed_at_the_limit_but_no_member(
                 member_link, oldest, second, third = bus.links
                 await until(lambda: oldest not in bus.links)
                 assert list(bus.links) == [member_link, second, third]
+
+
+async def test_publishes_that_arrive_together_share_a_turn_and_keep_their_order() -> None:
+    async with trio.open_nursery() as nursery:
+        handler = RecordingHandler()
+        bus = Bus(handler, nursery)
+        light = [encode(Publish(None, b"channel", b"%d" % number)) for number in range(4)]
+        packets = [*light[:2], from_node(MEMBER, 0), *light[2:]]
+        with accept(bus) as member:
+            (link,) = bus.links
+            member.sendall(b"".join(packets) + b"no packet")
+            await until(lambda: LinkClosed(link) in handler.events)
+        assert [
+            encode(event.message) for event in handler.events if isinstance(event, MessageReceived)
+        ] == packets
+        assert handler.turns == 2
+
+
+async def test_each_link_gets_its_own_messages_of_a_batch_in_order() -> None:
+    async with trio.open_nursery() as nursery:
+        bus = Bus(RecordingHandler(), nursery)
+        one, two = Publish(None, b"channel", b"1"), Publish(None, b"channel", b"2", sharded=True)
+        with accept(bus) as replica, accept(bus) as other:
+            first, second = bus.links
+            await until(lambda: all(link.socket for link in bus.links.values()))
+            bus.send_all([Send(first, one), Send(second, one), Send(99, one), Send(first, two)])
+            assert replica.recv(1000) == encode(one) + encode(two)
+            assert other.recv(1000) == encode(one)

@@ -1,5 +1,6 @@
 """The sections and counters of INFO."""
 
+from shoal.node.resp.writer import encode_command
 from shoal.node.server.commands.info_sections import human_bytes
 from shoal.node.server.jobs.memory_usage import EMPTY_SERVER_BYTES
 from shoal.node.server.state.host import NoHost, ProcessFacts
@@ -83,7 +84,10 @@ def test_each_database_with_keys_is_listed_with_its_mean_time_to_live() -> None:
 
 class BigHost(NoHost):
     def facts(self) -> ProcessFacts:
-        return ProcessFacts(process_id=42, resident_bytes=6 << 20)
+        return ProcessFacts(process_id=42)
+
+    def resident_bytes(self) -> int:
+        return 6 << 20
 
 
 def test_memory_fields_come_from_the_count_and_the_host() -> None:
@@ -104,3 +108,47 @@ def test_memory_fields_come_from_the_count_and_the_host() -> None:
 
 def test_human_bytes_chooses_a_unit() -> None:
     assert [human_bytes(size) for size in (5, 1536, 5 << 30)] == ["5B", "1.50K", "5.00G"]
+
+
+def test_an_error_code_of_a_script_cannot_break_its_line() -> None:
+    client = World().client()
+    client("EVAL", "return {err=ARGV[1]}", 0, "A:b#c made up")
+    client.server.statistics.error_counts["X\r\nrole:slave"] += 1
+    found = info(client, "errorstats")
+    assert found == {"errorstat_A_b_c": "count=1", "errorstat_X__role_slave": "count=1"}
+
+
+def test_the_mean_ttl_holds_for_the_largest_ttls_and_for_few_keys_among_many() -> None:
+    client = World().client()
+    client("MSET", *range(2000))
+    for key in ("a", "b", "c"):
+        client("SET", key, 1, "PX", 1 << 62)
+    assert info(client, "keyspace") == {"db0": f"keys=1003,expires=3,avg_ttl={1 << 62}"}
+
+
+def test_denials_are_counted_under_their_reason() -> None:
+    client = World().client()
+    client("ACL", "SETUSER", "ann", "on", "nopass", "+info", "+get", "+config")
+    client("AUTH", "ann", "any")
+    client("CONFIG", "RESETSTAT")
+    for count, command in enumerate(["AUTH nobody any", "DBSIZE", "GET k"], start=1):
+        for _ in range(count):
+            client(*command.split())
+    found = info(client, "stats")
+    counts = [found[f"acl_access_denied_{reason}"] for reason in ("channel", "auth", "cmd", "key")]
+    assert counts == ["0", "1", "2", "3"]
+
+
+def test_info_sees_the_commands_before_it_in_the_same_read() -> None:
+    client = World().client()
+    commands = [line.encode().split() for line in ("SET k v", "GET k", "GET j", "INFO all")]
+    request = b"".join(map(encode_command, commands)) * 2
+    client.send(request)
+    for count, text in enumerate(client.received()[3::4], start=1):
+        found = fields(text)
+        assert (found["keyspace_hits"], found["keyspace_misses"]) == (str(count), str(count))
+        assert found["total_commands_processed"] == str(4 * count - 1)
+        assert found["total_net_input_bytes"] == str(len(request))
+        assert found["cmdstat_get"].startswith(f"calls={2 * count},")
+        assert found["rdb_changes_since_last_save"] == str(count)
+    assert count == 2

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from shoal.node.server.commands.info_constants import CONSTANTS, constant_fields
+from shoal.node.server.commands.info_constants import CONSTANTS
 from shoal.node.server.commands.info_sections import SECTIONS, info_text
 from tests.unit.server.client import World, fields
 
@@ -68,8 +68,9 @@ def test_every_redis_field_is_present() -> None:
 
 def test_no_field_appears_twice() -> None:
     server = World().server
-    for section, facts in SECTIONS.items():
-        names = [name for name, _ in [*facts(server), *constant_fields(section)] if name != "module"]
+    for section in SECTIONS:
+        lines = info_text(server, [section]).splitlines()
+        names = [line.partition(":")[0] for line in lines if not line.startswith("module:")]
         assert len(names) == len(set(names)), section
 
 

@@ -4,7 +4,7 @@ from typing import Any
 
 import pytest
 
-from shoal.node.server.monitoring.latency import percentile_us
+from shoal.node.server.monitoring.latency import percentiles_us
 from tests.unit.server.client import World
 
 
@@ -125,12 +125,7 @@ def test_distributions_by_command_and_by_container() -> None:
 def test_a_percentile_is_the_upper_bound_of_its_bucket() -> None:
     histogram = [0] * 64
     histogram[3], histogram[10] = 99, 1
-    assert (percentile_us(histogram, 50), percentile_us(histogram, 99), percentile_us(histogram, 99.9)) == (
-        8.0,
-        8.0,
-        1024.0,
-    )
-    assert percentile_us([0] * 64, 50) == 0.0
+    assert percentiles_us(histogram, [0, 50, 99, 99.9, 100]) == (8, 8, 8, 1024, 1024)
 
 
 def test_slow_active_expiry_is_recorded_as_a_latency_spike() -> None:

@@ -1,0 +1,1 @@
+"""A cluster that keeps its own layout, with `cluster-seeds` and `cluster-layout`."""

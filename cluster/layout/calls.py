@@ -1,0 +1,168 @@
+"""Calls: how nodes that may not know each other exchange cards.
+
+A seed is a name, and the name may lead to any number of nodes: late, only in part, or wrongly. So a node
+sends no MEET there. It opens a link that carries nothing but cards, and each card is answered with one. The
+rules in founding.py and joining.py choose the addresses, and act on the cards.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Set as AbstractSet
+
+from shoal.cluster.bus.messages import Header, Module
+from shoal.cluster.effects import CloseLink, Connect
+from shoal.cluster.events import HostnameResolved, LinkClosed
+from shoal.cluster.membership import links, newcomer
+from shoal.cluster.settings import Seed
+from shoal.cluster.state.context import Context
+from shoal.cluster.state.founding_plans import Seat
+from shoal.cluster.state.names import bus_address
+from shoal.cluster.state.seeking import ANSWER, CALL, MODULE_ID, Call, Card, Peer, Standing
+from shoal.cluster.state.view import ClusterView, Link
+
+REPEAT_MS = 500
+LEAD_MS = 5000
+"""How long an address counts after a name has stopped giving it. Some name servers give a part each time."""
+DIALS_PER_TICK = 4
+"""Most nodes find one with a smaller id in their first few calls, and need no more (see founding.py)."""
+
+
+# This node's card
+
+
+def is_alone(view: ClusterView) -> bool:
+    return len(view.nodes) == 1 and not view.myself.slot_count
+
+
+def standing(context: Context) -> Standing:
+    if why_aside(context):
+        return Standing.ASIDE
+    if context.view.charter is None:
+        return Standing.EMPTY
+    return Standing.JOINING if is_alone(context.view) else Standing.MEMBER
+
+
+def why_aside(context: Context) -> str:
+    view, settings = context.view, context.settings
+    if not is_alone(view):
+        if view.charter is None:
+            return "it is in a cluster that has no cluster-layout"
+        return "" if settings.seeds or settings.keeps_layout else "it lacks cluster-seeds"
+    if not settings.seeds:
+        return "it lacks cluster-seeds"
+    return "it was reset with CLUSTER RESET SOFT" if view.was_reset else newcomer.what_it_would_lose(context)
+
+
+def own_card(context: Context) -> Card:
+    state, ours = context.seeking, standing(context)
+    is_resolved = ours is Standing.EMPTY and not unresolved(context)
+    return Card(
+        ours,
+        context.view.charter,
+        context.settings.layout,
+        context.myself.zone,
+        context.settings.witness,
+        addresses(context) if is_resolved else None,
+        context.view.promises,
+        state.proposal,
+        why_aside(context) or state.obstacle,
+    )
+
+
+def seat_of(header: Header, ip: str) -> Seat:
+    """`ip` is used unless the sender announces an address."""
+    return Seat(
+        header.sender, header.ip or bus_address(ip), header.port, header.bus_port, header.secondary_port
+    )
+
+
+# Addresses
+
+
+def on_resolved(context: Context, event: HostnameResolved) -> None:
+    """A name may give two addresses of each node, which need not listen on both. Like links, take IPv4."""
+    usable = [ip for ip in event.addresses if bus_address(ip)]
+    ips = tuple(ip for ip in usable if ":" not in ip) or tuple(usable)
+    for seed in context.settings.seeds:
+        if seed.host == event.hostname:
+            context.seeking.resolved[seed.host] = ips
+            for ip in ips:
+                add_lead(context, Seed(ip, seed.bus_port))
+
+
+def add_lead(context: Context, address: Seed) -> None:
+    leads = context.seeking.leads
+    if address not in leads:
+        for old in [old for old, seen_ms in leads.items() if context.now_ms - seen_ms > LEAD_MS]:
+            del leads[old]
+    leads[address] = context.now_ms
+
+
+def addresses(context: Context) -> frozenset[Seed]:
+    """What the seeds resolve to, and the recent leads."""
+    state, seeds = context.seeking, context.settings.seeds
+    named = {Seed(ip, seed.bus_port) for seed in seeds for ip in state.resolved.get(seed.host, ())}
+    return frozenset(named).union(each for each, at in state.leads.items() if context.now_ms - at <= LEAD_MS)
+
+
+def unresolved(context: Context) -> list[str]:
+    return [seed.host for seed in context.settings.seeds if not context.seeking.resolved.get(seed.host)]
+
+
+# Calling
+
+
+def peers(context: Context) -> dict[Seed, Peer]:
+    """The nodes that answer, by the address that we call. A seed may lead to this node too."""
+    return {address: call.peer for address, call in context.seeking.calls.items() if call.peer is not None}
+
+
+def keep_calling(context: Context, wanted: AbstractSet[Seed]) -> None:
+    """Call exactly these addresses. Runs in each tick."""
+    calls, now_ms = context.seeking.calls, context.now_ms
+    for address in sorted(calls.keys() - wanted):
+        _hang_up(context, calls.pop(address))
+    if not wanted:
+        return
+    card, due = own_card(context), []
+    for address in sorted(wanted):
+        call = calls.setdefault(address, Call())
+        link = context.view.links.get(call.link)
+        if link is None or now_ms - call.heard_ms > links.handshake_timeout_ms(context):
+            _hang_up(context, call)
+            due += [address] if now_ms >= call.dialed_ms + REPEAT_MS else []
+        elif link.connected and (card != call.sent or now_ms >= call.sent_ms + REPEAT_MS):
+            call.sent, call.sent_ms = card, now_ms
+            context.send(link, Module(context.header(), MODULE_ID, CALL, card.encode()))
+    context.rng.shuffle(due)
+    for address in sorted(due, key=lambda address: calls[address].dialed_ms)[:DIALS_PER_TICK]:
+        _dial(context, address, calls[address])
+
+
+def _dial(context: Context, address: Seed, call: Call) -> None:
+    context.last_link += 1
+    call.link, call.dialed_ms, call.heard_ms = context.last_link, context.now_ms, context.now_ms
+    context.view.links[call.link] = Link(call.link, None, context.now_ms)
+    context.emit(Connect(call.link, "", *address))
+
+
+def _hang_up(context: Context, call: Call) -> None:
+    call.peer = call.sent = None
+    if context.view.links.pop(call.link, None) is not None:
+        context.emit(CloseLink(call.link))
+
+
+def on_closed(context: Context, event: LinkClosed) -> None:
+    for call in context.seeking.calls.values():
+        if call.link == event.link:
+            call.peer, call.error = None, event.error
+
+
+def record_answer(context: Context, link: Link, peer: Peer) -> None:
+    for call in context.seeking.calls.values():
+        if call.link == link.id:
+            call.peer, call.heard_ms, call.error = peer, context.now_ms, ""
+
+
+def answer(context: Context, link: Link) -> None:
+    context.send(link, Module(context.header(), MODULE_ID, ANSWER, own_card(context).encode()))

@@ -1,0 +1,127 @@
+"""The layout in force: one value for the cluster, however many directives its nodes have.
+
+How it arises: each node has `cluster-layout` in its own configuration. Those differ during a rolling restart,
+after CONFIG SET, and when a new node starts from an old template.
+Why it matters: nodes that kept different layouts would add and drain the same shard for ever.
+The rule: the layout is part of the charter, which has a version. Every node adopts and saves the greatest one
+that it sees. Only an operator's *change* writes a new version: CONFIG SET on a member, or a member's restart
+with a directive that it has not had before. A restarted member first hears from a majority, so that its
+version is the greatest.
+"""
+
+from __future__ import annotations
+
+from shoal.cluster.bus.messages import Module
+from shoal.cluster.effects import Level
+from shoal.cluster.layout import calls
+from shoal.cluster.settings import Layout
+from shoal.cluster.slot_sets import ALL_SLOTS
+from shoal.cluster.state.charter import MODULE_ID, Charter, Notice
+from shoal.cluster.state.context import Context
+from shoal.cluster.state.markers import Term
+from shoal.cluster.state.term_state import QUESTION, REPORT
+from shoal.cluster.state.view import Link, Node
+
+ASK_EVERY_MS = 1000
+
+
+# Changing the layout
+
+
+def start(context: Context) -> None:
+    view, layout = context.view, context.settings.layout
+    if layout is not None and (calls.is_alone(view) or layout in view.started_with):
+        _remember(context, (layout,))
+    else:
+        context.seeking.new_directive = layout
+
+
+def on_rewritten(context: Context, layout: Layout) -> None:
+    """CONFIG REWRITE has put the layout in force into the file. To start with that is no change either."""
+    _remember(context, (*context.view.started_with[:1], layout))
+
+
+def on_set(context: Context, layout: Layout) -> None:
+    """CONFIG SET. It overrides a new directive that still waits for a majority."""
+    if not calls.is_alone(context.view):
+        _put_in_force(context, layout)
+
+
+def advance(context: Context) -> None:
+    """Runs in each tick."""
+    view, layout, new = context.view, context.settings.layout, context.seeking.new_directive
+    if view.charter is None:
+        if layout is not None and (new or context.myself.owns_slots):
+            _write_first(context, layout)
+    elif new and view.is_majority_where(lambda node: node.is_myself or node.charter):
+        _put_in_force(context, new)
+    elif context.now_ms >= context.seeking.charter_asked_ms + ASK_EVERY_MS:
+        _ask_all(context)
+
+
+def _write_first(context: Context, layout: Layout) -> None:
+    """For a cluster that was created by hand. Several nodes may write one, so the id is a shard's."""
+    view, owner = context.view, context.view.slot_owner[0]
+    if view.assigned_bits == ALL_SLOTS and owner is not None and owner.shard_id:
+        _adopt(context, Charter(Term(0, context.myself.id), owner.shard_id, layout))
+
+
+def _put_in_force(context: Context, layout: Layout) -> None:
+    view = context.view
+    if view.charter is None:
+        _write_first(context, layout)
+    if view.charter is not None:
+        version = Term(view.charter.version.number + 1, context.myself.id)
+        _adopt(context, Charter(version, view.charter.cluster_id, layout))
+    if context.seeking.new_directive is not None:
+        _remember(context, (context.seeking.new_directive,))
+        context.seeking.new_directive = None
+
+
+def _remember(context: Context, layouts: tuple[Layout, ...]) -> None:
+    if layouts != context.view.started_with:
+        context.view.started_with = layouts
+        context.persist(fsync=True)
+
+
+def _adopt(context: Context, charter: Charter) -> None:
+    view = context.view
+    if view.charter is None or view.charter.layout != charter.layout:
+        context.log(Level.NOTICE, f"cluster-layout {charter.layout} is in force.")
+    view.charter = charter
+    context.persist(fsync=True)
+    context.changed()
+    _ask_all(context)
+
+
+# Spreading it
+
+
+def on_connected(context: Context, link_id: int) -> None:
+    link = context.view.links.get(link_id)
+    if link is not None and link.node is not None:
+        link.connected = True
+        _send(context, link.node, link, QUESTION)
+
+
+def receive(context: Context, sender: Node, charter: Charter, kind: int, link: Link) -> None:
+    """A node without the directive adopts and answers too."""
+    sender.charter = charter
+    if context.view.charter is None or charter > context.view.charter:
+        _adopt(context, charter)
+    if kind == QUESTION:
+        _send(context, sender, link, REPORT)
+
+
+def _ask_all(context: Context) -> None:
+    context.seeking.charter_asked_ms = context.now_ms
+    for node in context.view.others():
+        if node.charter != context.view.charter and not node.handshake:
+            _send(context, node, node.link, QUESTION)
+
+
+def _send(context: Context, node: Node, link: Link | None, kind: int) -> None:
+    if context.view.charter is not None:
+        context.send(
+            link, Module(context.header(), MODULE_ID, kind, Notice(node.id, context.view.charter).encode())
+        )

@@ -1,0 +1,164 @@
+"""Empty nodes found one cluster, and not two.
+
+How it arises: identical nodes start at about the same time. Each sees another part of the rest, and any of
+them may stop, or lose its files, at any moment.
+Why it matters: two clusters behind one name both accept writes, and can never be merged. A majority does not
+prevent that, because no one knows how many nodes there are.
+The rule:
+- The *roll* is every node that the seeds lead to, every node that their seeds lead to, and so on. All of them
+  must answer, and all must be empty. One silent address may be a member that is only cut off.
+- The node with the smallest id proposes a plan, under a new ballot. Each node saves it as a promise, unless
+  it has promised a greater ballot. When the whole roll has promised, the proposer saves the plan too.
+- A node that sees this carries the plan out, if that is still its latest promise. It saves the whole cluster
+  at once. The others, and the proposer, do so when they meet a node that has.
+- A new plan also needs a promise from each node that could have been the first to carry out an earlier one.
+Why it holds: if two rolls share a node, that node shows the earlier plan to the later proposer. A node that
+has carried it out is not empty, so the later plan fails. A node that promises the later one will not begin.
+Why it ends: the proposer is never the first, so the rest can start again without it. A plan that one of its
+nodes does not hold was never complete, so they can also start again without any other node.
+
+docs/internals/layout.md has the limits of this argument.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterator
+
+from shoal.cluster.layout import calls, seating
+from shoal.cluster.settings import Layout, Seed
+from shoal.cluster.state.context import Context
+from shoal.cluster.state.founding_plans import Plan, Promises
+from shoal.cluster.state.markers import Term
+from shoal.cluster.state.seeking import Peer, Standing
+
+SETTLE_MS = 1500
+"""How long the roll must stay the same. Nodes that start a moment later, and members, have time to call."""
+
+Roll = dict[str, Peer]
+"""The nodes that answer, and this one, by id."""
+
+
+# Promising
+
+
+def receive(context: Context, peer: Peer) -> None:
+    """An empty node sees another one's card."""
+    ours, theirs, proposal = context.view.promises, peer.card.promises, peer.card.proposal
+    if proposal is not None and proposal.ballot > ours.ballot:
+        kept = (plan for plan in ours.plans if plan.proposer != proposal.proposer or plan in theirs.plans)
+        _promise(context, Promises(proposal.ballot, (*kept, proposal)))
+    elif (plan := _latest(ours)) and plan.proposer == peer.seat.id and plan in theirs.plans:
+        _start(context, plan)
+
+
+def _promise(context: Context, promises: Promises) -> None:
+    context.view.promises, context.seeking.proposal = promises, None
+    context.persist(fsync=True)
+
+
+def _latest(promises: Promises) -> Plan | None:
+    return next((plan for plan in promises.plans if plan.ballot == promises.ballot), None)
+
+
+def _start(context: Context, plan: Plan) -> None:
+    if any(seat.id == context.myself.id for seat in plan.starters):
+        seating.carry_out(context, plan)
+
+
+def follow(context: Context, cluster_id: str) -> bool:
+    """A cluster with this id exists. Take our seat in it, and return whether we had one."""
+    for plan in context.view.promises.plans:
+        if plan.cluster_id == cluster_id and context.myself.id in plan.ids:
+            seating.carry_out(context, plan)
+            return True
+    return False
+
+
+# Proposing
+
+
+def advance(context: Context) -> set[Seed]:
+    """Runs in each tick of an empty node. Returns the addresses to call.
+
+    A node that leaves the founding to one with a smaller id calls only that one, and so stays on its roll.
+    """
+    state, me, peers = context.seeking, context.myself, calls.peers(context)
+    own = Peer(calls.seat_of(context.header(), me.ip), calls.own_card(context))
+    roll = {peer.seat.id: peer for peer in (*peers.values(), own)}
+    expected = set(calls.addresses(context)).union(*(peer.card.addresses or () for peer in roll.values()))
+    leader = roll[min(node_id for node_id, peer in roll.items() if peer.card.standing is Standing.EMPTY)]
+    if leader is own:
+        state.obstacle = next(_obstacles(context, roll, expected), "")
+    else:
+        state.obstacle = leader.card.note
+    if leader is own and not state.obstacle and context.settings.layout is not None:
+        _lead(context, roll, context.settings.layout)
+    else:
+        state.roll, state.proposal = frozenset(), None
+    latest = _latest(own.card.promises)
+    must_tell = latest is not None and latest.proposer == me.id
+    if leader is not own and not must_tell and all(peer.card.charter is None for peer in roll.values()):
+        return {min(address for address, peer in peers.items() if peer is leader)}
+    planned = {seat.address for plan in _open_plans(roll) for seat in plan.seats if seat.ip}
+    return expected | peers.keys() | planned
+
+
+def _lead(context: Context, roll: Roll, layout: Layout) -> None:
+    state, promises, plan = context.seeking, context.view.promises, context.seeking.proposal
+    greatest = max(peer.card.promises.ballot for peer in roll.values())
+    if roll.keys() != state.roll or (plan is not None and greatest > plan.ballot):
+        state.roll, state.roll_since_ms, state.proposal = frozenset(roll), context.now_ms, None
+    elif plan is None and context.now_ms >= state.roll_since_ms + SETTLE_MS:
+        ballot = Term(greatest.number + 1, context.myself.id)
+        _promise(context, Promises(ballot, promises.plans))
+        state.proposal = Plan(ballot, context.random_id(), layout, seating.arrange(_able(roll), layout))
+    elif plan is not None and all(peer.card.promises.ballot == plan.ballot for peer in roll.values()):
+        _promise(context, Promises(plan.ballot, (*promises.plans, plan)))
+        state.roll_since_ms = context.now_ms
+        _start(context, plan)
+
+
+def _obstacles(context: Context, roll: Roll, expected: Collection[Seed]) -> Iterator[str]:
+    """Why this roll cannot found a cluster. They are checked again with the cards that carry the promises."""
+    layout = context.settings.layout
+    for name in calls.unresolved(context):
+        yield f"the seed {name} does not resolve"
+    for seat, card in roll.values():
+        node = f"the node at {seat.ip} port {seat.port}"
+        if card.standing is not Standing.EMPTY:
+            yield f"{node} is not a new node, because {card.note or 'it belongs to a cluster'}"
+        elif card.layout is None or card.layout != layout:
+            yield f"{node} does not have the same cluster-layout" if layout else "cluster-layout is not set"
+        elif card.addresses is None:
+            yield f"a seed does not resolve on {node}"
+    yield from _silent(context, expected)
+    if layout is not None and len(_able(roll)) < layout.nodes:
+        yield f"cluster-layout {layout} needs {layout.nodes} nodes, and the seeds lead to {len(_able(roll))}"
+    answering = calls.peers(context)
+    for plan in _open_plans(roll):
+        for seat in plan.starters:  # another id at its address shows that it has lost its files
+            if seat.id not in roll and seat.address not in answering:
+                yield f"node {seat.id} at {seat.ip} port {seat.port} is gone, and may have founded a cluster"
+
+
+def _silent(context: Context, expected: Collection[Seed]) -> Iterator[str]:
+    for address in sorted(expected):
+        call = context.seeking.calls.get(address)
+        if call is None or call.peer is None:
+            cause = f" ({call.error})" if call is not None and call.error else ""
+            yield f"there is no answer from {address.host} on bus port {address.bus_port}{cause}"
+
+
+def _able(roll: Roll) -> list[Peer]:
+    return [peer for peer in roll.values() if not peer.card.is_witness]
+
+
+def _open_plans(roll: Roll) -> list[Plan]:
+    """The promised plans that may have been carried out: none of their nodes on the roll lacks them."""
+    held = {node_id: {plan.ballot for plan in peer.card.promises.plans} for node_id, peer in roll.items()}
+    plans = {plan.ballot: plan for peer in roll.values() for plan in peer.card.promises.plans}
+    return [
+        plan
+        for ballot, plan in plans.items()
+        if all(ballot in held[node_id] for node_id in held.keys() & {plan.proposer, *plan.ids})
+    ]

@@ -1,0 +1,153 @@
+"""A node finds its cluster through the seeds: as a new spare, or as a member whose peers have moved.
+
+How it arises: a node starts without files, or all nodes restart with new addresses. The seeds may also lead
+to nodes of another cluster, and to nodes that were removed from this one.
+Why it matters: a node that meets two clusters merges them, and one of them loses its slots and its data.
+The rule:
+- An empty node saves the charter of the first member that it sees. From then on it wants only that cluster.
+- A member adds a node that shows its own cluster's id and knows no one. The node adds that member when the
+  member's first notice arrives. Gossip does the rest. A forgotten node knows others, so it stays out.
+- While a peer is out of contact, a member calls the seeds. It takes addresses only from nodes that it knows.
+  Its calls also tell empty nodes that a cluster exists.
+- A member closes a link on which a stranger shows another cluster's id. So even CLUSTER MEET merges nothing.
+"""
+
+from __future__ import annotations
+
+from shoal.cluster.bus.messages import Header, Module
+from shoal.cluster.effects import CloseLink, Level
+from shoal.cluster.events import MessageReceived
+from shoal.cluster.layout import calls, charters, founding, seating
+from shoal.cluster.membership import gossip, hostnames, links
+from shoal.cluster.settings import Seed
+from shoal.cluster.state.charter import Charter, Notice
+from shoal.cluster.state.context import Context
+from shoal.cluster.state.founding_plans import NO_PROMISES, Seat
+from shoal.cluster.state.seeking import CALL, Card, Peer, Standing
+from shoal.cluster.state.view import ClusterView, Link
+
+LOG_EVERY_MS = 5000
+
+
+def is_seeking(context: Context) -> bool:
+    """Whether this node needs its seeds now."""
+    if not context.settings.seeds:
+        return False
+    if calls.is_alone(context.view):
+        return not calls.why_aside(context)
+    return any(not node.connected or node.is_failing for node in context.view.others())
+
+
+def advance(context: Context) -> None:
+    """Runs in each tick."""
+    view, state, standing = context.view, context.seeking, calls.standing(context)
+    if standing is Standing.EMPTY:
+        wanted = founding.advance(context)
+    else:
+        state.proposal, state.obstacle = None, _obstacle(context, standing)
+        wanted = _unknown_addresses(context) if is_seeking(context) else set()
+    calls.keep_calling(context, wanted)
+    if state.obstacle not in ("", state.logged) and context.now_ms >= state.logged_ms + LOG_EVERY_MS:
+        state.logged, state.logged_ms = state.obstacle, context.now_ms
+        context.log(Level.NOTICE, f"This node is not in a cluster yet: {state.obstacle}.")
+    if view.was_reset and any(not node.handshake for node in view.others()):
+        view.was_reset = False
+        context.persist()
+
+
+def _obstacle(context: Context, standing: Standing) -> str:
+    if standing is Standing.JOINING and context.view.charter is not None:
+        return f"it waits for a member of cluster {context.view.charter.cluster_id}"
+    return calls.why_aside(context) if context.settings.seeds and calls.is_alone(context.view) else ""
+
+
+def _unknown_addresses(context: Context) -> set[Seed]:
+    nodes = context.view.nodes.values()
+    working = {Seed(node.ip, node.bus_port) for node in nodes if node.connected and not node.is_failing}
+    own = Seed(context.myself.ip, context.myself.bus_port)  # it may be from before a restart
+    return set(calls.addresses(context) - (working - {own}))
+
+
+def reset(context: Context, *, hard: bool) -> None:
+    """CLUSTER RESET SOFT takes a node out for good. After HARD, it is like one that has lost its files."""
+    view = context.view
+    view.charter, view.promises, context.seeking.proposal = None, NO_PROMISES, None
+    view.was_reset |= bool(context.settings.seeds) and not hard
+
+
+# Cards
+
+
+def receive_card(
+    context: Context, event: MessageReceived, message: Module, header: Header, link: Link
+) -> None:
+    try:
+        peer = Peer(calls.seat_of(header, event.peer_ip), Card.decode(message.payload))
+    except ValueError:
+        return
+    if context.settings.seeds and not context.myself.ip:
+        links.learn_own_ip(context, event.local_ip)
+    if peer.seat.id != context.myself.id and peer.seat.ip:
+        _meet(context, peer, header)
+    if message.kind != CALL:
+        calls.record_answer(context, link, peer)
+        return
+    if calls.is_alone(context.view) and context.settings.seeds and peer.seat.ip:
+        calls.add_lead(context, peer.seat.address)
+    calls.answer(context, link)
+
+
+def _meet(context: Context, peer: Peer, header: Header) -> None:
+    view, (seat, card), standing = context.view, peer, calls.standing(context)
+    if (known := view.nodes.get(seat.id)) is not None:
+        if hostnames.is_out_of_contact(known, context.now_ms):
+            links.set_address(context, known, seat.ip, seat.port, seat.bus_port, header)
+    elif standing is Standing.EMPTY:
+        if card.charter is None:
+            founding.receive(context, peer)
+        elif not founding.follow(context, card.charter.cluster_id) and card.standing is Standing.MEMBER:
+            view.charter, view.promises, context.seeking.proposal = card.charter, NO_PROMISES, None
+            context.persist(fsync=True)
+            context.log(Level.NOTICE, f"Joining cluster {card.charter.cluster_id} as a spare.")
+    elif standing is Standing.MEMBER and card.standing is Standing.JOINING and _is_ours(view, card.charter):
+        _admit(context, seat)
+
+
+def _is_ours(view: ClusterView, charter: Charter | None) -> bool:
+    return view.charter is not None and charter is not None and charter.cluster_id == view.charter.cluster_id
+
+
+def _admit(context: Context, seat: Seat) -> None:
+    """Peers that answer but open no link to us have forgotten us. A new node would bring us back."""
+    view = context.view
+    working = [node for node in view.others() if node.connected and not node.is_failing]
+    is_shunned = working and not any(node.inbound_link in view.links for node in working)
+    if not (is_shunned or gossip.is_forgotten(context, seat.id)):
+        seating.add_node(context, seat)
+        context.log(Level.NOTICE, f"Node {seat.id} at {seat.ip}:{seat.port} joins as a spare.")
+
+
+# Notices
+
+
+def receive_notice(
+    context: Context, event: MessageReceived, message: Module, header: Header, link: Link
+) -> None:
+    """A notice comes first on a member's link. So a founder has its seat before it answers a ping."""
+    try:
+        notice = Notice.decode(message.payload)
+    except ValueError:
+        return
+    view = context.view
+    if header.sender not in view.nodes:
+        standing, is_for_us = calls.standing(context), notice.receiver == context.myself.id
+        if standing is Standing.EMPTY:
+            founding.follow(context, notice.charter.cluster_id)
+        elif standing is Standing.JOINING and is_for_us and _is_ours(view, notice.charter):
+            seating.add_node(context, calls.seat_of(header, event.peer_ip))
+        elif view.charter is not None and not _is_ours(view, notice.charter):
+            del view.links[link.id]
+            context.emit(CloseLink(link.id))
+    sender = view.nodes.get(header.sender)
+    if sender is not None and not sender.is_myself:
+        charters.receive(context, sender, notice.charter, message.kind, link)

@@ -1,0 +1,43 @@
+# cython: annotation_typing=False
+"""Combines the scores of one more source with those so far, for ZUNION and ZINTER.
+
+As in Redis, a result that is not a number counts as 0. It comes from infinity times 0, or minus infinity.
+"""
+
+import math
+from collections.abc import Iterable
+
+SUM, MIN, MAX = 0, 1, 2
+
+
+def unite(
+    totals: dict[bytes, float], pairs: Iterable[tuple[bytes, float]], weight: float, aggregate: int
+) -> None:
+    """Add the pairs of member and score to `totals`."""
+    for member, score in pairs:
+        weighted = _number(score * weight)
+        total = totals.get(member)
+        totals[member] = weighted if total is None else _combined(total, weighted, aggregate)
+
+
+def intersect(
+    totals: dict[bytes, float], pairs: Iterable[tuple[bytes, float]], weight: float, aggregate: int
+) -> dict[bytes, float]:
+    """Return the new totals of the members that are in both."""
+    common = {}
+    for member, score in pairs:
+        total = totals.get(member)
+        if total is not None:
+            common[member] = _combined(total, score * weight, aggregate)
+    return common
+
+
+def _combined(total: float, score: float, aggregate: int) -> float:
+    if aggregate == SUM:
+        return _number(total + score)
+    is_better = score < total if aggregate == MIN else score > total
+    return score if is_better else total
+
+
+def _number(score: float) -> float:
+    return 0.0 if math.isnan(score) else score

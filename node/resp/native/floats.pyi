@@ -1,0 +1,1 @@
+from shoal.node.resp.floats import format_float as format_float

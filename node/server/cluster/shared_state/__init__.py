@@ -1,0 +1,7 @@
+"""Users, functions and directives that all nodes share. `docs/internals/shared-state.md` has the design.
+
+- `shared_state` catches up and makes changes. Start there.
+- `records` decides which of two versions of a name is the newer one.
+- `peers` exchanges records with the other nodes, and knows when a majority has them.
+- `store` keeps them in a file, and hands new ones to `users`, `libraries` and `directives`.
+"""

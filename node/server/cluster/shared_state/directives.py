@@ -1,0 +1,42 @@
+"""Shared directives. The value of a record is what CONFIG GET would print."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from shoal.cluster.effects import Level
+from shoal.node.resp.replies import OK, Reply
+from shoal.node.server.cluster.shared_state.records import Record
+from shoal.node.server.cluster.shared_state.store import Edit
+from shoal.node.server.config.config import DIRECTIVES, ChangeError
+from shoal.node.server.config.config_file import split_value
+from shoal.node.server.config.directive_types import DirectiveError
+from shoal.node.server.state.context import ServerContext
+
+DIRECTIVE = b"directive"
+
+
+class SharedDirectives:
+    def __init__(self, context: ServerContext) -> None:
+        self._context = context
+
+    def set_values(self, changes: Sequence[tuple[str, Sequence[str]]], edit: Edit) -> Reply:
+        """The arguments may set only a part of a value. The record has all of it. Raises ChangeError."""
+        for name, args in changes:
+            directive = DIRECTIVES[name]
+            try:
+                text = directive.show(directive.read(args, self._context.config.value(directive)))
+            except DirectiveError as error:
+                raise ChangeError(directive.name, str(error)) from None
+            edit.put(DIRECTIVE, directive.name.encode(), text.encode("utf-8", "surrogateescape"))
+        return OK
+
+    def apply(self, records: Sequence[Record]) -> None:
+        for record in records:
+            name = record.name.decode("utf-8", "replace")
+            try:
+                if name not in DIRECTIVES or not DIRECTIVES[name].shareable or not record.value:
+                    raise ChangeError(name, "this version does not share it")
+                self._context.config.change([(name, split_value(name, record.value[0]))])
+            except ChangeError as error:
+                self._context.log(Level.WARNING, f"The shared directive {name!r} is not in force: {error}")

@@ -1,0 +1,122 @@
+"""Shared function libraries. The value of a record is the library's code.
+
+How it arises: libraries are also part of the dataset. Snapshots, the AOF and primaries bring their own.
+Why it matters: an old snapshot would revive a deleted library, and a replica would get each change twice.
+The rule: only a primary applies records, with ordinary commands for its replicas and its AOF. It does so
+again whenever its libraries change in any other way. Libraries without a record are left alone.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Sequence
+
+from shoal.cluster.effects import Level
+from shoal.node.resp.replies import OK, CommandError, Reply
+from shoal.node.scripting.library_header import split_header
+from shoal.node.server.cluster.shared_state.records import Record
+from shoal.node.server.cluster.shared_state.store import Edit
+from shoal.node.server.scripting.functions import Functions
+from shoal.node.server.state.context import ServerContext
+from shoal.node.server.writes.propagation import Propagation
+
+LIBRARY = b"library"
+
+
+class SharedLibraries:
+    def __init__(self, context: ServerContext, functions: Functions, propagation: Propagation) -> None:
+        self._context, self._functions, self._propagation = context, functions, propagation
+        self.records: dict[bytes, Record] = {}
+        self.are_current = False
+        """Whether no record can be older than what this node has got as a replica."""
+        self._matching: tuple[bytes, ...] | None = None
+        """The libraries of the keyspace, when they last matched the records."""
+
+    # --- commands ----------------------------------------------------------------------------------
+
+    def load(self, code: bytes, edit: Edit, *, replace: bool) -> Reply:
+        name, _ = split_header(code)
+        if not edit.repeats(LIBRARY, name):
+            self._functions.with_loaded(code, replace=replace)
+            edit.put(LIBRARY, name, code)
+        return name
+
+    def delete(self, name: bytes, edit: Edit) -> Reply:
+        if not edit.repeats(LIBRARY, name):
+            if name not in self._wanted():  # or else it may only have lost a function to a newer library
+                self._functions.without(name)
+            edit.put(LIBRARY, name)
+        return OK
+
+    def restore(self, codes: Iterable[bytes], edit: Edit, *, flush: bool, replace: bool) -> Reply:
+        named = [(split_header(code)[0], code) for code in codes]
+        if flush or not all(edit.repeats(LIBRARY, name) for name, _ in named):
+            self._functions.with_restored([code for _, code in named], flush=flush, replace=replace)
+            for name in [*self._functions.libraries, *self._wanted()] if flush else ():
+                edit.put(LIBRARY, name)
+            for name, code in named:
+                edit.put(LIBRARY, name, code)
+        return OK
+
+    # --- records -----------------------------------------------------------------------------------
+
+    def apply(self, records: Sequence[Record]) -> None:
+        self.records |= {record.name: record for record in records}
+        self._matching = None
+        self.match_records()
+
+    @property
+    def may_write(self) -> bool:
+        """A primary that may have been replaced must not add to its replication stream."""
+        gates, cluster = self._context.gates, self._context.cluster
+        if cluster is None or not (self.are_current and gates.is_primary and cluster.view.myself.is_primary):
+            return False
+        if gates.loading or gates.is_script_suspended or gates.pause.until_ms:
+            return False
+        myself = cluster.view.myself
+        return not (myself.slot_count and myself.replicas) or (
+            gates.cluster_ok and not gates.durability_problem
+        )
+
+    @property
+    def is_due(self) -> bool:
+        return self._matching is not self._context.keyspace.functions and self.may_write
+
+    def match_records(self) -> None:
+        if not (self.records and self.is_due):
+            return
+        wanted, present = self._wanted(), self._functions.libraries
+        for name in [name for name in present if name in self.records]:
+            if present[name].code != wanted.get(name):
+                self._functions.delete(name)
+                self._propagate(b"DELETE", name)
+        missing = [code for name, code in wanted.items() if name not in self._functions.libraries]
+        if any(map(self._load, missing)):
+            self._load_in_order(wanted)
+        self._propagation.propagate_recorded()
+        self._matching = self._context.keyspace.functions
+
+    def _wanted(self) -> dict[bytes, bytes]:
+        """The code of each library, the newest first."""
+        records = sorted(self.records.values(), key=lambda record: record.rank, reverse=True)
+        return {record.name: record.value[0] for record in records if record.value}
+
+    def _load_in_order(self, wanted: dict[bytes, bytes]) -> None:
+        """Two nodes have taken libraries with the same function at once. The newer must win everywhere."""
+        own = {name: each.code for name, each in self._functions.libraries.items() if name not in wanted}
+        self._functions.flush()
+        self._propagate(b"FLUSH")
+        for name, code in (wanted | own).items():
+            if error := self._load(code):
+                self._context.log(Level.WARNING, f"The library {name!r} cannot be loaded: {error}")
+
+    def _load(self, code: bytes) -> CommandError | None:
+        try:
+            self._functions.load(code, replace=True)
+        except CommandError as error:
+            return error
+        self._propagate(b"LOAD", b"REPLACE", code)
+        return None
+
+    def _propagate(self, *arguments: bytes) -> None:
+        if self._propagation.is_wanted:
+            self._propagation.add(0, (b"FUNCTION", *arguments))

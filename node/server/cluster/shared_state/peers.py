@@ -1,0 +1,280 @@
+"""Exchanges records with the other nodes, on their client ports.
+
+An *exchange* is one SHARED-SYNC. It carries our digest, and the records that we know the peer lacks. If the
+digests still differ, the reply has all of the peer's records. We adopt the newer ones, and so learn which
+to send next. A node goes on until it has seen that each peer holds all its records. A quiet cluster sends
+nothing: only a restart loses records, and a node that starts asks all others.
+
+A *round* asks all peers at once. An answer counts for the rounds that began before its request left, and
+only if both nodes agree on who votes. Otherwise a new node that knows one voter would take it for a majority.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable
+from hashlib import sha256
+from typing import Any, NamedTuple
+
+import hiredis
+
+from shoal.cluster.effects import Level
+from shoal.cluster.state.view import ClusterView, Node
+from shoal.node.resp.replies import Reply
+from shoal.node.resp.writer import encode_command
+from shoal.node.server.cluster.migration.peer_links import (
+    PeerLink,
+    PeerLinks,
+    own_credentials,
+    printable,
+    reply_timeout_ms,
+)
+from shoal.node.server.cluster.shard_queries.gathering import address_of
+from shoal.node.server.cluster.shared_state.records import Key, decode
+from shoal.node.server.cluster.shared_state.store import Store
+from shoal.node.server.cluster.shared_state.users import SYNC, Login, own_login
+from shoal.node.server.state.context import ServerContext
+
+IS_OFF = "ERR cluster-shared-state is off"
+POLL_MS = 100
+"""Between the exchanges outside of a round, and between the retries in one."""
+QUIET_MS = 500
+"""Those exchanges wait so long after a change, which its own node is still spreading. Idle links close."""
+MAX_RETRY_MS = 10_000
+STRAGGLER_MS = 2000
+"""How long a round waits for a working node that it does not need for a majority."""
+ANY_VERSION = -1
+"""Of our table. Every peer that has answered holds it."""
+
+
+class Request(NamedTuple):
+    round: int
+    version: int
+    sent_ms: int
+
+
+class Peer:
+    """What this node knows about the records of another."""
+
+    def __init__(self, node: Node) -> None:
+        self.node = node
+        self.link: PeerLink | None = None
+        self.owes_login_reply = False
+        self.request: Request | None = None
+        self.tried = self.heard = 0
+        """The round of the last request that has ended, and of the last that has got an answer."""
+        self.ended_ms = self.retry_at_ms = self.failures = 0
+        self.holds = ANY_VERSION
+        """It has all records of this version of our table, or greater ones."""
+        self.lacks: set[Key] = set()
+        self.voters: bytes | None = None
+        """A digest of its voters. None if it takes no part, and so has nothing to tell."""
+        self.login: Login | None = None
+        self.problem = ""
+        """Why it does not count as having saved our records."""
+        self.refuses = False
+        """Whether only an operator can solve that problem."""
+
+
+class Peers:
+    def __init__(self, context: ServerContext, view: ClusterView, links: PeerLinks, store: Store) -> None:
+        self._context, self._view, self._links, self._store = context, view, links, store
+        self._peers: dict[Node, Peer] = {}
+        self._round = 0
+        self._version, self._calm_at_ms = store.records.version, 0
+
+    @property
+    def logins(self) -> set[Login]:
+        return {peer.login for peer in self._peers.values() if peer.login is not None}
+
+    def _voters(self) -> bytes:
+        groups = "/".join(",".join(sorted(group)) for group in self._view.voter_groups)
+        return sha256(groups.encode()).digest()
+
+    # --- rounds ------------------------------------------------------------------------------------
+
+    def begin_round(self, changed: Iterable[Key] = ()) -> None:
+        self._round += 1
+        for peer in self._peers.values():
+            peer.retry_at_ms = peer.failures = 0
+            peer.lacks.update(changed)
+
+    def has_heard_majority(self) -> bool:
+        """Whether this node has all records that a majority had when the round began."""
+        voters = self._voters()
+        return self._is_majority(lambda peer: peer.heard == self._round and peer.voters in (voters, None))
+
+    def has_majority_saved(self, version: int) -> bool:
+        """The same, and a majority has saved this version of our table."""
+        voters = self._voters()
+        return self._is_majority(
+            lambda peer: self._has_saved(peer, version) and peer.voters == voters,
+            counts_myself=not self._store.save_error,
+        )
+
+    def may_get_majority(self) -> bool:
+        """False if waiting would be in vain."""
+        refusing = {node for node, peer in self._peers.items() if peer.refuses and peer.tried == self._round}
+        view = self._view
+        return not view.size or view.is_majority_where(lambda node: not (node.is_failing or node in refusing))
+
+    def awaits_stragglers(self, version: int) -> bool:
+        since_ms = self._context.keyspace.steady_ms - STRAGGLER_MS
+        return any(
+            peer.request is not None and peer.request.sent_ms > since_ms and not node.is_failing
+            for node, peer in self._peers.items()
+            if not self._has_saved(peer, version)
+        )
+
+    def describe_missing(self, version: int) -> str:
+        """Name a few of the nodes that have not saved this version, each with the reason."""
+        voters, problems = self._voters(), []
+        if self._store.save_error:
+            problems.append(f"this node cannot save: {self._store.save_error}")
+        for node, peer in self._peers.items():
+            if not self._has_saved(peer, version):
+                problems.append(f"{address_of(node)} {peer.problem or 'does not answer'}")
+            elif peer.voters != voters:
+                problems.append(f"{address_of(node)} has other voters")
+        return "; ".join(problems[:5]) if self._view.size else "the cluster has no slots"
+
+    def _has_saved(self, peer: Peer, version: int) -> bool:
+        return peer.heard == self._round and peer.holds >= version and not peer.problem
+
+    def _is_majority(self, counts: Callable[[Peer], bool], *, counts_myself: bool = True) -> bool:
+        nodes = {node for node, peer in self._peers.items() if counts(peer)}
+        return self._view.is_majority_where(lambda node: counts_myself if node.is_myself else node in nodes)
+
+    # --- exchanges ---------------------------------------------------------------------------------
+
+    @property
+    def has_work(self) -> bool:
+        version = self._store.records.version
+        peers = [self._peers.get(node) for node in self._view.others() if _is_reachable(node)]
+        return any(peer is None or peer.holds < version for peer in peers)
+
+    def advance(self, *, is_in_round: bool) -> int | None:
+        """Read the replies, and send what is due. Returns the delay before the next call, or None."""
+        self._follow_view()
+        now_ms = self._context.keyspace.steady_ms
+        for peer in self._peers.values():
+            if peer.request is not None:
+                self._read(peer, peer.request, now_ms)
+            if peer.request is None and peer.link and (peer.link.error or now_ms >= peer.ended_ms + QUIET_MS):
+                self._disconnect(peer)
+        if (version := self._store.records.version) != self._version:
+            self._version, self._calm_at_ms = version, now_ms + QUIET_MS
+        voters, delays = self._voters(), []
+        for node, peer in self._peers.items():
+            is_wanted = is_in_round and not (self._has_saved(peer, version) and peer.voters == voters)
+            if (is_wanted or peer.holds < version) and peer.request is None and _is_reachable(node):
+                due_ms = peer.retry_at_ms if is_in_round else max(peer.retry_at_ms, self._calm_at_ms)
+                if now_ms >= due_ms:
+                    self._ask(peer, now_ms)
+                    self._calm_at_ms = max(self._calm_at_ms, now_ms + POLL_MS)
+                else:
+                    delays.append(due_ms - now_ms)
+            if peer.link is not None:
+                delays.append(POLL_MS)
+        return min(delays, default=None)
+
+    def forget_all(self) -> None:
+        for peer in self._peers.values():
+            self._disconnect(peer)
+        self._peers.clear()
+
+    def _follow_view(self) -> None:
+        for node in [node for node in self._peers if self._view.nodes.get(node.id) is not node]:
+            self._disconnect(self._peers.pop(node))
+        for node in self._view.others():
+            if node not in self._peers and not node.handshake:
+                self._peers[node] = Peer(node)
+
+    def _disconnect(self, peer: Peer) -> None:
+        if peer.link is not None:
+            self._links.close(peer.link)
+            peer.link = None
+
+    def _ask(self, peer: Peer, now_ms: int) -> None:
+        if peer.link is None:
+            peer.link, credentials = self._links.connect(peer.node), own_credentials(self._context.config)
+            peer.owes_login_reply = bool(credentials)
+            if credentials:
+                peer.link.send(encode_command((b"AUTH", *credentials)))
+        records = self._store.records
+        peer.request = Request(self._round, records.version, now_ms)
+        # Records go only to a node that has shown that it takes part. Others quote them in their error.
+        lacking = records.encode(sorted(peer.lacks)) if peer.voters else ()
+        ids = self._view.myself.id.encode(), peer.node.id.encode()
+        peer.link.send(encode_command((SYNC, *ids, records.digest, *lacking)))
+        peer.lacks.clear()
+
+    def _read(self, peer: Peer, request: Request, now_ms: int) -> None:
+        assert peer.link is not None
+        replies = peer.link.input
+        if replies and peer.owes_login_reply:
+            peer.owes_login_reply = False
+            replies.popleft()  # a node that lacks our user may still let us in as its default user
+        if replies:
+            self._take(peer, request, replies.popleft())
+        elif peer.link.error is not None:
+            self._fail(peer, f"is unreachable: {peer.link.error}")
+        elif now_ms > request.sent_ms + reply_timeout_ms(self._context):
+            self._fail(peer, "does not answer")
+        else:
+            return
+        peer.request, peer.tried, peer.ended_ms = None, request.round, now_ms
+        peer.failures = peer.failures + 1 if peer.problem or peer.voters != self._voters() else 0
+        peer.retry_at_ms = peer.failures and now_ms + min(POLL_MS * peer.failures, MAX_RETRY_MS)
+
+    def _take(self, peer: Peer, request: Request, reply: Any) -> None:
+        if isinstance(reply, hiredis.ReplyError):
+            self._take_error(peer, request, str(reply))
+            return
+        try:
+            voters, (user, password), save_error, body = reply
+            theirs = None if body is None else decode(body)
+            login, problem = Login(user, password), save_error and f"cannot save: {printable(save_error)}"
+        except (TypeError, ValueError):
+            self._fail(peer, "has sent an invalid answer")
+            return
+        peer.heard, peer.holds, peer.refuses = request.round, request.version, False
+        peer.voters, peer.login, peer.problem = voters, login if user else None, problem or ""
+        if theirs is not None:
+            self._store.adopt(theirs)
+            records, held = self._store.records, set(theirs)
+            lacking = {key: each.version for key, each in records.entries.items() if each.record not in held}
+            peer.lacks, peer.holds = set(lacking), min(lacking.values(), default=records.version + 1) - 1
+
+    def _take_error(self, peer: Peer, request: Request, text: str) -> None:
+        if text.startswith((IS_OFF, "ERR unknown command")):
+            self._fail(peer, "does not have cluster-shared-state yes", refuses=True)
+            peer.heard, peer.holds, peer.voters = request.round, request.version, None
+        elif text.startswith(("NOAUTH ", "NOPERM ")):
+            self._fail(
+                peer, f"refuses this node's masteruser and masterauth: {printable(text)}", refuses=True
+            )
+        else:
+            self._fail(peer, f"replies {printable(text)}")
+
+    def _fail(self, peer: Peer, problem: str, *, refuses: bool = False) -> None:
+        if refuses and problem != peer.problem:
+            self._context.log(Level.NOTICE, f"Nothing is shared with {address_of(peer.node)}: it {problem}")
+        peer.problem, peer.refuses = problem, refuses
+        self._disconnect(peer)
+
+    # --- the other side ----------------------------------------------------------------------------
+
+    def answer(self, sender: bytes, receiver: bytes, digest: bytes, encoded: Iterable[bytes]) -> Reply:
+        """Reply to SHARED-SYNC. The former peers of a node that was reset still ask. Raises ValueError."""
+        store, view = self._store, self._view
+        if receiver != view.myself.id.encode() or sender.decode("latin-1") not in view.nodes:
+            raise ValueError("The nodes do not know each other")
+        store.adopt(decode(b"".join(encoded)))
+        body = None if digest == store.records.digest else b"".join(store.records.encode())
+        login = own_login(self._context.config) or (b"", b"")
+        return [self._voters(), [*login], store.save_error.encode(), body]
+
+
+def _is_reachable(node: Node) -> bool:
+    """A primary that has returned keeps its FAIL flag for a while."""
+    return not (node.handshake or node.noaddr) and (node.connected or not node.is_failing)

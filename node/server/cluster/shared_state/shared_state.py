@@ -1,0 +1,273 @@
+"""Catches up with the cluster's records, and makes the changes that this node's clients ask for.
+
+How it arises: each change reaches only the nodes that work at that time.
+Why it matters: a node that has missed a deletion would let the user in, or revive it with its next change.
+The rule: a node that starts serves no key until a majority of the voters has told it their records. A change
+takes two rounds. In the first, this node and a majority get each other's records. Then the command runs, with
+a greater counter than any of them has. The reply comes when a majority has saved the result.
+Why it is right: any two majorities share a node. So a catch-up or a change finds every acknowledged change.
+A change that was never acknowledged is at most one ahead of a majority, and a later deletion wins that tie.
+A failover or a lost disk can take the shared node away, so each round also waits for all other working nodes.
+"""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Callable, Generator, Iterable
+from hashlib import sha256
+
+from shoal.cluster.effects import Level
+from shoal.cluster.state.view import ClusterView
+from shoal.node.resp.replies import NO_REPLY, CommandError, Reply
+from shoal.node.resp.writer import encode_command
+from shoal.node.server.clients.access import AccessControl
+from shoal.node.server.clients.blocked_clients import BlockedClients
+from shoal.node.server.cluster.migration.peer_links import PeerLinks, reply_timeout_ms
+from shoal.node.server.cluster.shared_state.directives import DIRECTIVE, SharedDirectives
+from shoal.node.server.cluster.shared_state.libraries import LIBRARY, SharedLibraries
+from shoal.node.server.cluster.shared_state.peers import ANY_VERSION, POLL_MS, Peers
+from shoal.node.server.cluster.shared_state.records import Key
+from shoal.node.server.cluster.shared_state.store import DRAFT, Edit, Store
+from shoal.node.server.cluster.shared_state.users import USER, SharedUsers
+from shoal.node.server.config.directive_types import DirectiveError
+from shoal.node.server.jobs.schedule import NEVER
+from shoal.node.server.scripting.functions import Functions
+from shoal.node.server.state.client_state import AwaitsMajority, BlockReason
+from shoal.node.server.state.context import ServerContext
+from shoal.node.server.state.effects import AdvanceMigrations
+from shoal.node.server.state.gates import SHARED_IN_TRANSACTION
+from shoal.node.server.state.session import Session
+from shoal.node.server.writes.propagation import Propagation
+
+Plan = Callable[[Edit], Reply]
+"""The part of a command that says what it changes. It raises CommandError to change nothing."""
+Steps = Generator[None, None, None]
+
+UNCHANGED = "CLUSTERDOWN Nothing was changed, because no majority shares the state"
+UNCERTAIN = "ERR No majority has saved the change yet, but it may still spread"
+"""Not TRYAGAIN, which tells a client that the command has not run."""
+
+
+class SharedState:
+    """One per server. It does nothing without `cluster-shared-state yes`."""
+
+    _view: ClusterView
+    peers: Peers
+
+    def __init__(
+        self,
+        context: ServerContext,
+        acl: AccessControl,
+        functions: Functions,
+        propagation: Propagation,
+        blocked: BlockedClients,
+    ) -> None:
+        self._context, self._blocked, self._stream = context, blocked, propagation.stream
+        self.users = SharedUsers(context, acl, lambda: self.peers.logins)
+        self.libraries = SharedLibraries(context, functions, propagation)
+        self.directives = SharedDirectives(context)
+        appliers = {DIRECTIVE: self.directives.apply, USER: self.users.apply, LIBRARY: self.libraries.apply}
+        self.store = Store(context, appliers)
+        self.is_on = self.has_caught_up = False
+        self._was_primary = self._has_loaded = self._has_held_clients = False
+        self._catch_up: Steps | None = None
+        self._changes: deque[Steps] = deque()
+        """Only the first is in progress."""
+
+    # --- starting and stopping ---------------------------------------------------------------------
+
+    def start(self) -> None:
+        """Call this before any client is served or data is loaded. Raises DirectiveError."""
+        if self._context.config.cluster_shared_state:
+            self._turn_on()
+            self._context.gates.awaits_records, self._context.gates.records_due_ms = True, NEVER
+
+    def join(self, view: ClusterView, links: PeerLinks) -> None:
+        """Call this once the cluster's state machine runs."""
+        self._view, self.peers = view, Peers(self._context, view, links, self.store)
+        self._context.config.on_change(["cluster-shared-state"], self._apply_config)
+        self._context.gates.awaits_records, self._context.gates.records_due_ms = False, 0
+        if self.is_on:
+            self._begin()
+        self._apply_config()
+
+    def _turn_on(self) -> None:
+        try:
+            if not self._has_loaded:
+                self.store.load()
+        except (OSError, ValueError) as error:
+            cure = "Delete it to fetch the shared state from the other nodes"
+            raise DirectiveError(f"Cannot read {self.store.file}: {error}. {cure}") from None
+        self.is_on = self._has_loaded = self._context.gates.shares_state = True
+
+    def _apply_config(self) -> None:
+        """A node that gets the directive while it runs goes on serving, as it did a moment ago."""
+        if self._context.config.cluster_shared_state and not self.is_on:
+            self._turn_on()
+            self.has_caught_up = self._view.size > 0
+            self._begin()
+        elif self.is_on and not self._context.config.cluster_shared_state:
+            self.is_on = self.libraries.are_current = self._context.gates.shares_state = False
+            self._catch_up = None
+            self._update_gates()
+            self._wake()
+
+    def _begin(self) -> None:
+        if self.store.owner not in (b"", self._view.myself.id.encode()):  # nodes.conf was lost
+            self.store.leave_cluster()
+        self.store.owner = self._view.myself.id.encode()
+        self._catch_up, self._was_primary = self._catching_up(), self._view.myself.is_primary
+        self.follow_cluster()
+
+    def leave_cluster(self) -> None:
+        """After a reset, which may keep the node's id."""
+        if self._has_loaded:
+            self.store.owner, self.has_caught_up = self._view.myself.id.encode(), False
+            self.store.leave_cluster()
+            self.peers.forget_all()
+        if self.is_on:
+            self._begin()
+
+    def follow_cluster(self) -> None:
+        """Call this when the topology has changed, and with each tick."""
+        if not self.is_on:
+            return
+        if self.store.owner != self._view.myself.id.encode():
+            self.leave_cluster()
+        is_primary, was_primary = self._view.myself.is_primary, self._was_primary
+        if is_primary and not was_primary:
+            self._catch_up = self._catching_up()
+        self._was_primary = is_primary
+        self.libraries.are_current = is_primary and (self._catch_up is None or self._is_alone)
+        self.libraries.match_records()
+        self._update_gates()
+        if self.store.save_error:
+            self.store.save()
+        if (self._catch_up is not None and self._view.size) or self.peers.has_work:
+            self._wake()
+
+    @property
+    def _is_alone(self) -> bool:
+        """Whether this node has no cluster, and will not find one by itself."""
+        view = self._view
+        return len(view.nodes) == 1 and not view.size and self._context.config.cluster_layout is None
+
+    def _update_gates(self) -> None:
+        """Without voters, there is nothing to catch up with, and no key to serve."""
+        context, gates = self._context, self._context.gates
+        assert context.cluster is not None
+        context.cluster.settings.awaits_records = is_behind = self.is_on and not self.has_caught_up
+        if is_behind and self._view.size and not gates.awaits_records:
+            gates.awaits_records = True
+            gates.records_due_ms = context.keyspace.steady_ms + reply_timeout_ms(context)
+        elif gates.awaits_records and not (is_behind and self._view.size):
+            gates.awaits_records, gates.records_due_ms = False, 0
+            self._has_held_clients = True
+            self._wake()
+
+    def _wake(self) -> None:
+        self._context.effects.append(AdvanceMigrations())
+
+    # --- progress ----------------------------------------------------------------------------------
+
+    def advance(self) -> int | None:
+        """Take the replies and go on. Returns the delay before the next call, or None when idle."""
+        if self._has_held_clients:
+            self._has_held_clients = False
+            self._blocked.resume_paused()
+        if not (self.is_on or self._changes):
+            self.peers.forget_all()
+            return None
+        if self._context.gates.is_script_suspended:
+            return POLL_MS
+        while True:
+            steps = self._changes[0] if self._changes else self._catch_up if self._view.size else None
+            if steps is None:
+                return self.peers.advance(is_in_round=False)
+            if next(steps, True) is None:
+                return POLL_MS
+            if self._changes and steps is self._changes[0]:
+                self._changes.popleft()
+
+    def _catching_up(self) -> Steps:
+        gates = self._context.gates
+        self.peers.begin_round()
+        while True:
+            self.peers.advance(is_in_round=True)
+            if self.peers.has_heard_majority() and not self.peers.awaits_stragglers(ANY_VERSION):
+                break
+            if 0 < gates.records_due_ms <= self._context.keyspace.steady_ms:
+                gates.records_due_ms, missing = 0, self.peers.describe_missing(ANY_VERSION)
+                self._context.log(Level.WARNING, f"No keys are served until a majority answers: {missing}")
+            yield
+        self._end_catch_up()
+
+    def _end_catch_up(self) -> None:
+        self.store.settle_drafts(is_founder=self._view.myself.owns_slots)
+        self.has_caught_up, self._catch_up = True, None
+        self.follow_cluster()
+
+    # --- changes -----------------------------------------------------------------------------------
+
+    def change(self, session: Session, plan: Plan) -> Reply:
+        """Block a client until a majority has what `plan` changes."""
+        if not session.can_wait:
+            raise CommandError(SHARED_IN_TRANSACTION)
+        self._blocked.block(session, wait := AwaitsMajority(BlockReason.SHARDS))
+        self._changes.append(self._answering(session, wait, plan))
+        self._wake()
+        return NO_REPLY
+
+    def _answering(self, session: Session, wait: AwaitsMajority, plan: Plan) -> Steps:
+        """The change goes on if its client leaves. Without the directive, it would have run by then."""
+        is_write = session.last_entry is not None and session.last_entry.changes_data
+        edit = Edit(self.store, sha256(encode_command(wait.argv)).digest())
+        reply: Reply
+        try:
+            reply = yield from self._changing(plan, edit, is_write=is_write)
+        except CommandError as error:
+            reply = error
+            self._context.statistics.count_error(error)
+        if session.blocked is wait:
+            session.write_offset = self._stream.history.offset if is_write else session.write_offset
+            self._blocked.end_wait_soon(session, reply)
+            if wait.must_close:
+                session.close_after_reply()
+
+    def _changing(self, plan: Plan, edit: Edit, *, is_write: bool) -> Generator[None, None, Reply]:
+        store, records = self.store, self.store.records
+        if not (is_draft := self._is_alone):
+            yield from self._round((), lambda: records.version, UNCHANGED)
+            if self._catch_up is not None:
+                self._end_catch_up()
+        if is_write and not self.libraries.may_write:
+            raise CommandError("TRYAGAIN Nothing was changed, because this node takes no writes now")
+        reply = plan(edit)
+        store.unrepeated -= {*edit.repeated, *edit.values}
+        if is_draft:
+            store.add_drafts(edit.records(0, DRAFT))
+            if store.save_error:
+                raise CommandError(f"ERR The change is in force, but not saved: {store.save_error}")
+        elif edit.values:
+            store.adopt(edit.records(records.counter + 1, store.owner))
+            version = records.version
+            yield from self._round(edit.values, lambda: version, UNCERTAIN)
+            if missing := self.peers.describe_missing(version):
+                self._context.log(Level.NOTICE, f"A shared change has not reached all nodes yet: {missing}")
+        return reply
+
+    def _round(self, changed: Iterable[Key], version: Callable[[], int], error: str) -> Steps:
+        """Wait until a majority has saved that version of the records, and all working nodes have it."""
+        keyspace, peers = self._context.keyspace, self.peers
+        deadline_ms = keyspace.steady_ms + reply_timeout_ms(self._context)
+        peers.begin_round(changed)
+        while self.is_on:
+            peers.advance(is_in_round=True)
+            is_late = keyspace.steady_ms >= deadline_ms
+            if peers.has_majority_saved(version()):
+                if is_late or not peers.awaits_stragglers(version()):
+                    return
+            elif is_late or not peers.may_get_majority():
+                break
+            yield
+        raise CommandError(f"{error}: {peers.describe_missing(version())}")

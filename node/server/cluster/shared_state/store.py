@@ -1,0 +1,155 @@
+"""This node's records: in memory, in its file, and in force.
+
+How it arises: a node takes changes before it is part of a cluster, and keeps its users when it leaves one.
+Why it matters: if those were records, a new node could replace the cluster's password with its own.
+The rule: they are *drafts*, which no other node sees. A node that has slots when it first catches up is one
+of the cluster's founders, and its drafts become records. Any other node drops them.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from hashlib import sha256
+from typing import Protocol
+
+from shoal.cluster.effects import Level
+from shoal.node.server.cluster.shared_state.records import Key, Record, Records, decode
+from shoal.node.server.state.context import ServerContext
+
+HEADING = b"shoal-shared-state 1"
+DRAFT = b""
+"""The author of a draft. Its counter is 0, so it loses to any change that a majority has seen."""
+
+
+class File(Protocol):
+    """Both methods raise OSError."""
+
+    def read(self) -> bytes | None:
+        """None if there is no file."""
+
+    def write(self, chunks: Iterable[bytes]) -> None:
+        """Replace the file atomically and durably. Only its owner can read it."""
+
+
+class Store:
+    """`appliers` put the records of each kind in force. Other kinds are only kept and passed on."""
+
+    file: File
+    """The runtime sets it."""
+
+    def __init__(
+        self, context: ServerContext, appliers: Mapping[bytes, Callable[[Sequence[Record]], None]]
+    ) -> None:
+        self._context, self._appliers = context, appliers
+        self.records = Records()
+        self.drafts: dict[Key, Record] = {}
+        self.owner = b""
+        """The id of the node whose records these are."""
+        self.unrepeated: set[Key] = set()
+        """The names whose last change has not been sent to this node as a command. See `Edit.repeats`."""
+        self.save_error = ""
+
+    # --- the file: a heading, the owner and a checksum, then the records and the drafts ------------
+
+    def load(self) -> None:
+        """Put the saved records in force. Raises OSError or ValueError, and then changes nothing."""
+        if (data := self.file.read()) is None:
+            return
+        heading, owner, checksum, size, body = [*data.split(b"\n", 4), b"", b"", b"", b""][:5]
+        if heading != HEADING or checksum != sha256(body).hexdigest().encode():
+            raise ValueError("it is damaged, or from a later version")
+        saved, count = decode(body), int(size)
+        self.owner, self.drafts = owner, {draft.key: draft for draft in saved[count:]}
+        for record in saved[:count]:
+            self.records.add(record)
+        self._apply(list({record.key: record for record in saved}.values()))
+
+    def save(self) -> None:
+        """After a failure the records stay in force, but this node does not count towards a majority."""
+        body = b"".join([*self.records.encode(), *map(Record.encode, self.drafts.values())])
+        head = HEADING, self.owner, sha256(body).hexdigest().encode(), b"%d\n" % len(self.records.entries)
+        try:
+            self.file.write([b"\n".join(head), body])
+        except OSError as error:
+            if not self.save_error:
+                self._context.log(Level.WARNING, f"Cannot save the shared state: {error}")
+            self.save_error = error.strerror or str(error)
+        else:
+            self.save_error = ""
+
+    # --- changes -----------------------------------------------------------------------------------
+
+    def adopt(self, records: Iterable[Record]) -> None:
+        """Save and apply those of the records that win."""
+        newer = []
+        for record in records:
+            old = self.records.get(record.key)
+            if self.records.add(record):
+                newer.append(record)
+                self.drafts.pop(record.key, None)
+                if record.author != self.owner and (old is None or old.cause != record.cause):
+                    self.unrepeated.add(record.key)
+        if newer:
+            self.save()
+            self._apply(newer)
+
+    def add_drafts(self, drafts: Sequence[Record]) -> None:
+        self.drafts |= {draft.key: draft for draft in drafts}
+        self.save()
+        self._apply(drafts)
+
+    def settle_drafts(self, *, is_founder: bool) -> None:
+        drafts, self.drafts = self.drafts, {}
+        if not drafts:
+            return
+        if is_founder:
+            self._apply([draft for draft in drafts.values() if self.records.add(draft)])
+        else:
+            text = "This node has joined a cluster, so it does not share what was changed on it before"
+            self._context.log(Level.NOTICE, text)
+        self.save()
+
+    def leave_cluster(self) -> None:
+        records = [entry.record._replace(counter=0, author=DRAFT) for entry in self.records.entries.values()]
+        self.drafts = {record.key: record for record in records} | self.drafts
+        self.records.clear()
+        self.unrepeated.clear()
+        self.save()
+
+    def _apply(self, records: Sequence[Record]) -> None:
+        for kind, apply in self._appliers.items():
+            if of_kind := [record for record in records if record.kind == kind]:
+                apply(of_kind)
+
+
+class Edit:
+    """The records that one command will make. It collects them first, so an error changes nothing."""
+
+    def __init__(self, store: Store, cause: bytes) -> None:
+        self._store, self._cause = store, cause
+        self.values: dict[Key, tuple[bytes, ...]] = {}
+        self.repeated: set[Key] = set()
+        self.had_no_effect: set[Key] = set()
+        """The names for which the command must not count as a repetition on other nodes."""
+
+    def put(self, kind: bytes, name: bytes, *value: bytes) -> None:
+        """Without a value, delete the name."""
+        self.values[kind, name] = value
+
+    def records(self, counter: int, author: bytes) -> list[Record]:
+        return [
+            Record(*key, counter, author, b"" if key in self.had_no_effect else self._cause, value)
+            for key, value in self.values.items()
+        ]
+
+    def repeats(self, kind: bytes, name: bytes) -> bool:
+        """Whether the same command, sent to another node, has made the last change of this name.
+
+        How it arises: cluster clients send FUNCTION LOAD or ACL DELUSER to one node after the other.
+        Why it matters: the second node would reply that the library exists, or that the user does not.
+        The rule: each node lets that command succeed once, without an effect.
+        """
+        key, record = (kind, name), self._store.records.get((kind, name))
+        if record is not None and record.cause == self._cause and key in self._store.unrepeated:
+            self.repeated.add(key)
+        return key in self.repeated

@@ -1,0 +1,108 @@
+"""Shared users. The value of a record is the user's rules, with digests in place of passwords."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping, Sequence
+from typing import NamedTuple
+
+from shoal.cluster.effects import Level
+from shoal.node.commands.registry import find
+from shoal.node.resp.replies import OK, CommandError, Reply
+from shoal.node.server.acl.description import describe_rules
+from shoal.node.server.acl.selectors import RuleError
+from shoal.node.server.acl.users import DEFAULT, User, digest_of
+from shoal.node.server.clients.access import AccessControl
+from shoal.node.server.cluster.migration.peer_links import own_credentials
+from shoal.node.server.cluster.shared_state.records import Record
+from shoal.node.server.cluster.shared_state.store import Edit
+from shoal.node.server.config.config import Config
+from shoal.node.server.state.context import ServerContext
+
+USER = b"user"
+SYNC = b"SHARED-SYNC"
+BETWEEN_NODES = (SYNC, b"PSYNC", b"REPLCONF")
+
+
+class Login(NamedTuple):
+    """How a node logs in on the others."""
+
+    user: bytes
+    digest: bytes
+
+
+def own_login(config: Config) -> Login | None:
+    """None if a certificate may decide."""
+    credentials = own_credentials(config)
+    if not credentials:
+        return Login(DEFAULT, b"") if config.tls_auth_clients_user == "off" else None
+    return Login(credentials[0] if credentials[1:] else DEFAULT, digest_of(credentials[-1]).encode())
+
+
+class SharedUsers:
+    """`peer_logins` returns the logins that the other nodes have reported."""
+
+    def __init__(
+        self, context: ServerContext, acl: AccessControl, peer_logins: Callable[[], set[Login]]
+    ) -> None:
+        self._context, self._acl, self._peer_logins = context, acl, peer_logins
+
+    # --- commands ----------------------------------------------------------------------------------
+
+    def set_user(self, name: bytes, rules: Sequence[bytes], edit: Edit) -> Reply:
+        if not edit.repeats(USER, name):
+            self._put({name: self._acl.with_rules(name, rules)}, edit)
+        return OK
+
+    def delete(self, names: Sequence[bytes], edit: Edit) -> Reply:
+        """A user that this node lacks is deleted too, because another may have it from its configuration."""
+        repeated = {name for name in names if edit.repeats(USER, name)}
+        existing = {name for name in names if name in self._acl.users}
+        self._put({name: None for name in names if name not in repeated}, edit)
+        edit.had_no_effect = {(USER, name) for name in names if name not in existing}
+        return len(repeated | existing)
+
+    def replace_all(self, users: Mapping[bytes, User], edit: Edit) -> Reply:
+        self._put({**dict.fromkeys(self._acl.users), **users}, edit)
+        return OK
+
+    def _put(self, changes: Mapping[bytes, User | None], edit: Edit) -> None:
+        before = self._acl.users
+        for login in filter(None, [own_login(self._context.config), *sorted(self._peer_logins())]):
+            if self._abilities(login, before) - self._abilities(login, {**before, **changes}):
+                raise CommandError(
+                    b"ERR This change would lock the nodes out of each other: they log in as '%b'."
+                    b" First give all of them another masteruser and masterauth" % login.user
+                )
+        for name, user in changes.items():
+            edit.put(USER, name, *(describe_rules(user) if user else ()))
+
+    def _abilities(self, login: Login, users: Mapping[bytes, User | None]) -> set[bytes]:
+        """Which of the commands between nodes it may run. After a failed AUTH, it is the default user."""
+        user = users.get(login.user)
+        if user is None or not (user.is_open or (user.enabled and login.digest.decode() in user.passwords)):
+            user = users[DEFAULT]
+            if user is None or not user.is_open:
+                return set()
+        specs = {name: find([name]) for name in BETWEEN_NODES}
+        return {name for name, spec in specs.items() if spec and not self._acl.denial(user, spec, [name])}
+
+    # --- records -----------------------------------------------------------------------------------
+
+    def apply(self, records: Sequence[Record]) -> None:
+        acl = self._acl
+        users = {record.name: self._user_of(record) for record in records if record.value}
+        if self._context.gates.awaits_records:
+            acl.disconnect_outdated_logins(users)
+        acl.update(users, [record.name for record in records if not record.value and record.name != DEFAULT])
+
+    def _user_of(self, record: Record) -> User:
+        """Leave out the rules about commands that only other nodes have, such as those of a plug-in."""
+        rules, context = list(record.value), self._acl.rules
+        while True:
+            try:
+                return User(record.name, context).with_rules(rules, context)
+            except RuleError as error:
+                self._context.log(
+                    Level.WARNING, f"The shared user {record.name!r} lacks a rule here: {error}"
+                )
+                rules.remove(error.rule)

@@ -1,0 +1,72 @@
+"""CLUSTER CONFIG-SET, and the internal command with which nodes exchange the shared state."""
+
+from __future__ import annotations
+
+from shoal.node.commands.registry import command, find
+from shoal.node.commands.spec import Arg, Flag, block
+from shoal.node.resp.replies import CommandError, Reply
+from shoal.node.server.cluster.shared_state.peers import IS_OFF
+from shoal.node.server.cluster.shared_state.store import Edit
+from shoal.node.server.commands.cluster import cluster_of
+from shoal.node.server.commands.config import parse_changes, refusing_changes
+from shoal.node.server.config.config import DIRECTIVES, ChangeError
+from shoal.node.server.gate_checks import LOADING
+from shoal.node.server.server_session import ServerSession
+
+_ADMIN = Flag.ADMIN | Flag.NOSCRIPT | Flag.STALE
+
+
+@command(
+    "CLUSTER|CONFIG-SET",
+    arity=-4,
+    flags=_ADMIN,
+    group="cluster",
+    since="8.0.0",
+    complexity="O(N) for N nodes.",
+    summary="Changes directives on all nodes, including those that join later.",
+    arguments=(block("parameter_value", Arg("parameter"), Arg("value"), multiple=True),),
+)
+def cluster_config_set(session: ServerSession, *args: bytes) -> Reply:
+    cluster_of(session)
+    if (shared := session.shared_state) is None:
+        raise CommandError(IS_OFF)
+    argv = [b"CONFIG", b"SET", *args]
+    if session.restricted and (spec := find(argv)) is not None:  # many users have all of CLUSTER
+        session.server.acl.check(session, spec, argv)
+    with refusing_changes():
+        changes = parse_changes(session, args)
+        for name, _ in changes:
+            if not DIRECTIVES[name].shareable:
+                raise ChangeError(name, "it cannot be shared, so use CONFIG SET on each node")
+
+    def plan(edit: Edit) -> Reply:
+        with refusing_changes():
+            return shared.directives.set_values(changes, edit)
+
+    return shared.change(session, plan)
+
+
+@command(
+    "SHARED-SYNC",
+    arity=-4,
+    flags=_ADMIN | Flag.LOADING | Flag.NO_MULTI | Flag.SKIP_SLOWLOG,
+    group="cluster",
+    since="7.0.0",
+    complexity="O(N) for N records.",
+    summary="Exchanges shared users, functions and directives with another node.",
+    arguments=(Arg("sender"), Arg("receiver"), Arg("digest"), Arg("record", optional=True, multiple=True)),
+    internal=True,
+    permission_of="acl|setuser",
+)
+def shared_sync(
+    session: ServerSession, sender: bytes, receiver: bytes, digest: bytes, *records: bytes
+) -> Reply:
+    if (shared := session.shared_state) is None:
+        raise CommandError(IS_OFF)
+    if session.server.cluster is None:
+        raise CommandError(LOADING)
+    session.propagated = []  # a changed library is propagated as a command of its own
+    try:
+        return shared.peers.answer(sender, receiver, digest, records)
+    except ValueError as error:
+        raise CommandError(f"ERR {error}") from None

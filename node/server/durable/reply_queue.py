@@ -1,0 +1,55 @@
+# cython: annotation_typing=False
+"""The part of `HeldReplies` that runs in every turn. It is compiled with `native/reply_queue.pxd`."""
+
+from __future__ import annotations
+
+from collections import deque
+
+from shoal.node.server.state.context import ServerContext
+from shoal.node.server.state.session import Session
+
+
+class ReplyQueue:
+    """Held output stays in `Session.out_bytes`, so the limits on unsent output apply to it."""
+
+    def __init__(self, context: ServerContext) -> None:
+        self._context, self._keyspace, self._outgoing = context, context.keyspace, context.outgoing
+        self._queue: deque[tuple[int, Session, list[bytes]]] = deque()
+        """The sequence number that each piece of output waits for, in ascending order."""
+        self.clients = context.awaiting_confirmation
+        """The number of pieces that each client has in the queue."""
+
+    def sort(self, needed: int, confirmed: int) -> None:
+        """Leave in `outgoing` only what may be sent now. The marker `needed` covers all writes so far."""
+        if needed > confirmed or self.clients:
+            self.hold(needed)
+            self.release(confirmed)
+
+    def hold(self, sequence: int) -> None:
+        """Take the new output that depends on data, or that must follow such output."""
+        outgoing, clients, passing = self._outgoing, self.clients, []
+        for session in outgoing:
+            if session in clients or not (session.is_replica_link or session.skips_confirmation):
+                self._queue.append((sequence, session, session.out))
+                clients[session] = clients.get(session, 0) + 1
+                session.out = []
+            else:
+                passing.append(session)
+        outgoing[:] = passing
+
+    def release(self, confirmed: int) -> None:
+        """Return the output that waited for markers up to `confirmed`. Call `hold` first."""
+        queue, clients, now_ms = self._queue, self.clients, self._keyspace.steady_ms
+        while queue and queue[0][0] <= confirmed:
+            _, session, out = queue.popleft()
+            if not session.out:
+                self._outgoing.append(session)
+            session.out += out
+            session.last_seen_ms = now_ms  # it has not been idle
+            left = clients.pop(session) - 1
+            if left:
+                clients[session] = left
+            if session.closing:
+                self._context.closing.append(session)
+            elif session.pending or session.read_ahead or session.parser.has_more:  # `has_input`, inlined
+                self._context.run_later(session)  # it may have stopped because of its unsent output

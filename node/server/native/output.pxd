@@ -1,0 +1,1 @@
+cpdef bint send_bytes(session, bytes data) except -1

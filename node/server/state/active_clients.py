@@ -1,0 +1,38 @@
+"""Spares INFO the idle clients, of which there may be thousands.
+
+The rule: a client is added whenever it gets input or output, and removed only between commands, if it holds
+nothing. It then cannot come to hold anything without input or output.
+"""
+
+from __future__ import annotations
+
+from operator import attrgetter
+
+from shoal.node.server.state.session import Session
+
+ties_of = attrgetter(
+    *("pending", "read_ahead", "parser.has_more", "out_bytes", "blocked", "debugs_scripts", "watched"),
+    *("unreceived_pops", "subscriptions", "tracker", "is_replica_link", "divert"),
+)
+"""A client's unfinished work, and what connects it with other parts of the server."""
+
+
+class ActiveClients:
+    def __init__(self) -> None:
+        self.sessions: set[Session] = set()
+        """Never replaced. All other clients have no ties, no buffered input and no transaction."""
+        self._was_asked = False
+
+    def all(self) -> set[Session]:
+        self._was_asked = True
+        return self.sessions
+
+    def tick(self) -> None:
+        """Remove the idle clients. That costs as much as a question, so it happens only after one."""
+        if self._was_asked:
+            self._was_asked = False
+            self.sessions.difference_update([each for each in self.sessions if _holds_nothing(each)])
+
+
+def _holds_nothing(session: Session) -> bool:
+    return not (any(ties_of(session)) or session.transaction is not None or session.parser.buffered)

@@ -1,0 +1,39 @@
+"""The text forms of cards, notices and promises."""
+
+from __future__ import annotations
+
+from contextlib import suppress
+from random import Random
+
+import pytest
+
+from shoal.cluster.settings import Layout, Seed
+from shoal.cluster.state.charter import Charter, Notice
+from shoal.cluster.state.founding_plans import Plan, Promises, Seat
+from shoal.cluster.state.markers import Term
+from shoal.cluster.state.seeking import Card, Standing
+
+A, B, LAYOUT = "a" * 40, "b" * 40, Layout(1, 1)
+CHARTER = Charter(Term(2, A), "c" * 40, LAYOUT)
+PLAN = Plan(Term(2, A), "c" * 40, LAYOUT, (Seat(A, "::1", 1, 2, 0), Seat(B, "host.example", 3, 4, 5)))
+ADDRESSES, PROMISES = frozenset({Seed("::1", 2), Seed("10.0.0.1", 4)}), Promises(Term(3, B), (PLAN, PLAN))
+MESSAGES = [
+    Card(Standing.EMPTY, None, LAYOUT, "zone", False, ADDRESSES, PROMISES, PLAN, "it waits"),
+    Card(Standing.MEMBER, CHARTER, None, "", True, None, Promises(), None, ""),
+    Notice(B, CHARTER),
+]
+
+
+@pytest.mark.parametrize("message", MESSAGES)
+def test_a_message_is_read_back_also_with_the_fields_of_a_later_version(message):
+    assert type(message).decode(message.encode()) == message
+    assert type(message).decode(message.encode() + b"\nmore") == message
+
+
+@pytest.mark.parametrize("message", MESSAGES)
+def test_a_damaged_message_raises_only_value_error(message):
+    rng, data = Random(0), message.encode()
+    for at in range(len(data)):
+        for damaged in (data[:at], data[:at] + bytes([rng.choice(b"\n /,;-x9\0\xff")]) + data[at + 1 :]):
+            with suppress(ValueError):
+                type(message).decode(damaged)

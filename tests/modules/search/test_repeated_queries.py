@@ -1,0 +1,54 @@
+"""Parsed queries and expressions are kept for the next request. No request may see another's traces."""
+
+from __future__ import annotations
+
+import pytest
+from hypothesis import given
+from hypothesis import strategies as st
+
+from shoal.node.modules.search.query.parser import parse_query
+from tests.modules.search.support import Searcher, blob
+
+PIECES = (b" ", b" ", b"a", b"The", b"1", b"e", b"_", b"w", b"ismissing", b"inf", "É".encode(), b"\xff")
+
+
+@pytest.fixture
+def node():
+    node = Searcher()
+    schema = "SCHEMA t TEXT n NUMERIC v VECTOR FLAT 6 TYPE FLOAT32 DIM 1 DISTANCE_METRIC L2"
+    node.run(f"FT.CREATE i {schema}")
+    node.run(f"FT.CREATE all STOPWORDS 0 {schema}")
+    for number, text in enumerate(("the hat", "hat", "the shoe", "shoe")):
+        node("HSET", number, "t", text, "n", number, "v", blob(number))
+    return node
+
+
+@given(st.lists(st.sampled_from(PIECES), max_size=10).map(b"".join), st.sampled_from((1, 2)))
+def test_plain_words_mean_what_they_mean_in_a_long_query(text, dialect):
+    short, long = (parse_query(each, dialect, {}, frozenset([b"the"])) for each in (text, text + b" " * 1000))
+    assert short == long
+
+
+def test_each_request_has_its_own_stop_words(node):
+    for query, more in (("@t:(the hat)", ()), ("(the hat)=>[KNN 4 @v $v]", ("PARAMS", 2, "v", blob(0)))):
+        assert sorted(node.keys(query, *more)) == ["0", "1"]
+        assert node.keys(query, *more, index="all") == ["0"]
+        assert node.keys(query, *more, "NOSTOPWORDS") == []
+
+
+def test_each_request_has_its_own_vector_and_filters(node):
+    def nearest(number, *options):
+        return node.keys("@t:shoe=>[KNN 1 @v $v]", "PARAMS", 2, "v", blob(number), *options)
+
+    assert [nearest(0), nearest(0, "FILTER", "n", 3, 3), nearest(0), nearest(9)] == [["2"], ["3"]] * 2
+    assert node.keys("@t:hat", "FILTER", "n", 1, 1) == ["1"]
+    assert sorted(node.keys("@t:hat")) == ["0", "1"]
+
+
+def test_an_expression_counts_for_the_query_that_runs_it(node):
+    node("HSET", 0, "long", "x" * (3 << 20))
+    query = "FT.AGGREGATE i hat LOAD 1 long APPLY strlen(@long) AS size GROUPBY 0 REDUCE MAX 1 size AS most"
+    assert node.rows(query) == [{b"most": b"%d" % (3 << 20)}]
+    node("CONFIG", "SET", "search-max-aggregate-memory", 5 << 20)
+    with pytest.raises(AssertionError, match="need more memory"):
+        node.rows(query)

@@ -1,0 +1,82 @@
+"""Who changes the layout in force, and who does not."""
+
+from __future__ import annotations
+
+import hiredis
+import pytest
+
+from shoal.cluster.settings import Layout
+from tests.sim.layout_runs.fleet import NAME, SECRET, Fleet
+from tests.sim.nodes.cluster import Cluster
+
+OLD, NEW = Layout(3, 0), Layout(3, 1)
+
+
+@pytest.fixture
+def fleet() -> Fleet:
+    return Fleet(0, 3, OLD, appendonly=True).form()
+
+
+def assert_in_force(fleet: Fleet, layout: Layout) -> None:
+    fleet.run(3000)
+    for node in fleet.form().nodes:
+        assert fleet.info(node)["cluster_layout"] == str(layout)
+        assert node.server.config.cluster_layout == layout
+
+
+def test_config_set_on_one_member_reaches_all_and_outlasts_restarts_with_the_old_directive(fleet):
+    fleet.nodes[2].kill()
+    fleet.ask(fleet.nodes[0], "CONFIG", "SET", "cluster-layout", str(NEW))
+    for node in fleet.nodes:
+        fleet.restart(node)
+    assert_in_force(fleet, NEW)
+
+
+def test_a_restart_with_a_changed_directive_changes_it_once(fleet):
+    fleet.restart(fleet.nodes[0], cluster_layout=NEW)
+    assert_in_force(fleet, NEW)
+    fleet.restart(fleet.nodes[1])
+    assert_in_force(fleet, NEW)
+    fleet.ask(fleet.nodes[1], "CONFIG", "SET", "cluster-layout", str(OLD))
+    fleet.restart(fleet.nodes[0])
+    assert_in_force(fleet, OLD)
+
+
+def test_a_changed_directive_wins_over_the_versions_that_its_node_has_missed(fleet):
+    fleet.nodes[0].kill()
+    for replicas in (2, 3, 4):
+        fleet.ask(fleet.nodes[1], "CONFIG", "SET", "cluster-layout", f"3 {replicas}")
+    fleet.restart(fleet.nodes[0], cluster_layout=NEW)
+    assert_in_force(fleet, NEW)
+
+
+def test_an_empty_node_never_changes_it(fleet):
+    spare = fleet.add(cluster_layout=Layout(1, 0))
+    assert_in_force(fleet, OLD)
+    fleet.restart(spare)
+    assert_in_force(fleet, OLD)
+
+
+def test_concurrent_changes_end_with_one_of_them(fleet):
+    fleet.network.cut(fleet.hosts()[:1], fleet.hosts()[1:])
+    for node, replicas in zip(fleet.nodes, (1, 2), strict=False):
+        fleet.ask(node, "CONFIG", "SET", "cluster-layout", f"3 {replicas}")
+    fleet.network.heal()
+    assert fleet.form().nodes[2].view.charter.layout in (Layout(3, 1), Layout(3, 2))
+
+
+def test_a_refused_config_set_changes_nothing():
+    fleet = Fleet(0, 2, Layout(1, 1), cluster_single_shard=True).form()
+    charter = fleet.nodes[0].view.charter
+    with pytest.raises(hiredis.ReplyError, match="needs a cluster-layout of 1 shard"):
+        fleet.ask(fleet.nodes[0], "CONFIG", "SET", "cluster-layout", "2 0")
+    assert fleet.form().nodes[0].view.charter == charter
+
+
+def test_a_cluster_that_was_created_by_hand_takes_the_directives_node_by_node():
+    cluster = Cluster(0, (0, 0, 0), cluster_secret=(SECRET,))
+    assert "cluster_id" not in cluster.ask(cluster.nodes[0], "CLUSTER", "INFO")
+    for node in cluster.nodes:
+        cluster.ask(node, "CONFIG", "SET", "cluster-seeds", f"{NAME}:6379", "cluster-layout", str(OLD))
+    cluster.run_until(lambda: len({node.view.charter for node in cluster.nodes}) == 1, "all have one charter")
+    assert cluster.nodes[0].view.charter.layout == OLD

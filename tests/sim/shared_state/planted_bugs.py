@@ -1,0 +1,51 @@
+"""Each function breaks one rule of the shared state. The trial must notice, or it proves nothing."""
+
+from __future__ import annotations
+
+from pytest import MonkeyPatch
+
+from shoal.node.server.cluster.shared_state.libraries import SharedLibraries
+from shoal.node.server.cluster.shared_state.peers import Peers
+from shoal.node.server.cluster.shared_state.records import Records
+from shoal.node.server.cluster.shared_state.shared_state import UNCHANGED, SharedState
+from shoal.node.server.cluster.shared_state.store import Store
+
+
+def drop_deletion_records(patch: MonkeyPatch) -> None:
+    """A node applies a deletion and passes it on, but leaves it out of its file and its full answers."""
+    encode = Records.encode
+
+    def encode_present(records, keys=None):
+        present = [key for key, entry in records.entries.items() if entry.record.value]
+        return encode(records, present if keys is None else keys)
+
+    patch.setattr(Records, "encode", encode_present)
+
+
+def serve_before_catching_up(patch: MonkeyPatch) -> None:
+    patch.setattr(Peers, "has_heard_majority", lambda peers: True)
+    patch.setattr(Peers, "awaits_stragglers", lambda peers, version: False)
+
+
+def change_in_a_minority(patch: MonkeyPatch) -> None:
+    patch.setattr(Peers, "has_majority_saved", lambda peers, version: True)
+
+
+def skip_the_first_round(patch: MonkeyPatch) -> None:
+    run = SharedState._round
+    patch.setattr(SharedState, "_round", lambda *args: iter(()) if args[-1] == UNCHANGED else run(*args))
+
+
+def never_save(patch: MonkeyPatch) -> None:
+    patch.setattr(Store, "save", lambda store: None)
+
+
+def trust_the_libraries_of_the_dataset(patch: MonkeyPatch) -> None:
+    """A primary applies only the records that arrive while it may write."""
+    apply = SharedLibraries.apply
+
+    def apply_or_forget(libraries, records):
+        if libraries.may_write:
+            apply(libraries, records)
+
+    patch.setattr(SharedLibraries, "apply", apply_or_forget)

@@ -1,0 +1,46 @@
+"""Shared state in a cluster that founds itself."""
+
+from __future__ import annotations
+
+import pytest
+
+from shoal.cluster.settings import Layout
+from tests.sim.layout_runs.fleet import Fleet
+from tests.sim.nodes.node import Node
+from tests.sim.shared_state.sharing import APP, libraries_of, library, users_of
+
+LOAD = ("FUNCTION", "LOAD", library("lib"))
+
+
+def has_all(node: Node) -> bool:
+    return users_of(node) == {"app"} and set(libraries_of(node)) == {"lib"}
+
+
+def test_a_change_waits_for_the_founding():
+    fleet = Fleet(0, 2, Layout(3, 0), cluster_shared_state=True, cluster_node_timeout=15_000)
+    client = fleet.connect(fleet.nodes[0])
+    client.send(APP, LOAD)
+    fleet.run(500)
+    fleet.add()
+    fleet.form().run_until(lambda: len(client.replies) == 2, "it replies")
+    assert client.replies == ["OK", "lib"]
+    fleet.run_until(lambda: all(map(has_all, fleet.nodes)), "all nodes have both")
+
+
+@pytest.mark.parametrize("seed", range(3))
+def test_empty_nodes_join_although_the_password_and_a_library_are_shared(seed):
+    fleet = Fleet(seed, 6, Layout(3, 1), cluster_shared_state=True).form()
+    for node in fleet.nodes:
+        fleet.ask(node, "CONFIG", "SET", "masterauth", "pw")
+    primary = fleet.owner_of(0)
+    lock = ("ACL", "SETUSER", "default", ">pw")
+    assert fleet.ask_all(primary, [APP, LOAD, lock]) == ["OK", "lib", "OK"]
+    primary.kill()
+    fleet.run_until(fleet.is_settled, "a replica takes over")
+    primary.storage.erase()
+    fleet.restart(primary, masterauth="pw")
+    newcomers = [primary, fleet.add(masterauth="pw")]
+    fleet.run_until(lambda: fleet.have_met() and all(map(has_all, fleet.nodes)), "both join and have all")
+    for node in newcomers:
+        refused, _, result = fleet.ask_all(node, [("PING",), ("AUTH", "app", "secret"), ("FCALL", "lib", 0)])
+        assert str(refused).startswith("NOAUTH") and result == 1

@@ -1,0 +1,139 @@
+"""An idle node ticks once a second, and is as prompt as a busy one."""
+
+from __future__ import annotations
+
+from collections import Counter
+
+import pytest
+
+from shoal.node.runtime.rest import QUIET_MS
+from tests.sim.nodes.cluster import Cluster, tag_of
+from tests.sim.nodes.node import Node
+
+KEY = tag_of(0)
+TIMEOUT_MS = 15_000
+SLACK_MS = 30
+"""For the network."""
+
+
+def rests(node: Node) -> bool:
+    return node.process.runtime.rest.is_resting
+
+
+def until_all_rest(cluster: Cluster) -> None:
+    cluster.run_until(lambda: all(map(rests, cluster.alive)), "all nodes rest")
+
+
+def resting_cluster(replicas: tuple[int, ...] = (1, 0, 0), **directives: object) -> Cluster:
+    cluster = Cluster(0, replicas, cluster_node_timeout=TIMEOUT_MS, **directives)
+    until_all_rest(cluster)
+    return cluster
+
+
+def ms_until(cluster: Cluster, condition) -> int:
+    began_ms = cluster.scheduler.now
+    cluster.run_until(condition, "it happens", every_ms=5)
+    return cluster.scheduler.now - began_ms
+
+
+@pytest.mark.parametrize(
+    ("replicas", "directives"),
+    [
+        ((1, 0, 0), {"appendonly": True}),
+        ((1, 1, 1), {"cluster_durable_replicas": 1}),
+        ((2,), {"cluster_single_shard": True}),
+    ],
+)
+def test_an_idle_node_ticks_and_pings_once_a_second(replicas, directives):
+    cluster, ticks = resting_cluster(replicas, **directives), Counter()
+    for node in cluster.nodes:
+        node.process.runtime.snapshots.tick = lambda node=node: ticks.update([node])
+    pings = [sum(node.view.messages_sent.values()) for node in cluster.nodes]
+    attached = cluster.nodes[0].server.replication.stream.attached
+    for _ in range(300):
+        cluster.run(100)
+        assert all(map(rests, cluster.nodes))
+        assert all(cluster.scheduler.now - each.last_seen_ms < 1100 for each in attached)
+    assert all(28 <= ticks[node] <= 33 for node in cluster.nodes)
+    for node, before in zip(cluster.nodes, pings, strict=True):
+        assert sum(node.view.messages_sent.values()) - before >= 29
+
+
+def test_a_command_ends_the_rest_and_a_ping_does_not():
+    cluster = resting_cluster()
+    primary, replica = cluster.shards[0]
+    client = cluster.connect(primary)
+    client.send(("PING",))
+    cluster.run(100)
+    until_all_rest(cluster)
+    client.send(("PING",))
+    cluster.run(100)
+    assert client.replies == ["PONG", "PONG"]
+    assert rests(primary)
+    client.send(("SET", KEY, "x"))
+    cluster.run(SLACK_MS)
+    assert not rests(primary)
+    assert not rests(replica)
+    assert ms_until(cluster, lambda: rests(primary)) <= QUIET_MS + 200
+
+
+def test_frequent_pings_end_the_rest():
+    cluster = resting_cluster((0,))
+    (node,) = cluster.nodes
+    client = cluster.connect(node)
+    cluster.run(100)
+    until_all_rest(cluster)
+    was_resting = []
+    for _ in range(1000):
+        client.send(("PING",))
+        cluster.run(4)
+        was_resting.append(rests(node))
+    assert not any(was_resting[500:])
+    until_all_rest(cluster)
+
+
+@pytest.mark.parametrize("phase_ms", [0, 350, 700])
+def test_a_silent_node_is_suspected_one_timeout_after_a_ping_that_is_on_time(phase_ms):
+    cluster = resting_cluster((0, 0, 0, 0, 0, 0))
+    cluster.run(phase_ms)
+    *others, silent = cluster.nodes
+    silent.kill(loses_power=True)
+    views = [node.view.nodes[silent.id] for node in others]
+    cluster.run_until(lambda: all(known.ping_sent_ms for known in views), "all have pinged it")
+    assert all(known.ping_sent_ms - known.pong_received_ms <= TIMEOUT_MS // 2 + 100 for known in views)
+    due_ms = min(known.ping_sent_ms for known in views) + TIMEOUT_MS
+    cluster.run(due_ms + 1 - cluster.scheduler.now)
+    assert any(known.is_failing for known in views)
+    assert not any(map(rests, others))
+
+
+def test_a_replica_replaces_a_killed_primary_as_soon_as_an_awake_one():
+    durations = []
+    for is_awake in (True, False):
+        cluster = resting_cluster()
+        primary, replica = cluster.shards[0]
+        for node in cluster.nodes if is_awake else ():
+            cluster.ask(node, "DBSIZE")
+        primary.kill()
+        durations.append(ms_until(cluster, lambda replica=replica: replica.server.is_primary))
+    assert durations[1] <= durations[0] + 100
+
+
+def test_a_write_waits_a_second_for_a_durable_replica_that_leaves_a_resting_primary():
+    cluster = resting_cluster((1, 1, 1), cluster_durable_replicas=1)
+    primary, replica = cluster.shards[0]
+    last_tick_ms = primary.process.runtime._last_cron_ms
+    cluster.run_until(lambda: primary.process.runtime._last_cron_ms != last_tick_ms, "a tick", every_ms=1)
+    cluster.run(900)
+    replica.kill()
+    assert ms_until(cluster, lambda: primary.server.gates.lacks_durable_replicas) >= 900
+
+
+def test_a_node_does_not_rest_while_a_client_may_time_out():
+    cluster = resting_cluster(timeout=5)
+    client = cluster.connect(cluster.nodes[0])
+    client.send(("PING",))
+    cluster.run(4900)
+    assert not rests(cluster.nodes[0])
+    assert ms_until(cluster, lambda: not client.socket.is_open) <= 1200
+    until_all_rest(cluster)
