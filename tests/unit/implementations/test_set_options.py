@@ -43,12 +43,12 @@ def test_a_replica_removes_the_members_that_spop_has_drawn(size):
     assert world.server.aof.take() == encoded(f"SELECT 0; SREM s {' '.join(popped)}; DEL s")
 
 
-@pytest.mark.parametrize(("size", "in_python"), [(3000, []), (40_000, ["SINTER", "SINTERCARD"])])
-def test_an_intersection_of_indexed_sets_stops_at_its_limit_or_is_left_to_python(size, in_python):
+@pytest.mark.parametrize("size", [3000, 40_000])
+def test_an_intersection_of_indexed_sets_stops_at_its_limit(size):
     client = World().client()
     client.session.db.set(b"a", SetValue.of([b"%d" % number for number in range(size)]))
     client.session.db.set(b"b", SetValue.of([b"%d" % (100 * number) for number in range(size)]))
     lines = "SINTER a b; SINTERCARD 2 a b; SINTERCARD 2 b a LIMIT 7; SINTERCARD 2 a a LIMIT 1"
-    (members, *counts), handlers = run(client, lines)
+    (members, *counts), in_python = run(client, lines)
     assert sorted(map(int, members)) == list(range(0, size, 100))
-    assert (counts, handlers) == ([size // 100, 7, 1], in_python)
+    assert (counts, in_python) == ([size // 100, 7, 1], [])
