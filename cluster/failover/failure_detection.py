@@ -195,7 +195,7 @@ def _clear_failed(context: Context, node: Node) -> None:
         )
     else:
         return
-    _mark_recovered(context, node)
+    mark_recovered(context, node)
 
 
 def clear_after_promotion(context: Context, node: Node) -> None:
@@ -206,11 +206,11 @@ def clear_after_promotion(context: Context, node: Node) -> None:
     """
     if node.fail and not node.refused_ms:
         context.log(Level.NOTICE, f"Clear FAIL state for node {name_of(node)}: it has become a master.")
-        _mark_recovered(context, node)
+        mark_recovered(context, node)
 
 
-def _mark_recovered(context: Context, node: Node) -> None:
+def mark_recovered(context: Context, node: Node) -> None:
     context.record(changes.recovered(node.id))
-    node.fail = node.is_early = False
+    node.fail = node.pfail = node.is_early = False
     context.changed()
     context.persist()

@@ -61,6 +61,8 @@ def advance(context: Context) -> None:
             suspect_if_exited(context, node)
             if node.is_early and node.pfail and (node.is_replica or _can_replace(context, node)):
                 failure_detection.fail_if_quorum(context, node)
+        elif node.is_early and not _may_skip_timeout(context, node):
+            failure_detection.mark_recovered(context, node)  # it was suspected while we took it for a replica
 
 
 def _shard_of(node: Node) -> list[Node]:

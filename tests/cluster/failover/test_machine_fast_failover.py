@@ -15,6 +15,7 @@ from shoal.cluster.bus.messages import (
     MessageType,
     NodeFlag,
     Ping,
+    Update,
 )
 from shoal.cluster.failover.election import MAX_REQUESTS
 from tests.cluster.bitmaps import ranges_to_bitmap
@@ -132,6 +133,20 @@ def test_only_yes_suspects_a_primary_that_has_not_allowed_it(me: str, setting: s
     stage.receive(A, stage.ping(A, MessageType.PONG, message_flags=MessageFlag.EXT_DATA))
     fail_to_reconnect(stage, A)
     assert stage.view.nodes[A].pfail == (setting == "yes")
+
+
+@pytest.mark.parametrize("allows", [True, False])
+def test_an_early_flag_outlasts_a_promotion_only_if_the_new_primary_allows_it(allows: bool) -> None:
+    """The claim arrives after the refusal, so the new primary may have exited with writes in its AOF."""
+    stage = replica(STANDARD)
+    flags = MessageFlag.EXT_DATA | (MessageFlag.REPLACE_EARLY if allows else MessageFlag.NONE)
+    stage.receive(E, stage.ping(E, MessageType.PONG, message_flags=flags))
+    fail_to_reconnect(stage, E)
+    stage.receive(B, Fail(stage.header(B), E))
+    assert stage.view.nodes[E].is_early
+    stage.receive(B, Update(stage.header(B), 9, E, stage.view.nodes[A].bitmap))
+    assert stage.view.myself.primary is stage.view.nodes[E]
+    assert stage.view.nodes[E].is_failing == allows
 
 
 # A primary that only seems to have exited
