@@ -7,7 +7,7 @@ from collections.abc import Iterable
 from ipaddress import ip_address
 
 from shoal.cluster.durable import followers, terms
-from shoal.cluster.effects import AnswerAdmin, Level, ResetDataset
+from shoal.cluster.effects import AnswerAdmin, Level
 from shoal.cluster.events import (
     AddSlots,
     AdminRequest,
@@ -17,6 +17,7 @@ from shoal.cluster.events import (
     FailoverMode,
     FlushSlots,
     Forget,
+    Leave,
     Meet,
     ReplacePrimary,
     Replicate,
@@ -30,13 +31,13 @@ from shoal.cluster.events import (
     SetSlotStable,
 )
 from shoal.cluster.failover import election, manual_failover
-from shoal.cluster.layout import joining
+from shoal.cluster.layout import joining, upkeep
 from shoal.cluster.membership import gossip, links, newcomer
 from shoal.cluster.sentinel import requested_failover
 from shoal.cluster.slot_owners import epochs, handoffs, ownership, setslot
 from shoal.cluster.slot_sets import ALL_SLOTS, ranges_to_bits, slots_of
 from shoal.cluster.slots import slot_ranges
-from shoal.cluster.state.context import AdminError, Context, Election
+from shoal.cluster.state.context import AdminError, Context
 from shoal.cluster.state.history import Kind
 from shoal.cluster.state.names import bus_address
 from shoal.cluster.state.view import Node
@@ -69,6 +70,8 @@ def _execute(context: Context, request: AdminRequest) -> str:
             _meet(context, request)
         case Forget(node_id):
             _forget(context, node_id)
+        case Leave(is_leaving):
+            upkeep.set_leaving(context, is_leaving=is_leaving)
         case AddSlots(slots):
             _add_slots(context, slots)
         case DelSlots(slots):
@@ -151,18 +154,10 @@ def _reset(context: Context, *, hard: bool) -> None:
         raise AdminError("CLUSTER RESET can't be called with master nodes containing keys")
     if me.is_primary:
         handoffs.refuse_if_recorded(context, ALL_SLOTS)
-    handoffs.drop_all(context)
-    if hard or any(node.is_in_shard_of(me) for node in view.others()):
-        me.shard_id = context.random_id()  # if it rejoins, it lacks its old shard's data
-    context.data_shard, view.former_shards = "", frozenset()
-    if me.is_replica:
-        ownership.become_primary(context)
-        context.emit(ResetDataset())
-    manual_failover.end(context)
-    context.election = Election()
+    if hard:
+        me.shard_id = context.random_id()
+    ownership.leave_shard(context)
     view.unassign(ALL_SLOTS)
-    view.close_all_slots()
-    context.imported_bits.clear()
     for node in list(view.others()):
         links.forget(context, node)
     agreement.reset(context)

@@ -79,6 +79,19 @@ class ResetDataset:
 
 
 @dataclass(frozen=True, slots=True)
+class ExportSlots:
+    """Start an atomic migration of a slot set to the node with this id. Report `ExportEnded`."""
+
+    slots: int
+    target: str
+
+
+@dataclass(frozen=True, slots=True)
+class LeaveCluster:
+    """The cluster has let this node go. Reset it, as CLUSTER RESET HARD does."""
+
+
+@dataclass(frozen=True, slots=True)
 class ReplicateOpenSlots:
     """Append these SETSLOT commands to the replication stream, after all earlier writes."""
 
@@ -162,6 +175,8 @@ Effect = (
     | FollowPrimary
     | TryLogin
     | ResetDataset
+    | ExportSlots
+    | LeaveCluster
     | ReplicateOpenSlots
     | PauseWrites
     | ResumeWrites

@@ -150,6 +150,20 @@ class LayoutRewritten:
 
 
 @dataclass(frozen=True, slots=True)
+class ExportEnded:
+    """The migration that `ExportSlots` has asked for is over. `failure` is empty if the slots have moved."""
+
+    failure: str
+
+
+@dataclass(frozen=True, slots=True)
+class Leave:
+    """CLUSTER LEAVE [CANCEL]."""
+
+    is_leaving: bool = True
+
+
+@dataclass(frozen=True, slots=True)
 class Meet:
     """CLUSTER MEET. `bus_port` defaults to port + 10000."""
 
@@ -321,6 +335,7 @@ class SaveConfig:
 AdminRequest = (
     Meet
     | Forget
+    | Leave
     | AddSlots
     | DelSlots
     | FlushSlots
@@ -354,6 +369,7 @@ Event = (
     | SettingsChanged
     | LayoutSet
     | LayoutRewritten
+    | ExportEnded
     | SlotChangedByPrimary
     | OpenSlotsCopied
     | HandoffEvent

@@ -32,6 +32,7 @@ from shoal.cluster.events import (
     DatasetCopied,
     DropHandoff,
     Event,
+    ExportEnded,
     HandoffsCopied,
     HealthChanged,
     HostnameResolved,
@@ -66,7 +67,7 @@ from shoal.cluster.failover import (
     resignation,
     shard_data,
 )
-from shoal.cluster.layout import calls, charters, joining
+from shoal.cluster.layout import calls, charters, joining, upkeep
 from shoal.cluster.membership import gossip, hostnames, links, newcomer, vacancies
 from shoal.cluster.sentinel import quorums, reports, requested_failover
 from shoal.cluster.settings import ClusterSettings, Dataset
@@ -77,6 +78,7 @@ from shoal.cluster.state.names import safe_zone
 from shoal.cluster.state.restoring import restore_view
 from shoal.cluster.state.sentinel_state import DEFAULT_PRIORITY, Report
 from shoal.cluster.state.term_state import TermState
+from shoal.cluster.state.upkeep import Outlook
 from shoal.cluster.state.view import ClusterView, Node, SavedConfig
 from shoal.cluster.voters import agreement
 
@@ -158,6 +160,11 @@ class ClusterMachine:
     def founding_obstacle(self) -> str:
         """Why this node with `cluster-seeds` is not in a cluster yet, if anything is in the way."""
         return self._context.seeking.obstacle
+
+    @property
+    def outlook(self) -> Outlook:
+        """What this node expects to happen next for the layout."""
+        return self._context.upkeep.outlook
 
     def names_to_resolve(self, now_ms: int) -> set[str]:
         """The names that the driver should look up now."""
@@ -272,6 +279,8 @@ class ClusterMachine:
                 charters.on_set(context, layout)
             case LayoutRewritten(layout):
                 charters.on_rewritten(context, layout)
+            case ExportEnded():
+                upkeep.on_export_ended(context, event)
             case _:
                 reply = admin.handle(context, event)
                 self._after_event()
@@ -350,6 +359,7 @@ class ClusterMachine:
         if context.settings.seeds or context.seeking.calls or context.seeking.obstacle:
             joining.advance(context)
         charters.advance(context)
+        upkeep.advance(context)
         links.expire_handshakes(context)
         links.recycle_stalled(context)
         links.connect_missing(context)

@@ -24,11 +24,11 @@ from shoal.cluster.durable import terms
 from shoal.cluster.effects import DeliverPublish, Level
 from shoal.cluster.events import MessageReceived
 from shoal.cluster.failover import data_age, election, failure_detection, manual_failover, voting
-from shoal.cluster.layout import joining
+from shoal.cluster.layout import joining, statuses
 from shoal.cluster.membership import gossip, links, newcomer, probes, vacancies
 from shoal.cluster.sentinel import requested_failover
 from shoal.cluster.slot_owners import epochs, ownership
-from shoal.cluster.state import charter, replacements, seeking, sentinel_state, term_state, voter_list
+from shoal.cluster.state import charter, replacements, seeking, sentinel_state, term_state, upkeep, voter_list
 from shoal.cluster.state.context import Context, message_type
 from shoal.cluster.state.view import Link, Node
 from shoal.cluster.voters import agreement
@@ -108,6 +108,8 @@ def _on_other(context: Context, event: MessageReceived, header: Header, link: Li
             agreement.receive(context, sender, module, link)
         case Module() as module if module.module == sentinel_state.MODULE_ID:
             requested_failover.receive(context, sender, module, link)
+        case Module() as module if module.module == upkeep.MODULE_ID:
+            statuses.receive(context, sender, module, link)
 
 
 def _on_ping(

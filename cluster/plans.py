@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+from collections import deque
 from collections.abc import Mapping, Sequence
+from heapq import heapify, heapreplace
 from itertools import pairwise
 from typing import TYPE_CHECKING
 
@@ -39,23 +41,30 @@ def apportion(total: int, weights: Sequence[Fraction | int]) -> list[int]:
     return shares
 
 
-def plan_transfer(sources: Mapping[str, Sequence[int]], target: str, count: int) -> list[Move]:
-    """Take `count` slots from the sources in proportion to their sizes, lowest slots first."""
-    if count <= 0:
-        return []
-    shares = apportion(count, [len(slots) for slots in sources.values()])
-    return [
-        Move(source, target, tuple(sorted(slots)[:share]))
-        for (source, slots), share in zip(sources.items(), shares, strict=True)
-        if share
-    ]
+def level(sizes: Sequence[int], total: int) -> list[int]:
+    """Bring the sum to `total`, by taking only from the largest, or by adding only to the smallest."""
+    sign = 1 if total >= sum(sizes) else -1
+    heap = [(sign * size, index) for index, size in enumerate(sizes)]
+    heapify(heap)
+    for _ in range(abs(total - sum(sizes))):
+        heapreplace(heap, (heap[0][0] + 1, heap[0][1]))
+    return [sign * size for size, _ in sorted(heap, key=lambda entry: entry[1])]
 
 
-def plan_drain(source: str, slots: Sequence[int], targets: Sequence[str]) -> list[Move]:
-    """Divide a node's slots evenly among the targets."""
-    edges = [len(slots) * index // len(targets) for index in range(len(targets) + 1)]
-    return [
-        Move(source, target, tuple(slots[start:end]))
-        for target, (start, end) in zip(targets, pairwise(edges), strict=True)
-        if start < end
-    ]
+def plan_moves(slots: Mapping[str, Sequence[int]], surplus: Mapping[str, int]) -> list[Move]:
+    """The largest deficit is filled from the largest surplus, lowest slots first."""
+    left = dict(surplus)
+    order = deque(sorted(left, key=left.__getitem__))
+    spare = {node: deque(sorted(slots[node])) for node in slots}
+    moves: list[Move] = []
+    while order and left[order[0]] < 0 < left[order[-1]]:
+        target, source = order[0], order[-1]
+        count = min(-left[target], left[source])
+        moves.append(Move(source, target, tuple(spare[source].popleft() for _ in range(count))))
+        left[target] += count
+        left[source] -= count
+        if not left[target]:
+            order.popleft()
+        if not left[source]:
+            order.pop()
+    return moves

@@ -6,7 +6,7 @@ are left. Those, and the timeouts of failure detection, have deadlines of their 
 
 from __future__ import annotations
 
-from shoal.cluster.layout import joining
+from shoal.cluster.layout import joining, upkeep
 from shoal.cluster.membership import gossip
 from shoal.cluster.state.context import Context
 from shoal.cluster.state.health import Health
@@ -26,7 +26,7 @@ def is_calm(context: Context) -> bool:
         return False
     if view.handoffs or view.releases or view.replaces or view.awaiting_failover or context.awaits_majority:
         return False
-    if context.seeking.calls or joining.is_seeking(context):
+    if context.seeking.calls or joining.is_seeking(context) or upkeep.has_work(context):
         return False
     if (view.size and not view.state_ok) or (me.is_replica and not context.is_in_sync):
         return False

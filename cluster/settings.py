@@ -78,6 +78,7 @@ class ClusterSettings:
     seeds: tuple[Seed, ...] = ()
     layout: Layout | None = None
     """This node's directive. The layout in force is in `ClusterView.charter`."""
+    layout_paused: bool = False
     awaits_records: bool = False
     """Whether this node has yet to catch up with the shared state. The server keeps it current."""
     tcp_port: int = 0

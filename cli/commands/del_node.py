@@ -17,8 +17,9 @@ from shoal.cli.tasks import for_each
 from shoal.cli.topology.discovery import Cluster, expect_ok, open_cluster
 from shoal.cli.topology.migrations import running_migrations
 from shoal.cli.topology.single_shard import check_may_split
+from shoal.cli.topology.slot_plans import plan_drain
 from shoal.cli.topology.views import LiveNode, Topology, Unreachable, node_address
-from shoal.cluster.plans import Move, plan_drain
+from shoal.cluster.plans import Move
 
 
 async def run_del_node(

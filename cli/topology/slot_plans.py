@@ -10,10 +10,11 @@ from collections import deque
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from fractions import Fraction
+from itertools import pairwise
 
 from shoal.cli.errors import CliError
 from shoal.cli.network.addresses import Address
-from shoal.cluster.plans import Move, even_ranges, plan_transfer
+from shoal.cluster.plans import Move, apportion, even_ranges, plan_moves
 
 SAFE_PRIMARIES = 3
 
@@ -110,11 +111,18 @@ def _sharing(shard: Sequence[Address], places: Mapping[Address, str]) -> int:
 
 
 def plan_reshard(sources: Mapping[str, Sequence[int]], target: str, count: int) -> list[Move]:
-    """`plan_transfer`, for a count that a user has given."""
+    """Take `count` slots from the sources in proportion to their sizes, lowest slots first."""
     available = sum(len(slots) for slots in sources.values())
     if count > available:
         raise CliError(f"the sources have {available} slots, fewer than the {count} asked for; ask for less")
-    return plan_transfer(sources, target, count)
+    if count <= 0:
+        return []
+    shares = apportion(count, [len(slots) for slots in sources.values()])
+    return [
+        Move(source, target, tuple(sorted(slots)[:share]))
+        for (source, slots), share in zip(sources.items(), shares, strict=True)
+        if share
+    ]
 
 
 def plan_named_slots(owned: Mapping[str, Sequence[int]], target: str, wanted: Sequence[int]) -> list[Move]:
@@ -130,14 +138,23 @@ def plan_named_slots(owned: Mapping[str, Sequence[int]], target: str, wanted: Se
     ]
 
 
+def plan_drain(source: str, slots: Sequence[int], targets: Sequence[str]) -> list[Move]:
+    """Divide a node's slots evenly among the targets."""
+    edges = [len(slots) * index // len(targets) for index in range(len(targets) + 1)]
+    return [
+        Move(source, target, tuple(slots[start:end]))
+        for target, (start, end) in zip(targets, pairwise(edges), strict=True)
+        if start < end
+    ]
+
+
 def plan_rebalance(
     slots: Mapping[str, Sequence[int]], weights: Mapping[str, Fraction], threshold_percent: float
 ) -> list[Move]:
     """Plan the moves that give each node its weighted share, or none if all are within the threshold.
 
     The result matches redis-cli's. Shares are rounded down, and a node gives away everything above its share.
-    The slots left over by rounding go one each, in order, to nodes without a surplus. The node with the
-    largest deficit receives from the one with the largest surplus, lowest slots first.
+    The slots left over by rounding go one each, in order, to nodes without a surplus.
     """
     surplus = _surplus(slots, weights)
     if not any(
@@ -150,21 +167,7 @@ def plan_rebalance(
             if surplus[node] <= 0 < left_over:
                 surplus[node] -= 1
                 left_over -= 1
-    order = deque(sorted(surplus, key=lambda node: surplus[node]))
-    spare = {node: deque(sorted(slots[node])) for node in slots}
-    moves: list[Move] = []
-    while len(order) > 1:
-        target, source = order[0], order[-1]
-        count = min(-surplus[target], surplus[source])
-        if count > 0:
-            moves.append(Move(source, target, tuple(spare[source].popleft() for _ in range(count))))
-            surplus[target] += count
-            surplus[source] -= count
-        if not surplus[target]:
-            order.popleft()
-        if order and not surplus[order[-1]]:
-            order.pop()
-    return moves
+    return plan_moves(slots, surplus)
 
 
 def weights_of(nodes: Iterable[str], weights: Mapping[str, Fraction]) -> list[Fraction]:

@@ -50,7 +50,9 @@ def why_aside(context: Context) -> str:
         return "" if settings.seeds or settings.keeps_layout else "it lacks cluster-seeds"
     if not settings.seeds:
         return "it lacks cluster-seeds"
-    return "it was reset with CLUSTER RESET SOFT" if view.was_reset else newcomer.what_it_would_lose(context)
+    if view.was_reset:
+        return "it was sent CLUSTER RESET SOFT or CLUSTER LEAVE"
+    return newcomer.what_it_would_lose(context)
 
 
 def own_card(context: Context) -> Card:

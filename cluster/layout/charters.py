@@ -20,7 +20,7 @@ from shoal.cluster.state.charter import MODULE_ID, Charter, Notice
 from shoal.cluster.state.context import Context
 from shoal.cluster.state.markers import Term
 from shoal.cluster.state.term_state import QUESTION, REPORT
-from shoal.cluster.state.view import Link, Node
+from shoal.cluster.state.view import ClusterView, Link, Node
 
 ASK_EVERY_MS = 1000
 
@@ -63,7 +63,8 @@ def _write_first(context: Context, layout: Layout) -> None:
     """For a cluster that was created by hand. Several nodes may write one, so the id is a shard's."""
     view, owner = context.view, context.view.slot_owner[0]
     if view.assigned_bits == ALL_SLOTS and owner is not None and owner.shard_id:
-        _adopt(context, Charter(Term(0, context.myself.id), owner.shard_id, layout))
+        version = Term(0, context.myself.id)
+        _adopt(context, Charter(version, owner.shard_id, layout, _former_shards(view, layout)))
 
 
 def _put_in_force(context: Context, layout: Layout) -> None:
@@ -72,10 +73,23 @@ def _put_in_force(context: Context, layout: Layout) -> None:
         _write_first(context, layout)
     if view.charter is not None:
         version = Term(view.charter.version.number + 1, context.myself.id)
-        _adopt(context, Charter(version, view.charter.cluster_id, layout))
+        _adopt(context, Charter(version, view.charter.cluster_id, layout, _former_shards(view, layout)))
     if context.seeking.new_directive is not None:
         _remember(context, (context.seeking.new_directive,))
         context.seeking.new_directive = None
+
+
+def _former_shards(view: ClusterView, layout: Layout) -> tuple[str, ...] | None:
+    """None if no slot has to move. A change that is under way goes on, towards the new layout."""
+    if view.charter is not None and view.charter.former_shards is not None:
+        return view.charter.former_shards
+    shards = sorted(node.shard_id for node in view.nodes.values() if node.owns_slots and node.shard_id)
+    return None if len(shards) == layout.shards and view.assigned_bits == ALL_SLOTS else tuple(shards)
+
+
+def finish_resizing(context: Context) -> None:
+    if context.view.charter is not None:
+        _adopt(context, context.view.charter._replace(former_shards=None))
 
 
 def _remember(context: Context, layouts: tuple[Layout, ...]) -> None:
@@ -101,27 +115,28 @@ def on_connected(context: Context, link_id: int) -> None:
     link = context.view.links.get(link_id)
     if link is not None and link.node is not None:
         link.connected = True
-        _send(context, link.node, link, QUESTION)
+        send(context, link.node.id, link, QUESTION)
 
 
 def receive(context: Context, sender: Node, charter: Charter, kind: int, link: Link) -> None:
     """A node without the directive adopts and answers too."""
     sender.charter = charter
-    if context.view.charter is None or charter > context.view.charter:
+    if context.view.charter is None or charter.rank > context.view.charter.rank:
         _adopt(context, charter)
     if kind == QUESTION:
-        _send(context, sender, link, REPORT)
+        send(context, sender.id, link, REPORT)
 
 
 def _ask_all(context: Context) -> None:
-    context.seeking.charter_asked_ms = context.now_ms
-    for node in context.view.others():
-        if node.charter != context.view.charter and not node.handshake:
-            _send(context, node, node.link, QUESTION)
+    """Also the nodes that open no link to us, because they may have forgotten us."""
+    view, context.seeking.charter_asked_ms = context.view, context.now_ms
+    for node in view.others():
+        if (node.charter != view.charter or node.inbound_link not in view.links) and not node.handshake:
+            send(context, node.id, node.link, QUESTION)
 
 
-def _send(context: Context, node: Node, link: Link | None, kind: int) -> None:
+def send(context: Context, receiver: str, link: Link | None, kind: int) -> None:
     if context.view.charter is not None:
         context.send(
-            link, Module(context.header(), MODULE_ID, kind, Notice(node.id, context.view.charter).encode())
+            link, Module(context.header(), MODULE_ID, kind, Notice(receiver, context.view.charter).encode())
         )

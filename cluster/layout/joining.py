@@ -6,7 +6,9 @@ Why it matters: a node that meets two clusters merges them, and one of them lose
 The rule:
 - An empty node saves the charter of the first member that it sees. From then on it wants only that cluster.
 - A member adds a node that shows its own cluster's id and knows no one. The node adds that member when the
-  member's first notice arrives. Gossip does the rest. A forgotten node knows others, so it stays out.
+  member's first notice arrives. Gossip does the rest.
+- A node that was forgotten is added again when its notice arrives after the ban, unless it claims slots. If
+  it was replaced as a primary, it gets an UPDATE, and so becomes a replica first.
 - While a peer is out of contact, a member calls the seeds. It takes addresses only from nodes that it knows.
   Its calls also tell empty nodes that a cluster exists.
 - A member closes a link on which a stranger shows another cluster's id. So even CLUSTER MEET merges nothing.
@@ -20,10 +22,13 @@ from shoal.cluster.events import MessageReceived
 from shoal.cluster.layout import calls, charters, founding, seating
 from shoal.cluster.membership import gossip, hostnames, links
 from shoal.cluster.settings import Seed
-from shoal.cluster.state.charter import Charter, Notice
+from shoal.cluster.slot_owners import ownership
+from shoal.cluster.slot_sets import bitmap_to_bits
+from shoal.cluster.state.charter import FORGOTTEN, Charter, Notice
 from shoal.cluster.state.context import Context
 from shoal.cluster.state.founding_plans import NO_PROMISES, Seat
 from shoal.cluster.state.seeking import CALL, Card, Peer, Standing
+from shoal.cluster.state.upkeep import Upkeep
 from shoal.cluster.state.view import ClusterView, Link
 
 LOG_EVERY_MS = 5000
@@ -69,10 +74,11 @@ def _unknown_addresses(context: Context) -> set[Seed]:
 
 
 def reset(context: Context, *, hard: bool) -> None:
-    """CLUSTER RESET SOFT takes a node out for good. After HARD, it is like one that has lost its files."""
+    """CLUSTER RESET SOFT and LEAVE take a node out for good. After HARD, it is like a new one."""
     view = context.view
     view.charter, view.promises, context.seeking.proposal = None, NO_PROMISES, None
-    view.was_reset |= bool(context.settings.seeds) and not hard
+    view.was_reset |= bool(context.settings.seeds) and (view.is_leaving or not hard)
+    view.is_leaving, context.upkeep = False, Upkeep()
 
 
 # Cards
@@ -118,13 +124,13 @@ def _is_ours(view: ClusterView, charter: Charter | None) -> bool:
 
 
 def _admit(context: Context, seat: Seat) -> None:
-    """Peers that answer but open no link to us have forgotten us. A new node would bring us back."""
+    """Peers that answer but open no link to us have forgotten us. A new node would end our ban."""
     view = context.view
     working = [node for node in view.others() if node.connected and not node.is_failing]
     is_shunned = working and not any(node.inbound_link in view.links for node in working)
     if not (is_shunned or gossip.is_forgotten(context, seat.id)):
         seating.add_node(context, seat)
-        context.log(Level.NOTICE, f"Node {seat.id} at {seat.ip}:{seat.port} joins as a spare.")
+        context.log(Level.NOTICE, f"Node {seat.id} at {seat.ip}:{seat.port} joins the cluster.")
 
 
 # Notices
@@ -145,9 +151,23 @@ def receive_notice(
             founding.follow(context, notice.charter.cluster_id)
         elif standing is Standing.JOINING and is_for_us and _is_ours(view, notice.charter):
             seating.add_node(context, calls.seat_of(header, event.peer_ip))
+        elif standing is Standing.MEMBER and is_for_us and _is_ours(view, notice.charter):
+            _readmit(context, header, event.peer_ip, link)
         elif view.charter is not None and not _is_ours(view, notice.charter):
             del view.links[link.id]
             context.emit(CloseLink(link.id))
     sender = view.nodes.get(header.sender)
     if sender is not None and not sender.is_myself:
+        if message.kind == FORGOTTEN:
+            context.upkeep.forgotten_ms = context.now_ms
         charters.receive(context, sender, notice.charter, message.kind, link)
+
+
+def _readmit(context: Context, header: Header, ip: str, link: Link) -> None:
+    """A member that we do not know. If it has slots and was not forgotten, gossip will bring it."""
+    claimed = 0 if header.replica_of else bitmap_to_bits(header.slots)
+    if not (claimed or gossip.is_forgotten(context, header.sender)):
+        _admit(context, calls.seat_of(header, ip))
+        return
+    ownership.send_update(context, link, header, claimed)
+    charters.send(context, header.sender, link, FORGOTTEN)

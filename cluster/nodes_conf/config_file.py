@@ -79,7 +79,7 @@ _VOTERS, _BALLOT, _FORGOTTEN = "voters", "votersBallot", "votersForgotten"
 """Written only in a cluster that has used `cluster-replicas-vote`. See agreement.py."""
 _FORMER, _REPLACES, _WAS_RESET = "formerAddresses", "replaces", "wasReset"
 """Written only with `cluster-single-shard`. See vacancies.py and newcomer.py."""
-_CHARTER, _STARTED_WITH, _PROMISES = "charter", "startedWith", "foundingPromises"
+_CHARTER, _STARTED_WITH, _PROMISES, _LEAVING = "charter", "startedWith", "foundingPromises", "leaving"
 """Written only in a cluster that has used `cluster-layout`. See cluster/layout/."""
 
 _HANDOFFS = "shoal-handoffs/"
@@ -160,6 +160,7 @@ def parse_config(data: bytes, *, tls_cluster: bool = False, warn: Warn = lambda 
         charter=_variable(text, _CHARTER, parse_charter),
         started_with=_variable(text, _STARTED_WITH, parse_layouts) or (),
         promises=_variable(text, _PROMISES, parse_promises) or NO_PROMISES,
+        is_leaving=bool(_variable(text, _LEAVING, int)),
     )
 
 
@@ -185,6 +186,8 @@ def format_config(saved: SavedConfig, *, tls_cluster: bool = False) -> bytes:
         variables += f" {_STARTED_WITH} {'+'.join(map(format_layout, saved.started_with))}"
     if saved.promises != NO_PROMISES:
         variables += f" {_PROMISES} {saved.promises}"
+    if saved.is_leaving:
+        variables += f" {_LEAVING} 1"
     if saved.awaits_copy:
         variables += f" {_AWAITS_COPY} 1"
     if former := {node.id: node.former_address for node in saved.nodes if node.former_address}:

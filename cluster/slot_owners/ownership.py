@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 
 from shoal.cluster.bus.messages import Header, Update
-from shoal.cluster.effects import BecomePrimary, Level
+from shoal.cluster.effects import BecomePrimary, Level, ResetDataset
 from shoal.cluster.failover import failure_detection, manual_failover
 from shoal.cluster.membership import gossip, links
 from shoal.cluster.slot_owners import epochs, handoffs, open_slots
@@ -32,7 +32,7 @@ def receive_claim(context: Context, sender: Node, header: Header, link: Link) ->
     if sender.is_primary:
         _record_dropped_claims(context, sender, header.config_epoch, claimed, link)
         _resolve_claim(context, sender, header.config_epoch, claimed)
-    _send_update(context, sender, header.config_epoch, claimed & ~sender.shard_primary.slot_bits)
+    send_update(context, sender.link, header, claimed & ~sender.shard_primary.slot_bits)
 
 
 def inherit_slots(context: Context, sender: Node) -> None:
@@ -162,7 +162,9 @@ def reassign_slots(context: Context, claimant: Node, won: int) -> None:
         is_importing = handoffs.recorded_slots(context.view, Stage.ARRIVING, Stage.ACCEPTED)
         if is_importing or open_slots.holds_keys_of_others(context, not_copied):
             return
-        may_change_shard = context.settings.allow_replica_migration or lost == claimant.slot_bits
+        # With a layout, the nodes of a drained shard stay empty, as spares.
+        may_migrate = context.settings.allow_replica_migration and not context.settings.keeps_layout
+        may_change_shard = may_migrate or lost == claimant.slot_bits
         if shard_primary.slot_count or not may_change_shard:
             return
     _follow_new_owner(context, successor or claimant)
@@ -185,18 +187,19 @@ def _successor(context: Context, claimant: Node) -> Node | None:
     return claimant if claimant in members else max(members, key=lambda node: node.config_epoch, default=None)
 
 
-def _send_update(context: Context, sender: Node, config_epoch: int, outdated: int) -> None:
+def send_update(context: Context, link: Link | None, header: Header, outdated: int) -> None:
     """Send an UPDATE to a node that claims a slot whose owner has a greater epoch.
 
     A primary that was failed over returns with its old claim. Without an UPDATE, it would find out only when
     the new owner pings it. One owner per packet is enough, because the sender's next packet is checked too.
     """
     outdated &= ~context.view.unclaimed_bits
-    if not outdated or sender.link is None:
+    if not outdated or link is None:
         return
     for owner in context.view.nodes.values():
-        if owner is not sender and owner.slot_bits & outdated and owner.config_epoch > config_epoch:
-            context.send(sender.link, Update(context.header(), owner.config_epoch, owner.id, owner.bitmap))
+        is_newer = owner.config_epoch > header.config_epoch and owner.id != header.sender
+        if is_newer and owner.slot_bits & outdated:
+            context.send(link, Update(context.header(), owner.config_epoch, owner.id, owner.bitmap))
             return
 
 
@@ -385,6 +388,22 @@ def become_primary(context: Context) -> None:
     context.changed(announce=True)
     context.persist(fsync=True)
     manual_failover.end(context)
+
+
+def leave_shard(context: Context) -> None:
+    """Become an empty primary. The caller makes sure that a primary has no keys, and takes its slots."""
+    me, view = context.myself, context.view
+    handoffs.drop_all(context)
+    if any(node.is_in_shard_of(me) for node in view.others()):
+        me.shard_id = context.random_id()  # it lacks its old shard's data
+    context.data_shard, view.former_shards = "", frozenset()
+    if me.is_replica:
+        become_primary(context)
+        context.emit(ResetDataset())
+    manual_failover.end(context)
+    context.election = Election()
+    view.close_all_slots()
+    context.imported_bits.clear()
 
 
 # Startup

@@ -9,18 +9,28 @@ from shoal.cluster.state.markers import Term, parse_id, parse_number, parse_term
 
 MODULE_ID = int.from_bytes(b"ShoalCha")
 """Notices travel as MODULE messages, which other servers ignore."""
+FORGOTTEN = 2
+"""A kind of notice, besides a question and a report: the answer to a node that is not let back in."""
 
 
 class Charter(NamedTuple):
-    """One value for the whole cluster. Of two charters, the greater one is in force."""
+    """One value for the whole cluster. Of two charters, the one with the greater rank is in force."""
 
     version: Term
     """A counter, and the node that wrote this version."""
     cluster_id: str
     layout: Layout
+    former_shards: tuple[str, ...] | None = None
+    """While the number of shards has yet to follow the layout: the ids of those from before the change."""
+
+    @property
+    def rank(self) -> tuple[Term, str, Layout, bool]:
+        """A change ends within its version, so that its end cannot override the next change."""
+        return self.version, self.cluster_id, self.layout, self.former_shards is None
 
     def __str__(self) -> str:
-        return f"{self.version}/{self.cluster_id}/{format_layout(self.layout)}"
+        text = f"{self.version}/{self.cluster_id}/{format_layout(self.layout)}"
+        return text if self.former_shards is None else f"{text}/{'+'.join(self.former_shards)}"
 
 
 class Notice(NamedTuple):
@@ -56,5 +66,6 @@ def parse_layouts(text: str) -> tuple[Layout, ...]:
 
 
 def parse_charter(text: str) -> Charter:
-    version, cluster_id, layout = text.split("/")
-    return Charter(parse_term(version), parse_id(cluster_id), parse_layout(layout))
+    version, cluster_id, layout, *rest = text.split("/", 3)
+    former = tuple(map(parse_id, filter(None, rest[0].split("+")))) if rest else None
+    return Charter(parse_term(version), parse_id(cluster_id), parse_layout(layout), former)

@@ -35,6 +35,7 @@ from shoal.cluster.state.replacements import Replacing
 from shoal.cluster.state.seeking import Seeking
 from shoal.cluster.state.sentinel_state import SentinelState
 from shoal.cluster.state.term_state import TermState
+from shoal.cluster.state.upkeep import Upkeep
 from shoal.cluster.state.view import ClusterView, Link, Node
 from shoal.cluster.state.voter_list import Ballot
 from shoal.lazy_dataclasses import dataclass
@@ -181,6 +182,7 @@ class Context:
         self.forgotten_sent_to: dict[str, set[str]] = {}
         self.replacing = Replacing()
         self.seeking = Seeking()
+        self.upkeep = Upkeep()
 
         self.minority_seen_ms = 0
         self.not_writable_until_ms = 0

@@ -36,11 +36,12 @@ class Kind(StrEnum):
     REPLICATION = "replication"
     DISK = "disk"
     CLOCK = "clock"
+    LAYOUT = "layout"
 
 
 OUTDATED = "its master went on without it for longer than allowed"
 """A reason for VOTE_REFUSED that the tool recognizes."""
-REPEATING = frozenset({Kind.SLOTS, Kind.NO_ELECTION, Kind.BUS, Kind.REPLICATION, Kind.DISK})
+REPEATING = frozenset({Kind.SLOTS, Kind.NO_ELECTION, Kind.BUS, Kind.REPLICATION, Kind.DISK, Kind.LAYOUT})
 """These can occur many times per second. A repetition updates its entry, so that it displaces no other."""
 
 

@@ -33,6 +33,7 @@ def restore_view(saved: SavedConfig, now_ms: int) -> ClusterView:
         charter=saved.charter,
         started_with=saved.started_with,
         promises=saved.promises,
+        is_leaving=saved.is_leaving,
     )
     for node in loaded.values():
         node.is_outdated = saved.recent_offset is None if node.is_myself else node.id in saved.outdated

@@ -276,6 +276,7 @@ class SavedConfig:
     charter: Charter | None = None
     started_with: tuple[Layout, ...] = ()
     promises: Promises = NO_PROMISES
+    is_leaving: bool = False
 
 
 @dataclass(slots=True, eq=False, repr=False)
@@ -328,6 +329,8 @@ class ClusterView:
     started_with: tuple[Layout, ...] = ()
     """The `cluster-layout` of the last start, and of a later CONFIG REWRITE (see charters.py)."""
     promises: Promises = NO_PROMISES
+    is_leaving: bool = False
+    """Whether we were sent CLUSTER LEAVE."""
     state_ok: bool = False
     size: int = 0
     """The number of primaries with slots."""
@@ -545,6 +548,7 @@ class ClusterView:
             charter=self.charter,
             started_with=self.started_with,
             promises=self.promises,
+            is_leaving=self.is_leaving,
         )
 
     def _to_save(self, node: Node) -> SavedNode:

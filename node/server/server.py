@@ -32,6 +32,7 @@ from shoal.node.server.clients.tracking import Tracking
 from shoal.node.server.cluster.cluster_mode import ClusterMode, KeyCounts
 from shoal.node.server.cluster.health_check import HealthCheck
 from shoal.node.server.cluster.imported_keys import ImportedKeys
+from shoal.node.server.cluster.layout_steps import LayoutSteps
 from shoal.node.server.cluster.migrate import KeysInFlight
 from shoal.node.server.cluster.migration.journal import Journal
 from shoal.node.server.cluster.migration.slot_migrations import SlotMigrations
@@ -519,3 +520,4 @@ class Server:
         self.shard_queries = ShardQueries(context, cluster.view, links, self.table, self.blocked)
         cluster.topology_watchers.append(self.shared_state.follow_cluster)
         self.shared_state.join(cluster.view, links)
+        cluster.take_layout_step = LayoutSteps(context, cluster, self.slot_migrations, self.shared_state).take

@@ -17,7 +17,9 @@ from shoal.cluster.effects import (
     ClusterStateChanged,
     DeliverPublish,
     Effect,
+    ExportSlots,
     FollowPrimary,
+    LeaveCluster,
     PauseWrites,
     ReplicateOpenSlots,
     ResetDataset,
@@ -33,6 +35,7 @@ from shoal.cluster.events import (
     Event,
     Failover,
     HealthChanged,
+    Leave,
     MessageReceived,
     PublishToCluster,
     Replicate,
@@ -73,7 +76,7 @@ from shoal.node.server.state.effects import ServerEffect
 from shoal.node.server.writes.propagation import Propagation
 
 NOT_SAVED = "ERR Nothing was changed: nodes.conf cannot be saved"
-NEED_A_SAVE = (BumpEpoch, Failover, Replicate, Reset, SetConfigEpoch, SetSlotNode)
+NEED_A_SAVE = (BumpEpoch, Failover, Leave, Replicate, Reset, SetConfigEpoch, SetSlotNode)
 """Requests that would have no effect, or only half of one, while nodes.conf cannot be saved."""
 
 
@@ -150,6 +153,7 @@ class ClusterMode:
         """The slot set whose keys are only the copy of a migration."""
         self.trial_login: TrialLogin | None = None
         """The server sets it."""
+        self.take_layout_step: Callable[[ExportSlots | LeaveCluster], None] = lambda effect: None
         self.topology_watchers: list[Callable[[], None]] = []
         self.on_durable_mode_changed: Callable[[], None] = lambda: None
         context.cluster = self.machine
@@ -195,6 +199,10 @@ class ClusterMode:
         self.has_stepped = self._is_topology_stale = True
         keyspace, was_durable = self._context.keyspace, self.machine.terms is not None
         effects = self.machine.step(event, keyspace.steady_ms, keyspace.now_ms)
+        if isinstance(event, Tick | Reset) and ResetDataset() in effects:
+            effects.remove(ResetDataset())
+            self._replication.discard_dataset()
+            self.has_obsolete_files = True
         if was_durable != (self.machine.terms is not None):
             self.on_durable_mode_changed()
         if isinstance(event, Tick | MessageReceived):
@@ -266,9 +274,6 @@ class ClusterMode:
                 answer = Status(effect.text.encode())
                 if effect.is_error:
                     raise CommandError(effect.text)
-            elif isinstance(effect, ResetDataset):
-                self._replication.discard_dataset()
-                self.has_obsolete_files = True
             elif self._context.gates.has_backlog or not isinstance(effect, ReplicateOpenSlots):
                 self._context.effects.append(effect)
         return answer
@@ -319,6 +324,8 @@ class ClusterMode:
                 self._replication.follow_primary(host, port)
             case TryLogin() if self.trial_login is not None:
                 self.trial_login.begin(effect)
+            case ExportSlots() | LeaveCluster():
+                self.take_layout_step(effect)
             case ReplicateOpenSlots(requests):
                 self._replicate(requests)
             case PauseWrites(until_ms):

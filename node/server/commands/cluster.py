@@ -75,11 +75,15 @@ def _info_lines(fields: Mapping[str, object]) -> bytes:
 
 
 def _charter_info(cluster: ClusterMode) -> bytes:
-    charter = cluster.view.charter
+    charter, outlook = cluster.view.charter, cluster.machine.outlook
     fields = {
         "cluster_id": charter.cluster_id if charter else "",
         "cluster_layout": charter.layout if charter else "",
         "cluster_layout_version": charter.version if charter else "",
+        "cluster_layout_state": outlook.state if charter else "",
+        "cluster_layout_step": outlook.step or "",
+        "cluster_layout_obstacle": outlook.obstacle.replace(":", ","),
+        "cluster_leaving": int(cluster.view.is_leaving),
         "cluster_founding_obstacle": cluster.machine.founding_obstacle.replace(":", "."),  # as below
     }
     return _info_lines(fields)

@@ -8,6 +8,7 @@ from shoal.cluster.events import (
     Failover,
     FailoverMode,
     Forget,
+    Leave,
     Meet,
     Replicate,
     Reset,
@@ -63,6 +64,23 @@ def cluster_meet(session: ServerSession, ip: bytes, port: bytes, *bus_port: byte
 )
 def cluster_forget(session: ServerSession, node_id: bytes) -> Reply:
     return cluster_of(session).request(Forget(node_id.decode("latin-1")))
+
+
+@command(
+    "CLUSTER|LEAVE",
+    arity=-2,
+    flags=_ADMIN,
+    group="cluster",
+    since="8.0.0",
+    complexity="O(1). The node leaves in the background.",
+    summary="Retires this node from a cluster with a layout, once others have taken over its work.",
+    arguments=(token("CANCEL", optional=True),),
+)
+def cluster_leave(session: ServerSession, *options: bytes) -> Reply:
+    cluster = cluster_of(session)
+    if [option.lower() for option in options] not in ([], [b"cancel"]):
+        raise CommandError("ERR syntax error")
+    return cluster.request(Leave(is_leaving=not options))
 
 
 @command(

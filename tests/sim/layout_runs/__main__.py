@@ -1,4 +1,4 @@
-"""`python -m tests.sim.layout_runs`: lets empty nodes found a cluster among faults, seed after seed."""
+"""`python -m tests.sim.layout_runs`: lets nodes found a cluster among faults, or keep its layout."""
 
 from __future__ import annotations
 
@@ -11,6 +11,7 @@ from pytest import MonkeyPatch
 
 from tests.sim.layout_runs.planted_bugs import BUGS
 from tests.sim.layout_runs.trial import Trial
+from tests.sim.layout_runs.upkeep_trial import UpkeepTrial
 from tests.sim.trials import finds_violation
 
 
@@ -19,6 +20,7 @@ def main() -> int:
     parser.add_argument("--seeds", type=int, default=1000, help="how many")
     parser.add_argument("--first", type=int, default=0, help="the first seed")
     parser.add_argument("--seed", type=int, help="replay one run and print the nodes' logs")
+    parser.add_argument("--upkeep", action="store_true", help="begin the faults after the founding")
     parser.add_argument("--plant", choices=BUGS, help="break a rule")
     options = parser.parse_args()
     if options.plant:
@@ -27,7 +29,7 @@ def main() -> int:
     counts = Counter(seeds=0, violations=0)
     is_replay = options.seed is not None
     for seed in [options.seed] if is_replay else range(options.first, options.first + options.seeds):
-        trial = Trial(seed)
+        trial = UpkeepTrial(seed) if options.upkeep else Trial(seed)
         counts["violations"] += finds_violation(
             trial.run, trial.fleet, f"--seed {seed}", prints_log=is_replay
         )

@@ -14,6 +14,7 @@ from typing import Any
 
 from shoal.cluster.events import HostnameResolved
 from shoal.cluster.settings import Layout
+from shoal.cluster.state.upkeep import Outlook
 from tests.sim.checkers import Violation
 from tests.sim.nodes.cluster import Cluster
 from tests.sim.nodes.node import PORT, Node
@@ -22,6 +23,7 @@ from tests.sim.nodes.process import Process
 NAME = "shoal"
 SECRET = "0123456789abcdef"
 LOOKUP_EVERY_MS = 500
+SETTLED_MS = 1200
 
 
 class Fleet(Cluster):
@@ -109,6 +111,31 @@ class Fleet(Cluster):
     def form(self) -> Fleet:
         self.run_until(self.is_formed, "the nodes form a cluster")
         return self
+
+    def has_layout(self) -> bool:
+        """Whether the members see nothing left to do, and know no node that is gone."""
+        ids = {node.id for node in self.alive}
+        return self.is_formed() and all(
+            node.view.nodes.keys() == ids and node.cluster.machine.outlook == Outlook() for node in self.alive
+        )
+
+    def settle(self) -> Fleet:
+        """An outlook is renewed once in a tick, so it must last."""
+        while True:
+            self.run_until(self.has_layout, "the cluster has its layout", patience_ms=120_000)
+            self.run(SETTLED_MS)
+            if self.has_layout():
+                return self
+
+    def set_layout(self, layout: Layout) -> None:
+        self.ask(self.alive[0], "CONFIG", "SET", "cluster-layout", str(layout))
+
+    def steps(self) -> list[str]:
+        """The log's lines about steps that were taken."""
+        return [line for line in self.log if "For the layout, " in line]
+
+    def slot_counts(self) -> list[int]:
+        return sorted(node.view.myself.slot_count for node in self.alive if node.view.myself.owns_slots)
 
     def shape(self) -> list[int]:
         """The number of running nodes in each shard that has slots."""

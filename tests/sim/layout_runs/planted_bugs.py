@@ -1,10 +1,11 @@
-"""Each function breaks one rule of the founding. The simulation must notice, or it proves nothing."""
+"""Each function breaks one rule in cluster/layout/. The simulation must notice, or it proves nothing."""
 
 from __future__ import annotations
 
 from pytest import MonkeyPatch
 
 from shoal.cluster.layout import calls, founding
+from shoal.cluster.layout.picture import Group
 from shoal.cluster.nodes_conf import config_file
 from shoal.cluster.state.founding_plans import NO_PROMISES
 
@@ -27,4 +28,11 @@ def ignore_earlier_plans(patch: MonkeyPatch) -> None:
     patch.setattr(founding, "_open_plans", lambda roll: [])
 
 
-BUGS = {bug.__name__: bug for bug in (found_by_a_majority, forget_promises_at_restart, ignore_earlier_plans)}
+def forget_before_the_sync(patch: MonkeyPatch) -> None:
+    patch.setattr(Group, "copies", property(lambda group: [node for node in group.others if node.stays]))
+
+
+BUGS = {
+    bug.__name__: bug
+    for bug in (found_by_a_majority, forget_promises_at_restart, ignore_earlier_plans, forget_before_the_sync)
+}

@@ -110,16 +110,16 @@ def test_a_node_with_functions_stays_out_and_keeps_them():
     fleet.form()
 
 
-def test_a_forgotten_node_stays_out():
-    fleet = Fleet(0, 3, Layout(3, 0)).form()
+def test_a_forgotten_node_says_so_and_returns_after_the_ban():
+    fleet = Fleet(0, 3, Layout(3, 0), cluster_blacklist_ttl=10).form()
     members, spare = list(fleet.nodes), fleet.add()
-    fleet.form()
+    fleet.form().run(3000)  # until then, the spare may repeat its MEET
     for node in members:
         fleet.ask_all(node, [("CLUSTER", "FORGET", spare.id)])
-    fleet.run(61_000)  # until then, its id is refused anyway
-    fleet.restart(spare, moves=True)
     fleet.run(LONG_MS)
     assert_apart(members)
+    assert "was forgotten, and returns" in fleet.info(spare)["cluster_layout_obstacle"]
+    fleet.settle()
 
 
 def test_a_soft_reset_takes_a_node_out_and_a_hard_one_lets_it_join_again():
@@ -130,6 +130,6 @@ def test_a_soft_reset_takes_a_node_out_and_a_hard_one_lets_it_join_again():
     fleet.restart(spare)
     fleet.run(LONG_MS)
     assert_apart([spare])
-    assert fleet.info(spare)["cluster_founding_obstacle"] == "it was reset with CLUSTER RESET SOFT"
+    assert fleet.info(spare)["cluster_founding_obstacle"] == "it was sent CLUSTER RESET SOFT or CLUSTER LEAVE"
     fleet.ask(spare, "CLUSTER", "RESET", "HARD")
     fleet.form()

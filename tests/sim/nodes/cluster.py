@@ -85,8 +85,15 @@ class Cluster:
     def run(self, duration_ms: int) -> None:
         self.scheduler.run_until(self.scheduler.now + duration_ms)
 
-    def run_until(self, condition: Callable[[], object], what: str, *, every_ms: int = 20) -> None:
-        deadline = self.scheduler.now + PATIENCE_MS
+    def run_until(
+        self,
+        condition: Callable[[], object],
+        what: str,
+        *,
+        every_ms: int = 20,
+        patience_ms: int = PATIENCE_MS,
+    ) -> None:
+        deadline = self.scheduler.now + patience_ms
         while not condition():
             if self.scheduler.now > deadline:
                 raise Violation(f"stuck: waited in vain until {what}")

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Generator
+from collections.abc import Callable, Generator
 from enum import Enum
 from typing import TypeAlias
 
@@ -69,6 +69,7 @@ class Job:
     """The size of the writes that wait to be sent."""
     credentials: tuple[bytes, ...] = ()
     """The user and password for the target, if the operator gave any."""
+    on_ended: Callable[[Job], None] | None = None
 
     def __str__(self) -> str:
         direction = f"to {self.target}" if self.is_export else f"from {self.source}"

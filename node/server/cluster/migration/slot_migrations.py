@@ -93,13 +93,14 @@ class SlotMigrations:
 
     def start_export(
         self, slots: int, target: Node, *, name: str = "", credentials: tuple[bytes, ...] = ()
-    ) -> None:
+    ) -> Job:
         job = self._add_job(name, slots, target.id, is_export=True)
         job.credentials = credentials
         exporter = Exporter(self._context, self.journal, self.links, job, target)
         self._exporters[job] = exporter
         self._observe_writes()
         self._run(job, self._migrate(exporter))
+        return job
 
     def start_import(self, slots: int, source: Node, name: str = "") -> Job:
         """Create an import. Unless `establish` follows at once, it asks the source to connect."""
@@ -286,6 +287,8 @@ class SlotMigrations:
         context.log(level, f"{job} has ended: {job.state.name.lower()}. {job.message}".rstrip())
         if job.state is not State.SUCCESS:  # a success is recorded as a move of slots
             context.record(Kind.MIGRATION, f"gave up a migration: {job.message}", job.slots)
+        if job.on_ended is not None:
+            job.on_ended(job)
         finished = [each.name for each in self.jobs.values() if each not in self.running]
         for name in finished[: max(len(finished) - context.config.cluster_slot_migration_log_max_len, 0)]:
             del self.jobs[name]

@@ -114,6 +114,7 @@ class ClusterDirectives:
     cluster_secret = _Secrets((), sensitive=True, origin="shoal")
     cluster_seeds = _Seeds((), origin="shoal")
     cluster_layout = _Layout(None, refused_while_loading=True, cluster_field="layout", origin="shoal")
+    cluster_layout_paused = YesNo(False, cluster_field="layout_paused", shareable=True, origin="shoal")
     cluster_shared_state = YesNo(False, origin="shoal")
     cluster_single_shard = YesNo(False, mutable=False, cluster_field="single_shard", origin="shoal")
     cluster_sentinel_name = Text("mymaster", _sentinel_name, cluster_field="sentinel_name", origin="shoal")

@@ -1,0 +1,120 @@
+"""The cluster as the planner sees it: plain values, with the nodes in their groups."""
+
+from __future__ import annotations
+
+from typing import NamedTuple
+
+from shoal.cluster.layout import statuses
+from shoal.cluster.settings import Layout
+from shoal.cluster.slot_sets import ALL_SLOTS
+from shoal.cluster.state.charter import Charter
+from shoal.cluster.state.context import Context
+from shoal.cluster.state.upkeep import Status
+from shoal.cluster.state.view import ClusterView, Node
+from shoal.cluster.voters.selection import FEWEST_VOTERS
+
+SILENT = Status(why_unfit="does not answer")
+"""Stands in for the status of a node that is down, or whose latest change we have yet to hear of."""
+
+
+class Member(NamedTuple):
+    id: str
+    status: Status
+    is_lost: bool = False
+    """Whether it has been gone for the node timeout. Until then it keeps its seat."""
+    holds_majority: bool = False
+    """Whether the voters could not do without it."""
+
+    @property
+    def is_fit(self) -> bool:
+        return not self.status.why_unfit
+
+    @property
+    def is_idle(self) -> bool:
+        return self.is_fit and not self.status.is_busy
+
+    @property
+    def stays(self) -> bool:
+        return not (self.is_lost or self.status.is_leaving)
+
+
+class Group(NamedTuple):
+    """A primary, and the other nodes of its shard. Without slots, it is a spare or a former shard."""
+
+    shard_id: str
+    slots: int
+    primary: Member
+    others: tuple[Member, ...] = ()
+
+    @property
+    def members(self) -> tuple[Member, ...]:
+        return self.primary, *self.others
+
+    @property
+    def seated(self) -> list[Member]:
+        """The members that count for the layout."""
+        return [member for member in self.members if member.stays]
+
+    @property
+    def replicas(self) -> list[Member]:
+        return [member for member in self.others if not member.is_lost]
+
+    @property
+    def copies(self) -> list[Member]:
+        """The replicas that stay, and have the primary's data."""
+        primary = self.primary.id
+        return [each for each in self.seated if each.status.has_copy and each.status.primary == primary]
+
+
+class Picture(NamedTuple):
+    layout: Layout
+    groups: tuple[Group, ...]
+    """In the order of their primaries' ids, as are their other members."""
+    former_shards: tuple[str, ...] | None = None
+    """See `Charter`."""
+
+    @property
+    def shards(self) -> list[Group]:
+        return [group for group in self.groups if group.slots]
+
+    @property
+    def why_unsettled(self) -> str:
+        """Why slots may be elsewhere than we think, or an empty string."""
+        for group in self.groups:
+            if group.slots and group.primary.status is SILENT:
+                return f"{group.primary.id} has slots, and does not answer"
+            if group.primary.status.is_busy:
+                return f"{group.primary.id} is in a migration or a failover"
+        return "" if sum(group.slots for group in self.groups) == ALL_SLOTS else "some slots have no owner"
+
+
+def take(context: Context, charter: Charter) -> Picture | None:
+    """Returns None unless a majority of the voters has our charter, and is as we see it."""
+    view = context.view
+    nodes = sorted((node for node in view.nodes.values() if not node.handshake), key=lambda node: node.id)
+    known = {node: status for node in nodes if (status := statuses.of(context, node)) is not None}
+    if not view.is_majority_where(known.__contains__):
+        return None
+    owners = {node.shard_id: node for node in nodes if node.owns_slots and node.shard_id}
+    others: dict[Node, list[Member]] = {}
+    members = {node: _member(view, node, known) for node in nodes}
+    for node in nodes:
+        head = node.shard_primary
+        head = head if head.owns_slots else owners.get(head.shard_id, head)  # it may have been replaced
+        others.setdefault(head, []).extend([] if head is node else [members[node]])
+    groups = [
+        Group(node.shard_id, node.slot_bits, members[node], tuple(others[node]))
+        for node in nodes
+        if node in others
+    ]
+    replicas = max(charter.layout.replicas, context.settings.durable_replicas)
+    return Picture(Layout(charter.layout.shards, replicas), tuple(groups), charter.former_shards)
+
+
+def _member(view: ClusterView, node: Node, known: dict[Node, Status]) -> Member:
+    """Of three voters, a lost one stays: its return would let the shard survive the next failure."""
+    if node in known:
+        may_go = not known[node].is_leaving or view.is_majority_where(lambda n: n in known and n is not node)
+        return Member(node.id, known[node], holds_majority=not may_go)
+    is_lost = node.has_timed_out and (node.fail or node.noaddr)
+    return Member(node.id, SILENT, is_lost, view.votes(node) and len(known) < FEWEST_VOTERS)

@@ -1,0 +1,48 @@
+"""The next step towards the layout, as a pure function of the picture.
+
+How it arises: nodes fail, arrive and leave, and the layout changes. There is no operator.
+Why it matters: one node in charge would need an election, and would give orders on old news.
+The rule: every node plans. A step names its actor, and only the actor takes it, on its own picture. Equal
+pictures give equal steps, so there is usually one actor. Two may waste work, but each step is safe alone:
+slots move by atomic migration, roles by manual failover, and a copy goes only while others exist.
+Why it ends: staffing fills a seat, removal takes away a node, and resizing moves slots in one direction.
+Whatever two actors overdo is an extra replica, or a shard that the same rules then drain.
+
+Each rule yields the steps that it could take now, and the reasons for which others must wait.
+"""
+
+from __future__ import annotations
+
+from itertools import chain
+
+from shoal.cluster.layout import removal, resizing, staffing
+from shoal.cluster.layout.picture import Picture
+from shoal.cluster.state.upkeep import Outlook, Step
+
+
+def plan(picture: Picture) -> Outlook:
+    draining = resizing.shards_to_drain(picture)
+    outcomes = list(
+        chain(
+            _lost_shards(picture),
+            staffing.steps(picture, draining),
+            removal.steps(picture, draining),
+            resizing.steps(picture, draining, staffing.next_shard(picture)),
+        )
+    )
+    step = next((each for each in outcomes if isinstance(each, Step)), None)
+    obstacle = next((each for each in outcomes if isinstance(each, str)), "")
+    for group in picture.groups:
+        for member in group.members:
+            if member.status.is_paused:
+                return Outlook(step, f"{member.id} has cluster-layout-paused yes", is_paused=True)
+    return Outlook(step, obstacle)
+
+
+def _lost_shards(picture: Picture) -> list[str]:
+    """No rule gives their slots away. Only a replica's election or an operator does."""
+    return [
+        f"{shard.primary.id} has failed, and no replica has taken over its slots"
+        for shard in picture.shards
+        if shard.primary.is_lost
+    ]

@@ -1,0 +1,82 @@
+"""Moves slots until the cluster has as many shards as the layout.
+
+How it arises: an operator changes the layout. But operators also move slots by hand, and add shards.
+Why it matters: a planner that always wanted an even cluster would undo that work.
+The rule: slots move only to carry out a change of the layout, and only into a new shard or out of one that
+goes. A new shard gets an even share, from the largest shards. The slots of a drained one go to the smallest.
+The charter lists the shards from before the change, so any node can tell which are new.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+
+from shoal.cluster.layout.picture import Group, Picture
+from shoal.cluster.plans import level, plan_moves
+from shoal.cluster.slot_sets import bits_of, slots_of
+from shoal.cluster.slots import SLOT_COUNT
+from shoal.cluster.state.upkeep import Action, Step
+
+BATCH_SLOTS = 512
+"""The slots of one migration. Their writes are buffered while they move, and a failure repeats them all."""
+
+
+def shards_to_drain(picture: Picture) -> list[Group]:
+    """Those with the most leaving nodes, then the new ones, then the smallest, which so stays the choice."""
+    former = picture.former_shards
+    if former is None:
+        return []
+
+    def rank(shard: Group) -> tuple[int, bool, int, str]:
+        leaving = sum(member.status.is_leaving for member in shard.members)
+        return -leaving, shard.shard_id in former, shard.slots.bit_count(), shard.shard_id
+
+    return sorted(picture.shards, key=rank)[: max(len(picture.shards) - picture.layout.shards, 0)]
+
+
+def steps(picture: Picture, draining: Sequence[Group], newcomer: Group | None) -> Iterator[Step | str]:
+    if picture.former_shards is None:
+        return
+    if picture.why_unsettled:
+        yield picture.why_unsettled
+        return
+    groups = {group.primary.id: group for group in picture.shards}
+    surplus = _surplus(picture, picture.former_shards, draining)
+    if newcomer is not None and min(surplus.values()) >= 0:  # the last new shard is full
+        groups[newcomer.primary.id] = newcomer
+        surplus[newcomer.primary.id] = -(SLOT_COUNT // picture.layout.shards)
+    moves = plan_moves({node: list(slots_of(group.slots)) for node, group in groups.items()}, surplus)
+    if not moves and len(picture.shards) == picture.layout.shards:
+        yield Step(Action.FINISH)
+    for move in moves[:1]:
+        source, target = groups[move.source], groups[move.target]
+        if source.primary.status.failure:
+            yield f"the last migration from {move.source} has failed: {source.primary.status.failure}"
+        step = Step(Action.MIGRATE, move.source, move.target, bits_of(move.slots[:BATCH_SLOTS]))
+        yield _why_unready(picture, source) or _why_unready(picture, target) or step
+
+
+def _surplus(picture: Picture, former: Sequence[str], draining: Sequence[Group]) -> dict[str, int]:
+    """How many slots each shard has too many. Shards that do not exist yet have their share set aside."""
+    share = SLOT_COUNT // picture.layout.shards
+    wanted = dict.fromkeys(draining, 0)
+    kept = [shard for shard in picture.shards if shard not in draining]
+    new = [shard for shard in kept if shard.shard_id not in former and shard.slots.bit_count() < share]
+    old = [shard for shard in kept if shard not in new]
+    rest = SLOT_COUNT - share * (picture.layout.shards - len(old))
+    if not old:
+        old, new, rest = new, [], rest + share * len(new)
+    wanted |= dict.fromkeys(new, share)
+    wanted |= zip(old, level([shard.slots.bit_count() for shard in old], rest), strict=True)
+    return {shard.primary.id: shard.slots.bit_count() - wanted[shard] for shard in picture.shards}
+
+
+def _why_unready(picture: Picture, group: Group) -> str:
+    primary = group.primary
+    if not primary.is_fit:
+        return f"{primary.id} {primary.status.why_unfit}"
+    if late := [replica for replica in group.replicas if not replica.status.has_copy]:
+        return f"{late[0].id} is not in sync yet"
+    if not group.slots and len(group.copies) < picture.layout.replicas:
+        return f"the shard of {primary.id} needs another node"
+    return ""

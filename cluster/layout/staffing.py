@@ -1,0 +1,91 @@
+"""Fills the empty seats of the shards, and gathers the nodes for a new one.
+
+Only a spare takes a seat. If there is none, a replica that no shard needs becomes one first.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Iterator, Sequence
+
+from shoal.cluster.layout.picture import Group, Member, Picture
+from shoal.cluster.state.upkeep import Action, Step
+
+
+def steps(picture: Picture, draining: Sequence[Group]) -> Iterator[Step | str]:
+    """The shard with the fewest nodes comes first. One that is drained replaces only lost nodes."""
+    size = 1 + picture.layout.replicas
+    counts = {shard: len(shard.seated) for shard in picture.shards}
+    counts |= {shard: 1 + len(shard.replicas) for shard in draining}
+    for shard in sorted(counts, key=counts.__getitem__):
+        if counts[shard] < size:
+            yield _fill_seat(picture, shard) or f"the shard of {shard.primary.id} needs another node"
+    if _wants_shard(picture):
+        group = next_shard(picture)
+        if (missing := size - _count_free_nodes(picture)) > 0:
+            yield f"a new shard needs {missing} more {'node' if missing == 1 else 'nodes'}"
+        elif group is None:
+            yield Step(Action.RELEASE, _extras(picture)[0].id)
+        elif len(group.seated) < size:
+            yield _fill_seat(picture, group) or f"the shard of {group.primary.id} needs another node"
+
+
+def next_shard(picture: Picture) -> Group | None:
+    """The group that gets slots next. One that has begun comes first, then a zone with few primaries."""
+    zones = Counter(shard.primary.status.zone for shard in picture.shards)
+
+    def rank(group: Group) -> tuple[bool, int, int]:
+        return not group.primary.status.is_busy, -len(group.seated), zones[group.primary.status.zone]
+
+    return min(_free_groups(picture), key=rank, default=None) if _wants_shard(picture) else None
+
+
+def _wants_shard(picture: Picture) -> bool:
+    return picture.former_shards is not None and len(picture.shards) < picture.layout.shards
+
+
+def _fill_seat(picture: Picture, group: Group) -> Step | str | None:
+    """Returns None if there is no node for it."""
+    if not group.primary.is_fit:
+        return f"{group.primary.id} {group.primary.status.why_unfit}"
+    zones = Counter(member.status.zone for member in group.seated)
+    for action, nodes in ((Action.REPLICATE, _spares(picture)), (Action.RELEASE, _extras(picture))):
+        if candidates := [node for node in nodes if node not in group.members]:
+            chosen = min(candidates, key=lambda node: zones[node.status.zone])
+            return Step(action, chosen.id, group.primary.id)
+    return None
+
+
+def _free_groups(picture: Picture) -> list[Group]:
+    """The groups that have no data, or only that of their first import."""
+    return [
+        group
+        for group in picture.groups
+        if not group.slots and group.primary.stays and group.primary.is_fit
+        if group.primary.status.is_busy or not group.primary.status.has_stray_keys
+    ]
+
+
+def _spares(picture: Picture) -> list[Member]:
+    return [group.primary for group in _free_groups(picture) if group.primary.is_idle and not group.replicas]
+
+
+def _extras(picture: Picture) -> list[Member]:
+    """The replicas of empty primaries, and those beyond the layout.
+
+    Those that stay are the first in an order that does not depend on who else is in sight. So replicas with
+    different pictures cannot all take themselves for the extra one.
+    """
+    extras = [node for group in _free_groups(picture) if group.primary.is_idle for node in group.seated[1:]]
+    for shard in picture.shards:
+        if shard.primary.is_idle and shard.primary.stays:
+            zone = shard.primary.status.zone
+            copies = sorted(shard.copies, key=lambda node: node.status.zone == zone)
+            extras += [node for node in copies[picture.layout.replicas :] if node.status.may_move]
+    return [node for node in extras if node.is_idle]
+
+
+def _count_free_nodes(picture: Picture) -> int:
+    """The replicas of an idle group are among the extras."""
+    sizes = [1 if group.primary.is_idle else len(group.seated) for group in _free_groups(picture)]
+    return sum(sizes) + len(_extras(picture))

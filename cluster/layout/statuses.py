@@ -1,0 +1,106 @@
+"""Each node tells all others its status when that changes. So all can work out the same next step."""
+
+from __future__ import annotations
+
+from shoal.cluster.bus.messages import Module
+from shoal.cluster.failover import cluster_state
+from shoal.cluster.state.context import Context
+from shoal.cluster.state.health import Health
+from shoal.cluster.state.term_state import QUESTION, REPORT
+from shoal.cluster.state.upkeep import MODULE_ID, Status
+from shoal.cluster.state.view import Link, Node
+
+ASK_EVERY_MS = 1000
+
+
+def of(context: Context, node: Node) -> Status | None:
+    """The status of a working node, provided that it agrees with our view of that node."""
+    if node.is_myself:
+        return _own(context)
+    status = _heard(context, node)
+    if status is None or node.is_failing or not node.connected or node.charter != context.view.charter:
+        return None
+    return status if (status.primary, status.slot_count) == (_primary_id(node), node.slot_count) else None
+
+
+def _heard(context: Context, node: Node) -> Status | None:
+    """A status ends with its link, because the node may have restarted."""
+    status, link = context.upkeep.heard.get(node, (None, 0))
+    return status if link == node.inbound_link and link in context.view.links else None
+
+
+def _primary_id(node: Node) -> str:
+    return node.primary.id if node.primary is not None else ""
+
+
+def _own(context: Context) -> Status:
+    me, view, settings = context.myself, context.view, context.settings
+    has_open_slots = bool(view.handoffs or view.migrating or view.importing)
+    return Status(
+        _primary_id(me),
+        me.zone or me.ip,
+        _why_unfit(context),
+        context.upkeep.failure,
+        me.slot_count,
+        has_copy=_has_copy(context),
+        has_stray_keys=me.is_primary and not me.slot_count and not context.dataset.is_empty(),
+        is_busy=has_open_slots or context.upkeep.is_exporting or context.manual.active,
+        may_lead=not me.nofailover,
+        may_move=settings.allow_replica_migration,
+        is_leaving=view.is_leaving,
+        is_paused=settings.layout_paused,
+    )
+
+
+def _why_unfit(context: Context) -> str:
+    if context.myself.is_witness:
+        return "is a witness"
+    if not context.settings.keeps_layout:
+        return "lacks cluster-layout"
+    if context.health.is_broken:
+        return "has a disk error, or is stuck in a script"
+    if context.health is not Health.OK:
+        return "is loading, paused or in a long script"
+    if context.settings.awaits_records:
+        return "has yet to catch up with the shared state"
+    return "may have been replaced" if cluster_state.may_be_replaced(context, context.now_ms) else ""
+
+
+def _has_copy(context: Context) -> bool:
+    me, terms = context.myself, context.terms
+    if not (me.is_replica and context.has_shard_data and context.is_in_sync) or context.health.is_broken:
+        return False
+    if terms is None:
+        return True
+    marker = terms.marker
+    return terms.is_complete and marker is not None and all(me.id in each.ids for each in marker.members)
+
+
+def announce(context: Context) -> None:
+    """Runs in each tick. A node drops a status while it does not know the sender, and so asks later."""
+    state, status = context.upkeep, _own(context)
+    asks = context.now_ms >= state.asked_ms + ASK_EVERY_MS
+    if asks:
+        state.asked_ms = context.now_ms
+        for table in (state.heard, state.told):
+            for node in [node for node in table if context.view.nodes.get(node.id) is not node]:
+                del table[node]
+    for node in context.view.others():
+        if node.link is not None and node.link.connected and not node.handshake:
+            is_question = asks and _heard(context, node) is None
+            if is_question or state.told.get(node) != (status, node.link.id):
+                state.told[node] = status, node.link.id
+                kind = QUESTION if is_question else REPORT
+                context.send(node.link, Module(context.header(), MODULE_ID, kind, status.encode()))
+
+
+def receive(context: Context, sender: Node, message: Module, link: Link) -> None:
+    """Only the sender's newest link counts, so that an older status cannot overtake a newer one."""
+    try:
+        status = Status.decode(message.payload)
+    except ValueError:
+        return
+    if link.id == sender.inbound_link:
+        context.upkeep.heard[sender] = status, link.id
+    if message.kind == QUESTION:
+        context.upkeep.told.pop(sender, None)

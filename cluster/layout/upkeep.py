@@ -1,0 +1,131 @@
+"""Keeps this node's outlook current, and takes the steps that are its own (see planner.py)."""
+
+from __future__ import annotations
+
+from shoal.cluster.effects import ExportSlots, LeaveCluster, Level
+from shoal.cluster.events import ExportEnded
+from shoal.cluster.failover import manual_failover
+from shoal.cluster.layout import calls, charters, picture, planner, statuses
+from shoal.cluster.membership import gossip
+from shoal.cluster.slot_owners import ownership
+from shoal.cluster.state.charter import Charter
+from shoal.cluster.state.context import AdminError, Context
+from shoal.cluster.state.health import Health
+from shoal.cluster.state.history import Kind, Note
+from shoal.cluster.state.upkeep import MAX_TEXT_LENGTH, Action, Outlook, Step
+
+SETTLE_MS = 200
+"""A step must stay the next one for this long. By then, news of another node's step has usually arrived."""
+RETRY_MS, MAX_RETRY_MS = 2000, 60_000
+REPORT_AFTER_MS = 2000
+"""Most obstacles pass sooner, and are not worth a line in the log."""
+FORGOTTEN_MS = 3 * charters.ASK_EVERY_MS
+"""A node that is forgotten hears so with every answer."""
+
+
+def advance(context: Context) -> None:
+    """Runs in each tick."""
+    view, state = context.view, context.upkeep
+    if view.charter is None or calls.is_alone(view) or view.awaiting_failover:
+        state.outlook, state.planned_for = Outlook(), None
+        return
+    statuses.announce(context)
+    if view.is_leaving and _is_forgotten(context) and not context.myself.slot_count:
+        if context.health is Health.OK:
+            context.emit(LeaveCluster())
+        return
+    _update_outlook(context, _look(context, view.charter))
+    step, obstacle, is_paused = state.outlook
+    if obstacle and 0 < state.obstacle_due_ms <= context.now_ms:
+        state.obstacle_due_ms = 0
+        _report(context, f"the layout waits: {obstacle}")
+    if step and not is_paused and context.now_ms >= state.step_due_ms and _is_ours(context, step):
+        _take(context, step)
+
+
+def has_work(context: Context) -> bool:
+    """A cluster that only waits for more nodes may rest."""
+    outlook = context.upkeep.outlook
+    is_recent = bool(outlook.obstacle and context.upkeep.obstacle_due_ms)
+    return is_recent or (outlook.step is not None and not outlook.is_paused)
+
+
+def _is_forgotten(context: Context) -> bool:
+    heard_ms = context.upkeep.forgotten_ms
+    return heard_ms > 0 and context.now_ms < heard_ms + FORGOTTEN_MS
+
+
+def _look(context: Context, charter: Charter) -> Outlook:
+    state, seen = context.upkeep, picture.take(context, charter)
+    is_same, state.planned_for = seen == state.planned_for, seen
+    if seen is not None:
+        return state.outlook if is_same else planner.plan(seen)
+    if not _is_forgotten(context):
+        why = "has no contact with a majority of the voters"
+    elif context.myself.slot_count:
+        why = "was forgotten, and stays out while it claims slots"
+    else:
+        why = "was forgotten, and returns after cluster-blacklist-ttl"
+    return Outlook(obstacle=f"{context.myself.id} {why}")
+
+
+def _update_outlook(context: Context, outlook: Outlook) -> None:
+    state = context.upkeep
+    if outlook.step != state.outlook.step:
+        state.step_due_ms = context.now_ms + SETTLE_MS
+    if outlook.obstacle != state.outlook.obstacle:
+        state.obstacle_due_ms = context.now_ms + REPORT_AFTER_MS
+    if outlook.state == "ok":
+        state.failure = ""
+    state.outlook = outlook
+
+
+def _is_ours(context: Context, step: Step) -> bool:
+    me = context.myself
+    if step.actor:
+        return step.actor == me.id
+    return context.settings.keeps_layout and step.other not in (me.id, me.shard_primary.id)
+
+
+def _take(context: Context, step: Step) -> None:
+    """A step that had no effect is repeated, less and less often."""
+    state, other = context.upkeep, context.view.nodes.get(step.other, context.myself)
+    if step != state.last_step:
+        state.last_step, state.retry_at_ms, state.retry_ms = step, 0, RETRY_MS
+    if context.now_ms < state.retry_at_ms:
+        return
+    state.retry_at_ms, state.retry_ms = context.now_ms + state.retry_ms, min(2 * state.retry_ms, MAX_RETRY_MS)
+    _report(context, f"for the layout, {step}", step.slots)
+    match step.action:
+        case Action.REPLICATE:
+            ownership.become_replica(context, other)
+        case Action.RELEASE:
+            ownership.leave_shard(context)
+        case Action.HAND_OVER:
+            manual_failover.ask_to_take_over(context, other)
+        case Action.FORGET:
+            gossip.forget_node(context, other, context.settings.blacklist_ttl_s)
+        case Action.MIGRATE:
+            state.is_exporting = True
+            context.emit(ExportSlots(step.slots, other.id))
+        case Action.FINISH:
+            charters.finish_resizing(context)
+
+
+def _report(context: Context, text: str, slots: int = 0) -> None:
+    context.log(Level.NOTICE, f"{text[0].upper()}{text[1:]}.")
+    context.record(Note(Kind.LAYOUT, "", text, slots))
+
+
+def on_export_ended(context: Context, event: ExportEnded) -> None:
+    text = "".join(char if char.isprintable() else " " for char in event.failure[:MAX_TEXT_LENGTH])
+    context.upkeep.is_exporting, context.upkeep.failure = False, text
+
+
+def set_leaving(context: Context, *, is_leaving: bool) -> None:
+    """CLUSTER LEAVE."""
+    if context.view.charter is None or not context.settings.keeps_layout:
+        raise AdminError("CLUSTER LEAVE needs a member of a cluster with cluster-layout")
+    context.view.is_leaving = is_leaving
+    context.persist(fsync=True)
+    context.record_own(Kind.MEMBER, "was asked to leave" if is_leaving else "was asked to stay")

@@ -1,0 +1,112 @@
+"""What a node reports so that the cluster can keep its layout, and the steps that follow from it."""
+
+from __future__ import annotations
+
+from dataclasses import field
+from enum import Enum
+from typing import NamedTuple
+
+from shoal.cluster.state.markers import parse_number
+from shoal.cluster.state.view import Node
+from shoal.lazy_dataclasses import dataclass
+
+MODULE_ID = int.from_bytes(b"ShoalUpk")
+"""A status travels as a MODULE message, which other servers ignore."""
+MAX_TEXT_LENGTH = 300
+
+
+class Status(NamedTuple):
+    """What only the node itself knows. `primary` and `slot_count` show whether a view of it is current."""
+
+    primary: str = ""
+    zone: str = ""
+    """Its `availability-zone`, or else its address."""
+    why_unfit: str = ""
+    """Why it takes no step now, as a predicate."""
+    failure: str = ""
+    """Why its last migration for the layout has failed."""
+    slot_count: int = 0
+    has_copy: bool = False
+    """Whether it is a replica in sync, which in durable mode also counts for quorums."""
+    has_stray_keys: bool = False
+    """Whether it is a primary with keys, but without slots."""
+    is_busy: bool = False
+    """Whether it takes part in a migration or a manual failover."""
+    may_lead: bool = True
+    may_move: bool = True
+    """Whether it has `cluster-allow-replica-migration`."""
+    is_leaving: bool = False
+    is_paused: bool = False
+
+    def encode(self) -> bytes:
+        return "\n".join(value if isinstance(value, str) else str(int(value)) for value in self).encode()
+
+    @classmethod
+    def decode(cls, payload: bytes) -> Status:
+        """Raises ValueError. Later versions may add lines."""
+        lines = payload.decode().split("\n")[: len(cls._fields)]
+        if len(lines) < len(cls._fields) or not all(map(str.isprintable, lines)):
+            raise ValueError("invalid status")
+        primary, zone, why_unfit, failure, count, *flags = (line[:MAX_TEXT_LENGTH] for line in lines)
+        return cls(primary, zone, why_unfit, failure, parse_number(count), *(flag == "1" for flag in flags))
+
+
+class Action(Enum):
+    """The values describe a step."""
+
+    REPLICATE = "{actor} becomes a replica of {other}"
+    RELEASE = "{actor} gives up a copy that is not needed, and becomes a spare"
+    HAND_OVER = "{actor} hands over to its replica {other}, in order to leave"
+    FORGET = "{other} is forgotten"
+    MIGRATE = "{actor} migrates slots to {other}"
+    FINISH = "the change of the layout ends"
+
+
+class Step(NamedTuple):
+    """Nodes are ids. A step without an actor is for every node to take."""
+
+    action: Action
+    actor: str = ""
+    other: str = ""
+    slots: int = 0
+
+    def __str__(self) -> str:
+        return self.action.value.format(actor=self.actor, other=self.other)
+
+
+class Outlook(NamedTuple):
+    """The next step, and what other work waits for. Neither is set while the cluster has its layout."""
+
+    step: Step | None = None
+    obstacle: str = ""
+    is_paused: bool = False
+
+    @property
+    def state(self) -> str:
+        if self.is_paused:
+            return "paused"
+        return "changing" if self.step else "waiting" if self.obstacle else "ok"
+
+
+@dataclass(slots=True)
+class Upkeep:
+    """None of this is saved."""
+
+    heard: dict[Node, tuple[Status, int]] = field(default_factory=dict)
+    """The latest status of each other node, and the link that carried it."""
+    told: dict[Node, tuple[Status, int]] = field(default_factory=dict)
+    asked_ms: int = 0
+    outlook: Outlook = field(default_factory=Outlook)
+    planned_for: object = None
+    """The picture that the outlook follows from."""
+    step_due_ms: int = 0
+    last_step: Step | None = None
+    """The last one that this node has taken. It may be repeated at `retry_at_ms`."""
+    retry_at_ms: int = 0
+    retry_ms: int = 0
+    obstacle_due_ms: int = 0
+    """When to report the obstacle, or 0 if that is done."""
+    is_exporting: bool = False
+    failure: str = ""
+    forgotten_ms: int = 0
+    """When a member last said that it has forgotten this node."""

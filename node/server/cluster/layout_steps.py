@@ -1,0 +1,53 @@
+"""The steps for the layout that need more than the cluster's state machine (see cluster/layout/upkeep.py)."""
+
+from __future__ import annotations
+
+from shoal.cluster.effects import ExportSlots, LeaveCluster, Level
+from shoal.cluster.events import ExportEnded, Reset
+from shoal.node.resp.replies import CommandError
+from shoal.node.server.cluster.cluster_mode import ClusterMode
+from shoal.node.server.cluster.migration.job import Job, State
+from shoal.node.server.cluster.migration.slot_migrations import SlotMigrations
+from shoal.node.server.cluster.shared_state.shared_state import SharedState
+from shoal.node.server.cluster.single_shard.single_shard import check_slots_may_move
+from shoal.node.server.state.context import ServerContext
+
+
+class LayoutSteps:
+    def __init__(
+        self, context: ServerContext, cluster: ClusterMode, migrations: SlotMigrations, shared: SharedState
+    ) -> None:
+        self._context, self._cluster, self._migrations, self._shared = context, cluster, migrations, shared
+
+    def take(self, effect: ExportSlots | LeaveCluster) -> None:
+        if isinstance(effect, ExportSlots):
+            self._export(effect)
+        else:
+            self._leave()
+
+    def _export(self, effect: ExportSlots) -> None:
+        """The effect may have waited for the disk, so the view is checked again."""
+        view = self._cluster.view
+        try:
+            check_slots_may_move(self._context)
+            if effect.slots & ~view.myself.slot_bits or effect.target not in view.nodes:
+                raise CommandError("ERR The cluster has changed meanwhile")
+        except CommandError as error:
+            self._cluster.step(ExportEnded(str(error).removeprefix("ERR ")))
+        else:
+            self._migrations.start_export(effect.slots, view.nodes[effect.target]).on_ended = self._report
+
+    def _report(self, job: Job) -> None:
+        failure = "" if job.state is State.SUCCESS else job.message or "It was cancelled"
+        self._cluster.step(ExportEnded(failure))
+
+    def _leave(self) -> None:
+        """With a new id, so that a node that has missed all this cannot bring it back."""
+        if self._cluster.view.is_leaving:
+            try:
+                self._cluster.request(Reset(hard=True))
+            except CommandError as error:
+                self._context.log(Level.VERBOSE, f"This node cannot leave yet: {error}")
+            else:
+                self._shared.leave_cluster()
+                self._context.log(Level.NOTICE, "This node has left the cluster, and can be stopped.")
