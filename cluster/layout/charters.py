@@ -16,7 +16,7 @@ from shoal.cluster.effects import Level
 from shoal.cluster.layout import calls
 from shoal.cluster.settings import Layout
 from shoal.cluster.slot_sets import ALL_SLOTS
-from shoal.cluster.state.charter import MODULE_ID, Charter, Notice
+from shoal.cluster.state.charter import MODULE_ID, RETURNING, Charter, Notice
 from shoal.cluster.state.context import Context
 from shoal.cluster.state.markers import Term
 from shoal.cluster.state.term_state import QUESTION, REPORT
@@ -123,7 +123,7 @@ def receive(context: Context, sender: Node, charter: Charter, kind: int, link: L
     sender.charter = charter
     if context.view.charter is None or charter.rank > context.view.charter.rank:
         _adopt(context, charter)
-    if kind == QUESTION:
+    if kind in (QUESTION, RETURNING):
         send(context, sender.id, link, REPORT)
 
 
@@ -132,7 +132,7 @@ def _ask_all(context: Context) -> None:
     view, context.seeking.charter_asked_ms = context.view, context.now_ms
     for node in view.others():
         if (node.charter != view.charter or node.inbound_link not in view.links) and not node.handshake:
-            send(context, node.id, node.link, QUESTION)
+            send(context, node.id, node.link, RETURNING if context.upkeep.is_returning else QUESTION)
 
 
 def send(context: Context, receiver: str, link: Link | None, kind: int) -> None:

@@ -6,9 +6,7 @@ Why it matters: a node that meets two clusters merges them, and one of them lose
 The rule:
 - An empty node saves the charter of the first member that it sees. From then on it wants only that cluster.
 - A member adds a node that shows its own cluster's id and knows no one. The node adds that member when the
-  member's first notice arrives. Gossip does the rest.
-- A node that was forgotten is added again when its notice arrives after the ban, unless it claims slots. If
-  it was replaced as a primary, it gets an UPDATE, and so becomes a replica first.
+  member's first notice arrives. Gossip does the rest. For a forgotten node, see returning.py.
 - While a peer is out of contact, a member calls the seeds. It takes addresses only from nodes that it knows.
   Its calls also tell empty nodes that a cluster exists.
 - A member closes a link on which a stranger shows another cluster's id. So even CLUSTER MEET merges nothing.
@@ -19,12 +17,10 @@ from __future__ import annotations
 from shoal.cluster.bus.messages import Header, Module
 from shoal.cluster.effects import CloseLink, Level
 from shoal.cluster.events import MessageReceived
-from shoal.cluster.layout import calls, charters, founding, seating
+from shoal.cluster.layout import calls, charters, founding, returning, seating
 from shoal.cluster.membership import gossip, hostnames, links
 from shoal.cluster.settings import Seed
-from shoal.cluster.slot_owners import ownership
-from shoal.cluster.slot_sets import bitmap_to_bits
-from shoal.cluster.state.charter import FORGOTTEN, Charter, Notice
+from shoal.cluster.state.charter import UNKNOWN, Charter, Notice
 from shoal.cluster.state.context import Context
 from shoal.cluster.state.founding_plans import NO_PROMISES, Seat
 from shoal.cluster.state.seeking import CALL, Card, Peer, Standing
@@ -152,22 +148,15 @@ def receive_notice(
         elif standing is Standing.JOINING and is_for_us and _is_ours(view, notice.charter):
             seating.add_node(context, calls.seat_of(header, event.peer_ip))
         elif standing is Standing.MEMBER and is_for_us and _is_ours(view, notice.charter):
-            _readmit(context, header, event.peer_ip, link)
+            if returning.may_return(context, header, message.kind):
+                _admit(context, calls.seat_of(header, event.peer_ip))
+            elif message.kind != UNKNOWN:
+                returning.turn_away(context, header, link)
         elif view.charter is not None and not _is_ours(view, notice.charter):
             del view.links[link.id]
             context.emit(CloseLink(link.id))
     sender = view.nodes.get(header.sender)
     if sender is not None and not sender.is_myself:
-        if message.kind == FORGOTTEN:
-            context.upkeep.forgotten_ms = context.now_ms
+        if message.kind == UNKNOWN:
+            context.upkeep.unknown_to[sender] = context.now_ms
         charters.receive(context, sender, notice.charter, message.kind, link)
-
-
-def _readmit(context: Context, header: Header, ip: str, link: Link) -> None:
-    """A member that we do not know. If it has slots and was not forgotten, gossip will bring it."""
-    claimed = 0 if header.replica_of else bitmap_to_bits(header.slots)
-    if not (claimed or gossip.is_forgotten(context, header.sender)):
-        _admit(context, calls.seat_of(header, ip))
-        return
-    ownership.send_update(context, link, header, claimed)
-    charters.send(context, header.sender, link, FORGOTTEN)

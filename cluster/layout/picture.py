@@ -24,6 +24,8 @@ class Member(NamedTuple):
     """Whether it has been gone for the node timeout. Until then it keeps its seat."""
     holds_majority: bool = False
     """Whether the voters could not do without it."""
+    is_displaced: bool = False
+    """Whether it is lost, and a new node has its name or its address."""
 
     @property
     def is_fit(self) -> bool:
@@ -51,6 +53,14 @@ class Group(NamedTuple):
         return self.primary, *self.others
 
     @property
+    def has_data(self) -> bool:
+        """A group without slots has data while it imports its first, or gives away its last."""
+        return bool(self.slots) or self.primary.status.is_busy
+
+    def relies_on(self, node: Member) -> bool:
+        return self.has_data and node.id in self.primary.status.relies_on
+
+    @property
     def seated(self) -> list[Member]:
         """The members that count for the layout."""
         return [member for member in self.members if member.stays]
@@ -60,10 +70,15 @@ class Group(NamedTuple):
         return [member for member in self.others if not member.is_lost]
 
     @property
+    def in_sync(self) -> list[Member]:
+        return [
+            each for each in self.others if each.status.has_copy and each.status.primary == self.primary.id
+        ]
+
+    @property
     def copies(self) -> list[Member]:
         """The replicas that stay, and have the primary's data."""
-        primary = self.primary.id
-        return [each for each in self.seated if each.status.has_copy and each.status.primary == primary]
+        return [member for member in self.in_sync if member.stays]
 
 
 class Picture(NamedTuple):
@@ -95,12 +110,16 @@ def take(context: Context, charter: Charter) -> Picture | None:
     known = {node: status for node in nodes if (status := statuses.of(context, node)) is not None}
     if not view.is_majority_where(known.__contains__):
         return None
-    owners = {node.shard_id: node for node in nodes if node.owns_slots and node.shard_id}
+    primaries = sorted(
+        (node for node in nodes if node.is_primary and node.shard_id),
+        key=lambda node: (node.owns_slots, node in known, node.config_epoch),
+    )
+    leaders = {node.shard_id: node for node in primaries}  # a replaced one may not know it yet
     others: dict[Node, list[Member]] = {}
     members = {node: _member(view, node, known) for node in nodes}
     for node in nodes:
         head = node.shard_primary
-        head = head if head.owns_slots else owners.get(head.shard_id, head)  # it may have been replaced
+        head = head if head.owns_slots else leaders.get(head.shard_id, head)
         others.setdefault(head, []).extend([] if head is node else [members[node]])
     groups = [
         Group(node.shard_id, node.slot_bits, members[node], tuple(others[node]))
@@ -117,4 +136,15 @@ def _member(view: ClusterView, node: Node, known: dict[Node, Status]) -> Member:
         may_go = not known[node].is_leaving or view.is_majority_where(lambda n: n in known and n is not node)
         return Member(node.id, known[node], holds_majority=not may_go)
     is_lost = node.has_timed_out and (node.fail or node.noaddr)
-    return Member(node.id, SILENT, is_lost, view.votes(node) and len(known) < FEWEST_VOTERS)
+    holds_majority = view.votes(node) and len(known) < FEWEST_VOTERS
+    return Member(node.id, SILENT, is_lost, holds_majority, is_lost and _is_displaced(view, node))
+
+
+def _is_displaced(view: ClusterView, node: Node) -> bool:
+    """An announced name counts if it was the node's alone. Otherwise the address does."""
+    namesakes = [
+        other for other in view.nodes.values() if other.hostname == node.hostname and other is not node
+    ]
+    if node.hostname and len(namesakes) <= 1:
+        return any(other.has_joined_after(node, view.myself) for other in namesakes)
+    return node.noaddr and node.taken_by in view.nodes

@@ -2,17 +2,20 @@
 
 How it arises: a node does not return, or an operator wants it gone.
 Why it matters: it may have the last copy of some writes. And the source of a migration resumes when the
-target is forgotten, although the target may have served the slots since.
-The rule: a node is forgotten only while every slot has an owner that answers and no migration runs, and only
-once its shard has all its replicas without it. Forgetting deletes nothing: a lost node that returns is a
-member again (see joining.py).
+target's whole shard is forgotten, although that may have served the slots since.
+The rule:
+- A node of a shard is forgotten once the primary answers, and has all its replicas without that node.
+- A primary without slots is forgotten only while every slot has an owner that answers, and no migration runs.
+- In durable mode, a primary may need the lost node to confirm writes. That node could then take over alone,
+  and to forget it is to say that it never will. So its volume must be gone: a new node is in its place.
+Forgetting deletes nothing, and a lost node may still come back (see returning.py).
 """
 
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 
-from shoal.cluster.layout.picture import Group, Member, Picture
+from shoal.cluster.layout.picture import SILENT, Group, Member, Picture
 from shoal.cluster.state.upkeep import Action, Step
 
 
@@ -20,20 +23,27 @@ def steps(picture: Picture, draining: Sequence[Group]) -> Iterator[Step | str]:
     """The nodes of a shard that is drained leave afterwards, and need no replacement."""
     for group in picture.groups:
         for node in group.members:
-            if not node.stays and group not in draining:
-                yield picture.why_unsettled or _remove(picture, group, node)
+            if node.is_lost or (node.status.is_leaving and group not in draining):
+                yield _remove(picture, group, node, is_drained=group in draining)
 
 
-def _remove(picture: Picture, group: Group, node: Member) -> Step | str:
-    if node is group.primary and group.slots:
+def _remove(picture: Picture, group: Group, node: Member, *, is_drained: bool) -> Step | str:
+    primary = group.primary
+    if (node is primary or primary.status is SILENT) and picture.why_unsettled:
+        return picture.why_unsettled
+    if node is primary and group.slots:
         return _hand_over(group)
-    if node is group.primary and group.replicas:
-        idle = [replica for replica in group.replicas if replica.is_idle and not node.status.has_stray_keys]
-        return Step(Action.RELEASE, idle[0].id) if idle else f"{node.id} still has replicas"
     if node.status.has_stray_keys:
         return f"{node.id} cannot leave, because it has keys"
-    if group.slots and len(group.copies) < picture.layout.replicas + (not group.primary.stays):
+    if node is primary and group.replicas:
+        idle = [replica for replica in group.replicas if replica.is_idle]
+        return Step(Action.RELEASE, idle[0].id) if idle else f"{node.id} still has replicas"
+    copies = group.in_sync if is_drained else group.copies
+    if group.has_data and len(copies) < picture.layout.replicas + (not (primary.stays or is_drained)):
         return f"{node.id} stays until its replacement has the data"
+    if group.relies_on(node) and not node.is_displaced:
+        advice = ", so start that node or send CLUSTER FORGET" if node.is_lost else ""
+        return f"{primary.id} confirms no write without {node.id}{advice}"
     if node.holds_majority:
         return f"{node.id} stays, because there are too few other voters"
     return Step(Action.FORGET, other=node.id)

@@ -15,7 +15,7 @@ from shoal.cluster.state.upkeep import Action, Step
 def steps(picture: Picture, draining: Sequence[Group]) -> Iterator[Step | str]:
     """The shard with the fewest nodes comes first. One that is drained replaces only lost nodes."""
     size = 1 + picture.layout.replicas
-    counts = {shard: len(shard.seated) for shard in picture.shards}
+    counts = {shard: len(shard.seated) for shard in picture.groups if shard.has_data}
     counts |= {shard: 1 + len(shard.replicas) for shard in draining}
     for shard in sorted(counts, key=counts.__getitem__):
         if counts[shard] < size:
@@ -81,7 +81,8 @@ def _extras(picture: Picture) -> list[Member]:
         if shard.primary.is_idle and shard.primary.stays:
             zone = shard.primary.status.zone
             copies = sorted(shard.copies, key=lambda node: node.status.zone == zone)
-            extras += [node for node in copies[picture.layout.replicas :] if node.status.may_move]
+            beyond = copies[picture.layout.replicas :]
+            extras += [node for node in beyond if node.status.may_move and not shard.relies_on(node)]
     return [node for node in extras if node.is_idle]
 
 

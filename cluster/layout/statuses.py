@@ -41,6 +41,7 @@ def _own(context: Context) -> Status:
         me.zone or me.ip,
         _why_unfit(context),
         context.upkeep.failure,
+        " ".join(sorted(_relied_on(context))),
         me.slot_count,
         has_copy=_has_copy(context),
         has_stray_keys=me.is_primary and not me.slot_count and not context.dataset.is_empty(),
@@ -70,10 +71,21 @@ def _has_copy(context: Context) -> bool:
     me, terms = context.myself, context.terms
     if not (me.is_replica and context.has_shard_data and context.is_in_sync) or context.health.is_broken:
         return False
-    if terms is None:
-        return True
-    marker = terms.marker
-    return terms.is_complete and marker is not None and all(me.id in each.ids for each in marker.members)
+    return terms is None or terms.is_complete
+
+
+def _relied_on(context: Context) -> set[str]:
+    """A new replica cannot stand in for a member until a write quorum has accepted it."""
+    me, terms = context.myself, context.terms
+    if terms is None or terms.marker is None or not me.is_primary:
+        return set()
+    working = {me.id, *(node.id for node in me.replicas if node.connected and not node.is_failing)}
+    return {
+        node
+        for members in terms.marker.members
+        for node in members.ids - {me.id}
+        if len(members.ids & working - {node}) < members.copies
+    }
 
 
 def announce(context: Context) -> None:

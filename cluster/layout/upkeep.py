@@ -5,7 +5,7 @@ from __future__ import annotations
 from shoal.cluster.effects import ExportSlots, LeaveCluster, Level
 from shoal.cluster.events import ExportEnded
 from shoal.cluster.failover import manual_failover
-from shoal.cluster.layout import calls, charters, picture, planner, statuses
+from shoal.cluster.layout import calls, charters, picture, planner, returning, statuses
 from shoal.cluster.membership import gossip
 from shoal.cluster.slot_owners import ownership
 from shoal.cluster.state.charter import Charter
@@ -19,8 +19,6 @@ SETTLE_MS = 200
 RETRY_MS, MAX_RETRY_MS = 2000, 60_000
 REPORT_AFTER_MS = 2000
 """Most obstacles pass sooner, and are not worth a line in the log."""
-FORGOTTEN_MS = 3 * charters.ASK_EVERY_MS
-"""A node that is forgotten hears so with every answer."""
 
 
 def advance(context: Context) -> None:
@@ -30,9 +28,9 @@ def advance(context: Context) -> None:
         state.outlook, state.planned_for = Outlook(), None
         return
     statuses.announce(context)
-    if view.is_leaving and _is_forgotten(context) and not context.myself.slot_count:
-        if context.health is Health.OK:
-            context.emit(LeaveCluster())
+    returning.advance(context)
+    if view.is_leaving and _is_dismissed(context):
+        context.emit(LeaveCluster())
         return
     _update_outlook(context, _look(context, view.charter))
     step, obstacle, is_paused = state.outlook
@@ -50,9 +48,12 @@ def has_work(context: Context) -> bool:
     return is_recent or (outlook.step is not None and not outlook.is_paused)
 
 
-def _is_forgotten(context: Context) -> bool:
-    heard_ms = context.upkeep.forgotten_ms
-    return heard_ms > 0 and context.now_ms < heard_ms + FORGOTTEN_MS
+def _is_dismissed(context: Context) -> bool:
+    if not context.upkeep.is_returning or context.health is not Health.OK:
+        return False
+    return context.view.is_majority_where(
+        lambda node: node.is_myself or returning.has_forgotten_us(context, node)
+    )
 
 
 def _look(context: Context, charter: Charter) -> Outlook:
@@ -60,7 +61,7 @@ def _look(context: Context, charter: Charter) -> Outlook:
     is_same, state.planned_for = seen == state.planned_for, seen
     if seen is not None:
         return state.outlook if is_same else planner.plan(seen)
-    if not _is_forgotten(context):
+    if not returning.is_forgotten(context):
         why = "has no contact with a majority of the voters"
     elif context.myself.slot_count:
         why = "was forgotten, and stays out while it claims slots"

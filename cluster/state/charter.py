@@ -9,8 +9,8 @@ from shoal.cluster.state.markers import Term, parse_id, parse_number, parse_term
 
 MODULE_ID = int.from_bytes(b"ShoalCha")
 """Notices travel as MODULE messages, which other servers ignore."""
-FORGOTTEN = 2
-"""A kind of notice, besides a question and a report: the answer to a node that is not let back in."""
+UNKNOWN, RETURNING = 2, 3
+"""The kinds of notice besides a question and a report (see layout/returning.py)."""
 
 
 class Charter(NamedTuple):

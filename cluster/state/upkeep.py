@@ -25,9 +25,11 @@ class Status(NamedTuple):
     """Why it takes no step now, as a predicate."""
     failure: str = ""
     """Why its last migration for the layout has failed."""
+    relies_on: str = ""
+    """On a primary in durable mode: the ids of the nodes without which it could confirm no write."""
     slot_count: int = 0
     has_copy: bool = False
-    """Whether it is a replica in sync, which in durable mode also counts for quorums."""
+    """Whether it is a replica in sync, and in durable mode complete."""
     has_stray_keys: bool = False
     """Whether it is a primary with keys, but without slots."""
     is_busy: bool = False
@@ -47,8 +49,10 @@ class Status(NamedTuple):
         lines = payload.decode().split("\n")[: len(cls._fields)]
         if len(lines) < len(cls._fields) or not all(map(str.isprintable, lines)):
             raise ValueError("invalid status")
-        primary, zone, why_unfit, failure, count, *flags = (line[:MAX_TEXT_LENGTH] for line in lines)
-        return cls(primary, zone, why_unfit, failure, parse_number(count), *(flag == "1" for flag in flags))
+        primary, zone, why_unfit, failure = (line[:MAX_TEXT_LENGTH] for line in lines[:4])
+        relies_on, count, *flags = lines[4:]
+        truths = (flag == "1" for flag in flags)
+        return cls(primary, zone, why_unfit, failure, relies_on, parse_number(count), *truths)
 
 
 class Action(Enum):
@@ -108,5 +112,6 @@ class Upkeep:
     """When to report the obstacle, or 0 if that is done."""
     is_exporting: bool = False
     failure: str = ""
-    forgotten_ms: int = 0
-    """When a member last said that it has forgotten this node."""
+    unknown_to: dict[Node, int] = field(default_factory=dict)
+    """When each member last said that it does not know this node."""
+    is_returning: bool = False

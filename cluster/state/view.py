@@ -67,8 +67,8 @@ class Node:
     - `ping_sent_ms` is 0 when no ping is pending.
     - `knows_us` is set once a packet on the node's own link has proved it (see `gossip.repeat_meet`).
     - `resolved_ip` is the address that we last took from its hostname, at `resolved_ms`.
-    - `former_address` is set with `noaddr` if lost nodes are replaced. `taken_by` is the last unknown node
-      that answered there (see vacancies.py).
+    - `former_address` is set with `noaddr` if lost nodes are replaced. `taken_by` is a new node
+      that answers there (see vacancies.py).
     - `claimed_on` is the link on which it last claimed slots that were new to us, at `claimed_ms`. It is 0 if
       another node reported the claim.
     - `dropped_claim_ms` is when it last stopped claiming a slot that we have assigned to it.
@@ -205,6 +205,10 @@ class Node:
     def is_in_shard_of(self, other: Node) -> bool:
         """Whether both nodes belong to one shard. A failover does not change this."""
         return self is other or (bool(self.shard_id) and self.shard_id == other.shard_id)
+
+    def has_joined_after(self, lost: Node, myself: Node) -> bool:
+        """Whether we have met this node since our start, and since we last heard from `lost`."""
+        return self.created_ms > max(lost.data_received_ms, myself.created_ms)
 
     def slots(self) -> Iterator[int]:
         """The slots this node owns, ascending."""

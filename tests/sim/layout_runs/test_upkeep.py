@@ -47,8 +47,7 @@ def await_departure(fleet: Fleet, *nodes: Node) -> None:
 # Lost nodes
 
 
-@pytest.mark.parametrize("durable_replicas", [0, 1])
-@pytest.mark.parametrize("moves", [False, True], ids=["same address", "new address"])
+@pytest.mark.parametrize(("moves", "durable_replicas"), [(False, 0), (True, 0), (False, 1)])
 @pytest.mark.parametrize("role", ["primary", "replica"])
 def test_a_node_that_loses_its_volume_is_a_replica_again(role, moves, durable_replicas):
     fleet = three_shards(cluster_durable_replicas=durable_replicas)
@@ -56,6 +55,43 @@ def test_a_node_that_loses_its_volume_is_a_replica_again(role, moves, durable_re
     fleet.wipe(primary if role == "primary" else replica_of(fleet, primary), moves=moves)
     assert fleet.settle().shape() == [2, 2, 2]
     writers.check(is_durable=bool(durable_replicas))
+
+
+def test_in_durable_mode_the_hostname_shows_that_a_volume_is_gone():
+    fleet = Fleet(0, 0, Layout(3, 1), appendonly=True, cluster_durable_replicas=1)
+    for number in range(6):
+        fleet.add(cluster_announce_hostname=f"pod-{number}")
+    writers = Writers(fleet.settle())
+    fleet.wipe(fleet.owner_of(0), moves=True)
+    assert fleet.settle().shape() == [2, 2, 2]
+    writers.check(is_durable=True)
+
+
+def test_a_durable_shard_with_another_replica_needs_no_such_sign():
+    fleet = Fleet(0, 4, Layout(1, 2), appendonly=True, cluster_durable_replicas=1).settle()
+    writers = Writers(fleet)
+    fleet.owner_of(0).kill()
+    assert fleet.settle().shape() == [3]
+    writers.check(is_durable=True)
+
+
+def test_a_node_that_could_take_over_alone_is_forgotten_only_by_an_operator_and_then_cannot():
+    fleet = three_shards(1, cluster_durable_replicas=1, cluster_replica_validity_factor=0)
+    primary = fleet.owner_of(0)
+    lost = replica_of(fleet, primary)
+    lost.kill()
+    assert obstacle(fleet).startswith(f"{primary.id} confirms no write without {lost.id}, so start")
+    fleet.ask(primary, "CLUSTER", "FORGET", lost.id)
+    fleet.settle().ask(primary, "SET", tag_of(0), "acknowledged")
+    shard = [replica_of(fleet, primary), primary]
+    for node in shard:
+        node.kill()
+    fleet.restart(lost)
+    fleet.run(2 * LONG_MS)
+    assert lost.id in fleet.owner_of(16383).view.nodes and lost.view.myself.is_replica
+    for node in shard:
+        fleet.restart(node)
+    assert fleet.settle().ask(fleet.owner_of(0), "GET", tag_of(0)) == "acknowledged"
 
 
 def test_a_single_shard_replaces_a_lost_primary():
@@ -83,7 +119,7 @@ def test_a_lost_node_is_remembered_until_it_is_replaced():
 
 @pytest.mark.parametrize("role", ["primary", "replica"])
 def test_a_replaced_node_that_returns_is_an_extra_replica_until_another_shard_needs_it(role):
-    fleet = three_shards(1, cluster_durable_replicas=1)
+    fleet = three_shards(1)
     writers, primary = Writers(fleet), fleet.owner_of(0)
     node = primary if role == "primary" else replica_of(fleet, primary)
     node.kill()
@@ -91,7 +127,7 @@ def test_a_replaced_node_that_returns_is_an_extra_replica_until_another_shard_ne
     assert sorted(fleet.settle().shape()) == [2, 2, 3]
     replica_of(fleet, fleet.owner_of(16383)).kill()
     assert fleet.settle().shape() == [2, 2, 2]
-    writers.check(is_durable=True)
+    writers.check(is_durable=False)
 
 
 def test_a_lost_shard_keeps_its_slots_and_its_nodes():

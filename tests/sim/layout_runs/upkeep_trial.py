@@ -46,6 +46,8 @@ class UpkeepTrial:
         self._leaving: set[Node] = set()
         self._wiped: dict[str, int] = {}
         """The ids of lost volumes, and when each was lost."""
+        self._in_place: set[Node] = set()
+        """In durable mode, only a new node at its address shows that a volume is gone."""
         self._copies: dict[str, str] = {}
         """The shard whose data each id has had last."""
         self._known: dict[str, set[str]] = {}
@@ -100,7 +102,7 @@ class UpkeepTrial:
         if node not in self.fleet.nodes:
             return
         if not node.is_alive:
-            self.fleet.restart(node, moves=self.rng.random() < 0.3)
+            self.fleet.restart(node, moves=self.rng.random() < 0.3 and node not in self._in_place)
         elif not node.is_responsive:
             node.resume()
 
@@ -123,6 +125,7 @@ class UpkeepTrial:
             self._wiped[node.id] = self.fleet.scheduler.now
             self._kill(node)
             node.storage.erase()
+            self._in_place |= {node} if self.is_durable else set()
             self.counts["lost volumes"] += 1
 
     def _survives_loss_of(self, node: Node) -> bool:

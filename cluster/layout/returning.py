@@ -1,0 +1,58 @@
+"""A node that was forgotten comes back.
+
+How it arises: a node is down for so long that a spare replaces it. Then it starts with its files.
+Why it matters: a slow restart must not need an operator. But the node has missed writes. In durable mode its
+old marker may say that it is a takeover quorum alone, and as a primary it claims slots that have moved on.
+The rule: a member answers the notice of a node that it does not know with UNKNOWN, and with an UPDATE if the
+claim is outdated. A node that hears this from all its working peers, and has no slots, stops vouching for its
+data. Then it asks to return. The members add it once their ban has ended.
+"""
+
+from __future__ import annotations
+
+from shoal.cluster.bus.messages import Header
+from shoal.cluster.layout import charters
+from shoal.cluster.membership import gossip
+from shoal.cluster.slot_owners import ownership
+from shoal.cluster.slot_sets import bitmap_to_bits
+from shoal.cluster.state.charter import RETURNING, UNKNOWN
+from shoal.cluster.state.context import Context
+from shoal.cluster.state.view import Link, Node
+
+NEWS_MS = 3 * charters.ASK_EVERY_MS
+"""How long an answer counts."""
+
+
+def may_return(context: Context, header: Header, kind: int) -> bool:
+    return kind == RETURNING and not gossip.is_forgotten(context, header.sender)
+
+
+def turn_away(context: Context, header: Header, link: Link) -> None:
+    if header.replica_of is None:
+        ownership.send_update(context, link, header, bitmap_to_bits(header.slots))
+    charters.send(context, header.sender, link, UNKNOWN)
+
+
+def has_forgotten_us(context: Context, node: Node) -> bool:
+    heard_ms = context.upkeep.unknown_to.get(node)
+    is_recent = heard_ms is not None and context.now_ms < heard_ms + NEWS_MS
+    return is_recent and node.inbound_link not in context.view.links
+
+
+def is_forgotten(context: Context) -> bool:
+    if not context.upkeep.unknown_to:
+        return False
+    working = [node for node in context.view.others() if node.connected and not node.is_failing]
+    return bool(working) and all(has_forgotten_us(context, node) for node in working)
+
+
+def advance(context: Context) -> None:
+    """Runs in each tick. The node is complete again when it has caught up with its primary (see terms.py)."""
+    state = context.upkeep
+    was_returning, state.is_returning = (
+        state.is_returning,
+        is_forgotten(context) and not context.myself.slot_count,
+    )
+    if state.is_returning and not was_returning and context.terms is not None:
+        context.terms.complete_at = context.terms.won = None
+    state.unknown_to = {node: at for node, at in state.unknown_to.items() if has_forgotten_us(context, node)}
