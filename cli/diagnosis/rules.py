@@ -5,13 +5,14 @@ from __future__ import annotations
 from collections import deque
 from dataclasses import replace
 
-from shoal.cli.diagnosis import clients, failover, hosts, reachability, slots
+from shoal.cli.diagnosis import clients, failover, hosts, layout, reachability, slots
 from shoal.cli.diagnosis.finding import Finding
 from shoal.cli.observe.survey import Survey
 
 # Causes come before their consequences.
 _RULES = (
     hosts.disk_errors,
+    layout.unfounded,
     reachability.wrong_addresses,
     reachability.broken_bus_links,
     failover.lost_majority,
@@ -27,6 +28,7 @@ _RULES = (
     hosts.full_memory,
     hosts.wrong_clocks,
     failover.lone_primaries,
+    layout.unmet_layout,
     clients.refused_now,
 )
 _ROUNDS_KEPT = 30

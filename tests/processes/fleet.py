@@ -12,9 +12,11 @@ SECRET = "0123456789abcdef"
 
 
 @contextmanager
-def running_fleet(directory: Path, shards: int, replicas: int, *directives: str) -> Iterator[list[Node]]:
+def running_fleet(
+    directory: Path, shards: int, replicas: int, *directives: str, spares: int = 0
+) -> Iterator[list[Node]]:
     """Start the nodes of a layout, and send them nothing but PING. Each has all of them as its seeds."""
-    nodes = [Node(directory / str(number)) for number in range(shards * (1 + replicas))]
+    nodes = [Node(directory / str(number)) for number in range(shards * (1 + replicas) + spares)]
     shared = ("--cluster-enabled", "yes", "--cluster-secret", SECRET)
     shared += ("--cluster-layout", str(shards), str(replicas))
     shared += ("--cluster-seeds", *(f"localhost:{node.port}" for node in nodes))
@@ -26,6 +28,11 @@ def running_fleet(directory: Path, shards: int, replicas: int, *directives: str)
         for node in nodes:
             node.wait_ready()
         yield nodes
+
+
+def has_layout(nodes: Sequence[Node], shards: int) -> bool:
+    wanted = {"cluster_size": str(shards), "cluster_layout_state": "ok"}
+    return is_formed(nodes) and all(wanted.items() <= node.cluster_info().items() for node in nodes)
 
 
 def is_formed(nodes: Sequence[Node]) -> bool:

@@ -1,0 +1,124 @@
+"""Real nodes keep their layout. tests/sim/layout_runs/ has the corner cases."""
+
+from __future__ import annotations
+
+import json
+import shutil
+import subprocess
+import threading
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager, suppress
+from itertools import count
+
+import pytest
+import redis
+
+from tests.cli.conftest import shoal
+from tests.peers import REDIS7_CLI, needs
+from tests.processes.fleet import has_layout, running_fleet
+from tests.processes.nodes import HOST, Node, wait_until
+
+pytestmark = pytest.mark.processes
+DURABLE = "--cluster-durable-replicas", "1", "--appendonly", "yes", "--repl-diskless-sync-delay", "0"
+
+
+@contextmanager
+def writing(nodes: Sequence[Node]) -> Iterator[list[int]]:
+    """Yields the keys of the acknowledged writes."""
+    acknowledged: list[int] = []
+    has_ended = threading.Event()
+
+    def write() -> None:
+        keys = count()
+        while not has_ended.wait(0.02):
+            with suppress(redis.RedisError, redis.RedisClusterException), connect(nodes) as client:
+                while not has_ended.wait(0.005):
+                    client.set(key := next(keys), key)
+                    acknowledged.append(key)
+
+    thread = threading.Thread(target=write)
+    thread.start()
+    try:
+        yield acknowledged
+    finally:
+        has_ended.set()
+        thread.join()
+
+
+def connect(nodes: Sequence[Node]) -> redis.RedisCluster:
+    seeds = [redis.cluster.ClusterNode(HOST, node.port) for node in nodes]
+    return redis.RedisCluster(startup_nodes=seeds, socket_timeout=5)
+
+
+def resize_among_kills(nodes: Sequence[Node], shards: int, operation: str) -> None:
+    """Kill the first node that begins this side of a migration, and then another."""
+
+    def count_jobs(node: Node) -> int:
+        return str(node.ask("CLUSTER", "GETSLOTMIGRATIONS")).count(operation)
+
+    def beginners() -> list[Node]:
+        return [node for node, earlier in zip(nodes, jobs, strict=True) if count_jobs(node) > earlier]
+
+    jobs = list(map(count_jobs, nodes))
+    nodes[0].ask("CONFIG", "SET", "cluster-layout", f"{shards} 1")
+    wait_until(beginners, "slots move")
+    for node in (beginners()[0], nodes[shards]):
+        node.kill()
+        node.start()
+    wait_until(lambda: has_layout(nodes, shards), f"there are {shards} shards")
+
+
+@needs(REDIS7_CLI)
+def test_a_durable_cluster_grows_and_shrinks_among_kills_and_loses_no_write(tmp_path):
+    with running_fleet(tmp_path, 3, 1, *DURABLE, spares=2) as nodes:
+        wait_until(lambda: has_layout(nodes, 3), "the nodes form a cluster")
+        with writing(nodes) as acknowledged:
+            wait_until(lambda: len(acknowledged) > 50, "the client writes")
+            for shards, victim in ((4, "IMPORT"), (3, "EXPORT")):
+                resize_among_kills(nodes, shards, victim)
+                check = [REDIS7_CLI, "--cluster", "check", nodes[0].address]
+                said = subprocess.run(check, capture_output=True, text=True, check=False)
+                assert said.returncode == 0, said.stdout
+        with connect(nodes) as client:
+            assert client.mget_nonatomic(acknowledged) == [b"%d" % key for key in acknowledged]
+
+
+def test_a_durable_primary_that_loses_its_files_is_a_replica_again(tmp_path):
+    with running_fleet(tmp_path, 3, 1, *DURABLE, "--cluster-node-timeout", "3000") as nodes:
+        wait_until(lambda: has_layout(nodes, 3), "the nodes form a cluster")
+        with connect(nodes) as client:
+            client.set("key", "value")
+            port = client.get_node_from_key("key").port
+        (node,) = [each for each in nodes if each.port == port]
+        node.kill()
+        shutil.rmtree(node.directory)
+        node.start()
+        wait_until(lambda: node.info()["role"] == "slave" and has_layout(nodes, 3), "it has a seat")
+        assert node.ask("DBSIZE") == 1
+        with connect(nodes) as client:
+            assert client.getset("key", "new") == b"value"
+
+
+def test_the_tool_says_what_the_cluster_waits_for_and_what_it_has_done(tmp_path):
+    def cautions() -> dict[str, list[str]]:
+        found = json.loads(shoal("why", "cluster", seed.address, "--json").out)["cautions"]
+        return {each["cause"]: each["evidence"] for each in found}
+
+    with running_fleet(tmp_path, 1, 0, spares=1) as nodes:
+        wait_until(lambda: has_layout(nodes, 1), "the nodes form a cluster")
+        ((_, _, (_, port, *_)),) = nodes[0].ask("CLUSTER", "SLOTS")
+        spare, seed = sorted(nodes, key=lambda node: node.port == port)
+        seed.ask("CONFIG", "SET", "cluster-layout-paused", "yes", "cluster-layout", "1 2")
+        expected = [
+            f"Next step: {spare.address} becomes a replica of {seed.address}.",
+            f"Waiting: {seed.address} has cluster-layout-paused yes.",
+        ]
+        wait_until(lambda: cautions().get("layout") == expected, "it shows the step")
+        seed.ask("CONFIG", "SET", "cluster-layout-paused", "no")
+        expected = [f"Waiting: the shard of {seed.address} needs another node."]
+        wait_until(lambda: cautions().get("layout") == expected, "it shows the obstacle")
+        assert f"{spare.address} becomes a replica of" in shoal("events", seed.address).out
+        seed.ask("CONFIG", "SET", "cluster-layout", "1 0")
+        spare.ask("CLUSTER", "LEAVE")
+        wait_until(lambda: spare.cluster_info()["cluster_founding_obstacle"], "it has left")
+        assert "CLUSTER LEAVE" in shoal("why", "cluster", spare.address).out
