@@ -192,9 +192,12 @@ def _select_nodes(context: Context, receiver: Node | None) -> list[Node]:
 
 
 def _is_gossip_candidate(node: Node) -> bool:
-    """A PFAIL node counts even if another node has taken its address. Otherwise it would never get FAIL."""
+    """A failing node counts even if another node has taken its address.
+
+    Otherwise it would never get FAIL. Nor would a replica that was down learn that it can take over.
+    """
     is_known = not node.noaddr and (node.link is not None or node.slot_count > 0)
-    return not node.handshake and (is_known or node.pfail)
+    return not node.handshake and (is_known or node.pfail or (node.fail and node.owns_slots))
 
 
 def _entry(context: Context, node: Node) -> GossipEntry:
