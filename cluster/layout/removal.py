@@ -6,6 +6,7 @@ target's whole shard is forgotten, although that may have served the slots since
 The rule:
 - A node of a shard is forgotten once the primary answers, and has all its replicas without that node.
 - A primary without slots is forgotten only while every slot has an owner that answers, and no migration runs.
+  If it is lost, we may never have heard which shard it was in. So all shards must have their replicas.
 - In durable mode, a primary may need the lost node to confirm writes. That node could then take over alone,
   and to forget it is to say that it never will. So its volume must be gone: a new node is in its place.
 Forgetting deletes nothing, and a lost node may still come back (see returning.py).
@@ -38,6 +39,8 @@ def _remove(picture: Picture, group: Group, node: Member, *, is_drained: bool) -
     if node is primary and group.replicas:
         idle = [replica for replica in group.replicas if replica.is_idle]
         return Step(Action.RELEASE, idle[0].id) if idle else f"{node.id} still has replicas"
+    if node is primary and node.is_lost and (short := _short_shard(picture, node)):
+        return f"{node.id} stays until the shard of {short.primary.id} is complete"
     copies = group.in_sync if is_drained else group.copies
     if group.has_data and len(copies) < picture.layout.replicas + (not (primary.stays or is_drained)):
         return f"{node.id} stays until its replacement has the data"
@@ -47,6 +50,13 @@ def _remove(picture: Picture, group: Group, node: Member, *, is_drained: bool) -
     if node.holds_majority:
         return f"{node.id} stays, because there are too few other voters"
     return Step(Action.FORGET, other=node.id)
+
+
+def _short_shard(picture: Picture, lost: Member) -> Group | None:
+    for shard in picture.shards:
+        if len(shard.in_sync) < picture.layout.replicas or shard.relies_on(lost):
+            return shard
+    return None
 
 
 def _hand_over(shard: Group) -> Step | str:

@@ -94,6 +94,17 @@ def test_a_node_that_could_take_over_alone_is_forgotten_only_by_an_operator_and_
     assert fleet.settle().ask(fleet.owner_of(0), "GET", tag_of(0)) == "acknowledged"
 
 
+def test_a_replica_that_was_down_takes_over_from_a_primary_whose_address_is_taken():
+    fleet = three_shards()
+    primary = fleet.owner_of(0)
+    replica = replica_of(fleet, primary)
+    replica.kill()
+    fleet.wipe(primary)
+    fleet.run(LONG_MS)
+    fleet.restart(replica)
+    assert fleet.settle().owner_of(0) is replica
+
+
 def test_a_single_shard_replaces_a_lost_primary():
     fleet = Fleet(0, 3, Layout(1, 2), appendonly=True, cluster_single_shard=True).settle()
     fleet.wipe(fleet.owner_of(0))
@@ -288,7 +299,7 @@ def test_leave_can_be_cancelled_and_needs_a_layout():
 # Random runs
 
 
-@pytest.mark.parametrize("seed", range(4))
+@pytest.mark.parametrize("seed", [0, 3, 24, 135])
 def test_the_layout_is_kept_among_faults(seed):
     UpkeepTrial(seed).run()
 
