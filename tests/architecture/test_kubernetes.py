@@ -6,7 +6,7 @@ import kubernetes_validate
 import pytest
 import yaml
 
-from tests.processes.pods import MANIFESTS, container_of, resources
+from tests.processes.pods import MANIFESTS, SELF_MANAGING, container_of, overlay_resources, resources
 
 RESOURCES = resources()
 NODES = RESOURCES["StatefulSet", "shoal"]
@@ -18,7 +18,7 @@ def spec(kind: str, name: str = "shoal") -> dict:
 
 @pytest.mark.parametrize("version", ["1.28", "1.33"])
 def test_every_object_matches_its_schema(version: str) -> None:
-    for resource in RESOURCES.values():
+    for resource in (*RESOURCES.values(), *overlay_resources(SELF_MANAGING).values()):
         kubernetes_validate.validate(resource, version, strict=True)
 
 

@@ -10,7 +10,7 @@ import yaml
 from shoal.cli.topology.single_shard import DIRECTIVES
 from shoal.node.server.config.command_line import parse_command_line
 from tests.architecture.test_deployment import config_from
-from tests.processes.pods import SINGLE_SHARD, container_of, single_shard_resources
+from tests.processes.pods import SINGLE_SHARD, container_of, overlay_resources
 
 
 def assert_is_durable_single_shard(arguments: list[str]) -> None:
@@ -33,7 +33,7 @@ def test_compose_joins_three_nodes_under_the_names_that_they_announce() -> None:
 
 
 def test_the_overlay_is_valid_and_its_job_and_proxy_name_every_pod() -> None:
-    objects = single_shard_resources()
+    objects = overlay_resources(SINGLE_SHARD)
     for resource in objects.values():
         kubernetes_validate.validate(resource, "1.33", strict=True)
     nodes, proxy = objects["StatefulSet", "shoal"], objects["Deployment", "shoal-primary"]

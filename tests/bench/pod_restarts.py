@@ -3,6 +3,8 @@
 Each round restarts all pods at once. The rounds alternate between SIGKILL and SIGTERM, and every third hands
 out the old addresses in another order. Names lead to the old addresses until all pods run again. The time is
 from the signal until all pods are ready and connected to each other, and every shard confirms writes.
+
+With deploy/self-managing, there is no Job, and at the end a primary and a replica lose their volumes.
 """
 
 from __future__ import annotations
@@ -25,7 +27,7 @@ from redis.exceptions import MovedError, RedisError
 
 from tests.processes.namespaces import ISOLATED
 from tests.processes.nodes import wait_until
-from tests.processes.pods import SUBNET, Pod, Pods, connect
+from tests.processes.pods import SELF_MANAGING, SUBNET, Pod, Pods, connect, overlay_resources, resources
 
 ONE_KEY_PER_SHARD = ("a", "b", "c")
 
@@ -82,6 +84,8 @@ def is_whole(pods: Pods) -> bool:
         reached = {line[1] for line in lines if line[7] == "connected" and "fail" not in line[2]}
         if reached != expected or "cluster_state:ok" not in pod.ask("CLUSTER", "INFO"):
             return False
+        if len(lines) > len(pods.all) or sum("slave" in line[2] for line in lines) < len(pods.all) // 2:
+            return False
     return True
 
 
@@ -100,12 +104,16 @@ def check_writes(pods: Pods, writers: list[Writer]) -> None:
         assert not lost, f"the set {writer.key} has lost {sorted(lost)}"
 
 
-def restart(pods: Pods, writers: list[Writer], addresses: dict[Pod, str], signal: Signals) -> str:
+def restart(
+    pods: Pods, writers: list[Writer], addresses: dict[Pod, str], signal: Signals, *, wipes: bool = False
+) -> str:
     started = time.monotonic()
     for pod in addresses:
         pod.process.send_signal(signal)
     for pod in addresses:
         assert pod.remove() == (0 if signal is SIGTERM else -signal)
+        if wipes:
+            pod.lose_volume()
     start(pods, addresses)
     startup = time.monotonic() - started
     wait_for_service(pods, writers)
@@ -118,7 +126,6 @@ def restart(pods: Pods, writers: list[Writer], addresses: dict[Pod, str], signal
 def run(pods: Pods, options: argparse.Namespace) -> Iterator[str]:
     unused = itertools.cycle(f"{SUBNET}.{number}" for number in range(2, 255))
     start(pods, {pod: next(unused) for pod in pods.all})
-    assert not any(pod.passes("readinessProbe") for pod in pods.all)
     pods.run_job()
     writers = [Writer(key, pods, options.rate) for key in ONE_KEY_PER_SHARD]
     for writer in writers:
@@ -130,10 +137,16 @@ def run(pods: Pods, options: argparse.Namespace) -> Iterator[str]:
         Random(number).shuffle(addresses)
         result = restart(pods, writers, dict(zip(pods.all, addresses, strict=True)), signal)
         yield f"round {number}, {signal.name}, {kind} addresses: {result}"
+    if options.self_managing == "later":
+        pods.apply(overlay_resources(SELF_MANAGING))
     for pod in pods.all[: options.one_by_one]:
         role = pod.ask("ROLE")[0]
         yield f"{pod.name} ({role}) alone: {restart(pods, writers, {pod: next(unused)}, SIGTERM)}"
         assert pod.ask("ROLE")[0] == "slave"
+    for role in ("master", "slave") if options.self_managing else ():
+        pod = next(pod for pod in pods.all if pod.ask("ROLE")[0] == role)
+        result = restart(pods, writers, {pod: next(unused)}, SIGKILL, wipes=True)
+        yield f"{pod.name} ({role}) without its volume: {result}"
     for pod in pods.all:
         assert all(json.loads(line)["message"] for line in pod.log.splitlines())
 
@@ -143,12 +156,18 @@ def main() -> None:
     parser.add_argument("--rounds", type=int, default=10)
     parser.add_argument("--one-by-one", type=int, default=6, help="then restart this many pods in turn")
     parser.add_argument("--rate", type=int, default=100, help="the most writes per second and shard")
+    parser.add_argument(
+        "--self-managing",
+        choices=("first", "later"),
+        help="use deploy/self-managing from the start, or change to it as the pods restart in turn",
+    )
     options = parser.parse_args()
     if os.environ.pop("SHOAL_ISOLATED", None) is None:
         command = [*ISOLATED, sys.executable, "-m", __spec__.name, *sys.argv[1:]]
         os.execvpe(command[0], command, {**os.environ, "SHOAL_ISOLATED": "1"})
     with TemporaryDirectory() as directory:
-        pods = Pods(Path(directory))
+        is_new = options.self_managing == "first"
+        pods = Pods(Path(directory), overlay_resources(SELF_MANAGING) if is_new else resources())
         try:
             for line in run(pods, options):
                 print(line, flush=True)

@@ -7,15 +7,42 @@ import re
 import runpy
 import subprocess
 import sys
+from contextlib import ExitStack
 from pathlib import Path
 
 import pytest
+import redis
 
 from tests.optional import needs_program
 
 pytestmark = pytest.mark.processes
 
 DEPLOY = Path(__file__).resolve().parents[2] / "deploy"
+
+
+@needs_program("flock")
+def test_each_server_takes_a_folder_of_its_own_and_members_come_first(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setenv("PATH", str(Path(sys.executable).parent), prepend=os.pathsep)
+    for number, variables in ((2, " wasReset 1"), (3, "")):
+        (tmp_path / f"node-{number}").mkdir()
+        line = f"{str(number) * 40} :0@0 myself,master - 0 0 0 connected\n"
+        text = f"{line}vars currentEpoch 0 lastVoteEpoch 0{variables}\n"
+        (tmp_path / f"node-{number}" / "nodes.conf").write_text(text)
+    argv = [DEPLOY / "image" / "shoal-in-free-folder", "--port", "0", "--bind", "127.0.0.1"]
+    folders = []
+    with ExitStack() as stack:
+        for _ in range(3):
+            server = stack.enter_context(
+                subprocess.Popen(argv, cwd=tmp_path, stdout=subprocess.PIPE, text=True)
+            )
+            stack.callback(server.kill)
+            port = next(found[1] for line in server.stdout if (found := re.search(r"free port (\d+)", line)))
+            assert any("Ready to accept" in line for line in server.stdout)
+            with redis.Redis(port=int(port), decode_responses=True) as client:
+                folders.append(Path(client.config_get("dir")["dir"]).name)
+    assert folders == ["node-3", "node-1", "node-4"]
 
 
 @needs_program("redis-cli")

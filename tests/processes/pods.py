@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import os
 import re
+import shutil
 import subprocess
 import sys
 from pathlib import Path
@@ -23,6 +24,7 @@ from tests.processes.metrics import get
 
 MANIFESTS = Path(__file__).resolve().parents[2] / "deploy" / "kubernetes"
 SINGLE_SHARD = MANIFESTS.with_name("single-shard")
+SELF_MANAGING = MANIFESTS.with_name("self-managing")
 SUBNET = "192.0.2"
 SECRETS = {
     "password": "a-password-for-tests",
@@ -37,12 +39,19 @@ def resources() -> dict[tuple[str, str], dict[str, Any]]:
     return {(each["kind"], each["metadata"]["name"]): each for each in found}
 
 
-def single_shard_resources() -> dict[tuple[str, str], dict[str, Any]]:
-    """The objects of the overlay. Its patches only replace values and append to lists."""
-    added = yaml.safe_load_all((SINGLE_SHARD / "primary.yaml").read_text())
+def overlay_resources(folder: Path) -> dict[tuple[str, str], dict[str, Any]]:
+    """The objects of an overlay. Its patches only replace values, append to lists and delete objects."""
+    kustomization = yaml.safe_load((folder / "kustomization.yaml").read_text())
+    texts = [(folder / name).read_text() for name in kustomization["resources"][1:]]
+    added = [each for text in texts for each in yaml.safe_load_all(text)]
     objects = resources() | {(each["kind"], each["metadata"]["name"]): each for each in added}
-    for patch in yaml.safe_load((SINGLE_SHARD / "kustomization.yaml").read_text())["patches"]:
-        for change in yaml.safe_load(patch["patch"]):
+    for patch in kustomization["patches"]:
+        changes = yaml.safe_load(patch["patch"])
+        if "target" not in patch:
+            assert changes["$patch"] == "delete"
+            del objects[changes["kind"], changes["metadata"]["name"]]
+            continue
+        for change in changes:
             parent: Any = objects[patch["target"]["kind"], patch["target"]["name"]]
             *path, last = change["path"].split("/")[1:]
             for step in path:
@@ -89,7 +98,7 @@ class Pod:
         self.name = f"{stateful_set['metadata']['name']}-{ordinal}"
         self.short_hostname = f"{self.name}.{stateful_set['spec']['serviceName']}"
         self.hostname = f"{self.short_hostname}.default.svc.cluster.local"
-        self._container = container_of(stateful_set)
+        self.container = container_of(stateful_set)
         self._volume = directory / self.name
         self._volume.mkdir()
 
@@ -103,7 +112,7 @@ class Pod:
         )
         namespaces.ip("link set lo up", f"address add {ip}/24 dev eth0", "link set eth0 up", namespace=name)
         fields = {"metadata.name": name, "metadata.namespace": "default", "status.podIP": ip}
-        argv, env = _launch_arguments(self._container, fields)
+        argv, env = _launch_arguments(self.container, fields)
         with (self._volume / "log").open("ab") as log:
             command = ["nsenter", f"--net=/run/netns/{name}", *argv]
             self.process = subprocess.Popen(command, cwd=self._volume, env=env, stdout=log, stderr=log)
@@ -114,10 +123,14 @@ class Pod:
         namespaces.ip(f"link delete {self.name}", f"netns delete {self.name}")
         return status
 
+    def lose_volume(self) -> None:
+        shutil.rmtree(self._volume)
+        self._volume.mkdir()
+
     def passes(self, probe: str) -> bool:
         assert self.process.poll() is None, self.log
-        request = self._container[probe]["httpGet"]
-        (port,) = [port for port in self._container["ports"] if port["name"] == request["port"]]
+        request = self.container[probe]["httpGet"]
+        (port,) = [port for port in self.container["ports"] if port["name"] == request["port"]]
         return get(port["containerPort"], request["path"], self.ip)[0] == 200
 
     def ask(self, *args: str) -> Any:
@@ -136,12 +149,13 @@ class Pod:
 class Pods:
     """The network and the pods of the StatefulSet."""
 
-    def __init__(self, directory: Path) -> None:
+    def __init__(self, directory: Path, objects: dict[tuple[str, str], dict[str, Any]]) -> None:
         assert os.getpid() == 1, "this changes mounts and network devices, so it must run under ISOLATED"
         self._hosts, switch = directory / "hosts", directory / "nsswitch.conf"
         self._hosts.touch()
         switch.write_text("hosts: files\n")
-        for file in (self._hosts, switch):
+        (several := directory / "host.conf").write_text("multi on\n")
+        for file in (self._hosts, switch, several):
             subprocess.run(["mount", "--bind", file, f"/etc/{file.name}"], check=True)
         subprocess.run(["mount", "-t", "tmpfs", "none", "/run"], check=True)
         namespaces.ip(
@@ -150,13 +164,23 @@ class Pods:
             f"address add {SUBNET}.1/24 dev pods",
             "link set pods up",
         )
-        stateful_set = resources()["StatefulSet", "shoal"]
+        stateful_set, self._job = objects["StatefulSet", "shoal"], objects.get(("Job", "shoal-create"))
+        self._service = stateful_set["spec"]["serviceName"]
         self.all = [Pod(stateful_set, n, directory) for n in range(stateful_set["spec"]["replicas"])]
 
     def publish_names(self) -> None:
-        self._hosts.write_text("".join(f"{pod.ip} {pod.hostname} {pod.short_hostname}\n" for pod in self.all))
+        lines = [f"{pod.ip} {pod.hostname} {pod.short_hostname} {self._service}\n" for pod in self.all]
+        self._hosts.write_text("".join(lines))
+
+    def apply(self, objects: dict[tuple[str, str], dict[str, Any]]) -> None:
+        """Each pod gets the new template at its next start."""
+        for pod in self.all:
+            pod.container = container_of(objects["StatefulSet", "shoal"])
 
     def run_job(self) -> None:
-        argv, env = _launch_arguments(container_of(resources()["Job", "shoal-create"]), {})
+        if self._job is None:
+            return
+        assert not any(pod.passes("readinessProbe") for pod in self.all)
+        argv, env = _launch_arguments(container_of(self._job), {})
         done = subprocess.run(argv, env=env, capture_output=True, text=True, check=False)
         assert done.returncode == 0, done.stdout + done.stderr

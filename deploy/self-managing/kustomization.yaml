@@ -1,0 +1,14 @@
+# The manifests of a cluster, without the Job: the pods form it and keep it. See ../kubernetes/README.md.
+apiVersion: kustomize.config.k8s.io/v1beta1
+kind: Kustomization
+resources:
+  - ../kubernetes
+patches:
+  - target: {kind: StatefulSet, name: shoal}
+    patch: |-
+      - {op: replace, path: /spec/replicas, value: 6}
+      - {op: add, path: /spec/template/spec/containers/0/args/-, value: --cluster-layout 3 1}
+      - {op: add, path: /spec/template/spec/containers/0/args/-, value: "--cluster-seeds shoal-nodes:6379"}
+      - {op: add, path: /spec/template/spec/containers/0/args/-, value: --cluster-shared-state yes}
+  - patch: |-
+      {$patch: delete, apiVersion: batch/v1, kind: Job, metadata: {name: shoal-create}}
