@@ -90,8 +90,9 @@ class Statistics:
         """For INFO errorstats. Scripts can make up any number of codes, so theirs are limited."""
         code, counts = error.code, self.error_counts
         if error.is_from_script:
-            if b" " not in error.text[: MAX_ERROR_CODE_LENGTH + 1]:
-                code = "ERR"
+            start = error.text[: MAX_ERROR_CODE_LENGTH + 1].replace(b"\r", b" ").replace(b"\n", b" ")
+            word, space, _ = start.partition(b" ")  # as in the reply, a line break ends the code
+            code = word.decode("utf-8", "replace") if space else "ERR"
             if len(counts) >= MAX_ERROR_CODES and code not in counts:
                 code = "ERRORSTATS_OVERFLOW"
         counts[code] += 1

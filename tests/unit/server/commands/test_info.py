@@ -118,6 +118,13 @@ def test_an_error_code_of_a_script_cannot_break_its_line() -> None:
     assert found == {"errorstat_A_b_c": "count=1", "errorstat_X__role_slave": "count=1"}
 
 
+def test_an_error_is_counted_under_the_code_that_its_client_sees() -> None:
+    client = World().client()
+    for text in ("A\r\nb c", "A\nb", "A b"):
+        client("EVAL", "return {err=ARGV[1]}", 0, text)
+    assert info(client, "errorstats") == {"errorstat_A": "count=3"}
+
+
 def test_the_mean_ttl_holds_for_the_largest_ttls_and_for_few_keys_among_many() -> None:
     client = World().client()
     client("MSET", *range(2000))
