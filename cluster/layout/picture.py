@@ -13,6 +13,7 @@ from shoal.cluster.state.upkeep import Status
 from shoal.cluster.state.view import ClusterView, Node
 from shoal.cluster.voters.selection import FEWEST_VOTERS
 
+NO_OWNER = "some slots have no owner"
 SILENT = Status(why_unfit="does not answer")
 """Stands in for the status of a node that is down, or whose latest change we have yet to hear of."""
 
@@ -93,6 +94,10 @@ class Picture(NamedTuple):
         return [group for group in self.groups if group.slots]
 
     @property
+    def covers_all_slots(self) -> bool:
+        return sum(group.slots for group in self.groups) == ALL_SLOTS
+
+    @property
     def why_unsettled(self) -> str:
         """Why slots may be elsewhere than we think, or an empty string."""
         for group in self.groups:
@@ -100,7 +105,7 @@ class Picture(NamedTuple):
                 return f"{group.primary.id} has slots, and does not answer"
             if group.primary.status.is_busy:
                 return f"{group.primary.id} is in a migration or a failover"
-        return "" if sum(group.slots for group in self.groups) == ALL_SLOTS else "some slots have no owner"
+        return "" if self.covers_all_slots else NO_OWNER
 
 
 def take(context: Context, charter: Charter) -> Picture | None:
@@ -147,4 +152,4 @@ def _is_displaced(view: ClusterView, node: Node) -> bool:
     ]
     if node.hostname and len(namesakes) <= 1:
         return any(other.has_joined_after(node, view.myself) for other in namesakes)
-    return node.noaddr and node.taken_by in view.nodes
+    return node.noaddr and bool(node.taken_by)

@@ -16,7 +16,7 @@ from __future__ import annotations
 from itertools import chain
 
 from shoal.cluster.layout import removal, resizing, staffing
-from shoal.cluster.layout.picture import Picture
+from shoal.cluster.layout.picture import NO_OWNER, Picture
 from shoal.cluster.state.upkeep import Outlook, Step
 
 
@@ -41,8 +41,9 @@ def plan(picture: Picture) -> Outlook:
 
 def _lost_shards(picture: Picture) -> list[str]:
     """No rule gives their slots away. Only a replica's election or an operator does."""
-    return [
+    lost = [
         f"{shard.primary.id} has failed, and no replica has taken over its slots"
         for shard in picture.shards
         if shard.primary.is_lost
     ]
+    return lost or ([] if picture.covers_all_slots else [NO_OWNER])

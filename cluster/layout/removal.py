@@ -42,7 +42,10 @@ def _remove(picture: Picture, group: Group, node: Member, *, is_drained: bool) -
     if node is primary and node.is_lost and (short := _short_shard(picture, node)):
         return f"{node.id} stays until the shard of {short.primary.id} is complete"
     copies = group.in_sync if is_drained else group.copies
-    if group.has_data and len(copies) < picture.layout.replicas + (not (primary.stays or is_drained)):
+    wanted = picture.layout.replicas + (not (primary.stays or is_drained))
+    if node.is_displaced:
+        wanted = min(wanted, 1)  # it holds no copy, and may hold up the drain that frees more nodes
+    if group.has_data and len(copies) < wanted:
         return f"{node.id} stays until its replacement has the data"
     if group.relies_on(node) and not node.is_displaced:
         advice = ", so start that node or send CLUSTER FORGET" if node.is_lost else ""

@@ -53,7 +53,7 @@ def steps(picture: Picture, draining: Sequence[Group], newcomer: Group | None) -
         if source.primary.status.failure:
             yield f"the last migration from {move.source} has failed: {source.primary.status.failure}"
         step = Step(Action.MIGRATE, move.source, move.target, bits_of(move.slots[:BATCH_SLOTS]))
-        yield _why_unready(picture, source) or _why_unready(picture, target) or step
+        yield _why_unready(picture, source) or _why_unready(picture, target) or _why_unsafe(target) or step
 
 
 def _surplus(picture: Picture, former: Sequence[str], draining: Sequence[Group]) -> dict[str, int]:
@@ -69,6 +69,13 @@ def _surplus(picture: Picture, former: Sequence[str], draining: Sequence[Group])
     wanted |= dict.fromkeys(new, share)
     wanted |= zip(old, level([shard.slots.bit_count() for shard in old], rest), strict=True)
     return {shard.primary.id: shard.slots.bit_count() - wanted[shard] for shard in picture.shards}
+
+
+def _why_unsafe(target: Group) -> str:
+    """A lost replica would miss the keys, and might return and take over if no other has them."""
+    if target.others and not target.in_sync:
+        return f"the shard of {target.primary.id} gets no slots until it has a replica again"
+    return ""
 
 
 def _why_unready(picture: Picture, group: Group) -> str:

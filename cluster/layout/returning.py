@@ -4,8 +4,8 @@ How it arises: a node is down for so long that a spare replaces it. Then it star
 Why it matters: a slow restart must not need an operator. But the node has missed writes. In durable mode its
 old marker may say that it is a takeover quorum alone, and as a primary it claims slots that have moved on.
 The rule: a member answers the notice of a node that it does not know with UNKNOWN, and with an UPDATE if the
-claim is outdated. A node that hears this from all its working peers, and has no slots, stops vouching for its
-data. Then it asks to return. The members add it once their ban has ended.
+claim is outdated. A node without slots that hears this from all working owners of slots stops vouching for
+its data. Then it asks to return. The members add it once their ban has ended.
 """
 
 from __future__ import annotations
@@ -42,8 +42,10 @@ def has_forgotten_us(context: Context, node: Node) -> bool:
 def is_forgotten(context: Context) -> bool:
     if not context.upkeep.unknown_to:
         return False
-    working = [node for node in context.view.others() if node.connected and not node.is_failing]
-    return bool(working) and all(has_forgotten_us(context, node) for node in working)
+    owners = [
+        node for node in context.view.others() if node.owns_slots and node.connected and not node.is_failing
+    ]
+    return bool(owners) and all(has_forgotten_us(context, node) for node in owners)
 
 
 def advance(context: Context) -> None:

@@ -62,7 +62,7 @@ def _look(context: Context, charter: Charter) -> Outlook:
     if seen is not None:
         return state.outlook if is_same else planner.plan(seen)
     if not returning.is_forgotten(context):
-        why = "has no contact with a majority of the voters"
+        why = "has no contact with a majority of the voters, or their slots keep changing"
     elif context.myself.slot_count:
         why = "was forgotten, and stays out while it claims slots"
     else:

@@ -105,11 +105,12 @@ def repeat_meet(context: Context) -> None:
     MEET every two handshake timeouts. A PING within the first handshake timeout is no proof, because it may
     be part of the handshake.
     Why it ends: a MEET makes the node connect to us. One proof is enough, so a node that later forgets us on
-    purpose gets no further MEET.
+    purpose gets no further MEET. With a layout there is none at all, because it could bring back a node that
+    has left. There, an unknown node asks to be added (see layout/returning.py).
 
     Source: Valkey 8.0, "reliable meet".
     """
-    if context.view.awaiting_failover:
+    if context.view.awaiting_failover or (context.settings.keeps_layout and context.view.charter is not None):
         return
     interval_ms = 2 * links.handshake_timeout_ms(context)
     for node in context.view.others():

@@ -113,7 +113,7 @@ def test_a_node_with_functions_stays_out_and_keeps_them():
 def test_a_forgotten_node_says_so_and_returns_after_the_ban():
     fleet = Fleet(0, 3, Layout(3, 0), cluster_blacklist_ttl=10).form()
     members, spare = list(fleet.nodes), fleet.add()
-    fleet.form().run(3000)  # until then, the spare may repeat its MEET
+    fleet.form()
     for node in members:
         fleet.ask_all(node, [("CLUSTER", "FORGET", spare.id)])
     fleet.run(LONG_MS)
@@ -125,7 +125,7 @@ def test_a_forgotten_node_says_so_and_returns_after_the_ban():
 def test_a_soft_reset_takes_a_node_out_and_a_hard_one_lets_it_join_again():
     fleet = Fleet(0, 3, Layout(3, 0)).form()
     spare = fleet.add()
-    fleet.form().run(3000)  # until then, a member may repeat its MEET
+    fleet.form()
     fleet.ask(spare, "CLUSTER", "RESET", "SOFT")
     fleet.restart(spare)
     fleet.run(LONG_MS)

@@ -21,6 +21,7 @@ from tests.sim.shared_state.sharing import APP, users_of
 LAYOUTS = (Layout(3, 1), Layout(1, 2), Layout(2, 1), Layout(4, 1), Layout(2, 2))
 FAULTS_MS = 12_000
 QUIET_MS = 3000
+PATIENCE_S = 15
 NEWS_MS = 2500
 """A node may count on a copy for this long after it was lost: until the node timeout shows that."""
 
@@ -150,7 +151,8 @@ class UpkeepTrial:
 
     def _watch(self, node: Node) -> None:
         me, known = node.view.myself, set(node.view.nodes)
-        has_data = me.shard_primary.owns_slots and node.cluster.machine.data_shard == me.shard_id
+        is_copy = me.shard_primary.owns_slots and node.cluster.machine.data_shard == me.shard_id
+        has_data = me.owns_slots or is_copy  # a primary without keys has no data shard
         self._copies[me.id] = me.shard_id if has_data else ""
         for gone in self._known.get(me.id, known) - known - self._forgotten:
             self._forgotten.add(gone)
@@ -165,8 +167,23 @@ class UpkeepTrial:
             if sum(self._wiped.get(each, since_ms) >= since_ms for each in holders) < 2:
                 self.fleet.violation = f"{node} forgot {gone} before another node had its data"
 
+    def _forget_as_asked(self) -> None:
+        """The one case for an operator: in durable mode, no node has seen that a volume is gone."""
+        fleet = self.fleet
+        for _ in range(PATIENCE_S if self.is_durable else 0):
+            if not any(self._wiped.keys() & node.view.nodes.keys() for node in fleet.nodes):
+                return
+            fleet.run(1000)
+        for node in fleet.nodes:
+            obstacle = node.cluster.machine.outlook.obstacle
+            for gone in [gone for gone in self._wiped if f"no write without {gone}" in obstacle]:
+                self.counts["forgotten by an operator"] += gone not in self._forgotten
+                self._forgotten.add(gone)
+                fleet.ask(node, "CLUSTER", "FORGET", gone)
+
     def _check_the_end(self) -> None:
         fleet = self.fleet
+        self._forget_as_asked()
         fleet.run_until(
             lambda: all(node.view.was_reset for node in self._leaving), "the nodes leave", patience_ms=120_000
         )
