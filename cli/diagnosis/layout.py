@@ -13,7 +13,7 @@ _STATES = {
     "changing": ("The cluster is on its way to cluster-layout {}.", "Nothing. It goes on by itself."),
     "waiting": (
         "The cluster cannot reach cluster-layout {} yet.",
-        "If this lasts, start the missing nodes or change the layout. It then goes on by itself.",
+        "If this lasts, remove what it waits for. It then goes on by itself.",
     ),
     "paused": (
         "No step is taken towards cluster-layout {}.",
@@ -27,7 +27,7 @@ def unmet_layout(survey: Survey) -> Iterator[Finding]:
     outlooks = Counter(tuple(each.fields.get(name, "") for name in _FIELDS) for each in survey.live.values())
     for (layout, state, step, obstacle), _ in outlooks.most_common(1):
         if state in _STATES:
-            summary, advice = _STATES[state]
+            summary, advice = _STATES["waiting" if state == "changing" and obstacle else state]
             yield Finding(
                 "layout",
                 summary.format(layout),
