@@ -1,7 +1,7 @@
 # Six identical nodes that form a cluster, and keep it. Applications in containers connect to node:6379.
 #
 #     echo "SHOAL_SECRET=$(openssl rand -hex 24)" > deploy/self-managing/.env
-#     docker compose -f deploy/self-managing/compose.yaml up --detach --wait
+#     docker compose -f deploy/self-managing/compose.yaml up --build --detach --wait
 #
 # See deploy/README.md for growing and shrinking.
 name: shoal-self-managing

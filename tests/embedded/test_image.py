@@ -21,19 +21,20 @@ DEPLOY = Path(__file__).resolve().parents[2] / "deploy"
 
 
 @needs_program("flock")
-def test_each_server_takes_a_folder_of_its_own_and_members_come_first(
+def test_each_server_takes_a_folder_of_its_own_and_the_latest_members_come_first(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setenv("PATH", str(Path(sys.executable).parent), prepend=os.pathsep)
-    for number, variables in ((2, " wasReset 1"), (3, "")):
+    for number, variables in ((2, " wasReset 1"), (3, ""), (4, "")):
         (tmp_path / f"node-{number}").mkdir()
         line = f"{str(number) * 40} :0@0 myself,master - 0 0 0 connected\n"
         text = f"{line}vars currentEpoch 0 lastVoteEpoch 0{variables}\n"
         (tmp_path / f"node-{number}" / "nodes.conf").write_text(text)
+        os.utime(tmp_path / f"node-{number}" / "nodes.conf", (number, number))
     argv = [DEPLOY / "image" / "shoal-in-free-folder", "--port", "0", "--bind", "127.0.0.1"]
     folders = []
     with ExitStack() as stack:
-        for _ in range(3):
+        for _ in range(4):
             server = stack.enter_context(
                 subprocess.Popen(argv, cwd=tmp_path, stdout=subprocess.PIPE, text=True)
             )
@@ -42,7 +43,16 @@ def test_each_server_takes_a_folder_of_its_own_and_members_come_first(
             assert any("Ready to accept" in line for line in server.stdout)
             with redis.Redis(port=int(port), decode_responses=True) as client:
                 folders.append(Path(client.config_get("dir")["dir"]).name)
-    assert folders == ["node-3", "node-1", "node-4"]
+    assert folders == ["node-4", "node-3", "node-1", "node-5"]
+
+
+def test_no_server_starts_if_folders_cannot_be_locked(tmp_path: Path) -> None:
+    (tmp_path / "flock").write_text("#!/bin/sh\nexit 71\n")
+    (tmp_path / "flock").chmod(0o755)
+    (tmp_path / "node-2").touch()  # ends a script that would go on for ever
+    env = {"PATH": f"{tmp_path}{os.pathsep}{os.environ['PATH']}"}
+    done = subprocess.run([DEPLOY / "image" / "shoal-in-free-folder"], cwd=tmp_path, env=env, check=False)
+    assert done.returncode == 71
 
 
 @needs_program("redis-cli")
