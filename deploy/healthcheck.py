@@ -3,6 +3,7 @@
 
     shoal-health [HOST:PORT]                 0 if the node replies (default: the container's own)
     shoal-health --cluster HOST:PORT...      0 if the cluster serves, and its running replicas can take over
+    shoal-health --ready HOST:METRICS-PORT   0 if the node's /ready probe succeeds
 
 It runs every few seconds in every container, so it uses only the standard library and skips `site`. The
 password comes from REDISCLI_AUTH. A node that asks for a password counts as alive.
@@ -22,6 +23,8 @@ LARGEST_REPLY = 1 << 20
 def main(arguments: list[str]) -> int:
     if arguments[:1] == ["--cluster"]:
         return 0 if is_ready(arguments[1:]) else 1
+    if arguments[:1] == ["--ready"]:
+        return 0 if passes_probe(*arguments[1:]) else 1
     return 0 if is_alive(*arguments or [own_address()]) else 1
 
 
@@ -60,15 +63,26 @@ def is_ready(addresses: list[str]) -> bool:
     return all(node_id in reply.partition(b"# Replication")[0] for node_id in ids for reply in serving)
 
 
+def passes_probe(address: str) -> bool:
+    """Stricter than the cluster state, which may be ok before a restarted node has met any other."""
+    reply = send(address, b"GET /ready HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n")
+    return reply.split()[1:2] == [b"200"]
+
+
 def exchange(address: str, *commands: list[str]) -> bytes:
-    """Send commands and read until the node disconnects. Returns no bytes if it is unreachable."""
-    host, _, port = address.rpartition(":")
+    """Log in, send commands and return all replies."""
     password = os.environ.get("REDISCLI_AUTH")
     login = [["AUTH", password]] if password else []
+    return send(address, b"".join(map(encode, [*login, *commands, ["QUIT"]])))
+
+
+def send(address: str, request: bytes) -> bytes:
+    """Send a request and read until the node disconnects. Returns no bytes if it is unreachable."""
+    host, _, port = address.rpartition(":")
     answer = b""
     try:
         with socket.create_connection((host.strip("[]"), int(port)), TIMEOUT_SECONDS) as node:
-            node.sendall(b"".join(map(encode, [*login, *commands, ["QUIT"]])))
+            node.sendall(request)
             while len(answer) < LARGEST_REPLY and (data := node.recv(65536)):
                 answer += data
     except OSError:

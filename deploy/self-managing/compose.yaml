@@ -26,7 +26,7 @@ services:
     cap_drop: [ALL]
     security_opt: ["no-new-privileges:true"]
     healthcheck:
-      test: [CMD, shoal-health, --cluster, "127.0.0.1:6379"]
+      test: [CMD, shoal-health, --ready, "127.0.0.1:9121"]
       interval: 2s
       timeout: 3s
       start_period: 60s

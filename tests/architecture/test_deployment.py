@@ -205,6 +205,13 @@ def test_a_cluster_is_healthy_when_one_of_its_nodes_says_so(
     assert health_check(["--cluster", mock_server(broken), mock_server(healthy)]) == 0
 
 
+@pytest.mark.parametrize(("line", "status"), [(b"200 OK", 0), (b"503 Service Unavailable", 1), (b"", 1)])
+def test_a_node_is_ready_when_its_probe_succeeds(
+    health_check: HealthCheck, mock_server: Callable[[bytes], str], line: bytes, status: int
+) -> None:
+    assert health_check(["--ready", mock_server(b"HTTP/1.1 %b\r\n\r\n" % line)]) == status
+
+
 def test_an_unreachable_node_is_not_healthy(health_check: HealthCheck) -> None:
     with socket.create_server(("127.0.0.1", 0)) as listener:
         address = f"127.0.0.1:{listener.getsockname()[1]}"
