@@ -47,6 +47,7 @@ FOREIGN = {
     *f"{_ABBREVIATIONS} {_PLACEHOLDERS} {_OTHER_PROGRAMS} {_EXAMPLES} {_MISSING_COMMANDS}".split(),
     *_ERROR_CODES.split(),
     *(
+        "kubectl",
         "podman-compose",
         "systemd-analyze",
         "prometheus-redis-exporter",
@@ -170,6 +171,8 @@ def _tool_sources() -> str:
         *_BENCHMARK_OPTIONS,
         *ROOT.glob("tests/*.py"),
         ROOT / "deploy/compose.yaml",
+        ROOT / "deploy/self-managing/compose.yaml",
+        ROOT / "tests/bench/pod_restarts.py",
         ROOT / "deploy/image/shoal-entrypoint",
     ]
     return "\n".join(path.read_text() for path in paths)
