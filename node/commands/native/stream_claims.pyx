@@ -133,8 +133,8 @@ cdef bint _parse_number(NativeCall call, int position, _Claim claim) noexcept:
     if not parse_integer(call.argv[position], &number):
         return False
     if is_keyword(call.argv[position - 1], b"time"):
-        claim.delivered_ms = number if 0 <= number <= call.now_ms else call.now_ms
-        return True
+        claim.delivered_ms = number if number >= 0 else call.now_ms
+        return number <= call.now_ms  # a time in the future counts only in a replay
     claim.deliveries = number
     return is_keyword(call.argv[position - 1], b"retrycount")
 

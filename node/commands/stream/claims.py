@@ -117,7 +117,7 @@ def xclaim(call: Call, key: bytes, name: bytes, consumer: bytes, min_idle_ms: by
     assert stream is not None
     idle_ms = max(require_integer(min_idle_ms, "ERR Invalid min-idle-time argument for XCLAIM"), 0)
     ids = _leading_ids(args)
-    options = _parse_claim_options(args[len(ids) :], call.now_ms)
+    options = _parse_claim_options(args[len(ids) :], call.now_ms, is_replaying=call.is_replaying)
     claim = _Claim(call, key, stream, name, group, consumer, idle_ms, options.delivered_ms)
     claim.deliveries, claim.just_ids = options.deliveries, options.just_ids
     propagate_nothing_else(call)
@@ -158,7 +158,7 @@ class _ClaimOptions:
     just_ids: bool = False
 
 
-def _parse_claim_options(args: tuple[bytes, ...], now_ms: int) -> _ClaimOptions:
+def _parse_claim_options(args: tuple[bytes, ...], now_ms: int, *, is_replaying: bool) -> _ClaimOptions:
     options = _ClaimOptions(now_ms)
     delivered_ms = -1
     rest = iter(args)
@@ -181,7 +181,8 @@ def _parse_claim_options(args: tuple[bytes, ...], now_ms: int) -> _ClaimOptions:
             options.deliveries = number if number >= 0 else None
         else:
             delivered_ms = now_ms - number if option == b"IDLE" else number
-    if 0 <= delivered_ms <= now_ms:
+    # A replica keeps its primary's time, even if its own clock is a little behind.
+    if delivered_ms >= 0 and (delivered_ms <= now_ms or is_replaying):
         options.delivered_ms = delivered_ms
     return options
 

@@ -164,3 +164,13 @@ def test_a_copy_keeps_the_seen_and_active_times_of_consumers(client: Client) -> 
     client.frozen_ms = NOW + 100
     assert client("XINFO STREAM t FULL") == client("XINFO STREAM s FULL")
     assert [about[b"inactive"] for about in client("XINFO CONSUMERS t g")] == [100, -1]
+
+
+@pytest.mark.parametrize("is_replaying", [False, True])
+def test_only_a_replay_may_claim_with_a_time_in_the_future(client, is_replaying):
+    client("XADD s 1 f 1")
+    client("XGROUP CREATE s g 0")
+    client("XREADGROUP GROUP g c STREAMS s >")
+    client.keyspace.is_replaying, later_ms = is_replaying, NOW + 3
+    client(f"XCLAIM s g c 0 1 TIME {later_ms}")
+    assert (str(later_ms) in str(client("XINFO STREAM s FULL"))) == is_replaying
