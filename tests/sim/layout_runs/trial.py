@@ -36,7 +36,8 @@ class Trial:
         self.volumes_to_lose = rng.randrange(3) if self.has_whole_names else min(1, layout.nodes - 1 - extra)
         self.scales_out = self.has_whole_names and self.size <= 3
         durable = {"cluster_durable_replicas": 1} if layout.replicas and rng.random() < 0.3 else {}
-        self.fleet = Fleet(seed, 0, layout, appendonly=rng.random() < 0.5 or bool(durable), **durable)
+        has_aof = rng.random() < 0.5 or bool(durable)
+        self.fleet = Fleet(seed, 0, layout, appendonly=has_aof, cluster_blacklist_ttl=3, **durable)
         self.fleet.network.max_delay_ms = rng.choice((4, 4, 60))
         self.fleet.resolve, self.fleet.after_turn = self._resolve, self._watch
         self.counts: Counter[str] = Counter()
@@ -164,8 +165,9 @@ class Trial:
             fleet.run_until(fleet.have_met, "all nodes are in one cluster")
             return
         fleet.form()
-        if fleet.shape() != [1 + self.layout.replicas] * self.layout.shards:
-            raise Violation(f"the shards have {fleet.shape()} nodes with cluster-layout {self.layout}")
+        shape = fleet.shape()  # a founder that was replaced returns as an extra replica
+        if len(shape) != self.layout.shards or min(shape) <= self.layout.replicas:
+            raise Violation(f"the shards have {shape} nodes with cluster-layout {self.layout}")
         fleet.run(QUIET_MS)
         fleet.run_until(lambda: all(node.cluster.machine.is_calm for node in fleet.nodes), "the nodes rest")
 
