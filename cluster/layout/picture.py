@@ -125,7 +125,9 @@ def take(context: Context, charter: Charter) -> Picture | None:
     for node in nodes:
         head = node.shard_primary
         head = head if head.owns_slots else leaders.get(head.shard_id, head)
-        others.setdefault(head, []).extend([] if head is node else [members[node]])
+        group = others.setdefault(head, [])
+        if node is not head:
+            group.append(members[node])
     groups = [
         Group(node.shard_id, node.slot_bits, members[node], tuple(others[node]))
         for node in nodes

@@ -51,10 +51,8 @@ def is_forgotten(context: Context) -> bool:
 def advance(context: Context) -> None:
     """Runs in each tick. The node is complete again when it has caught up with its primary (see terms.py)."""
     state = context.upkeep
-    was_returning, state.is_returning = (
-        state.is_returning,
-        is_forgotten(context) and not context.myself.slot_count,
-    )
+    was_returning = state.is_returning
+    state.is_returning = is_forgotten(context) and not context.myself.slot_count
     if state.is_returning and not was_returning and context.terms is not None:
         context.terms.complete_at = context.terms.won = None
     state.unknown_to = {node: at for node, at in state.unknown_to.items() if has_forgotten_us(context, node)}

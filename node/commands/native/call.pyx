@@ -233,7 +233,7 @@ cdef class NativeCall:
     # --- its changes ---------------------------------------------------------------------------------
 
     cdef int changed(self, str event, int64_t elements) except -1:
-        """Record a change of so many elements, if there are any."""
+        """Record the number of changed elements, unless it is 0."""
         if elements:
             self.changes += elements
             self.announce(event)

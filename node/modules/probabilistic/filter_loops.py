@@ -111,7 +111,7 @@ class Bloom:
         return _ADDED
 
     def add_few(self, items: tuple[bytes, ...], max_writes: int) -> list[bool] | None:
-        """Return whether each item is new. Add none unless all fit and set at most so many bits."""
+        """Return whether each item is new. Add none unless all fit and stay within the limit of bits."""
         layer, count = self.newest, len(items)
         if layer.count + count > layer.capacity or count * layer.hashes > max_writes:
             return None

@@ -17,7 +17,7 @@ from shoal.plugin import Call, CommandError
 DUMP_CHUNK_BYTES, COMMAND_CHUNK_BYTES = 16 << 20, 64 << 10
 PROBED_BYTES = 64 << 20
 FEW_WRITES = PROBED_BYTES // block_loops.PAGE_BYTES
-"""So many need no check of the memory, and are never too much work."""
+"""Up to this number, writes need no check of the memory, and are never too much work."""
 NO_MEMORY = "OOM the system has no memory for these items"
 
 NOT_FOUND, EXISTS = "ERR not found", "ERR item exists"

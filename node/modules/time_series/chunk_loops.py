@@ -108,7 +108,7 @@ class Chunk:
         return True
 
     def _moves(self, before: int, after: int) -> bool:
-        """Whether bits with so many zeros around them get a place of their own."""
+        """Whether bits with these numbers of zeros around them get a place of their own."""
         is_outside = before < self.leading or after < self.trailing
         return is_outside or before + after >= self.leading + self.trailing + _PLACE_BITS
 

@@ -20,7 +20,7 @@ from shoal.node.server.state.session import Session
 
 PARTS = 1024
 MAX_LISTED = 16
-"""Up to so many readers of a key are kept in a tuple, which is much smaller than a set."""
+"""Up to this number, the readers of a key are kept in a tuple, which is much smaller than a set."""
 EVICTED_AT_ONCE = 1000
 """The most keys that one call of `limit_table` removes."""
 
