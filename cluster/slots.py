@@ -29,6 +29,14 @@ def key_slot(key: bytes) -> int:
     return crc_hqx(key, 0) & 16383
 
 
+def home_slot(database: int) -> int:
+    """The slot whose owner has all keys of a whole database: its number with the 14 bits reversed.
+
+    So the first databases lie far apart, and spread over shards that own ranges.
+    """
+    return int(f"{database % SLOT_COUNT:014b}"[::-1], 2)
+
+
 def bitmap_to_slots(bitmap: bytes) -> Iterator[int]:
     """The slots of a 2,048-byte bitmap, ascending."""
     for index, byte in enumerate(bitmap):

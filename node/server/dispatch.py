@@ -11,6 +11,7 @@ from collections import deque
 from shoal.node.resp.parser import Arguments
 from shoal.node.resp.replies import NO_REPLY, QUEUED, CommandError, Reply
 from shoal.node.server.clients.client_limits import ClientLimits
+from shoal.node.server.clients.handing_back import refuse
 from shoal.node.server.gate_checks import GateChecks
 from shoal.node.server.monitoring.command_timing import SHARE_NS
 from shoal.node.server.runner import CommandRunner
@@ -78,7 +79,10 @@ class Dispatcher:
         """Run or queue one command, or refuse it at the first closed gate."""
         if session.divert is not None:
             session.divert(session, argv)
-            return
+        else:
+            self.execute_here(session, argv)
+
+    def execute_here(self, session: Session, argv: Arguments) -> None:
         entry: CommandEntry | None = None
         try:
             entry = self.table.find(argv)
@@ -115,9 +119,11 @@ class Dispatcher:
 
     def _refuse(
         self, session: Session, entry: CommandEntry | None, argv: Arguments, error: CommandError
-    ) -> CommandError:
+    ) -> Reply:
         if entry is not None:
             entry.rejected_calls += 1
+        if (handed_back := refuse(self._context, session, error)) is not error:
+            return handed_back
         reply = _fail_transaction(session, entry or self.entries.get(argv[0].lower()), error)
         self._context.statistics.count_error(reply)
         return reply

@@ -10,6 +10,7 @@ from collections.abc import Callable
 
 from shoal.node.commands.spec import Flag
 from shoal.node.scripting.shebang import ScriptFlag
+from shoal.node.server.clients.handing_back import NO_PRIMARY
 from shoal.node.server.cluster.single_shard.command_check import uses_keys
 from shoal.node.server.durable.command_check import is_about_keys, uses_data
 from shoal.node.server.gate_checks import LOADING, LOGINS, GateChecks
@@ -70,7 +71,9 @@ GATES = (
     Gate("outage", uses_keys, GateChecks.hold_for_outage,
          when=lambda g: g.delays_clients or (g.cannot_confirm and g.has_linearizable_reads), script=None),
 
-    Gate("single shard is down", uses_keys, GateChecks.turn_away, script=None,
+    Gate("link to a replica", all_but(*SUBSCRIPTIONS), NO_PRIMARY,
+         when=lambda g: not g.is_primary, client=lambda c: c.is_link, script=None),
+    Gate("single shard is down", uses_keys, GateChecks.turn_away, script=None, client=lambda c: not c.is_link,
          when=lambda g: g.serves_any_slot
                         and (not g.cluster_ok or g.durability_problem or g.lacks_durable_replicas)),
     Gate("write on a single shard's replica", WRITES, GateChecks.turn_away,

@@ -101,7 +101,8 @@ class ServerSession(Session):
 
     @property
     def has_databases(self) -> bool:
-        return self.server.gates.has_databases or self.is_replay
+        is_whole = self.is_on_plain_port and self.server.config.cluster_whole_databases
+        return self.server.gates.has_databases or self.is_replay or is_whole
 
     def may_cross_slots(self, command: str) -> bool:
         if self.server.gates.serves_any_slot:

@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING
 
 from shoal.node.implementation import IS_COMPILED
 from shoal.node.resp.replies import CommandError, Reply
+from shoal.node.server.clients.handing_back import refuse
 from shoal.node.server.clients.replies import Replies
 from shoal.node.server.state.client_state import Blocked, BlockReason
 from shoal.node.server.state.context import ServerContext
@@ -82,6 +83,11 @@ class BlockedClients:
         """Unblock a client with an error that its command did not raise."""
         self._context.statistics.count_error(error)
         self.end_wait_soon(session, error)
+
+    def turn_away(self, session: Session, error: CommandError) -> None:
+        """`fail_wait` for a command that has done nothing yet, and may succeed on another node."""
+        self._context.statistics.count_error(error)
+        self.end_wait_soon(session, refuse(self._context, session, error))
 
     def resume_paused(self) -> None:
         """Retry the commands that a pause held. Another pause may hold them again."""

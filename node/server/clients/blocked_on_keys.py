@@ -331,4 +331,4 @@ class BlockedOnKeys:
                 error = CommandError(
                     decision.error_text(cluster.settings.preferred_endpoint_type, tls=session.is_tls)
                 )
-                self.clients.fail_wait(session, error)
+                self.clients.turn_away(session, error)

@@ -25,6 +25,7 @@ TICK_INTERVAL_MS = 1000
 MAX_UNSENT_BYTES = 32 << 20
 """A client without an output limit runs no commands while it has more unsent output than this."""
 UNAUTHENTICATED_MAX_UNSENT_BYTES = 1024
+_NO_LIMIT = BufferLimit(0, 0, 0)
 LOGIN_GRACE_MS = 1000
 """At `maxclients`, a client that has not authenticated within this time loses its place to a new one."""
 
@@ -107,7 +108,8 @@ class ClientLimits:
             return
         since_ms = steady_ms - self._context.config.timeout * 1000
         for session in list(self._context.sessions.values()):
-            if not (session.is_replay or session.is_replica_link) and self._is_idle(session, since_ms):
+            is_node = session.is_replay or session.is_replica_link or session.is_link
+            if not is_node and self._is_idle(session, since_ms):
                 self._close_idle(session)
 
     def check_output(self, session: Session) -> None:
@@ -147,6 +149,8 @@ class ClientLimits:
         return True
 
     def _limit_of(self, session: Session) -> BufferLimit:
+        if session.is_link and session.subscriptions is None:  # it is read, and its clients have limits
+            return _NO_LIMIT
         client_class = "normal" if session.subscriptions is None else "pubsub"
         return self._context.config.client_output_buffer_limit[client_class]
 

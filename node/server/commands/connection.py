@@ -151,8 +151,9 @@ def hello(session: ServerSession, *args: bytes) -> Reply:
     }
     if session.is_on_sentinel_port:
         return {**reply, b"mode": b"sentinel", b"modules": []}
-    reply[b"mode"] = b"standalone" if server.cluster is None else b"cluster"
-    reply[b"role"], reply[b"modules"] = server.role_name, server.table.fixed_reply(loaded_modules)
+    reply[b"mode"] = b"standalone" if server.cluster is None or session.is_plain else b"cluster"
+    reply[b"role"] = b"master" if session.is_plain else server.role_name
+    reply[b"modules"] = server.table.fixed_reply(loaded_modules)
     if server.config.availability_zone:
         reply[b"availability_zone"] = safe_zone(server.config.availability_zone).encode()
     return reply

@@ -5,7 +5,7 @@ from __future__ import annotations
 from shoal.node.commands.registry import command
 from shoal.node.commands.spec import Arg, Flag
 from shoal.node.resp.replies import Reply, Verbatim
-from shoal.node.server.commands.info_sections import info_text, sentinel_info_text
+from shoal.node.server.commands.info_sections import info_text, plain_info_text, sentinel_info_text
 from shoal.node.server.server_session import ServerSession
 
 
@@ -24,11 +24,10 @@ from shoal.node.server.server_session import ServerSession
 )
 def info(session: ServerSession, *sections: bytes) -> Reply:
     wanted = [section.decode("utf-8", "replace") for section in sections]
-    text = (
-        sentinel_info_text(session, wanted)
-        if session.is_on_sentinel_port
-        else info_text(session.server, wanted)
-    )
+    if session.is_on_sentinel_port:
+        text = sentinel_info_text(session, wanted)
+    else:
+        text = (plain_info_text if session.is_plain else info_text)(session.server, wanted)
     return Verbatim(text.encode("utf-8", "surrogateescape"))
 
 

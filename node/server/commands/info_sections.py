@@ -44,6 +44,16 @@ def info_text(server: Server, wanted: Iterable[str]) -> str:
     return _text(server, SECTIONS, chosen_sections(wanted))
 
 
+def plain_info_text(server: Server, wanted: Iterable[str]) -> str:
+    """INFO for the clients of a plain port, who must not look for a cluster or for Sentinels."""
+    sections = {
+        **SECTIONS,
+        "server": partial(_server, as_standalone=True),
+        "cluster": lambda server: "cluster_enabled:0\r\n",
+    }
+    return _text(server, sections, [name for name in chosen_sections(wanted) if name != "sentinel"])
+
+
 def sentinel_info_text(session: ServerSession, wanted: Iterable[str]) -> str:
     """INFO on the Sentinel port has the sections of Redis's Sentinel."""
     sections: dict[str, Callable[[Server], str]] = {
@@ -71,12 +81,14 @@ def chosen_sections(wanted: Iterable[str]) -> Collection[str]:
     return chosen
 
 
-def _server(server: Server, *, as_sentinel: bool = False) -> str:
+def _server(server: Server, *, as_sentinel: bool = False, as_standalone: bool = False) -> str:
     facts, config, now_ms = server.host.facts(), server.config, server.keyspace.now_ms
     uptime = (server.keyspace.steady_ms - server.started_ms) // 1000
     mode, port = "cluster" if config.cluster_enabled else "standalone", config.port or config.tls_port
     if as_sentinel:
         mode, port = "sentinel", config.cluster_sentinel_port
+    if as_standalone:
+        mode, port = "standalone", config.cluster_plain_port or config.cluster_plain_tls_port or port
     return (
         f"redis_version:{REDIS_VERSION}\r\n"
         f"shoal_version:{__version__}\r\n"

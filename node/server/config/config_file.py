@@ -160,9 +160,20 @@ def check_combinations(config: Config) -> None:
         raise DirectiveError("cluster-single-shard needs cluster-enabled yes")
     if config.cluster_sentinel_port and not config.cluster_single_shard:
         raise DirectiveError("cluster-sentinel-port needs cluster-single-shard yes")
-    if config.cluster_databases > 1 and not config.cluster_single_shard:
-        raise DirectiveError("cluster-databases can be more than 1 only with cluster-single-shard yes")
+    if config.cluster_whole_databases and not config.cluster_enabled:
+        raise DirectiveError("cluster-whole-databases needs cluster-enabled yes")
+    if config.cluster_databases > 1 and not (config.cluster_single_shard or config.cluster_whole_databases):
+        raise DirectiveError(
+            "cluster-databases can be more than 1 only with cluster-single-shard yes"
+            " or cluster-whole-databases yes"
+        )
+    check_plain_ports(config)
     check_self_managing(config)
+
+
+def check_plain_ports(config: Config) -> None:
+    if (config.cluster_plain_port or config.cluster_plain_tls_port) and not config.cluster_enabled:
+        raise DirectiveError("a plain port needs cluster-enabled yes")
 
 
 def check_self_managing(config: Config) -> None:

@@ -10,6 +10,7 @@ from shoal.node.commands.spec import Flag
 from shoal.node.resp.parser import Arguments
 from shoal.node.resp.replies import NO_REPLY, CommandError, Reply
 from shoal.node.server.clients.blocked_clients import BlockedClients
+from shoal.node.server.clients.handing_back import refuse
 from shoal.node.server.runner import CommandRunner
 from shoal.node.server.state.client_state import Blocked, BlockReason
 from shoal.node.server.state.command_entry import CommandEntry
@@ -108,5 +109,5 @@ class Stepping:
         try:
             is_admitted = self.admits(session, entry, argv)
         except CommandError as error:
-            return self._runner.failed(entry, error)
+            return refuse(self._context, session, self._runner.failed(entry, error))
         return self._runner.resume(session, entry, argv, write) if is_admitted else NO_REPLY

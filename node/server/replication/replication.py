@@ -12,6 +12,7 @@ from shoal.cluster.state.handoff_records import HANDOFFS_FIELD
 from shoal.node.resp.replies import CommandError
 from shoal.node.server.clients import blocked_on_replicas
 from shoal.node.server.clients.blocked_clients import BlockedClients
+from shoal.node.server.clients.handing_back import NO_PRIMARY
 from shoal.node.server.jobs.schedule import NEVER, NOW
 from shoal.node.server.persistence.aof_state import AofState
 from shoal.node.server.persistence.rdb_state import RdbState
@@ -197,8 +198,11 @@ class Replication:
         """A replica cannot complete a wait for replicas or keys."""
         for reason in (BlockReason.WAIT, BlockReason.KEYS):
             for session in self._blocked.waiting_for(reason):
-                self._blocked.fail_wait(session, CommandError(_UNBLOCKED))
-                session.close_after_reply()
+                if session.is_link:
+                    self._blocked.turn_away(session, CommandError(NO_PRIMARY))
+                else:
+                    self._blocked.fail_wait(session, CommandError(_UNBLOCKED))
+                    session.close_after_reply()
 
     def _replace_link(self, host: str, port: int) -> None:
         database = self._loaded_database

@@ -64,6 +64,8 @@ class ClientConditions(ABC):
     is_replay = FlagInput[bool]()
     """Whether the commands come from the primary or the AOF, so that no gate applies."""
     is_replica_link = FlagInput[bool]()
+    is_link = FlagInput[bool]()
+    """Whether the commands are those of another node's plain clients. See `clients/handing_back.py`."""
     skips_confirmation = FlagInput[bool]()
     """In durable mode: whether this turn's output is known to say nothing about the dataset."""
     has_silent_command = FlagInput[bool]()
@@ -71,7 +73,7 @@ class ClientConditions(ABC):
     reads_replica = FlagInput[bool]()
     """Whether this node has let it read since the node became a replica of a single shard."""
     divert = FlagInput[Callable[["Session", Arguments], None] | None]()
-    """Gets the commands instead of the dispatcher, from the source of a migration or the Sentinel port."""
+    """Gets the commands instead of the dispatcher, as for the source of a migration or another port."""
     unreceived_pops = FlagInput[UnreceivedPops | None]()
     """With `at-least-once-pops`: the pops that this client's next input may acknowledge."""
 
@@ -132,6 +134,7 @@ class Session(Call, ClientConditions):
     is_metered: ClassVar[bool] = True
     """Whether its commands count in the statistics of slots and keys."""
     is_on_sentinel_port: ClassVar[bool] = False
+    is_on_plain_port: ClassVar[bool] = False
 
     def __init__(self, keyspace: Keyspace, rng: Random, limits: EncodingLimits, default_user: User) -> None:
         super().__init__(keyspace, rng, limits)
@@ -181,7 +184,7 @@ class Session(Call, ClientConditions):
         self._reply_mode = ReplyMode.ON
         self._readonly = self._asking = self._no_touch = self._is_redirect_target = False
         self._is_replay = self._is_replica_link = self._skips_confirmation = False
-        self._has_silent_command = self._reads_replica = False
+        self._has_silent_command = self._reads_replica = self._is_link = False
         self._update_flags()
         if self.must_authenticate:
             self.parser.restrict(True)
@@ -257,6 +260,11 @@ class Session(Call, ClientConditions):
     @property
     def is_local(self) -> bool:
         return is_local_address(self.address)
+
+    @property
+    def is_plain(self) -> bool:
+        """Whether this client must take the cluster for a standalone server."""
+        return self.is_on_plain_port or self._is_link
 
     def permitted_as(self, spec: CommandSpec) -> CommandSpec:
         """Return the command whose ACL rules decide about this one."""

@@ -85,8 +85,9 @@ class SingleShard:
                 self._blocked.fail_wait(session, CommandError(Refusal.CROSS_SLOT.value))
 
     def _disconnect_from_other_databases(self) -> None:
+        are_whole = self._context.config.cluster_whole_databases
         for session in self._context.sessions.values():
-            if session.db.index and not session.closing:
+            if session.db.index and not (session.closing or (session.is_plain and are_whole)):
                 self._blocked.forget(session)
                 session.close_after_reply()
 
@@ -94,8 +95,9 @@ class SingleShard:
         """They get no error, because workers survive a lost connection but not MOVED or CLUSTERDOWN."""
         for reason in (BlockReason.KEYS, BlockReason.OUTAGE):
             for session in self._blocked.waiting_for(reason):
-                self._blocked.forget(session)
-                session.close_after_reply()
+                if not session.is_link:  # its commands are handed back
+                    self._blocked.forget(session)
+                    session.close_after_reply()
 
     def _disconnect_applications(self) -> None:
         """As Sentinel does. redis-py then asks for the primary before its next command, and sees no error.
@@ -109,6 +111,8 @@ class SingleShard:
 
 
 def _is_application(session: Session) -> bool:
+    if session.is_plain:
+        return False
     if session.subscriptions is not None:
         return not listens_to_events(session)
     entry = session.last_entry

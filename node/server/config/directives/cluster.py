@@ -120,11 +120,15 @@ class ClusterDirectives:
     cluster_sentinel_name = Text("mymaster", _sentinel_name, cluster_field="sentinel_name", origin="shoal")
     cluster_sentinel_port = Integer(0, 0, 65535, origin="shoal")
     cluster_announce_sentinel_port = Integer(0, 0, 65535, origin="shoal")
+    cluster_plain_port = Integer(0, 0, 65535, origin="shoal")
+    cluster_plain_tls_port = Integer(0, 0, 65535, origin="shoal")
+    cluster_plain_split_transactions = YesNo(False, shareable=True, origin="shoal")
+    cluster_whole_databases = YesNo(False, mutable=False, origin="shoal")
     cluster_databases = Integer(
         1,
         1,
         mutable=False,
-        caveat="differs: more than 1 only with cluster-single-shard",
+        caveat="differs: more than 1 only with cluster-single-shard or cluster-whole-databases",
         cluster_field="databases",
         origin="newer",
     )

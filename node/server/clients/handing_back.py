@@ -1,0 +1,52 @@
+"""The owner's end of a link from a plain port: gives back the commands that it cannot run now.
+
+How it arises: another node forwards its plain clients' commands, and wants to send one again if it has
+reached the wrong node, or come at the wrong time.
+Why it matters: an error's text does not show that nothing has run, because a script can write and then return
+"MOVED". And the commands behind it must not overtake it, although this node may be able to run those.
+The rule: a command that a gate has refused for now gets a line that starts with `HANDED_BACK`, which no reply
+does. The link's commands are then skipped, without replies, until the entry has seen that and sends `FENCE`.
+"""
+
+from __future__ import annotations
+
+from shoal.node.resp.parser import Arguments
+from shoal.node.resp.replies import CommandError, Encodable, Reply
+from shoal.node.server.state.context import ServerContext
+from shoal.node.server.state.session import Session
+
+HANDED_BACK = b"?"
+"""Then come the id of the node to try or `NOWHERE`, a space and the error."""
+NOWHERE = b"-"
+FENCE = b"PLAIN-FENCE"
+
+NO_PRIMARY = "TRYAGAIN The shard has no primary yet"
+_FOR_NOW = (b"MOVED ", b"ASK ", b"TRYAGAIN ", b"CLUSTERDOWN ", b"LOADING ", b"READONLY ", b"MASTERDOWN ")
+
+
+def refuse(context: ServerContext, session: Session, error: CommandError) -> Reply:
+    """The reply to a command that has certainly not run. Only a link may get anything but the error."""
+    if not session.is_link:
+        return error
+    lacks_replicas = context.gates.is_durable and error.text.startswith(b"NOREPLICAS ")
+    if not (lacks_replicas or error.text.startswith(_FOR_NOW)):
+        return error
+    if session.transaction is not None:
+        session.end_transaction()
+    session.divert = _skip_until_fence
+    return Encodable.of_parts([b"%b%b %b\r\n" % (HANDED_BACK, _node_to_try(context, error.text), error.text)])
+
+
+def _node_to_try(context: ServerContext, text: bytes) -> bytes:
+    """The address in a redirect is for clients. The entry may know the node under another."""
+    kind, slot, *_ = text.split()
+    if context.cluster is None or kind not in (b"MOVED", b"ASK"):
+        return NOWHERE
+    view = context.cluster.view
+    node = view.slot_owner[int(slot)] if kind == b"MOVED" else view.migrating.get(int(slot))
+    return NOWHERE if node is None else node.id.encode()
+
+
+def _skip_until_fence(session: Session, argv: Arguments) -> None:
+    if argv[0] == FENCE:
+        session.divert = None
