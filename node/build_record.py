@@ -28,6 +28,7 @@ OTHER_PYTHON_SOURCES = {
     "server/native/block_timeouts": "server/clients/block_timeouts.py",
     "server/native/blocked_clients": "server/clients/blocked_clients.py",
     "server/native/blocked_on_keys": "server/clients/blocked_on_keys.py",
+    "server/native/pipelines": "server/plain/pipelines.py",
     "server/native/pubsub": "server/clients/pubsub.py",
     "server/native/reply_queue": "server/durable/reply_queue.py",
     "server/native/script_run": "server/scripting/script_run.py",

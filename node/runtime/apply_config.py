@@ -21,9 +21,11 @@ from shoal.node.runtime.process.oom_score import OomScore
 from shoal.node.runtime.process.title import set_title
 from shoal.node.server.cluster.settings import bus_port_of, check_cluster_ports
 from shoal.node.server.config.config import DIRECTIVES, Config
+from shoal.node.server.config.config_file import check_plain_ports
 from shoal.node.server.config.directive_types import DirectiveError
 from shoal.node.server.server import Server
 
+PLAIN_PORTS = ["cluster-plain-port", "cluster-plain-tls-port"]
 PORT_TAKEN = "Unable to listen on this port. Check server logs."
 TLS_FAILED = "Unable to update TLS configuration. Check server logs."
 ADDRESS_TAKEN = "Failed to bind to specified addresses."
@@ -63,6 +65,7 @@ def register_node_hooks(
     config.on_change(["port"], lambda: _apply_port(config, listeners, log))
     config.on_change(["tls-port"], lambda: _rebind(listeners, log, PORT_TAKEN))
     config.on_change(["cluster-sentinel-port"], lambda: _apply_sentinel_port(config, listeners, log))
+    config.on_change(PLAIN_PORTS, lambda: _apply_plain_ports(config, listeners, log))
     config.on_change(["bind"], lambda: _rebind(listeners, log, ADDRESS_TAKEN))
     config.on_change(["tcp-keepalive"], listeners.apply_keepalive)
     config.on_change(["maxclients"], lambda: _apply_maxclients(config))
@@ -84,7 +87,7 @@ def register_tls_hooks(server: Server, log: Log, certificates: Certificates, bus
             log.warning(str(error))
             raise DirectiveError(TLS_FAILED) from None
 
-    config.on_change([name for name in DIRECTIVES if name.startswith("tls-")], apply_tls)
+    config.on_change([name for name in DIRECTIVES if name.startswith("tls-")] + [PLAIN_PORTS[1]], apply_tls)
     config.on_change(["tls-cluster", "cluster-secret"], bus.drop_links)
     config.on_change(["tls-replication"], lambda: _apply_tls_replication(server))
 
@@ -114,6 +117,11 @@ def _apply_port(config: Config, listeners: ClientListeners, log: Log) -> None:
 def _apply_sentinel_port(config: Config, listeners: ClientListeners, log: Log) -> None:
     if config.cluster_sentinel_port and not config.cluster_single_shard:
         raise DirectiveError("a Sentinel port needs cluster-single-shard yes")
+    _rebind(listeners, log, PORT_TAKEN)
+
+
+def _apply_plain_ports(config: Config, listeners: ClientListeners, log: Log) -> None:
+    check_plain_ports(config)
     _rebind(listeners, log, PORT_TAKEN)
 
 

@@ -50,6 +50,7 @@ from shoal.node.runtime.network.cluster_bus import Bus
 from shoal.node.runtime.network.hostname_lookups import look_up_hostnames
 from shoal.node.runtime.network.listener import accept_forever
 from shoal.node.runtime.network.migrate_connections import MigrateConnections
+from shoal.node.runtime.network.plain_links import PlainLinks
 from shoal.node.runtime.network.primary_connection import PrimaryConnection
 from shoal.node.runtime.network.reactor import Reactor
 from shoal.node.runtime.network.resolver import Resolver
@@ -73,6 +74,7 @@ from shoal.node.server.state.effects import (
     AbortSnapshot,
     AppendToAof,
     BeginSnapshot,
+    ClosePlainLink,
     ClosePrimaryLink,
     CloseSession,
     CloseSnapshot,
@@ -82,6 +84,7 @@ from shoal.node.server.state.effects import (
     LoadSnapshot,
     MigrateKeys,
     MigrationEffect,
+    OpenPlainLink,
     OpenPrimaryLink,
     ReadSnapshot,
     ReplaceSnapshot,
@@ -111,6 +114,7 @@ class NodeRuntime:
     migration_driver: MigrationDriver
     bus: Bus
     primary_connection: PrimaryConnection
+    plain_links: PlainLinks
     nursery: trio.Nursery
 
     def __init__(
@@ -162,6 +166,7 @@ class NodeRuntime:
             self.bus = Bus(self.cluster_driver, nursery, BusGuard(self.server.config, certificates, self.log))
             self.migrations = MigrateConnections(self.server, self.reactor, nursery, certificates)
             self.primary_connection = PrimaryConnection(self.server, self.reactor, nursery, certificates)
+            self.plain_links = PlainLinks(self.reactor, certificates)
             self.server.link_buffer = self.bus.link_buffer
             self.append_only.run_with(nursery.start_soon)
             tls = TlsClients(self.reactor, certificates, self.log)
@@ -358,6 +363,10 @@ class NodeRuntime:
                 self.primary_connection.open(effect)
             case ClosePrimaryLink():
                 self.primary_connection.close(effect)
+            case OpenPlainLink():
+                self.plain_links.open(effect)
+            case ClosePlainLink():
+                self.plain_links.close(effect)
             case CloseSession(session):
                 self.reactor.close_session(session)
             case _:

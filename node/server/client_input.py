@@ -64,6 +64,9 @@ class ClientInput:
 
     def receive(self, session: Session, data: bytes) -> None:
         """Run the commands that `data` completes, up to the client's share of the turn."""
+        if session.link is not None:
+            session.link.receive(data)
+            return
         if session.closing:
             return
         session.last_seen_ms = self._context.keyspace.steady_ms
@@ -204,7 +207,7 @@ def _should_parse_more(session: Session) -> bool:
     """
     if not session.pending:
         return session.has_input
-    if session.parser.restricted or session.parser.has_more or session.divert is not None:
+    if session.parser.restricted or session.parser.has_more or session.is_migration_source:
         return False
     return bool(session.read_ahead) and len(session.pending) < COMMANDS_PER_CLIENT_PER_TURN
 

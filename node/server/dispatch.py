@@ -10,8 +10,8 @@ from collections import deque
 
 from shoal.node.resp.parser import Arguments
 from shoal.node.resp.replies import NO_REPLY, QUEUED, CommandError, Reply
+from shoal.node.server.clients import handing_back
 from shoal.node.server.clients.client_limits import ClientLimits
-from shoal.node.server.clients.handing_back import refuse
 from shoal.node.server.gate_checks import GateChecks
 from shoal.node.server.monitoring.command_timing import SHARE_NS
 from shoal.node.server.runner import CommandRunner
@@ -92,7 +92,7 @@ class Dispatcher:
             if entry is None and argv[0].lower() in HTTP_PREFIXES:
                 self._context.drop(session, SPOKE_HTTP)
                 return
-            reply = self._refuse(session, entry, argv, error)
+            reply = self.refuse(session, entry, argv, error)
         self._tracking.running = self._pubsub.running = None
         if session.blocked is not None:
             session.blocked.argv = argv
@@ -104,11 +104,11 @@ class Dispatcher:
         if flags is None:
             return NO_REPLY
         if session.transaction is not None and entry.spec.name not in RUN_INSIDE_MULTI:
-            return self._queue(session, entry, argv, flags)
+            return self.queue(session, entry, argv, flags)
         self._pubsub.running = session
         return self._runner.run(session, entry, argv)
 
-    def _queue(self, session: Session, entry: CommandEntry, argv: Arguments, flags: int) -> Reply:
+    def queue(self, session: Session, entry: CommandEntry, argv: Arguments, flags: int) -> Reply:
         transaction = session.transaction
         assert transaction is not None
         transaction.queue(entry, argv, flags)
@@ -117,12 +117,12 @@ class Dispatcher:
             return NO_REPLY
         return QUEUED
 
-    def _refuse(
+    def refuse(
         self, session: Session, entry: CommandEntry | None, argv: Arguments, error: CommandError
     ) -> Reply:
         if entry is not None:
             entry.rejected_calls += 1
-        if (handed_back := refuse(self._context, session, error)) is not error:
+        if (handed_back := handing_back.refuse(self._context, session, error)) is not error:
             return handed_back
         reply = _fail_transaction(session, entry or self.entries.get(argv[0].lower()), error)
         self._context.statistics.count_error(reply)

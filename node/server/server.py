@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 from functools import cached_property, partial
 from random import Random
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, cast
 
 from shoal.cluster.machine import ClusterMachine
 from shoal.cluster.reports import LinkBuffer
@@ -36,6 +36,7 @@ from shoal.node.server.cluster.layout_steps import LayoutSteps
 from shoal.node.server.cluster.migrate import KeysInFlight
 from shoal.node.server.cluster.migration.journal import Journal
 from shoal.node.server.cluster.migration.slot_migrations import SlotMigrations
+from shoal.node.server.cluster.scan_tickets import ScanTickets
 from shoal.node.server.cluster.shard_queries.coordinator import ShardQueries
 from shoal.node.server.cluster.shared_state.shared_state import SharedState
 from shoal.node.server.cluster.trial_login import TrialLogin
@@ -71,7 +72,6 @@ from shoal.node.server.sentinel_port import SentinelPort
 from shoal.node.server.server_session import (
     ReplaySession,
     ScriptSession,
-    SentinelSession,
     ServerSession,
     TimerSession,
 )
@@ -100,6 +100,7 @@ else:
 
 if TYPE_CHECKING:
     from shoal.node.server.durable.durable_mode import DurableMode
+    from shoal.node.server.plain.plain_port import PlainPort
 
 
 class Server:
@@ -131,6 +132,8 @@ class Server:
         self.shared_state = SharedState(
             context, self.acl, self.scripts.functions, self.propagation, self.blocked
         )
+        self._plain_ports: list[PlainPort] = []
+        """Empty until the first plain client connects."""
         self.jobs = Schedule(self.gates, self._list_jobs())
         self._queues = self.runnable, self.blocked_on_keys.ready, self.stepping.sessions
         add_subscribers(self.keyspace)
@@ -197,6 +200,7 @@ class Server:
         self.memory = MemoryUsage(context, self.replication.stream, self.aof)
         self.eviction = Eviction(context, self.propagation, self.timer)
         checks = GateChecks(context, self.acl, self.scripts, self.eviction, self.tracking, self.blocked)
+        self._checks = checks
         self.stepping.admits = checks.admits
         self.timers = Timers(context, TimerSession(self), table, checks.admits, runner, self.blocked)
         self.pop_returns = PopReturns(context, self.pop_log, self.timers)
@@ -247,7 +251,7 @@ class Server:
         expiry, timers, eviction, pops = self.active_expiry, self.timers, self.eviction, self.pop_log
         replicas, on_keys, script = self.replication, self.blocked_on_keys, self.suspension
         fill, postponed, timeouts = partial(fill_indexes, self.context), self.postponed, blocked.deadlines
-        libraries = self.shared_state.libraries
+        libraries, plain = self.shared_state.libraries, self._plain_ports
         return [
             Job(self._tick, lambda: self.statistics.next_sample_ms, latest_ms=lambda: NEVER),
             # First the script, so that the jobs which wait for it go on in the turn in which it ends.
@@ -266,6 +270,7 @@ class Server:
             Job(blocked.wake_due, timeouts.first_ms, lambda: timeouts.next_batch_ms, work=timeouts.heap),
             Job(postponed.retry, lambda: NOW if postponed.needs_retry else NEVER, work=postponed.sessions),
             Job(on_keys.retry_due, on_keys.first_retry_ms, work=on_keys.retries, waits_for=PAUSE | LOADING),
+            Job(lambda: plain[0].forwarding.retry_due(), lambda: plain[0].forwarding.retry_ms, work=plain),
             # Any job above may have made a key ready, or let a client go on.
             Job(self.runner.serve_blocked, work=on_keys.ready, waits_for=SCRIPT),
             Job(self.stepping.run, work=self.stepping.sessions, waits_for=SCRIPT | LOADING),
@@ -342,7 +347,7 @@ class Server:
         self.context.active_clients.tick()
         self.replication.tick(steady_ms)
         if self.cluster is not None:
-            self.shared_state.follow_cluster()
+            self._follow_cluster()
 
     def _replace_snapshot(self) -> None:
         """Abandon the snapshots in progress after the dataset was flushed."""
@@ -361,10 +366,31 @@ class Server:
     def sentinel_port(self) -> SentinelPort:
         return SentinelPort(self.context, self.table, self.acl, self.runner)
 
-    def connect(self, address: str, local_address: str, *, as_sentinel: bool = False) -> ServerSession:
-        """Create the session of a new connection."""
+    @cached_property
+    def plain_port(self) -> PlainPort:
+        from shoal.node.server.plain.plain_port import PlainPort  # most nodes never need it
+
+        parts = self.dispatcher, self._checks, self.runner, self.acl, self.blocked
+        port = PlainPort(self.context, *parts, PubSub(self.client_eviction))
+        self._plain_ports.append(port)
+        if self.native_input is not None:
+            self.native_input.forward_to(self.acl, port.forwarding.routes.owners, port.is_simple)
+        return port
+
+    @cached_property
+    def scan_tickets(self) -> ScanTickets:
+        return ScanTickets(self.rng)
+
+    def _follow_cluster(self) -> None:
+        self.shared_state.follow_cluster()
+        for port in self._plain_ports:
+            port.forwarding.follow_cluster()
+
+    def connect(
+        self, address: str, local_address: str, kind: type[ServerSession] = ServerSession
+    ) -> ServerSession:
+        """Create the session of a new connection. `kind` depends on the port."""
         self.statistics.connections_received += 1
-        kind = SentinelSession if as_sentinel else ServerSession
         session = kind(self, self.context.new_session_id(), address, local_address)
         self.sessions[session.id] = session
         if self.durable is not None:
@@ -388,7 +414,12 @@ class Server:
 
     def disconnect(self, session: Session) -> None:
         """Release everything that a closed connection held."""
+        if session.link is not None:
+            session.link.close("the connection was lost")
+            return
         self.sessions.pop(session.id, None)
+        if session.forwarding is not None:
+            session.forwarding.end()
         if session.blocked is not None:
             self.blocked.forget(session)
         if session.debugs_scripts:
@@ -398,7 +429,7 @@ class Server:
         if session.unreceived_pops is not None:
             self.pop_log.abandon(session)
         if session.subscriptions is not None:
-            (self.sentinel_pubsub if session.is_on_sentinel_port else self.pubsub).forget(session)
+            cast(ServerSession, session).pubsub.forget(session)
         if session.tracker is not None:
             self.tracking.end(session)
         self.replication.psync_server.forget(session)
@@ -518,6 +549,6 @@ class Server:
         links = self.slot_migrations.links
         cluster.trial_login = TrialLogin(context, links)
         self.shard_queries = ShardQueries(context, cluster.view, links, self.table, self.blocked)
-        cluster.topology_watchers.append(self.shared_state.follow_cluster)
+        cluster.topology_watchers.append(self._follow_cluster)
         self.shared_state.join(cluster.view, links)
         cluster.take_layout_step = LayoutSteps(context, cluster, self.slot_migrations, self.shared_state).take

@@ -230,6 +230,27 @@ class SentinelSession(ServerSession):
         return self.server.sentinel_pubsub
 
 
+class PlainSession(ServerSession):
+    """A client of `cluster-plain-port`. See `plain/`."""
+
+    __slots__ = ()
+
+    is_on_plain_port = True
+
+    def __init__(self, server: Server, session_id: int, address: str, local_address: str) -> None:
+        super().__init__(server, session_id, address, local_address)
+        server.plain_port.admit(self)
+
+    @property
+    def pubsub(self) -> PubSub:
+        return self.server.plain_port.pubsub
+
+    def _update_flags(self) -> None:
+        super()._update_flags()
+        if self.forwarding is not None:
+            self.forwarding.session_changed()
+
+
 class ScriptSession(ServerSession):
     """The session in which scripts run commands. It is not the caller's, so a SELECT ends with the script."""
 

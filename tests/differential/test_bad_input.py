@@ -52,7 +52,7 @@ NOT_RUN = {
     "SHUTDOWN FAILOVER REPLICAOF SLAVEOF PSYNC SYNC REPLCONF": "they end or change the server",
     "QUIT RESET MONITOR AUTH HELLO CLIENT": "they end or change the connection; tests/unit/server has them",
     "SUBSCRIBE PSUBSCRIBE SSUBSCRIBE UNSUBSCRIBE PUNSUBSCRIBE SUNSUBSCRIBE": "they reply per channel",
-    "DEBUG PLAIN-LINK RESTORE-KEYS SHARD-SCOPE SHARED-SYNC": "they are not for clients",
+    "DEBUG PLAIN-LINK PLAIN-SCAN RESTORE-KEYS SHARD-SCOPE SHARED-SYNC": "they are not for clients",
     "MIGRATE": "it blocks even in a transaction",
     "PFSELFTEST": "it takes seconds",
     "SCRIPT|DEBUG": "Redis refuses it in a pipeline before checking its arguments",

@@ -19,6 +19,7 @@ from shoal.node.runtime.network.listener import (
 from shoal.node.runtime.network.reactor import Reactor
 from shoal.node.runtime.network.sockets import ListeningFailed, Sockets, listen_for_clients
 from shoal.node.runtime.network.tls.clients import TlsClients
+from shoal.node.server.server_session import PlainSession, SentinelSession, ServerSession
 
 OnSocket = Callable[[socket.socket], object]
 
@@ -29,51 +30,60 @@ class ClientListeners:
     def __init__(self, reactor: Reactor, sockets: Sockets, tls_clients: TlsClients) -> None:
         self._reactor, self._tls_clients = reactor, tls_clients
         self._config = config = reactor.server.config
-        self._plain = _Port(reactor, self._watch)
-        self._tls = _Port(reactor, partial(self._start_task, tls_clients.accept))
-        self._sentinel = _Port(reactor, partial(self._start_task, self._accept_as_sentinel))
-        self._plain.serve(sockets.clients, config.bind, config.port)
-        self._tls.serve(sockets.tls, config.bind, config.tls_port)
-        self._sentinel.serve(sockets.sentinel, config.bind, config.cluster_sentinel_port)
+        self._ports: dict[str, _Port] = {}
+        """By the attribute of the directive that has the number."""
+        for name, listening, start_accepting in (
+            ("port", sockets.clients, partial(self._watch, ServerSession)),
+            ("tls_port", sockets.tls, partial(self._start_task, tls_clients.accept)),
+            ("cluster_sentinel_port", sockets.sentinel, partial(self._start_task, self._accept_as_sentinel)),
+            ("cluster_plain_port", sockets.plain, partial(self._watch, PlainSession)),
+            ("cluster_plain_tls_port", sockets.plain_tls, partial(self._start_task, self._accept_plain_tls)),
+        ):
+            self._ports[name] = _Port(reactor, start_accepting)
+            self._ports[name].serve(listening, config.bind, getattr(config, name))
 
     def rebind(self) -> None:
         """Listen on the configured addresses, or raise ListeningFailed and keep the old ones."""
         config = self._config
-        moves = [(self._plain, config.port), (self._tls, config.tls_port)]
-        if config.port and config.port == self._tls.number:  # TLS has to give up the port first
-            moves.reverse()
+        moves = [(port, getattr(config, name)) for name, port in self._ports.items()]
+        wanted = {number for _, number in moves if number}
+        moves.sort(key=lambda move: move[0].number not in wanted)  # one may have to give up its number first
         with ExitStack() as undo:
-            for port, number in (*moves, (self._sentinel, config.cluster_sentinel_port)):
+            for port, number in moves:
                 before = port.bind, port.number
                 port.move(config.bind, number)
                 undo.callback(port.move, *before)
             undo.pop_all()
 
     def apply_keepalive(self) -> None:
-        for port in (self._plain, self._tls, self._sentinel):
+        for port in self._ports.values():
             port.apply_keepalive()
 
     def _accept_as_sentinel(self, sock: socket.socket) -> None:
         """The Sentinel port takes the node's passwords, so it uses TLS if any port does."""
         if self._config.tls_port:
-            self._tls_clients.accept(sock, as_sentinel=True)
+            self._tls_clients.accept(sock, kind=SentinelSession)
         else:
-            self._reactor.accept(sock, as_sentinel=True)
+            self._reactor.accept(sock, kind=SentinelSession)
 
-    def _watch(self, listening: socket.socket) -> None:
-        self._reactor.register(listening, partial(self._accept_plain, listening))
-        self._reactor.client_listeners.add(listening.fileno())
+    def _accept_plain_tls(self, sock: socket.socket) -> None:
+        self._tls_clients.accept(sock, kind=PlainSession)
 
-    def _accept_plain(self, listening: socket.socket) -> None:
+    def _watch(self, kind: type[ServerSession], listening: socket.socket) -> None:
+        self._reactor.register(listening, partial(self._accept_without_tls, kind, listening))
+        if kind is ServerSession:
+            self._reactor.client_listeners.add(listening.fileno())
+
+    def _accept_without_tls(self, kind: type[ServerSession], listening: socket.socket) -> None:
         reactor, limit = self._reactor, self._config.max_new_connections_per_cycle
-        if not accept_some(listening, reactor.accept, limit, ACCEPT_SECONDS):
+        if not accept_some(listening, partial(reactor.accept, kind=kind), limit, ACCEPT_SECONDS):
             reactor.unregister(listening)
-            reactor.nursery.start_soon(self._watch_later, listening)
+            reactor.nursery.start_soon(self._watch_later, kind, listening)
 
-    async def _watch_later(self, listening: socket.socket) -> None:
+    async def _watch_later(self, kind: type[ServerSession], listening: socket.socket) -> None:
         await trio.sleep(RETRY_AFTER_S)
         if listening.fileno() != -1:
-            self._watch(listening)
+            self._watch(kind, listening)
 
     def _start_task(self, on_client: OnSocket, listening: socket.socket) -> None:
         self._reactor.nursery.start_soon(self._accept_in_task, on_client, listening)

@@ -36,6 +36,7 @@ from shoal.node.server.client_input import LARGE_READ_BYTES
 from shoal.node.server.clients.client_limits import exceeds_unauthenticated_limit
 from shoal.node.server.jobs.stepping import outlasts_input
 from shoal.node.server.server import Server
+from shoal.node.server.server_session import ServerSession
 from shoal.node.server.state.session import UNIX_SOCKET_PORT, Session
 
 if IS_COMPILED:
@@ -373,8 +374,10 @@ class Reactor:
         may_acknowledge = session.unreceived_pops is not None and not (connection.at_eof or session.closing)
         if may_acknowledge and not self._system.has_undelivered_output(connection.socket):
             self.server.pop_log.client_closed(session)
-        is_waiting = session.blocked is not None and not outlasts_input(session)
-        if connection.at_eof or is_waiting or _is_done(session):
+        if session.forwarding is not None and not (connection.at_eof or session.closing or session.out_bytes):
+            session.forwarding.has_received_all = not self._system.has_undelivered_output(connection.socket)
+        is_waiting = session.blocked is not None and not _outlasts_input(session)
+        if connection.at_eof or is_waiting or session.link is not None or _is_done(session):
             self._close(connection)
             if session.debugs_scripts and self.server.suspension.wants_turn:
                 self.server.suspension.resume()  # or the rest of this turn's commands would get BUSY
@@ -389,14 +392,14 @@ class Reactor:
         sock: socket.socket,
         adopt: Callable[[socket.socket, Session], Connection] = Connection,
         *,
-        as_sentinel: bool = False,
+        kind: type[ServerSession] = ServerSession,
     ) -> Session | None:
         """Adopt a connected, non-blocking socket as a client, or reject it with an error reply."""
         address, seconds = address_of(sock, peer=True), self.server.config.tcp_keepalive
         if seconds and not address.endswith(UNIX_SOCKET_PORT):
             with suppress(OSError):  # the peer may have disconnected
                 keep_alive(sock, seconds)
-        return self.admit(sock, address, address_of(sock, peer=False), adopt, as_sentinel)
+        return self.admit(sock, address, address_of(sock, peer=False), adopt, kind)
 
     def admit(
         self,
@@ -404,7 +407,7 @@ class Reactor:
         address: str,
         local_address: str,
         adopt: Callable[[socket.socket, Session], Connection] = Connection,
-        as_sentinel: bool = False,
+        kind: type[ServerSession] = ServerSession,
     ) -> Session | None:
         """`accept` for a socket that has its options. Below `maxclients`, this needs no full turn."""
         server = self.server
@@ -416,13 +419,15 @@ class Reactor:
             return None
         if len(server.sessions) >= server.config.maxclients:  # another client has to make room
             self.finish_turn()
-        session = server.connect(address, local_address, as_sentinel=as_sentinel)
-        connection = adopt(sock, session)
-        session.fd = connection.fd
-        self.connections[connection.fd] = connection
-        self.by_session[session.id] = connection
-        self.epoll.register(connection.fd, READABLE)
+        session = server.connect(address, local_address, kind)
+        self.add(adopt(sock, session))
         return session
+
+    def add(self, connection: Connection) -> None:
+        connection.session.fd = connection.fd
+        self.connections[connection.fd] = connection
+        self.by_session[connection.session.id] = connection
+        self.epoll.register(connection.fd, READABLE)
 
     def _watch(self, connection: Connection) -> None:
         """Watch for input unless the client is muted, and for writability while it has unsent output."""
@@ -465,10 +470,14 @@ class Reactor:
             self._close(connection)
 
 
+def _outlasts_input(session: Session) -> bool:
+    return outlasts_input(session) or (session.forwarding is not None and session.forwarding.outlasts_input)
+
+
 def _is_done(session: Session) -> bool:
-    return not (session.has_input or session.out_bytes or outlasts_input(session))
+    return not (session.has_input or session.out_bytes or _outlasts_input(session))
 
 
 def _read_ahead_limit(session: Session) -> int:
     """The source of a migration waits when its socket is full, so its keys need not pile up here."""
-    return READ_SIZE if session.must_authenticate or session.divert is not None else READ_AHEAD_BYTES
+    return READ_SIZE if session.must_authenticate or session.is_migration_source else READ_AHEAD_BYTES

@@ -35,6 +35,8 @@ class Sockets:
     clients: list[socket.socket] = field(default_factory=list)
     tls: list[socket.socket] = field(default_factory=list)
     sentinel: list[socket.socket] = field(default_factory=list)
+    plain: list[socket.socket] = field(default_factory=list)
+    plain_tls: list[socket.socket] = field(default_factory=list)
     bus: list[socket.socket] = field(default_factory=list)
     http: list[socket.socket] = field(default_factory=list)
     unix_file: tuple[Path, os.stat_result] | None = None
@@ -53,7 +55,15 @@ class Sockets:
             with suppress(OSError):
                 if os.path.samestat(path.stat(), created):
                     path.unlink()
-        for sock in (*self.clients, *self.tls, *self.sentinel, *self.bus, *self.http):
+        for sock in (
+            *self.clients,
+            *self.tls,
+            *self.sentinel,
+            *self.plain,
+            *self.plain_tls,
+            *self.bus,
+            *self.http,
+        ):
             sock.close()
 
 
@@ -64,6 +74,8 @@ def open_sockets(config: Config) -> Sockets:
         sockets.clients += listen_for_clients(config, config.bind, config.port)
         sockets.tls += listen_for_clients(config, config.bind, config.tls_port)
         sockets.sentinel += listen_for_clients(config, config.bind, config.cluster_sentinel_port)
+        sockets.plain += listen_for_clients(config, config.bind, config.cluster_plain_port)
+        sockets.plain_tls += listen_for_clients(config, config.bind, config.cluster_plain_tls_port)
         if config.unixsocket:
             sockets.clients.append(_listen_unix(config))
             path = Path(config.unixsocket).absolute()

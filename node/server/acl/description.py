@@ -13,8 +13,12 @@ def describe_line(user: User) -> bytes:
 
 def describe_rules(user: User) -> list[bytes]:
     passwords = [b"#" + digest.encode() for digest in user.passwords]
+    return [*user.flags, *passwords, *describe_permissions(user)]
+
+
+def describe_permissions(user: User) -> list[bytes]:
     others = [b"(%b)" % describe_selector(selector) for selector in user.selectors[1:]]
-    return [*user.flags, *passwords, *_rules_of(user.root), *others]
+    return [*_rules_of(user.root), *others]
 
 
 def describe_selector(selector: Selector) -> bytes:

@@ -167,6 +167,7 @@ class ClientLimits:
         # Closing a client that still works on a popped job would repeat the job.
         is_waiting = session.blocked is not None or listens or session.unreceived_pops is not None
         is_waiting |= session in self._context.awaiting_confirmation
+        is_waiting |= session.forwarding is not None and session.forwarding.is_waiting
         return session.last_seen_ms < since_ms and not is_waiting
 
     def _is_behind(self, session: Session, limit: BufferLimit, steady_ms: int) -> bool:

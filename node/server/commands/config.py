@@ -12,6 +12,8 @@ from shoal.node.commands.registry import command, container
 from shoal.node.commands.spec import Arg, Flag, block
 from shoal.node.dataset.algorithms.glob import compile_glob
 from shoal.node.resp.replies import OK, CommandError, Reply
+from shoal.node.server.cluster.shared_state.shared_state import SharedState
+from shoal.node.server.cluster.shared_state.store import Edit
 from shoal.node.server.config.config import DIRECTIVES, ChangeError
 from shoal.node.server.config.config_file import split_value
 from shoal.node.server.config.config_rewrite import hints_about, rewritten
@@ -69,10 +71,26 @@ def config_get(session: ServerSession, *patterns: bytes) -> Reply:
     tips=("request_policy:all_nodes", "response_policy:all_succeeded"),
 )
 def config_set(session: ServerSession, *args: bytes) -> Reply:
+    if session.is_on_plain_port and session.shared_state is not None:
+        return change_on_all_nodes(session, session.shared_state, args)
     with refusing_changes():
         session.server.config.change(parse_changes(session, args))
     _share_layout(session.server, args[::2])
     return OK
+
+
+def change_on_all_nodes(session: ServerSession, shared: SharedState, args: Sequence[bytes]) -> Reply:
+    with refusing_changes():
+        changes = parse_changes(session, args)
+        for name, _ in changes:
+            if not DIRECTIVES[name].shareable:
+                raise ChangeError(name, "it cannot be shared, so use CONFIG SET on each node")
+
+    def plan(edit: Edit) -> Reply:
+        with refusing_changes():
+            return shared.directives.set_values(changes, edit)
+
+    return shared.change(session, plan)
 
 
 def parse_changes(session: ServerSession, args: Sequence[bytes]) -> list[tuple[str, list[str]]]:

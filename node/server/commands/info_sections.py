@@ -46,7 +46,7 @@ def info_text(server: Server, wanted: Iterable[str]) -> str:
 
 def plain_info_text(server: Server, wanted: Iterable[str]) -> str:
     """INFO for the clients of a plain port, who must not look for a cluster or for Sentinels."""
-    sections = {
+    sections: dict[str, Callable[[Server], str]] = {
         **SECTIONS,
         "server": partial(_server, as_standalone=True),
         "cluster": lambda server: "cluster_enabled:0\r\n",

@@ -1,17 +1,23 @@
-"""PLAIN-LINK: the internal command with which a node opens a link for the clients of its plain port."""
+"""The internal commands that a node sends for the clients of its plain port."""
 
 from __future__ import annotations
 
-from shoal.node.commands.options import parse_int32
+from typing import cast
+
+from shoal.cluster.slots import SLOT_COUNT, key_slot
+from shoal.node.commands.generic.scan import scan
+from shoal.node.commands.options import parse_cursor, parse_int32
 from shoal.node.commands.registry import command
 from shoal.node.commands.spec import Arg, Flag, one_of, token
 from shoal.node.resp.replies import CommandError, Reply
 from shoal.node.server.acl.selectors import RuleError
 from shoal.node.server.acl.users import User
+from shoal.node.server.clients.handing_back import refuse
 from shoal.node.server.commands.cluster import cluster_of
 from shoal.node.server.server_session import ServerSession
+from shoal.node.server.state.command_entry import NOT_SERVED, SERVED_FOR_READS
 
-_OF_THE_ENTRY = (b"+asking", b"+unwatch", b"+script|load")
+_OF_THE_ENTRY = (b"+asking", b"+multi", b"+unwatch", b"+script|load")
 """The entry sends these by itself. It has checked the client's own commands, and no script can run them."""
 
 
@@ -52,9 +58,35 @@ def plain_link(
     session.db, session.resp = session.keyspace.databases[number], int(resp)
     session.is_link, session.no_touch = True, access.upper() == b"NO-TOUCH"
     session.no_evict = True  # its clients have their limits on the entry
-    server.propagation.flush()
-    session.write_offset = server.replication.history.offset  # WAIT must cover writes on another link
     return server.run_id.encode()
+
+
+@command(
+    "PLAIN-SCAN",
+    arity=-2,
+    flags=Flag.READONLY,
+    group="generic",
+    since="7.0.0",
+    complexity="O(1) per call, O(N) for a full scan of N keys.",
+    summary="Runs SCAN with a cursor that is valid on all nodes.",
+    arguments=(Arg("cursor", "integer"), Arg("option", optional=True, multiple=True)),
+    internal=True,
+    permission_of="scan",
+)
+def plain_scan(session: ServerSession, cursor: bytes, *args: bytes) -> Reply:
+    """In database 0, it stops at the first slot that is not served here. The entry asks that slot's owner."""
+    server, ticket = session.server, parse_cursor(cursor)
+    served, slot, end = server.gates.served, ticket % SLOT_COUNT, SLOT_COUNT
+    if served is not None and not session.db.index:
+        if served[slot] < SERVED_FOR_READS or not server.gates.cluster_ok:
+            return refuse(server.context, session, CommandError(f"TRYAGAIN Slot {slot} is moving or down"))
+        end = min(served.index(NOT_SERVED, slot), SLOT_COUNT)
+    start = server.scan_tickets.redeem(ticket)
+    text, keys = cast(tuple[bytes, list[bytes]], scan(session, b"%d" % start, *args))
+    following = int(text)
+    if end < SLOT_COUNT and not (following and following % SLOT_COUNT < end):
+        following, keys = end, [key for key in keys if key_slot(key) < end]
+    return [b"%d" % server.scan_tickets.issue(following), [*keys]]
 
 
 def _user_with(session: ServerSession, name: bytes, *rules: bytes) -> User:

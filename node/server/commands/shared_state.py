@@ -6,10 +6,8 @@ from shoal.node.commands.registry import command, find
 from shoal.node.commands.spec import Arg, Flag, block
 from shoal.node.resp.replies import CommandError, Reply
 from shoal.node.server.cluster.shared_state.peers import IS_OFF
-from shoal.node.server.cluster.shared_state.store import Edit
 from shoal.node.server.commands.cluster import cluster_of
-from shoal.node.server.commands.config import parse_changes, refusing_changes
-from shoal.node.server.config.config import DIRECTIVES, ChangeError
+from shoal.node.server.commands.config import change_on_all_nodes
 from shoal.node.server.gate_checks import LOADING
 from shoal.node.server.server_session import ServerSession
 
@@ -33,17 +31,7 @@ def cluster_config_set(session: ServerSession, *args: bytes) -> Reply:
     argv = [b"CONFIG", b"SET", *args]
     if session.restricted and (spec := find(argv)) is not None:  # many users have all of CLUSTER
         session.server.acl.check(session, spec, argv)
-    with refusing_changes():
-        changes = parse_changes(session, args)
-        for name, _ in changes:
-            if not DIRECTIVES[name].shareable:
-                raise ChangeError(name, "it cannot be shared, so use CONFIG SET on each node")
-
-    def plan(edit: Edit) -> Reply:
-        with refusing_changes():
-            return shared.directives.set_values(changes, edit)
-
-    return shared.change(session, plan)
+    return change_on_all_nodes(session, shared, args)
 
 
 @command(

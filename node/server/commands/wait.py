@@ -84,6 +84,8 @@ def waitaof(session: ServerSession, numlocal: bytes, numreplicas: bytes, timeout
 def _end_of_writes(session: ServerSession) -> tuple[int, int]:
     """The replication offset after the client's last write, and the position of the AOF."""
     session.server.propagation.flush()  # compiled code leaves finished writes in the buffer
+    if session.is_link:  # its client has written on another
+        session.write_offset = session.server.replication.history.offset
     return session.client.write_offset, session.server.aof.position
 
 

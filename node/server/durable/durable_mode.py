@@ -48,7 +48,8 @@ class DurableMode:
         self._reviewed_ms = self._cleaned_up_ms = 0
         context.gates.is_durable = True
         for session in context.sessions.values():
-            session.skips_confirmation = session.blocked is None and not session.in_exec
+            is_running = session.blocked is not None or session.in_exec
+            session.skips_confirmation = session.is_on_plain_port or not is_running
         self._follow_role()
         if self.confirmations is not None:
             self._update_gates(self.confirmations, is_unused=False)

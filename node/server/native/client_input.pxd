@@ -3,6 +3,7 @@ cimport cython
 from shoal.node.resp.native.buffer cimport Slice
 from shoal.node.server.native.acknowledgments cimport Acknowledgments
 from shoal.node.server.native.dispatch cimport NativeDispatcher
+from shoal.node.server.native.forwarding cimport Forwarder
 from shoal.node.server.native.requests cimport Share
 from shoal.node.server.native.scripts cimport NativeScripts
 from shoal.node.server.native.transactions cimport NativeTransactions
@@ -19,6 +20,7 @@ cdef class NativeInput:
     cdef set _active
     cdef NativeTransactions _transactions
     cdef Acknowledgments _acknowledgments
+    cdef Forwarder _forwarder  # None until the first plain client connects
 
     # Valid from the first `feed` until `publish`
     cdef object _steady_ms

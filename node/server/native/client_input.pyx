@@ -27,6 +27,8 @@ from shoal.node.server.state.session import Session
 cdef Attribute TRANSACTION = attribute(Session, "_transaction")
 cdef Attribute UNRECEIVED_POPS = attribute(Session, "_unreceived_pops")
 cdef Attribute IS_REPLICA_LINK = attribute(Session, "_is_replica_link")
+cdef Attribute FORWARDING = attribute(Session, "forwarding")
+cdef Attribute LINK = attribute(Session, "link")
 cdef Attribute WATCHED = attribute(Session, "watched")
 cdef Attribute PARSER = attribute(Session, "parser")
 cdef Attribute BLOCKED = attribute(Session, "blocked")
@@ -59,6 +61,9 @@ cdef class NativeInput:
         self.replay_in_place = StreamInput(self.dispatcher, self._transactions).run
         self._acknowledgments = Acknowledgments(server, self.dispatcher)
 
+    def forward_to(self, acl, owners, is_simple):
+        self._forwarder = Forwarder(self.dispatcher, acl, owners, is_simple)
+
     # --- bytes -------------------------------------------------------------------------------------
 
     def receive(self, session, bytes data not None):
@@ -90,6 +95,8 @@ cdef class NativeInput:
 
     cdef int feed(self, session, Slice data) except -1:
         """`ClientInput.receive`"""
+        if load(session, LINK) is not None:
+            return self._forwarder.receive(load(session, LINK), data)
         if not self._reads:  # Python may have changed these since the last one
             self._credit_bytes, self._max_input_bytes = self._input.unchecked_sizes()
             self._steady_ms = self._context.keyspace.steady_ms
@@ -216,6 +223,9 @@ cdef class NativeInput:
         cdef NativeDispatcher dispatcher = self.dispatcher
         if load(session, IS_REPLICA_LINK):
             return self._acknowledgments.run(session, share)
+        if load(session, FORWARDING) is not None:
+            dispatcher.is_share_over = False
+            return self._forwarder.forward(session, load(session, FORWARDING), share)
         command = dispatcher.peek(share)
         if command is None or (command.kind == OTHER and command.subcommands is None):
             return False

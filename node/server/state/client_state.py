@@ -9,6 +9,7 @@ from collections import deque
 from collections.abc import Callable
 from dataclasses import field
 from enum import Enum
+from typing import Protocol
 
 from shoal.lazy_dataclasses import dataclass
 from shoal.node.resp.parser import Arguments
@@ -43,6 +44,7 @@ class BlockReason(Enum):
     SCRIPT = "script"
     SHARDS = "shards"
     STEPS = "steps"
+    FORWARDED = "forwarded"
 
     __hash__ = object.__hash__  # that of `Enum` is written in Python
 
@@ -72,6 +74,32 @@ class AwaitsMajority(Blocked):
 
     must_close: bool = False
     """Whether its user has gone meanwhile. It still gets its reply."""
+
+
+class Forwarded(Protocol):
+    """The commands of a plain client that other nodes have yet to answer. See `plain/client.py`."""
+
+    has_received_all: bool
+
+    @property
+    def is_waiting(self) -> bool: ...
+
+    @property
+    def outlasts_input(self) -> bool: ...
+
+    def session_changed(self) -> None: ...
+
+    def end(self) -> None: ...
+
+
+class OutgoingLink(Protocol):
+    """A connection on which this node forwards such commands. See `plain/link.py`."""
+
+    def opened(self) -> None: ...
+
+    def receive(self, data: bytes) -> bool: ...
+
+    def close(self, reason: str) -> None: ...
 
 
 class Kind(Enum):

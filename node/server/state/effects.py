@@ -245,6 +245,23 @@ class ClosePeerLink(MigrationEffect):
     link: int
 
 
+@dataclass(frozen=True, slots=True)
+class OpenPlainLink:
+    """Connect to a primary and serve the session like a client's. Report the outcome to `session.link`."""
+
+    session: Session
+    host: str
+    port: int
+
+
+@dataclass(frozen=True, slots=True)
+class ClosePlainLink:
+    """Close this connection, or stop trying to make it. Unless `in_order` is set, it is reset."""
+
+    session: Session
+    in_order: bool
+
+
 ServerEffect: TypeAlias = (
     Effect
     | AppendToAof
@@ -270,4 +287,6 @@ ServerEffect: TypeAlias = (
     | ClosePrimaryLink
     | MigrateKeys
     | MigrationEffect
+    | OpenPlainLink
+    | ClosePlainLink
 )

@@ -22,7 +22,15 @@ from shoal.node.resp.parser import Arguments, CommandParser
 from shoal.node.resp.replies import CommandError, Encodable, Reply
 from shoal.node.resp.writer import encode
 from shoal.node.server.acl.users import User
-from shoal.node.server.state.client_state import Blocked, ReplyMode, Subscriptions, Tracker, UnreceivedPops
+from shoal.node.server.state.client_state import (
+    Blocked,
+    Forwarded,
+    OutgoingLink,
+    ReplyMode,
+    Subscriptions,
+    Tracker,
+    UnreceivedPops,
+)
 from shoal.node.server.state.command_entry import CommandEntry
 from shoal.node.server.state.flag_input import FlagInput
 from shoal.node.server.state.transaction import Transaction
@@ -104,6 +112,7 @@ class Session(Call, ClientConditions):
         "created_ms",
         "debugs_scripts",
         "fd",
+        "forwarding",
         "id",
         "in_exec",
         "is_tls",
@@ -111,6 +120,7 @@ class Session(Call, ClientConditions):
         "last_seen_ms",
         "lib_name",
         "lib_version",
+        "link",
         "listed",
         "local_address",
         "must_authenticate",
@@ -159,6 +169,9 @@ class Session(Call, ClientConditions):
         """Close the connection once `out` is sent. Nothing more is read or run."""
 
         self.blocked: Blocked | None = None
+        self.forwarding: Forwarded | None = None
+        self.link: OutgoingLink | None = None
+        """If set, this is no client, and its input consists of replies."""
         self.last_entry: CommandEntry | None = None
         self.write_offset = 0
         """The replication offset after this client's last write, for WAIT."""
@@ -259,12 +272,17 @@ class Session(Call, ClientConditions):
 
     @property
     def is_local(self) -> bool:
-        return is_local_address(self.address)
+        """A link does not show where its clients are."""
+        return is_local_address(self.address) and not self._is_link
 
     @property
     def is_plain(self) -> bool:
         """Whether this client must take the cluster for a standalone server."""
         return self.is_on_plain_port or self._is_link
+
+    @property
+    def is_migration_source(self) -> bool:
+        return self._divert is not None and not self.is_plain
 
     def permitted_as(self, spec: CommandSpec) -> CommandSpec:
         """Return the command whose ACL rules decide about this one."""

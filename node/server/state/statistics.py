@@ -61,6 +61,8 @@ class Statistics:
         self.clients_evicted = 0
         self.pops_returned = self.pops_dropped = 0
         """The elements of abandoned pops that went back into their lists, and those that could not."""
+        self.plain_unknown_outcomes = 0
+        """The plain clients that were disconnected because a write may have run, or has run in part."""
         self.scripts_evicted = 0
         self.turns = 0
         self.turns_ns = self.longest_turn_ns = 0

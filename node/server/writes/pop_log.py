@@ -31,13 +31,13 @@ from shoal.node.server.state.session import Session
 from shoal.node.server.writes.propagation import Propagation
 
 RECORD, RECEIPT = PREFIXES = b"pop=", b"received="
-_POPS = frozenset({"LPOP", "RPOP", "LMPOP", "BLPOP", "BRPOP", "BLMPOP"})
+POPS = frozenset({"LPOP", "RPOP", "LMPOP", "BLPOP", "BRPOP", "BLMPOP"})
 
 
 def leave_pops_to_python(table: CommandTable) -> None:
     """Call this before the compiled dispatcher reads the table. It knows nothing of records."""
     for entry in table.all_entries:
-        if entry.spec.name in _POPS:
+        if entry.spec.name in POPS:
             entry.is_direct = False
 
 
@@ -64,7 +64,7 @@ class PopLog(KeyObserver):
 
         A script, a transaction or a plug-in may store the elements elsewhere, so its pop is never undone.
         """
-        is_alone = not session.in_exec and session.last_entry and session.last_entry.spec.name in _POPS
+        is_alone = not session.in_exec and session.last_entry and session.last_entry.spec.name in POPS
         if not is_alone or session.is_replaying or not session.is_primary:
             return
         pop = Pop(self._pops.last_number + 1, session.db.index, key, left, tuple(elements))

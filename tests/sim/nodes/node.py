@@ -14,7 +14,7 @@ from tests.sim.nodes.network import Network
 from tests.sim.nodes.process import Process
 from tests.sim.nodes.storage import NodesConf, Storage
 
-PORT, BUS_PORT = 6379, 16379
+PORT, BUS_PORT, PLAIN_PORT = 6379, 16379, 6380
 
 
 class Ending(Enum):
@@ -90,6 +90,7 @@ class Node:
         self.cluster = self.server.cluster
         self.network.listeners[self.address] = self.process.accept
         self.network.listeners[self.host, BUS_PORT] = self.process.runtime.bus.accept
+        self.network.listeners[self.host, PLAIN_PORT] = self.process.accept_plain
         self.on_start(self)
 
     def pause(self) -> None:
@@ -120,7 +121,7 @@ class Node:
         self.is_alive = False
         self.process.end()
         self.log(ending.value)
-        for port in (PORT, BUS_PORT):
+        for port in (PORT, BUS_PORT, PLAIN_PORT):
             self.network.listeners.pop((self.host, port), None)
         for socket in self.network.sockets_of(self.host):
             socket.close()

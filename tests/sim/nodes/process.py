@@ -16,6 +16,7 @@ from shoal.node.runtime.disk.aof_appender import CannotPersist
 from shoal.node.runtime.disk.loading import load_at_startup
 from shoal.node.runtime.migration_driver import MigrationDriver
 from shoal.node.runtime.network.migrate_connections import MigrateConnections
+from shoal.node.runtime.network.plain_links import PlainLinks
 from shoal.node.runtime.network.primary_connection import PrimaryConnection
 from shoal.node.runtime.network.reactor import Reactor
 from shoal.node.runtime.network.without_epoll import READABLE
@@ -23,6 +24,7 @@ from shoal.node.runtime.node import NodeRuntime
 from shoal.node.runtime.process.log import Log
 from shoal.node.server.config.config import Config
 from shoal.node.server.server import Server
+from shoal.node.server.server_session import PlainSession
 from shoal.node.server.state.effects import ServerEffect
 from shoal.node.server.state.session import Session
 from tests.sim.nodes.bus import Bus
@@ -101,6 +103,9 @@ class Process:
 
     def accept(self, socket: Socket) -> None:
         self.run(partial(self.runtime.reactor.accept, Stream(socket, self.poller)))
+
+    def accept_plain(self, socket: Socket) -> None:
+        self.run(partial(self.runtime.reactor.accept, Stream(socket, self.poller), kind=PlainSession))
 
     def step(self, step: object) -> None:
         self.node.before_step(self.node, step)
@@ -190,6 +195,7 @@ class _Runtime(NodeRuntime):
         self.bus = Bus(node.network, node.host, process.run, self.cluster_driver.cluster_event)
         self.migrations = MigrateConnections(server, self.reactor, self.nursery, _NO_TLS, self.system)
         self.primary_connection = PrimaryConnection(server, self.reactor, self.nursery, _NO_TLS, self.system)
+        self.plain_links = PlainLinks(self.reactor, _NO_TLS, self.system)
         append_only.run_with(self.nursery.start_soon)
         server.config.on_change(["appendonly"], append_only.apply_config)
 

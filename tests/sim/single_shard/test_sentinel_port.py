@@ -6,6 +6,7 @@ from functools import partial
 
 import pytest
 
+from shoal.node.server.server_session import SentinelSession
 from tests.sim.nodes.client import Client
 from tests.sim.nodes.node import Node
 from tests.sim.nodes.process import Stream
@@ -24,7 +25,9 @@ def as_sentinel(shard: Shard, node: Node) -> Connection:
     process = node.process
 
     def accept(socket) -> None:
-        process.run(partial(process.runtime.reactor.accept, Stream(socket, process.poller), as_sentinel=True))
+        process.run(
+            partial(process.runtime.reactor.accept, Stream(socket, process.poller), kind=SentinelSession)
+        )
 
     shard.network.listeners[node.host, PORT] = accept
     return Connection(shard, node, Client(shard.network, (node.host, PORT)))

@@ -53,7 +53,7 @@ class Certificates:
     def load(self) -> None:
         """Apply the directives, at startup or in CONFIG SET. Raises DirectiveError."""
         config = self._config
-        if config.tls_port or config.tls_cluster or config.tls_replication:
+        if config.tls_port or config.cluster_plain_tls_port or config.tls_cluster or config.tls_replication:
             self._versions, self._contexts = _file_versions(config), _load_contexts(config)
         else:
             self._contexts = None

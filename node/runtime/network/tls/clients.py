@@ -12,6 +12,7 @@ from shoal.node.runtime.network.reactor import Reactor
 from shoal.node.runtime.network.tls.certificates import Certificates
 from shoal.node.runtime.network.unknown_peers import RefusalLog, UnknownPeers, peer_ip
 from shoal.node.runtime.process.log import Log
+from shoal.node.server.server_session import ServerSession
 from shoal.node.server.state.session import Session
 
 if TYPE_CHECKING:
@@ -45,14 +46,14 @@ class TlsClients:
         self._handshakes = UnknownPeers(MAX_HANDSHAKES)
         self._pace = trio.CapacityLimiter(STEPS_PER_HANDSHAKE)
 
-    def accept(self, sock: socket.socket, *, as_sentinel: bool = False) -> None:
+    def accept(self, sock: socket.socket, *, kind: type[ServerSession] = ServerSession) -> None:
         """Start the handshake on a connected, non-blocking socket."""
         self._pace.total_tokens = STEPS_PER_HANDSHAKE * self._config.max_new_tls_connections_per_cycle
-        self._reactor.nursery.start_soon(
-            self._run_handshake, sock, self._certificates.contexts.clients, as_sentinel
-        )
+        self._reactor.nursery.start_soon(self._run_handshake, sock, self._certificates.contexts.clients, kind)
 
-    async def _run_handshake(self, plain: socket.socket, context: TlsContext, as_sentinel: bool) -> None:
+    async def _run_handshake(
+        self, plain: socket.socket, context: TlsContext, kind: type[ServerSession]
+    ) -> None:
         ip = peer_ip(plain)
         with trio.move_on_after(HANDSHAKE_SECONDS) as scope:
             self._handshakes.add(scope)
@@ -61,15 +62,13 @@ class TlsClients:
             except OSError as error:
                 self._refusals.report(f"Error accepting a client connection from {ip}: {error}")
             else:
-                self._admit(sock, as_sentinel)
+                self._admit(sock, kind)
             finally:
                 self._handshakes.discard(scope)
 
-    def _admit(self, sock: TlsSocket, as_sentinel: bool) -> None:
+    def _admit(self, sock: TlsSocket, kind: type[ServerSession]) -> None:
         names = user_names(sock, self._config.tls_auth_clients_user)
-        session = self._reactor.accept(
-            sock, lambda _, session: TlsConnection(sock, session), as_sentinel=as_sentinel
-        )
+        session = self._reactor.accept(sock, lambda _, session: TlsConnection(sock, session), kind=kind)
         if session is not None and names:
             self._reactor.server.acl.authenticate_by_certificate(session, names)
 

@@ -34,6 +34,17 @@ def own_credentials(config: Config) -> tuple[bytes, ...]:
     return tuple(text.encode("utf-8", "surrogateescape") for text in texts if text)
 
 
+def client_address_of(peer: Node, config: Config) -> tuple[str, int]:
+    """The address that a node announces may work only from outside, so it reaches itself by another."""
+    uses_tls = migrates_over_tls(config)
+    if not peer.is_myself:
+        return peer.ip, port_of(peer, tls=uses_tls)
+    host = peer.ip
+    if config.cluster_announce_ip or not host:
+        host = next(iter(config.bind), "*").removeprefix("-")
+    return _LOOPBACK.get(host, host), config.tls_port if uses_tls else config.port
+
+
 def printable(text: str | bytes) -> str:
     """The start of another node's message, made safe for a log line or a reply."""
     decoded = text if isinstance(text, str) else text.decode("utf-8", "replace")
@@ -123,7 +134,7 @@ class PeerLinks:
     def connect(self, peer: Node) -> PeerLink:
         link = PeerLink(self._context, next(self._ids), peer)
         self.by_id[link.id] = link
-        self._context.effects.append(OpenPeerLink(link.id, *self._address_of(peer)))
+        self._context.effects.append(OpenPeerLink(link.id, *client_address_of(peer, self._context.config)))
         return link
 
     def close(self, link: PeerLink) -> None:
@@ -139,14 +150,3 @@ class PeerLinks:
             yield link
         finally:
             self.close(link)
-
-    def _address_of(self, peer: Node) -> tuple[str, int]:
-        """The address that a node announces may work only from outside, so it reaches itself by another."""
-        config = self._context.config
-        uses_tls = migrates_over_tls(config)
-        if not peer.is_myself:
-            return peer.ip, port_of(peer, tls=uses_tls)
-        host = peer.ip
-        if config.cluster_announce_ip or not host:
-            host = next(iter(config.bind), "*").removeprefix("-")
-        return _LOOPBACK.get(host, host), config.tls_port if uses_tls else config.port

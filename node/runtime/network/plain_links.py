@@ -1,0 +1,76 @@
+"""Connects the links of the plain port. From then on, the reactor serves them like clients."""
+
+from __future__ import annotations
+
+import socket
+import struct
+from contextlib import suppress
+
+import trio
+
+from shoal.node.runtime.network.connection import Connection
+from shoal.node.runtime.network.dial import limit_retransmission
+from shoal.node.runtime.network.listener import keep_alive
+from shoal.node.runtime.network.reactor import Reactor
+from shoal.node.runtime.network.tls.certificates import Certificates
+from shoal.node.runtime.network.tls.clients import TlsConnection
+from shoal.node.runtime.system import SYSTEM, System
+from shoal.node.server.cluster.migration.peer_links import reply_timeout_ms
+from shoal.node.server.state.effects import ClosePlainLink, OpenPlainLink
+
+KEEPALIVE_SECONDS = 15
+"""A client that waits in BLPOP sends nothing, and would never notice that its link was cut."""
+
+
+class PlainLinks:
+    def __init__(self, reactor: Reactor, certificates: Certificates, system: System = SYSTEM) -> None:
+        self._reactor, self._server = reactor, reactor.server
+        self._certificates, self._system = certificates, system
+        self._attempts: dict[int, trio.CancelScope] = {}
+
+    def open(self, effect: OpenPlainLink) -> None:
+        scope = self._attempts[effect.session.id] = self._system.CancelScope()
+        self._reactor.nursery.start_soon(self._connect, effect, scope)
+
+    def close(self, effect: ClosePlainLink) -> None:
+        session = effect.session
+        if (scope := self._attempts.pop(session.id, None)) is not None:
+            scope.cancel()
+        if effect.in_order and (connection := self._reactor.by_session.get(session.id)):
+            _reset_on_close(connection.socket, is_wanted=False)
+        self._reactor.close_session(session)
+
+    async def _connect(self, effect: OpenPlainLink, scope: trio.CancelScope) -> None:
+        session, tls = effect.session, self._certificates.for_slot_migration
+        timeout_ms, source_ip = reply_timeout_ms(self._server.context), self._server.config.bind_source_addr
+        sock, problem = None, "connecting took too long"
+        with scope, self._system.move_on_after(timeout_ms / 1000):
+            try:
+                sock = await self._system.dial(effect.host, effect.port, tls, source_ip=source_ip)
+            except (OSError, UnicodeError) as error:
+                problem = str(error)
+        if self._attempts.pop(session.id, None) is None:
+            if sock is not None:
+                sock.close()
+            return
+        assert session.link is not None
+        self._system.update_clocks(self._server.keyspace)
+        if sock is None:
+            session.link.close(problem)
+        else:
+            _reset_on_close(sock, is_wanted=True)
+            limit_retransmission(sock, timeout_ms)
+            with suppress(OSError):
+                keep_alive(sock, KEEPALIVE_SECONDS)
+            self._reactor.add(Connection(sock, session) if tls is None else TlsConnection(sock, session))  # type: ignore[arg-type]
+            session.link.opened()
+        self._reactor.finish_turn()
+
+
+def _reset_on_close(sock: socket.socket, *, is_wanted: bool) -> None:
+    """An orderly close acknowledges a pop. So a link is reset unless its client has closed in order.
+
+    The kernel does that even if this process is killed.
+    """
+    with suppress(OSError):
+        sock.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", is_wanted, 0))

@@ -1,0 +1,70 @@
+# The C types of `plain/pipelines.py`.
+
+cimport cython
+
+cdef unsigned char _LF, _MINUS, _ZERO, _NINE
+cdef unsigned char _BULK, _VERBATIM, _ARRAY, _SET, _PUSH, _MAP, _ATTRIBUTES, _HANDED_BACK
+cdef long long _MAX_LENGTH
+cdef Py_ssize_t MAX_REQUESTS, MAX_REQUEST_BYTES
+
+
+@cython.final
+cdef class Framer:
+    cdef long long missing, _number, _bulk_left
+    cdef bint is_handed_back
+    cdef unsigned char _kind
+
+    @cython.locals(size=Py_ssize_t, step=Py_ssize_t, byte=cython.uchar)
+    cdef Py_ssize_t find_end(self, bytes data, Py_ssize_t at) except -2
+
+    @cython.locals(kind=cython.uchar)
+    cdef void _end_line(self) noexcept
+
+
+@cython.locals(framer=Framer, end=Py_ssize_t)
+cpdef list split_values(bytes data, Py_ssize_t at=*)
+
+
+@cython.final
+cdef class Request:
+    cdef public ClientPipeline client
+    cdef public LinkPipeline link
+    cdef public object errand
+    cdef public bytes data, reply
+    cdef public int slot
+    cdef public Py_ssize_t count
+    cdef public bint may_write
+
+
+cdef class ClientPipeline:
+    cdef public object session, requests
+    cdef public Py_ssize_t request_bytes, in_flight
+    cdef public bint is_paused
+    cdef public set written
+    cdef public dict links
+    cdef public int home_slot
+
+    cpdef bint is_full(self) except -1
+    cpdef add(self, Request request)
+
+    @cython.locals(request=Request, has_called=bint)
+    cpdef bint pass_replies(self) except -1
+
+
+cdef class LinkPipeline:
+    cdef public object session, requests, reign
+    cdef public bint was_used
+    cdef list _outgoing, _pieces
+    cdef Framer _framer
+    cdef bint _is_asked
+
+    cpdef send(self, Request request)
+
+    @cython.locals(out=list)
+    cpdef write(self, bytes data)
+
+    @cython.locals(framer=Framer, pieces=list, at=Py_ssize_t, end=Py_ssize_t, has_called=bint, request=Request)
+    cpdef bint receive(self, bytes data) except -1
+
+    @cython.locals(client=ClientPipeline)
+    cdef bint _answer(self, Request request, bytes reply) except -1

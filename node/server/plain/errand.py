@@ -1,0 +1,58 @@
+"""What an entry does for one command, if that is more than to pass on one request and its reply."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from typing import TYPE_CHECKING
+
+from shoal.lazy_dataclasses import dataclass
+from shoal.node.implementation import IS_COMPILED
+from shoal.node.server.plain.link_pool import LinkSet
+
+if IS_COMPILED and not TYPE_CHECKING:
+    from shoal.node.server.native.pipelines import ClientPipeline, LinkPipeline, Request, split_values
+else:
+    from shoal.node.server.plain.pipelines import ClientPipeline, LinkPipeline, Request, split_values
+
+__all__ = [
+    "ClientPipeline",
+    "Errand",
+    "LinkPipeline",
+    "Merge",
+    "PartlyDone",
+    "Request",
+    "Timeout",
+    "split_values",
+]
+
+Merge = Callable[[list[bytes]], bytes]
+"""Makes the client's reply from those of the requests."""
+
+
+class PartlyDone(Exception):  # noqa: N818
+    """Some parts of a write have run and others have failed, so that any reply would be wrong."""
+
+
+@dataclass(frozen=True, slots=True)
+class Timeout:
+    """That of a blocking command. It also runs while the command waits for a primary."""
+
+    ends_ms: int | None
+    with_rest: Callable[[int], bytes]
+    """The command with this many milliseconds as its timeout."""
+
+
+@dataclass(slots=True, eq=False)
+class Errand:
+    requests: list[Request]
+    merge: Merge = b"".join
+    links: LinkSet | None = None
+    """By default, those that the client's other commands take."""
+    scripts: Sequence[bytes] = ()
+    """The digests of the scripts that it calls."""
+    timeout: Timeout | None = None
+    fallback: bytes | None = None
+    """If set, a request is of no use on any other link, and gets this reply if it comes back."""
+    is_pushed: bool = False
+    """Whether CLIENT REPLY does not suppress its reply."""
+    is_silent: bool = False

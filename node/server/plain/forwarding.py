@@ -1,0 +1,60 @@
+"""What the plain clients of a node have in common: routes, links, scripts and a timer."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Protocol, cast
+
+from shoal.node.server.acl.users import User
+from shoal.node.server.clients.blocked_clients import BlockedClients
+from shoal.node.server.jobs.schedule import NEVER, NOW
+from shoal.node.server.plain.known_scripts import KnownScripts
+from shoal.node.server.plain.link_pool import LinkPool
+from shoal.node.server.plain.routes import Routes
+from shoal.node.server.state.context import ServerContext
+
+
+class _Pausable(Protocol):
+    def pause(self) -> None: ...
+
+
+class Forwarding:
+    def __init__(self, context: ServerContext, blocked: BlockedClients, default_user: User) -> None:
+        self.context, self.blocked = context, blocked
+        self.routes, self.pool = Routes(context), LinkPool(context, default_user)
+        self.scripts = KnownScripts()
+        self.route_watchers: dict[Callable[[], None], None] = {}
+        self.retry_ms = NEVER
+        self._retries: dict[Callable[[], None], int] = {}
+        self._members: list[tuple[object, bool, bool]] = []
+
+    def follow_cluster(self) -> None:
+        """Call this after each change of the topology, and on each tick."""
+        cluster = self.context.cluster
+        nodes = () if cluster is None else cluster.view.nodes.values()
+        members: list[tuple[object, bool, bool]] = [
+            (node, node.is_primary, node.is_failing) for node in nodes
+        ]
+        if members != self._members:
+            self._members = members
+            self.pool.follow_cluster()
+        if self.routes.update():
+            for request in [request for link in self.pool.links for request in link.requests]:
+                if request.client is not None:
+                    cast(_Pausable, request.client).pause()
+            for retry in self._retries:
+                self.retry_at(NOW, retry)
+            for watcher in list(self.route_watchers):
+                watcher()
+        self.pool.sweep()
+
+    def retry_at(self, due_ms: int, retry: Callable[[], None]) -> None:
+        self._retries[retry] = due_ms
+        self.retry_ms = min(self.retry_ms, due_ms)
+
+    def retry_due(self) -> None:
+        now_ms = self.context.keyspace.steady_ms
+        for retry in [retry for retry, due_ms in self._retries.items() if due_ms <= now_ms]:
+            del self._retries[retry]
+            retry()
+        self.retry_ms = min(self._retries.values(), default=NEVER)

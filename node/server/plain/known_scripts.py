@@ -1,0 +1,59 @@
+"""Lets EVALSHA find its script on whichever primary it reaches.
+
+How it arises: a client sends a script once, and then only its digest. That may go to another shard, or to the
+next primary.
+Why it matters: a client expects NOSCRIPT only after it has reconnected. ioredis does not recover from it in a
+transaction.
+The rule: the entry remembers the scripts that pass through it, and loads one before a link's first EVALSHA.
+"""
+
+from __future__ import annotations
+
+from collections import OrderedDict
+from collections.abc import Iterable
+from hashlib import sha1
+
+from shoal.node.resp.parser import Arguments
+from shoal.node.server.plain.link import Link
+from shoal.node.server.scripting.script_cache import KEPT_FROM_EVAL
+
+
+class KnownScripts:
+    """It keeps what `ScriptCache` would."""
+
+    def __init__(self) -> None:
+        self._loaded: dict[bytes, bytes] = {}
+        self._from_eval: OrderedDict[bytes, bytes] = OrderedDict()
+
+    def note(self, name: str, argv: Arguments) -> list[bytes]:
+        """Learn from a command. Returns the digests of the scripts that it needs."""
+        if name in ("EVALSHA", "EVALSHA_RO"):
+            return [bytes(argv[1]).lower()]
+        if name == "SCRIPT|LOAD":
+            self._loaded[_digest_of(argv[2])] = argv[2]
+        elif name in ("EVAL", "EVAL_RO"):
+            digest = _digest_of(argv[1])
+            self._from_eval[digest] = argv[1]
+            self._from_eval.move_to_end(digest)
+            if len(self._from_eval) > KEPT_FROM_EVAL:
+                self._from_eval.popitem(last=False)
+        return []
+
+    def provide(self, link: Link, digests: Iterable[bytes]) -> None:
+        for digest in digests:
+            if digest in self._from_eval:
+                self._from_eval.move_to_end(digest)
+            body = self._loaded.get(digest) or self._from_eval.get(digest)
+            if body is not None and digest not in link.scripts:
+                link.scripts.add(digest)
+                link.send_aside(b"SCRIPT", b"LOAD", body)
+
+    def flush(self, links: Iterable[Link]) -> None:
+        self._loaded.clear()
+        self._from_eval.clear()
+        for link in links:
+            link.scripts.clear()
+
+
+def _digest_of(body: bytes) -> bytes:
+    return sha1(body).hexdigest().encode()

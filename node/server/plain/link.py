@@ -1,0 +1,204 @@
+"""A link: the connection on which an entry sends commands to one primary."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator
+from typing import TYPE_CHECKING, NamedTuple, Protocol, cast
+
+from shoal.cluster.state.view import Node
+from shoal.lazy_dataclasses import dataclass
+from shoal.node.implementation import IS_COMPILED
+from shoal.node.resp.replies import Reply
+from shoal.node.resp.writer import encode_command, encode_commands
+from shoal.node.server.acl.users import User
+from shoal.node.server.clients.handing_back import FENCE, HANDED_BACK
+from shoal.node.server.cluster.migration.peer_links import own_credentials, printable
+from shoal.node.server.cluster.shard_queries.gathering import address_of
+from shoal.node.server.state.context import ServerContext
+from shoal.node.server.state.effects import ClosePlainLink
+from shoal.node.server.state.session import Session
+
+if IS_COMPILED and not TYPE_CHECKING:
+    from shoal.node.server.native.pipelines import LinkPipeline, Request
+else:
+    from shoal.node.server.plain.pipelines import LinkPipeline, Request
+
+_FENCE = encode_command((FENCE,))
+_PASSING = (b"TRYAGAIN ", b"LOADING ", b"BUSY ", b"ERR This instance has cluster support disabled")
+"""Refusals of a greeting that waiting may cure. A node has no cluster until it has loaded its files."""
+
+
+class Identity(NamedTuple):
+    """All that a primary needs to know of a client. Those with the same identity can share a link."""
+
+    database: int
+    resp: int
+    no_touch: bool
+    user: tuple[bytes, ...]
+    """The name and the rules."""
+
+
+@dataclass(slots=True, eq=False)
+class Reign:
+    """The time in which one process is a primary. A write of an earlier reign may have been lost."""
+
+    node: Node
+    run_id: bytes
+    is_over: bool = False
+
+
+class Refusal(NamedTuple):
+    """Why a request has not run, and where it might."""
+
+    error: bytes
+    node: Node | None = None
+    is_final: bool = False
+
+
+class Sender(Protocol):
+    """What a link tells the client of a request that it will not answer."""
+
+    def take_back(self, request: Request, refusal: Refusal) -> None: ...
+
+    def lose_track(self, reason: str) -> None: ...
+
+
+class LinkSession(Session):
+    """Makes the runtime treat a link like a client: it sends `out`, and passes the input to `link`."""
+
+    __slots__ = ()
+
+    def __init__(self, context: ServerContext, default_user: User) -> None:
+        super().__init__(context.keyspace, context.rng, context.encoding_limits, default_user)
+        self.id = context.new_session_id()
+        self.authenticated = self.skips_confirmation = True
+        self.parser.restrict(False)
+
+    def send_bytes(self, data: bytes) -> None:
+        """No command runs in this session, so nothing is pushed to it."""
+
+    def close_after_reply(self) -> None:
+        """See `send_bytes`."""
+
+    def limit_input(self) -> None:
+        """Its input is not parsed."""
+
+    def begin_suspension(self) -> None:
+        """See `send_bytes`."""
+
+    def end_suspension(self, reply: Reply) -> None:
+        """See `send_bytes`."""
+
+
+class Link(LinkPipeline):
+    """No request leaves before the greeting is accepted. Another server would run it as the nodes' user."""
+
+    def __init__(
+        self,
+        context: ServerContext,
+        session: LinkSession,
+        node: Node,
+        identity: Identity,
+        reign_of: Callable[[Node, bytes], Reign],
+    ) -> None:
+        super().__init__(session, context.outgoing)
+        self._context, self.node, self._identity, self._reign_of = context, node, identity, reign_of
+        session.link = self
+        self.is_closed = False
+        self.scripts: set[bytes] = set()
+        """The digests of those that were loaded through this link."""
+        self.on_push: Callable[[Link, bytes], None] = lambda link, data: None
+        self.on_close: Callable[[Link], None] = lambda link: None
+        self._awaits_login = False
+
+    def send_aside(self, *command: bytes) -> None:
+        """Send a command whose reply nobody needs."""
+        if not self.is_closed:
+            self.send(Request(encode_command(command), 0, False))
+
+    def send_unanswered(self, *command: bytes) -> None:
+        """Send a command that has only pushes for a reply. The link must have been accepted."""
+        if not self.is_closed:
+            self.write(encode_command(command))
+
+    def opened(self) -> None:
+        database, resp, no_touch, user = self._identity
+        access = b"NO-TOUCH" if no_touch else b"TOUCH"
+        commands = [[b"PLAIN-LINK", self.node.id.encode(), b"%d" % database, b"%d" % resp, access, *user]]
+        if credentials := own_credentials(self._context.config):
+            commands.insert(0, [b"AUTH", *credentials])
+        self._awaits_login = bool(credentials)
+        self.write(encode_commands(commands))
+
+    def received_other(self, data: bytes, is_handed_back: bool) -> None:
+        if self.is_closed:
+            return
+        if self.reign is None:
+            self._read_greeting(data)
+        elif is_handed_back:
+            self._fence(data)
+        elif data.startswith(b">"):
+            self.on_push(self, data)
+        else:
+            self.close("it has sent a reply too many")
+
+    def _read_greeting(self, reply: bytes) -> None:
+        was_login, self._awaits_login = self._awaits_login, False
+        if reply.startswith(b"-") and not (was_login and b"without any password" in reply):
+            self._end(self._explain(reply[1:]))
+        elif not was_login:
+            self.reign = self._reign_of(self.node, reply)
+            for request in self.requests:
+                self.write(request.data)
+
+    def _explain(self, error: bytes) -> Refusal:
+        """The client must not take the error for one about itself."""
+        if error.startswith(_PASSING):
+            return self._unreachable(printable(error))
+        if error.startswith(b"ERR unknown command"):
+            problem = "runs a server that cannot serve a plain port"
+        elif error.startswith((b"NOAUTH ", b"NOPERM ", b"WRONGPASS ")):
+            problem = f"refuses this node's masteruser and masterauth: {printable(error)}"
+        else:
+            problem = f"refuses this node's link: {printable(error)}"
+        return Refusal(f"ERR {address_of(self.node)} {problem}".encode(), is_final=True)
+
+    def _unreachable(self, reason: str) -> Refusal:
+        return Refusal(f"CLUSTERDOWN {address_of(self.node)} is unreachable: {reason}".encode())
+
+    def _fence(self, replies: bytes) -> None:
+        """The first request has not run, and the other node skips those behind it."""
+        node_id, _, error = replies.splitlines()[-1].removeprefix(HANDED_BACK).partition(b" ")
+        assert self._context.cluster is not None
+        node = self._context.cluster.view.nodes.get(node_id.decode("latin-1"))
+        self.write(_FENCE)
+        self.scripts.clear()
+        refusal = Refusal(error, node)
+        for request in self._take_requests():
+            cast(Sender, request.client).take_back(request, refusal)
+            refusal = Refusal(error)
+
+    def _take_requests(self) -> Iterator[Request]:
+        """Those that a client still waits for. It may end because of an earlier one."""
+        requests = list(self.requests)
+        self.requests.clear()
+        return (request for request in requests if request.client is not None)
+
+    def close(self, reason: str, *, in_order: bool = False) -> None:
+        """`in_order` tells the other node that the client has received all replies. See `pop_log.py`."""
+        if self.is_closed:
+            return
+        if self.reign is not None:
+            for request in list(self.requests):
+                if request.may_write and request.client is not None:
+                    cast(Sender, request.client).lose_track(f"{address_of(self.node)}: {reason}")
+        self._end(self._unreachable(reason), in_order=in_order)
+
+    def _end(self, refusal: Refusal, *, in_order: bool = False) -> None:
+        if self.is_closed:
+            return
+        self.is_closed = True
+        self._context.effects.append(ClosePlainLink(self.session, in_order))
+        self.on_close(self)
+        for request in self._take_requests():
+            cast(Sender, request.client).take_back(request, refusal)

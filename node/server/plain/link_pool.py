@@ -1,0 +1,88 @@
+"""Opens, shares and closes the links of an entry."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from functools import partial
+
+from shoal.cluster.state.view import Node
+from shoal.node.server.acl.users import User
+from shoal.node.server.cluster.migration.peer_links import client_address_of
+from shoal.node.server.plain.link import Identity, Link, LinkSession, Reign
+from shoal.node.server.state.context import ServerContext
+from shoal.node.server.state.effects import OpenPlainLink
+
+IDLE_MS = 60_000
+"""A shared link that nobody has used for this long is closed, at most as long again later."""
+
+
+class LinkSet:
+    """At most one link to each primary, all with one identity."""
+
+    def __init__(self, identity: Identity, *, is_shared: bool = False) -> None:
+        self.identity, self.is_shared = identity, is_shared
+        self.by_node: dict[Node, Link] = {}
+        self.on_push: Callable[[Link, bytes], None] = lambda link, data: None
+        self.on_close: Callable[[Link], None] = lambda link: None
+
+
+class LinkPool:
+    def __init__(self, context: ServerContext, default_user: User) -> None:
+        self._context, self._default_user = context, default_user
+        self.links: dict[Link, LinkSet] = {}
+        self._shared: dict[Identity, LinkSet] = {}
+        self._reigns: dict[Node, Reign] = {}
+        self._next_sweep_ms = 0
+
+    def shared(self, identity: Identity) -> LinkSet:
+        if identity not in self._shared:
+            self._shared[identity] = LinkSet(identity, is_shared=True)
+        return self._shared[identity]
+
+    def link_to(self, node: Node, links: LinkSet) -> Link:
+        if (link := links.by_node.get(node)) is None:
+            context = self._context
+            session = LinkSession(context, self._default_user)
+            link = links.by_node[node] = Link(context, session, node, links.identity, self._reign_of)
+            link.on_push, link.on_close = links.on_push, partial(self._forget, links)
+            self.links[link] = links
+            context.effects.append(OpenPlainLink(session, *client_address_of(node, context.config)))
+        return link
+
+    def _forget(self, links: LinkSet, link: Link) -> None:
+        del self.links[link], links.by_node[link.node]
+        links.on_close(link)
+
+    def _reign_of(self, node: Node, run_id: bytes) -> Reign:
+        reign = self._reigns.get(node)
+        if reign is None or reign.run_id != run_id:
+            if reign is not None:
+                reign.is_over = True
+            reign = self._reigns[node] = Reign(node, run_id)
+        return reign
+
+    def follow_cluster(self) -> None:
+        """A primary that has only stepped down keeps its links, because it still has to answer them."""
+        cluster = self._context.cluster
+        if cluster is None:
+            return
+        nodes = cluster.view.nodes
+        for node in [node for node in self._reigns if not node.is_primary or nodes.get(node.id) is not node]:
+            self._reigns.pop(node).is_over = True
+        gone = {node for node in {link.node for link in self.links} if nodes.get(node.id) is not node}
+        for link in list(self.links):
+            if link.node.is_failing or link.node in gone:
+                link.close("it has failed" if link.node.is_failing else "it has left the cluster")
+            elif isinstance(link.reign, Reign) and link.reign.is_over and link.node.is_primary:
+                link.reign = self._reign_of(link.node, link.reign.run_id)
+
+    def sweep(self) -> None:
+        now_ms = self._context.keyspace.steady_ms
+        if now_ms < self._next_sweep_ms:
+            return
+        self._next_sweep_ms = now_ms + IDLE_MS
+        for link, links in list(self.links.items()):
+            if links.is_shared and not (link.was_used or link.requests):
+                link.close("it is idle", in_order=True)
+            link.was_used = False
+        self._shared = {identity: links for identity, links in self._shared.items() if links.by_node}

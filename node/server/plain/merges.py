@@ -1,0 +1,65 @@
+"""Ways to make one reply out of several. The replies are bytes, in the client's protocol."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from random import Random
+
+from shoal.node.server.plain.errand import Merge, PartlyDone, split_values
+
+_NULLS = (b"$-1\r\n", b"_\r\n")
+
+
+def is_error(reply: bytes) -> bool:
+    return reply.startswith(b"-")
+
+
+def elements(array: bytes) -> list[bytes]:
+    return split_values(array, array.index(b"\n") + 1)
+
+
+def array(values: list[bytes]) -> bytes:
+    return b"".join([b"*%d\r\n" % len(values), *values])
+
+
+def unless_failed(merge: Merge, *, is_write: bool) -> Merge:
+    """An error would say that a write has done nothing. So it is the reply only if all parts have failed."""
+
+    def checked(replies: list[bytes]) -> bytes:
+        errors = list(filter(is_error, replies))
+        if is_write and 0 < len(errors) < len(replies):
+            raise PartlyDone(errors[0][1:-2].decode("utf-8", "replace"))
+        return errors[0] if errors else merge(replies)
+
+    return checked
+
+
+def first(replies: list[bytes]) -> bytes:
+    return replies[0]
+
+
+def _integers(combine: Callable[[list[int]], int]) -> Merge:
+    return lambda replies: b":%d\r\n" % combine([int(reply[1:]) for reply in replies])
+
+
+total, least = _integers(sum), _integers(min)
+
+
+def least_of_each(replies: list[bytes]) -> bytes:
+    return array([least(list(column)) for column in zip(*map(elements, replies), strict=True)])
+
+
+def union(replies: list[bytes]) -> bytes:
+    """A key that is moving may be in two."""
+    if len(replies) == 1:
+        return replies[0]
+    return array(list({element: None for reply in replies for element in elements(reply)}))
+
+
+def any_value(rng: Random, replies: list[bytes]) -> bytes:
+    return rng.choice([reply for reply in replies if reply not in _NULLS] or replies)
+
+
+def best(replies: list[bytes]) -> bytes:
+    """For a kill: success, or else why the shard with the script has refused."""
+    return min(replies, key=lambda reply: (is_error(reply), reply.startswith(b"-NOTBUSY")))

@@ -1,0 +1,262 @@
+"""Takes the place of the `Dispatcher` for the clients of a plain port.
+
+It checks what depends on the client: its login, its permissions and its state. The gates that depend on a
+server are those of the primary that runs the command.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from functools import partial
+from typing import cast
+
+from shoal.cluster.slots import SLOT_COUNT
+from shoal.node.commands.options import parse_cursor
+from shoal.node.commands.spec import Flag
+from shoal.node.resp.parser import Arguments
+from shoal.node.resp.replies import CommandError
+from shoal.node.resp.writer import encode, encode_command
+from shoal.node.server.clients.access import AccessControl
+from shoal.node.server.clients.blocked_clients import BlockedClients
+from shoal.node.server.clients.pubsub import PubSub, check_runs_while_subscribed
+from shoal.node.server.config.config import DIRECTIVES
+from shoal.node.server.dispatch import Dispatcher
+from shoal.node.server.gate_checks import LOGINS, GateChecks
+from shoal.node.server.plain import destinations, merges, transactions, waiting
+from shoal.node.server.plain.client import PlainClient
+from shoal.node.server.plain.destinations import FOR_ALL_SHARDS, FOR_THE_DATABASE, FUNCTION_WRITES
+from shoal.node.server.plain.errand import Errand, Merge, Request
+from shoal.node.server.plain.forwarding import Forwarding
+from shoal.node.server.plain.splitting import Parts, parts_of
+from shoal.node.server.plain.subscriber import Subscriber
+from shoal.node.server.runner import CommandRunner
+from shoal.node.server.state.client_state import Kind
+from shoal.node.server.state.command_entry import ANY_SLOT, RUN_INSIDE_MULTI, SUBSCRIPTIONS, CommandEntry
+from shoal.node.server.state.context import ServerContext
+from shoal.node.server.state.session import Session
+from shoal.node.server.writes.pop_log import POPS
+
+_Way = Callable[[PlainClient, CommandEntry, Arguments], None]
+_KINDS = {kind.value.upper().decode(): kind for kind in Kind}
+
+
+class PlainPort:
+    def __init__(
+        self,
+        context: ServerContext,
+        dispatcher: Dispatcher,
+        checks: GateChecks,
+        runner: CommandRunner,
+        acl: AccessControl,
+        blocked: BlockedClients,
+        pubsub: PubSub,
+    ) -> None:
+        self._context, self._dispatcher, self._checks = context, dispatcher, checks
+        self._runner, self._acl = runner, acl
+        self.pubsub = pubsub
+        """Has the clients' subscriptions. Their messages come over links, so nothing is published here."""
+        self.forwarding = Forwarding(context, blocked, acl.default)
+        self.forwarding.follow_cluster()
+        self.is_simple = destinations.is_simple
+        self._subscribers: dict[PlainClient, Subscriber] = {}
+        self._ways: dict[CommandEntry, _Way] = {}
+
+    def admit(self, session: Session) -> None:
+        client = session.forwarding = PlainClient(self.forwarding, session)
+        client.on_end = partial(self._end_subscriptions, client)
+        session.divert, session.skips_confirmation = self.execute, True
+
+    def execute(self, session: Session, argv: Arguments) -> None:
+        client = cast(PlainClient, session.forwarding)
+        entry = self._dispatcher.table.look_up(argv)
+        is_alone = entry is None or not self._may_overlap(session, entry, argv)
+        identity = client.new_identity()
+        if client.requests and (is_alone or identity is not None or client.is_full()):
+            client.pause(argv)
+            return
+        if identity is not None:
+            client.adopt(identity)
+        if entry is None:
+            self._dispatcher.execute_here(session, argv)  # reports the error
+            return
+        try:
+            self._dispatcher.table.find(argv)
+        except CommandError as error:
+            self._refuse(client, None, argv, error)
+            return
+        try:
+            self._check_and_start(client, entry, argv)
+        except CommandError as error:
+            self._refuse(client, entry, argv, error)
+        if is_alone:
+            client.pause()
+        client.publish_state()
+
+    def _may_overlap(self, session: Session, entry: CommandEntry, argv: Arguments) -> bool:
+        """Whether a command may start before the earlier ones are answered, and later ones before it is."""
+        if session.transaction is not None and entry.spec.name not in RUN_INSIDE_MULTI:
+            return True
+        if entry.spec.name in ("WATCH", "EXEC", *SUBSCRIPTIONS) or self._is_remembered_pop(entry):
+            return False
+        if entry.flag_bits & Flag.BLOCKING or destinations.needs_own_link(entry):
+            return False
+        if entry.script_at and len(argv) > 2 and argv[2] == b"0":
+            return bool(session.db.index)
+        return entry.names_keys or (entry.spec.name == "PUBLISH" and bool(session.db.index))
+
+    def _is_remembered_pop(self, entry: CommandEntry) -> bool:
+        return self._context.config.at_least_once_pops and entry.spec.name in POPS
+
+    def _refuse(
+        self, client: PlainClient, entry: CommandEntry | None, argv: Arguments, error: CommandError
+    ) -> None:
+        was_queuing = client.session.transaction is not None
+        client.answer(encode(self._dispatcher.refuse(client.session, entry, argv, error), 2))
+        if was_queuing and client.session.transaction is None:
+            transactions.unwatch(client)
+
+    def _check_and_start(self, client: PlainClient, entry: CommandEntry, argv: Arguments) -> None:
+        session, name = client.session, entry.spec.name
+        if session.must_authenticate and not entry.flag_bits & Flag.NO_AUTH:
+            raise CommandError("NOAUTH Authentication required.")
+        if session.transaction is not None and entry.flag_bits & Flag.NO_MULTI:
+            raise CommandError("ERR Command not allowed inside a transaction")
+        is_login = name in LOGINS and self._context.gates.records_due_ms
+        if is_login and self._checks.hold_for_records(session, entry, argv, 0):
+            return
+        if session.restricted:
+            self._acl.check(session, entry.spec, argv)
+        if session.subscriptions is not None and session.resp == 2:
+            check_runs_while_subscribed(entry.spec)
+        session.last_entry = entry
+        if entry not in self._ways:
+            self._ways[entry] = self._way_of(entry)
+        if session.transaction is not None and name not in RUN_INSIDE_MULTI:
+            self._queue(client, entry, argv)
+        else:
+            self._ways[entry](client, entry, argv)
+
+    def _way_of(self, entry: CommandEntry) -> _Way:
+        name = entry.spec.name
+        by_name: dict[str, _Way] = {
+            "WATCH": transactions.watch,
+            "EXEC": transactions.execute,
+            "WAIT": waiting.wait_for_copies,
+            "WAITAOF": waiting.wait_for_copies,
+            "SCAN": _scan,
+            "CONFIG|SET": self._set_directives,
+            **dict.fromkeys(SUBSCRIPTIONS, self._change_subscriptions),
+            **dict.fromkeys(FOR_THE_DATABASE, self._ask_database),
+        }
+        if name in by_name:
+            return by_name[name]
+        if destinations.refusal_of(entry) is not None:
+            return _refuse_always
+        if name in FOR_ALL_SHARDS:
+            return self._tell_all_shards
+        return self._run_here if destinations.runs_on_entry(entry) else self._forward
+
+    # --- on the entry ------------------------------------------------------------------------------
+
+    def _run_here(self, client: PlainClient, entry: CommandEntry, argv: Arguments) -> None:
+        session, runner, name = client.session, self._runner, entry.spec.name
+        if name in ("UNWATCH", "RESET") or (name == "DISCARD" and session.transaction is not None):
+            transactions.unwatch(client)
+        if name == "RESET":
+            self._end_subscriptions(client)
+        reply = runner.run(session, entry, argv)
+        if session.blocked is not None:
+            session.blocked.argv = argv
+        runner.finish(session, entry, argv, reply)
+        if name in ("SELECT", "HELLO"):  # the session reports all other changes
+            client.session_changed()
+
+    def _queue(self, client: PlainClient, entry: CommandEntry, argv: Arguments) -> None:
+        name, way = entry.spec.name, self._ways[entry]
+        if way is _refuse_always:
+            way(client, entry, argv)
+        is_for_database = name in FOR_THE_DATABASE or name in ("SCAN", "WAIT", "WAITAOF")
+        is_for_one_shard = way == self._forward or (is_for_database and client.home_slot >= 0)
+        if not (is_for_one_shard or name in destinations.ALSO_IN_TRANSACTIONS):
+            raise CommandError(f"ERR '{entry.spec.full_name}' cannot run in a transaction on the plain port")
+        line = [b"PLAIN-SCAN", *argv[1:]] if name == "SCAN" else argv
+        client.answer(encode(self._dispatcher.queue(client.session, entry, line, entry.flag_bits), 2))
+
+    def _change_subscriptions(self, client: PlainClient, entry: CommandEntry, argv: Arguments) -> None:
+        if client not in self._subscribers:
+            self._subscribers[client] = Subscriber(client, self.pubsub)
+        subscriber, name = self._subscribers[client], entry.spec.name.removesuffix("SUBSCRIBE")
+        change = subscriber.unsubscribe if name.endswith("UN") else subscriber.subscribe
+        change(_KINDS[name.removesuffix("UN")], argv[1:])
+
+    def _end_subscriptions(self, client: PlainClient) -> None:
+        if (subscriber := self._subscribers.pop(client, None)) is not None:
+            subscriber.end()
+
+    # --- on the primaries --------------------------------------------------------------------------
+
+    def _forward(self, client: PlainClient, entry: CommandEntry, argv: Arguments) -> None:
+        parts = Parts({client.home_slot: argv}) if client.home_slot >= 0 else parts_of(entry, argv)
+        requests = [
+            Request(
+                encode_command(part), client.nearest_slot if slot == ANY_SLOT else slot, _may_write(entry)
+            )
+            for slot, part in parts.by_slot.items()
+        ]
+        errand = Errand(requests, parts.merge, scripts=self.forwarding.scripts.note(entry.spec.name, argv))
+        errand.timeout = waiting.timeout_for(client.session, entry, argv)
+        if self._is_remembered_pop(entry):  # the next command on the same link acknowledges it
+            client.usual = client.own
+        may_block = errand.timeout is not None or (entry.spec.plug_in and entry.flag_bits & Flag.BLOCKING)
+        if may_block or destinations.needs_own_link(entry):
+            errand.links = client.own
+        client.start(errand)
+
+    def _ask_database(self, client: PlainClient, entry: CommandEntry, argv: Arguments) -> None:
+        name = entry.spec.name
+        merge = (
+            partial(merges.any_value, self._context.rng) if name == "RANDOMKEY" else FOR_THE_DATABASE[name]
+        )
+        if merge is not merges.best:
+            merge = merges.unless_failed(merge, is_write=entry.is_write)
+        self.forwarding.scripts.note(name, argv)
+        _send_to_each(client, client.slot_of_each_shard, entry, argv, merge)
+
+    def _tell_all_shards(self, client: PlainClient, entry: CommandEntry, argv: Arguments) -> None:
+        forwarding, slots = self.forwarding, self.forwarding.routes.slot_of_each_shard
+        if entry.spec.name == "SCRIPT|FLUSH":
+            forwarding.scripts.flush(forwarding.pool.links)
+        if entry.spec.name in FUNCTION_WRITES and self._context.gates.shares_state:
+            slots = [client.nearest_slot]
+        _send_to_each(client, slots, entry, argv, merges.unless_failed(merges.first, is_write=entry.is_write))
+
+    def _set_directives(self, client: PlainClient, entry: CommandEntry, argv: Arguments) -> None:
+        for name in argv[2::2]:
+            directive = DIRECTIVES.get(name.decode("latin-1").lower())
+            if directive is not None and directive.mutable and not directive.shareable:
+                raise CommandError(
+                    f"ERR '{directive.name}' belongs to one node. Set it on that node's usual port."
+                )
+        way = self._run_here if self._context.gates.shares_state else self._tell_all_shards
+        way(client, entry, argv)
+
+
+def _may_write(entry: CommandEntry) -> bool:
+    """Whether it must not run twice."""
+    return entry.is_write or (bool(entry.flag_bits & Flag.ADMIN) and entry.spec.name != "CONFIG|GET")
+
+
+def _send_to_each(
+    client: PlainClient, slots: list[int], entry: CommandEntry, argv: Arguments, merge: Merge
+) -> None:
+    data, links = encode_command(argv), client.own if destinations.needs_own_link(entry) else None
+    client.start(Errand([Request(data, slot, _may_write(entry)) for slot in slots], merge, links))
+
+
+def _scan(client: PlainClient, entry: CommandEntry, argv: Arguments) -> None:
+    slot = client.home_slot if client.home_slot >= 0 else parse_cursor(argv[1]) % SLOT_COUNT
+    client.start(Errand([Request(encode_command([b"PLAIN-SCAN", *argv[1:]]), slot, False)]))
+
+
+def _refuse_always(client: PlainClient, entry: CommandEntry, argv: Arguments) -> None:
+    raise CommandError(cast(str, destinations.refusal_of(entry)))

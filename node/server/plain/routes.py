@@ -1,0 +1,46 @@
+"""Which primary an entry asks for a slot. The primary decides by itself whether it is the right one."""
+
+from __future__ import annotations
+
+from shoal.cluster.slot_sets import ranges_of
+from shoal.cluster.slots import SLOT_COUNT
+from shoal.cluster.state.view import Node
+from shoal.node.server.state.context import ServerContext
+
+
+def _first_slot(node: Node) -> int:
+    return (node.slot_bits & -node.slot_bits).bit_length() - 1
+
+
+class Routes:
+    """A copy of the view, so that routes change only in `update`, and not between any two commands."""
+
+    def __init__(self, context: ServerContext) -> None:
+        self._context = context
+        self.owners: list[Node | None] = [None] * SLOT_COUNT
+        """None if the slot has no working primary. The compiled loop holds this very list."""
+        self.slot_of_each_shard = [0]
+        """Also of those that have failed, because a command for all shards must not leave them out."""
+        self.nearest_slot = 0
+        """For a command that any shard can run: one of this node's shard, if that works."""
+        self._primaries: list[tuple[Node, int, bool]] = []
+
+    def update(self) -> bool:
+        """Returns whether any route has changed."""
+        cluster = self._context.cluster
+        if cluster is None or self._context.gates.awaits_records:  # its clients' users may have been deleted
+            return False
+        nodes = [node for node in cluster.view.nodes.values() if node.owns_slots]
+        own = cluster.view.myself.shard_primary
+        nearest = min(nodes, key=lambda node: (node.is_failing, node is not own), default=None)
+        self.nearest_slot = 0 if nearest is None else _first_slot(nearest)
+        primaries = [(node, node.slot_bits, node.is_failing) for node in nodes]
+        if primaries == self._primaries:
+            return False
+        self._primaries = primaries
+        self.slot_of_each_shard = sorted(map(_first_slot, nodes)) or [0]
+        self.owners[:] = [None] * SLOT_COUNT
+        for node in nodes:
+            for first, last in () if node.is_failing else ranges_of(node.slot_bits):
+                self.owners[first : last + 1] = [node] * (last + 1 - first)
+        return True

@@ -1,0 +1,56 @@
+"""Finds where a command with keys goes, and splits MGET and its kin into one command for each slot."""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from functools import partial
+from typing import NamedTuple
+
+from shoal.cluster.slots import key_slot
+from shoal.node.resp.parser import Arguments
+from shoal.node.resp.replies import CommandError
+from shoal.node.server.plain import merges
+from shoal.node.server.plain.errand import Merge
+from shoal.node.server.state.command_entry import ANY_SLOT, SEVERAL_SLOTS, CommandEntry
+
+CROSS_SLOT = (
+    "CROSSSLOT Keys in request don't hash to the same slot. Database 0 is spread over all shards: use a hash"
+    " tag, or a database above 0 with cluster-whole-databases yes"
+)
+_MERGES = {"response_policy:agg_sum": merges.total, "response_policy:all_succeeded": merges.first}
+
+
+class Parts(NamedTuple):
+    by_slot: dict[int, Arguments]
+    """ANY_SLOT for a command without keys."""
+    merge: Merge = merges.first
+
+
+def parts_of(entry: CommandEntry, argv: Arguments) -> Parts:
+    """Raises CommandError if the command has to be atomic across slots."""
+    slot = entry.slot(argv) if entry.names_keys else ANY_SLOT
+    if slot != SEVERAL_SLOTS:
+        return Parts({slot: argv})
+    keys = entry.key_slice
+    if keys is None or not (
+        "request_policy:multi_shard" in entry.spec.tips or entry.spec.name == "JSON.MGET"
+    ):
+        raise CommandError(CROSS_SLOT)
+    start, end, step = keys.indices(len(argv))
+    if (end - start) % step:
+        raise CommandError(f"ERR wrong number of arguments for '{entry.spec.full_name}' command")
+    positions: dict[int, list[int]] = defaultdict(list)
+    for position in range(start, end, step):
+        positions[key_slot(argv[position])].append(position)
+    by_slot = {
+        slot: [*argv[:start], *[argument for at in some for argument in argv[at : at + step]], *argv[end:]]
+        for slot, some in positions.items()
+    }
+    in_order: Merge = partial(_in_order_of_keys, [at for some in positions.values() for at in some])
+    merge = next((_MERGES[tip] for tip in entry.spec.tips if tip in _MERGES), in_order)
+    return Parts(by_slot, merges.unless_failed(merge, is_write=entry.is_write))
+
+
+def _in_order_of_keys(positions: list[int], replies: list[bytes]) -> bytes:
+    values = [value for reply in replies for value in merges.elements(reply)]
+    return merges.array([value for _, value in sorted(zip(positions, values, strict=True))])

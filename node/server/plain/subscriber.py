@@ -1,0 +1,153 @@
+"""A plain client's subscriptions. The entry has them, and links of its own repeat them on the primaries.
+
+How it arises: key events and shard channels exist only on the primary that has the key or the slot.
+Why it matters: a subscriber that silently misses messages cannot catch up. One that reconnects can.
+The rule: a subscription is confirmed once all primaries concerned have it. If one of its links breaks, or
+another primary is concerned now, the client is disconnected. Other messages reach all nodes, so any node will
+do for them.
+"""
+
+from __future__ import annotations
+
+import re
+from collections import defaultdict
+from typing import NamedTuple, cast
+
+from shoal.cluster.slots import home_slot, key_slot
+from shoal.node.resp.parser import Arguments
+from shoal.node.resp.writer import encode, encode_commands
+from shoal.node.server.acl.users import DEFAULT
+from shoal.node.server.clients.keyspace_notifications import classes_heard
+from shoal.node.server.clients.pubsub import PubSub
+from shoal.node.server.plain import merges
+from shoal.node.server.plain.client import PlainClient
+from shoal.node.server.plain.errand import Errand, Request
+from shoal.node.server.plain.link import Identity, Link
+from shoal.node.server.plain.link_pool import LinkSet
+from shoal.node.server.state.client_state import Kind
+
+_ALL_PERMISSIONS = (DEFAULT, b"~*", b"&*", b"+@all")
+"""The entry checks the client's channels, also when its user changes."""
+_KINDS = {kind.value + b"message": kind for kind in Kind}
+_KEY_EVENTS = (b"__keyspace@", b"__keyevent@")
+_OF_ONE_DATABASE = re.compile(rb"__key(?:space|event|\*)@([1-9][0-9]{0,8})__:")
+
+
+class _Sources(NamedTuple):
+    """Where one name is heard. Only the first link passes on what all nodes get."""
+
+    links: list[Link]
+    slot: int | None
+    """None if it has to be heard on every shard."""
+    is_anywhere: bool
+
+
+class Subscriber:
+    def __init__(self, client: PlainClient, pubsub: PubSub) -> None:
+        self._client, self._pubsub, self._routes = client, pubsub, client.forwarding.routes
+        self._sources: dict[tuple[Kind, bytes], _Sources] = {}
+        self._links: dict[int, LinkSet] = {}
+        """By database, which decides where a shard channel is."""
+        client.forwarding.route_watchers[self._check_routes] = None
+
+    def subscribe(self, kind: Kind, names: Arguments) -> None:
+        """A subscription has only pushes for a reply, so a PING follows it."""
+        places = {name: self._place(kind, name) for name in names if (kind, name) not in self._sources}
+        by_slot: dict[int, list[bytes]] = defaultdict(list)
+        for name, (slot, _) in places.items():
+            for each in self._slots(slot):
+                by_slot[each].append(name)
+        requests = [
+            Request(encode_commands([[kind.value + b"subscribe", *some], [b"PING"]]), slot, False)
+            for slot, some in by_slot.items()
+        ]
+
+        def confirm(_: list[bytes]) -> bytes:
+            session = self._client.session
+            for name, place in places.items():
+                self._sources[kind, name] = _Sources([], *place)
+            for request in requests:
+                for name in by_slot[request.slot]:
+                    self._sources[kind, name].links.append(cast(Link, request.link))
+            self._check_routes()
+            return encode(self._pubsub.subscribe(session, kind, names), session.resp)
+
+        if requests:
+            merge = merges.unless_failed(confirm, is_write=False)
+            self._client.start(Errand(requests, merge, self._links_of_database(), is_pushed=True))
+        else:
+            self._client.answer(confirm([]), is_pushed=True)
+
+    def unsubscribe(self, kind: Kind, names: Arguments) -> None:
+        session = self._client.session
+        for name in names or [name for its_kind, name in self._sources if its_kind is kind]:
+            if (sources := self._sources.pop((kind, name), None)) is not None:
+                for link in sources.links:
+                    link.send_unanswered(kind.value + b"unsubscribe", name)
+        self._client.answer(
+            encode(self._pubsub.unsubscribe(session, kind, names), session.resp), is_pushed=True
+        )
+
+    def end(self) -> None:
+        self._sources.clear()
+        del self._client.forwarding.route_watchers[self._check_routes]
+        for link in [link for links in self._links.values() for link in links.by_node.values()]:
+            link.close("its client has gone")
+
+    # --- where names are heard ---------------------------------------------------------------------
+
+    def _place(self, kind: Kind, name: bytes) -> tuple[int | None, bool]:
+        client = self._client
+        if kind is Kind.SHARD:
+            return client.home_slot if client.home_slot >= 0 else key_slot(name), False
+        if not classes_heard(kind, name):
+            return client.nearest_slot, True
+        database = _OF_ONE_DATABASE.match(name)
+        return (home_slot(int(database[1])) if database else None), False
+
+    def _slots(self, slot: int | None) -> list[int]:
+        return self._routes.slot_of_each_shard if slot is None else [slot]
+
+    def _links_of_database(self) -> LinkSet:
+        database = self._client.session.db.index
+        if database not in self._links:
+            links = self._links[database] = LinkSet(Identity(database, 3, False, _ALL_PERMISSIONS))
+            links.on_push, links.on_close = self._pushed, lambda link: self._check_routes()
+        return self._links[database]
+
+    def _check_routes(self) -> None:
+        owners = self._routes.owners
+        for links, slot, is_anywhere in self._sources.values():
+            is_right = is_anywhere or {link.node for link in links} >= {
+                owners[at] for at in self._slots(slot)
+            }
+            if not is_right or any(link.is_closed for link in links):
+                self._client.disconnect("it may have missed messages")
+                return
+
+    # --- messages ----------------------------------------------------------------------------------
+
+    def _pushed(self, link: Link, data: bytes) -> None:
+        session = self._client.session
+        word, name, *rest = merges.elements(data)
+        kind = _KINDS.get(_text(word))
+        if kind is None:
+            if _text(word) == b"sunsubscribe":
+                self._check_shard_channel(link, _text(name))
+            return
+        sources = self._sources.get((kind, _text(name)))
+        if sources is None or link not in sources.links or session.closing:
+            return
+        channel = _text(rest[0] if kind is Kind.PATTERN else name)
+        if link is sources.links[0] or channel.startswith(_KEY_EVENTS):
+            session.send_bytes(data if session.resp == 3 else b"*" + data[1:])
+
+    def _check_shard_channel(self, link: Link, name: bytes) -> None:
+        """The primary ends the subscription when the slot leaves, maybe before the entry knows of that."""
+        sources = self._sources.get((Kind.SHARD, name))
+        if sources is not None and link in sources.links:
+            self._client.disconnect("the slot of its shard channel has moved")
+
+
+def _text(bulk: bytes) -> bytes:
+    return bulk[bulk.index(b"\n") + 1 : -2]

@@ -1,0 +1,126 @@
+"""The entry queues a transaction itself, and sends it whole. So it can share a link, and be sent again."""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from functools import partial
+from typing import cast
+
+from shoal.cluster.slots import key_slot
+from shoal.node.resp.parser import Arguments
+from shoal.node.resp.replies import NULL_ARRAY, CommandError
+from shoal.node.resp.writer import encode, encode_command, encode_commands
+from shoal.node.server.plain import merges
+from shoal.node.server.plain.client import PlainClient
+from shoal.node.server.plain.errand import Errand, Request, split_values
+from shoal.node.server.plain.link import Link
+from shoal.node.server.plain.splitting import CROSS_SLOT, Parts, parts_of
+from shoal.node.server.state.command_entry import ANY_SLOT, SEVERAL_SLOTS, CommandEntry
+from shoal.node.server.state.transaction import Transaction, keys_of
+
+_OK = b"+OK\r\n"
+_DISCARDED = b"-EXECABORT Transaction discarded because of"
+
+
+def watch(client: PlainClient, entry: CommandEntry, argv: Arguments) -> None:
+    """Only the link that has watched a key knows whether it has changed. So EXEC must take the same."""
+    if client.session.transaction is not None:
+        client.answer(b"-ERR WATCH inside MULTI is not allowed\r\n")
+        return
+    slot = client.home_slot if client.home_slot >= 0 else entry.slot(argv)
+    if slot == SEVERAL_SLOTS or (client.home_slot < 0 and client.watch and client.watch[0] != slot):
+        raise CommandError(CROSS_SLOT)
+    request = Request(encode_command(argv), slot, False)
+
+    def remember(replies: list[bytes]) -> bytes:
+        if replies == [_OK]:
+            if client.watch is not None and client.watch[1] is not request.link:
+                unwatch(client)
+                client.session.watched_key_changed()
+            client.watch = slot, cast(Link, request.link)
+        return replies[0]
+
+    client.start(Errand([request], remember, client.own))
+
+
+def unwatch(client: PlainClient) -> None:
+    if client.watch is not None:
+        client.watch[1].send_aside(b"UNWATCH")
+        client.watch = None
+
+
+def execute(client: PlainClient, entry: CommandEntry, argv: Arguments) -> None:
+    session = client.session
+    transaction, has_changed = session.transaction, session.watched_changed
+    if transaction is None:
+        raise CommandError("ERR EXEC without MULTI")
+    session.end_transaction()
+    null = encode(NULL_ARRAY, session.resp)
+    try:
+        if transaction.broken:
+            raise CommandError("EXECABORT Transaction discarded because of previous errors.")
+        errand = _errand_for(client, transaction, entry, argv)
+        known = client.forwarding.scripts
+        errand.scripts = [
+            each for one, line in transaction.queued for each in known.note(one.spec.name, line)
+        ]
+        if client.watch is None:
+            client.start(errand)
+        elif has_changed or client.watch[1].is_closed:
+            client.answer(null)
+        else:
+            errand.fallback = null
+            client.start_on(errand, [client.watch[1]])
+            client.pause()  # the next command takes another link
+    finally:
+        unwatch(client)
+
+
+def _errand_for(
+    client: PlainClient, transaction: Transaction, entry: CommandEntry, argv: Arguments
+) -> Errand:
+    slots = {client.home_slot}
+    if client.home_slot < 0:
+        slots = {*map(key_slot, keys_of(transaction, entry, argv)), *(client.watch or ())[:1]}
+    if len(slots) <= 1:
+        slot = next(iter(slots), client.nearest_slot)
+        return Errand([_request(slot, transaction.queued, argv)], lambda replies: _outcome(replies[0]))
+    may_split = client.forwarding.context.config.cluster_plain_split_transactions
+    if not may_split or client.watch is not None or len(argv) > 1:
+        raise CommandError(CROSS_SLOT)
+    return _split(transaction)
+
+
+def _request(slot: int, queued: list[tuple[CommandEntry, Arguments]], exec_: Arguments) -> Request:
+    data = encode_commands([[b"MULTI"], *[argv for _, argv in queued], exec_])
+    return Request(data, slot, any(entry.is_write for entry, _ in queued), len(queued) + 2)
+
+
+def _outcome(replies: bytes) -> bytes:
+    """The reply of EXEC. The client has seen QUEUED, so it must learn here what the primary has refused."""
+    *earlier, last = split_values(replies)
+    error = next(filter(merges.is_error, [*earlier, last]), None)
+    if error is None or error.startswith(_DISCARDED):
+        return last
+    return b"%b: %b" % (_DISCARDED, error[1:].removeprefix(b"ERR "))
+
+
+def _split(transaction: Transaction) -> Errand:
+    """One transaction for each slot. A command without keys stays with the one before it."""
+    queued: dict[int, list[tuple[CommandEntry, Arguments]]] = defaultdict(list)
+    commands = [parts_of(entry, argv) for entry, argv in transaction.queued]
+    slot = next(slot for parts in commands for slot in parts.by_slot if slot != ANY_SLOT)
+    for index, (entry, argv) in enumerate(transaction.queued):
+        if ANY_SLOT in commands[index].by_slot:
+            commands[index] = Parts({slot: argv})
+        for slot, part in commands[index].by_slot.items():
+            queued[slot].append((entry, part))
+    requests = [_request(slot, some, [b"EXEC"]) for slot, some in queued.items()]
+    is_write = any(request.may_write for request in requests)
+    merge = merges.unless_failed(partial(_join, commands, list(queued)), is_write=is_write)
+    return Errand(requests, lambda replies: merge(list(map(_outcome, replies))))
+
+
+def _join(commands: list[Parts], slots: list[int], outcomes: list[bytes]) -> bytes:
+    replies = {slot: iter(merges.elements(outcome)) for slot, outcome in zip(slots, outcomes, strict=True)}
+    return merges.array([parts.merge([next(replies[slot]) for slot in parts.by_slot]) for parts in commands])

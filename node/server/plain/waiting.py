@@ -1,0 +1,69 @@
+"""The commands that wait on a primary: for an element, or for replicas. They take the client's own links."""
+
+from __future__ import annotations
+
+from functools import partial
+from typing import cast
+
+from shoal.node.resp.parser import Arguments
+from shoal.node.resp.replies import CommandError
+from shoal.node.resp.writer import encode_command
+from shoal.node.server.durable.outage_check import timeout_of
+from shoal.node.server.plain import merges
+from shoal.node.server.plain.client import PlainClient
+from shoal.node.server.plain.errand import Errand, Request, Timeout
+from shoal.node.server.plain.link import Reign
+from shoal.node.server.state.command_entry import CommandEntry
+from shoal.node.server.state.session import Session
+
+
+def timeout_for(session: Session, entry: CommandEntry, argv: Arguments) -> Timeout | None:
+    """None if the command will not block."""
+    try:
+        timeout_ms = timeout_of(entry, argv, session.now_ms)
+    except CommandError:  # the primary reports it
+        return None
+    if timeout_ms is None:
+        return None
+    return Timeout(session.steady_ms + timeout_ms if timeout_ms else None, partial(_with_rest, entry, argv))
+
+
+def _with_rest(entry: CommandEntry, argv: Arguments, rest_ms: int) -> bytes:
+    argv = list(argv)
+    if entry.spec.group == "stream":
+        options = 4 if entry.spec.name == "XREADGROUP" and argv[1].upper() == b"GROUP" else 1
+        words = [word.upper() for word in argv]
+        argv[words.index(b"BLOCK", options) + 1] = b"%d" % rest_ms
+    else:
+        argv[entry.skip if entry.spec.arguments[0].name == "timeout" else -1] = b"%.3f" % (rest_ms / 1000)
+    return encode_command(argv)
+
+
+def wait_for_copies(client: PlainClient, entry: CommandEntry, argv: Arguments) -> None:
+    """WAIT and WAITAOF ask each primary that the client has written to, and report the least.
+
+    How it arises: a primary has been replaced since the write, or has restarted.
+    Why it matters: its successor would count replicas that never had the write.
+    The rule: then the count is 0, and it stays so until the client writes again.
+    """
+    nothing, least = b":0\r\n", merges.least
+    if entry.spec.name == "WAITAOF":
+        nothing, least = b"*2\r\n:0\r\n:0\r\n", merges.least_of_each
+    earlier = [reign for reign in client.waited_for if not (reign.is_over and client.written)]
+    reigns = sorted({*earlier, *cast(set[Reign], client.written)}, key=lambda reign: reign.node.id)
+    client.written, client.waited_for = set(), reigns
+
+    def merge(replies: list[bytes]) -> bytes:
+        is_in_doubt = any(reign.is_over for reign in reigns)
+        return nothing if is_in_doubt else merges.unless_failed(least, is_write=False)(replies)
+
+    data = encode_command(argv)
+    if not reigns:
+        client.start(
+            Errand([Request(data, slot, False) for slot in client.slot_of_each_shard], merge, client.own)
+        )
+    elif any(reign.is_over or reign.node.is_failing for reign in reigns):
+        client.answer(nothing)
+    else:
+        errand = Errand([Request(data, 0, False) for _ in reigns], merge, fallback=nothing)
+        client.start_on(errand, [client.forwarding.pool.link_to(reign.node, client.own) for reign in reigns])
