@@ -58,7 +58,7 @@ def _define(change: Callable[..., Reply], call: Call, *arguments: bytes) -> Repl
             is_altered = record.kind == INDEX and key in before and key in after and not replaces
             records.append(record if is_altered else record._replace(stamp=next_stamp(call, *key)))
     keep_stamps(call, records, NOW)
-    return _send(call, records, NOW, lambda answers: OK)
+    return _send(call, records, NOW)
 
 
 ft_restore = partial(_define, defining.ft_restore)
@@ -72,10 +72,17 @@ ft_aliasadd_if_new = partial(_define, defining.ft_aliasadd_if_new)
 ft_aliasdel_if_present = partial(_define, defining.ft_aliasdel_if_present)
 
 
-def _send(call: Call, records: Sequence[Record], mode: bytes, merge: Callable[[Answers], Reply]) -> Reply:
-    command = SYNC, mode, *to_words(records)
-    part = partial(adopt, call, records, mode)
+def _ask_primaries(
+    call: Call, command: Sequence[bytes], part: Callable[[], Reply], merge: Callable[[Answers], Reply]
+) -> Reply:
+    """Merge the answers of those that work, with or without slots."""
     return call.ask_shards(ShardQuery(command, part, merge, WAIT_MS, allows_partial=True, by_slot=False))
+
+
+def _send(
+    call: Call, records: Sequence[Record], mode: bytes, merge: Callable[[Answers], Reply] = lambda _: OK
+) -> Reply:
+    return _ask_primaries(call, (SYNC, mode, *to_words(records)), partial(adopt, call, records, mode), merge)
 
 
 def ft_sync(call: Call, *arguments: bytes) -> Reply:
@@ -144,8 +151,7 @@ def _await_deletions(call: Call) -> Reply:
             return call.run_in_steps(dropping.until_deleted(call))
         return _await_deletions(call) if any(counts) else OK
 
-    query = ShardQuery((b"FT._DOOMED",), lambda: None, merge, WAIT_MS, allows_partial=True, by_slot=False)
-    return call.ask_shards(query)
+    return _ask_primaries(call, (b"FT._DOOMED",), lambda: None, merge)
 
 
 # --- shards that have missed a change ----------------------------------------------------------------
@@ -163,12 +169,11 @@ def compare_with_shards(call: Call, execute: Execute) -> None:
     def merge(digests: Answers) -> Reply:
         versions.next_comparison_ms = now_ms + max(COMPARE_EVERY_MS, COMPARE_MS_PER_SHARD * len(digests))
         if set(digests) - {digest_of(call)}:
-            _send(call, all_records(call), LATE, lambda answers: OK)
+            _send(call, all_records(call), LATE)
         return None
 
     versions.next_comparison_ms = now_ms + WAIT_MS
-    part = partial(digest_of, call)
-    call.ask_shards(ShardQuery((b"FT._DIGEST",), part, merge, WAIT_MS, allows_partial=True, by_slot=False))
+    _ask_primaries(call, (b"FT._DIGEST",), partial(digest_of, call), merge)
     if returned := _returned_indexes(call):
         _drop_if_all_are_flushed(call, returned, lambda dropped: None)
 
@@ -191,7 +196,7 @@ def ft_create(call: Call, *arguments: bytes) -> Reply:
             raise CommandError("Index already exists")
         definition = defining.with_usual_paths(call, parse_definition(arguments, is_strict=True), 0)
         record = Record(INDEX, name, next_stamp(call, INDEX, name), definition.arguments()[1:])
-        return _send(call, [record], NOW, lambda answers: OK)
+        return _send(call, [record], NOW)
 
     return _drop_if_all_are_flushed(call, {name: returned[name]}, create)
 
@@ -216,10 +221,7 @@ def _drop_if_all_are_flushed(
         ]
         return _send(call, records, NOW, lambda answers: then(records)) if records else then([])
 
-    part = partial(ft_flushed, call)
-    return call.ask_shards(
-        ShardQuery((b"FT._FLUSHED",), part, merge, WAIT_MS, allows_partial=True, by_slot=False)
-    )
+    return _ask_primaries(call, (b"FT._FLUSHED",), partial(ft_flushed, call), merge)
 
 
 def ft_flushed(call: Call) -> Reply:
