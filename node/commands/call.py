@@ -121,6 +121,11 @@ class Call:
         return False
 
     @property
+    def has_slots(self) -> bool:
+        """False on a cluster node that is no primary of any slot, such as a spare or a witness."""
+        return True
+
+    @property
     def has_databases(self) -> bool:
         """Whether databases other than 0 may be used. In a cluster, only a single shard has them."""
         return True

@@ -100,6 +100,10 @@ class ServerSession(Session):
         return self.server.cluster is not None
 
     @property
+    def has_slots(self) -> bool:
+        return self.server.cluster is None or self.server.cluster.view.myself.owns_slots
+
+    @property
     def has_databases(self) -> bool:
         return self.server.gates.has_databases or self.is_replay
 

@@ -88,6 +88,6 @@ _declare("FT._SYNC", -2, _WRITE, "cluster.spreading.ft_sync", "O(N) for N defini
          "Applies the definitions that are newer than this node's.", "psync")
 _declare("FT._DIGEST", 1, _READ, "cluster.spreading.ft_digest", _CONSTANT,
          "Returns a hash of all definitions.", "psync")
-_declare("FT._FLUSHED", 1, _READ, "cluster.spreading.ft_flushed", "O(N) for N indexes.",
-         "Returns the indexes that a flush has left without documents.", "psync")
+_declare("FT._FLUSHED", 1, _READ, "cluster.spreading.ft_flushed", "O(N) for N definitions.",
+         "Returns the definitions that a flush has deleted or left without documents.", "psync")
 # fmt: on

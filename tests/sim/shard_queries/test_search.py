@@ -8,7 +8,7 @@ from random import Random
 import pytest
 from hiredis import ReplyError
 
-from shoal.cluster.slots import key_slot
+from shoal.cluster.slots import SLOT_COUNT, key_slot
 from shoal.node.modules.search import dropping
 from shoal.node.modules.search.catalog import Catalog
 from shoal.node.modules.search.cluster import versions
@@ -168,6 +168,20 @@ def test_a_drop_wins_although_its_node_has_a_slow_clock():
     wait_for(cluster, {})
 
 
+def test_a_drop_wins_although_its_node_has_missed_the_changes_before_it():
+    """A stamp that only counted would lose here."""
+    cluster = Cluster(1, appendonly=True)
+    first, _, absent = cluster.nodes
+    cluster.ask(first, *CREATE)
+    stop(cluster, absent)
+    cluster.ask_all(first, [("FT.DROPINDEX", "docs"), ("FT.CREATE", "docs", "SCHEMA", "n", "NUMERIC")])
+    absent.start()
+    cluster.run(30)
+    assert definitions(absent) == {"docs": 3}
+    cluster.ask(absent, "FT.DROPINDEX", "docs")
+    wait_for(cluster, {})
+
+
 def test_a_node_that_joins_gets_the_definitions_and_indexes_the_slots_that_it_receives():
     cluster = filled()
     first = cluster.nodes[0]
@@ -255,6 +269,51 @@ def test_an_index_can_be_created_again_right_after_a_slow_flush_of_all_shards(is
     cluster.ask(second, "FLUSHALL")
     assert ("OK" if is_known else "already exists") in str(cluster.ask_all(first, again))
     wait_for(cluster, {"docs": 1} if is_known else {"docs": 3, "alias": "docs"})
+
+
+@pytest.mark.parametrize("shards", [1, 2])
+@pytest.mark.parametrize(
+    ("then", "expected"),
+    [(("PING",), {}), (("HSET", tag_of(0), "n", 1), {}), (CREATE, {"docs": 3})],
+    ids=["nothing", "a write", "the same index"],
+)
+def test_a_primary_without_slots_does_not_undo_a_flush_of_all_shards(shards, then, expected):
+    cluster = Cluster(1, (0,) * (shards + 1), [SLOT_COUNT // shards] * shards + [0])
+    cluster.ask_all(cluster.nodes[0], [CREATE, ("FT.ALIASADD", "alias", "docs")])
+    for node in cluster.nodes[:shards]:
+        cluster.ask(node, "FLUSHALL")
+    cluster.ask(cluster.nodes[0], *then)
+    cluster.run(2 * versions.RETURN_MS)
+    wait_for(cluster, expected)
+
+
+@pytest.mark.parametrize("flushed", [(), (0,), (2,), (0, 2), (0, 1)], ids=str)
+def test_only_the_primaries_with_slots_count_in_a_slow_flush(flushed):
+    cluster = Cluster(1, (0, 0, 0), [SLOT_COUNT // 2, SLOT_COUNT // 2, 0])
+    cluster.ask_all(cluster.nodes[2], [CREATE, ("FT.ALIASADD", "alias", "docs")])
+    for number in flushed:
+        cluster.ask(cluster.nodes[number], "FLUSHALL")
+        cluster.run(2 * versions.RETURN_MS)
+    wait_for(cluster, {} if flushed == (0, 1) else {"docs": 3, "alias": "docs"})
+
+
+def test_the_flush_of_a_primary_without_slots_does_not_count_once_it_has_them_all():
+    cluster = Cluster(1, (0, 0), [SLOT_COUNT, 0], cluster_allow_replica_migration=False)
+    old, new = cluster.nodes
+    cluster.ask(old, *CREATE)
+    cluster.ask(new, "FLUSHALL")
+    wait_for(cluster, {"docs": 3})
+    cluster.ask(old, "CLUSTER", "MIGRATESLOTS", "SLOTSRANGE", 0, SLOT_COUNT - 1, "NODE", new.id)
+    cluster.run_until(lambda: new.view.myself.slot_count, "the slots move")
+    wait_for(cluster, {"docs": 3})
+
+
+def test_a_cluster_without_slots_keeps_its_indexes():
+    cluster = Cluster(1, (0, 0))
+    for node in cluster.nodes:
+        cluster.ask(node, "CLUSTER", "DELSLOTSRANGE", 0, SLOT_COUNT - 1)
+    cluster.ask_all(cluster.nodes[0], [("MULTI",), CREATE, ("EXEC",)])
+    wait_for(cluster, {"docs": 3})
 
 
 def test_only_the_newest_dropped_names_are_remembered(monkeypatch):

@@ -7,7 +7,7 @@ reaches a shard that was down or has joined since.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from functools import partial
 
 from shoal.node.modules.search import defining, dropping
@@ -21,17 +21,19 @@ from shoal.node.modules.search.cluster.versions import (
     NOW,
     STAMPS,
     SYNC,
+    Key,
     Record,
     Versions,
     adopt,
     all_records,
     contents,
     digest_of,
-    flushed_indexes,
+    is_flushed,
     keep_stamps,
     next_stamp,
     read_records,
     record_of,
+    stamps_of,
     to_words,
 )
 from shoal.node.modules.search.create_arguments import parse_definition
@@ -161,20 +163,26 @@ def compare_with_shards(call: Call, execute: Execute) -> None:
     if not call.is_clustered:
         return
     versions, now_ms = call.module_data(Versions), call.steady_ms
+    if call.is_primary and not call.has_slots:
+        versions.at_flush = None  # that was no flush of a shard, even if this node becomes one
     if versions.awaits_other_flushes(now_ms) or not call.is_primary or now_ms < versions.next_comparison_ms:
         return
     if versions.is_empty() and call.module_data(Catalog).is_empty():
         return
 
+    def send_all(_: object = None) -> Reply:
+        return _send(call, all_records(call), LATE)
+
     def merge(digests: Answers) -> Reply:
         versions.next_comparison_ms = now_ms + max(COMPARE_EVERY_MS, COMPARE_MS_PER_SHARD * len(digests))
-        if set(digests) - {digest_of(call)}:
-            _send(call, all_records(call), LATE)
-        return None
+        if set(digests) <= {digest_of(call)}:
+            return None
+        # Clients flush no primary without slots, so it must not bring back what all shards have lost.
+        return send_all() if call.has_slots else _drop_if_all_are_flushed(call, contents(call), send_all)
 
     versions.next_comparison_ms = now_ms + WAIT_MS
     _ask_primaries(call, (b"FT._DIGEST",), partial(digest_of, call), merge)
-    if returned := _returned_indexes(call):
+    if returned := [key for key in contents(call) if is_flushed(call, key)]:
         _drop_if_all_are_flushed(call, returned, lambda dropped: None)
 
 
@@ -187,8 +195,8 @@ def ft_digest(call: Call) -> Reply:
 
 def ft_create(call: Call, *arguments: bytes) -> Reply:
     """An index that came back amid a flush of all shards is no obstacle, even before the timer drops it."""
-    name = arguments[0]
-    if call.db.index or not call.can_wait or name not in (returned := _returned_indexes(call)):
+    name, may_ask = arguments[0], call.is_clustered and call.can_wait and not call.db.index
+    if not (may_ask and name in call.module_data(Catalog).entries and is_flushed(call, (INDEX, name))):
         return _define(defining.ft_create, call, *arguments)
 
     def create(dropped: list[Record]) -> Reply:
@@ -198,31 +206,25 @@ def ft_create(call: Call, *arguments: bytes) -> Reply:
         record = Record(INDEX, name, next_stamp(call, INDEX, name), definition.arguments()[1:])
         return _send(call, [record], NOW)
 
-    return _drop_if_all_are_flushed(call, {name: returned[name]}, create)
+    return _drop_if_all_are_flushed(call, [(INDEX, name)], create)
 
 
-def _returned_indexes(call: Call) -> dict[bytes, int]:
-    entries = call.module_data(Catalog).entries
-    found = flushed_indexes(call) if call.is_clustered else {}
-    return {name: stamp for name, stamp in found.items() if name in entries}
-
-
-def _drop_if_all_are_flushed(
-    call: Call, stamps: dict[bytes, int], then: Callable[[list[Record]], Reply]
-) -> Reply:
+def _drop_if_all_are_flushed(call: Call, keys: Iterable[Key], then: Callable[[list[Record]], Reply]) -> Reply:
     """A shard that is down, or too old to know FT._FLUSHED, gives no answer, and so keeps the indexes."""
+    stamps = stamps_of(call, keys)
 
     def merge(answers: Answers) -> Reply:
+        shards = [set(map(tuple, answer)) for answer in answers if answer is not None]
+        flushed = set.intersection(*shards) if shards and answers.is_complete else ()
         # The least stamp that wins, so that an index that has been created again stays.
-        records = [
-            Record(INDEX, name, stamp + 1)
-            for name, stamp in stamps.items()
-            if answers.is_complete and all(answer.get(name) == stamp for answer in answers)
-        ]
+        records = [Record(*key, stamp + 1) for key, stamp in stamps.items() if (*key, stamp) in flushed]
         return _send(call, records, NOW, lambda answers: then(records)) if records else then([])
 
     return _ask_primaries(call, (b"FT._FLUSHED",), partial(ft_flushed, call), merge)
 
 
 def ft_flushed(call: Call) -> Reply:
-    return {**flushed_indexes(call)}
+    if not call.has_slots:
+        return None  # it has no say
+    stamps = stamps_of(call, [*call.module_data(Versions).stamps, *contents(call)])
+    return [[*key, stamp] for key, stamp in stamps.items() if is_flushed(call, key)]

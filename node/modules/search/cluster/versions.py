@@ -81,8 +81,8 @@ class Versions(ModuleData):
     def flushed(self) -> bool:
         """A flush empties the catalog and keeps the stamps, so its records lose to those of other shards.
 
-        Flushing one shard must not drop the indexes of all. `spreading.py` drops an index once every primary
-        has it among its `flushed_indexes`, however long the client takes from one shard to the next.
+        Flushing one shard must not drop the indexes of all. `spreading.py` drops an index once it
+        `is_flushed` on every shard, however long the client takes from one to the next.
         """
         self.at_flush = self.stamps.copy()
         self.digest, self._is_newly_flushed = None, True
@@ -142,31 +142,24 @@ def digest_of(call: Call) -> bytes:
     return versions.digest
 
 
-def flushed_indexes(call: Call) -> dict[bytes, int]:
-    """Return the stamps of the indexes that precede this node's last flush, and have no documents here.
+def stamps_of(call: Call, keys: Iterable[Key]) -> dict[Key, int]:
+    stamps = call.module_data(Versions).stamps
+    return {key: stamps.get(key, 0) for key in keys}
 
-    Documents may have come since, even all those of a shard that was never flushed and has left.
-    """
-    versions, entries = call.module_data(Versions), call.module_data(Catalog).entries
 
-    def is_unused(name: bytes) -> bool:
-        if (entry := entries.get(name)) is None:
-            return not len(call.db)
-        return call.db.index_progress(entry) == 1 and not call.db.index_of(entry).ids
-
-    if (at_flush := versions.at_flush) is None:
-        return {}
-    stamps = dict.fromkeys(entries, 0) | {
-        name: stamp for (kind, name), stamp in versions.stamps.items() if kind == INDEX
-    }
-    return {
-        name: stamp
-        for name, stamp in stamps.items()
-        if at_flush.get((INDEX, name), 0) == stamp and is_unused(name)
-    }
+def is_flushed(call: Call, key: Key) -> bool:
+    """Whether a record precedes this node's last flush, and is gone or has come back without documents."""
+    versions, catalog, (kind, name) = call.module_data(Versions), call.module_data(Catalog), key
+    if versions.at_flush is None or versions.at_flush.get(key, 0) != versions.stamps.get(key, 0):
+        return False
+    if kind == ALIAS:
+        return name not in catalog.aliases  # one that has come back goes with its index
+    entry = catalog.entries.get(name)
+    return entry is None or (call.db.index_progress(entry) == 1 and not call.db.index_of(entry).ids)
 
 
 def next_stamp(call: Call, kind: bytes, name: bytes) -> int:
+    """The clock decides only against changes that this node has missed. A mere count would lose to those."""
     return max(call.now_ms, call.module_data(Versions).stamps.get((kind, name), 0) + 1)
 
 
