@@ -10,7 +10,7 @@ from tests.certificates import CLUSTER, TLS_CLUSTER, Authority, tls_nodes
 from tests.peers import REDIS88_SERVER, needs
 from tests.processes.launcher import SHOAL
 from tests.processes.migration import atomic
-from tests.processes.mixed_cluster import started
+from tests.processes.mixed_cluster import follows, introduce, started, wait_for_agreement
 from tests.processes.nodes import Node, form_cluster, running_nodes, wait_until
 
 pytestmark = pytest.mark.processes
@@ -54,6 +54,42 @@ def test_a_node_asks_itself_whatever_address_it_announces(tmp_path):
         first.ask("CONFIG", "SET", "cluster-announce-ip", "127.0.0.1", "cluster-announce-port", second.port)
         first.ask(*CREATE)
         assert first.ask(*SEARCH) == FOUND
+
+
+def wait_for_indexes(nodes: list[Node], *names: str) -> None:
+    wait_until(lambda: all(node.ask("FT._LIST") == [*names] for node in nodes), f"all have only {names}")
+
+
+@pytest.mark.parametrize("shares", ["no", "yes"])
+def test_definitions_follow_a_cluster_that_changes(tmp_path, shares):
+    with started(tmp_path, [SHOAL] * 4, "--cluster-shared-state", shares, "--save", "3600 1") as nodes:
+        first, second, replica, added = nodes
+        form_cluster(nodes[:3], primaries=2)
+        first.ask("FT.CREATE", "old", "SCHEMA", "n", "NUMERIC")
+        second.stop()
+        first.ask("FT.DROPINDEX", "old")
+        first.ask(*CREATE)
+        second.start()
+        wait_for_indexes(nodes[:3], "docs")
+
+        replica.ask("CLUSTER", "FAILOVER", "TAKEOVER")
+        wait_until(lambda: follows(first, replica), "the roles are swapped")
+        second.kill()
+        (second.directory / "dump.rdb").unlink()
+        second.start()
+        introduce(nodes)
+        wait_for_indexes(nodes, "docs")
+
+        wait_for_agreement(nodes)
+        for primary in (replica, second):
+            primary.ask("FLUSHALL")
+        wait_for_indexes(nodes)
+        added.ask(*CREATE)
+        fill(replica, second)
+        slot = key_slot(b"a")
+        atomic.start(second, added, slot, slot)
+        wait_until(lambda: second.ask("DBSIZE") == 1, "the new shard has a key")
+        assert [node.ask(*SEARCH) for node in nodes] == [FOUND] * 4
 
 
 @pytest.mark.peers

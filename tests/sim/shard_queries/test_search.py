@@ -378,6 +378,15 @@ def test_a_dead_shard_fails_a_search_unless_some_shards_are_enough():
     assert partial["warning"] == ["Some shards have not answered"]
 
 
+def test_records_have_the_order_and_the_digest_of_earlier_releases():
+    """A node of commit 254432aa gave this digest. With another, a mixed cluster would never come to rest."""
+    cluster, words = Cluster(1, (0,)), (3, "SCHEMA", "n", "NUMERIC")
+    newer = "INDEX", "docs", 5, *words, "ALIAS", "alias", 6, 1, "docs", "INDEX", "old", 7, 0
+    older = "INDEX", "docs", 5, 0, "ALIAS", "alias", 5, 0, "INDEX", "old", 6, *words
+    commands = [("FT._SYNC", "NOW", *newer), ("FT._SYNC", "LATE", *older), ("FT._DIGEST",)]
+    assert cluster.ask_all(cluster.nodes[0], commands) == ["OK", "OK", "f17819adf9df66c538564916d0994293"]
+
+
 def test_malformed_records_change_nothing():
     cluster = Cluster(1, (0,))
     (node,) = cluster.nodes
