@@ -32,6 +32,7 @@ class Request:
     For EXEC, `keys` and `is_write` cover all queued commands. `asking` is the client's one-shot ASKING flag,
     which RESTORE-ASKING implies. `readonly` is the session's READONLY flag. `is_queued` means that MULTI
     will only queue the command. `may_span_slots` is for a single shard that serves plain clients.
+    `home_slot` is set in a whole database, where it decides instead of the keys.
     """
 
     keys: Sequence[bytes]
@@ -42,6 +43,7 @@ class Request:
     readonly: bool = False
     is_queued: bool = False
     may_span_slots: bool = False
+    home_slot: int | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -79,6 +81,7 @@ class Refusal(Enum):
     DOWN_FOR_WRITES = "CLUSTERDOWN The cluster is down and only accepts read commands"
     CROSS_SLOT = "CROSSSLOT Keys in request don't hash to the same slot"
     TRY_AGAIN = "TRYAGAIN Multiple keys request during rehashing of slot"
+    HOME_IS_OPEN = "TRYAGAIN The home slot of this database is open for a migration key by key"
 
     def error_text(self, preferred_endpoint_type: str = "ip", *, tls: bool = False) -> str:
         """The error text. The arguments only match the signature in `Moved` and `Ask`."""
@@ -110,6 +113,8 @@ def route(
     whole transaction to the target, where an interrupted MIGRATE may have left an old copy of another key.
     """
     keys = request.keys
+    if request.home_slot is not None:
+        return _route_home(request.home_slot, request, view, settings)
     if not keys:
         return SERVE
     slot = key_slot(keys[0])
@@ -137,7 +142,21 @@ def route(
     return Moved(slot, owner)
 
 
-def route_blocked(key: bytes, *, readonly: bool, is_write: bool, view: ClusterView) -> Decision:
+def _route_home(slot: int, request: Request, view: ClusterView, settings: RoutingSettings) -> Decision:
+    """A whole database is never on two shards. It must stay empty while its home slot is open."""
+    owner = view.slot_owner[slot]
+    if owner is None:
+        return Refusal.UNBOUND
+    if not view.state_ok and (refusal := _refusal_when_down(request, settings)):
+        return refusal
+    if owner is not view.myself and not _replica_may_serve(request, owner, view):
+        return Moved(slot, owner)
+    return Refusal.HOME_IS_OPEN if slot in view.migrating else SERVE
+
+
+def route_blocked(
+    key: bytes, *, readonly: bool, is_write: bool, view: ClusterView, home_slot: int | None = None
+) -> Decision:
     """Decide whether a client blocked on `key` keeps waiting here (`Serve`) or gets an error.
 
     Call this after every topology change. While the cluster is down, all blocked clients get an error even if
@@ -145,9 +164,9 @@ def route_blocked(key: bytes, *, readonly: bool, is_write: bool, view: ClusterVi
     """
     if not view.state_ok:
         return Refusal.DOWN
-    slot = key_slot(key)
+    slot = key_slot(key) if home_slot is None else home_slot
     owner = view.slot_owner[slot]
-    if owner is view.myself or slot in view.importing:
+    if owner is view.myself or (slot in view.importing and home_slot is None):
         return SERVE
     if owner is None:
         return Refusal.UNBOUND

@@ -17,6 +17,7 @@ from shoal.node.dataset.algorithms.numbers import (
 )
 from shoal.node.resp.replies import CommandError, quoted
 
+NO_SUCH_DATABASE = "ERR DB index is out of range"
 SYNTAX_ERROR = "ERR syntax error"
 
 # --- SET and GETEX -------------------------------------------------------------------------------------
@@ -226,7 +227,7 @@ def parse_int32(text: bytes, error: str = "") -> int:
 def check_database(number: int, databases: int) -> None:
     """CommandError if there is no database with this number."""
     if not 0 <= number < databases:
-        raise CommandError("ERR DB index is out of range")
+        raise CommandError(NO_SUCH_DATABASE)
 
 
 def parse_database(text: bytes, databases: int) -> int:

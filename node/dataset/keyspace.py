@@ -8,6 +8,7 @@ from __future__ import annotations
 from itertools import islice
 from typing import TYPE_CHECKING
 
+from shoal.cluster.slots import home_slot
 from shoal.node.dataset.database import Database
 from shoal.node.dataset.structures.lfu import LfuSettings
 from shoal.node.dataset.subscriptions import IndexFactory
@@ -23,9 +24,13 @@ else:
 class Keyspace(KeyspaceState):
     """The dataset of a node: its numbered databases and its function libraries."""
 
-    def __init__(self, databases: int) -> None:
+    def __init__(self, databases: int, *, are_whole: bool = False) -> None:
         super().__init__()
         self.databases = [Database(self, index) for index in range(databases)]
+        self.whole_databases = self.databases[1:] if are_whole else []
+        """Those with a home slot."""
+        for database in self.whole_databases:
+            database.home_slot = home_slot(database.index)
         self.functions: tuple[bytes, ...] = ()
         """The sources of the function libraries, which are saved and replicated with the data."""
         self.saves_for_valkey = False

@@ -6,6 +6,7 @@ from collections.abc import Callable, Iterable, Iterator
 from random import Random
 from typing import TYPE_CHECKING, TypeVar, cast
 
+from shoal.cluster.slot_sets import ALL_SLOTS
 from shoal.cluster.slots import SLOT_COUNT, bitmap_to_slots, key_slot
 from shoal.node.dataset.expiry.field_expiry import ExpiringHashes
 from shoal.node.dataset.indexes import Indexes
@@ -35,6 +36,8 @@ class StoredKeys(KeyAccess):
     def __init__(self, keyspace: KeyspaceState, index: int) -> None:
         super().__init__(keyspace, index, Indexes(keyspace, _index_factories(keyspace)))
         self.hidden_bits = 0
+        self.home_slot: int | None = None
+        """Set for a whole database: the slot of the cluster that all its keys belong to."""
 
     def exchange_keys(self, other: StoredKeys) -> None:
         """Swap all keys with another database. Snapshots and indexes follow them; hidden slots do not."""
@@ -110,6 +113,27 @@ class StoredKeys(KeyAccess):
         """Report keys that compiled handlers may have changed."""
         for key in keys:
             self.indexes.update(key, self.store.get(key))
+
+    # --- by the slot that a key belongs to. The store files it under its own slot all the same. ----
+
+    def slot_of(self, key: bytes) -> int:
+        return key_slot(key) if self.home_slot is None else self.home_slot
+
+    def filed_under(self, slots: int) -> int:
+        """The slot set of the store that has the keys which belong to these slots."""
+        return slots if self.home_slot is None else ALL_SLOTS * (slots >> self.home_slot & 1)
+
+    def count_belonging(self, slot: int) -> int:
+        return self.count_in_slot(slot) if self.home_slot is None else len(self) * (slot == self.home_slot)
+
+    def bytes_belonging(self, slot: int) -> int:
+        if self.home_slot is None:
+            return self.slot_bytes(slot)
+        return self.store.data_bytes * (slot == self.home_slot)
+
+    def slots_in_use(self) -> Iterable[int]:
+        """The slots that any key belongs to."""
+        return self.occupied_slots() if self.home_slot is None or not len(self) else (self.home_slot,)
 
     # --- by slot, hidden or not --------------------------------------------------------------------
 

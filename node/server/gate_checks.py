@@ -10,6 +10,7 @@ from shoal.node.resp.parser import Arguments
 from shoal.node.resp.replies import CommandError
 from shoal.node.server.clients.access import AccessControl
 from shoal.node.server.clients.blocked_clients import BlockedClients
+from shoal.node.server.clients.own_database import check_stays_in
 from shoal.node.server.clients.postponed import PostponedCommands
 from shoal.node.server.clients.pubsub import check_runs_while_subscribed
 from shoal.node.server.clients.tracking import Tracking
@@ -86,6 +87,9 @@ class GateChecks:
     def check_acl(self, session: Session, entry: CommandEntry, argv: Arguments, flags: int) -> None:
         self._acl.check(session, entry.spec, argv)
 
+    def check_database(self, session: Session, entry: CommandEntry, argv: Arguments, flags: int) -> None:
+        check_stays_in(session.db.index, entry, argv, is_nested=session.transaction is not None)
+
     def hold_for_records(self, session: Session, entry: CommandEntry, argv: Arguments, flags: int) -> bool:
         """The nodes' own login never waits. If all start at once, they need it to catch up."""
         if entry.spec.name in LOGINS:
@@ -119,12 +123,13 @@ class GateChecks:
     def check_slot(
         self, session: Session, entry: CommandEntry, argv: Arguments, flags: int, *, will_wait: bool = False
     ) -> None:
-        """Raise a redirect or a cluster error unless this node serves the command's keys.
+        """Raise a redirect or a cluster error unless this node serves the command's keys or whole database.
 
         A command that will wait for an outage gets no ASK: the deletion of its key may be unconfirmed.
         """
         cluster, keys = self._context.cluster, keys_of(session.transaction, entry, argv)
-        if cluster is None or not keys:
+        home_slot = session.home_slot if entry.uses_database else None
+        if cluster is None or (not keys and home_slot is None):
             return
         request = Request(
             keys,
@@ -134,7 +139,8 @@ class GateChecks:
             asking=session.asking or bool(entry.spec.flags & Flag.ASKING),
             readonly=session.readonly,
             is_queued=session.transaction is not None and entry.spec.name != "EXEC",
-            may_span_slots=self._gates.serves_any_slot,
+            may_span_slots=self._gates.serves_any_slot and home_slot is None,
+            home_slot=home_slot,
         )
         # A key that expires in flight is still ours: its copy could overwrite a write on the target.
         database, in_flight = session.db, self._gates.migrating_keys

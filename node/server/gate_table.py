@@ -11,6 +11,7 @@ from collections.abc import Callable
 from shoal.node.commands.spec import Flag
 from shoal.node.scripting.shebang import ScriptFlag
 from shoal.node.server.clients.handing_back import NO_PRIMARY
+from shoal.node.server.clients.own_database import MAY_LEAVE_DATABASE
 from shoal.node.server.cluster.single_shard.command_check import uses_keys
 from shoal.node.server.durable.command_check import is_about_keys, uses_data
 from shoal.node.server.gate_checks import LOADING, LOGINS, GateChecks
@@ -50,7 +51,7 @@ CANNOT_SAVE = (
 
 # The gates that compiled code knows by name
 MARKER_FOR_A_WRITE, MARKER_FOR_A_READ = "marker for a write", "marker for a read"
-REPLICA_NEEDS_PYTHON = "replica needs Python"
+REPLICA_NEEDS_PYTHON, SLOT = "replica needs Python", "slot"
 
 # fmt: off
 GATES = (
@@ -64,6 +65,8 @@ GATES = (
          GateChecks.hold_for_records, when=lambda g: g.records_due_ms, script=None),
     Gate("ACL", ALL, GateChecks.check_acl,
          client=lambda c: c.restricted, script=InScript(ScriptChecks.check_acl, rank=2), is_compiled=True),
+    Gate("another database", lambda command: command.spec.name in MAY_LEAVE_DATABASE,
+         GateChecks.check_database, client=lambda c: c.is_link, script=InScript(ScriptChecks.check_database)),
 
     # An outage puts the remaining checks off.
     Gate("outage of writes", MAY_WRITE, GateChecks.hold_for_outage,
@@ -90,7 +93,7 @@ GATES = (
     Gate("data in doubt", ALL, GateChecks.check_durable,
          when=lambda g: g.durability_problem, script=None),
 
-    Gate("slot", lambda command: command.names_keys or command.writes_any_key, GateChecks.check_slot,
+    Gate(SLOT, lambda command: command.uses_database or command.writes_any_key, GateChecks.check_slot,
          when=lambda g: g.served, script=InScript(ScriptChecks.check_slots), is_compiled=True),
 
     Gate("not caught up", uses_keys, "CLUSTERDOWN This node has not caught up with the shared state",

@@ -199,7 +199,7 @@ class CommandRunner:
             entry.histogram_ns[elapsed_ns.bit_length()] += 1
             self._context.statistics.commands += 1
         if session.is_metered and entry.is_metered and argv:
-            self._metered.append((session.db, entry, argv, None, elapsed_ns, 0, is_resumed))
+            self._metered.append((session.db, entry, argv, session.db.home_slot, elapsed_ns, 0, is_resumed))
         if elapsed_ns >= timer.slow_after_ns and (argv if is_resumed else session.blocked is None):
             timer.record_slow(session, entry, argv, elapsed_ns // 1000)
         return now_ns

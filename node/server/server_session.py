@@ -104,7 +104,15 @@ class ServerSession(Session):
         is_whole = self.is_on_plain_port and self.server.config.cluster_whole_databases
         return self.server.gates.has_databases or self.is_replay or is_whole
 
+    @property
+    def home_slot(self) -> int | None:
+        """On the usual port of a single shard, all databases are alike."""
+        slot = self.db.home_slot
+        return None if slot is None or (self.server.gates.has_databases and not self.client.is_link) else slot
+
     def may_cross_slots(self, command: str) -> bool:
+        if self.home_slot is not None:
+            return True
         if self.server.gates.serves_any_slot:
             self.server.statistics.cross_slot_calls[command] += 1
         return self.server.gates.serves_any_slot or not self.is_clustered
@@ -186,7 +194,8 @@ class ServerSession(Session):
     def ask_shards(self, query: ShardQuery) -> Reply:
         if self.scope is not None:
             return self.scope.answer(self.server.context, query.part) if query.by_slot else query.part()
-        if self.server.shard_queries is None or self.is_replay:
+        is_local = query.by_slot and self.home_slot is not None
+        if self.server.shard_queries is None or self.is_replay or is_local:
             return super().ask_shards(query)
         readable, writable = self._key_patterns(Access.READ), self._key_patterns(Access.WRITE)
         return self.server.shard_queries.ask(self if self.takes_replies else None, query, readable, writable)

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import cast
 
 from shoal.node.commands.call import Call
-from shoal.node.commands.options import SYNTAX_ERROR, parse_database
+from shoal.node.commands.options import NO_SUCH_DATABASE, SYNTAX_ERROR, parse_database
 from shoal.node.commands.registry import command
 from shoal.node.commands.spec import Arg, Flag, KeyUse, all_keys, key_arg, key_at, one_key, token
 from shoal.node.dataset.database import Database
@@ -207,8 +207,9 @@ def copy(call: Call, source: bytes, destination: bytes, *options: bytes) -> Repl
             case b"REPLACE":
                 replace = True
             case b"DB" if (number := next(rest, None)) is not None:
-                count = len(call.keyspace.databases) if call.has_databases else 1
-                target = call.keyspace.databases[parse_database(number, count)]
+                target = call.keyspace.databases[parse_database(number, len(call.keyspace.databases))]
+                if target is not call.db and not call.has_databases:
+                    raise CommandError(NO_SUCH_DATABASE)
             case _:
                 raise CommandError(SYNTAX_ERROR)
     if target is call.db and source == destination:

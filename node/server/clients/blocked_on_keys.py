@@ -303,7 +303,7 @@ class BlockedOnKeys:
         gates, entry, blocked = self._gates, session.last_entry, session.blocked
         if not (gates.migrating_keys or gates.paused_slots) or entry is None or blocked is None:
             return False
-        if not holds_blocked(gates, entry, blocked.argv, wait):
+        if not holds_blocked(gates, session.home_slot, entry, blocked.argv, wait):
             return False
         if not blocked_key.is_ready:
             blocked_key.is_ready = True
@@ -325,7 +325,11 @@ class BlockedOnKeys:
             blocked, entry = session.blocked, session.last_entry
             assert isinstance(blocked, WaitingForKeys) and entry is not None
             decision = route_blocked(
-                blocked.wait.keys[0], readonly=session.readonly, is_write=entry.is_write, view=cluster.view
+                blocked.wait.keys[0],
+                readonly=session.readonly,
+                is_write=entry.is_write,
+                view=cluster.view,
+                home_slot=session.home_slot,
             )
             if not isinstance(decision, Serve):
                 error = CommandError(

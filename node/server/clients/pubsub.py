@@ -81,6 +81,8 @@ class PubSub:
         """The compiled form of each subscribed pattern."""
         self._channels_of_slot: dict[int, set[bytes]] = {}
         """The subscribed shard channels, by slot."""
+        self._home_slots: dict[Session, int] = {}
+        """The subscribers in whole databases. All their shard channels belong to that slot."""
         self.on_audience: Callable[[Kind, bytes, int], None] = lambda kind, name, change: None
         """Gets 1 when a name that `_may_hear_server` has its first subscriber, and -1 after its last."""
         self.running: Session | None = None
@@ -97,6 +99,8 @@ class PubSub:
         subscriptions = session.subscriptions
         if subscriptions is None:
             subscriptions = session.subscriptions = Subscriptions()
+        if kind is _SHARD and session.home_slot is not None:
+            self._home_slots[session] = session.home_slot
         replies: list[list[Reply]] = []
         for name in names:
             subscriptions.names[kind][name] = None
@@ -145,11 +149,18 @@ class PubSub:
         for slot in [slot for slot in self._channels_of_slot if not is_ours(slot)]:
             for channel in list(self._channels_of_slot[slot]):
                 for session in list(self.shard_channels[channel]):
-                    assert session.subscriptions is not None
-                    self._remove(session, session.subscriptions, Kind.SHARD, channel)
-                    left = _count(session.subscriptions, _SHARD)
-                    session.send(Push([b"sunsubscribe", channel, left]))
-                    self._end_if_empty(session)
+                    if session not in self._home_slots:
+                        self._leave(session, channel)
+        for session in [session for session, slot in self._home_slots.items() if not is_ours(slot)]:
+            assert session.subscriptions is not None
+            for channel in list(session.subscriptions.names[_SHARD]):
+                self._leave(session, channel)
+
+    def _leave(self, session: Session, channel: bytes) -> None:
+        assert session.subscriptions is not None
+        self._remove(session, session.subscriptions, _SHARD, channel)
+        session.send(Push([b"sunsubscribe", channel, _count(session.subscriptions, _SHARD)]))
+        self._end_if_empty(session)
 
     def _remove(self, session: Session, subscriptions: Subscriptions, kind: Kind, name: bytes) -> None:
         del subscriptions.names[kind][name]
@@ -171,6 +182,7 @@ class PubSub:
     def _end_if_empty(self, session: Session) -> None:
         if session.subscriptions is not None and not any(session.subscriptions.names.values()):
             session.subscriptions = None
+            self._home_slots.pop(session, None)
 
     # --- publishing --------------------------------------------------------------------------------
 

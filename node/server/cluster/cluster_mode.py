@@ -87,7 +87,7 @@ class KeyCounts:
         self._keyspace = keyspace
 
     def count_keys_in_slot(self, slot: int) -> int:
-        return sum(database.count_in_slot(slot) for database in self._keyspace.databases)
+        return sum(database.count_belonging(slot) for database in self._keyspace.databases)
 
     def is_empty(self) -> bool:
         return not len(self._keyspace)
@@ -168,7 +168,7 @@ class ClusterMode:
         if self._replication.loaded_open_slots is not None:
             self.open_slots_copied(self._replication.loaded_open_slots)
         databases = self._context.keyspace.databases
-        slots = tuple(sorted({slot for database in databases for slot in database.occupied_slots()}))
+        slots = tuple(sorted({slot for database in databases for slot in database.slots_in_use()}))
         # Also without keys: an empty primary must go silent before a replica can send PSYNC.
         self.step(DataLoaded(slots))
         self.update_gates()

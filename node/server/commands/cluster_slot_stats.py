@@ -61,14 +61,14 @@ def cluster_slot_stats(session: ServerSession, selection: bytes, *args: bytes) -
 
 def _metrics(session: ServerSession) -> dict[bytes, Metric]:
     used = [database for database in session.keyspace.databases if len(database)]
-    metrics: dict[bytes, Metric] = {b"key-count": lambda slot: sum(db.count_in_slot(slot) for db in used)}
+    metrics: dict[bytes, Metric] = {b"key-count": lambda slot: sum(db.count_belonging(slot) for db in used)}
     if (counters := session.server.traffic.slots) is not None:
         nanoseconds = counters.column(NANOSECONDS)
         metrics[b"cpu-usec"] = lambda slot: nanoseconds[slot] // 1000
         metrics[b"network-bytes-in"] = counters.column(BYTES_IN).__getitem__
         metrics[b"network-bytes-out"] = counters.column(BYTES_OUT).__getitem__
         # It comes last, so that the others have the same positions as in Valkey.
-        metrics[b"memory-bytes"] = lambda slot: sum(db.slot_bytes(slot) for db in used)
+        metrics[b"memory-bytes"] = lambda slot: sum(db.bytes_belonging(slot) for db in used)
     return metrics
 
 

@@ -70,7 +70,7 @@ def echo(session: ServerSession, message: bytes) -> Reply:
 )
 def select(session: ServerSession, index: bytes) -> Reply:
     number = parse_int32(index)
-    if number != 0 and not session.has_databases:
+    if number not in (0, session.db.index) and not session.has_databases:
         raise CommandError("ERR SELECT is not allowed in cluster mode")
     check_database(number, len(session.keyspace.databases))
     session.db = session.keyspace.databases[number]

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from shoal.cluster.slots import key_slot
 from shoal.node.commands.registry import command
 from shoal.node.commands.spec import Arg, Flag, KeySpec, KeyUse, one_of, token
 from shoal.node.dataset.algorithms.numbers import require_integer
@@ -108,8 +107,8 @@ def migrate(
     timeout_ms = require_integer(timeout)
     if not keys:
         return Status(b"NOKEY")
-    slot = key_slot(keys[0])
     database = session.db
+    slot = database.slot_of(keys[0])
     existing = (
         database.peek_all(slot, keys)
         if session.is_clustered and not session.server.gates.serves_any_slot  # all keys are in one slot

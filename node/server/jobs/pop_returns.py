@@ -62,7 +62,8 @@ class PopReturns:
         """Returns False if it must be tried again."""
         context = self._context
         databases = context.keyspace.databases
-        if pop.database >= (len(databases) if context.gates.has_databases else 1):
+        has_databases = context.gates.has_databases or context.config.cluster_whole_databases
+        if pop.database >= (len(databases) if has_databases else 1):
             self._drop(pop, "its database no longer exists")
             return True
         try:

@@ -11,24 +11,32 @@ cdef class Checks:
     cdef object _gates, _acl
     cdef Commands _commands
     cdef uint64_t _need_python  # the gates whose rules are not compiled
-    cdef uint64_t _closing_exec, _for_markers, _for_read_markers, _for_replicas
+    cdef uint64_t _closing_exec, _for_markers, _for_read_markers, _for_replicas, _for_slots
+    cdef bint _has_whole_databases
     cdef set _marker_requests
 
     # Set by `begin`
     cdef uint64_t _closed_by_server
     cdef uint64_t marking  # the closed gates that request a marker
-    cdef bytearray served  # None unless slots are checked
-    cdef bint serves_any_slot
+    cdef bytearray _served_by_server
+    cdef bint serves_any_slot, _has_databases
+
+    # Set by `select`
+    cdef int home_slot  # of the database, or NO_SLOT
 
     cdef bint spans_slots  # whether the command does that `check` has last allowed
 
     # Set by `begin_client`
     cdef object _session
+    cdef bytearray served  # None unless the slots of keys are checked
+    cdef bint _serves_reads  # whether the client's home slot is closed only for writes
     cdef uint64_t _closed  # by the server and the client
     cdef Permissions _permissions  # None unless the client is restricted
 
     cdef int begin(self, bint is_replay) except -1
+    cdef int select(self, database) except -1
     cdef int begin_client(self, session) except -1
+    cdef int _check_home_slot(self, session) except -1
     cdef void end_client(self) noexcept
     cdef bint is_open(self, Command command) except -1
     cdef int check(self, Command command, const Slice* argv, Py_ssize_t argc) except -2

@@ -12,7 +12,7 @@ from shoal.node.server.native.attributes cimport Attribute, attribute, load
 from shoal.node.server.native.commands cimport EXEC, MULTI
 from shoal.node.server.native.requests cimport NO_SLOT, REFUSED, arguments_of
 
-from shoal.node.server.gate_table import MARKER_FOR_A_READ, MARKER_FOR_A_WRITE, REPLICA_NEEDS_PYTHON
+from shoal.node.server.gate_table import MARKER_FOR_A_READ, MARKER_FOR_A_WRITE, REPLICA_NEEDS_PYTHON, SLOT
 from shoal.node.server.scripting.checks import possible_flags
 from shoal.node.server.state import command_entry
 from shoal.node.server.state.session import Session
@@ -22,6 +22,7 @@ cdef Attribute TRANSACTION = attribute(Session, "_transaction")
 cdef Attribute USER = attribute(Session, "_user")
 cdef Attribute RESTRICTED = attribute(Session, "restricted")
 cdef Attribute READONLY = attribute(Session, "_readonly")
+cdef Attribute IS_LINK = attribute(Session, "_is_link")
 
 cdef char SERVED = command_entry.SERVED, SERVED_IF_READONLY = command_entry.SERVED_IF_READONLY
 cdef char SERVED_FOR_READS = command_entry.SERVED_FOR_READS
@@ -37,6 +38,8 @@ cdef class Checks:
         self._for_markers = gates.mask(lambda gate: gate.name in (MARKER_FOR_A_WRITE, MARKER_FOR_A_READ))
         self._for_read_markers = gates.mask(lambda gate: gate.name == MARKER_FOR_A_READ)
         self._for_replicas = gates.mask(lambda gate: gate.name == REPLICA_NEEDS_PYTHON)
+        self._for_slots = gates.mask(lambda gate: gate.name == SLOT)
+        self._has_whole_databases, self.home_slot = gates.config.cluster_whole_databases, NO_SLOT
 
     cdef int begin(self, bint is_replay) except -1:
         """Read the gates. Replayed commands have passed them before."""
@@ -45,16 +48,36 @@ cdef class Checks:
         self.marking = closed & self._for_markers
         self.served = None if is_replay else self._gates.served
         self.serves_any_slot = self.served is not None and self._gates.serves_any_slot
+        if self._has_whole_databases:
+            self._served_by_server, self._has_databases = self.served, self._gates.has_databases
+
+    cdef int select(self, database) except -1:
+        if self._has_whole_databases:
+            self.home_slot = NO_SLOT if database.home_slot is None else database.home_slot
 
     cdef int begin_client(self, session) except -1:
         self._session, self._permissions = session, None
         closed = load(session, CLOSED_GATES) or self._gates.closed_for(session)
         self._closed = self._closed_by_server & PyLong_AsUnsignedLongLongMask(closed)
+        if self._has_whole_databases:
+            self._check_home_slot(session)
         if load(session, RESTRICTED):
             user = load(session, USER)
             if user.compiled is None:
                 user.compiled = Permissions(user, self._acl.catalog, self._commands.all)
             self._permissions = <Permissions?>user.compiled
+
+    cdef int _check_home_slot(self, session) except -1:
+        """In a whole database, this one check stands for those of all keys. See `ServerSession.home_slot`."""
+        self.served, self._serves_reads = self._served_by_server, False
+        if self.home_slot == NO_SLOT or self.served is None:
+            return 0
+        if self._has_databases and not load(session, IS_LINK):
+            return 0
+        cdef char level = (<char*>self.served)[self.home_slot]
+        self.served, self._serves_reads = None, level == SERVED_FOR_READS
+        if level != SERVED:
+            self._closed |= self._for_slots
 
     cdef void end_client(self) noexcept:
         self._session = None
@@ -73,7 +96,10 @@ cdef class Checks:
             command.gates = gates
         if command.kind == EXEC and self._closed and load(self._session, TRANSACTION) is not None:
             gates |= <uint64_t>self._gates.closing_queued(load(self._session, TRANSACTION))
-        return self._closed & (gates | command.gates) != 0
+        gates |= command.gates
+        if self._serves_reads and not command.is_write:
+            gates &= ~self._for_slots
+        return self._closed & gates != 0
 
     cdef int check(self, Command command, const Slice* argv, Py_ssize_t argc) except -2:
         """Check the gates, the arity, the slot and the ACL rules. Returns the slot, NO_SLOT or REFUSED."""

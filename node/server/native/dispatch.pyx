@@ -78,6 +78,8 @@ cdef class NativeDispatcher:
                 self.call.end()
             self.call.begin(session)
             self.writes.select(self.call.db.index)
+            self.checks.select(self.call.db)
+            self.timing.home_slot = self.checks.home_slot
         self._session = self.call.session = session
         self.call.resp, self.tracker = load(session, RESP), load(session, TRACKER)
         if self.tracker is not None:

@@ -10,7 +10,7 @@ cdef class PubSub:
     cdef public object on_audience, running
     cdef bint has_left_work
     cdef object _client_eviction
-    cdef dict _listeners, _matches, _channels_of_slot
+    cdef dict _listeners, _matches, _channels_of_slot, _home_slots
 
     cdef _remove(self, session, subscriptions, kind, name)
     cdef _end_if_empty(self, session)

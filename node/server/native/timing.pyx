@@ -47,7 +47,9 @@ cdef class Timing:
         cdef Usage usage = Usage(elapsed_ns, request.encoded.size, request.reply_bytes, 0)
         if not self._is_metered or not (command.has_keys or command.kind == SCRIPT):
             return 0
-        if request.slot >= 0:
+        if self.home_slot >= 0:
+            charge(self.meter, self.home_slot, usage)
+        elif request.slot >= 0:
             charge(self.meter, request.slot, usage)
         if is_sample(self.meter):
             self.meter.add_sample(db, _keys(request), usage)

@@ -11,6 +11,7 @@ from shoal.node.commands.spec import Flag
 from shoal.node.resp.replies import CommandError
 from shoal.node.scripting.shebang import ScriptFlag
 from shoal.node.server.clients.access import AccessControl
+from shoal.node.server.clients.own_database import check_stays_in
 from shoal.node.server.scripting.script_run import ScriptRun
 from shoal.node.server.state.command_entry import UNKNOWN, CommandEntry
 from shoal.node.server.state.context import ServerContext
@@ -37,7 +38,7 @@ class ScriptChecks:
     def check_start(self, run: ScriptRun) -> None:
         """Raise CommandError if the script may not start. Makes `run` read-only if the script says so."""
         declared = run.script.flags
-        if declared & _NO_CLUSTER and self._context.cluster is not None:
+        if declared & _NO_CLUSTER and self._context.cluster is not None and run.caller.home_slot is None:
             raise CommandError("ERR Can not run script on cluster, 'no-cluster' flag is set.")
         for gate, script in self._closed(run, UNKNOWN, effective_flags(Flag.NONE, declared)):
             if script.start:
@@ -70,14 +71,18 @@ class ScriptChecks:
     def check_acl(self, run: ScriptRun, entry: CommandEntry, argv: Sequence[bytes]) -> None:
         self._acl.check_in_script(run.caller, entry.spec, argv)
 
+    def check_database(self, run: ScriptRun, entry: CommandEntry, argv: Sequence[bytes]) -> None:
+        check_stays_in(run.caller.db.index, entry, argv, is_nested=True)
+
     def check_slots(self, run: ScriptRun, entry: CommandEntry, argv: Sequence[bytes]) -> None:
         """Undeclared keys must be served here too, and be in the script's slot unless it may cross slots."""
         run.wrote |= entry.changes_data  # as in Redis, even if it is refused here
         cluster = self._context.cluster
         keys = [argv[position] for position in entry.spec.key_positions(argv)]
+        home_slot = self._session.home_slot if entry.uses_database else None
         if self._gates.paused_slots:
-            check_script_call(self._gates, entry, keys)
-        if cluster is None or not keys:
+            check_script_call(self._gates, home_slot, entry, keys)
+        if cluster is None or (not keys and home_slot is None):
             return
         request = Request(
             keys,
@@ -85,6 +90,7 @@ class ScriptChecks:
             asking=run.caller.asking or bool(entry.spec.flags & Flag.ASKING),
             readonly=run.caller.readonly or self._gates.serves_any_slot,
             may_span_slots=self._gates.serves_any_slot,
+            home_slot=home_slot,
         )
         database = self._session.db
         decision = route(request, cluster.view, cluster.settings, lambda key: database.peek(key) is not None)
@@ -96,6 +102,8 @@ class ScriptChecks:
             raise CommandError("ERR Script attempted to execute a command while the cluster is down")
         if not isinstance(decision, Serve):
             raise CommandError("ERR Script attempted to access a non local key in a cluster node")
+        if home_slot is not None:
+            return
         slot = key_slot(keys[0])
         if run.slot is None:
             run.slot = slot

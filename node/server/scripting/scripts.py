@@ -121,7 +121,7 @@ class Scripts:
 
         Raises the script's error. Returns NO_REPLY if the script is suspended.
         """
-        is_routed = self._context.cluster is not None and keys > 0
+        is_routed = self._context.cluster is not None and keys > 0 and caller.home_slot is None
         slot = key_slot(arguments[0]) if is_routed else None
         is_spanning = is_routed and self._context.gates.serves_any_slot and spans_slots(arguments[:keys])
         run = ScriptRun(script, caller, read_only, self._timer.started_ns, slot, is_spanning)

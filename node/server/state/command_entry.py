@@ -76,6 +76,7 @@ class CommandEntry:
         "script_at",
         "skip",
         "spec",
+        "uses_database",
         "writes_any_key",
     )
 
@@ -111,6 +112,8 @@ class CommandEntry:
             or (self.is_write and bool(self.script_at or spec.plug_in))
         )
         """Whether it may write keys that it does not name. A plug-in may be older than the flag for that."""
+        self.uses_database = _uses_database(spec)
+        """Whether it is about the selected database or shard channels, so that a home slot routes it."""
         self.may_grow = Flag.DENYOOM in spec.flags or bool(self.script_at) or spec.name == "EXEC"
         """Whether it may add data, so that it must wait for eviction."""
         self.reset_statistics()
@@ -177,6 +180,11 @@ def _is_direct(spec: CommandSpec) -> bool:
     if spec.keys:
         return Flag.READONLY in spec.flags or Flag.WRITE in spec.flags
     return Flag.READONLY in spec.flags and "|" not in spec.name
+
+
+def _uses_database(spec: CommandSpec) -> bool:
+    is_for_node = spec.group == "scripting" or spec.name in ("FLUSHALL", "SWAPDB", "LOLWUT")
+    return bool(spec.keys or (spec.flags & (Flag.READONLY | Flag.WRITE) and not is_for_node))
 
 
 def _count_position(spec: CommandSpec) -> int:

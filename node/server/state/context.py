@@ -52,7 +52,8 @@ class ServerContext:
         self.host: Host = NoHost()
         self.stop: Callable[[str, BaseException], NoReturn] = _raise_stopped
         """Ends the node at once, given where an error arose. See `failed_writes.py`."""
-        self.keyspace = Keyspace(config.cluster_databases if config.cluster_enabled else config.databases)
+        databases = config.cluster_databases if config.cluster_enabled else config.databases
+        self.keyspace = Keyspace(databases, are_whole=config.cluster_whole_databases)
         self.keyspace.now_ms = self.keyspace.steady_ms = now_ms
         self.pops = RememberedPops()
         self.encoding_limits = EncodingLimits()

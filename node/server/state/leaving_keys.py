@@ -7,7 +7,8 @@ some requests the answer is "any". A write that gets through all the same stops 
 Why it ends: MIGRATE has a timeout, and no new one starts while a request for any key waits. A handoff takes
 milliseconds unless a node fails. After `cluster-node-timeout`, commands get TRYAGAIN instead of waiting.
 
-In a handoff reads wait too, because the target may already have accepted writes.
+In a handoff reads wait too, because the target may already have accepted writes. A whole database leaves with
+its home slot, and what stays in that database waits for no other handoff.
 """
 
 from __future__ import annotations
@@ -64,18 +65,22 @@ def wait_of(
     return None
 
 
-def holds_blocked(gates: Gates, entry: CommandEntry, argv: Arguments, wait: KeyWait) -> bool:
+def holds_blocked(
+    gates: Gates, home_slot: int | None, entry: CommandEntry, argv: Arguments, wait: KeyWait
+) -> bool:
     """Whether a client that is blocked on keys must not be served yet."""
     commands = [(entry, argv)]
     keys = wait.keys if wait.destination is None else (*wait.keys, wait.destination)
-    if gates.paused_slots and _is_affected(gates, commands, keys):
+    if gates.paused_slots and _is_affected(gates, home_slot, commands, keys):
         return True
     return bool(gates.migrating_keys) and _waits_for_migrate(gates, commands)
 
 
-def check_script_call(gates: Gates, entry: CommandEntry, keys: Sequence[bytes]) -> None:
+def check_script_call(
+    gates: Gates, home_slot: int | None, entry: CommandEntry, keys: Sequence[bytes]
+) -> None:
     """Raise CommandError if a running script may reach a paused slot."""
-    if entry.writes_any_key or _is_any_paused(gates, keys):
+    if _is_affected(gates, home_slot, [(entry, ())], keys):
         raise CommandError(TRY_AGAIN)
 
 
@@ -99,8 +104,9 @@ def _waits_for_handoff(
     gates: Gates, session: Session, commands: list[tuple[CommandEntry, Arguments]]
 ) -> bool:
     """A script may read any key. Once the handoff is overdue it runs, and each of its calls is checked."""
-    others = [(entry, argv) for entry, argv in commands if not entry.script_at]
-    is_affected = _is_affected(gates, others, keys_of(session.transaction, *commands[0]))
+    home_slot = session.home_slot
+    others = [(entry, argv) for entry, argv in commands if not entry.script_at or home_slot is not None]
+    is_affected = _is_affected(gates, home_slot, others, keys_of(session.transaction, *commands[0]))
     if session.steady_ms < gates.handoff_deadline_ms:
         return is_affected or len(others) < len(commands)
     if is_affected:
@@ -108,8 +114,11 @@ def _waits_for_handoff(
     return False
 
 
-def _is_affected(gates: Gates, commands: Commands, named: Iterable[bytes]) -> bool:
-    return keys_to_write(commands) is ANY_KEY or _is_any_paused(gates, named)
+def _is_affected(gates: Gates, home_slot: int | None, commands: Commands, named: Iterable[bytes]) -> bool:
+    if home_slot is None:
+        return any(entry.writes_any_key for entry, _ in commands) or _is_any_paused(gates, named)
+    is_paused = bool(gates.paused_slots >> home_slot & 1)
+    return any(is_paused if entry.uses_database else entry.writes_any_key for entry, _ in commands)
 
 
 def _is_any_paused(gates: Gates, keys: Iterable[bytes]) -> bool:

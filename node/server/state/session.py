@@ -266,6 +266,11 @@ class Session(Call, ClientConditions):
         """Whether this client must take the cluster for a standalone server."""
         return self.is_on_plain_port or self._is_link
 
+    @property
+    def home_slot(self) -> int | None:
+        """In a whole database: the slot that routes this session's commands, whatever keys they name."""
+        return self.db.home_slot
+
     def permitted_as(self, spec: CommandSpec) -> CommandSpec:
         """Return the command whose ACL rules decide about this one."""
         return spec

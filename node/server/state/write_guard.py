@@ -31,14 +31,19 @@ class WriteGuard(KeyObserver):
         self.exact_keys = self
         self._keys: frozenset[bytes] = frozenset()
         self._slots = 0
+        self._has_whole_database = False
+        """Whether one is leaving, so that a key's name says nothing."""
 
     def __contains__(self, key: object) -> bool:
         assert isinstance(key, bytes)
-        return key in self._keys or bool(self._slots and self._slots >> key_slot(key) & 1)
+        is_in_slots = self._has_whole_database or bool(self._slots and self._slots >> key_slot(key) & 1)
+        return is_in_slots or key in self._keys
 
     def protect(self, keys: frozenset[bytes], slots: int) -> None:
         """Set the leaving keys, and the slot set whose keys are all leaving."""
         was_on, is_on = bool(self._keys or self._slots), bool(keys or slots)
+        if slots != self._slots:
+            self._has_whole_database = any(db.filed_under(slots) for db in self._keyspace.whole_databases)
         self._keys, self._slots = keys, slots
         if is_on and not was_on:
             self._keyspace.observers.add(self)
@@ -46,7 +51,10 @@ class WriteGuard(KeyObserver):
             self._keyspace.observers.discard(self)
 
     def key_changed(self, event: KeyEvent) -> None:
-        ensure(self._keyspace.is_replaying, RULE)
+        slot = self._keyspace.databases[event.database.index].slot_of(event.key)
+        ensure(self._keyspace.is_replaying or not (event.key in self._keys or self._slots >> slot & 1), RULE)
 
     def keys_replaced(self, databases: Sequence[ObservedDatabase], cause: str) -> None:
-        ensure(self._keyspace.is_replaying or cause in ("sync", "reset"), RULE)
+        own = self._keyspace.databases
+        is_leaving = self._keys or any(own[each.index].filed_under(self._slots) for each in databases)
+        ensure(self._keyspace.is_replaying or cause in ("sync", "reset") or not is_leaving, RULE)

@@ -37,7 +37,7 @@ def check_slots_may_move(context: ServerContext) -> None:
 
 
 def _other_databases_in_use(context: ServerContext) -> list[int]:
-    return [database.index for database in context.keyspace.databases[1:] if len(database)]
+    return [db.index for db in context.keyspace.databases[1:] if len(db) and db.home_slot is None]
 
 
 class SingleShard:
@@ -81,7 +81,8 @@ class SingleShard:
     def _end_waits_across_slots(self) -> None:
         for session in self._blocked.waiting_for(BlockReason.KEYS):
             wait = cast(WaitingForKeys, session.blocked).wait
-            if spans_slots(wait.keys if wait.destination is None else (*wait.keys, wait.destination)):
+            keys = wait.keys if wait.destination is None else (*wait.keys, wait.destination)
+            if session.home_slot is None and spans_slots(keys):
                 self._blocked.fail_wait(session, CommandError(Refusal.CROSS_SLOT.value))
 
     def _disconnect_from_other_databases(self) -> None:
