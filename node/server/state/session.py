@@ -284,6 +284,11 @@ class Session(Call, ClientConditions):
     def is_migration_source(self) -> bool:
         return self._divert is not None and not self.is_plain
 
+    @property
+    def home_slot(self) -> int | None:
+        """In a whole database: the slot that routes this session's commands, whatever keys they name."""
+        return self.db.home_slot
+
     def permitted_as(self, spec: CommandSpec) -> CommandSpec:
         """Return the command whose ACL rules decide about this one."""
         return spec
