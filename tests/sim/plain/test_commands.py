@@ -1,0 +1,205 @@
+"""What becomes of each kind of command on the plain port."""
+
+import pytest
+
+from shoal.cluster.slots import key_slot
+from shoal.node.server.plain.pipelines import MAX_REQUESTS
+from tests.sim.plain.plain_cluster import KEYS, A, B, C, PlainCluster
+from tests.sim.single_shard.shard import CLOSED
+
+
+@pytest.fixture
+def cluster():
+    return PlainCluster()
+
+
+def scan_all(client, *options, between=lambda: None):
+    cursor, keys = "0", []
+    while True:
+        cursor, some = client("SCAN", cursor, *options)
+        keys += some
+        if cursor == "0":
+            return keys
+        assert int(cursor) < 1 << 53
+        between()
+
+
+def test_every_node_looks_like_a_standalone_primary(cluster):
+    for node in cluster.shards[0]:
+        client = cluster.plain(node=node)
+        info, hello = client.info("INFO"), client("HELLO")
+        assert (info["redis_mode"], info["role"], info["cluster_enabled"]) == ("standalone", "master", "0")
+        assert {"standalone", "master"} <= {word for word in hello if isinstance(word, str)}
+        assert client("ROLE")[0] == "master"
+        assert client("CLUSTER", "SLOTS") == "ERR This instance has cluster support disabled"
+        assert "usual port" in client("PSYNC", "?", -1)
+
+
+def test_a_key_is_stored_on_its_owner_and_the_usual_port_still_redirects(cluster):
+    client = cluster.plain()
+    for key in KEYS:
+        assert client("SET", key, key) == "OK"
+        assert cluster.ask(cluster.owner(key), "GET", key) == key
+    assert str(cluster.ask_all(cluster.owner(A), [("GET", B)])[0]).startswith("MOVED")
+
+
+def test_replies_keep_the_order_of_a_pipeline_that_is_longer_than_the_window(cluster):
+    lines = [f"INCR {KEYS[at % 3]}" if at % 7 else f"ECHO {at}" for at in range(20)]
+    lines += [f"INCR {KEYS[at % 3]}" for at in range(3 * MAX_REQUESTS)] + ["GET", "NOSUCH", f"GET {A}"]
+    counts, expected = dict.fromkeys(KEYS, 0), []
+    for name, argument in map(str.split, lines[:-3]):
+        if name == "INCR":
+            counts[argument] += 1
+        expected.append(counts.get(argument, argument))
+    *replies, arity, unknown, last = cluster.plain().pipeline(*lines)
+    assert replies == expected
+    assert "wrong number" in arity and "unknown command" in unknown and last == str(counts[A])
+
+
+def test_clients_of_one_identity_share_a_link(cluster):
+    for client in [cluster.plain() for _ in range(5)]:
+        client.pipeline(f"GET {A}", "DBSIZE", "INFO server", "MULTI", f"INCR {A}", "EXEC")
+    assert cluster.links_on(cluster.owner(A)) == 1
+
+
+def test_mget_and_its_kin_are_split(cluster):
+    client = cluster.plain()
+    assert client("MSET", A, 1, B, 2, C, 3, "{a}x", 4) == "OK"
+    assert client("MGET", C, A, "none", B, "{a}x", A) == ["3", "1", None, "2", "4", "1"]
+    assert client("EXISTS", A, B, A, "none") == 3
+    assert client("DEL", A, B, A) == 2
+    assert "wrong number" in client("MSET", A, 1, B)
+    assert client("DBSIZE") == 2
+
+
+@pytest.mark.parametrize(
+    "line", [f"RENAME {A} {B}", f"MSETNX {A} 1 {B} 2", f"BLPOP {A} {B} 0", f"WATCH {A} {B}"]
+)
+def test_what_must_be_atomic_across_slots_gets_advice(cluster, line):
+    (reply,) = cluster.plain().pipeline(line)
+    assert reply.startswith("CROSSSLOT") and "a database above 0" in reply
+
+
+def test_a_split_write_that_fails_in_part_has_no_reply(cluster):
+    cluster.ask(cluster.owner(A), "CONFIG", "SET", "maxmemory", 1)
+    assert cluster.plain()("MSET", A, 1, "{a}x", 2).startswith("OOM")
+    assert cluster.plain()("MSET", A, 1, B, 2) == CLOSED
+
+
+def test_commands_on_the_database_cover_all_shards_and_no_other_database(cluster):
+    client, other = cluster.plain(), cluster.plain(1)
+    other("SET", "job", 1)
+    client("MSET", A, 1, B, 2, C, 3)
+    assert sorted(client("KEYS", "*")) == sorted(scan_all(client)) == sorted(KEYS)
+    assert {client("RANDOMKEY") for _ in range(30)} == set(KEYS)
+    assert client.pipeline("FLUSHDB", "DBSIZE", "RANDOMKEY") == ["OK", 0, None]
+    assert other("KEYS", "*") == ["job"]
+    assert (client("FLUSHALL"), other("DBSIZE")) == ("OK", 0)
+
+
+@pytest.mark.parametrize("database", [0, 1])
+def test_a_scan_starts_a_slot_again_on_a_new_primary(cluster, database):
+    client, names = cluster.plain(database), [f"{{{C}}}{number}" for number in range(600)]
+    client("MSET", *[part for name in names for part in (name, 1)])
+    assert sorted(scan_all(client, "COUNT", 50)) == sorted(names)
+    calls = []
+
+    def fail_over_once():
+        calls.append(None)
+        if len(calls) == 3:
+            cluster.fail_over(cluster.owner(C))
+
+    found = scan_all(client, "COUNT", 50, between=fail_over_once)
+    assert set(found) == set(names) and len(found) > len(names)
+
+
+def test_a_blocked_client_holds_up_nobody_and_its_next_command_waits(cluster):
+    worker, other = cluster.plain(), cluster.plain()
+    worker.send("BLPOP", A, 0)
+    worker.send("SET", B, "after")
+    assert other("GET", B) is None
+    assert other("RPUSH", A, "job") == 1
+    assert (worker.receive(), worker.receive()) == ([A, "job"], "OK")
+
+
+def test_a_client_that_leaves_while_it_is_blocked_takes_no_element(cluster):
+    worker, other = cluster.plain(), cluster.plain()
+    worker.send("BLPOP", A, 0)
+    cluster.run(50)
+    worker.close()
+    assert other.pipeline(f"RPUSH {A} job", f"LLEN {A}") == [1, 1]
+
+
+def test_a_wait_follows_its_slot_and_keeps_its_timeout(cluster):
+    patient, impatient = cluster.plain(), cluster.plain()
+    began_ms = cluster.scheduler.now
+    patient.send("BLPOP", A, 0)
+    impatient.send("BLPOP", "{a}x", 5)
+    cluster.run(3000)
+    cluster.move(key_slot(A.encode()), cluster.owner(B))
+    cluster.plain()("RPUSH", A, "job")
+    assert (patient.receive(), impatient.receive()) == ([A, "job"], None)
+    assert 5000 <= cluster.scheduler.now - began_ms < 5300
+
+
+def test_evalsha_finds_its_script_on_other_shards_and_after_a_failover(cluster):
+    client, script = cluster.plain(), "return redis.call('incr', KEYS[1])"
+    assert client("EVAL", script, 1, A) == 1
+    digest = cluster.ask(cluster.owner(A), "SCRIPT", "LOAD", script)
+    assert client("EVALSHA", digest, 1, C) == 1
+    cluster.fail_over(cluster.owner(C))
+    assert client.pipeline("MULTI", f"EVALSHA {digest} 1 {C}", "EXEC")[-1] == [2]
+    assert client("SCRIPT", "FLUSH") == "OK"
+    assert client("EVALSHA", digest, 1, B).startswith("NOSCRIPT")
+
+
+def test_a_script_that_returns_a_redirect_is_not_sent_again(cluster):
+    client, script = cluster.plain(), "redis.call('incr', KEYS[1]) return redis.error_reply('MOVED 1 x:1')"
+    assert client("EVAL", script, 1, A) == "MOVED 1 x:1"
+    assert client("GET", A) == "1"
+
+
+def test_client_reply_silences_forwarded_commands(cluster):
+    client = cluster.plain()
+    for command in (("CLIENT", "REPLY", "SKIP"), ("INCR", A), ("INCR", A), ("CLIENT", "REPLY", "OFF")):
+        client.send(*command)
+    client.send("MSET", B, 1, C, 1)
+    client.send("CLIENT", "REPLY", "ON")
+    assert [client.receive(), client.receive(), client("GET", C)] == [2, "OK", "1"]
+
+
+def test_wait_reports_nothing_for_a_write_to_a_former_primary(cluster):
+    client = cluster.plain()
+    assert client.pipeline(f"SET {A} 1", f"SET {C} 1", "WAIT 1 0") == ["OK", "OK", 1]
+    client("SET", C, 2)
+    cluster.fail_over(cluster.owner(C))
+    assert client.pipeline("WAIT 1 0", "WAIT 1 0", f"SET {C} 3", "WAIT 1 0") == [0, 0, "OK", 1]
+
+
+@pytest.mark.parametrize("is_shared", [False, True])
+def test_config_set_and_functions_reach_all_shards(is_shared):
+    cluster = PlainCluster(cluster_shared_state=is_shared)
+    client = cluster.plain()
+    library = "#!lua name=mine\nredis.register_function('one', function() return 1 end)"
+    assert client("FUNCTION", "LOAD", library) == "mine"
+    assert client("CONFIG", "SET", "maxmemory-policy", "allkeys-lru") == "OK"
+    for key in KEYS:
+        assert client("FCALL", "one", 1, key) == 1
+        assert cluster.owner(key).server.config.maxmemory_policy == "allkeys-lru"
+    assert "belongs to one node" in client("CONFIG", "SET", "port", 1)
+
+
+def test_a_search_covers_all_shards_from_a_replica(cluster):
+    client = cluster.plain()
+    assert client("FT.CREATE", "index", "SCHEMA", "text", "TEXT") == "OK"
+    for key in KEYS:
+        client("HSET", key, "text", "word")
+    count, *found = client("FT.SEARCH", "index", "word", "NOCONTENT")
+    assert (count, sorted(found)) == (3, sorted(KEYS))
+
+
+def test_without_whole_databases_there_is_only_database_0():
+    cluster = PlainCluster(0, cluster_whole_databases=False, cluster_databases=1)
+    client = cluster.plain()
+    assert client("SELECT", 1).startswith("ERR")
+    assert client.pipeline("SELECT 0", f"SET {A} 1") == ["OK", "OK"]

@@ -1,0 +1,80 @@
+"""Pub/Sub and key events through the plain port."""
+
+import pytest
+
+from shoal.cluster.slots import key_slot
+from tests.sim.plain.plain_cluster import KEYS, A, B, PlainCluster
+
+
+@pytest.fixture
+def cluster():
+    cluster = PlainCluster()
+    for node in cluster.nodes:
+        cluster.ask(node, "CONFIG", "SET", "notify-keyspace-events", "E$")
+    return cluster
+
+
+def messages(cluster, client):
+    cluster.run(200)
+    return client.drain()
+
+
+def test_a_message_reaches_the_subscribers_of_all_entries_once(cluster):
+    listeners = [cluster.plain(node=node) for node in cluster.nodes]
+    for listener in listeners:
+        assert listener("SUBSCRIBE", "news") == ["subscribe", "news", 1]
+    cluster.plain()("PUBLISH", "news", "one")
+    for listener in listeners:
+        assert messages(cluster, listener) == [["message", "news", "one"]]
+
+
+def test_in_a_whole_database_publish_counts_the_subscribers_of_all_entries(cluster):
+    for node in cluster.nodes:
+        cluster.plain(1, node)("SUBSCRIBE", "news")
+    assert cluster.plain(1)("PUBLISH", "news", "one") == len(cluster.nodes)
+
+
+def test_a_pattern_gets_each_key_event_and_each_message_once(cluster):
+    listener, client = cluster.plain(), cluster.plain()
+    listener("PSUBSCRIBE", "*")
+    for key in KEYS:
+        client("SET", key, 1)
+    client("PUBLISH", "news", "one")
+    assert sorted(message[-1] for message in messages(cluster, listener)) == sorted([*KEYS, "one"])
+
+
+def test_a_subscriber_is_in_the_state_that_one_server_would_give_it(cluster):
+    listener = cluster.plain()
+    listener("SUBSCRIBE", "news")
+    assert listener("GET", A).startswith("ERR Can't execute 'get'")
+    assert listener("PING") == ["pong", ""]
+    assert listener("UNSUBSCRIBE") == ["unsubscribe", "news", 0]
+    assert listener.pipeline("PUBLISH news one", f"GET {A}")[1] is None
+    listener("SUBSCRIBE", "news")
+    assert listener.pipeline("RESET", "PUBLISH news two")[0] == "RESET"
+    assert messages(cluster, listener) == []
+    assert listener("PUBSUB", "CHANNELS") == []
+
+
+def test_only_those_who_may_have_missed_a_message_are_disconnected(cluster):
+    events, of_database, news = cluster.plain(), cluster.plain(), cluster.plain()
+    events("SUBSCRIBE", "__keyevent@0__:set")
+    of_database("SUBSCRIBE", "__keyevent@1__:set")
+    news("SUBSCRIBE", "news")
+    cluster.move(key_slot(B.encode()), cluster.owner(A))
+    assert events.is_open
+    cluster.fail_over(cluster.owner(A))
+    assert (events.is_open, of_database.is_open, news.is_open) == (False, True, True)
+    cluster.plain(1)("SET", "job", 1)
+    assert messages(cluster, of_database) == [["message", "__keyevent@1__:set", "job"]]
+
+
+@pytest.mark.parametrize("database", [0, 1])
+def test_a_shard_channel_is_heard_until_its_primary_dies(cluster, database):
+    listener = cluster.plain(database)
+    assert listener("SSUBSCRIBE", A) == ["ssubscribe", A, 1]
+    assert cluster.plain(database)("SPUBLISH", A, "one") == 1
+    assert messages(cluster, listener) == [["smessage", A, "one"]]
+    (cluster.home(database) if database else cluster.owner(A)).kill()
+    cluster.run(100)
+    assert not listener.is_open
