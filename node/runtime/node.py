@@ -359,14 +359,10 @@ class NodeRuntime:
                 self.log.is_primary = self.server.is_primary
                 with suppress(DirectiveError):  # already logged
                     self.oom_score.apply_config(is_primary=self.server.is_primary)
-            case OpenPrimaryLink():
-                self.primary_connection.open(effect)
-            case ClosePrimaryLink():
-                self.primary_connection.close(effect)
-            case OpenPlainLink():
-                self.plain_links.open(effect)
-            case ClosePlainLink():
-                self.plain_links.close(effect)
+            case OpenPrimaryLink() | ClosePrimaryLink():
+                self.primary_connection.perform(effect)
+            case OpenPlainLink() | ClosePlainLink():
+                self.plain_links.perform(effect)
             case CloseSession(session):
                 self.reactor.close_session(session)
             case _:

@@ -1,7 +1,8 @@
 """`python -m tests.bench.plain`: what a GET costs through the plain port.
 
 Three primaries get the GETs of 48 clients. The figure is the CPU time of all servers together, as a multiple
-of that for cluster clients. If twemproxy is installed (`nutcracker`), it runs in front of three standalone nodes.
+of that for cluster clients. If twemproxy is installed (`nutcracker`), it is measured in front of three
+standalone nodes.
 """
 
 from __future__ import annotations
@@ -118,7 +119,8 @@ def cpu_us(way: Way, depth: int, requests: int) -> float:
         case = Case("GET", depth, requests // count, CLIENTS // count, arguments)
         quiet = {"stdout": subprocess.DEVNULL, "stderr": subprocess.DEVNULL}
         clients.append(subprocess.Popen(case.command_line(port), **quiet))
-    if any([client.wait(TIMEOUT_SECONDS) for client in clients]):
+    statuses = [client.wait(TIMEOUT_SECONDS) for client in clients]
+    if any(statuses):
         raise RuntimeError("redis-benchmark has failed")
     return (sum(map(cpu_seconds, way.pids)) - before) / requests * 1e6
 

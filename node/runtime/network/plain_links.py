@@ -28,11 +28,17 @@ class PlainLinks:
         self._certificates, self._system = certificates, system
         self._attempts: dict[int, trio.CancelScope] = {}
 
-    def open(self, effect: OpenPlainLink) -> None:
+    def perform(self, effect: OpenPlainLink | ClosePlainLink) -> None:
+        if isinstance(effect, OpenPlainLink):
+            self._open(effect)
+        else:
+            self._close(effect)
+
+    def _open(self, effect: OpenPlainLink) -> None:
         scope = self._attempts[effect.session.id] = self._system.CancelScope()
         self._reactor.nursery.start_soon(self._connect, effect, scope)
 
-    def close(self, effect: ClosePlainLink) -> None:
+    def _close(self, effect: ClosePlainLink) -> None:
         session = effect.session
         if (scope := self._attempts.pop(session.id, None)) is not None:
             scope.cancel()

@@ -49,6 +49,12 @@ class PrimaryConnection:
 
     # --- effects -----------------------------------------------------------------------------------
 
+    def perform(self, effect: OpenPrimaryLink | ClosePrimaryLink) -> None:
+        if isinstance(effect, OpenPrimaryLink):
+            self.open(effect)
+        else:
+            self.close(effect)
+
     def open(self, effect: OpenPrimaryLink) -> None:
         """Connect in the background."""
         scope = self._scopes[effect.link] = self._system.CancelScope()

@@ -368,6 +368,7 @@ def _stats(server: Server) -> str:
         f"evicted_scripts:{statistics.scripts_evicted}\r\n"
         f"client_query_buffer_limit_disconnections:{statistics.query_limit_disconnections}\r\n"
         f"client_output_buffer_limit_disconnections:{statistics.output_limit_disconnections}\r\n"
+        f"plain_unknown_outcome_disconnections:{statistics.plain_unknown_outcomes}\r\n"
         f"remembered_pops:{len(server.context.pops.by_number)}\r\n"
         f"returned_pop_elements:{statistics.pops_returned}\r\n"
         f"dropped_pop_elements:{statistics.pops_dropped}\r\n"
