@@ -39,7 +39,7 @@ cdef class Forwarder:
         cdef Request request
         cdef Command command, last = None
         cdef int slot
-        while client.links is not None and not client.is_full():
+        while client.links is not None and not pipelines.ClientPipeline.is_full(client):
             if not read(&ahead, &request, self._arguments, MAX_NESTED_ARGUMENTS):
                 break
             if not self._dispatcher.identify(&request):
@@ -56,15 +56,16 @@ cdef class Forwarder:
             else:
                 sent.data = encode_command((<object>share.parsed)[share.count])
             sent.slot, sent.may_write, sent.count = slot, command.is_write, 1
-            client.add(sent)
-            (<pipelines.LinkPipeline?>link).send(sent)
+            pipelines.ClientPipeline.add(client, sent)
+            pipelines.LinkPipeline.send(<pipelines.LinkPipeline?>link, sent)
             share[0], last = ahead, command
         if last is not None:
             store(session, LAST_ENTRY, last.entry)
         return last is not None
 
     cdef int receive(self, link, Slice data) except -1:
-        self._dispatcher.has_called_python |= (<pipelines.LinkPipeline?>link).receive(to_bytes(data))
+        if pipelines.LinkPipeline.receive(<pipelines.LinkPipeline?>link, to_bytes(data)):
+            self._dispatcher.has_called_python = True
 
     cdef bint _may_forward(self, Command command, Py_ssize_t argc) except -1:
         if command.index >= len(self._simple):

@@ -25,9 +25,13 @@ cpdef bint send_bytes(session, bytes data) except -1:
     if is_special or out_bytes > <Py_ssize_t>server.client_limits.credit_bytes:
         session.send_bytes(data)
         return True
+    send_unchecked(session, server.outgoing, data)
+    return False
+
+
+cdef int send_unchecked(session, list outgoing, bytes data) except -1:
     cdef list out = load(session, OUT)
     if not out:
-        (<list?>server.outgoing).append(session)
+        outgoing.append(session)
     out.append(data)
-    store(session, OUT_BYTES, out_bytes)
-    return False
+    store(session, OUT_BYTES, <Py_ssize_t>load(session, OUT_BYTES) + len(data))

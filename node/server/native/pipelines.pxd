@@ -2,6 +2,8 @@
 
 cimport cython
 
+from shoal.node.server.native cimport output
+
 cdef unsigned char _LF, _MINUS, _ZERO, _NINE
 cdef unsigned char _BULK, _VERBATIM, _ARRAY, _SET, _PUSH, _MAP, _ATTRIBUTES, _HANDED_BACK
 cdef long long _MAX_LENGTH
@@ -26,6 +28,7 @@ cpdef list split_values(bytes data, Py_ssize_t at=*)
 
 
 @cython.final
+@cython.freelist(256)
 cdef class Request:
     cdef public ClientPipeline client
     cdef public LinkPipeline link
@@ -38,6 +41,7 @@ cdef class Request:
 
 cdef class ClientPipeline:
     cdef public object session, requests
+    cdef object _append, _take_first
     cdef public Py_ssize_t request_bytes, in_flight
     cdef public bint is_paused
     cdef public set written
@@ -54,13 +58,13 @@ cdef class ClientPipeline:
 cdef class LinkPipeline:
     cdef public object session, requests, reign
     cdef public bint was_used
+    cdef object _append, _take_first
     cdef list _outgoing, _pieces
     cdef Framer _framer
     cdef bint _is_asked
 
     cpdef send(self, Request request)
 
-    @cython.locals(out=list)
     cpdef write(self, bytes data)
 
     @cython.locals(framer=Framer, pieces=list, at=Py_ssize_t, end=Py_ssize_t, has_called=bint, request=Request)

@@ -4,25 +4,16 @@
 A link answers in the order of its requests, and a client needs the replies in the order of its own. Replies
 are never decoded. `link.py` and `client.py` add all that is rare.
 
-A compiled node builds this file with the C types in `native/`.
+A compiled node builds this file with the C types in `native/`. It names a method by its class, because
+otherwise each call would look for an override.
 """
 
 from __future__ import annotations
 
 from collections import deque
-from typing import TYPE_CHECKING
 
-from shoal.node.implementation import IS_COMPILED
+from shoal.node.server.plain import output
 from shoal.node.server.state.session import Session
-
-if IS_COMPILED and not TYPE_CHECKING:
-    from shoal.node.server.native.output import send_bytes
-else:
-
-    def send_bytes(session: Session, data: bytes) -> bool:
-        session.send_bytes(data)
-        return True
-
 
 MAX_REQUESTS = 256
 MAX_REQUEST_BYTES = 1024 * 1024
@@ -116,6 +107,7 @@ class ClientPipeline:
     def __init__(self, session: Session) -> None:
         self.session = session
         self.requests: deque[Request] = deque()
+        self._append, self._take_first = self.requests.append, self.requests.popleft
         self.request_bytes = 0
         self.in_flight = 0
         """How many of them a link has."""
@@ -135,7 +127,7 @@ class ClientPipeline:
 
     def add(self, request: Request) -> None:
         request.client = self
-        self.requests.append(request)
+        self._append(request)
         self.request_bytes += len(request.data)
 
     def pass_replies(self) -> bool:
@@ -145,10 +137,10 @@ class ClientPipeline:
             request = requests[0]
             if request.reply is None:
                 break
-            requests.popleft()
+            self._take_first()
             self.request_bytes -= len(request.data)
             if request.errand is None:
-                has_called |= send_bytes(self.session, request.reply)
+                has_called |= output.send_bytes(self.session, request.reply)
             else:
                 has_called = True
                 self.part_answered(request)
@@ -170,6 +162,7 @@ class LinkPipeline:
     def __init__(self, session: Session, outgoing: list[Session]) -> None:
         self.session, self._outgoing = session, outgoing
         self.requests: deque[Request] = deque()
+        self._append, self._take_first = self.requests.append, self.requests.popleft
         self.reign: object = None
         """Set once the other node has accepted the link. Until then, no request leaves."""
         self.was_used = True
@@ -181,19 +174,14 @@ class LinkPipeline:
 
     def send(self, request: Request) -> None:
         request.link, self.was_used = self, True
-        self.requests.append(request)
+        self._append(request)
         if request.client is not None:
             request.client.in_flight += 1
         if self.reign is not None:
-            self.write(request.data)
+            output.send_unchecked(self.session, self._outgoing, request.data)
 
     def write(self, data: bytes) -> None:
-        session = self.session
-        out = session.out
-        if not out:
-            self._outgoing.append(session)
-        out.append(data)
-        session.out_bytes += len(data)
+        output.send_unchecked(self.session, self._outgoing, data)
 
     def receive(self, data: bytes) -> bool:
         """Returns whether this has run Python code."""
@@ -214,7 +202,7 @@ class LinkPipeline:
                 reply = b"".join([*pieces, reply])
                 pieces.clear()
             if self._is_asked and not framer.is_handed_back and self.requests:
-                has_called |= self._answer(self.requests.popleft(), reply)
+                has_called |= self._answer(self._take_first(), reply)
             else:
                 has_called, is_handed_back, framer.is_handed_back = True, framer.is_handed_back, False
                 self.received_other(reply, is_handed_back)
@@ -227,7 +215,7 @@ class LinkPipeline:
         client.in_flight -= 1
         if request.may_write:
             client.written.add(self.reign)
-        return client.pass_replies()
+        return ClientPipeline.pass_replies(client)
 
     def received_other(self, data: bytes, is_handed_back: bool) -> None:
         raise NotImplementedError

@@ -1,0 +1,19 @@
+"""How `pipelines.py` queues bytes. Its compiled form calls `native/output.pyx` instead."""
+
+from __future__ import annotations
+
+from shoal.node.server.state.session import Session
+
+
+def send_bytes(session: Session, data: bytes) -> bool:
+    """Returns whether this has run Python code."""
+    session.send_bytes(data)
+    return True
+
+
+def send_unchecked(session: Session, outgoing: list[Session], data: bytes) -> None:
+    """For a connection without limits."""
+    if not session.out:
+        outgoing.append(session)
+    session.out.append(data)
+    session.out_bytes += len(data)
