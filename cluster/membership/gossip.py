@@ -12,6 +12,7 @@ from shoal.cluster.bus.messages import (
     Extensions,
     ForgottenNode,
     GossipEntry,
+    Header,
     MessageFlag,
     MessageType,
     NodeFlag,
@@ -196,9 +197,11 @@ def _is_gossip_candidate(node: Node) -> bool:
     """A failing node counts even if another node has taken its address.
 
     Otherwise it would never get FAIL. Nor would a replica that was down learn that it can take over.
+    If we have joined since it failed, we know its replicas, but not its slots.
     """
     is_known = not node.noaddr and (node.link is not None or node.slot_count > 0)
-    return not node.handshake and (is_known or node.pfail or (node.fail and node.owns_slots))
+    may_be_replaced = node.fail and (node.owns_slots or bool(node.replicas))
+    return not node.handshake and (is_known or node.pfail or may_be_replaced)
 
 
 def _entry(context: Context, node: Node) -> GossipEntry:
@@ -254,7 +257,8 @@ def receive(context: Context, sender: Node, message: Ping) -> None:
     for entry in message.gossip:
         node = context.view.nodes.get(entry.node)
         if node is None:
-            _add_node(context, entry, sender)
+            if _has_address(entry) or _may_need_our_vote(context, entry, message.header):
+                _add_node(context, entry, sender)
         elif not node.is_myself and node is not sender:
             _update_node(context, node, entry)
     _receive_names(context, sender, message)
@@ -264,20 +268,34 @@ def receive(context: Context, sender: Node, message: Ping) -> None:
         send_ping(context, sender, MessageType.PONG)
 
 
+def _has_address(entry: GossipEntry) -> bool:
+    return bool(entry.ip and entry.bus_port) and not entry.flags & (NodeFlag.NOADDR | NodeFlag.HANDSHAKE)
+
+
+def _may_need_our_vote(context: Context, entry: GossipEntry, header: Header) -> bool:
+    """Whether this is the sender's failing primary, in a cluster where new nodes become voters.
+
+    How it arises: a primary loses its volume, and a new node has its address. Nodes join before the failover.
+    Why it matters: a voter that does not know the primary neither reports it nor votes for its replica. Once
+    such voters are half of all, the shard never fails over.
+    The rule: we add that primary although it has no address. It then times out like any other node.
+    """
+    return context.takes_part_in_voting and entry.node == header.replica_of and bool(entry.flags & FAILING)
+
+
 def _add_node(context: Context, entry: GossipEntry, sender: Node) -> None:
     """Add a node that we first see in gossip, and connect to it."""
-    if entry.flags & (NodeFlag.NOADDR | NodeFlag.HANDSHAKE) or not (entry.ip and entry.bus_port):
-        return
     if is_forgotten(context, entry.node):
         context.forgotten_sent_to.get(entry.node, set()).discard(sender.id)
         return
-    node = Node(entry.node, created_ms=context.now_ms, ip=entry.ip)
+    node = Node(entry.node, created_ms=context.now_ms, ip=entry.ip, noaddr=not _has_address(entry))
     node.is_replica = bool(entry.flags & NodeFlag.REPLICA)
     node.is_primary = not node.is_replica
     node.data_received_ms = context.now_ms
     links.learn_ports(context, node, entry.port, entry.bus_port, entry.secondary_port)
     context.view.add(node)
-    links.connect(context, node)
+    if not node.noaddr:
+        links.connect(context, node)
     context.changed(announce=True)
     context.persist()
 

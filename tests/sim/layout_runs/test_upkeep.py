@@ -105,6 +105,19 @@ def test_a_replica_that_was_down_takes_over_from_a_primary_whose_address_is_take
     assert fleet.settle().owner_of(0) is replica
 
 
+def test_voters_that_never_met_a_lost_primary_elect_its_replica():
+    fleet = Fleet(0, 4, Layout(2, 1), appendonly=True, cluster_replica_validity_factor=0).settle()
+    primary = fleet.owner_of(0)
+    replica = replica_of(fleet, primary)
+    fleet.ask(replica, "CONFIG", "SET", "cluster-replica-no-failover", "yes")
+    fleet.wipe(primary)
+    fleet.run(LONG_MS)
+    fleet.add()
+    fleet.run_until(lambda: len(replica.view.voter_ids) == 6, "the new nodes vote")
+    fleet.ask(replica, "CONFIG", "SET", "cluster-replica-no-failover", "no")
+    assert fleet.settle().owner_of(0) is replica
+
+
 def test_a_single_shard_replaces_a_lost_primary():
     fleet = Fleet(0, 3, Layout(1, 2), appendonly=True, cluster_single_shard=True).settle()
     fleet.wipe(fleet.owner_of(0))
