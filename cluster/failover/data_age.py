@@ -11,6 +11,7 @@ The rule: only the time counts in which the shard had a working primary and the 
   and that its data files have what it has received. Without that, a restarted replica is outdated.
 - A replica that cannot save nodes.conf cannot take that back when its files fall behind. So it tells the
   others that it is not in sync.
+- A replica is outdated at once if its shard gets slots while it is not in sync. Their keys may be of any age.
 - An outdated replica starts no election.
 - A replica cannot count the time in which it was down or cut off. So unless it was in sync a short while ago,
   it asks the voters to check. A primary serves only with a majority, so one of them has counted that time.
@@ -22,6 +23,7 @@ Durable mode knows exactly who has which write, and needs none of this.
 from __future__ import annotations
 
 from shoal.cluster.bus.messages import Header, MessageFlag
+from shoal.cluster.effects import Level
 from shoal.cluster.state.context import Context
 from shoal.cluster.state.history import OUTDATED
 from shoal.cluster.state.view import Node
@@ -88,6 +90,16 @@ def record_sync(context: Context) -> None:
     context.myself.missed_ms, context.myself.is_outdated = 0, False
 
 
+def record_missed_import(context: Context) -> None:
+    """Voters refuse a replica that has not heard of an import. This one has, but only on the cluster bus."""
+    if not context.myself.is_outdated:
+        context.log(
+            Level.NOTICE, "This replica has missed an import of slots, and is outdated until it syncs."
+        )
+        context.myself.is_outdated = True
+        save(context)
+
+
 def record_files(context: Context, *, are_current: bool, is_snapshot: bool) -> None:
     """A current AOF says nothing about the snapshot, which a restart loads if it undoes a CONFIG SET."""
     view = context.view
@@ -129,7 +141,7 @@ def needs_check(context: Context) -> bool:
         return False
     if context.terms is not None and context.terms.marker is not None:
         return False
-    return seen_ms is None or context.now_ms - seen_ms > _limit_ms(context)
+    return context.myself.is_outdated or seen_ms is None or context.now_ms - seen_ms > _limit_ms(context)
 
 
 def reason_too_old(context: Context) -> str | None:

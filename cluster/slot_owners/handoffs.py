@@ -149,10 +149,13 @@ def receive_header(context: Context, sender: Node, header: Header, link: Link) -
 
 def has_missed_import(view: ClusterView, node: Node, slots: bytes) -> bool:
     """Whether an UPDATE gives our primary slots whose keys we may lack. We must not be elected with those."""
-    if node is not view.myself.primary:
-        return False
+    return node is view.myself.primary and bool(unannounced(view, bitmap_to_bits(slots)))
+
+
+def unannounced(view: ClusterView, slots: int) -> int:
+    """Those of the slots that are another shard's, and that our replication stream has not brought here."""
     expected = own_shard(view).slots | view.importing_bits | recorded_slots(view, Stage.ACCEPTED)
-    return bool(bitmap_to_bits(slots) & view.assigned_bits & ~expected)
+    return slots & view.assigned_bits & ~expected
 
 
 def advance(context: Context) -> None:

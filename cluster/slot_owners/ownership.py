@@ -10,12 +10,12 @@ from collections.abc import Iterable
 
 from shoal.cluster.bus.messages import Header, Update
 from shoal.cluster.effects import BecomePrimary, Level, ResetDataset
-from shoal.cluster.failover import failure_detection, manual_failover
+from shoal.cluster.failover import data_age, failure_detection, manual_failover
 from shoal.cluster.membership import gossip, links
 from shoal.cluster.slot_owners import epochs, handoffs, open_slots
 from shoal.cluster.slot_sets import bitmap_to_bits
 from shoal.cluster.state.context import Context, Election
-from shoal.cluster.state.handoff_records import Stage
+from shoal.cluster.state.handoff_records import YIELDING, Stage
 from shoal.cluster.state.view import Link, Node
 
 
@@ -147,6 +147,10 @@ def reassign_slots(context: Context, claimant: Node, won: int) -> None:
     me = context.myself
     shard_primary = me.shard_primary
     lost = shard_primary.slot_bits & won
+    if me.is_replica and not context.is_in_sync and claimant.is_in_shard_of(me):
+        never_left = handoffs.recorded_slots(context.view, *YIELDING)
+        if handoffs.unannounced(context.view, won & ~never_left):
+            data_age.record_missed_import(context)
     context.view.assign(won, claimant)
     open_slots.update_marks(context, claimant, won)
     context.changed()

@@ -6,7 +6,7 @@ import pytest
 
 from shoal.cluster.bus.messages import MessageFlag
 from shoal.cluster.state.context import Context
-from tests.sim.nodes.cluster import Cluster
+from tests.sim.nodes.cluster import Cluster, tag_of
 from tests.sim.test_durable import KEY, cut_replication, first_read, serving
 from tests.sim.test_durable_restarts import ALWAYS, EVERYSEC, SNAPSHOTS, shut_down
 from tests.sim.test_resignation import IO_ERROR
@@ -229,6 +229,29 @@ def test_a_replica_that_missed_a_new_epoch_takes_over_unless_it_came_with_a_slot
     lose_power(primary)
     replica.start()
     assert stays_down(cluster) == imports_a_slot
+
+
+@pytest.mark.parametrize("then", ["waits", "restarts", "syncs"])
+def test_a_replica_that_hears_of_an_import_takes_over_only_with_its_keys(then):
+    cluster, primary, replica = start(THREE, 1, **ALWAYS)
+    source, key = cluster.owner_of(16383), tag_of(16383)
+    cluster.ask(source, "SET", key, "moved")
+    cluster.ask(primary, "CONFIG", "SET", "repl-diskless-sync-delay", 5)
+    lose_power(replica)
+    cluster.run_until(lambda: primary.view.nodes[replica.id].fail, "the replica has failed")
+    cluster.ask(source, "CLUSTER", "MIGRATESLOTS", "SLOTSRANGE", 16383, 16383, "NODE", primary.id)
+    cluster.run(1000)
+    replica.start()
+    cluster.run(10_000 if then == "syncs" else 1000)
+    assert replica.view.slot_owner[16383].id == primary.id
+    lose_power(primary)
+    if then == "restarts":
+        lose_power(replica)
+        replica.start()
+    assert stays_down(cluster) == (then != "syncs")
+    primary.start()
+    cluster.run(10_000)
+    assert cluster.ask(cluster.owner_of(16383), "GET", key) == "moved"
 
 
 # --- late packets --------------------------------------------------------------------------------------
