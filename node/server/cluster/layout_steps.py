@@ -50,4 +50,12 @@ class LayoutSteps:
                 self._context.log(Level.VERBOSE, f"This node cannot leave yet: {error}")
             else:
                 self._shared.leave_cluster()
+                self._drop_definitions()
                 self._context.log(Level.NOTICE, "This node has left the cluster, and can be stopped.")
+
+    def _drop_definitions(self) -> None:
+        """Functions and indexes are the cluster's too. With them, the node would never join again."""
+        keyspace = self._context.keyspace
+        keyspace.functions = ()
+        keyspace.set_module_data({})
+        self._cluster.has_obsolete_files = True

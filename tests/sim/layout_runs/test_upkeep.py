@@ -297,6 +297,24 @@ def test_the_shard_of_leaving_nodes_is_the_one_that_is_drained():
     assert not [line for line in fleet.steps() if "becomes a replica" in line]
 
 
+@pytest.mark.parametrize("shares_state", [False, True])
+@pytest.mark.parametrize("layout", [Layout(2, 0), Layout(1, 2)], ids=str)
+def test_a_node_that_has_left_is_empty_and_joins_again_after_a_reset(layout, shares_state):
+    fleet = Fleet(0, 3, layout, appendonly=True, cluster_shared_state=shares_state).settle()
+    node = fleet.owner_of(0)
+    fleet.ask_all(node, [("FUNCTION", "LOAD", library("lib")), ("FT.CREATE", "i", "SCHEMA", "n", "NUMERIC")])
+    fleet.ask(node, "CLUSTER", "LEAVE")
+    fleet.set_layout(Layout(1, 1))
+    fleet.run_until(lambda: node.view.was_reset, "it has left")
+    for _ in ("before a restart", "after it"):
+        fleet.run(1000)
+        assert fleet.ask_all(node, [("FUNCTION", "LIST"), ("FT._LIST",)]) == [[], []]
+        fleet.restart(node)
+    fleet.run(1000)
+    fleet.ask(node, "CLUSTER", "RESET", "HARD")
+    assert len(fleet.settle().owner_of(0).view.nodes) == 3
+
+
 def test_leave_can_be_cancelled_and_needs_a_layout():
     fleet = three_shards()
     node = replica_of(fleet, fleet.owner_of(0))
