@@ -36,7 +36,7 @@ def is_seeking(context: Context) -> bool:
         return False
     if calls.is_alone(context.view):
         return not calls.why_aside(context)
-    return any(not node.connected or node.is_failing for node in context.view.others())
+    return not all(node.is_working for node in context.view.others())
 
 
 def advance(context: Context) -> None:
@@ -64,7 +64,7 @@ def _obstacle(context: Context, standing: Standing) -> str:
 
 def _unknown_addresses(context: Context) -> set[Seed]:
     nodes = context.view.nodes.values()
-    working = {Seed(node.ip, node.bus_port) for node in nodes if node.connected and not node.is_failing}
+    working = {Seed(node.ip, node.bus_port) for node in nodes if node.is_working}
     own = Seed(context.myself.ip, context.myself.bus_port)  # it may be from before a restart
     return set(calls.addresses(context) - (working - {own}))
 
@@ -122,7 +122,7 @@ def _is_ours(view: ClusterView, charter: Charter | None) -> bool:
 def _admit(context: Context, seat: Seat) -> None:
     """Peers that answer but open no link to us have forgotten us. A new node would end our ban."""
     view = context.view
-    working = [node for node in view.others() if node.connected and not node.is_failing]
+    working = [node for node in view.others() if node.is_working]
     is_shunned = working and not any(node.inbound_link in view.links for node in working)
     if not (is_shunned or gossip.is_forgotten(context, seat.id)):
         seating.add_node(context, seat)

@@ -108,11 +108,12 @@ class Picture(NamedTuple):
         return "" if self.covers_all_slots else NO_OWNER
 
 
-def take(context: Context, charter: Charter) -> Picture | None:
+def take(context: Context, charter: Charter, own: Status) -> Picture | None:
     """Returns None unless a majority of the voters has our charter, and is as we see it."""
     view = context.view
     nodes = sorted((node for node in view.nodes.values() if not node.handshake), key=lambda node: node.id)
-    known = {node: status for node in nodes if (status := statuses.of(context, node)) is not None}
+    known = {node: status for node in view.others() if (status := statuses.of(context, node)) is not None}
+    known[view.myself] = own
     if not view.is_majority_where(known.__contains__):
         return None
     primaries = sorted(

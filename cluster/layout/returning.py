@@ -42,9 +42,7 @@ def has_forgotten_us(context: Context, node: Node) -> bool:
 def is_forgotten(context: Context) -> bool:
     if not context.upkeep.unknown_to:
         return False
-    owners = [
-        node for node in context.view.others() if node.owns_slots and node.connected and not node.is_failing
-    ]
+    owners = [node for node in context.view.others() if node.owns_slots and node.is_working]
     return bool(owners) and all(has_forgotten_us(context, node) for node in owners)
 
 

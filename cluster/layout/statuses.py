@@ -14,11 +14,9 @@ ASK_EVERY_MS = 1000
 
 
 def of(context: Context, node: Node) -> Status | None:
-    """The status of a working node, provided that it agrees with our view of that node."""
-    if node.is_myself:
-        return _own(context)
+    """The status of another working node, provided that it agrees with our view of that node."""
     status = _heard(context, node)
-    if status is None or node.is_failing or not node.connected or node.charter != context.view.charter:
+    if status is None or not node.is_working or node.charter != context.view.charter:
         return None
     return status if (status.primary, status.slot_count) == (_primary_id(node), node.slot_count) else None
 
@@ -33,7 +31,7 @@ def _primary_id(node: Node) -> str:
     return node.primary.id if node.primary is not None else ""
 
 
-def _own(context: Context) -> Status:
+def own(context: Context) -> Status:
     me, view, settings = context.myself, context.view, context.settings
     has_open_slots = bool(view.handoffs or view.migrating or view.importing)
     return Status(
@@ -79,7 +77,7 @@ def _relied_on(context: Context) -> set[str]:
     me, terms = context.myself, context.terms
     if terms is None or terms.marker is None or not me.is_primary:
         return set()
-    working = {me.id, *(node.id for node in me.replicas if node.connected and not node.is_failing)}
+    working = {me.id, *(node.id for node in me.replicas if node.is_working)}
     return {
         node
         for members in terms.marker.members
@@ -88,9 +86,9 @@ def _relied_on(context: Context) -> set[str]:
     }
 
 
-def announce(context: Context) -> None:
+def announce(context: Context, status: Status) -> None:
     """Runs in each tick. A node drops a status while it does not know the sender, and so asks later."""
-    state, status = context.upkeep, _own(context)
+    state = context.upkeep
     asks = context.now_ms >= state.asked_ms + ASK_EVERY_MS
     if asks:
         state.asked_ms = context.now_ms

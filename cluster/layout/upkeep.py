@@ -12,7 +12,7 @@ from shoal.cluster.state.charter import Charter
 from shoal.cluster.state.context import AdminError, Context
 from shoal.cluster.state.health import Health
 from shoal.cluster.state.history import Kind, Note
-from shoal.cluster.state.upkeep import MAX_TEXT_LENGTH, Action, Outlook, Step
+from shoal.cluster.state.upkeep import MAX_TEXT_LENGTH, Action, Outlook, Status, Step
 
 SETTLE_MS = 200
 """A step must stay the next one for this long. By then, news of another node's step has usually arrived."""
@@ -27,12 +27,13 @@ def advance(context: Context) -> None:
     if view.charter is None or calls.is_alone(view) or view.awaiting_failover:
         state.outlook, state.planned_for = Outlook(), None
         return
-    statuses.announce(context)
     returning.advance(context)
+    own = statuses.own(context)
+    statuses.announce(context, own)
     if view.is_leaving and _is_dismissed(context):
         context.emit(LeaveCluster())
         return
-    _update_outlook(context, _look(context, view.charter))
+    _update_outlook(context, _look(context, view.charter, own))
     step, obstacle, is_paused = state.outlook
     if obstacle and 0 < state.obstacle_due_ms <= context.now_ms:
         state.obstacle_due_ms = 0
@@ -56,8 +57,8 @@ def _is_dismissed(context: Context) -> bool:
     )
 
 
-def _look(context: Context, charter: Charter) -> Outlook:
-    state, seen = context.upkeep, picture.take(context, charter)
+def _look(context: Context, charter: Charter, own: Status) -> Outlook:
+    state, seen = context.upkeep, picture.take(context, charter, own)
     is_same, state.planned_for = seen == state.planned_for, seen
     if seen is not None:
         return state.outlook if is_same else planner.plan(seen)

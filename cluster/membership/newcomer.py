@@ -171,7 +171,7 @@ def advance(context: Context) -> None:
 
 
 def _is_silent(node: Node) -> bool:
-    return node.is_failing or not node.connected or bool(node.ping_sent_ms)
+    return not node.is_working or bool(node.ping_sent_ms)
 
 
 def _may_forget(context: Context, node: Node) -> bool:

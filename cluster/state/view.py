@@ -198,6 +198,10 @@ class Node:
         return self.is_myself or (self.link is not None and self.link.connected)
 
     @property
+    def is_working(self) -> bool:
+        return self.connected and not self.is_failing
+
+    @property
     def shard_primary(self) -> Node:
         """The primary of this node's shard: itself unless it follows one."""
         return self.primary if self.is_replica and self.primary is not None else self

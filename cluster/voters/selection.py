@@ -33,7 +33,7 @@ def wanted_group(context: Context) -> Group:
     is_enough = len(nodes) >= FEWEST_VOTERS
     if not is_enough:
         nodes = [node for node in view.nodes.values() if node.owns_slots]
-    if 2 * sum(map(_works, nodes)) <= len(nodes):
+    if 2 * sum(node.is_working for node in nodes) <= len(nodes):
         return current
     return frozenset(node.id for node in nodes) if is_enough else PRIMARIES
 
@@ -67,12 +67,10 @@ def _all_nodes(view: ClusterView, current: Group) -> list[Node]:
     nodes = [
         node
         for node in view.nodes.values()
-        if node.is_myself or node.id in current or (node.voter_status and (_works(node) or node.owns_slots))
+        if node.is_myself
+        or node.id in current
+        or (node.voter_status and (node.is_working or node.owns_slots))
     ]
     lost = sorted(node.id for node in nodes if node.fail and node.has_timed_out and not node.owns_slots)
     dropped = lost[: max(len(nodes) - FEWEST_VOTERS, 0)]
     return [node for node in nodes if node.id not in dropped]
-
-
-def _works(node: Node) -> bool:
-    return node.connected and not node.is_failing
