@@ -76,10 +76,11 @@ from shoal.cluster.state.context import Context
 from shoal.cluster.state.history import History
 from shoal.cluster.state.names import safe_zone
 from shoal.cluster.state.restoring import restore_view
+from shoal.cluster.state.saved import SavedConfig, saved_config
 from shoal.cluster.state.sentinel_state import DEFAULT_PRIORITY, Report
 from shoal.cluster.state.term_state import TermState
 from shoal.cluster.state.upkeep import Outlook
-from shoal.cluster.state.view import ClusterView, Node, SavedConfig
+from shoal.cluster.state.view import ClusterView, Node
 from shoal.cluster.voters import agreement
 
 CRON_MS = 100
@@ -173,7 +174,7 @@ class ClusterMachine:
 
     def saved(self) -> SavedConfig:
         """The configuration to write for a `PersistConfig` effect."""
-        return self._context.view.saved()
+        return saved_config(self._context.view)
 
     def header(self) -> Header | None:
         """The header of this node's packets, or None while it is silent (see empty_restart.py)."""

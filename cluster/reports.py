@@ -17,6 +17,7 @@ from typing import TypeAlias, Union
 from shoal.cluster.bus.messages import MessageType
 from shoal.cluster.nodes_conf.config_file import flag_names, format_open_slots, format_slots
 from shoal.cluster.routing import endpoint_of, port_of
+from shoal.cluster.state.saved import saved_config
 from shoal.cluster.state.view import ClusterView, Node
 from shoal.lazy_dataclasses import dataclass
 
@@ -66,7 +67,7 @@ def node_line(view: ClusterView, node: Node, *, tls: bool = False) -> str:
     if node.slot_count:
         line += f" {format_slots(node.slot_ranges())}"
     if node.is_myself and node.is_primary and (view.migrating or view.importing):  # a replica shows none
-        line = " ".join([line, *format_open_slots(view.saved())])
+        line = " ".join([line, *format_open_slots(saved_config(view))])
     return line
 
 

@@ -47,7 +47,7 @@ from shoal.cluster.state.markers import (
 )
 from shoal.cluster.state.names import MAX_ADDRESS_LENGTH, bus_address, is_address, safe_human_name
 from shoal.cluster.state.replacements import format_addresses, parse_addresses
-from shoal.cluster.state.view import SavedConfig, SavedNode
+from shoal.cluster.state.saved import SavedConfig, SavedNode
 from shoal.cluster.state.voter_list import FIRST_LIST, parse_voter_list
 
 __all__ = [

@@ -4,7 +4,8 @@ from __future__ import annotations
 
 from shoal.cluster.bus.messages import NodeFlag
 from shoal.cluster.slot_sets import ranges_to_bits
-from shoal.cluster.state.view import ClusterView, Node, SavedConfig, SavedNode
+from shoal.cluster.state.saved import SavedConfig, SavedNode
+from shoal.cluster.state.view import ClusterView, Node
 
 
 def restore_view(saved: SavedConfig, now_ms: int) -> ClusterView:

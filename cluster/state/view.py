@@ -9,9 +9,9 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Callable, Collection, Iterator
-from dataclasses import field, replace
+from dataclasses import field
 
-from shoal.cluster.bus.messages import FAILING, MessageType, NodeFlag, node_flags
+from shoal.cluster.bus.messages import MessageType, NodeFlag, node_flags
 from shoal.cluster.settings import Layout
 from shoal.cluster.slot_sets import (
     FEW_SLOTS,
@@ -231,60 +231,6 @@ class Release:
     until_ms: int
     link: Link | None = None
     ping: int = 0
-
-
-@dataclass(frozen=True, slots=True)
-class SavedNode:
-    """One line of nodes.conf. `primary` is an id; `slots` are inclusive ranges."""
-
-    id: str
-    ip: str = ""
-    tcp_port: int = 0
-    tls_port: int = 0
-    bus_port: int = 0
-    hostname: str = ""
-    human_name: str = ""
-    shard_id: str = ""
-    flags: NodeFlag = NodeFlag.NONE
-    primary: str | None = None
-    ping_sent_ms: int = 0
-    pong_received_ms: int = 0
-    config_epoch: int = 0
-    connected: bool = False
-    slots: tuple[tuple[int, int], ...] = ()
-    former_address: FormerAddress | None = None
-
-
-@dataclass(frozen=True, slots=True)
-class SavedConfig:
-    """The content of nodes.conf. Exactly one node has the MYSELF flag.
-
-    `migrating` and `importing` are (slot, id of the other node) pairs.
-    """
-
-    nodes: tuple[SavedNode, ...]
-    current_epoch: int = 0
-    last_vote_epoch: int = 0
-    migrating: tuple[tuple[int, str], ...] = ()
-    importing: tuple[tuple[int, str], ...] = ()
-    handoffs: tuple[Handoff, ...] = ()
-    promised_term: Term = NO_TERM
-    saved_position: SavedPosition | None = None
-    voters: VoterList = FIRST_LIST
-    ballot: Ballot = NO_TERM
-    forgotten_voters: frozenset[str] = frozenset()
-    replaces: frozenset[str] = frozenset()
-    was_reset: bool = False
-    awaits_copy: bool = False
-    recent_offset: int | None = None
-    recent_is_snapshot: bool = False
-    outdated: frozenset[str] = frozenset()
-    retired: frozenset[str] = frozenset()
-    former_shards: frozenset[str] = frozenset()
-    charter: Charter | None = None
-    started_with: tuple[Layout, ...] = ()
-    promises: Promises = NO_PROMISES
-    is_leaving: bool = False
 
 
 @dataclass(slots=True, eq=False, repr=False)
@@ -529,66 +475,8 @@ class ClusterView:
                 mark(slot, None)
         self.count_voters()
 
-    # Saving
-
-    def saved(self) -> SavedConfig:
-        """Return the state to save. Nodes in handshake are left out, because their ids are temporary."""
-        return SavedConfig(
-            nodes=tuple(self._to_save(node) for node in self.nodes.values() if not node.handshake),
-            current_epoch=self.current_epoch,
-            last_vote_epoch=self.last_vote_epoch,
-            migrating=tuple((slot, node.id) for slot, node in sorted(self.migrating.items(), key=_slot_of)),
-            importing=tuple((slot, node.id) for slot, node in sorted(self.importing.items(), key=_slot_of)),
-            handoffs=tuple(self.handoffs.values()),
-            promised_term=self.promised_term,
-            saved_position=self.saved_position,
-            voters=self.voters,
-            ballot=self.ballot,
-            forgotten_voters=self.forgotten_voters,
-            replaces=self.replaces,
-            was_reset=self.was_reset,
-            awaits_copy=self.awaits_copy,
-            recent_offset=self.recent_offset if self.myself.is_replica else None,
-            recent_is_snapshot=self.recent_is_snapshot and self.recent_offset is not None,
-            outdated=frozenset(node.id for node in self.others() if node.is_outdated),
-            retired=self.retired,
-            former_shards=self.former_shards,
-            charter=self.charter,
-            started_with=self.started_with,
-            promises=self.promises,
-            is_leaving=self.is_leaving,
-        )
-
-    def _to_save(self, node: Node) -> SavedNode:
-        """Leave out early flags. Otherwise a cluster that stops node by node would restart as failed."""
-        saved = self.saved_node(node)
-        return replace(saved, flags=saved.flags & ~FAILING) if node.is_early else saved
-
-    def saved_node(self, node: Node) -> SavedNode:
-        """Describe a node for nodes.conf and CLUSTER NODES."""
-        return SavedNode(
-            id=node.id,
-            ip=node.ip,
-            tcp_port=node.tcp_port,
-            tls_port=node.tls_port,
-            bus_port=node.bus_port,
-            hostname=node.hostname,
-            human_name=node.human_name,
-            shard_id=node.shard_id,
-            flags=node.flags,
-            primary=node.primary.id if node.primary is not None else None,
-            ping_sent_ms=self.unix_ms(node.ping_sent_ms),
-            pong_received_ms=self.unix_ms(node.pong_received_ms),
-            config_epoch=node.config_epoch,
-            connected=node.connected,
-            slots=node.slot_ranges(),
-            former_address=node.former_address,
-        )
+    # Time
 
     def unix_ms(self, monotonic_ms: int) -> int:
         """Convert a monotonic time to Unix time. 0 still means never."""
         return monotonic_ms + self.unix_offset_ms if monotonic_ms else 0
-
-
-def _slot_of(entry: tuple[int, Node]) -> int:
-    return entry[0]

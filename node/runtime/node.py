@@ -29,7 +29,7 @@ from shoal.cluster.effects import (
 )
 from shoal.cluster.machine import ClusterMachine
 from shoal.cluster.settings import ClusterSettings
-from shoal.cluster.state.view import SavedConfig
+from shoal.cluster.state.saved import SavedConfig
 from shoal.node.runtime.apply_config import register_node_hooks, register_tls_hooks
 from shoal.node.runtime.cluster_driver import ClusterDriver
 from shoal.node.runtime.disk.aof import AppendOnlyFile

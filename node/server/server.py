@@ -14,7 +14,7 @@ from shoal.cluster.machine import ClusterMachine
 from shoal.cluster.reports import LinkBuffer
 from shoal.cluster.settings import ClusterSettings
 from shoal.cluster.state.handoff_records import HANDOFFS_FIELD
-from shoal.cluster.state.view import SavedConfig
+from shoal.cluster.state.saved import SavedConfig
 from shoal.node.implementation import IS_COMPILED
 from shoal.node.resp.replies import Reply
 from shoal.node.server.apply_config import (

@@ -23,7 +23,7 @@ from shoal.cluster.bus.messages import (
 from shoal.cluster.machine import ClusterMachine
 from shoal.cluster.settings import ClusterSettings
 from shoal.cluster.state.invariants import check
-from shoal.cluster.state.view import SavedConfig, SavedNode
+from shoal.cluster.state.saved import SavedConfig, SavedNode
 from tests.cluster.bitmaps import ranges_to_bitmap
 
 START_MS = 1_700_000_000_000

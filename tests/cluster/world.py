@@ -21,7 +21,8 @@ from shoal.cluster.machine import ClusterMachine
 from shoal.cluster.settings import ClusterSettings
 from shoal.cluster.slots import SLOT_COUNT
 from shoal.cluster.state.invariants import check
-from shoal.cluster.state.view import ClusterView, Node, SavedConfig
+from shoal.cluster.state.saved import SavedConfig
+from shoal.cluster.state.view import ClusterView, Node
 
 LATENCY_MS = 1
 START_MS = 1_700_000_000_000

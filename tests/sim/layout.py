@@ -9,7 +9,7 @@ from random import Random
 from shoal.cluster.bus.messages import NodeFlag
 from shoal.cluster.slot_sets import bits_of, ranges_of, ranges_to_bits
 from shoal.cluster.slots import SLOT_COUNT
-from shoal.cluster.state.view import SavedConfig, SavedNode
+from shoal.cluster.state.saved import SavedConfig, SavedNode
 from tests.sim.nodes.node import BUS_PORT, PORT, Node
 
 

@@ -10,7 +10,7 @@ from contextlib import closing
 from pathlib import Path
 
 from shoal.cluster.bus.messages import NodeFlag
-from shoal.cluster.state.view import SavedConfig
+from shoal.cluster.state.saved import SavedConfig
 from shoal.node.persistence.errors import RdbError
 from shoal.node.persistence.rdb_loader import RdbLoader
 from shoal.node.resp.replies import OK, CommandError, Reply

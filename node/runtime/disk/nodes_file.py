@@ -9,7 +9,7 @@ from collections.abc import Callable
 from pathlib import Path
 
 from shoal.cluster.nodes_conf.config_file import NodesConfError, format_config, parse_config
-from shoal.cluster.state.view import SavedConfig
+from shoal.cluster.state.saved import SavedConfig
 from shoal.node.runtime.disk.disk import Disk
 from shoal.text_files import NotText, text_of
 

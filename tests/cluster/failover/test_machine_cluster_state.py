@@ -9,7 +9,7 @@ import pytest
 from shoal.cluster import effects as fx
 from shoal.cluster import events as ev
 from shoal.cluster.bus.messages import FailoverAuthAck, NodeFlag
-from shoal.cluster.state.view import SavedConfig
+from shoal.cluster.state.saved import SavedConfig
 from tests.cluster.stage import A, B, C, D, E, F, Stage, member
 from tests.cluster.world import ClusterWorld, has_converged
 

@@ -11,6 +11,7 @@ from shoal.cluster import events as ev
 from shoal.cluster.bus.messages import Extensions, FailoverAuthRequest, MessageType, Ping, Update
 from shoal.cluster.machine import ClusterMachine
 from shoal.cluster.nodes_conf import config_file
+from shoal.cluster.state.saved import saved_config
 from tests.cluster.bitmaps import slots_to_bitmap
 from tests.cluster.stage import STANDARD, A, B, C, D, E, F, Stage, member
 from tests.cluster.world import ClusterWorld, Host, has_converged
@@ -340,7 +341,7 @@ def test_a_replica_remembers_over_a_restart_that_it_has_changed_shards(has_synce
     assert stage.view.myself.primary.id == C
     seen_ms = stage.now_ms if has_synced else None
     stage.step(ev.ReplicationProgress(10, primary=C, primary_last_seen_ms=seen_ms))
-    saved = config_file.parse_config(config_file.format_config(stage.view.saved()))
+    saved = config_file.parse_config(config_file.format_config(saved_config(stage.view)))
     restarted = ClusterMachine(stage.machine._context.settings, Random(1), stage, saved, stage.now_ms)
     restarted.step(ev.Tick(), stage.now_ms)
     restarted.step(ev.ReplicationProgress(5000, primary=C), stage.now_ms)

@@ -9,7 +9,7 @@ import pytest
 
 from shoal.cluster.bus.messages import NodeFlag
 from shoal.cluster.nodes_conf.config_file import format_config, parse_config
-from shoal.cluster.state.view import SavedConfig, SavedNode
+from shoal.cluster.state.saved import SavedConfig, SavedNode
 from tests.cluster.stage import STANDARD, A, B, C, D, E, F
 from tests.peers import REDIS7_SERVER, REDIS8_SERVER, REDIS82_SERVER, VALKEY8_SERVER, VALKEY9_SERVER, needs
 from tests.ports import HOST, free_port

@@ -17,7 +17,7 @@ from pathlib import Path
 from random import Random
 
 from shoal.cluster.nodes_conf.config_file import format_config, parse_config
-from shoal.cluster.state.view import SavedConfig
+from shoal.cluster.state.saved import SavedConfig
 from shoal.node.runtime.disk.disk import Disk
 from shoal.node.runtime.disk.nodes_file import NodesFile
 from tests.sim.nodes import tasks

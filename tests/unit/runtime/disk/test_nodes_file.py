@@ -9,7 +9,7 @@ import pytest
 
 from shoal.cluster.bus.messages import NodeFlag
 from shoal.cluster.nodes_conf.config_file import format_config
-from shoal.cluster.state.view import SavedConfig, SavedNode
+from shoal.cluster.state.saved import SavedConfig, SavedNode
 from shoal.node.runtime.disk.disk import Disk
 from shoal.node.runtime.disk.nodes_file import RESERVE_BYTES, NodesFile, NodesFileError
 from tests.unit.runtime.disk.faulty_disk import Crash, FaultyDisk

@@ -8,7 +8,7 @@ from random import Random
 from shoal.cluster.bus.messages import MessageType, NodeFlag, Publish
 from shoal.cluster.events import MessageReceived
 from shoal.cluster.settings import ClusterSettings
-from shoal.cluster.state.view import SavedConfig
+from shoal.cluster.state.saved import SavedConfig
 from tests.cluster.stage import STANDARD, A, B, C, D
 from tests.unit.server.client import NOW_MS, World
 from tests.unit.server.cluster.test_pubsub import Member

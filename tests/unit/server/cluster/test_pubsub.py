@@ -12,7 +12,7 @@ from shoal.cluster.effects import DeliverPublish, Send, TopologyChanged
 from shoal.cluster.events import LinkConnected, Tick
 from shoal.cluster.settings import ClusterSettings
 from shoal.cluster.slots import key_slot
-from shoal.cluster.state.view import SavedConfig
+from shoal.cluster.state.saved import SavedConfig
 from shoal.node.resp.writer import encode_command
 from tests.cluster.stage import STANDARD, A, B, D
 from tests.unit.server.client import NOW_MS, World
