@@ -30,6 +30,10 @@ from shoal.cli.topology.zones import choose_primary, read_zones, shard_zones
 
 JOIN_TIMEOUT = 30.0
 AGREEMENT_TIMEOUT = 1.0
+_NOT_ACCEPTED_ADVICE = (
+    "If it was removed a short while ago, the other nodes refuse its id for cluster-blacklist-ttl.",
+    "Send it CLUSTER RESET HARD for a new id, and try again. Otherwise, check that they reach its bus port.",
+)
 
 
 async def run_add_node(
@@ -85,11 +89,11 @@ async def run_add_node(
         printer.step(f"Send CLUSTER MEET to node {new} to make it join the cluster.")
         known = primary or view.nodes[0]  # gossip might not name the primary before REPLICATE does
         expect_ok(await link.call(*meet_command(cluster.connection(known.id), known.line)), "meeting")
-        await _wait_until_joined(cluster, node, role=None)
+        await _wait_until_joined(cluster, link, node, role=None)
         if primary is not None:
             printer.step(f"Configure node as replica of {primary.address}.")
             expect_ok(await link.call("CLUSTER", "REPLICATE", primary.id), "making it a replica")
-            await _wait_until_joined(cluster, node, role=primary.id)
+            await _wait_until_joined(cluster, link, node, role=primary.id)
         # A node refuses commands for a while after it starts, including keys migrated to it.
         with trio.move_on_after(SERVING_TIMEOUT):
             await wait_until({new: link}, accepts_commands)
@@ -151,7 +155,7 @@ async def _require_same_durability(new: Client, primary: Client) -> None:
         )
 
 
-async def _wait_until_joined(cluster: Cluster, new: LiveNode, *, role: str | None) -> None:
+async def _wait_until_joined(cluster: Cluster, link: Client, new: LiveNode, *, role: str | None) -> None:
     """Wait until every node knows the new one, as a replica of `role` if that is given."""
     before = {node.id for node in cluster.view.nodes} | {new.id}
     nudger = GossipNudger()
@@ -166,7 +170,7 @@ async def _wait_until_joined(cluster: Cluster, new: LiveNode, *, role: str | Non
             if everywhere and has_role and not any("handshake" in line.flags for line in seen):
                 return
             await trio.sleep(POLL_SECONDS)
-    raise CliError(
-        f"{new.address} did not join within {JOIN_TIMEOUT:g} seconds; "
-        "can the nodes reach each other's bus ports?"
-    )
+    failure = f"{new.address} did not join within {JOIN_TIMEOUT:g} seconds"
+    if any(line.is_addressable and not line.is_myself for line in (await read_node(link)).view):
+        raise CliError(f"{failure}, although it reaches the cluster", _NOT_ACCEPTED_ADVICE)
+    raise CliError(f"{failure}; can the nodes reach each other's bus ports?")

@@ -126,8 +126,10 @@ def _name_of(lost: Unreachable) -> str:
 
 
 async def _reassign_replicas(cluster: Cluster, node: LiveNode, printer: Printer) -> None:
+    """With a layout, a primary without slots is a spare, and no new shard that needs a replica."""
+    spares = {each.id for each in cluster.view.primaries if each.keeps_layout and not each.line.ranges}
     for replica in cluster.view.replicas_of(node.id):
-        primary = cluster.view.least_replicated_primary(excluding=node.id)
+        primary = cluster.view.least_replicated_primary(excluding={node.id, *spares})
         printer.step(f"{replica.address} as replica of {primary.address}")
         reply = await cluster.connection(replica.id).call("CLUSTER", "REPLICATE", primary.id)
         expect_ok(reply, "giving the replica another primary")

@@ -80,11 +80,12 @@ def _missing_replicas(node: LiveNode, state: Mapping[str, str]) -> Iterator[Dura
     add = f"shoal add-node NEW_NODE {node.address} --primary-id {node.address}"
     if status in ("no-replicas", "unconfirmed") and not state.get("durable_obstacle"):
         refused = "writes" if status == "no-replicas" else "reads and writes"
+        replace = ", and spares take their seats." if node.keeps_layout else f", and run: {add}"
         yield DurableProblem(
             "durable-no-replicas",
             f"{node.address} refuses {refused}, because too few replicas confirm its writes. "
             f"It needs {needed}.",
-            f"Start or reconnect its replicas. Or remove the lost ones with shoal del-node, and run: {add}",
+            f"Start or reconnect its replicas. Or remove the lost ones with shoal del-node{replace}",
             [node.id],
             is_outage=True,
         )
@@ -92,7 +93,7 @@ def _missing_replicas(node: LiveNode, state: Mapping[str, str]) -> Iterator[Dura
         yield DurableProblem(
             "durable-no-spare",
             f"The shard of {node.address} has no spare replica, so writes stop when one node fails.",
-            f"Add one: {add}",
+            "Give cluster-layout one more replica." if node.keeps_layout else f"Add one: {add}",
             [node.id],
             is_outage=False,
         )

@@ -5,7 +5,7 @@ Source: Redis documentation, CLUSTER NODES, "Serialization format".
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Collection, Iterable, Iterator, Mapping
 from dataclasses import dataclass, field
 from itertools import chain
 
@@ -196,6 +196,10 @@ class LiveNode:
         return "cluster_single_shard" in self.state
 
     @property
+    def keeps_layout(self) -> bool:
+        return bool(self.state.get("cluster_layout"))
+
+    @property
     def sentinel_name(self) -> str:
         return self.state.get("cluster_sentinel_name", "")
 
@@ -328,9 +332,9 @@ class Topology:
             owners.update(contested)
         return owners
 
-    def least_replicated_primary(self, *, excluding: str = "") -> LiveNode:
+    def least_replicated_primary(self, *, excluding: Collection[str] = ()) -> LiveNode:
         """The primary with the fewest replicas. Ties go to the first."""
-        candidates = [node for node in self.primaries if node.id != excluding]
+        candidates = [node for node in self.primaries if node.id not in excluding]
         if not candidates:
             raise CliError("the cluster has no other primary; add one first with shoal add-node")
         return min(candidates, key=lambda node: len(self.replicas_of(node.id)))

@@ -102,7 +102,7 @@ class Picture(NamedTuple):
         """Why slots may be elsewhere than we think, or an empty string."""
         for group in self.groups:
             if group.slots and group.primary.status is SILENT:
-                return f"{group.primary.id} has slots, and does not answer"
+                return f"{group.primary.id} does not answer, or its slots keep changing"
             if group.primary.status.is_busy:
                 return f"{group.primary.id} is in a migration or a failover"
         return "" if self.covers_all_slots else NO_OWNER

@@ -15,7 +15,7 @@ import redis
 
 from tests.cli.conftest import shoal
 from tests.peers import REDIS7_CLI, needs
-from tests.processes.fleet import has_layout, running_fleet
+from tests.processes.fleet import has_layout, is_formed, running_fleet
 from tests.processes.nodes import HOST, Node, wait_until
 
 pytestmark = pytest.mark.processes
@@ -122,3 +122,35 @@ def test_the_tool_says_what_the_cluster_waits_for_and_what_it_has_done(tmp_path)
         spare.ask("CLUSTER", "LEAVE")
         wait_until(lambda: spare.cluster_info()["cluster_founding_obstacle"], "it has left")
         assert "CLUSTER LEAVE" in shoal("why", "cluster", spare.address).out
+
+
+def test_del_node_gives_no_replica_to_a_spare_and_add_node_explains_the_ban(tmp_path, monkeypatch):
+    with running_fleet(tmp_path, 3, 1, spares=1) as nodes:
+        wait_until(lambda: has_layout(nodes, 3), "the nodes form a cluster")
+        by_port = {node.port: node for node in nodes}
+        shards = [[by_port[each[1]] for each in shard[2:]] for shard in nodes[0].ask("CLUSTER", "SLOTS")]
+        (seed, _), (other, _), (removed, orphan) = shards
+        seed.ask("CONFIG", "SET", "cluster-layout-paused", "yes")
+        assert shoal("del-node", seed.address, removed.address, "--yes").status == 0
+        assert int(orphan.info()["master_port"]) in (seed.port, other.port)
+
+        monkeypatch.setattr("shoal.cli.commands.add_node.JOIN_TIMEOUT", 2)
+        assert "cluster-blacklist-ttl" in shoal("add-node", removed.address, seed.address).err
+        removed.ask("CLUSTER", "RESET", "HARD")
+        wait_until(lambda: is_formed(nodes), "it joins with its new id")
+
+
+def test_the_tool_says_how_a_durable_shard_goes_on_without_its_replica(tmp_path):
+    def advice() -> str:
+        return shoal("why", "cluster", primary.address).out
+
+    with running_fleet(tmp_path, 1, 1, *DURABLE, "--cluster-node-timeout", "3000", spares=2) as nodes:
+        wait_until(lambda: has_layout(nodes, 1), "the nodes form a cluster")
+        by_port = {node.port: node for node in nodes}
+        primary, lost = (by_port[each[1]] for each in nodes[0].ask("CLUSTER", "SLOTS")[0][2:])
+        wait_until(lambda: primary.info("replication")["durable_members"] == "2", "the replica is a member")
+        lost.kill()
+        wait_until(lambda: f"confirms no write without {lost.address}" in advice(), "a spare has the seat")
+        assert "shoal del-node" in advice() and "add-node" not in advice()
+        assert shoal("del-node", primary.address, lost.address).status == 0
+        wait_until(lambda: primary.info("replication")["durable_status"] == "ok", "the spare confirms writes")
