@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from contextlib import suppress
+from dataclasses import replace
 from pathlib import Path
 
 import trio
@@ -29,7 +30,7 @@ from shoal.cli.topology.views import LiveNode, Topology
 from shoal.cli.topology.zones import choose_primary, read_zones, shard_zones
 
 JOIN_TIMEOUT = 30.0
-AGREEMENT_TIMEOUT = 1.0
+AGREEMENT_TIMEOUT = 5.0
 _NOT_ACCEPTED_ADVICE = (
     "If it was removed a short while ago, the other nodes refuse its id for cluster-blacklist-ttl.",
     "Send it CLUSTER RESET HARD for a new id, and try again. Otherwise, check that they reach its bus port.",
@@ -57,7 +58,7 @@ async def run_add_node(
         reach(new, credentials, () if own_settings else passwords) as newcomer,
     ):
         link = newcomer.link
-        if cluster.view.single_shard is not None:  # a node that is rejoining learns the slots in a moment
+        if _lets_nodes_join(cluster.view):  # one that is joining learns the slots in a moment
             await cluster.wait_for_agreement(AGREEMENT_TIMEOUT)
         view = cluster.view
         await _refuse_swapped(view, link)
@@ -89,11 +90,11 @@ async def run_add_node(
         printer.step(f"Send CLUSTER MEET to node {new} to make it join the cluster.")
         known = primary or view.nodes[0]  # gossip might not name the primary before REPLICATE does
         expect_ok(await link.call(*meet_command(cluster.connection(known.id), known.line)), "meeting")
-        await _wait_until_joined(cluster, link, node, role=None)
+        await _wait_until_joined(cluster, link, node, known, role=None)
         if primary is not None:
             printer.step(f"Configure node as replica of {primary.address}.")
             expect_ok(await link.call("CLUSTER", "REPLICATE", primary.id), "making it a replica")
-            await _wait_until_joined(cluster, link, node, role=primary.id)
+            await _wait_until_joined(cluster, link, node, known, role=primary.id)
         # A node refuses commands for a while after it starts, including keys migrated to it.
         with trio.move_on_after(SERVING_TIMEOUT):
             await wait_until({new: link}, accepts_commands)
@@ -103,17 +104,27 @@ async def run_add_node(
     return 0
 
 
+def _lets_nodes_join(view: Topology) -> bool:
+    return view.single_shard is not None or view.nodes[0].keeps_layout
+
+
 async def _read_new_node(view: Topology, link: Client) -> LiveNode:
-    """A node at a lost one's address may join a single shard by itself, at any moment."""
+    """A node may join by itself at any moment: through its seeds, or in a single shard as a replacement."""
     try:
         (node,) = await require_empty([link])
     except CliError:
-        if view.single_shard is not None and link.is_usable:
+        if _lets_nodes_join(view) and link.is_usable:
             with suppress(NotInClusterModeError):
-                if has_rejoined(view, node := await read_node(link)):
+                if has_rejoined(view, node := await read_node(link)) or _is_spare_of(view, node):
                     return node
         raise
     return node
+
+
+def _is_spare_of(view: Topology, node: LiveNode) -> bool:
+    is_member = node.keeps_layout and node.state.get("cluster_id") == view.nodes[0].state.get("cluster_id")
+    is_empty = not (node.line.ranges or node.keys or view.replicas_of(node.id))
+    return is_member and node.line.is_primary and is_empty
 
 
 async def _refuse_swapped(view: Topology, new: Client) -> None:
@@ -132,7 +143,7 @@ async def _find_primary(
 ) -> LiveNode:
     if new.is_witness:
         raise CliError(f"{new.address} is a witness, which holds no data; add it without a primary")
-    view = cluster.view
+    view = replace(cluster.view, nodes=tuple(node for node in cluster.view.nodes if node.id != new.id))
     zones = await read_zones([link, *(cluster.connection(node.id) for node in view.nodes)])
     zone = zones.get(new.address)
     if primary_id is not None:
@@ -155,8 +166,10 @@ async def _require_same_durability(new: Client, primary: Client) -> None:
         )
 
 
-async def _wait_until_joined(cluster: Cluster, link: Client, new: LiveNode, *, role: str | None) -> None:
-    """Wait until every node knows the new one, as a replica of `role` if that is given."""
+async def _wait_until_joined(
+    cluster: Cluster, link: Client, new: LiveNode, met: LiveNode, *, role: str | None
+) -> None:
+    """Wait until the new node knows `met`, and every node knows it, as a replica of `role` if given."""
     before = {node.id for node in cluster.view.nodes} | {new.id}
     nudger = GossipNudger()
     with trio.move_on_after(JOIN_TIMEOUT):
@@ -167,7 +180,8 @@ async def _wait_until_joined(cluster: Cluster, link: Client, new: LiveNode, *, r
             seen = [line for node in view.nodes for line in node.view if line.id == new.id]
             everywhere = before <= {node.id for node in view.nodes} and len(seen) == len(view.nodes)
             has_role = all(role in (None, line.primary_id) for line in seen)
-            if everywhere and has_role and not any("handshake" in line.flags for line in seen):
+            has_met = everywhere and any(line.id == met.id for line in view.find(new.id).view)
+            if has_met and has_role and not any("handshake" in line.flags for line in seen):
                 return
             await trio.sleep(POLL_SECONDS)
     failure = f"{new.address} did not join within {JOIN_TIMEOUT:g} seconds"

@@ -38,7 +38,7 @@ from shoal.cli.network.addresses import Address
 from shoal.cli.network.client import Credentials
 from shoal.cli.tasks import POLL_SECONDS
 from shoal.cli.topology.creation import all_vote
-from shoal.cli.topology.discovery import Cluster, open_cluster
+from shoal.cli.topology.discovery import Cluster, expect_ok, open_cluster
 from shoal.cli.topology.durability import needed_replicas
 from shoal.cli.topology.readiness import SERVING_TIMEOUT, read_state
 from shoal.cli.topology.single_shard import check_may_split, failover_warnings
@@ -101,6 +101,7 @@ async def run_scale(
             if primaries is not None:
                 await scaler.divide_slots(wanted)
             await scaler.shrink(wanted, replicas)
+            await scaler.set_layout(wanted, replicas)
         except BaseException:
             print_stderr("The cluster does not have its new shape yet. To go on, run the same command again.")
             raise
@@ -204,6 +205,13 @@ class Scaler:
         for shard in await self._shards():
             for node in shard.replicas[replicas:]:
                 await self._remove(node)
+
+    async def set_layout(self, primaries: int, replicas: int) -> None:
+        """A cluster with `cluster-layout` would otherwise wait for the nodes that it has given up."""
+        async with self.open() as cluster:
+            if (node := cluster.view.nodes[0]).keeps_layout:
+                command = "CONFIG", "SET", "cluster-layout", f"{primaries} {replicas}"
+                expect_ok(await cluster.connection(node.id).call(*command), "changing the layout")
 
     async def _require_room(self, cluster: Cluster, moves: Sequence[Move]) -> None:
         """A node with `maxmemory` may evict keys to make room for slots."""

@@ -13,6 +13,7 @@ from tests.cli.conftest import ask, client, eventually, shoal, shoal_command, sh
 from tests.cli.test_local import ALONE
 from tests.cli.test_local_safety import local as local
 from tests.patience import DEADLINE_SECONDS
+from tests.processes.fleet import SECRET
 
 pytestmark = pytest.mark.processes
 
@@ -119,3 +120,16 @@ def test_a_node_that_could_not_be_added_is_no_member(local):
     settings.write_text(usable)
     assert len(shoal(*local.argv("status", "--json")).document["nodes"]) == 1
     assert len(shoal(*local.argv("up", "--ensure", "--json")).document["nodes"]) == 1
+
+
+def test_a_cluster_with_a_layout_takes_the_new_shape_as_its_layout(local):
+    def has_layout(layout: str) -> bool:
+        info = local.ask("CLUSTER INFO")
+        return (info["cluster_layout"], info["cluster_layout_state"]) == (layout, "ok")
+
+    directives = "--cluster-secret", SECRET, "--cluster-layout", 1, 1, "--cluster-seeds", local.address(0)
+    local.succeeds("up", "--detach", "--primaries", 1, "--replicas", 1, "--", *directives)
+    assert scale(local, "--primaries", 2) == list(enumerate(["primary", "replica"] * 2))
+    eventually(lambda: has_layout("2 1"), "the layout has two shards")
+    assert scale(local, "--replicas", 0) == [(0, "primary"), (2, "primary")]
+    eventually(lambda: has_layout("2 0"), "the layout has no replicas")

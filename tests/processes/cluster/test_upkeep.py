@@ -154,3 +154,13 @@ def test_the_tool_says_how_a_durable_shard_goes_on_without_its_replica(tmp_path)
         assert "shoal del-node" in advice() and "add-node" not in advice()
         assert shoal("del-node", primary.address, lost.address).status == 0
         wait_until(lambda: primary.info("replication")["durable_status"] == "ok", "the spare confirms writes")
+
+
+def test_add_node_takes_a_node_that_has_joined_by_itself(tmp_path):
+    with running_fleet(tmp_path, 1, 0, spares=1) as nodes:
+        wait_until(lambda: has_layout(nodes, 1), "the nodes form a cluster")
+        ((_, _, (_, port, *_)),) = nodes[0].ask("CLUSTER", "SLOTS")
+        spare, owner = sorted(nodes, key=lambda node: node.port == port)
+        assert "is not empty" in shoal("add-node", owner.address, spare.address, "--replica").err
+        assert shoal("add-node", spare.address, owner.address, "--replica").status == 0
+        assert int(spare.info()["master_port"]) == owner.port
