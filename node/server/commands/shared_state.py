@@ -30,9 +30,7 @@ def cluster_config_set(session: ServerSession, *args: bytes) -> Reply:
     cluster_of(session)
     if (shared := session.shared_state) is None:
         raise CommandError(IS_OFF)
-    argv = [b"CONFIG", b"SET", *args]
-    if session.restricted and (spec := find(argv)) is not None:  # many users have all of CLUSTER
-        session.server.acl.check(session, spec, argv)
+    _require_config_set(session, args)
     with refusing_changes():
         changes = parse_changes(session, args)
         for name, _ in changes:
@@ -40,10 +38,18 @@ def cluster_config_set(session: ServerSession, *args: bytes) -> Reply:
                 raise ChangeError(name, "it cannot be shared, so use CONFIG SET on each node")
 
     def plan(edit: Edit) -> Reply:
+        _require_config_set(session, args)  # the user may have changed meanwhile
         with refusing_changes():
             return shared.directives.set_values(changes, edit)
 
     return shared.change(session, plan)
+
+
+def _require_config_set(session: ServerSession, args: tuple[bytes, ...]) -> None:
+    """Many users have all of CLUSTER."""
+    argv = [b"CONFIG", b"SET", *args]
+    if session.restricted and (spec := find(argv)) is not None:
+        session.server.acl.check(session, spec, argv)
 
 
 @command(

@@ -153,6 +153,25 @@ def test_sharing_gives_no_user_a_new_permission():
     assert cluster.refusal(node, "SHARED-SYNC", node.id, node.id, "0").startswith("NOPERM")
 
 
+@pytest.mark.parametrize("revoke", [("DELUSER", "app"), ("SETUSER", "app", "-acl")])
+@pytest.mark.parametrize("leaves", [False, True])
+def test_a_user_cannot_undo_its_revocation_on_a_node_that_has_missed_it(revoke, leaves):
+    cluster = Sharing(cluster_node_timeout=15_000)
+    behind, other, _ = cluster.nodes
+    cluster.ask(other, *APP)
+    cluster.isolate(behind, port=PORT)
+    cluster.ask(other, "ACL", *revoke)
+    revoked, client = other.server.acl.lines, cluster.connect(behind)
+    client.send(("AUTH", "app", "secret"), APP)
+    cluster.run(100)
+    if leaves:
+        client.socket.close()
+    cluster.network.heal()
+    cluster.run(10_000)
+    assert [node.server.acl.lines for node in cluster.nodes] == [revoked] * 3
+    assert leaves or str(client.replies[1]).startswith("NOPERM Nothing was changed")
+
+
 def test_no_change_runs_in_a_transaction():
     cluster = Sharing()
     _, queued, result = cluster.ask_all(cluster.nodes[0], [("MULTI",), APP, ("EXEC",)])

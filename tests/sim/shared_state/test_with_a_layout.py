@@ -44,3 +44,14 @@ def test_empty_nodes_join_although_the_password_and_a_library_are_shared(seed):
     for node in newcomers:
         refused, _, result = fleet.ask_all(node, [("PING",), ("AUTH", "app", "secret"), ("FCALL", "lib", 0)])
         assert str(refused).startswith("NOAUTH") and result == 1
+
+
+def test_a_client_of_an_empty_node_gets_no_rights_in_a_cluster_that_needs_a_password():
+    fleet = Fleet(0, 3, Layout(3, 0), cluster_shared_state=True, masterauth="pw").form()
+    fleet.ask(fleet.nodes[0], "ACL", "SETUSER", "default", ">pw")
+    new = fleet.add(cluster_node_timeout=15_000)
+    idle, changing = fleet.connect(new), fleet.connect(new)
+    changing.send(APP)
+    fleet.run(10_000)
+    assert fleet.have_met() and not any(map(users_of, fleet.nodes))
+    assert str(changing.replies[0]).startswith("NOPERM") and not idle.socket.is_open

@@ -214,13 +214,20 @@ class SharedState:
         if not session.can_wait:
             raise CommandError(SHARED_IN_TRANSACTION)
         self._blocked.block(session, wait := AwaitsMajority(BlockReason.SHARDS))
-        self._changes.append(self._answering(session, wait, plan))
+        entry, user = session.last_entry, session.user
+        assert entry is not None
+        login = None if self.has_caught_up else self.users.copy_of(user)
+
+        def permitted_plan(edit: Edit) -> Reply:
+            self.users.check_rights(user, entry.spec, wait.argv, login)
+            return plan(edit)
+
+        self._changes.append(self._answering(session, wait, permitted_plan, is_write=entry.changes_data))
         self._wake()
         return NO_REPLY
 
-    def _answering(self, session: Session, wait: AwaitsMajority, plan: Plan) -> Steps:
+    def _answering(self, session: Session, wait: AwaitsMajority, plan: Plan, *, is_write: bool) -> Steps:
         """The change goes on if its client leaves. Without the directive, it would have run by then."""
-        is_write = session.last_entry is not None and session.last_entry.changes_data
         edit = Edit(self.store, sha256(encode_command(wait.argv)).digest())
         reply: Reply
         try:

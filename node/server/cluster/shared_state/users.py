@@ -7,6 +7,7 @@ from typing import NamedTuple
 
 from shoal.cluster.effects import Level
 from shoal.node.commands.registry import find
+from shoal.node.commands.spec import CommandSpec
 from shoal.node.resp.replies import OK, CommandError, Reply
 from shoal.node.server.acl.description import describe_rules
 from shoal.node.server.acl.selectors import RuleError
@@ -64,6 +65,20 @@ class SharedUsers:
     def replace_all(self, users: Mapping[bytes, User], edit: Edit) -> Reply:
         self._put({**dict.fromkeys(self._acl.users), **users}, edit)
         return OK
+
+    def check_rights(self, user: User, spec: CommandSpec, argv: Sequence[bytes], login: User | None) -> None:
+        """Raise unless a user that has sent a command may still run it.
+
+        How it arises: this node has missed a deletion, and learns of it while the user's change waits.
+        Why it matters: that change would win, and could give the user its rights again.
+        `login` is a copy of the user from when the client's password may have been outdated too.
+        """
+        is_gone = self._acl.users.get(user.name) is not user or (login and not user.accepts_all_of(login))
+        if is_gone or self._acl.denial(user, spec, argv):
+            raise CommandError("NOPERM Nothing was changed, because this user has lost its rights meanwhile")
+
+    def copy_of(self, user: User) -> User:
+        return user.with_rules((), self._acl.rules)
 
     def _put(self, changes: Mapping[bytes, User | None], edit: Edit) -> None:
         before = self._acl.users
