@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from shoal.node.commands.registry import command, find
+from shoal.node.commands.registry import command
 from shoal.node.commands.spec import Arg, Flag, block
 from shoal.node.resp.replies import CommandError, Reply
 from shoal.node.server.cluster.shared_state.peers import IS_OFF
@@ -46,10 +46,12 @@ def cluster_config_set(session: ServerSession, *args: bytes) -> Reply:
 
 
 def _require_config_set(session: ServerSession, args: tuple[bytes, ...]) -> None:
-    """Many users have all of CLUSTER."""
+    """An operator who has taken CONFIG away has usually left all of CLUSTER."""
     argv = [b"CONFIG", b"SET", *args]
-    if session.restricted and (spec := find(argv)) is not None:
-        session.server.acl.check(session, spec, argv)
+    if (entry := session.server.table.look_up(argv)) is None:
+        raise CommandError("ERR CLUSTER CONFIG-SET is off, because CONFIG is renamed or removed")
+    if session.restricted:
+        session.server.acl.check(session, entry.spec, argv)
 
 
 @command(

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from shoal.node.server.config.config import DIRECTIVES, Config
+from shoal.node.server.config.config import DIRECTIVES, Config, Renaming
 from shoal.node.server.config.config_file import split_value
 from tests.sim.nodes.node import PORT
 from tests.sim.shared_state.sharing import APP, FILE, Sharing, key_of, libraries_of, library, users_of
@@ -96,6 +96,11 @@ def test_cluster_config_set_reaches_all_nodes_and_config_set_stays_local():
         assert node.server.config.maxmemory_policy == "allkeys-lru"
         assert cluster.ask(node, "CONFIG", "GET", changes[2])[1].endswith("pubsub 1048576 0 0")
     assert [node.server.config.maxmemory_samples for node in cluster.nodes] == [9, 5, 5, 5]
+
+
+def test_cluster_config_set_is_no_way_around_a_removed_config():
+    cluster = Sharing(replicas=(0,), renamed_commands=[Renaming("CONFIG", "")])
+    assert "CONFIG is renamed" in cluster.refusal(cluster.nodes[0], "CLUSTER", "CONFIG-SET", "timeout", 5)
 
 
 def test_a_shareable_directive_reads_what_it_shows_and_is_no_secret():
