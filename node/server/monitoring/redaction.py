@@ -19,7 +19,7 @@ def redacted(argv: Arguments) -> Arguments:
         hidden = [at for at in range(2, len(argv)) if b"AUTH" in (argv[at - 1].upper(), argv[at - 2].upper())]
     elif name == b"ACL" and len(argv) > 2 and argv[1].upper() == b"SETUSER":
         hidden = list(range(2, len(argv)))
-    elif name == b"CONFIG" and len(argv) > 3 and argv[1].upper() == b"SET":
+    elif len(argv) > 3 and (name, argv[1].upper()) in ((b"CONFIG", b"SET"), (b"CLUSTER", b"CONFIG-SET")):
         hidden = [at + 1 for at in range(2, len(argv) - 1, 2) if _is_sensitive(argv[at])]
     else:
         return argv

@@ -103,6 +103,13 @@ def test_cluster_config_set_is_no_way_around_a_removed_config():
     assert "CONFIG is renamed" in cluster.refusal(cluster.nodes[0], "CLUSTER", "CONFIG-SET", "timeout", 5)
 
 
+def test_the_slow_log_hides_a_password_in_cluster_config_set():
+    cluster = Sharing(replicas=(0,), slowlog_log_slower_than=0)
+    cluster.refusal(cluster.nodes[0], "CLUSTER", "CONFIG-SET", "timeout", 5, "masterauth", "secret")
+    ((_, _, _, command, *_),) = cluster.ask(cluster.nodes[0], "SLOWLOG", "GET", 1)
+    assert command == ["CLUSTER", "CONFIG-SET", "timeout", "5", "masterauth", "(redacted)"]
+
+
 def test_a_shareable_directive_reads_what_it_shows_and_is_no_secret():
     for name, directive in DIRECTIVES.items():
         if directive.shareable:
