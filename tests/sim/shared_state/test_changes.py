@@ -6,6 +6,7 @@ import pytest
 
 from shoal.node.server.config.config import DIRECTIVES, Config, Renaming
 from shoal.node.server.config.config_file import split_value
+from shoal.node.server.config.directive_types import DirectiveError
 from tests.sim.nodes.node import PORT
 from tests.sim.shared_state.sharing import APP, FILE, Sharing, key_of, libraries_of, library, users_of
 from tests.sim.test_rest import rests, until_all_rest
@@ -96,6 +97,17 @@ def test_cluster_config_set_reaches_all_nodes_and_config_set_stays_local():
         assert node.server.config.maxmemory_policy == "allkeys-lru"
         assert cluster.ask(node, "CONFIG", "GET", changes[2])[1].endswith("pubsub 1048576 0 0")
     assert [node.server.config.maxmemory_samples for node in cluster.nodes] == [9, 5, 5, 5]
+
+
+def test_a_value_that_this_node_cannot_put_in_force_is_not_shared():
+    def refuse() -> None:
+        raise DirectiveError("too many")
+
+    cluster = Sharing()
+    cluster.nodes[0].server.config.on_change(["maxclients"], refuse)
+    error = cluster.refusal(cluster.nodes[0], "CLUSTER", "CONFIG-SET", "timeout", 5, "maxclients", 99_999)
+    assert error.endswith("'maxclients') - too many")
+    assert [node.server.config.timeout for node in cluster.nodes] == [0] * 3
 
 
 def test_cluster_config_set_is_no_way_around_a_removed_config():

@@ -10,7 +10,6 @@ from shoal.node.server.cluster.shared_state.records import Record
 from shoal.node.server.cluster.shared_state.store import Edit
 from shoal.node.server.config.config import DIRECTIVES, ChangeError
 from shoal.node.server.config.config_file import split_value
-from shoal.node.server.config.directive_types import DirectiveError
 from shoal.node.server.state.context import ServerContext
 
 DIRECTIVE = b"directive"
@@ -21,14 +20,15 @@ class SharedDirectives:
         self._context = context
 
     def set_values(self, changes: Sequence[tuple[str, Sequence[str]]], edit: Edit) -> Reply:
-        """The arguments may set only a part of a value. The record has all of it. Raises ChangeError."""
-        for name, args in changes:
-            directive = DIRECTIVES[name]
-            try:
-                text = directive.show(directive.read(args, self._context.config.value(directive)))
-            except DirectiveError as error:
-                raise ChangeError(directive.name, str(error)) from None
-            edit.put(DIRECTIVE, directive.name.encode(), text.encode("utf-8", "surrogateescape"))
+        """Set the values here first, because only that shows whether they work. Raises ChangeError.
+
+        The arguments may set only a part of a value. The record has all of it.
+        """
+        config = self._context.config
+        config.change(changes)
+        for name, _ in changes:
+            text = config.shown(name).encode("utf-8", "surrogateescape")
+            edit.put(DIRECTIVE, DIRECTIVES[name].name.encode(), text)
         return OK
 
     def apply(self, records: Sequence[Record]) -> None:
