@@ -122,6 +122,18 @@ def test_a_new_node_gets_everything_and_cannot_impose_what_it_was_told_before():
     assert users_of(cluster.nodes[0]) == {"app"}
 
 
+def test_a_new_node_that_takes_over_does_not_load_what_it_was_told_before():
+    cluster = Sharing()
+    primary, new = cluster.nodes[0], cluster.add_node("10.0.9.0")
+    cluster.ask(new, *LOAD)
+    cluster.join(new)
+    cluster.ask(new, "CLUSTER", "REPLICATE", primary.id)
+    cluster.converge()
+    cluster.ask(new, "CLUSTER", "FAILOVER")
+    cluster.run(3000)
+    assert new.view.myself.is_primary and not any(map(libraries_of, cluster.nodes))
+
+
 def test_what_a_founder_was_told_before_it_had_slots_is_shared():
     cluster = Sharing(replicas=(0,))
     (first,) = cluster.nodes

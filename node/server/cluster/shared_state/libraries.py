@@ -8,12 +8,12 @@ again whenever its libraries change in any other way. Libraries without a record
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Container, Iterable, Sequence
 
 from shoal.cluster.effects import Level
 from shoal.node.resp.replies import OK, CommandError, Reply
 from shoal.node.scripting.library_header import split_header
-from shoal.node.server.cluster.shared_state.records import Record
+from shoal.node.server.cluster.shared_state.records import Key, Record
 from shoal.node.server.cluster.shared_state.store import Edit
 from shoal.node.server.scripting.functions import Functions
 from shoal.node.server.state.context import ServerContext
@@ -63,6 +63,11 @@ class SharedLibraries:
         self.records |= {record.name: record for record in records}
         self._matching = None
         self.match_records()
+
+    def keep_only(self, keys: Container[Key]) -> None:
+        """Forget the records that the store has dropped. Their libraries stay as local ones."""
+        for name in [name for name in self.records if (LIBRARY, name) not in keys]:
+            del self.records[name]
 
     @property
     def may_write(self) -> bool:

@@ -204,6 +204,7 @@ class SharedState:
 
     def _end_catch_up(self) -> None:
         self.store.settle_drafts(is_founder=self._view.myself.owns_slots)
+        self.libraries.keep_only(self.store.records.entries)
         self.has_caught_up, self._catch_up = True, None
         self.follow_cluster()
 
