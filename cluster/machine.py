@@ -162,6 +162,11 @@ class ClusterMachine:
         return self._context.seeking.obstacle
 
     @property
+    def stays_aside(self) -> bool:
+        """Whether this node neither founds nor joins a cluster by itself."""
+        return bool(calls.why_aside(self._context))
+
+    @property
     def outlook(self) -> Outlook:
         """What this node expects to happen next for the layout."""
         return self._context.upkeep.outlook

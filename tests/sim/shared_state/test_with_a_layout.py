@@ -55,3 +55,26 @@ def test_a_client_of_an_empty_node_gets_no_rights_in_a_cluster_that_needs_a_pass
     fleet.run(10_000)
     assert fleet.have_met() and not any(map(users_of, fleet.nodes))
     assert str(changing.replies[0]).startswith("NOPERM") and not idle.socket.is_open
+
+
+@pytest.mark.parametrize("reset", ["HARD", "SOFT"])
+def test_a_node_that_stays_out_of_the_cluster_takes_changes_by_itself(reset):
+    fleet = Fleet(0, 4, Layout(3, 0), cluster_shared_state=True).form()
+    spare = next(node for node in fleet.nodes if not node.view.myself.owns_slots)
+    fleet.ask_all(fleet.owner_of(0), [APP, LOAD])
+    fleet.ask(spare, "CLUSTER", "RESET", reset)
+    assert fleet.ask_all(spare, [("ACL", "DELUSER", "app"), ("FUNCTION", "FLUSH")]) == [1, "OK"]
+    assert not (users_of(spare) or libraries_of(spare))
+    fleet.ask(spare, "CLUSTER", "RESET", "HARD")
+    fleet.run_until(lambda: fleet.have_met() and all(map(has_all, fleet.nodes)), "it joins again")
+
+
+def test_a_node_that_has_left_does_not_load_the_libraries_of_the_cluster_again():
+    fleet = Fleet(0, 4, Layout(3, 0), cluster_shared_state=True).form()
+    spare = next(node for node in fleet.nodes if not node.view.myself.owns_slots)
+    fleet.ask_all(fleet.owner_of(0), [APP, LOAD])
+    fleet.ask(spare, "CLUSTER", "LEAVE")
+    fleet.run_until(lambda: len(spare.view.nodes) == 1, "it leaves")
+    fleet.restart(spare)
+    fleet.run(1000)
+    assert users_of(spare) == {"app"} and not libraries_of(spare)

@@ -123,7 +123,9 @@ class SharedState:
         """After a reset, which may keep the node's id."""
         if self._has_loaded:
             self.store.owner, self.has_caught_up = self._view.myself.id.encode(), False
-            self.store.leave_cluster()
+            # A node that is out for good keeps no more libraries than its dataset has.
+            self.store.leave_cluster(dropping=[LIBRARY] if self._view.was_reset else [])
+            self.libraries.keep_only(self.store.drafts)
             self.peers.forget_all()
         if self.is_on:
             self._begin()
@@ -149,8 +151,8 @@ class SharedState:
     @property
     def _is_alone(self) -> bool:
         """Whether this node has no cluster, and will not find one by itself."""
-        view = self._view
-        return len(view.nodes) == 1 and not view.size and self._context.config.cluster_layout is None
+        view, cluster = self._view, self._context.cluster
+        return len(view.nodes) == 1 and not view.size and cluster is not None and cluster.stays_aside
 
     def _update_gates(self) -> None:
         """Without voters, there is nothing to catch up with, and no key to serve."""

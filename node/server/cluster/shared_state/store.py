@@ -8,7 +8,7 @@ of the cluster's founders, and its drafts become records. Any other node drops t
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Container, Iterable, Mapping, Sequence
 from hashlib import sha256
 from typing import Protocol
 
@@ -109,9 +109,12 @@ class Store:
             self._context.log(Level.NOTICE, text)
         self.save()
 
-    def leave_cluster(self) -> None:
+    def leave_cluster(self, dropping: Container[bytes] = ()) -> None:
+        """Turn the records into drafts, except those of some kinds."""
         records = [entry.record._replace(counter=0, author=DRAFT) for entry in self.records.entries.values()]
-        self.drafts = {record.key: record for record in records} | self.drafts
+        self.drafts = {
+            each.key: each for each in (*records, *self.drafts.values()) if each.kind not in dropping
+        }
         self.records.clear()
         self.unrepeated.clear()
         self.save()
