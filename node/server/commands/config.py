@@ -70,7 +70,10 @@ def config_get(session: ServerSession, *patterns: bytes) -> Reply:
 )
 def config_set(session: ServerSession, *args: bytes) -> Reply:
     with refusing_changes():
-        session.server.config.change(parse_changes(session, args))
+        changes = parse_changes(session, args)
+        if shared := session.shared_state:
+            shared.check_config_set(args[::2], args[1::2])
+        session.server.config.change(changes)
     _share_layout(session.server, args[::2])
     return OK
 

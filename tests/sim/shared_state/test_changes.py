@@ -357,6 +357,29 @@ def test_the_default_user_can_be_closed_once_every_node_has_another_login():
     assert cluster.is_equal()
 
 
+@pytest.mark.parametrize("directives", [{}, {"requirepass": "old", "masterauth": "old"}])
+def test_requirepass_cannot_set_a_password_that_the_next_start_would_undo(directives):
+    cluster, change = Sharing(**directives), ("CONFIG", "SET", "requirepass", "new")
+    node = cluster.nodes[0]
+    cluster.ask(node, "ACL", "SETUSER", "default", "-flushall")
+    assert "the default user is shared" in cluster.refusal(node, *change)
+    assert cluster.ask(node, "CONFIG", "SET", "requirepass", directives.get("requirepass", "")) == "OK"
+
+
+def test_the_password_of_the_nodes_can_be_replaced_as_the_manual_says():
+    cluster = Sharing(replicas=(1, 0, 0), requirepass="old", masterauth="old")
+    first = cluster.nodes[0]
+    cluster.ask(first, "ACL", "SETUSER", "default", ">new")
+    cluster.login = [("AUTH", "new")]
+    for node in cluster.nodes:
+        cluster.ask(node, "CONFIG", "SET", "masterauth", "new")
+    assert not any("requirepass has no effect" in line for line in cluster.log)
+    cluster.ask(first, "ACL", "SETUSER", "default", "<old")
+    assert any("requirepass has no effect" in line for line in cluster.log)
+    assert cluster.ask(first, "CONFIG", "SET", "requirepass", "new") == "OK"
+    assert cluster.is_equal()
+
+
 # --- cost --------------------------------------------------------------------------------------------
 
 

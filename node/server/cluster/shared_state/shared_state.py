@@ -13,13 +13,14 @@ A failover or a lost disk can take the shared node away, so each round also wait
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Callable, Generator, Iterable
+from collections.abc import Callable, Generator, Iterable, Sequence
 from hashlib import sha256
 
 from shoal.cluster.effects import Level
 from shoal.cluster.state.view import ClusterView
 from shoal.node.resp.replies import NO_REPLY, CommandError, Reply
 from shoal.node.resp.writer import encode_command
+from shoal.node.server.acl.users import DEFAULT
 from shoal.node.server.clients.access import AccessControl
 from shoal.node.server.clients.blocked_clients import BlockedClients
 from shoal.node.server.cluster.migration.peer_links import PeerLinks, reply_timeout_ms
@@ -228,6 +229,12 @@ class SharedState:
         self._changes.append(self._answering(session, wait, permitted_plan, is_write=entry.changes_data))
         self._wake()
         return NO_REPLY
+
+    def check_config_set(self, names: Sequence[bytes], values: Sequence[bytes]) -> None:
+        """Raises ChangeError."""
+        for name, value in zip(names, values, strict=True):
+            if name.lower() == b"requirepass":
+                self.users.check_requirepass(value, self.store.records.get((USER, DEFAULT)))
 
     def _answering(self, session: Session, wait: AwaitsMajority, plan: Plan, *, is_write: bool) -> Steps:
         """The change goes on if its client leaves. Without the directive, it would have run by then."""

@@ -16,7 +16,7 @@ from shoal.node.server.clients.access import AccessControl
 from shoal.node.server.cluster.migration.peer_links import own_credentials
 from shoal.node.server.cluster.shared_state.records import Record
 from shoal.node.server.cluster.shared_state.store import Edit
-from shoal.node.server.config.config import Config
+from shoal.node.server.config.config import ChangeError, Config
 from shoal.node.server.state.context import ServerContext
 
 USER = b"user"
@@ -37,6 +37,10 @@ def own_login(config: Config) -> Login | None:
     if not credentials:
         return Login(DEFAULT, b"") if config.tls_auth_clients_user == "off" else None
     return Login(credentials[0] if credentials[1:] else DEFAULT, digest_of(credentials[-1]).encode())
+
+
+def _rule_for(requirepass: bytes) -> bytes:
+    return b"#" + digest_of(requirepass).encode() if requirepass else b"nopass"
 
 
 class SharedUsers:
@@ -80,6 +84,11 @@ class SharedUsers:
     def copy_of(self, user: User) -> User:
         return user.with_rules((), self._acl.rules)
 
+    def check_requirepass(self, password: bytes, default: Record | None) -> None:
+        """`default` is the record of that user. The next start would put its passwords back."""
+        if default is not None and _rule_for(password) not in default.value:
+            raise ChangeError("requirepass", "the default user is shared, so use ACL SETUSER default first")
+
     def _put(self, changes: Mapping[bytes, User | None], edit: Edit) -> None:
         before = self._acl.users
         for login in filter(None, [own_login(self._context.config), *sorted(self._peer_logins())]):
@@ -109,6 +118,10 @@ class SharedUsers:
         if self._context.gates.awaits_records:
             acl.disconnect_outdated_logins(users)
         acl.update(users, [record.name for record in records if not record.value and record.name != DEFAULT])
+        password = self._context.config.requirepass.encode("utf-8", "surrogateescape")
+        if password and DEFAULT in users and digest_of(password) not in acl.default.passwords:
+            text = "requirepass has no effect on clients: the shared default user does not have that password"
+            self._context.log(Level.WARNING, text)
 
     def _user_of(self, record: Record) -> User:
         """Leave out the rules about commands that only other nodes have, such as those of a plug-in."""
