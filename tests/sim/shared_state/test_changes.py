@@ -383,6 +383,16 @@ def test_the_password_of_the_nodes_can_be_replaced_as_the_manual_says():
 # --- cost --------------------------------------------------------------------------------------------
 
 
+def test_a_change_may_be_larger_than_a_command_may_be(monkeypatch):
+    cluster = Sharing(client_query_buffer_limit=1024 * 1024)
+    server = cluster.nodes[0].server
+    server.config.aclfile = "users.acl"
+    text = "".join(f"user user{number} ~{'k' * 50_000}\n" for number in range(50))
+    monkeypatch.setattr(server.host, "read_file", lambda path: text)
+    assert cluster.ask(cluster.nodes[0], "ACL", "LOAD") == "OK"
+    assert cluster.is_equal()
+
+
 def test_a_quiet_cluster_rests_and_sends_no_records():
     cluster, sent = Sharing(replicas=(1, 0, 0), cluster_node_timeout=15_000), []
     cluster.ask_all(cluster.nodes[0], [APP, LOAD])

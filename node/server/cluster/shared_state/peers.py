@@ -11,8 +11,10 @@ only if both nodes agree on who votes. Otherwise a new node that knows one voter
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable
+from bisect import bisect
+from collections.abc import Callable, Iterable, Sequence
 from hashlib import sha256
+from itertools import accumulate
 from typing import Any, NamedTuple
 
 import hiredis
@@ -203,10 +205,15 @@ class Peers:
         records = self._store.records
         peer.request = Request(self._round, records.version, now_ms)
         # Records go only to a node that has shown that it takes part. Others quote them in their error.
-        lacking = records.encode(sorted(peer.lacks)) if peer.voters else ()
+        lacking = self._first_part(records.encode(sorted(peer.lacks))) if peer.voters else ()
         ids = self._view.myself.id.encode(), peer.node.id.encode()
         peer.link.send(encode_command((SYNC, *ids, records.digest, *lacking)))
         peer.lacks.clear()
+
+    def _first_part(self, encoded: Sequence[bytes]) -> Sequence[bytes]:
+        """As many as fit in one command, and at least one. The reply shows that the peer lacks the rest."""
+        ends = list(accumulate(map(len, encoded)))
+        return encoded[: max(1, bisect(ends, self._context.config.client_query_buffer_limit // 2))]
 
     def _read(self, peer: Peer, request: Request, now_ms: int) -> None:
         assert peer.link is not None
