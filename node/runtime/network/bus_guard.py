@@ -41,7 +41,7 @@ class BusGuard:
             return sock, await self._prove_secret(sock, is_dialler=host is not None)
         except BaseException as error:
             sock.close()
-            if isinstance(error, OSError):
+            if isinstance(error, OSError) and not isinstance(error, ConnectionAbortedError):
                 self._refusals.report(f"Cluster bus link {peer} failed to authenticate: {error}")
             raise
 

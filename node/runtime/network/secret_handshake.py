@@ -19,7 +19,8 @@ async def as_dialler(sock: socket.socket, secrets: Sequence[bytes]) -> LinkSigne
     """Prove the first secret."""
     ours = GREETING + os.urandom(NONCE_BYTES)
     _send(sock, ours)
-    signer = LinkSigner(secrets[0], ours + await _receive_greeting(sock), is_dialler=True)
+    theirs = _checked_greeting(await _receive(sock, GREETING_BYTES))
+    signer = LinkSigner(secrets[0], ours + theirs, is_dialler=True)
     _send(sock, signer.proof)
     if not signer.accepts(await _receive(sock, TAG_BYTES)):
         raise ConnectionError(_WRONG_SECRET)
@@ -28,10 +29,10 @@ async def as_dialler(sock: socket.socket, secrets: Sequence[bytes]) -> LinkSigne
 
 async def as_listener(sock: socket.socket, secrets: Sequence[bytes]) -> LinkSigner:
     """Accept any of the secrets, so that they can be rotated one node at a time."""
-    theirs = await _receive_greeting(sock)
+    theirs = _checked_greeting(await _receive_from_dialler(sock, GREETING_BYTES))
     ours = GREETING + os.urandom(NONCE_BYTES)
     _send(sock, ours)
-    proof = await _receive(sock, TAG_BYTES)
+    proof = await _receive_from_dialler(sock, TAG_BYTES)
     for secret in secrets:
         signer = LinkSigner(secret, theirs + ours, is_dialler=False)
         if signer.accepts(proof):
@@ -40,8 +41,14 @@ async def as_listener(sock: socket.socket, secrets: Sequence[bytes]) -> LinkSign
     raise ConnectionError(_WRONG_SECRET)
 
 
-async def _receive_greeting(sock: socket.socket) -> bytes:
-    greeting = await _receive(sock, GREETING_BYTES)
+async def _receive_from_dialler(sock: socket.socket, size: int) -> bytes:
+    """A listener closes the link to refuse. A dialler does so only if it no longer needs it."""
+    if not (received := await _receive(sock, size)):
+        raise ConnectionAbortedError("the peer has hung up")
+    return received
+
+
+def _checked_greeting(greeting: bytes) -> bytes:
     if len(greeting) != GREETING_BYTES or not greeting.startswith(GREETING):
         raise ConnectionError(_NO_SECRET)
     return greeting

@@ -103,6 +103,16 @@ def test_a_secret_keeps_out_forged_packets_and_foreign_nodes(tmp_path):
         assert is_fooled(nodes)
 
 
+def test_a_peer_that_hangs_up_is_not_blamed_for_its_secret(tmp_path):
+    with running_node(tmp_path, *CLUSTER, "--cluster-secret", OLD) as node:
+        for sent in b"", GREETING + bytes(NONCE_BYTES):
+            with connect(node.port + BUS_OFFSET) as link:
+                link.sendall(sent)
+                link.shutdown(socket.SHUT_WR)
+                read_to_end(link)
+        assert node.ask("PING") == "PONG" and "failed to authenticate" not in node.log
+
+
 def test_a_secret_is_introduced_and_rotated_in_a_running_cluster(tmp_path):
     with running_cluster(tmp_path, 2, 0, *CLUSTER, "--slowlog-log-slower-than", "0") as (first, second):
         with pytest.raises(hiredis.ReplyError, match="at least 16 characters"):
