@@ -2,6 +2,7 @@
 
 import gc
 import os
+import signal
 import sys
 
 from shoal._systems import CAN_RUN_NODES, NEEDS_POSIX
@@ -25,6 +26,8 @@ def import_node() -> None:
 def main() -> None:
     if not CAN_RUN_NODES:
         sys.exit(f"{NEEDS_POSIX}.")
+    if os.getpid() == 1:  # it gets no signal without a handler, and the node's own comes a second later
+        signal.signal(signal.SIGTERM, lambda number, frame: os._exit(0))
     import_node()
     from shoal.node.runtime import startup
 

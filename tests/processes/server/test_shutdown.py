@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import os
 import signal
 import socket
+import subprocess
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
@@ -13,7 +15,8 @@ import pytest
 
 from shoal.node.resp.writer import encode_command
 from tests.patience import DEADLINE_SECONDS
-from tests.processes.nodes import HOST, Node, running_node, wait_until
+from tests.processes.namespaces import ISOLATED, require_namespaces
+from tests.processes.nodes import HOST, SHOAL, Node, running_node, wait_until
 
 pytestmark = pytest.mark.processes
 
@@ -105,3 +108,17 @@ def test_the_final_snapshot_holds_the_last_acknowledged_write(node: Node) -> Non
     node.start()
     assert node.ask("GET", "last") == "x"
     assert node.ask("DBSIZE") == KEYS
+
+
+def test_process_1_obeys_a_sigterm_that_comes_while_it_starts(tmp_path: Path) -> None:
+    """The node waits for its configuration file, which is a pipe."""
+    require_namespaces()
+    os.mkfifo(file := tmp_path / "shoal.conf")
+    with subprocess.Popen([*ISOLATED, *SHOAL, file], cwd=tmp_path) as parent:
+        try:
+            with file.open("w"):
+                pid = Path(f"/proc/{parent.pid}/task/{parent.pid}/children").read_text()
+                os.kill(int(pid), signal.SIGTERM)
+                assert parent.wait(DEADLINE_SECONDS) == 0
+        finally:
+            parent.kill()
