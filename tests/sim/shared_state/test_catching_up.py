@@ -69,6 +69,18 @@ def test_a_node_that_cannot_catch_up_serves_no_key_and_then_drops_outdated_login
     assert cluster.ask(node, "GET", key) is None and not client.socket.is_open
 
 
+def test_a_new_node_drops_outdated_logins_although_it_knows_no_voter_yet():
+    cluster = Sharing(replicas=(1, 0, 0), masteruser="default", masterauth="pw")
+    replica, new = cluster.shards[0][1], cluster.add_node("10.0.9.0")
+    cluster.ask(replica, "ACL", "SETUSER", "default", ">pw")
+    cluster.network.cut([new.host], [shard[0].host for shard in cluster.shards], None)
+    client = cluster.connect(new)
+    cluster.ask(new, "CLUSTER", "MEET", *replica.address)
+    cluster.run_until(lambda: not new.server.acl.default.is_open, "it has the password")
+    cluster.run(100)
+    assert not new.view.size and not client.socket.is_open
+
+
 def test_an_old_snapshot_does_not_revive_a_library():
     cluster = Sharing(replicas=(0, 0, 0))
     node = cluster.nodes[0]

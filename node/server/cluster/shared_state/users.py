@@ -115,7 +115,8 @@ class SharedUsers:
     def apply(self, records: Sequence[Record]) -> None:
         acl = self._acl
         users = {record.name: self._user_of(record) for record in records if record.value}
-        if self._context.gates.awaits_records:
+        cluster = self._context.cluster
+        if cluster is not None and cluster.settings.awaits_records and len(cluster.view.nodes) > 1:
             acl.disconnect_outdated_logins(users)
         acl.update(users, [record.name for record in records if not record.value and record.name != DEFAULT])
         password = self._context.config.requirepass.encode("utf-8", "surrogateescape")
