@@ -27,6 +27,8 @@ from shoal.cluster.state.seeking import CALL, Card, Peer, Standing
 from shoal.cluster.state.upkeep import Upkeep
 from shoal.cluster.state.view import ClusterView, Link
 
+LOG_AFTER_MS = 1000
+"""At first, no name has resolved and no node has answered."""
 LOG_EVERY_MS = 5000
 
 
@@ -48,8 +50,9 @@ def advance(context: Context) -> None:
         state.proposal, state.obstacle = None, _obstacle(context, standing)
         wanted = _unknown_addresses(context) if is_seeking(context) else set()
     calls.keep_calling(context, wanted)
-    if state.obstacle not in ("", state.logged) and context.now_ms >= state.logged_ms + LOG_EVERY_MS:
-        state.logged, state.logged_ms = state.obstacle, context.now_ms
+    state.next_log_ms = state.next_log_ms or context.now_ms + LOG_AFTER_MS
+    if state.obstacle not in ("", state.logged) and context.now_ms >= state.next_log_ms:
+        state.logged, state.next_log_ms = state.obstacle, context.now_ms + LOG_EVERY_MS
         context.log(Level.NOTICE, f"This node is not in a cluster yet: {state.obstacle}.")
     if view.was_reset and any(not node.handshake for node in view.others()):
         view.was_reset = False

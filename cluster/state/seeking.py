@@ -125,7 +125,7 @@ class Seeking:
     obstacle: str = ""
     """Why this node is not in a cluster yet."""
     logged: str = ""
-    logged_ms: int = 0
+    next_log_ms: int = 0
     new_directive: Layout | None = None
     """The changed `cluster-layout` that this member has started with, until it is in force."""
     charter_asked_ms: int = 0

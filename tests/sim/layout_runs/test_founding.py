@@ -32,6 +32,13 @@ def test_identical_nodes_found_the_layout(layout):
     assert {fleet.info(node)["cluster_layout"] for node in fleet.nodes} == {str(layout)}
 
 
+def test_the_log_names_no_obstacle_that_is_gone_a_moment_after_the_start():
+    fleet = Fleet(0, 2, Layout(3, 0))
+    fleet.run(3000)
+    reasons = {line.partition("not in a cluster yet: ")[2] for line in fleet.log} - {""}
+    assert reasons == {"cluster-layout 3 0 needs 3 nodes, and the seeds lead to 2."}
+
+
 def test_a_founded_cluster_rests_and_asks_no_name_server():
     fleet = Fleet(0, 4, Layout(1, 2)).form()
     fleet.run_until(lambda: all(node.cluster.machine.is_calm for node in fleet.nodes), "the nodes rest")
