@@ -8,7 +8,7 @@ from typing import Any
 import hiredis
 
 from tests.sim.nodes.client import Command
-from tests.sim.nodes.cluster import Cluster, tag_of
+from tests.sim.nodes.cluster import PATIENCE_MS, Cluster, tag_of
 from tests.sim.nodes.node import Node
 
 FILE = "nodes.conf.shared"
@@ -82,6 +82,9 @@ class Sharing(Cluster):
         return all(state == states[0] for state in states)
 
     def converge(self) -> None:
+        """A replica waits for `repl-timeout` if its primary has lost power in the middle of a handshake."""
         self.run_until(
-            lambda: self.is_settled() and self.has_caught_up() and self.is_equal(), "all nodes are equal"
+            lambda: self.is_settled() and self.has_caught_up() and self.is_equal(),
+            "all nodes are equal",
+            patience_ms=PATIENCE_MS + 1000 * self.nodes[0].server.config.repl_timeout,
         )
