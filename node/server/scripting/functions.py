@@ -83,8 +83,8 @@ class Functions:
         self._store(self.with_loaded(code, replace=replace))
         return split_header(code)[0]
 
-    def delete(self, name: bytes) -> None:
-        self._store(self.without(name))
+    def delete(self, *names: bytes) -> None:
+        self._store(self.without(*names))
 
     def flush(self) -> None:
         """Remove every library, and the Lua state with them."""
@@ -105,10 +105,12 @@ class Functions:
         others = {known: library for known, library in libraries.items() if known != name}
         return {**others, name: self._compile(code, others)}
 
-    def without(self, name: bytes) -> dict[bytes, Library]:
-        if name not in self.libraries:
-            raise CommandError("ERR Library not found")
-        return {known: library for known, library in self.libraries.items() if known != name}
+    def without(self, *names: bytes) -> dict[bytes, Library]:
+        libraries = dict(self.libraries)
+        for name in names:
+            if libraries.pop(name, None) is None:
+                raise CommandError("ERR Library not found")
+        return libraries
 
     def with_restored(self, codes: Iterable[bytes], *, flush: bool, replace: bool) -> dict[bytes, Library]:
         libraries = {} if flush else dict(self.libraries)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import pytest
 
+from shoal.node.persistence.functions_payload import dump_functions
 from shoal.node.server.config.config import DIRECTIVES, Config, Renaming
 from shoal.node.server.config.config_file import split_value
 from shoal.node.server.config.directive_types import DirectiveError
@@ -391,6 +392,18 @@ def test_a_change_may_be_larger_than_a_command_may_be(monkeypatch):
     monkeypatch.setattr(server.host, "read_file", lambda path: text)
     assert cluster.ask(cluster.nodes[0], "ACL", "LOAD") == "OK"
     assert cluster.is_equal()
+
+
+def test_many_libraries_are_loaded_and_deleted_in_one_step():
+    """Each step takes time in proportion to all libraries."""
+    cluster = Sharing(replicas=(0, 1, 0))
+    keyspace = cluster.nodes[1].server.keyspace
+    before, dump = keyspace.changes, dump_functions([library(f"lib{at}").encode() for at in range(50)])
+    for command, count in (("RESTORE", dump), 50), (("FLUSH",), 0):
+        cluster.ask(cluster.nodes[0], "FUNCTION", *command)
+        cluster.converge()
+        assert len(libraries_of(cluster.nodes[2])) == count
+    assert keyspace.changes - before == 2
 
 
 def test_a_quiet_cluster_rests_and_sends_no_records():

@@ -90,12 +90,10 @@ class SharedLibraries:
         if not (self.records and self.is_due):
             return
         wanted, present = self._wanted(), self._functions.libraries
-        for name in [name for name in present if name in self.records]:
-            if present[name].code != wanted.get(name):
-                self._functions.delete(name)
-                self._propagate(b"DELETE", name)
-        missing = [code for name, code in wanted.items() if name not in self._functions.libraries]
-        if any(map(self._load, missing)):
+        self._delete(
+            [name for name in present if name in self.records and present[name].code != wanted.get(name)]
+        )
+        if self._load([code for name, code in wanted.items() if name not in self._functions.libraries]):
             self._load_in_order(wanted)
         self._propagation.propagate_recorded()
         self._matching = self._context.keyspace.functions
@@ -111,15 +109,24 @@ class SharedLibraries:
         self._functions.flush()
         self._propagate(b"FLUSH")
         for name, code in (wanted | own).items():
-            if error := self._load(code):
+            if error := self._load([code]):
                 self._context.log(Level.WARNING, f"The library {name!r} cannot be loaded: {error}")
 
-    def _load(self, code: bytes) -> CommandError | None:
+    def _delete(self, names: Sequence[bytes]) -> None:
+        if names:
+            self._functions.delete(*names)
+        for name in names:
+            self._propagate(b"DELETE", name)
+
+    def _load(self, codes: Sequence[bytes]) -> CommandError | None:
+        """All or none. One by one, thousands would stall the node for seconds."""
         try:
-            self._functions.load(code, replace=True)
+            if codes:
+                self._functions.restore(codes, flush=False, replace=True)
         except CommandError as error:
             return error
-        self._propagate(b"LOAD", b"REPLACE", code)
+        for code in codes:
+            self._propagate(b"LOAD", b"REPLACE", code)
         return None
 
     def _propagate(self, *arguments: bytes) -> None:
