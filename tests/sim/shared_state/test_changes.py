@@ -307,6 +307,22 @@ def test_a_minority_refuses_changes_and_gets_those_of_the_majority_later():
     assert users_of(alone) == {"app"}
 
 
+def test_changes_that_find_no_majority_do_not_wait_one_after_the_other():
+    cluster = Sharing(cluster_node_timeout=5000)
+    cluster.isolate(node := cluster.nodes[0], port=PORT)
+    began_ms = cluster.scheduler.now
+    errors = cluster.ask_at_once([(node, APP)] * 4)
+    assert all(str(error).startswith("CLUSTERDOWN Nothing was changed") for error in errors)
+    assert cluster.scheduler.now - began_ms < 6000
+
+
+def test_a_change_may_queue_for_longer_than_the_node_timeout_while_others_succeed():
+    cluster = Sharing(replicas=(1, 0, 0), cluster_node_timeout=2000)
+    cluster.network.max_delay_ms, began_ms = 40, cluster.scheduler.now
+    assert cluster.ask_at_once([(cluster.nodes[0], APP)] * 50) == ["OK"] * 50
+    assert cluster.scheduler.now - began_ms > 4000
+
+
 def test_a_change_that_no_majority_can_save_is_not_acknowledged_but_spreads():
     cluster = Sharing()
     for node in cluster.nodes[1:]:

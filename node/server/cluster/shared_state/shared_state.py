@@ -15,6 +15,7 @@ from __future__ import annotations
 from collections import deque
 from collections.abc import Callable, Generator, Iterable, Sequence
 from hashlib import sha256
+from typing import NamedTuple
 
 from shoal.cluster.effects import Level
 from shoal.cluster.state.view import ClusterView
@@ -49,6 +50,13 @@ UNCERTAIN = "ERR No majority has saved the change yet, but it may still spread"
 """Not TRYAGAIN, which tells a client that the command has not run."""
 
 
+class Change(NamedTuple):
+    plan: Plan
+    is_write: bool
+    """Whether it changes the dataset."""
+    sent_ms: int
+
+
 class SharedState:
     """One per server. It does nothing without `cluster-shared-state yes`."""
 
@@ -74,6 +82,7 @@ class SharedState:
         self._catch_up: Steps | None = None
         self._changes: deque[Steps] = deque()
         """Only the first is in progress."""
+        self._last_majority_ms = 0
 
     # --- starting and stopping ---------------------------------------------------------------------
 
@@ -226,7 +235,8 @@ class SharedState:
             self.users.check_rights(user, entry.spec, wait.argv, login)
             return plan(edit)
 
-        self._changes.append(self._answering(session, wait, permitted_plan, is_write=entry.changes_data))
+        change = Change(permitted_plan, entry.changes_data, self._context.keyspace.steady_ms)
+        self._changes.append(self._answering(session, wait, change))
         self._wake()
         return NO_REPLY
 
@@ -236,30 +246,33 @@ class SharedState:
             if name.lower() == b"requirepass":
                 self.users.check_requirepass(value, self.store.records.get((USER, DEFAULT)))
 
-    def _answering(self, session: Session, wait: AwaitsMajority, plan: Plan, *, is_write: bool) -> Steps:
+    def _answering(self, session: Session, wait: AwaitsMajority, change: Change) -> Steps:
         """The change goes on if its client leaves. Without the directive, it would have run by then."""
         edit = Edit(self.store, sha256(encode_command(wait.argv)).digest())
         reply: Reply
         try:
-            reply = yield from self._changing(plan, edit, is_write=is_write)
+            reply = yield from self._changing(change, edit)
         except CommandError as error:
             reply = error
             self._context.statistics.count_error(error)
         if session.blocked is wait:
-            session.write_offset = self._stream.history.offset if is_write else session.write_offset
+            if change.is_write:
+                session.write_offset = self._stream.history.offset
             self._blocked.end_wait_soon(session, reply)
             if wait.must_close:
                 session.close_after_reply()
 
-    def _changing(self, plan: Plan, edit: Edit, *, is_write: bool) -> Generator[None, None, Reply]:
+    def _changing(self, change: Change, edit: Edit) -> Generator[None, None, Reply]:
         store, records = self.store, self.store.records
         if not (is_draft := self._is_alone):
-            yield from self._round((), lambda: records.version, UNCHANGED)
+            # If each queued change waited anew for a majority, the last could run long after it was sent.
+            since_ms = max(change.sent_ms, self._last_majority_ms)
+            yield from self._round((), lambda: records.version, since_ms, UNCHANGED)
             if self._catch_up is not None:
                 self._end_catch_up()
-        if is_write and not self.libraries.may_write:
+        if change.is_write and not self.libraries.may_write:
             raise CommandError("TRYAGAIN Nothing was changed, because this node takes no writes now")
-        reply = plan(edit)
+        reply = change.plan(edit)
         store.unrepeated -= {*edit.repeated, *edit.values}
         if is_draft:
             store.add_drafts(edit.records(0, DRAFT))
@@ -268,21 +281,22 @@ class SharedState:
         elif edit.values:
             store.adopt(edit.records(records.counter + 1, store.owner))
             version = records.version
-            yield from self._round(edit.values, lambda: version, UNCERTAIN)
+            yield from self._round(edit.values, lambda: version, self._context.keyspace.steady_ms, UNCERTAIN)
             if missing := self.peers.describe_missing(version):
                 self._context.log(Level.NOTICE, f"A shared change has not reached all nodes yet: {missing}")
         return reply
 
-    def _round(self, changed: Iterable[Key], version: Callable[[], int], error: str) -> Steps:
+    def _round(self, changed: Iterable[Key], version: Callable[[], int], since_ms: int, error: str) -> Steps:
         """Wait until a majority has saved that version of the records, and all working nodes have it."""
         keyspace, peers = self._context.keyspace, self.peers
-        deadline_ms = keyspace.steady_ms + reply_timeout_ms(self._context)
+        deadline_ms = since_ms + reply_timeout_ms(self._context)
         peers.begin_round(changed)
         while self.is_on:
             peers.advance(is_in_round=True)
             is_late = keyspace.steady_ms >= deadline_ms
             if peers.has_majority_saved(version()):
                 if is_late or not peers.awaits_stragglers(version()):
+                    self._last_majority_ms = keyspace.steady_ms
                     return
             elif is_late or not peers.may_get_majority():
                 break
