@@ -13,13 +13,15 @@ A failover or a lost disk can take the shared node away, so each round also wait
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Callable, Generator, Iterable
+from collections.abc import Callable, Generator, Iterable, Sequence
 from hashlib import sha256
+from typing import NamedTuple
 
 from shoal.cluster.effects import Level
 from shoal.cluster.state.view import ClusterView
 from shoal.node.resp.replies import NO_REPLY, CommandError, Reply
 from shoal.node.resp.writer import encode_command
+from shoal.node.server.acl.users import DEFAULT
 from shoal.node.server.clients.access import AccessControl
 from shoal.node.server.clients.blocked_clients import BlockedClients
 from shoal.node.server.cluster.migration.peer_links import PeerLinks, reply_timeout_ms
@@ -48,6 +50,13 @@ UNCERTAIN = "ERR No majority has saved the change yet, but it may still spread"
 """Not TRYAGAIN, which tells a client that the command has not run."""
 
 
+class Change(NamedTuple):
+    plan: Plan
+    is_write: bool
+    """Whether it changes the dataset."""
+    sent_ms: int
+
+
 class SharedState:
     """One per server. It does nothing without `cluster-shared-state yes`."""
 
@@ -73,6 +82,7 @@ class SharedState:
         self._catch_up: Steps | None = None
         self._changes: deque[Steps] = deque()
         """Only the first is in progress."""
+        self._last_majority_ms = 0
 
     # --- starting and stopping ---------------------------------------------------------------------
 
@@ -123,7 +133,9 @@ class SharedState:
         """After a reset, which may keep the node's id."""
         if self._has_loaded:
             self.store.owner, self.has_caught_up = self._view.myself.id.encode(), False
-            self.store.leave_cluster()
+            # A node that is out for good keeps no more libraries than its dataset has.
+            self.store.leave_cluster(dropping=[LIBRARY] if self._view.was_reset else [])
+            self.libraries.keep_only(self.store.drafts)
             self.peers.forget_all()
         if self.is_on:
             self._begin()
@@ -149,8 +161,8 @@ class SharedState:
     @property
     def _is_alone(self) -> bool:
         """Whether this node has no cluster, and will not find one by itself."""
-        view = self._view
-        return len(view.nodes) == 1 and not view.size and self._context.config.cluster_layout is None
+        view, cluster = self._view, self._context.cluster
+        return len(view.nodes) == 1 and not view.size and cluster is not None and cluster.stays_aside
 
     def _update_gates(self) -> None:
         """Without voters, there is nothing to catch up with, and no key to serve."""
@@ -204,6 +216,7 @@ class SharedState:
 
     def _end_catch_up(self) -> None:
         self.store.settle_drafts(is_founder=self._view.myself.owns_slots)
+        self.libraries.keep_only(self.store.records.entries)
         self.has_caught_up, self._catch_up = True, None
         self.follow_cluster()
 
@@ -214,35 +227,53 @@ class SharedState:
         if not session.can_wait:
             raise CommandError(SHARED_IN_TRANSACTION)
         self._blocked.block(session, wait := AwaitsMajority(BlockReason.SHARDS))
-        self._changes.append(self._answering(session, wait, plan))
+        entry, user = session.last_entry, session.user
+        assert entry is not None
+        login = None if self.has_caught_up else self.users.copy_of(user)
+
+        def permitted_plan(edit: Edit) -> Reply:
+            if not session.is_link:  # its user is the entry's, and it changes no users
+                self.users.check_rights(user, entry.spec, wait.argv, login)
+            return plan(edit)
+
+        change = Change(permitted_plan, entry.changes_data, self._context.keyspace.steady_ms)
+        self._changes.append(self._answering(session, wait, change))
         self._wake()
         return NO_REPLY
 
-    def _answering(self, session: Session, wait: AwaitsMajority, plan: Plan) -> Steps:
+    def check_config_set(self, names: Sequence[bytes], values: Sequence[bytes]) -> None:
+        """Raises ChangeError."""
+        for name, value in zip(names, values, strict=True):
+            if name.lower() == b"requirepass":
+                self.users.check_requirepass(value, self.store.records.get((USER, DEFAULT)))
+
+    def _answering(self, session: Session, wait: AwaitsMajority, change: Change) -> Steps:
         """The change goes on if its client leaves. Without the directive, it would have run by then."""
-        is_write = session.last_entry is not None and session.last_entry.changes_data
         edit = Edit(self.store, sha256(encode_command(wait.argv)).digest())
         reply: Reply
         try:
-            reply = yield from self._changing(plan, edit, is_write=is_write)
+            reply = yield from self._changing(change, edit)
         except CommandError as error:
             reply = error
             self._context.statistics.count_error(error)
         if session.blocked is wait:
-            session.write_offset = self._stream.history.offset if is_write else session.write_offset
+            if change.is_write:
+                session.write_offset = self._stream.history.offset
             self._blocked.end_wait_soon(session, reply)
             if wait.must_close:
                 session.close_after_reply()
 
-    def _changing(self, plan: Plan, edit: Edit, *, is_write: bool) -> Generator[None, None, Reply]:
+    def _changing(self, change: Change, edit: Edit) -> Generator[None, None, Reply]:
         store, records = self.store, self.store.records
         if not (is_draft := self._is_alone):
-            yield from self._round((), lambda: records.version, UNCHANGED)
+            # If each queued change waited anew for a majority, the last could run long after it was sent.
+            since_ms = max(change.sent_ms, self._last_majority_ms)
+            yield from self._round((), lambda: records.version, since_ms, UNCHANGED)
             if self._catch_up is not None:
                 self._end_catch_up()
-        if is_write and not self.libraries.may_write:
+        if change.is_write and not self.libraries.may_write:
             raise CommandError("TRYAGAIN Nothing was changed, because this node takes no writes now")
-        reply = plan(edit)
+        reply = change.plan(edit)
         store.unrepeated -= {*edit.repeated, *edit.values}
         if is_draft:
             store.add_drafts(edit.records(0, DRAFT))
@@ -251,21 +282,22 @@ class SharedState:
         elif edit.values:
             store.adopt(edit.records(records.counter + 1, store.owner))
             version = records.version
-            yield from self._round(edit.values, lambda: version, UNCERTAIN)
+            yield from self._round(edit.values, lambda: version, self._context.keyspace.steady_ms, UNCERTAIN)
             if missing := self.peers.describe_missing(version):
                 self._context.log(Level.NOTICE, f"A shared change has not reached all nodes yet: {missing}")
         return reply
 
-    def _round(self, changed: Iterable[Key], version: Callable[[], int], error: str) -> Steps:
+    def _round(self, changed: Iterable[Key], version: Callable[[], int], since_ms: int, error: str) -> Steps:
         """Wait until a majority has saved that version of the records, and all working nodes have it."""
         keyspace, peers = self._context.keyspace, self.peers
-        deadline_ms = keyspace.steady_ms + reply_timeout_ms(self._context)
+        deadline_ms = since_ms + reply_timeout_ms(self._context)
         peers.begin_round(changed)
         while self.is_on:
             peers.advance(is_in_round=True)
             is_late = keyspace.steady_ms >= deadline_ms
             if peers.has_majority_saved(version()):
                 if is_late or not peers.awaits_stragglers(version()):
+                    self._last_majority_ms = keyspace.steady_ms
                     return
             elif is_late or not peers.may_get_majority():
                 break
