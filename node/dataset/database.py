@@ -145,7 +145,7 @@ class Database(StoredKeys):
                 for index in old.indexes.by_factory.values():
                     self.keyspace.discarded_values.add_index(index, self.keyspace.data_bytes)
         self.keyspace.changes += removed
-        self.keyspace.flushes += 1
+        self.flushes += 1
         return removed
 
     def evict(self, keys: list[bytes], wanted_bytes: int) -> int:

@@ -49,6 +49,16 @@ class Keyspace(KeyspaceState):
     def __len__(self) -> int:
         return sum(len(database) for database in self.databases)
 
+    def moving_with(self, slots: int) -> list[Database]:
+        """The databases that a migration of these slots concerns: database 0, and whole ones."""
+        return [self.databases[0], *(each for each in self.whole_databases if each.filed_under(slots))]
+
+    def hide_slots(self, slots: int) -> None:
+        """Hide the keys that would move with these slots, and no others."""
+        for database in (self.databases[0], *self.whole_databases):
+            if (bits := database.filed_under(slots)) != database.hidden_bits:
+                database.hide_slots(bits)
+
     def expire_local_keys(self, limit: int) -> None:
         """Check up to `limit` of `local_expiries`: delete the expired keys and queue the others again.
 

@@ -35,8 +35,6 @@ class KeyspaceState:
 
         self.changes = 0
         """Counts changed elements, for save points. A command that adds nothing to it is not propagated."""
-        self.flushes = 0
-        """How often a database was flushed."""
         self.value_types: set[bytes] = set()
         """The names of the types that a key has held, for the timers of plug-ins. It may lack core types."""
         self.hits = 0

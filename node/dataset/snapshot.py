@@ -72,7 +72,10 @@ class _LargeValue(NamedTuple):
 
 
 class SnapshotIterator:
-    """Writes all slots, or the given ones, to a sink. It observes changes until it is done."""
+    """Writes all keys, or those that belong to some slots, to a sink.
+
+    It observes changes until it is done.
+    """
 
     def __init__(self, keyspace: Keyspace, sink: Sink, slots: Iterable[int] | None = None) -> None:
         self.done = False
@@ -82,9 +85,9 @@ class SnapshotIterator:
         self._add_batch = sink.add_batch if isinstance(sink, BatchSink) else None
         chosen = None if slots is None else frozenset(slots)
         self._cursors = deque(
-            (database.index, database.store.open_cursor(chosen))
+            (database.index, database.store.open_cursor(chosen if database.home_slot is None else None))
             for database in keyspace.databases
-            if database
+            if database and (chosen is None or database.home_slot is None or database.home_slot in chosen)
         )
         self.total = sum(cursor.size for _, cursor in self._cursors)
         self._large: deque[_LargeValue] = deque()

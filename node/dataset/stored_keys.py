@@ -38,6 +38,8 @@ class StoredKeys(KeyAccess):
         self.hidden_bits = 0
         self.home_slot: int | None = None
         """Set for a whole database: the slot of the cluster that all its keys belong to."""
+        self.flushes = 0
+        """How often it was flushed."""
 
     def exchange_keys(self, other: StoredKeys) -> None:
         """Swap all keys with another database. Snapshots and indexes follow them; hidden slots do not."""
@@ -187,6 +189,11 @@ class StoredKeys(KeyAccess):
     @property
     def has_hidden_slots(self) -> bool:
         return bool(self._hidden)
+
+    @property
+    def is_hidden_copy(self) -> bool:
+        """Whether this whole database is here only for a migration."""
+        return self.home_slot is not None and self.has_hidden_slots
 
     def _apply_hidden(self) -> None:
         self.store.pause_expiry(self._hidden)

@@ -125,8 +125,8 @@ class RdbReader:
         """The end of the last complete item. After RdbError, this locates the problem."""
         self.keeps_encodings = False
         """Whether to fill `encodings`."""
-        self.encodings: dict[bytes, list[bytes]] = {}
-        """By key: the type byte and the input of each complete value of a module. The caller removes them."""
+        self.encodings: dict[tuple[int, bytes], list[bytes]] = {}
+        """By database and key: the type byte and the input of each module value. The caller removes them."""
         self._encoding: list[bytes] | None = None
         self._verify_checksum = verify_checksum
         self._skips_unknown_types = skips_unknown_types
@@ -221,7 +221,7 @@ class RdbReader:
             if self._encoding is not None:
                 self._encoding.append(source.data[start : source.position])
         if self._encoding is not None:
-            self.encodings[self._key] = self._encoding
+            self.encodings[self._database, self._key] = self._encoding
         self._value = None
         if is_empty(value):
             self._events.append(EmptyKey(self._database, self._key))

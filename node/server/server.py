@@ -513,6 +513,7 @@ class Server:
             self.blocked_on_keys,
             self.rdb,
             self.eviction,
+            self.pop_log,
         )
         self.replication.on_acknowledged = self.slot_migrations.wake
         links = self.slot_migrations.links

@@ -35,6 +35,7 @@ def victims(keyspace: Keyspace, rng: Random, policy: str, samples: int, count: i
         database: size
         for database in keyspace.databases
         if (size := database.store.expiry_count if only_expiring else len(database.store))
+        and not database.is_hidden_copy
     }
     if order == "ttl":
         return _next_to_expire(list(sizes), count)

@@ -60,6 +60,7 @@ from shoal.node.server.clients.blocked_on_keys import BlockedOnKeys
 from shoal.node.server.clients.postponed import PostponedCommands
 from shoal.node.server.clients.pubsub import PubSub
 from shoal.node.server.cluster.health_check import HealthCheck
+from shoal.node.server.cluster.home_slots import check_no_database_stays
 from shoal.node.server.cluster.host_problems import HostProblems
 from shoal.node.server.cluster.outage import Outage
 from shoal.node.server.cluster.served_slots import ServedSlots
@@ -252,6 +253,8 @@ class ClusterMode:
             raise CommandError(f"{NOT_SAVED}: {self.save_error}")
         if isinstance(request, SetSlotMigrating) and self.view.myself.is_primary:
             check_slots_may_move(self._context)
+        if isinstance(request, SetSlotMigrating | SetSlotNode):
+            check_no_database_stays(self._context, self.view, request)
         if not (isinstance(request, SetSlot) and self.view.myself.is_primary and self.machine.terms is None):
             self.report_progress()  # SETSLOT needs no offset, and would cost two steps under load
         if isinstance(request, SetSlotMigrating) and self.machine.terms is not None:
@@ -357,7 +360,7 @@ class ClusterMode:
         gates.paused_slots = paused
         if hidden != self.hidden_slots:
             self.hidden_slots = hidden
-            keyspace.databases[0].hide_slots(hidden)
+            keyspace.hide_slots(hidden)
 
     def _is_ours(self, slot: int) -> bool:
         """Whether this shard owns or is importing a slot, so that its channels can be subscribed here."""

@@ -12,7 +12,7 @@ from shoal.cluster.slot_owners.handoffs import recorded_slots
 from shoal.cluster.slot_sets import slots_of
 from shoal.cluster.state.handoff_records import Handoff, Stage, format_handoffs
 from shoal.cluster.state.view import Node
-from shoal.node.commands.options import SYNTAX_ERROR
+from shoal.node.commands.options import SYNTAX_ERROR, parse_int32
 from shoal.node.commands.registry import command
 from shoal.node.resp.replies import NO_REPLY, OK, CommandError, Reply, Status
 from shoal.node.server.cluster.migration import protocol
@@ -74,8 +74,17 @@ def cluster_syncslots(session: ServerSession, kind: bytes, *args: bytes) -> Repl
 
 def _establish(session: ServerSession, args: tuple[bytes, ...]) -> Reply:
     migrations, view = migrations_of(session), cluster_of(session).view
-    sender, name, slots = _parse(args)
+    has_homes = args[-2:-1] == (protocol.DATABASES,)
+    sender, name, slots = _parse(args[:-2] if has_homes else args)
+    databases = parse_int32(args[-1]) if has_homes else 1
     check_can_migrate(view, slots)
+    if databases > 1 + len(session.keyspace.whole_databases):
+        reason = (
+            f"Target node cannot take database {databases - 1}:"
+            f" it needs cluster-whole-databases yes and cluster-databases {databases} or more"
+        )
+        migrations.fail_import(name, reason)
+        raise CommandError(f"ERR {reason}")
     source = view.nodes.get(sender)
     if source is None or source.is_myself:
         raise CommandError("ERR Target node does not know the source node")
@@ -84,13 +93,24 @@ def _establish(session: ServerSession, args: tuple[bytes, ...]) -> Reply:
             raise CommandError(f"ERR Target node {obstacle}")
         migrations.retry_soon(session, [b"CLUSTER", b"SYNCSLOTS", protocol.ESTABLISH, *args])
         return NO_REPLY
+    _check_has_no_keys(session, slots)
+    migrations.establish(session, name, slots, source, databases)
+    return Status(protocol.reply_from(view.myself.id, protocol.OK_FROM_SHOAL))
+
+
+def _check_has_no_keys(session: ServerSession, slots: int) -> None:
+    """They may be the only copies, and a failed import would delete them."""
+    spread, *whole = session.keyspace.moving_with(slots)
     for slot in slots_of(slots):
-        if session.db.count_in_slot(slot):
+        if spread.count_in_slot(slot):
             raise CommandError(
                 f"ERR Target node has keys in slot {slot}; run shoal fix --search-multiple-owners"
             )
-    migrations.establish(session, name, slots, source)
-    return Status(protocol.reply_from(view.myself.id, protocol.OK_FROM_SHOAL))
+    for database in whole:
+        if len(database):
+            raise CommandError(
+                f"ERR Target node has keys in database {database.index} (home slot {database.home_slot})"
+            )
 
 
 def _passing_obstacle(session: ServerSession, source: Node, slots: int) -> str:

@@ -485,7 +485,7 @@ def _keyspace(server: Server) -> str:
     lines = [
         f"db{db.index}:keys={len(db)},expires={db.store.expiry_count},avg_ttl={average_ttl_ms(db)}\r\n"
         for db in server.keyspace.databases
-        if db.store
+        if db.store and not db.is_hidden_copy
     ]
     return "".join(lines)
 

@@ -7,6 +7,7 @@ restarted pushes nothing before it knows that it still has its slots.
 from __future__ import annotations
 
 from shoal.cluster.effects import Level
+from shoal.cluster.slot_owners.handoffs import hidden_slots
 from shoal.node.resp.replies import CommandError
 from shoal.node.server.jobs.schedule import NEVER, NOW
 from shoal.node.server.jobs.timers import Timers
@@ -66,6 +67,8 @@ class PopReturns:
         if pop.database >= (len(databases) if has_databases else 1):
             self._drop(pop, "its database no longer exists")
             return True
+        if self._is_only_a_copy(databases[pop.database].home_slot):
+            return False  # the migration settles the record, or this shard gets the database back
         try:
             self._timers.execute_in(databases[pop.database], *pop.undo)
         except CommandError as error:
@@ -74,6 +77,13 @@ class PopReturns:
             return reason is not None
         context.statistics.pops_returned += len(pop.elements)
         return True
+
+    def _is_only_a_copy(self, home_slot: int | None) -> bool:
+        """Asks the view, as routing does. The database is hidden a little later."""
+        cluster = self._context.cluster
+        if home_slot is None or cluster is None:
+            return False
+        return bool(hidden_slots(cluster.view) >> home_slot & 1)
 
     def _drop(self, pop: Pop, reason: str) -> None:
         self._context.statistics.pops_dropped += len(pop.elements)

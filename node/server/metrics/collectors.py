@@ -97,6 +97,8 @@ def _databases(server: Server) -> Iterator[Metric]:
     ttls = _gauge("db_avg_ttl_seconds", "The estimated mean TTL of those keys.")
     always_listed = _ALWAYS_LISTED_DATABASES
     for database in server.keyspace.databases:
+        if database.is_hidden_copy:
+            continue
         name = f"db{database.index}"
         if len(database) or database.index < always_listed:
             keys.add(len(database), db=name)

@@ -8,6 +8,7 @@ from shoal.cluster.slots import SLOT_COUNT, key_slot
 from shoal.node.commands.call import Call
 from shoal.node.commands.lazy_functions import LazyFunction
 from shoal.node.commands.spec import CommandSpec, Flag, Handler, KeyUse
+from shoal.node.dataset.database import Database
 from shoal.node.resp.replies import CommandError, Reply
 
 NO_SINGLE_KEY = -1
@@ -149,6 +150,11 @@ class CommandEntry:
             if key_slot(key) != slot:
                 return SEVERAL_SLOTS
         return slot
+
+    def slot_in(self, database: Database, argv: Sequence[bytes]) -> int:
+        """`slot`, but the keys of a whole database belong to its home slot."""
+        slot = self.slot(argv)
+        return slot if database.home_slot is None or slot == ANY_SLOT else database.home_slot
 
     def reset_statistics(self) -> None:
         self.histogram_ns = [0] * HISTOGRAM_BUCKETS

@@ -64,5 +64,9 @@ class RememberedPops:
         if (pop := self.by_number.pop(number, None)) is not None:
             self.memory_bytes -= pop.memory_bytes
 
+    def in_database(self, index: int) -> list[Pop]:
+        """Oldest first."""
+        return [pop for pop in self.by_number.values() if pop.database == index]
+
     def snapshot_fields(self) -> dict[bytes, bytes]:
         return {FIELD: b" ".join(pop.text for pop in self.by_number.values())} if self.by_number else {}

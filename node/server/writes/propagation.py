@@ -49,8 +49,8 @@ class Propagation(KeyObserver):
         """Where `record` sends a command."""
         self.catch_up: Callable[[], None] | None = None
         """Set while the runtime sends finished writes by itself. It counts them before others may follow."""
-        self.export: Callable[[Sequence[bytes]], None] | None = None
-        """Gets each write that may concern a slot which is being exported, while there are any."""
+        self.export: Callable[[int, Sequence[bytes]], None] | None = None
+        """While slots are being exported, gets the database and the arguments of each write that may move."""
 
     @property
     def is_wanted(self) -> bool:
@@ -156,9 +156,9 @@ class Propagation(KeyObserver):
         """Render only once if both targets get the same. A replica's own writes go only to its AOF."""
         unit, rendered = self.take_unit(), b""
         if self.export is not None:
-            for (_, _, argv), _ in unit:
+            for (database, _, argv), _ in unit:
                 if argv is not None:
-                    self.export(argv)
+                    self.export(database, argv)
         for_aof = _routed(unit, TO_AOF) if self._aof.is_recording else None
         if for_aof:
             self._aof.append(for_aof, rendered := rendering(for_aof))

@@ -58,6 +58,8 @@ def test_a_seed_determines_the_run():
         ),
         (bugs.skip_the_fsync, 1, "power-cut", b"GRANTED", TARGET, "keys are lost"),
         (bugs.drop_records_early, 5, "late-claim", b"GRANTED", TARGET, "lost|stuck|duplicated"),
+        (bugs.leave_a_database_behind, 8, "cancel", b"GRANTED", SOURCE, "keys are lost"),
+        (bugs.trim_databases_by_their_keys, 8, "cancel", b"GRANTED", SOURCE, "keys are lost"),
     ],
 )
 def test_a_planted_bug_is_found(monkeypatch, plant, seed, fault, message, host, violation):

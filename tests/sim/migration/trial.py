@@ -12,15 +12,18 @@ from functools import partial
 from random import Random
 
 from shoal.cluster.effects import ClusterStateChanged, LogLine, TopologyChanged
-from shoal.cluster.slots import SLOT_COUNT
+from shoal.cluster.slots import SLOT_COUNT, home_slot
 from shoal.node.server.state.effects import AdvanceMigrations
 from tests.sim.checkers import Violation
 from tests.sim.filler import FULL_DIRECTIVES, FullNodes
 from tests.sim.migration.workload import BUSY_MS, Workload, Write
 from tests.sim.nodes.cluster import NODE_TIMEOUT_MS, Cluster, tag_of
+from tests.sim.nodes.links import WHOLE
 from tests.sim.nodes.node import BUS_PORT, PORT, Node
 
 SLOTS = (0, 1)
+DATABASES = (2, 4, 1)
+"""Of three equal shards: the first moves, the second stays on the source, and the third on the target."""
 OUTAGE_MS = 3 * NODE_TIMEOUT_MS
 """Long enough for a failover, and for every timeout of a migration."""
 _INVISIBLE = (LogLine, TopologyChanged, ClusterStateChanged, AdvanceMigrations)
@@ -35,6 +38,8 @@ class Layout:
     slot_counts: tuple[int, ...] = ()
     is_full: bool = False
     """Whether both shards are at `maxmemory`, so that the target must evict to import."""
+    has_databases: bool = False
+    """Whether whole databases are in use. One of the moving slots is then a home slot."""
 
 
 LAYOUTS = (
@@ -45,6 +50,8 @@ LAYOUTS = (
     Layout((2, 2, 0)),
     Layout((1, 1, 0, 0, 0)),  # a majority can vote without hearing from either side
     Layout((1, 1, 0), is_full=True),
+    Layout((1, 1, 0), has_databases=True),
+    Layout((0, 0, 0), has_databases=True),
 )
 
 
@@ -61,7 +68,10 @@ class Trial:
             cluster_migration_barrier=9,
             repl_timeout=20,  # ends a sync whose primary lost power before `run_until` gives up
             **(FULL_DIRECTIVES if layout.is_full else {}),
+            **(WHOLE if layout.has_databases else {}),
         )
+        self._databases = DATABASES if layout.has_databases else ()
+        self._slots = tuple(slot + home_slot(DATABASES[0]) * layout.has_databases for slot in SLOTS)
         self.full_nodes = FullNodes(self.cluster, Random(seed)) if layout.is_full else None
         self.source, self.target = self.cluster.shards[:2]
         self._fault, self._at_step = fault, at_step
@@ -76,7 +86,7 @@ class Trial:
         cluster = self.cluster
         if self.full_nodes is not None:
             self._fill(self.full_nodes)
-        workload = Workload(cluster, SLOTS, has_expiry=self.full_nodes is None)
+        workload = Workload(cluster, self._slots, self._databases, has_expiry=self.full_nodes is None)
         started_ms = cluster.scheduler.now
         for node in (*self.source, *self.target):
             node.fsync_aof()
@@ -98,21 +108,21 @@ class Trial:
     def _fill(self, full_nodes: FullNodes) -> None:
         """Half of the source's keys move."""
         first_of_target = next(iter(self.target[0].view.myself.slots()))
-        for node, slots in ((self.source[0], (*SLOTS, 2, 3)), (self.target[0], (first_of_target,))):
+        for node, slots in ((self.source[0], (*self._slots, 2, 3)), (self.target[0], (first_of_target,))):
             full_nodes.fill(node, [tag_of(slot).strip("{}").encode() for slot in slots])
             self.cluster.ask(node, "WAIT", 1, 0)
 
     def _has_moved(self) -> bool:
-        return self.cluster.owner_of(SLOTS[0]).view.myself.is_in_shard_of(self.target[0].view.myself)
+        return self.cluster.owner_of(self._slots[0]).view.myself.is_in_shard_of(self.target[0].view.myself)
 
     def _migrate(self) -> None:
         cluster = self.cluster
         target = max(self.target, key=lambda node: (node.server.is_primary, node.view.myself.config_epoch))
         if cluster.rng.random() < 0.5:
-            asked, command = target, ("CLUSTER", "MIGRATION", "IMPORT", *SLOTS)
+            asked, command = target, ("CLUSTER", "MIGRATION", "IMPORT", *self._slots)
         else:
-            asked = cluster.owner_of(SLOTS[0])
-            command = ("CLUSTER", "MIGRATESLOTS", "SLOTSRANGE", *SLOTS, "NODE", target.id)
+            asked = cluster.owner_of(self._slots[0])
+            command = ("CLUSTER", "MIGRATESLOTS", "SLOTSRANGE", *self._slots, "NODE", target.id)
         replies = []
         cluster.connect(asked).exchange([command], replies.append)
         # A machine that loses power does not close the connection.
@@ -145,11 +155,12 @@ class Trial:
             and (first := self._first_primary[changed.view.myself.shard_id]) is not changed
         ):
             self._replaced.add(first)
-        if not _serves(changed):
+        if not _serves(changed, self._slots[0]):
             return
         me = changed.view.myself
         if any(
-            _serves(node) and not node.view.myself.is_in_shard_of(me) for node in self._other_shard(changed)
+            _serves(node, self._slots[0]) and not node.view.myself.is_in_shard_of(me)
+            for node in self._other_shard(changed)
         ):
             raise Violation("both shards serve the slots")
 
@@ -259,12 +270,12 @@ class Trial:
         self._later(300, repair)
 
 
-def _serves(node: Node) -> bool:
+def _serves(node: Node, slot: int) -> bool:
     gates = node.server.gates
     return (
         node.is_alive
         and gates.cluster_ok
-        and bool(node.view.myself.slot_bits & ~gates.paused_slots & 1 << SLOTS[0])
+        and bool(node.view.myself.slot_bits & ~gates.paused_slots & 1 << slot)
     )
 
 

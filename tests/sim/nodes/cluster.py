@@ -104,9 +104,13 @@ class Cluster:
 
     def ask_all(self, node: Node, commands: Sequence[Command]) -> list[Any]:
         """Run commands on a new connection and return their replies, including errors."""
-        client, results = self.connect(node), []
+        return self.ask_on(self.connect(node), commands, str(node))
+
+    def ask_on(self, client: Client, commands: Sequence[Command], peer: str = "a node") -> list[Any]:
+        """`ask_all` on a given connection, which is closed afterwards."""
+        results: list[list[Any]] = []
         client.exchange(commands, results.append)
-        self.run_until(lambda: results, f"{node} replies to {commands[:1]}", every_ms=1)
+        self.run_until(lambda: results, f"{peer} replies to {commands[:1]}", every_ms=1)
         client.socket.close()
         return results[0]
 

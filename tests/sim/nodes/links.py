@@ -7,11 +7,15 @@ from typing import Any
 import hiredis
 
 from shoal.node.server.clients.handing_back import FENCE, HANDED_BACK
-from tests.sim.nodes.client import Client
+from tests.sim.nodes.client import Client, Command
 from tests.sim.nodes.cluster import Cluster
 from tests.sim.nodes.node import Node
 
-WHOLE = {"cluster_whole_databases": True, "cluster_databases": 4}
+WHOLE = {"cluster_whole_databases": True, "cluster_databases": 5}
+
+
+def opening(node: Node, database: int) -> tuple[str | int, ...]:
+    return "PLAIN-LINK", node.id, database, 2, "TOUCH", "app", "~*", "&*", "+@all"
 
 
 class HandedBack(hiredis.ReplyError):
@@ -19,12 +23,16 @@ class HandedBack(hiredis.ReplyError):
 
 
 class Link(Client):
-    """Commands behind one that is handed back get no reply. No value may begin a line with `?`."""
+    """The commands behind one that is handed back get its error too. No value may begin a line with `?`."""
 
     def __init__(self, cluster: Cluster, node: Node, database: int) -> None:
         super().__init__(cluster.network, node.address)
-        self._cluster, self._is_new = cluster, True
-        super().send(("PLAIN-LINK", node.id, database, 2, "TOUCH", "app", "~*", "&*", "+@all"))
+        self._cluster, self._is_new, self._unanswered = cluster, True, 0
+        super().send(opening(node, database))
+
+    def send(self, *commands: Command) -> None:
+        self._unanswered += len(commands)
+        super().send(*commands)
 
     def ask(self, *command: str | int | bytes) -> Any:
         """Returns an error too."""
@@ -39,13 +47,17 @@ class Link(Client):
     def _received(self, data: bytes) -> None:
         self._reader.feed((b"\n" + data).replace(b"\n" + HANDED_BACK, b"\n-" + HANDED_BACK)[1:])
         while (reply := self._reader.gets()) is not False:
-            if isinstance(reply, hiredis.ReplyError) and str(reply).startswith(HANDED_BACK.decode()):
-                reply = HandedBack(str(reply).partition(" ")[2])
-                super().send((FENCE,))
-            if not self._is_new:
-                self.replies.append(reply)
-            elif isinstance(reply, hiredis.ReplyError):  # what follows would run in database 0
+            is_error = isinstance(reply, hiredis.ReplyError)
+            if self._is_new and is_error:  # a node that is loading; it refuses what follows too
                 self.socket.close()
                 break
-            self._is_new = False
+            if self._is_new:
+                self._is_new = False
+            elif is_error and str(reply).startswith(HANDED_BACK.decode()):
+                self.replies += [HandedBack(str(reply).partition(" ")[2])] * max(self._unanswered, 1)
+                self._unanswered = 0
+                super().send((FENCE,))
+            else:
+                self.replies.append(reply)
+                self._unanswered = max(self._unanswered - 1, 0)
         self.on_event()

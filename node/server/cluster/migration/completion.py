@@ -12,12 +12,14 @@ from shoal.cluster.effects import Level
 from shoal.cluster.slot_owners.handoffs import hidden_slots, own_shard, peer_shard
 from shoal.cluster.slot_sets import slots_of
 from shoal.cluster.state.handoff_records import Handoff, Stage
+from shoal.node.dataset.database import Database
 from shoal.node.server.cluster.migration import protocol, valkey_outcome
 from shoal.node.server.cluster.migration.job import AT_ONCE, WAIT, Job, MigrationError, State, Steps
 from shoal.node.server.cluster.migration.journal import Journal
 from shoal.node.server.cluster.migration.peer_links import PeerLink, PeerLinks
 from shoal.node.server.cluster.migration.snapshots import Snapshots
 from shoal.node.server.state.context import ServerContext
+from shoal.node.server.writes.pop_log import PopLog
 from shoal.node.server.writes.propagation import Propagation
 
 TARGET_CANNOT_SAVE = "Waiting for the target, which cannot save a snapshot"
@@ -37,9 +39,11 @@ class Completion:
         snapshots: Snapshots,
         links: PeerLinks,
         propagation: Propagation,
+        pop_log: PopLog,
     ) -> None:
         self._context, self._journal, self._view = context, journal, journal.view
         self._snapshots, self._links, self._propagation = snapshots, links, propagation
+        self._pop_log = pop_log
 
     def steps(self, job: Job) -> Steps:
         """A packet on the cluster bus can change the record. That interrupts the work for its old stage."""
@@ -81,21 +85,29 @@ class Completion:
 
     def _delete_copy(self, job: Job, record: Handoff) -> Steps:
         """Delete the hidden keys. The record stays until no restart or failover can bring them back."""
-        context, database = self._context, self._context.keyspace.databases[0]
         yield from self._journal.confirm_records()
         if record.is_export and self._snapshots.are_needed:
             yield from self._wait_for_snapshot_of_target(job, record)
-        until_ns = context.clock_ns() + SLICE_NS
-        hidden = hidden_slots(self._view)
-        for slot in slots_of(record.slots):
-            while hidden >> slot & 1 and database.count_in_slot(slot):
-                context.keyspace.changes += self._delete_some(slot)
-                if context.clock_ns() > until_ns:
-                    yield AT_ONCE
-                    until_ns, hidden = context.clock_ns() + SLICE_NS, hidden_slots(self._view)
+        for database in self._context.keyspace.moving_with(record.slots):
+            yield from self._delete_hidden(database, record.slots)
+            pops = self._context.pops.in_database(database.index)
+            if pops and record.is_export and database.is_hidden_copy:  # the target has their elements
+                self._pop_log.settle([pop.number for pop in pops])
         yield from self._journal.confirm_data()
         yield from self._snapshots.save(job)
         self._journal.drop(record.name)
+
+    def _delete_hidden(self, database: Database, slots: int) -> Steps:
+        context = self._context
+        until_ns = context.clock_ns() + SLICE_NS
+        hidden = database.filed_under(hidden_slots(self._view))
+        for slot in slots_of(database.filed_under(slots)) if len(database) else ():
+            while database.count_in_slot(slot) and hidden >> slot & 1:
+                context.keyspace.changes += self._delete_some(database, slot)
+                if context.clock_ns() > until_ns:
+                    yield AT_ONCE
+                    until_ns = context.clock_ns() + SLICE_NS
+                    hidden = database.filed_under(hidden_slots(self._view))
 
     def _wait_for_snapshot_of_target(self, job: Job, record: Handoff) -> Steps:
         """Wait while the target says that it has yet to save the last writes. It saved the rest earlier.
@@ -123,13 +135,12 @@ class Completion:
         while keyspace.steady_ms < due_ms:
             yield WAIT
 
-    def _delete_some(self, slot: int) -> int:
+    def _delete_some(self, database: Database, slot: int) -> int:
         """Returns the number of deleted keys. Listing them costs more than deleting them."""
-        database = self._context.keyspace.databases[0]
         if not self._propagation.is_wanted and (count := database.drop_whole_slot(slot, KEYS_PER_DELETION)):
             return count
         keys = database.drop_from_slot(slot, KEYS_PER_DELETION)
-        self._propagation.record_deletion(0, *keys)
+        self._propagation.record_deletion(database.index, *keys)
         self._propagation.propagate_each()
         return len(keys)
 

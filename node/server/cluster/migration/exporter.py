@@ -11,6 +11,8 @@ from shoal.cluster.slot_sets import slots_of
 from shoal.cluster.state.handoff_records import Handoff, Stage
 from shoal.cluster.state.view import Node
 from shoal.node.dataset.copies import PART_BYTES, CopyJob
+from shoal.node.dataset.database import Database
+from shoal.node.dataset.types.lists import ListValue
 from shoal.node.resp.writer import encode_command
 from shoal.node.server.cluster.migration import protocol
 from shoal.node.server.cluster.migration.job import WAIT, Job, MigrationError, State, Steps
@@ -54,6 +56,7 @@ class Exporter(Transfer):
         """Set once the target has agreed."""
         self._is_shoal = False
         self._writes: deque[bytes] = deque()
+        self._selection = protocol.Selection()
         self._requests: deque[bytes] = deque()
         self._snapshot: SlotSnapshot | None = None
         self._limit = CopyLimit(context, CopyJob.MIGRATION)
@@ -88,7 +91,14 @@ class Exporter(Transfer):
     def _establish(self, link: PeerLink) -> Steps:
         job = self.job
         yield from link.log_in(job.credentials)
-        reply = yield from link.call(protocol.request(protocol.ESTABLISH, job.source, job.name, job.slots))
+        highest = self._databases[-1].index
+        needs = (protocol.DATABASES, b"%d" % (highest + 1)) if highest else ()
+        request = protocol.request(protocol.ESTABLISH, job.source, job.name, job.slots, *needs)
+        reply = yield from link.call(request)
+        if needs and "syntax error" in str(reply):
+            raise MigrationError(
+                f"The target cannot take database {highest}: it does not support cluster-whole-databases"
+            )
         if not isinstance(reply, bytes):
             raise MigrationError(f"Received error during handshake to target: {str(reply)[:200]}")
         self._link, self._is_shoal = link, reply.startswith(protocol.OK_FROM_SHOAL)
@@ -102,7 +112,9 @@ class Exporter(Transfer):
         """Send the keys as they are now. Writes are collected from the same moment on."""
         context, job = self._context, self.job
         self._start(State.SNAPSHOTTING)
-        job.total_bytes = sum(map(context.keyspace.databases[0].slot_bytes, slots_of(job.slots)))
+        spread, *whole = self._databases
+        job.total_bytes = sum(map(spread.slot_bytes, slots_of(job.slots)))
+        job.total_bytes += sum(database.store.data_bytes for database in whole)
         if self._is_shoal:
             self._send(protocol.CAPA, protocol.SIZE, b"%d" % job.total_bytes)
         with closing(SlotSnapshot(context.keyspace, job.slots, as_rdb=self._is_shoal)) as snapshot:
@@ -159,6 +171,8 @@ class Exporter(Transfer):
             yield WAIT  # MIGRATE has yet to delete its keys, or the target has only just joined
         # Valkey takes a new epoch only if its own is not the greatest, so we cannot expect one.
         epoch = view.current_epoch if self._is_shoal else view.myself.config_epoch
+        for database in self._databases[1:]:
+            self._undo_pops(database)
         self._enter(State.PAUSED)
         self._journal.write(Handoff(job.name, Stage.LEAVING, job.slots, target.id, target.shard_id, epoch))
         yield from self._send_writes(link)
@@ -179,14 +193,30 @@ class Exporter(Transfer):
 
     # --- writes ------------------------------------------------------------------------------------
 
-    def collect(self, argv: Sequence[bytes]) -> None:
+    def collect(self, database: int, argv: Sequence[bytes]) -> None:
         """Keep a write to one of the slots.
 
         During the pause, only expiry and eviction write. The target will do both by itself.
         """
         if self.job.state in (State.SNAPSHOTTING, State.STREAMING):
-            self._writes.append(encode_command(argv))
+            self._writes.append(self._selection.change_to(database) + encode_command(argv))
             self.job.buffered_bytes += len(self._writes[-1])
+
+    def _undo_pops(self, database: Database) -> None:
+        """Push the elements of remembered pops back, but only in the target's copy. No pop follows this.
+
+        How it arises: a client has not yet shown that it has its element, and the database moves.
+        Why it matters: its receipt would come to this shard, and only the other could push the element back.
+        The rule: the move repeats the element, as a failover would. The records stay until the copy here is
+        deleted, so nothing has changed if the migration fails.
+        """
+        pops, now_ms = self._context.pops.in_database(database.index), self._context.keyspace.now_ms
+        expired = {pop.key for pop in pops if (database.expiry(pop.key) or now_ms + 1) <= now_ms}
+        for key in sorted(expired):  # the target's copy does not expire while it is hidden
+            self.collect(database.index, (b"DEL", key))
+        for pop in reversed(pops):
+            if pop.key in expired or isinstance(database.stored(pop.key), ListValue | None):
+                self.collect(database.index, pop.undo)
 
     def _send_writes(self, link: PeerLink) -> Steps:
         """Send the writes collected so far."""

@@ -51,9 +51,10 @@ class Importer(Transfer):
         self._has_input = False
         self._record = Handoff(job.name, Stage.ARRIVING, job.slots, source.id, source.shard_id)
 
-    def attach(self, session: Session) -> None:
+    def attach(self, session: Session, databases: int) -> None:
         """Accept the source's connection. The record is saved before the reply lets any key arrive."""
         self._session = session
+        self._loader.databases = {each.index for each in self._databases if each.index < databases}
         session.no_evict = True
         session.parser.limit(ULONG_MAX, ULONG_MAX)
         self._start(State.RECEIVING)

@@ -23,6 +23,11 @@ FINISH = b"FINISH"
 
 OK_FROM_SHOAL = b"OK shoal"
 """The reply to ESTABLISH that allows the following messages. The target appends its id."""
+DATABASES = b"DATABASES"
+"""Ends ESTABLISH if the slots include home slots. The number of databases that the target needs follows.
+
+Any server that does not know it replies with a syntax error, so none takes a home slot without its database.
+"""
 RDB = b"RDB"
 """The next part of the snapshot."""
 SIZE = b"SIZE"
@@ -53,8 +58,20 @@ def message(*args: bytes) -> bytes:
     return encode_command((b"CLUSTER", b"SYNCSLOTS", *args))
 
 
-def request(kind: bytes, sender: str, name: str, slots: int) -> bytes:
+def request(kind: bytes, sender: str, name: str, slots: int, *more: bytes) -> bytes:
     """Encode ESTABLISH, EXPORT or OUTCOME."""
     role = b"TARGET" if kind == EXPORT else b"SOURCE"
     bounds = [b"%d" % slot for pair in ranges_of(slots) for slot in pair]
-    return message(kind, role, sender.encode(), b"NAME", name.encode(), b"SLOTSRANGE", *bounds)
+    return message(kind, role, sender.encode(), b"NAME", name.encode(), b"SLOTSRANGE", *bounds, *more)
+
+
+class Selection:
+    """The database in which the target runs a series of commands. Each series starts in database 0."""
+
+    def __init__(self) -> None:
+        self._database = 0
+
+    def change_to(self, database: int) -> bytes:
+        """The SELECT that a command for this database needs, if any."""
+        before, self._database = self._database, database
+        return b"" if database == before else encode_command((b"SELECT", b"%d" % database))

@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
+from itertools import groupby
 
+from shoal.node.dataset.algorithms.numbers import parse_integer
 from shoal.node.persistence.aof_writer import commands_for, with_expiry
 from shoal.node.persistence.codecs import codec_of
 from shoal.node.persistence.errors import RdbError
@@ -40,6 +42,8 @@ class SlotLoader:
         self._session.is_replay = False  # these writes are not in the replication stream yet
         self._session.in_exec = True  # they must not block
         self._rdb = RdbLoader(context.keyspace, keep_expired=True, verify_checksum=False)
+        self.databases = {0}
+        """Those that the source may write to. Valkey's others are not whole, so they cannot come."""
 
     @property
     def is_from_shoal(self) -> bool:
@@ -51,13 +55,16 @@ class SlotLoader:
         reader.keeps_encodings = self._propagation.is_wanted
         try:
             events = [each for each in reader.feed(part) if isinstance(each, RdbEntry | EntryBatch)]
+            if strays := {event.database for event in events} - self.databases:
+                raise RdbError(f"database {min(strays)} does not move with these slots")
             self._rdb.apply(events)
         except RdbError as error:
             raise MigrationError(f"The snapshot cannot be loaded: {error}") from None
         self._keyspace.changes += self._rdb.loaded - before
-        if events and self._propagation.is_wanted:
-            commands = list(_commands(events, reader.encodings))
-            self._propagation.send_encoded(0, encode_commands(commands), [self._session])
+        if self._propagation.is_wanted:
+            for database, run in groupby(events, lambda event: event.database):
+                commands = list(_commands(run, reader.encodings))
+                self._propagation.send_encoded(database, encode_commands(commands), [self._session])
         reader.encodings.clear()
         return self._rdb.loaded - before
 
@@ -69,14 +76,19 @@ class SlotLoader:
         """Run a write command."""
         try:
             entry, argv = self._table.find_replayed(argv)
-            if entry.spec.name in _IGNORED or (entry.spec.name == "SELECT" and argv[1] == b"0"):
+            if entry.spec.name in _IGNORED:
+                return
+            if entry.spec.name == "SELECT" and (number := parse_integer(argv[1])) in self.databases:
+                self._session.db = self._keyspace.databases[number]
                 return
             if (
                 not entry.changes_data
                 or entry.spec.name == "MIGRATE"
-                or not self._slots >> entry.slot(argv) & 1
+                or not self._slots >> entry.slot_in(self._session.db, argv) & 1
             ):
-                raise CommandError("it is not a write to the migrating slots of database 0")
+                raise CommandError(
+                    "it is not a write to the migrating slots of database 0 or to a whole database"
+                )
             self._replay.apply_imported(self._session, entry, argv)
         except MemoryError as error:
             self._context.stop("an import", error)
@@ -86,13 +98,13 @@ class SlotLoader:
 
 
 def _commands(
-    events: Iterable[RdbEntry | EntryBatch], encodings: dict[bytes, list[bytes]]
+    events: Iterable[RdbEntry | EntryBatch], encodings: dict[tuple[int, bytes], list[bytes]]
 ) -> Iterator[tuple[bytes, ...]]:
     """A value that needs RESTORE goes on as it came. Encoding it again could take seconds, in one step."""
     for event in events:
         for _, key, value, expiry_ms, _, _ in (event,) if isinstance(event, RdbEntry) else event.entries():
-            if key in encodings and codec_of(value).commands(key, value) is None:
-                restore = b"RESTORE", key, b"0", seal_parts(encodings.pop(key))
+            if (event.database, key) in encodings and codec_of(value).commands(key, value) is None:
+                restore = b"RESTORE", key, b"0", seal_parts(encodings.pop((event.database, key)))
                 yield from with_expiry(iter([restore]), key, expiry_ms)
             else:
                 yield from commands_for(key, value, expiry_ms)

@@ -38,6 +38,7 @@ from shoal.node.server.state.command_table import CommandTable
 from shoal.node.server.state.context import ServerContext
 from shoal.node.server.state.effects import AdvanceMigrations
 from shoal.node.server.state.session import Session
+from shoal.node.server.writes.pop_log import PopLog
 from shoal.node.server.writes.propagation import Propagation
 
 RETRY_MS = 10
@@ -60,6 +61,7 @@ class SlotMigrations:
         blocked_on_keys: BlockedOnKeys,
         rdb: RdbState,
         eviction: Eviction,
+        pop_log: PopLog,
     ) -> None:
         self._context, self._cluster, self._view = context, cluster, cluster.view
         self._table, self._propagation = table, propagation
@@ -68,7 +70,7 @@ class SlotMigrations:
         self._eviction = eviction
         self.journal = journal
         self.links = PeerLinks(context)
-        self._completion = Completion(context, journal, self._snapshots, self.links, propagation)
+        self._completion = Completion(context, journal, self._snapshots, self.links, propagation, pop_log)
         self._new_loader = partial(SlotLoader, context, table, replay, propagation)
         self.jobs: dict[str, Job] = {}
         """By name, oldest first."""
@@ -113,15 +115,21 @@ class SlotMigrations:
         self._run(job, self._migrate(importer))
         return job
 
-    def establish(self, session: Session, name: str, slots: int, source: Node) -> None:
-        """Turn a client into the connection of an import."""
+    def establish(self, session: Session, name: str, slots: int, source: Node, databases: int) -> None:
+        """Turn a client into the connection of an import, which may write to this many databases."""
         job = self.jobs.get(name) or self.start_import(slots, source, name)
         importer = self._importers.get(job)
         is_expected = job.state is State.CONNECTING and (job.slots, job.source) == (slots, source.id)
         if importer is None or job.outcome is not None or not is_expected:
             raise CommandError("ERR A slot migration with this name exists or was cancelled")
-        importer.attach(session)
+        importer.attach(session, databases)
         session.divert = partial(self._receive, importer)
+
+    def fail_import(self, name: str, reason: str) -> None:
+        """End an import that has asked its source to connect, and would refuse the connection."""
+        if (job := self.jobs.get(name)) in self._importers and job.state is State.CONNECTING:
+            job.decide(State.FAILED, reason)
+            self.wake()
 
     def cancel(self, job: Job) -> bool:
         """Roll a migration back. Returns False if it is too late for that."""
@@ -316,17 +324,17 @@ class SlotMigrations:
         self._context.gates.exported_slots = slots
         self._cluster.update_gates()
 
-    def _collect(self, argv: Sequence[bytes]) -> None:
-        if (slot := self._slot_of(argv)) is not None:
+    def _collect(self, database: int, argv: Sequence[bytes]) -> None:
+        if (slot := self._slot_of(database, argv)) is not None:
             for job, exporter in self._exporters.items():
                 if job.slots >> slot & 1:
-                    exporter.collect(argv)
+                    exporter.collect(database, argv)
 
-    def _slot_of(self, argv: Sequence[bytes]) -> int | None:
+    def _slot_of(self, database: int, argv: Sequence[bytes]) -> int | None:
         entry = self._table.look_up(argv) or self._original_table.look_up(argv)
         if entry is None or not entry.changes_data:
             return None
-        return entry.slot(argv)
+        return entry.slot_in(self._context.keyspace.databases[database], argv)
 
     @cached_property
     def _original_table(self) -> CommandTable:

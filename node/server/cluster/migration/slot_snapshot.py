@@ -90,49 +90,55 @@ class _CommandSink:
 
     def __init__(self) -> None:
         self._parts: list[bytes] = []
-        self.postponed: deque[tuple[Iterator[tuple[bytes, ...]], int]] = deque()
-        """The remaining commands and the size of each value that has few elements but many bytes."""
+        self._selection = protocol.Selection()
+        self.postponed: deque[tuple[int, Iterator[Command], int]] = deque()
+        """The database, remaining commands and size of each value that has few elements but many bytes."""
         self._part_bytes = 0
         self.container_bytes = 0
         """How much has been written of the container that is being written in pieces."""
 
     @property
     def held_bytes(self) -> int:
-        return self._part_bytes + sum(size for _, size in self.postponed)
+        return self._part_bytes + sum(size for _, _, size in self.postponed)
 
     def add(self, database: int, key: bytes, value: Value, expiry_ms: int | None, access: AccessInfo) -> int:
         if not _is_bulky(value):
-            return sum(map(self._write, commands_for(key, value, expiry_ms)))
+            return sum(self._write(database, argv) for argv in commands_for(key, value, expiry_ms))
         size, value = value_bytes(value), copy_value(value)
-        self.postponed.append((_pieces(key, value, expiry_ms) or commands_for(key, value, expiry_ms), size))
+        commands = _pieces(key, value, expiry_ms) or commands_for(key, value, expiry_ms)
+        self.postponed.append((database, commands, size))
         return LARGE_BYTES
 
     def add_in_pieces(
         self, database: int, key: bytes, value: Value, expiry_ms: int | None, access: AccessInfo
     ) -> Iterator[int]:
-        return self.write_in_pieces(_pieces(key, value, expiry_ms) or commands_for(key, value, expiry_ms))
+        commands = _pieces(key, value, expiry_ms) or commands_for(key, value, expiry_ms)
+        return self.write_in_pieces(database, commands)
 
-    def write_in_pieces(self, commands: Iterator[Command]) -> Iterator[int]:
-        for size in map(self._write, commands):
+    def write_in_pieces(self, database: int, commands: Iterator[Command]) -> Iterator[int]:
+        for argv in commands:
+            size = self._write(database, argv)
             self.container_bytes += size
             yield size
         self.container_bytes = 0
 
     def write_postponed(self, budget: int) -> None:
-        for argv in self.postponed[0][0]:
-            budget -= self._write(argv)
+        database, commands, _ = self.postponed[0]
+        for argv in commands:
+            budget -= self._write(database, argv)
             if budget <= 0:
                 return
         self.postponed.popleft()
 
-    def _write(self, argv: tuple[bytes, ...]) -> int:
-        self._parts.append(encode_command(argv))
+    def _write(self, database: int, argv: Command) -> int:
+        self._parts.append(self._selection.change_to(database) + encode_command(argv))
         self._part_bytes += len(self._parts[-1]) + PART_BYTES
         return len(self._parts[-1])
 
     def take(self) -> bytes:
+        """The commands end in database 0, as they began."""
         parts, self._parts, self._part_bytes = self._parts, [], 0
-        return b"".join(parts)
+        return b"".join([*parts, self._selection.change_to(0)])
 
 
 class _RdbSink(RdbWriter):
@@ -169,7 +175,7 @@ class _RdbSink(RdbWriter):
         commands = _pieces(key, value, expiry_ms)
         if commands is None:
             return map(self._note_piece, super().add_in_pieces(database, key, value, expiry_ms, access))
-        return self._commands.write_in_pieces(commands)
+        return self._commands.write_in_pieces(database, commands)
 
     def _note_piece(self, size: int) -> int:
         self.has_other_values = True

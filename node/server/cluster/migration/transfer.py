@@ -18,7 +18,8 @@ class Transfer(ABC):
         self._context, self._journal, self._view = context, journal, journal.view
         self.job = job
         self._peer = peer
-        self._flushes = context.keyspace.flushes
+        self._databases = context.keyspace.moving_with(job.slots)
+        self._flushes = self._count_flushes()
         self._heard_ms = self._acked_ms = self._entered_ms = context.keyspace.steady_ms
 
     @abstractmethod
@@ -38,7 +39,7 @@ class Transfer(ABC):
         context, view, steady_ms = self._context, self._view, self._context.keyspace.steady_ms
         if self.job.outcome is not None:
             raise MigrationError(self.job.message)
-        if context.keyspace.flushes != self._flushes:
+        if self._count_flushes() != self._flushes:
             raise MigrationError("Data was flushed")
         if self.job.slots & (view.migrating_bits | view.importing_bits):
             raise MigrationError("A slot was opened with CLUSTER SETSLOT")
@@ -51,6 +52,9 @@ class Transfer(ABC):
         if steady_ms - self._acked_ms >= protocol.ACK_EVERY_MS:
             self._acked_ms = steady_ms
             self._send(protocol.ACK)
+
+    def _count_flushes(self) -> int:
+        return sum(database.flushes for database in self._databases)
 
     def _heard(self) -> None:
         keyspace = self._context.keyspace

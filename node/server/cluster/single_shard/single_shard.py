@@ -25,7 +25,7 @@ def check_slots_may_move(context: ServerContext) -> None:
     How it arises: a slot has keys in every database, but a migration moves those of database 0.
     Why it matters: the others would stay on a node that no longer serves their slot.
     The rule: no slot moves while another database has a key, and those databases are closed from the first
-    move until one shard has all slots again.
+    move until one shard has all slots again. Whole databases do not count: they move with their home slots.
     """
     if context.config.cluster_single_shard and not context.gates.is_primary:
         raise CommandError("ERR Slots cannot move while this node is a replica")
