@@ -10,11 +10,13 @@ from collections.abc import Iterator
 from random import Random
 from typing import Any, ClassVar
 
-from hiredis import ReplyError
+from hiredis import ReplyError, pack_command
 
-from shoal.cluster.slots import SLOT_COUNT, key_slot
+from shoal.cluster.slots import SLOT_COUNT, home_slot, key_slot
 from shoal.node.resp.writer import encode_command
+from shoal.node.server.clients.handing_back import FENCE, HANDED_BACK
 from tests.sim.nodes.cluster import Cluster
+from tests.sim.nodes.links import WHOLE, opening
 from tests.sim.nodes.network import Socket
 from tests.sim.nodes.node import PORT, Node
 from tests.unit.implementations import grammar
@@ -327,6 +329,7 @@ class AtomicExport(TwoShards):
     """The slot moves in each round. The target falls silent meanwhile, so that writes collect for it."""
 
     evidence = ("SNAPSHOT-EOF", "FAILOVER-GRANTED")
+    slot = SLOT
 
     def __init__(self, seed: int) -> None:
         super().__init__(seed)
@@ -349,11 +352,39 @@ class AtomicExport(TwoShards):
         self.tap.take()
 
     def _move(self, source: Node, target: Node) -> None:
-        self.ask(source, "CLUSTER", "MIGRATESLOTS", "SLOTSRANGE", SLOT, SLOT, "NODE", target.id)
+        self.ask(source, "CLUSTER", "MIGRATESLOTS", "SLOTSRANGE", self.slot, self.slot, "NODE", target.id)
+
+
+class WholeDatabase(AtomicExport):
+    """The clients are links to a database that moves, but for one whose database stays."""
+
+    directives: ClassVar = WHOLE
+    evidence = (*AtomicExport.evidence, "MOVED 4096", "another database")
+    slot = home_slot(2)
+
+    def __init__(self, seed: int) -> None:
+        self._needs_fence: set[int] = set()
+        super().__init__(seed)
+
+    def _connect(self, index: int) -> Socket:
+        def received(data: bytes) -> None:
+            if b"\n" + HANDED_BACK in b"\n" + data:
+                self._needs_fence.add(index)
+
+        socket = super()._connect(index)
+        socket.on_data = received
+        socket.send(pack_command(opening(self._homes[index], 2 if index else 4)))
+        self._needs_fence.discard(index)
+        return socket
+
+    def request(self, client: int) -> bytes:
+        fence = encode_command([FENCE]) * (client in self._needs_fence)
+        self._needs_fence.discard(client)
+        return fence + super().request(client)
 
 
 _KINDS = (Situation, BlockedClients, BusyScripts, DurableMode, SingleShard, Snapshots, Indexes)
-SITUATIONS = {kind.__name__: kind for kind in (*_KINDS, KeyByKey, AtomicExport)}
+SITUATIONS = {kind.__name__: kind for kind in (*_KINDS, KeyByKey, AtomicExport, WholeDatabase)}
 
 
 def outcomes(name: str, seed: int) -> Iterator[Outcome]:

@@ -5,12 +5,13 @@ from __future__ import annotations
 import pytest
 
 from shoal.cluster.events import SetSlotMigrating, SlotChangedByPrimary
-from shoal.cluster.slots import key_slot
+from shoal.cluster.slots import home_slot, key_slot
 from shoal.node.implementation import IS_COMPILED
 from shoal.node.resp.parser import CommandParser
 from shoal.node.resp.writer import encode_command
 from shoal.node.server.persistence.aof_state import AofMode
 from tests.cluster.stage import A, B, D
+from tests.sim.nodes.links import WHOLE
 from tests.unit.server.client import Client, World
 from tests.unit.server.cluster.test_pubsub import Member
 from tests.unit.server.replication.test_replication import contents, linked_pair
@@ -457,3 +458,18 @@ def test_a_subscription_to_key_events_hears_the_next_write_of_the_same_turn():
     lines = {writer: "SET a 1", subscriber: "SUBSCRIBE __keyevent@0__:set", world.client(): "SET b 1"}
     world.server.receive_all([(client.session, encoded(line)) for client, line in lines.items()])
     assert subscriber.received()[1:] == [["message", "__keyevent@0__:set", "b"]]
+
+
+@pytest.mark.parametrize("is_exported", [False, True])
+def test_a_whole_database_whatever_the_slots_of_its_keys(is_exported):
+    node = Member(A, **WHOLE)
+    node.set_cluster_ok(True)
+    client = node.client()
+    assert node.cluster.view.slot_owner[key_slot(b"a")].id != A
+    client("PLAIN-LINK", A, 4, 2, "TOUCH", "app", "~*", "&*", "+@all")
+    client("EVAL", "return(redis.call('GET','b'))", 0)
+    node.server.gates.exported_slots = is_exported << home_slot(4)
+    node.cluster.update_gates()
+    assert run(client, "MGET a b; DBSIZE; MULTI; GET a; GET b; EXEC")[1] == []
+    in_python = run(client, "MSET a 1 b 2; EVAL return(redis.call('GET','b')) 0")[1]
+    assert in_python == (["MSET", "EVAL"] if is_exported else [])
