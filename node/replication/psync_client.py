@@ -29,6 +29,8 @@ EXPECTS_SHARD = b"shard-id="
 """The same for the ID of that node's shard, which is empty if the replica does not know it."""
 HAS_DATABASES = b"databases="
 """The same for the replica's `cluster-databases`, if that is not 1."""
+HAS_WHOLE_DATABASES = b"whole-databases"
+"""The capability of a replica with `cluster-whole-databases yes`."""
 TRIES_LOGIN = b"trial-login"
 """A capability that is refused unless the client may send PSYNC."""
 PROMISED_TERM = b"durable-term="
@@ -65,6 +67,7 @@ class Introduction:
     shard_id: str = ""
     """In a cluster, the IDs of the replica, of its primary and of that node's shard."""
     cluster_databases: int = 1
+    has_whole_databases: bool = False
     term: str = ""
 
 
@@ -228,6 +231,8 @@ def _handshake_commands(introduction: Introduction) -> list[tuple[bytes, ...]]:
         commands.append((b"REPLCONF", b"capa", expected, b"capa", shard, b"set-cluster-node-id", node_id))
         if introduction.cluster_databases > 1:
             commands[-1] += (b"capa", HAS_DATABASES + b"%d" % introduction.cluster_databases)
+        if introduction.has_whole_databases:
+            commands[-1] += (b"capa", HAS_WHOLE_DATABASES)
     if introduction.term:
         commands.append((b"REPLCONF", b"capa", PROMISED_TERM + introduction.term.encode()))
     return commands

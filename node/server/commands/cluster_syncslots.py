@@ -78,11 +78,8 @@ def _establish(session: ServerSession, args: tuple[bytes, ...]) -> Reply:
     sender, name, slots = _parse(args[:-2] if has_homes else args)
     databases = parse_int32(args[-1]) if has_homes else 1
     check_can_migrate(view, slots)
-    if databases > 1 + len(session.keyspace.whole_databases):
-        reason = (
-            f"Target node cannot take database {databases - 1}:"
-            f" it needs cluster-whole-databases yes and cluster-databases {databases} or more"
-        )
+    if databases > 1 and (lack := _lack_of_databases(session, databases)):
+        reason = f"Target node cannot take database {databases - 1}. {lack}"
         migrations.fail_import(name, reason)
         raise CommandError(f"ERR {reason}")
     source = view.nodes.get(sender)
@@ -96,6 +93,12 @@ def _establish(session: ServerSession, args: tuple[bytes, ...]) -> Reply:
     _check_has_no_keys(session, slots)
     migrations.establish(session, name, slots, source, databases)
     return Status(protocol.reply_from(view.myself.id, protocol.OK_FROM_SHOAL))
+
+
+def _lack_of_databases(session: ServerSession, databases: int) -> str:
+    if databases > 1 + len(session.keyspace.whole_databases):
+        return f"It needs cluster-whole-databases yes and cluster-databases {databases} or more"
+    return migrations_of(session).journal.why_databases_cannot_move()
 
 
 def _check_has_no_keys(session: ServerSession, slots: int) -> None:

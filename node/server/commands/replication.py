@@ -11,6 +11,7 @@ from shoal.node.replication.psync_client import (
     EXPECTS_PRIMARY,
     EXPECTS_SHARD,
     HAS_DATABASES,
+    HAS_WHOLE_DATABASES,
     PROMISED_TERM,
     READS_PADDED,
     READS_REDIS_8,
@@ -286,6 +287,7 @@ def _set_replica_option(replica: Replica, name: bytes, value: bytes, option: byt
         replica.knows_second_id |= value.lower() == b"psync2"
         replica.reads_redis_8 |= value.lower() == READS_REDIS_8
         replica.reads_both_listpacks |= value.lower() == READS_PADDED
+        replica.has_whole_databases |= value.lower() == HAS_WHOLE_DATABASES
         if value.startswith(EXPECTS_PRIMARY):
             replica.expected_primary = _node_id(value.removeprefix(EXPECTS_PRIMARY))
         elif value.startswith(EXPECTS_SHARD):

@@ -168,6 +168,7 @@ class PrimaryLink:
                 primary_id=primary.id if primary is not None else "",
                 shard_id=primary.shard_id if primary is not None and not primary.has_made_up_shard else "",
                 cluster_databases=config.cluster_databases,
+                has_whole_databases=config.cluster_whole_databases,
                 term=str(self._term or ""),
             )
         )

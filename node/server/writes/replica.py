@@ -43,6 +43,7 @@ class Replica:
         self.expected_shard = ""
         """The IDs of the cluster node that it means to follow and of its shard, if it sent them."""
         self.cluster_databases = 1
+        self.has_whole_databases = False
         self.term: Term | None = None
         """The term that it has promised, if it is in durable mode."""
         self.knows_end_mark = False

@@ -11,6 +11,7 @@ from pathlib import Path
 
 import pytest
 
+from shoal.cluster.slots import home_slot
 from shoal.node.persistence.dump_payload import seal
 from tests.certificates import TLS_CLUSTER, Authority, tls_nodes
 from tests.peers import REDIS7_SERVER, REDIS88_SERVER, VALKEY9_CLI, VALKEY9_SERVER, needs
@@ -46,6 +47,22 @@ def start_slowly(source: Node, target: Node) -> None:
     source.ask("CONFIG", "SET", "rdb-key-save-delay", 100_000_000)
     start(source, target, 0, 9)
     wait_until(lambda: migrations(source)[0]["copied_keys"], "the snapshot starts")
+
+
+def test_no_database_above_0_moves_to_or_from_valkey(tmp_path):
+    """Valkey spreads such a database over all slots."""
+    whole = "--cluster-whole-databases", "yes"
+    with (
+        mixed.started(tmp_path / "ours", [SHOAL], *whole, "--cluster-databases", "4") as (ours,),
+        mixed.started(tmp_path / "theirs", [VALKEY], "--cluster-databases", "4") as (theirs,),
+    ):
+        join([ours, theirs], 2)
+        start(ours, theirs, home_slot(2), home_slot(2))
+        assert "cannot take database 2" in finish(ours, theirs)["message"]
+        assert pipeline(theirs, [("SELECT", 1), ("SET", tag_of(home_slot(1)), "spread")]) == ["OK", "OK"]
+        start(theirs, ours, home_slot(1), home_slot(1))
+        assert finish(theirs, ours)["state"] == "failed"
+        assert "db1" in theirs.ask("INFO", "keyspace") and "db1" not in ours.ask("INFO", "keyspace")
 
 
 def test_slots_move_to_valkey_and_back_with_mixed_replicas(tmp_path):

@@ -189,6 +189,14 @@ def test_a_target_that_cannot_have_the_database_refuses(directives):
     assert "cannot take database 2" in move.status(move.target)["message"]
 
 
+@pytest.mark.parametrize("shard", [0, 1])
+def test_a_replica_without_the_directive_keeps_a_database_from_moving(shard):
+    move = DatabaseMove((1, 1, 0))
+    move.restart(move.shards[shard][1], cluster_whole_databases=False, cluster_single_shard=True)
+    move.start()
+    move.assert_stayed("lacks cluster-whole-databases")
+
+
 def test_a_slot_that_is_taken_by_force_leaves_its_database_intact():
     move = DatabaseMove()
 
@@ -304,3 +312,14 @@ def test_a_single_shard_grows_while_its_databases_are_in_use():
     cluster.run(10)
     assert waiting.replies == [["y", "job"]]
     assert "not allowed" in str(cluster.ask_all(source, [("SELECT", 2)]))
+
+
+def test_a_single_shard_can_get_the_directive_node_by_node():
+    cluster = Cluster(1, (1,), cluster_single_shard=True, cluster_databases=5, appendonly=True)
+    cluster.ask_all(cluster.nodes[0], [("SELECT", 1), ("MSET", "a", 1, "b", 2), ("WAIT", 1, 0)])
+    for node in reversed(cluster.nodes):
+        node.kill()
+        node._directives |= WHOLE
+        node.start()
+        cluster.run_until(cluster.is_settled, "the node is back")
+    assert Link(cluster, cluster.owner_of(0), 1).ask("MGET", "a", "b") == ["1", "2"]

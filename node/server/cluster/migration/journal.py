@@ -161,6 +161,13 @@ class Journal:
         offset = max(offset, 1) if replid == self._stream.history.replid else 1
         return not self._replicas_except(lambda replica: replica.has_applied(offset))
 
+    def why_databases_cannot_move(self) -> str:
+        """A replica that took over without the directive would neither pause nor hide a whole database."""
+        for replica in self._stream.attached:
+            if replica.node_id and not replica.has_whole_databases:
+                return f"Replica {replica.node_id} lacks cluster-whole-databases yes"
+        return ""
+
     def silent_replicas(self, since_ms: int) -> list[str]:
         """The working replicas that are not connected, or have shown no sign of life since then."""
         return self._replicas_except(lambda replica: replica.last_seen_ms >= since_ms)

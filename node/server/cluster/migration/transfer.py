@@ -45,6 +45,8 @@ class Transfer(ABC):
             raise MigrationError("A slot was opened with CLUSTER SETSLOT")
         if self._peer.fail or not self._peer.is_primary or self._peer.id not in view.nodes:
             raise MigrationError(f"Connection lost to {self._peer.id}: it is no longer a working primary")
+        if self._databases[1:] and (reason := self._journal.why_databases_cannot_move()):
+            raise MigrationError(reason)
         if self._journal.save_error:
             raise MigrationError(f"nodes.conf cannot be saved: {self._journal.save_error}")
         if steady_ms - self._heard_ms > context.config.repl_timeout * 1000 + protocol.ACK_EVERY_MS:
