@@ -99,6 +99,18 @@ def test_values_of_any_size_and_type_keep_their_database():
     assert contents[0][2] != contents[MOVING][2]
 
 
+def test_a_durable_database_survives_a_failover_after_its_move():
+    move = DatabaseMove((1, 1, 1), cluster_durable_replicas=1, appendonly=True)
+    move.hold_in_snapshot()
+    assert move.moving.ask("MSET", "a", "changed", "c", "new") == "OK"
+    assert move.finish()["state"] == "success"
+    move.target.kill()
+    move.run_until(move.is_settled, "the replica takes over")
+    move.target.start()
+    move.run_until(move.is_settled, "the shard is complete")
+    assert move.link(move.shards[1][1]).ask("MGET", "a", "b", "c") == ["changed", "moves", "new"]
+
+
 def test_a_handoff_holds_all_commands_of_its_database_and_none_of_another():
     move = DatabaseMove()
     move.hold_in_handoff()
