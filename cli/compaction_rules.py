@@ -77,11 +77,11 @@ class RuleCopier:
 
     async def copy(self, rules: Iterable[Rule], conflicts: set[bytes]) -> None:
         """Keys in `conflicts` were not copied, so they get no rule."""
-        owners = self._cluster.view.owners()
+        owners = self._cluster.key_owners()
         for rule in rules:
             if rule.source in conflicts or rule.destination in conflicts:
                 continue
-            target = self._cluster.connection(owners[key_slot(rule.source)][0])
+            target = self._cluster.key_connection(owners[key_slot(rule.source)][0])
             try:
                 present = _rules_in(rule.source, await target.call("TS.INFO", rule.source))
                 if all(each.destination != rule.destination for each in present):

@@ -9,7 +9,8 @@ from shoal.cli.console.output import Json, Printer
 from shoal.cli.errors import CliError
 from shoal.cli.network.addresses import Address
 from shoal.cli.network.client import Credentials
-from shoal.cli.settings.differences import Difference, compare
+from shoal.cli.settings.differences import Comparison, Difference, compare
+from shoal.cli.settings.eviction import eviction_risks
 from shoal.cli.tasks import for_each
 from shoal.cli.topology.advice import advise, advise_on_migration
 from shoal.cli.topology.discovery import Cluster, open_cluster
@@ -68,7 +69,8 @@ async def run_check(
         absences = list(_absences(view, states)) if strict else []
         for text in absences:
             printer.error(text)
-        differences = await _check_settings(cluster, printer, strict=strict)
+        comparison = await compare(view.nodes, {node.id: cluster.connection(node.id) for node in view.nodes})
+        differences = _check_settings(comparison, printer, strict=strict)
         sound = sound and not any(each.fails_check for each in durable)
         sound = sound and not any(each.command for each in migrations)
         problems = [each.describe() for each in advice]
@@ -113,12 +115,12 @@ def _absences(view: Topology, states: States) -> Iterator[str]:
             yield f"Replica {node.address} is not connected to its primary. See shoal why {node.address}"
 
 
-async def _check_settings(cluster: Cluster, printer: Printer, *, strict: bool) -> list[Difference]:
-    nodes = cluster.view.nodes
-    comparison = await compare(nodes, {node.id: cluster.connection(node.id) for node in nodes})
+def _check_settings(comparison: Comparison, printer: Printer, *, strict: bool) -> list[Difference]:
     for subject, reason in comparison.refusals.items() if strict else ():
         printer.warning(f"Not all {subject} were compared, because {reason}.")
     differences = comparison.differences()
     for each in differences:
         (printer.error if strict else printer.warning)(str(each))
+    for risk in eviction_risks(comparison):
+        printer.warning(str(risk))
     return differences

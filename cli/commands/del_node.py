@@ -14,6 +14,7 @@ from shoal.cli.migration.preparation import require_movable
 from shoal.cli.network.addresses import Address
 from shoal.cli.network.client import Credentials
 from shoal.cli.tasks import for_each
+from shoal.cli.topology.databases import moving_databases
 from shoal.cli.topology.discovery import Cluster, expect_ok, open_cluster
 from shoal.cli.topology.migrations import running_migrations
 from shoal.cli.topology.single_shard import check_may_split
@@ -101,6 +102,8 @@ async def _plan_drain(cluster: Cluster, node: LiveNode, printer: Printer) -> lis
     for move in moves:
         target = view.find(move.target).address
         printer.line(f"Moving {count(len(move.slots), 'slot')} from {node.address} to {target}")
+    for line in moving_databases(view, moves):
+        printer.line(line)
     return moves
 
 

@@ -178,6 +178,8 @@ def explain(view: Topology, repair: Repair) -> list[str]:
     def names(nodes: Sequence[str]) -> str:
         return ", ".join(str(view.find(node).address) for node in nodes)
 
+    if repair.rivals:
+        return [f"leave it to you, because its database is on {names([repair.owner, *repair.rivals])}"]
     sentences: list[str] = []
     if repair.lost:
         sentences.append(

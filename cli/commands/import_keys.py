@@ -170,4 +170,5 @@ def _database_limit(cluster: Cluster) -> str:
     if isinstance(cluster, StandaloneGroup):
         return f"{cluster.seed} has fewer databases"
     databases = cluster.view.databases
-    return "a cluster has one database" if databases == 1 else f"this shard has {databases} databases"
+    kind = "cluster" if cluster.view.single_shard is None else "shard"
+    return "a cluster has one database" if databases == 1 else f"this {kind} has {databases} databases"

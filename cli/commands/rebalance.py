@@ -15,8 +15,9 @@ from shoal.cli.migration.preparation import require_movable, resumed_moves
 from shoal.cli.network.addresses import Address
 from shoal.cli.network.client import Credentials
 from shoal.cli.tasks import for_each
+from shoal.cli.topology.databases import moving_databases
 from shoal.cli.topology.discovery import Cluster, open_cluster
-from shoal.cli.topology.key_counts import count_keys, estimate_bytes
+from shoal.cli.topology.key_counts import bytes_to_move, keys_to_move
 from shoal.cli.topology.load_plans import plan_by_load
 from shoal.cli.topology.single_shard import check_may_split
 from shoal.cli.topology.slot_plans import plan_rebalance
@@ -61,6 +62,8 @@ async def run_rebalance(
         for move in moves:
             amount = count(len(move.slots), "slot")
             printer.line(f"Moving {amount} from {addresses[move.source]} to {addresses[move.target]}")
+        for line in moving_databases(view, moves):
+            printer.line(line)
         ends_single_shard = check_may_split(view, printer)
         await warn_if_too_large(cluster, moves, printer)
         if simulate:
@@ -73,8 +76,8 @@ async def run_rebalance(
 
 async def _measure(cluster: Cluster, by: str) -> dict[int, int]:
     """Return the keys or bytes of each slot on its owner."""
-    measure, primaries = count_keys if by == "keys" else estimate_bytes, cluster.view.primaries
-    columns = await for_each(primaries, lambda node: measure(cluster.connection(node.id), node.slots))
+    measure, primaries = keys_to_move if by == "keys" else bytes_to_move, cluster.view.primaries
+    columns = await for_each(primaries, lambda node: measure(cluster, node.id, node.slots))
     loads: dict[int, int] = {}
     for node, column in zip(primaries, columns, strict=True):
         loads.update(zip(node.slots, column, strict=True))

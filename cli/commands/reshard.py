@@ -15,6 +15,7 @@ from shoal.cli.migration.plan_runner import report_dry_run, run_plan
 from shoal.cli.migration.preparation import require_movable, resumed_moves
 from shoal.cli.network.addresses import Address
 from shoal.cli.network.client import Credentials
+from shoal.cli.topology.databases import home_ranges, moving_databases
 from shoal.cli.topology.discovery import open_cluster
 from shoal.cli.topology.health import OpenSlot
 from shoal.cli.topology.reports import format_ranges, print_node
@@ -35,13 +36,16 @@ async def run_reshard(
     target: str | None,
     count: int | None,
     ranges: Sequence[SlotRange],
+    databases: Sequence[int] = (),
     dry_run: bool,
     yes: bool,
 ) -> int:
-    """Move `count` slots, or the slots in `ranges`, to one node from others."""
+    """Move `count` slots, the slots in `ranges` or the home slots of `databases` to one node from others."""
     async with open_cluster(seed, credentials) as cluster:
         open_slots = await require_movable(cluster, printer)
         view = cluster.view
+        if databases:
+            ranges = home_ranges(view, databases)
         if count is None and not ranges:
             count = int(_ask("How many slots do you want to move (from 1 to 16384)?", "--slots"))
         target = target or _ask("What is the receiving node ID?", "--to")
@@ -121,6 +125,8 @@ def _show_plan(view: Topology, moves: Sequence[Move], destination: LiveNode, pri
     for move in moves:
         ranges = format_ranges(tuple(slot_ranges(sorted(move.slots))))
         printer.line(f"    Moving slots {ranges} from {move.source}")
+    for line in moving_databases(view, moves):
+        printer.line(f"    {line}")
 
 
 def _ask(question: str, option: str) -> str:

@@ -36,7 +36,7 @@ from shoal.cli.topology.info_fields import keys_by_database, parse_info
 from shoal.cli.topology.reports import report
 from shoal.cli.topology.standalone import StandaloneGroup, open_any
 from shoal.cluster.slot_sets import ALL_SLOTS
-from shoal.cluster.slots import SLOT_COUNT, key_slot
+from shoal.cluster.slots import SLOT_COUNT, home_slot, key_slot
 from shoal.cluster.state.handoff_records import HANDOFFS_FIELD, YIELDING, Stage, parse_handoffs
 
 _BATCH_KEYS = 200
@@ -96,7 +96,7 @@ async def _measure(part: Part, databases: Sequence[int], room: Room) -> None:
     with loaded(part.snapshot.path, password) as server:
         async with connected(server.address, Credentials(password=password)) as link:
             for index in databases:
-                await room.measure(link, index, slots)
+                await room.measure(link, index, _slots_in(index, slots))
 
 
 def _require_writable(cluster: Cluster, printer: Printer) -> None:
@@ -165,6 +165,13 @@ class Part(NamedTuple):
         return self.slots & ~_copied_slots(self.snapshot.path, self.foreign)
 
 
+def _slots_in(database: int, wanted: int) -> int:
+    """A database above 0 moves and fails over as a whole, so its home slot decides for all of its keys."""
+    if database == 0:
+        return wanted
+    return ALL_SLOTS if wanted >> home_slot(database) & 1 else 0
+
+
 def _plan(snapshots: Sequence[Snapshot], *, last_wins: bool) -> list[Part]:
     """Order the work so that a key in two snapshots gets the value that its slot's owner had.
 
@@ -217,7 +224,6 @@ class Restorer:
         self._cluster = cluster
         self._options = options
         self._replace = ("REPLACE",) if options.replace else ()
-        self._owners = cluster.view.owners()
         self._formats: dict[str, Command] = {}
         self.restored = 0
         self.conflicts: list[bytes] = []
@@ -238,10 +244,12 @@ class Restorer:
                         "read their format. Create them with FT.CREATE."
                     )
                 for index in databases:
+                    if index and not _slots_in(index, slots):
+                        continue
                     source.call("SELECT", index)
                     await link.select(index)
                     await self._cluster.select(index)
-                    await self._copy_keys(source, link, index, slots)
+                    await self._copy_keys(source, link, index, _slots_in(index, slots))
                     if not self._dry_run:
                         await self._copy_split_rules(link)
 
@@ -252,11 +260,12 @@ class Restorer:
         await self.rules.copy(split, set(self.conflicts))
 
     async def _copy_keys(self, source: BlockingClient, link: Client, database: int, slots: int) -> None:
+        owners = self._cluster.key_owners()
         for keys in source.scan("COUNT", self._options.batch_keys or _BATCH_KEYS):
-            for owner, names in by_owner(keys, self._owners, slots).items():
-                target = self._cluster.connection(owner)
+            for owner, names in by_owner(keys, owners, slots).items():
+                target = self._cluster.key_connection(owner)
                 if owner not in self._formats:
-                    self._formats[owner] = await read_formats(target)
+                    self._formats[owner] = await read_formats(self._cluster.connection(owner))
                 source.call("CONFIG", "SET", *self._formats[owner])
                 sent = await self._send(link, target, self._dump(source, names))
                 self.restored += len(sent)

@@ -38,6 +38,7 @@ from shoal.cli.network.addresses import Address
 from shoal.cli.network.client import Credentials
 from shoal.cli.tasks import POLL_SECONDS
 from shoal.cli.topology.creation import all_vote
+from shoal.cli.topology.databases import moving_databases
 from shoal.cli.topology.discovery import Cluster, open_cluster
 from shoal.cli.topology.durability import needed_replicas
 from shoal.cli.topology.readiness import SERVING_TIMEOUT, read_state
@@ -186,6 +187,8 @@ class Scaler:
             if not moves:
                 return
             await self._require_room(cluster, moves)
+            for line in moving_databases(cluster.view, moves):
+                self.printer.line(line)
             for node in (node for shard in leaving for node in (shard.primary, *shard.replicas)):
                 # Otherwise they would follow their last slot, and copy its new owner's data for nothing.
                 await cluster.connection(node.id).call(

@@ -10,7 +10,7 @@ from typing import TypeVar
 
 from shoal.cli.console.output import Json, Printer
 from shoal.cli.errors import CliError, ConnectionLostError
-from shoal.cli.local.descriptions import describe_metrics, describe_standalone, read_info, role_of
+from shoal.cli.local.descriptions import describe_extra_ports, describe_standalone, read_info, role_of
 from shoal.cli.local.membership import read_membership
 from shoal.cli.local.state import NO_PROCESS, LocalCluster, ProcessIdentity, require_state
 from shoal.cli.network.addresses import Address
@@ -156,7 +156,7 @@ async def _show_cluster(
         link = "1 replica" if answer.link == "1 replicas" else answer.link  # scripts compare the JSON's value
         rows.append([str(address), role, owned, answer.serving, link, answer.offset, str(pid or "-")])
         facts = {"state": answer.serving, "link": answer.link, "offset": answer.offset}
-        metrics = describe_metrics(cluster, address.port) if pid else {}
+        metrics = describe_extra_ports(cluster, address.port) if pid else {}
         described.append({**describe_local(answer.node, pid), **facts, **metrics})
     printer.table(["node", "role", "slots", "state", "link", "offset", "pid"], rows)
     return described

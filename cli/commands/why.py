@@ -1,4 +1,4 @@
-"""`shoal why`: explain the state of a node, a slot, a key or the whole cluster."""
+"""`shoal why`: explain the state of a node, a slot, a database, a key or the whole cluster."""
 
 from __future__ import annotations
 
@@ -16,6 +16,7 @@ from shoal.cli.diagnosis.subjects import find_subject
 from shoal.cli.errors import ConnectionLostError
 from shoal.cli.network.addresses import Address
 from shoal.cli.network.client import Credentials
+from shoal.cli.observe.databases import database_rows
 from shoal.cli.observe.observer import Observer
 from shoal.cli.observe.wording import describe_event, is_detail
 from shoal.cluster.slot_sets import ranges_of
@@ -60,6 +61,7 @@ async def run_why(
         {
             "subject": subject.kind,
             "facts": subject.facts,
+            "databases": [asdict(row) for row in database_rows(survey) if subject.slots >> row.slot & 1],
             "findings": list(map(_as_json, problems)),
             "cautions": list(map(_as_json, cautions)),
             "events": [asdict(row) for row in rows],

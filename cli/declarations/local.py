@@ -28,6 +28,7 @@ class Up(Command):
     examples = (
         "  shoal up                               3 primaries and 3 replicas on ports 7000-7005\n"
         "  shoal up --standalone                  a standalone server on port 6379, for any client\n"
+        "  shoal up --plain                       a cluster that any client can use, on port 6379\n"
         "  shoal up --ensure                      for scripts: start whatever is not running\n"
         "  shoal up --primaries 5 --replicas 0 --port 7100\n"
         "  shoal up --detach && shoal status && shoal down\n"
@@ -43,6 +44,17 @@ class Up(Command):
         add_option(parser, "replicas", type=natural, help="replicas of each primary (default 1)")
         parser.add_argument(
             "--durable", action="store_true", help="create the cluster in durable mode (default: 2 replicas)"
+        )
+        parser.add_argument(
+            "--plain",
+            action="store_true",
+            help="create the cluster with ports for clients without cluster support",
+        )
+        parser.add_argument(
+            "--plain-port",
+            type=port_or_zero,
+            metavar="PORT",
+            help="plain port of the first node; implies --plain (default 6379; 0: free ports)",
         )
         parser.add_argument(
             "--single-shard", action="store_true", help="one primary for plain clients (default: 2 replicas)"
@@ -89,6 +101,9 @@ class Up(Command):
         from shoal.cli.local.failed_start import forget_failed_start
         from shoal.cli.local.state import default_directory
 
+        options.plain = options.plain or options.plain_port is not None
+        if options.plain_port is None and options.port == 0:
+            options.plain_port = 0
         _refuse_conflicts(options)
         options.has_exported_password = options.password is None and not options.askpass
         if options.has_exported_password:
@@ -128,7 +143,7 @@ def _refuse_conflicts(options: Namespace) -> None:
         raise CliError("--port 0 would start new nodes each time; with --ensure, give a port or a --dir")
     if not options.standalone:
         return
-    for name in ("primaries", "replicas", "durable", "single_shard", "node_timeout"):
+    for name in ("primaries", "replicas", "durable", "single_shard", "plain", "node_timeout"):
         if getattr(options, name):
             raise CliError(f"--{name.replace('_', '-')} is for a cluster; leave it out with --standalone")
     values = values_of(options.directives)

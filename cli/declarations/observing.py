@@ -91,12 +91,13 @@ class Events(Command):
 
 class Why(Command):
     name = "why"
-    summary = "explain a cluster, node, slot or key; exit status 1 if it has a problem"
+    summary = "explain a cluster, node, slot, database or key; exit status 1 if it has a problem"
     examples = (
         "  shoal why                             all problems of what shoal up started\n"
         "  shoal why 7001                        why is this node down, or not replaced?\n"
         "  shoal why user:1000 10.0.0.1:7000     why is this key redirected or refused?\n"
         "  shoal why 7001 --as slot\n"
+        "  shoal why db1                         where does this whole database live?\n"
         "  shoal why cluster 10.0.0.1:7000       all problems of that cluster"
     )
 
@@ -104,14 +105,14 @@ class Why(Command):
         parser.add_argument(
             "subject",
             default="cluster",
-            metavar="NODE|SLOT|KEY|cluster",
+            metavar="NODE|SLOT|dbN|KEY|cluster",
             help="a node can be named by its port, address or id; default: cluster",
         )
         add_seed(parser, alone=False)
         parser.add_argument(
             "--as",
             dest="kind",
-            choices=("node", "slot", "key"),
+            choices=("node", "slot", "database", "key"),
             help="what it is (default: the first that fits)",
         )
 

@@ -27,6 +27,7 @@ class Reshard(Command):
     examples = (
         "  shoal reshard 127.0.0.1:7000 --from all --to 127.0.0.1:7002 --slots 1000 --yes\n"
         "  shoal reshard 127.0.0.1:7000 --to 127.0.0.1:7002 --ranges 0-99,200\n"
+        "  shoal reshard 127.0.0.1:7000 --to 127.0.0.1:7002 --databases 1\n"
         "Slots that an interrupted run left open are continued; with the same --ranges, the rest is done."
     )
 
@@ -39,6 +40,9 @@ class Reshard(Command):
         amount = parser.add_mutually_exclusive_group()
         amount.add_argument("--slots", "--cluster-slots", type=slot_amount, help="how many slots to move")
         amount.add_argument("--ranges", type=ranges, default=(), help="which slots to move, such as 0-99,200")
+        amount.add_argument(
+            "--databases", type=ranges, default=(), help="which whole databases to move, such as 1,4-6"
+        )
         add_option(parser, "dry-run", action="store_true", help="show the moves without making them")
         add_option(parser, "yes", action="store_true", help="do not ask")
         add_move_options(parser)
@@ -56,6 +60,7 @@ class Reshard(Command):
             target=options.to,
             count=options.slots,
             ranges=options.ranges,
+            databases=[number for first, last in options.databases for number in range(first, last + 1)],
             dry_run=options.dry_run,
             yes=options.yes,
         )

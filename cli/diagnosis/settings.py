@@ -13,6 +13,7 @@ from shoal.cli.network.client import Client, Credentials, connected
 from shoal.cli.observe.survey import Survey
 from shoal.cli.observe.wording import listing
 from shoal.cli.settings.differences import Comparison, compare
+from shoal.cli.settings.eviction import ADVICE, eviction_risks
 from shoal.cli.tasks import for_each
 from shoal.cli.topology.views import LiveNode
 
@@ -29,7 +30,16 @@ async def examine_settings(survey: Survey, credentials: Credentials) -> list[Fin
 
         await for_each(survey.topology.nodes, open_link)
         comparison = await compare([node for node in survey.topology.nodes if node.id in links], links)
-    return [*differing_nodes(comparison), *(loopback_addresses(comparison) if survey.is_cluster else ())]
+    return [
+        *differing_nodes(comparison),
+        *evicting_nodes(comparison),
+        *(loopback_addresses(comparison) if survey.is_cluster else ()),
+    ]
+
+
+def evicting_nodes(comparison: Comparison) -> Iterator[Finding]:
+    for risk in eviction_risks(comparison):
+        yield Finding("shared-eviction", risk.summary, [risk.reason], ADVICE, [risk.node.id], is_warning=True)
 
 
 def differing_nodes(comparison: Comparison) -> Iterator[Finding]:

@@ -3,19 +3,24 @@
 from __future__ import annotations
 
 import os
-from dataclasses import dataclass
+import re
+from dataclasses import dataclass, replace
 
+from shoal.cli.console.wording import count
 from shoal.cli.diagnosis.finding import Finding
 from shoal.cli.errors import CliError
 from shoal.cli.network.addresses import obvious_address
+from shoal.cli.observe.databases import DatabaseRow, database_rows
 from shoal.cli.observe.survey import Member, Survey
 from shoal.cli.observe.wording import listing, slot_names
+from shoal.cli.topology.databases import home_ranges, name_databases
 from shoal.cli.topology.single_shard import failover_warnings, growth_facts
 from shoal.cluster.slot_sets import ALL_SLOTS
 from shoal.cluster.slots import SLOT_COUNT, key_slot
 from shoal.cluster.state.history import Note
 
 _MIN_ID_PREFIX = 8
+_DATABASE = re.compile(r"db([0-9]{1,9})")
 _PLAIN = "Cluster mode is off, so there are no slots and no automatic failover."
 
 
@@ -37,20 +42,19 @@ class Subject:
         )
 
     def _overlaps(self, slots: int, *, has_node: bool) -> bool:
-        if slots and self.kind in ("slot", "key"):
+        if slots and self.kind in ("slot", "key", "database"):
             return bool(slots & self.slots)
         return has_node or bool(slots & self.slots) or self.kind == "cluster"
 
 
 def find_subject(survey: Survey, text: str, kind: str | None) -> Subject:
-    """Without a kind, `text` is the first that fits: the cluster, a node, a slot or a key."""
+    """Without a kind, `text` is the first that fits: the cluster, a node, a slot, a database or a key."""
     is_number = text.isascii() and text.isdigit() and len(text) <= 5
     is_slot = survey.is_cluster and is_number and int(text) < SLOT_COUNT
     if kind is None and text == "cluster":
-        count = f"{len(survey.live)} of {len(survey.members)} nodes answer."
-        count = "The node answers." if len(survey.members) == len(survey.live) == 1 else count
-        facts = _single_shard_facts(survey) if survey.is_cluster else [_PLAIN]
-        return Subject("cluster", [count, *facts], frozenset(survey.members), ALL_SLOTS)
+        return _cluster_subject(survey)
+    if kind == "database" or (kind is None and _DATABASE.fullmatch(text) and survey.topology.whole_databases):
+        return _database_subject(survey, text)
     matches = [member for member in survey.members.values() if _is_named(member, text)]
     if kind == "node" or (kind is None and (matches or obvious_address(text))):
         if len(matches) != 1:
@@ -59,9 +63,9 @@ def find_subject(survey: Survey, text: str, kind: str | None) -> Subject:
                 "or add --as slot or --as key"
             )
         hint = [f"For slot {text}, add --as slot."] if is_slot and kind is None else []
-        return Subject(
-            "node", [_role(survey, matches[0]), *hint], _shard(survey, matches[0]), matches[0].slots
-        )
+        (member,) = matches
+        facts = [_role(survey, member), *_database_facts(survey, among=member.slots), *hint]
+        return Subject("node", facts, _shard(survey, member), member.slots)
     if not survey.is_cluster:
         if kind == "slot":
             raise CliError(f"{survey.topology.seed} is not in cluster mode, so it has no slots")
@@ -73,7 +77,46 @@ def find_subject(survey: Survey, text: str, kind: str | None) -> Subject:
     if is_slot and kind != "key":
         return _slot_subject(survey, "slot", int(text), [])
     slot = key_slot(os.fsencode(text))
-    return _slot_subject(survey, "key", slot, [f'The key "{text}" belongs to slot {slot}.'])
+    where = " In database 0, that decides its shard." if survey.topology.whole_databases else ""
+    return _slot_subject(survey, "key", slot, [f'The key "{text}" belongs to slot {slot}.{where}'])
+
+
+def _cluster_subject(survey: Survey) -> Subject:
+    answers = f"{len(survey.live)} of {len(survey.members)} nodes answer."
+    answers = "The node answers." if len(survey.members) == len(survey.live) == 1 else answers
+    facts = [*_single_shard_facts(survey), *_database_facts(survey)] if survey.is_cluster else [_PLAIN]
+    return Subject("cluster", [answers, *facts], frozenset(survey.members), ALL_SLOTS)
+
+
+def _database_facts(survey: Survey, among: int = ALL_SLOTS) -> list[str]:
+    """A line for each database that may have keys, and one for the empty ones of each primary."""
+    rows = [row for row in database_rows(survey) if among >> row.slot & 1]
+    empty: dict[str | None, list[int]] = {}
+    for row in rows:
+        if row.keys == 0:
+            empty.setdefault(row.node, []).append(row.number)
+    used = [_place_of(row) for row in rows if row.keys != 0]
+    return used + [f"{node} has the empty {name_databases(numbers)}." for node, numbers in empty.items()]
+
+
+def _place_of(row: DatabaseRow) -> str:
+    if row.node is None:
+        return f"Database {row.number} has no primary, because slot {row.slot} has no owner."
+    keys = "" if row.keys is None else f" It has {count(row.keys, 'key')}."
+    return f"Database {row.number} lives on {row.node}, with slot {row.slot}.{keys}"
+
+
+def _database_subject(survey: Survey, text: str) -> Subject:
+    if not (found := _DATABASE.fullmatch(text) or _DATABASE.fullmatch(f"db{text}")):
+        raise CliError(f"{text!r} is not a database; give its number")
+    if int(found[1]) == 0 and survey.topology.whole_databases:
+        spread = "Database 0 is spread over all shards. Each key lives with its own slot."
+        return replace(_cluster_subject(survey), facts=[spread])
+    ((slot, _),) = home_ranges(survey.topology, [int(found[1])])
+    (row,) = (row for row in database_rows(survey) if row.slot == slot)
+    owner = survey.owner_of(slot)
+    facts = [_place_of(row), *([_role(survey, owner)] if owner else []), *_migrations_of(survey, slot)]
+    return Subject("database", facts, _shard(survey, owner) if owner else frozenset(), 1 << slot)
 
 
 def _single_shard_facts(survey: Survey) -> list[str]:
@@ -122,7 +165,12 @@ def _slot_subject(survey: Survey, kind: str, slot: int, facts: list[str]) -> Sub
     facts = [*facts, f"Slot {slot} is owned by {owner}.", others]
     if target := dict(owner.line.migrating).get(slot):
         facts.append(survey.with_names(f"The owner redirects with ASK to {target} for keys that it lacks."))
-    for job in survey.migrations:
-        if job.slots >> slot & 1:
-            facts.append(survey.with_names(f"The slot is moving to {job.target} ({job.state})."))
-    return Subject(kind, facts, _shard(survey, owner), 1 << slot)
+    facts += [
+        f"It is the home of database {row.number}." for row in database_rows(survey) if row.slot == slot
+    ]
+    return Subject(kind, [*facts, *_migrations_of(survey, slot)], _shard(survey, owner), 1 << slot)
+
+
+def _migrations_of(survey: Survey, slot: int) -> list[str]:
+    jobs = (job for job in survey.migrations if job.slots >> slot & 1)
+    return [survey.with_names(f"The slot is moving to {job.target} ({job.state}).") for job in jobs]

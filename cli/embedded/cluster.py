@@ -13,12 +13,13 @@ from shoal.cli.embedded.directives import Config
 from shoal.cli.embedded.errors import Error, require_redis_py
 from shoal.cli.embedded.group import NodeGroup
 from shoal.cli.embedded.health import find_problem, own_entry, read_view
-from shoal.cli.embedded.node import Node
+from shoal.cli.embedded.node import Node, login_in_url
 from shoal.cli.embedded.ports import reserve_port
 from shoal.cli.embedded.process import NodeProcess
 from shoal.cli.network.addresses import LOCAL_HOST, Address
+from shoal.cli.topology.databases import FIRST_DATABASE, PLAIN_DIRECTIVES, PLAIN_PORT
 from shoal.cli.topology.views import NodeEntry
-from shoal.cluster.slots import SLOT_COUNT, key_slot
+from shoal.cluster.slots import SLOT_COUNT, home_slot, key_slot
 
 if TYPE_CHECKING:
     import redis
@@ -39,17 +40,50 @@ class ClusterNodes(NodeGroup):
     """The roles and faults that `Cluster` and `SingleShard` share."""
 
     def __init__(
-        self, primaries: int, replicas: int, witnesses: int, password: str | None, config: Config | None
+        self,
+        primaries: int,
+        replicas: int,
+        witnesses: int,
+        password: str | None,
+        config: Config | None,
+        *,
+        plain: bool,
     ) -> None:
         if primaries < 1 or replicas < 0 or primaries * (replicas + 1) > _MAX_NODES:
             raise ValueError(f"a cluster cannot have {primaries} primaries with {replicas} replicas each")
         if not 0 <= witnesses <= _MAX_NODES:
             raise ValueError(f"a cluster cannot have {witnesses} witnesses")
+        if plain and PLAIN_PORT in map(str.lower, config or {}):
+            raise ValueError(f"config cannot set {PLAIN_PORT}; each node gets a free port")
         super().__init__(password, config)
+        self._is_plain = plain
         self._primary_count = primaries
         self._replica_count = replicas
         self._data_node_count = primaries * (replicas + 1)
         self._witness_count = witnesses
+
+    # --- the plain port ----------------------------------------------------------------------------
+
+    @property
+    def plain_node(self) -> Node:
+        """The node of `plain_url`: the last of those that faults affect least. It starts as a replica."""
+        if not self._is_plain:
+            raise Error(f"this {type(self).__name__} has no plain ports; create it with plain=True")
+        return self._least_affected(self._processes[::-1])
+
+    def plain_url(self, db: int = FIRST_DATABASE) -> str:
+        """Return the URL of a database for any client, with the password if there is one."""
+        return f"redis://{login_in_url(self.password)}{LOCAL_HOST}:{self.plain_node.plain_port}/{db}"
+
+    def plain_client(self, db: int = FIRST_DATABASE, **options: Any) -> redis.Redis:
+        """Return a new redis-py client without cluster support. The options are those of `redis.Redis`."""
+        node = self.plain_node
+        return node.client(**{"port": node.plain_port, "db": db, **options})
+
+    def async_plain_client(self, db: int = FIRST_DATABASE, **options: Any) -> redis.asyncio.Redis:
+        """Like `plain_client`, for asyncio."""
+        node = self.plain_node
+        return node.async_client(**{"port": node.plain_port, "db": db, **options})
 
     # --- roles -------------------------------------------------------------------------------------
 
@@ -65,7 +99,19 @@ class ClusterNodes(NodeGroup):
 
     def primary_of(self, key: str | bytes) -> Node:
         """Return the primary that owns a key's slot. One that is down owns it until a replica takes over."""
-        slot = _slot_of(key)
+        return self._owner_of(_slot_of(key))
+
+    def primary_of_database(self, db: int = FIRST_DATABASE) -> Node:
+        """Like `primary_of`, for all keys of a database above 0."""
+        return self._owner_of(self._home_of(db))
+
+    def _home_of(self, db: int) -> int:
+        state = self._process_of(self.plain_node).info("CLUSTER", "INFO")
+        if not 0 < db < (databases := int(state.get("cluster_databases", 1))):
+            raise ValueError(f"only the databases from 1 to {databases - 1} live on one shard, not {db}")
+        return home_slot(db)
+
+    def _owner_of(self, slot: int) -> Node:
         nodes = {node.id: node for node in self.nodes}
         entries = (
             entry for process in self._processes if process.is_responsive for entry in read_view(process)
@@ -178,7 +224,12 @@ class ClusterNodes(NodeGroup):
             defaults = {**_DEFAULTS, "cluster-port": bus_port}
             if number >= self._data_node_count:
                 defaults["cluster-witness"] = True
-            processes.append(self._new_process(root / str(port), Address(LOCAL_HOST, port), defaults))
+            plain_port = reserve_port(cleanup) if self._is_plain else 0
+            if plain_port:
+                defaults |= {**PLAIN_DIRECTIVES, PLAIN_PORT: plain_port}
+            process = self._new_process(root / str(port), Address(LOCAL_HOST, port), defaults)
+            process.plain_port = plain_port
+            processes.append(process)
         return processes
 
     def _bring_up(self) -> None:
@@ -203,6 +254,7 @@ class Cluster(ClusterNodes):
     Args:
         primaries: The number of shards. An automatic failover needs at least three.
         replicas: The number of replicas of each primary.
+        plain: Whether each node also has a port for clients without cluster support. See `plain_url`.
         password: The password that clients need.
         config: Directives for every node, such as `{"cluster-node-timeout": 500}`.
     """
@@ -212,10 +264,11 @@ class Cluster(ClusterNodes):
         *,
         primaries: int = 3,
         replicas: int = 1,
+        plain: bool = False,
         password: str | None = None,
         config: Config | None = None,
     ) -> None:
-        super().__init__(primaries, replicas, 0, password, config)
+        super().__init__(primaries, replicas, 0, password, config, plain=plain)
 
     def client(self, **options: Any) -> redis.RedisCluster:
         """Return a new redis-py cluster client. The options are those of `redis.RedisCluster`."""
@@ -231,15 +284,22 @@ class Cluster(ClusterNodes):
 
         return redis.asyncio.RedisCluster(**self._with_address(options))
 
-    def reshard(self, *, to: Node, slots: Iterable[int] = (), keys: Iterable[str | bytes] = ()) -> None:
-        """Move these slots, and the slots of these keys, to a primary. Waits until the cluster is ok."""
+    def reshard(
+        self,
+        *,
+        to: Node,
+        slots: Iterable[int] = (),
+        keys: Iterable[str | bytes] = (),
+        databases: Iterable[int] = (),
+    ) -> None:
+        """Move slots, the slots of keys, and whole databases to a primary. Waits until the cluster is ok."""
         from shoal.cli.embedded.administration import move_slots
 
-        if isinstance(keys, str | bytes) or isinstance(slots, int):
-            raise TypeError('slots and keys are collections, such as range(100) or ["key"]')
-        wanted = sorted({*slots, *map(_slot_of, keys)})
+        if isinstance(keys, str | bytes) or isinstance(slots, int) or isinstance(databases, int):
+            raise TypeError('slots, keys and databases are collections, such as range(100) or ["key"]')
+        wanted = sorted({*slots, *map(_slot_of, keys), *map(self._home_of, databases)})
         if not wanted or wanted[0] < 0 or wanted[-1] >= SLOT_COUNT:
-            raise ValueError(f"give keys, or slots from 0 to {SLOT_COUNT - 1}")
+            raise ValueError(f"give keys, databases, or slots from 0 to {SLOT_COUNT - 1}")
         if any(process.is_paused or process.unreachable for process in self._processes):
             raise Error("cannot reshard during a pause or a partition")
         target = self._disturb(to)

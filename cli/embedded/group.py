@@ -161,8 +161,11 @@ class NodeGroup(ABC):
 
     @property
     def _seed(self) -> Node:
+        return self._least_affected(self._processes)
+
+    def _least_affected(self, processes: list[NodeProcess]) -> Node:
         """The first of the nodes that faults affect least."""
-        best = min(self._processes, key=lambda process: (not process.is_responsive, len(process.unreachable)))
+        best = min(processes, key=lambda process: (not process.is_responsive, len(process.unreachable)))
         return self._nodes[best]
 
     @property

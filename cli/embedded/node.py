@@ -15,6 +15,10 @@ if TYPE_CHECKING:
     import redis.asyncio
 
 
+def login_in_url(password: str | None) -> str:
+    return f":{quote(password, safe='')}@" if password else ""
+
+
 class Node:
     """One process of a `Server` or a `Cluster`, which create it. It keeps its address when it restarts."""
 
@@ -35,10 +39,14 @@ class Node:
         return self._process.port
 
     @property
+    def plain_port(self) -> int:
+        """The port for clients without cluster support, or 0 without `plain=True`."""
+        return self._process.plain_port
+
+    @property
     def url(self) -> str:
         """`redis://HOST:PORT` or `unix://PATH`, with the password if there is one."""
-        address, password = self._process.address, self._process.password
-        login = f":{quote(password, safe='')}@" if password else ""
+        address, login = self._process.address, login_in_url(self._process.password)
         return f"unix://{login}{quote(address)}" if isinstance(address, str) else f"redis://{login}{address}"
 
     @property

@@ -47,6 +47,7 @@ class NodeProcess:
         self.address = address
         self.password = password
         self.id = ""
+        self.plain_port = 0
         self.ahead_ms = 0
         self.is_paused = False
         self.unreachable: set[NodeProcess] = set()

@@ -25,6 +25,7 @@ class SingleShard(ClusterNodes):
         replicas: The number of replicas. An automatic failover needs three nodes in all.
         witnesses: The number of nodes that only vote. They come last in `nodes`.
         durable: Whether a write is acknowledged only once half of the replicas have it.
+        plain: Whether each node also has a port for clients without Sentinel support. See `plain_url`.
         password: The password that clients need, also to ask a Sentinel.
         config: Directives for every node, such as `{"cluster-sentinel-name": "jobs"}`.
     """
@@ -35,13 +36,14 @@ class SingleShard(ClusterNodes):
         replicas: int = 2,
         witnesses: int = 0,
         durable: bool = False,
+        plain: bool = False,
         password: str | None = None,
         config: Config | None = None,
     ) -> None:
         if durable and replicas < 1:
             raise ValueError("durable mode needs a replica")
         own: Config = {**DIRECTIVES, "cluster-durable-replicas": durable_replicas(replicas) * durable}
-        super().__init__(1, replicas, witnesses, password, {**own, **(config or {})})
+        super().__init__(1, replicas, witnesses, password, {**own, **(config or {})}, plain=plain)
 
     @property
     def primary(self) -> Node:

@@ -15,6 +15,7 @@ from shoal.cli.live.moves import Moves
 from shoal.cli.live.node_rows import NodeRows, server_name
 from shoal.cli.live.overview import NodeRow, Overview, Problem
 from shoal.cli.live.totals import Sample, take_sample, totals_of
+from shoal.cli.observe.databases import database_rows
 from shoal.cli.observe.observer import INTERVAL_SECONDS, Observer
 from shoal.cli.observe.survey import Survey
 from shoal.cli.observe.timeline import Event
@@ -61,6 +62,7 @@ class Monitor:
             ops_history=[each.commands for each in self.latest(_OPS_ROUNDS) if each.commands is not None],
             serving=_serving(survey, nodes, findings),
             nodes=nodes,
+            databases=database_rows(survey),
             moves=self._moves.update(survey, sample.time),
             problems=problems,
             cautions=_problems(each for each in findings if each.is_warning),

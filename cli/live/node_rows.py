@@ -10,6 +10,7 @@ from shoal.cli.observe.reading import Reading
 from shoal.cli.observe.survey import Member, Survey
 from shoal.cli.observe.wording import duration, listing, size, slot_list
 from shoal.cluster.slot_sets import ranges_of
+from shoal.cluster.slots import home_slot
 
 _LATENCY_ROUNDS = 5
 
@@ -66,6 +67,7 @@ def _row(survey: Survey, member: Member, color: int | None) -> NodeRow:
     details = {
         "Id": member.id if survey.is_cluster else "",
         "Slots": slot_list(slots),
+        "Databases": ", ".join(str(n) for n in survey.topology.whole_databases if slots >> home_slot(n) & 1),
         "Primary": survey.with_names(member.line.primary_id or ""),
         "Replicas": listing(survey.replicas_of(member)),
         "Config epoch": str(member.line.config_epoch) if survey.is_cluster else "",

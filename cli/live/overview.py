@@ -5,6 +5,7 @@ from __future__ import annotations
 import re
 from dataclasses import dataclass, field, replace
 
+from shoal.cli.observe.databases import DatabaseRow
 from shoal.cli.observe.wording import EventRow
 from shoal.cli.topology.views import SlotRange
 
@@ -111,6 +112,8 @@ class Overview:
     """The number of slots that clients can use."""
     nodes: list[NodeRow]
     """Those in trouble come first."""
+    databases: list[DatabaseRow]
+    """Empty unless the cluster has whole databases."""
     moves: list[Move]
     problems: list[Problem]
     cautions: list[Problem]

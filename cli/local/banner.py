@@ -10,15 +10,16 @@ from pathlib import Path
 from shoal.cli.console.output import Json, Printer
 from shoal.cli.console.wording import count
 from shoal.cli.local.certificates import client_files
-from shoal.cli.local.client_settings import print_settings, sentinel_settings
-from shoal.cli.local.descriptions import describe_metrics, describe_standalone, read_info, role_of
+from shoal.cli.local.client_settings import plain_settings, plain_url, print_settings, sentinel_settings
+from shoal.cli.local.descriptions import describe_extra_ports, describe_standalone, read_info, role_of
 from shoal.cli.local.directives import without_secrets
-from shoal.cli.local.ports import SENTINEL_PORT, extra_port, metrics_port
+from shoal.cli.local.ports import SENTINEL_PORT, extra_port, metrics_port, plain_port
 from shoal.cli.local.selection import select
 from shoal.cli.local.state import LocalCluster
 from shoal.cli.network.addresses import Address
 from shoal.cli.network.client import Credentials, Links
 from shoal.cli.tasks import for_each
+from shoal.cli.topology.databases import FIRST_DATABASE
 from shoal.cli.topology.discovery import read_node
 from shoal.cli.topology.reports import describe_local, slots_or_primary
 from shoal.cli.topology.single_shard import failover_warnings
@@ -27,14 +28,19 @@ from shoal.cli.topology.views import LiveNode, Topology
 _REDIS_PY_TLS = ", ssl=True, ssl_ca_certs={cacert!r}, ssl_certfile={cert!r}, ssl_keyfile={key!r}"
 _CLUSTER_CLIENTS = (
     "Only cluster clients work here. For redis.Redis(), Celery, rq or Django's cache, run",
-    "shoal up --standalone (one server) or shoal up --single-shard --port 7100 (with failover).",
+    "shoal up --standalone (one server) or shoal up --plain --port 7100 (a cluster).",
+)
+_PLAIN_CLIENTS = ("Any client works on a plain port. Cluster clients use the seeds.",)
+_WHOLE_DATABASES = (
+    "Give each application its own database from 1 to {last}, which lives on one shard.",
+    "Database 0 is spread over all shards, for large caches.",
 )
 _SHARD_CLIENTS = (
     "Sentinel and cluster clients follow a failover. Other clients must connect to the primary.",
 )
 _STANDALONE_CLIENTS = (
     "Any plain client works here. For cluster clients, run shoal up.",
-    "For plain clients with failover, run shoal up --single-shard --port 7100.",
+    "For plain clients with failover, run shoal up --plain --plain-port 6400.",
 )
 
 
@@ -75,7 +81,12 @@ class Banner:
         ports = [extra_port(SENTINEL_PORT, cluster, cluster.directives, seed.port) for seed in seeds]
         sentinels = [str(Address(cluster.host, port)) for port in ports if port]
         lines |= {"sentinels": [",".join(sentinels)]} if sentinels else {}
-        lines |= {"data": [str(directory)], **self._client_lines(seeds, files, is_alone=is_alone)}
+        lines |= {"data": [str(directory)]}
+        plain = _plain_addresses(cluster, seeds)
+        if plain:
+            lines |= self._plain_lines(plain[0], files)
+        else:
+            lines |= self._client_lines(seeds, files, is_alone=is_alone)
         lines |= {
             "logs": [f"shoal logs{where}"],
             "stop": [f"{'Ctrl-C, or ' * (not is_detached)}shoal down{where}"],
@@ -91,6 +102,7 @@ class Banner:
                 "directives": list(without_secrets(cluster.directives)),
                 **({"sentinel_name": self.shard.sentinel_name} if self.shard else {}),
                 **({"sentinels": [*sentinels]} if sentinels else {}),
+                **({"url": self._url(plain[0], files)} if plain else {}),
                 **({"tls": {**files}} if files else {}),
                 "nodes": described,
             }
@@ -102,15 +114,40 @@ class Banner:
         _print_table(cluster, ["role"], {self.view.seed: [role_of(self.info)]}, printer)
         return [describe_standalone(cluster, self.info)]
 
+    @property
+    def _database(self) -> int:
+        """The one for an application. Directives can open a plain port on a cluster without databases."""
+        return FIRST_DATABASE if self.view.databases > FIRST_DATABASE else 0
+
+    def _url(self, address: Address, files: Mapping[str, str]) -> str:
+        return plain_url(address, self._database, has_password=self.has_password, tls_files=files)
+
+    def _plain_lines(self, address: Address, files: Mapping[str, str]) -> dict[str, list[str]]:
+        advice = list(_PLAIN_CLIENTS)
+        if self.view.whole_databases and not self.shard:
+            advice += [line.format(last=self.view.databases - 1) for line in _WHOLE_DATABASES]
+        options = f"{self._cli_options(address, files)} -n {self._database}"
+        return {
+            "clients": advice,
+            **plain_settings(self._url(address, files)),
+            "redis-cli": [f"redis-cli{options}"],
+            "shoal cli": [f"shoal cli{options}"],
+        }
+
+    def _cli_options(self, address: Address, files: Mapping[str, str]) -> str:
+        options = f" -h {address.host} -p {address.port}{' --askpass' * self.has_password}"
+        if files:
+            options += " --tls" + "".join(f" --{name} {shlex.quote(path)}" for name, path in files.items())
+        return options
+
     def _client_lines(
         self, seeds: list[Address], files: Mapping[str, str], *, is_alone: bool
     ) -> dict[str, list[str]]:
         first = self.shard.address if self.shard else seeds[0]
         login = " --askpass" if self.has_password else ""
-        options = f"{' -c' if self.view.nodes else ''} -h {first.host} -p {first.port}{login}"
+        options = f"{' -c' if self.view.nodes else ''}{self._cli_options(first, files)}"
         arguments = f'host="{first.host}", port={first.port}' + ', password="..."' * self.has_password
         if files:
-            options += " --tls" + "".join(f" --{name} {shlex.quote(path)}" for name, path in files.items())
             arguments += _REDIS_PY_TLS.format(**files)
         if self.shard:
             name = self.shard.sentinel_name
@@ -141,13 +178,17 @@ async def read_banner(cluster: LocalCluster, links: Links, credentials: Credenti
     )
 
 
+def _plain_addresses(cluster: LocalCluster, nodes: Sequence[Address]) -> list[Address]:
+    return [Address(cluster.host, port) for node in nodes if (port := plain_port(cluster, node.port))]
+
+
 def print_nodes(cluster: LocalCluster, nodes: Sequence[LiveNode], printer: Printer) -> list[Json]:
     """Print the table of a cluster, and return the same facts for `--json`."""
     rows = {node.address: [node.role, slots_or_primary(node, nodes)] for node in nodes}
     _print_table(cluster, ["role", "slots"], rows, printer)
     return [
         describe_local(node, cluster.process_of(node.address.port).pid)
-        | describe_metrics(cluster, node.address.port)
+        | describe_extra_ports(cluster, node.address.port)
         for node in nodes
     ]
 
@@ -156,11 +197,15 @@ def _print_table(
     cluster: LocalCluster, columns: Sequence[str], cells: Mapping[Address, Sequence[str]], printer: Printer
 ) -> None:
     header = ["node", *columns, "pid"]
-    if describe_metrics(cluster, cluster.ports[0]):
+    if plain_port(cluster, cluster.ports[0]):
+        header.append("plain port")
+    if metrics_port(cluster, cluster.directives, cluster.ports[0]):
         header.append("metrics")
     rows = []
     for address, own in cells.items():
         rows.append([str(address), *own, str(cluster.process_of(address.port).pid)])
+        if plain := plain_port(cluster, address.port):
+            rows[-1].append(str(plain))
         if metrics := metrics_port(cluster, cluster.directives, address.port):
             rows[-1].append(f"http://{Address(cluster.host, metrics)}/metrics")
     printer.table(header, rows)

@@ -5,7 +5,7 @@ from __future__ import annotations
 import os
 import shutil
 from collections.abc import Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 
 from shoal.cli.console.wording import count
@@ -28,6 +28,7 @@ from shoal.cli.local.settings import (
 from shoal.cli.local.state import FIRST_PORT, LocalCluster, default_directory, load_state, node_directory
 from shoal.cli.network.addresses import BUS_PORT_OFFSET, DEFAULT_PORT, LOCAL_HOST
 from shoal.cli.network.client import Credentials
+from shoal.cli.topology.databases import PLAIN_DIRECTIVES
 
 DEFAULT_PRIMARIES = 3
 DEFAULT_REPLICAS = 1
@@ -44,6 +45,8 @@ class UpRequest:
     replicas: int | None
     standalone: bool
     single_shard: bool
+    plain: bool
+    plain_port: int | None
     durable: bool
     tls: bool
     server: str | None
@@ -101,17 +104,35 @@ def choose_cluster(request: UpRequest, directory: Path, port: int) -> LocalClust
     if recorded is not None:
         _require_match(request, wanted, recorded)
         require_own(directory, recorded)
-        return recorded
+        return _with_plain_port(request, recorded)
     require_unused(directory, wanted.ports)
     if request.tls and (directory / FOLDER).exists():  # `shoal down --delete` would take it for its own
         raise CliError(f"{directory / FOLDER} already exists; move it away, or choose another --dir")
-    return wanted
+    return _with_plain_port(request, wanted)
+
+
+def _with_plain_port(request: UpRequest, cluster: LocalCluster) -> LocalCluster:
+    """A cluster keeps its plain ports unless it is given others. 0 asks for free ones, if it has none."""
+    if not request.plain or (cluster.plain_port and not request.plain_port):
+        return cluster
+    first = DEFAULT_PORT if request.plain_port is None else request.plain_port
+    first = first or find_free_ports(
+        request.host or LOCAL_HOST, len(cluster.ports), away_from=cluster.ports[0]
+    )
+    if cluster.alive and cluster.formed and first != cluster.plain_port:
+        raise CliError(
+            f"the cluster is running with plain ports from {cluster.plain_port}; "
+            f"to change them, first run shoal down --dir {cluster.directory}"
+        )
+    return replace(cluster, plain_port=first)
 
 
 def _require_match(request: UpRequest, wanted: LocalCluster, recorded: LocalCluster) -> None:
     holds, address = f"{recorded.directory} holds", recorded.addresses[0]
     anew = advice_for_new(Path(recorded.directory))
-    needs_cluster = request.single_shard or request.durable or request.node_timeout is not None
+    needs_cluster = (
+        request.single_shard or request.durable or request.plain or request.node_timeout is not None
+    )
     if recorded.standalone and (needs_cluster or not recorded.same_shape(wanted)):
         raise CliError(f"{holds} a standalone server at {address}; {anew}")
     if request.standalone and not recorded.standalone:
@@ -121,6 +142,8 @@ def _require_match(request: UpRequest, wanted: LocalCluster, recorded: LocalClus
         raise CliError(f"{holds} {shape} at {address}, which shoal scale can change; {anew}")
     if request.tls and not recorded.tls:
         raise CliError(f"{holds} a {recorded.kind} without TLS; {anew}")
+    if request.plain and recorded.formed and not recorded.plain_port:
+        raise CliError(f"{holds} a cluster without --plain; {anew}")
 
 
 def choose_command(
@@ -138,6 +161,8 @@ def choose_command(
         settings |= durable_settings(cluster, directory)
     if request.single_shard:
         settings |= single_shard_settings(cluster, directory)
+    if cluster.plain_port:
+        settings |= PLAIN_DIRECTIVES
     home = _first_home(directory, cluster)
     directives = with_absolute_files(request.directives, home)
     if request.node_timeout is not None:

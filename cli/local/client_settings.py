@@ -1,11 +1,36 @@
-"""The settings of plain clients for a single shard, as Python that is ready to paste."""
+"""The settings of plain clients for a plain port or a single shard, as Python that is ready to paste."""
 
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
+from urllib.parse import quote, urlencode
 
 from shoal.cli.console.output import Printer
 from shoal.cli.network.addresses import Address
+
+_TLS_OPTIONS = {"ssl_ca_certs": "cacert", "ssl_certfile": "cert", "ssl_keyfile": "key"}
+
+
+def plain_url(address: Address, database: int, *, has_password: bool, tls_files: Mapping[str, str]) -> str:
+    """redis-py reads its certificates from the URL, and so do the libraries on top of it."""
+    url = f"{'rediss' if tls_files else 'redis'}://{':...@' * has_password}{address}/{database}"
+    if not tls_files:
+        return url
+    options = {option: tls_files[file] for option, file in _TLS_OPTIONS.items()}
+    return f"{url}?{urlencode({'ssl_cert_reqs': 'required', **options}, safe='/', quote_via=quote)}"
+
+
+def plain_settings(url: str) -> dict[str, list[str]]:
+    """The lines for each library. The first one names the URL for the others."""
+    return {
+        "URL": [f"REDIS_URL = {url!r}"],
+        "redis-py": ["from redis import Redis", "client = Redis.from_url(REDIS_URL)"],
+        "Celery": ["broker_url = result_backend = REDIS_URL"],
+        "Django": [
+            "CACHES = {'default': {'BACKEND': 'django.core.cache.backends.redis.RedisCache',",
+            "    'LOCATION': REDIS_URL}}",
+        ],
+    }
 
 
 def sentinel_settings(
@@ -16,8 +41,7 @@ def sentinel_settings(
     login: dict[str, object] = {"password": "..."} if has_password else {}
     files: dict[str, object] = {}
     if tls_files:
-        names = {"ssl_ca_certs": "cacert", "ssl_certfile": "cert", "ssl_keyfile": "key"}
-        files = {option: tls_files[file] for option, file in names.items()}
+        files = {option: tls_files[file] for option, file in _TLS_OPTIONS.items()}
     options = {**login, **({"ssl": True, **files} if files else {})}
     urls = ";".join(f"sentinel://{':...@' * has_password}{address}" for address in addresses)
     transport = {"master_name": name, **({"sentinel_kwargs": options} if options else {})}

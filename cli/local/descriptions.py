@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 
 from shoal.cli.console.output import Json
-from shoal.cli.local.ports import metrics_port
+from shoal.cli.local.ports import metrics_port, plain_port
 from shoal.cli.local.state import LocalCluster
 from shoal.cli.network.client import Client
 from shoal.cli.topology.discovery import expect_text
@@ -26,10 +26,13 @@ def describe_standalone(cluster: LocalCluster, info: Mapping[str, str]) -> dict[
         "address": str(address),
         "role": role_of(info),
         "pid": cluster.process_of(address.port).pid,
-        **describe_metrics(cluster, address.port),
+        **describe_extra_ports(cluster, address.port),
     }
 
 
-def describe_metrics(cluster: LocalCluster, port: int) -> dict[str, Json]:
-    metrics = metrics_port(cluster, cluster.directives, port)
-    return {"metrics_port": metrics} if metrics else {}
+def describe_extra_ports(cluster: LocalCluster, port: int) -> dict[str, Json]:
+    ports = {
+        "metrics_port": metrics_port(cluster, cluster.directives, port),
+        "plain_port": plain_port(cluster, port),
+    }
+    return {name: number for name, number in ports.items() if number}

@@ -17,7 +17,7 @@ from shoal.cli.local.certificates import create_certificates, node_directives
 from shoal.cli.local.directives import NODE_TIMEOUT, effective_values, values_of
 from shoal.cli.local.hosts import announcement
 from shoal.cli.local.input_files import keeping_place
-from shoal.cli.local.ports import METRICS_PORT, SENTINEL_PORT, extra_port
+from shoal.cli.local.ports import EXTRA_PORTS, extra_port
 from shoal.cli.local.processes import Child, Launch, spawn
 from shoal.cli.local.settings import change_setting, write_settings
 from shoal.cli.local.state import (
@@ -114,7 +114,7 @@ class LocalNodes:
         directives += keeping_place(self._command.directives, self._command.include_folder, place)
         directives += start_directives(self.switches.get(port))
         directives += ["--daemonize", "no"]  # otherwise the tool would lose the process
-        for directive in (METRICS_PORT, SENTINEL_PORT):
+        for directive in EXTRA_PORTS:
             if extra := extra_port(directive, self._cluster, self._command.directives, port):
                 directives += [f"--{directive}", str(extra)]
         return Launch([str(settings), *directives], home)

@@ -10,32 +10,54 @@ from contextlib import suppress
 
 from shoal.cli.errors import CliError
 from shoal.cli.local.directives import values_of
-from shoal.cli.local.selection import running_at
+from shoal.cli.local.inventory import LocalServer, take_inventory
 from shoal.cli.local.state import LocalCluster
 from shoal.cli.network.addresses import BUS_PORT_OFFSET, DEFAULT_PORT, MAX_PORT
+from shoal.cli.topology.databases import PLAIN_PORT, PLAIN_TLS_PORT
 
 _RANDOM_PORTS = range(10_000, 20_000)
 """These ports and their bus ports are below the range that outgoing connections use."""
-
+_ROOM_TO_GROW = 100
 
 METRICS_PORT, SENTINEL_PORT = "metrics-port", "cluster-sentinel-port"
+EXTRA_PORTS = {
+    METRICS_PORT: "metrics port",
+    SENTINEL_PORT: "Sentinel port",
+    PLAIN_PORT: "plain port",
+    PLAIN_TLS_PORT: "plain TLS port",
+}
+"""The directives that need another value on each node, and what they open."""
 
 
 def metrics_port(cluster: LocalCluster, directives: Sequence[str], port: int) -> int | None:
     return extra_port(METRICS_PORT, cluster, directives, port)
 
 
+def plain_port(cluster: LocalCluster, port: int) -> int | None:
+    return extra_port(_plain_directive(cluster), cluster, cluster.directives, port)
+
+
+def _plain_directive(cluster: LocalCluster) -> str:
+    return PLAIN_TLS_PORT if cluster.tls else PLAIN_PORT
+
+
 def extra_port(directive: str, cluster: LocalCluster, directives: Sequence[str], port: int) -> int | None:
     """The first node gets the port of the directives. The others count on, like their own ports."""
-    first = values_of(directives).get(directive, "")
+    recorded = cluster.plain_port if directive == _plain_directive(cluster) else 0
+    first = values_of(directives).get(directive, str(recorded))
     if not (first.isdecimal() and len(first) <= 5 and int(first)):
         return None  # the node refuses an invalid value
     return int(first) + port - cluster.ports[0]
 
 
-def find_free_ports(host: str, count: int) -> int:
-    """Return the first of `count` consecutive free ports. If there are none, starting will say why."""
+def find_free_ports(host: str, count: int, *, away_from: int = 0) -> int:
+    """Return the first of `count` consecutive free ports. If there are none, starting will say why.
+
+    They leave room for the ports that count on from `away_from`, also if the cluster grows.
+    """
     for first in random.sample(_RANDOM_PORTS, 100):
+        if abs(first - away_from) < count + _ROOM_TO_GROW:
+            continue
         with suppress(CliError):
             ports = tuple(range(first, first + count))
             require_free_ports(LocalCluster(host, ports, count, 0), ports, ())
@@ -55,13 +77,21 @@ def require_free_ports(cluster: LocalCluster, ports: Iterable[int], directives: 
         _require_free(host, port, "port", _advice(cluster, port))
         if not cluster.standalone:
             _require_free(host, port + BUS_PORT_OFFSET, "bus port", _advice(cluster, port))
-        for directive, use in ((METRICS_PORT, "metrics port"), (SENTINEL_PORT, "Sentinel port")):
+        for directive, use in EXTRA_PORTS.items():
             extra = extra_port(directive, cluster, directives, port)
             if extra is None or (directive == METRICS_PORT and "metrics-bind" in values_of(directives)):
                 continue
+            option = f"--{directive}" if directive in values_of(directives) else "--plain-port"
             if not 0 < extra <= MAX_PORT:
-                raise CliError(f"node {port} would get {use} {extra}; choose another --{directive}")
-            _require_free(host, extra, use, f"stop what uses it, or choose another --{directive}")
+                raise CliError(f"node {port} would get {use} {extra}; choose another {option}")
+            if extra in cluster.ports or (
+                not cluster.standalone and extra - BUS_PORT_OFFSET in cluster.ports
+            ):
+                raise CliError(
+                    f"node {port} would get {use} {extra}, which the cluster needs for itself; "
+                    f"choose a --port and a {option} that are further apart"
+                )
+            _require_free(host, extra, use, _extra_advice(extra, option), option)
 
 
 def require_free_socket(values: Mapping[str, str]) -> None:
@@ -85,7 +115,24 @@ def _advice(cluster: LocalCluster, port: int) -> str:
     return "stop what uses it, or choose another --port"
 
 
-def _require_free(host: str, port: int, use: str, advice: str) -> None:
+def _extra_advice(port: int, option: str) -> str:
+    if option != "--plain-port":
+        return f"stop what uses it, or choose another {option}"
+    guess = "Redis may be running there. " if port == DEFAULT_PORT else ""
+    return f"each node needs one. {guess}Stop what uses it, or choose another first port with {option}"
+
+
+def _holder_of(port: int) -> LocalServer | None:
+    """The local server that has this port now, as a usual port or as a plain one."""
+    for server in take_inventory().servers:
+        cluster = server.cluster
+        for own in cluster.ports:
+            if port in (own, plain_port(cluster, own)) and cluster.process_of(own).is_alive():
+                return server
+    return None
+
+
+def _require_free(host: str, port: int, use: str, advice: str, option: str = "--port") -> None:
     family = socket.AF_INET6 if ":" in host else socket.AF_INET
     with socket.socket(family, socket.SOCK_STREAM) as probe:
         # Like the server, ignore connections of an earlier run that are in TIME_WAIT.
@@ -97,10 +144,10 @@ def _require_free(host: str, port: int, use: str, advice: str) -> None:
                 raise CliError(
                     f"{host} is no address of this machine; choose another --host (the data stays)"
                 ) from problem
-            if use == "port" and (owner := running_at(port)):
+            if use != "bus port" and (owner := _holder_of(port)):
                 advice = (
                     f"{owner.describe()}. See shoal ls, stop it with "
-                    f"shoal down {'--delete ' * owner.is_lost}{owner.options}, or choose another --port"
+                    f"shoal down {'--delete ' * owner.is_lost}{owner.options}, or choose another {option}"
                 )
             raise CliError(
                 f"{use} {port} on {host} cannot be used ({problem.strerror}); {advice}"

@@ -122,11 +122,6 @@ def folder_of_node(port: int, directory: Path | None = None) -> Path:
     return folder_of(selection.server)
 
 
-def running_at(port: int) -> LocalServer | None:
-    """The server whose node has this port now."""
-    return next((each for each in take_inventory().servers if each.cluster.process_of(port).is_alive()), None)
-
-
 def _is_default_address_meant(own: Sequence[LocalServer]) -> bool:
     """Among servers with their own `--dir`: one answers there, or none runs and none was ever there."""
     return any(

@@ -110,6 +110,8 @@ class LocalCluster:
     """
     started_ns: int = 0
     """When `shoal up` last started it. For earlier releases, this is when they last wrote the record."""
+    plain_port: int = 0
+    """The plain port of the first node, or 0 without --plain."""
 
     @property
     def listens_on(self) -> str:
@@ -191,6 +193,7 @@ def _parse_record(fields: Any) -> LocalCluster:
         bind=str(fields.get("bind", "")),
         include_folder=str(fields.get("include_folder", "")),
         started_ns=int(fields.get("started_ns", 0)),
+        plain_port=int(fields.get("plain_port", 0)),
     )
 
 

@@ -96,7 +96,7 @@ class Arrivals:
         """Whether each key exists. None means that the node does not say, as after a redirect."""
         await self._cluster.select(batch.database)
         commands = [("EXISTS", sent.key) for sent in batch.keys]
-        replies = await self._cluster.connection(batch.owner).call_many(commands)
+        replies = await self._cluster.key_connection(batch.owner).call_many(commands)
         return [bool(reply) if isinstance(reply, int) else None for reply in replies]
 
     async def evictions(self, owner: str) -> int | None:

@@ -11,7 +11,7 @@ from shoal.cli.network.client import Client
 from shoal.cli.tasks import for_each
 from shoal.cli.topology.discovery import Cluster, expect_text
 from shoal.cli.topology.info_fields import parse_info
-from shoal.cli.topology.key_counts import estimate_bytes
+from shoal.cli.topology.key_counts import bytes_to_move
 from shoal.cluster.plans import Move
 
 
@@ -52,7 +52,7 @@ async def read_memory(node: Client) -> Memory:
 
 
 async def _size_of(cluster: Cluster, moves: Sequence[Move]) -> int:
-    sizes = await for_each(moves, lambda move: estimate_bytes(cluster.connection(move.source), move.slots))
+    sizes = await for_each(moves, lambda move: bytes_to_move(cluster, move.source, move.slots))
     return sum(map(sum, sizes))
 
 

@@ -34,6 +34,7 @@ from shoal.cli.migration.source_keys import (
     take_fingerprints,
 )
 from shoal.cli.migration.value_comparison import find_differing
+from shoal.cli.network.addresses import Address
 from shoal.cli.network.client import CALL_TIMEOUT, Client
 from shoal.cli.network.replies import Reply
 from shoal.cli.topology.discovery import Cluster
@@ -57,8 +58,8 @@ class Importer:
         self._timeout = CALL_TIMEOUT + options.timeout_ms / 1000
         self._copy = copy
         self._batch = BatchSize(options.batch_keys)
-        self._owners = cluster.view.owners()
-        self._reached: set[str] = set()
+        self._reached: dict[Address, str] = {}
+        """The addresses that the source has reached, each with the id of its primary."""
         self._database = 0
         self.conflicts: list[bytes] = []
         self.deletes_later = False
@@ -79,11 +80,12 @@ class Importer:
     async def send(self, database: int, progress: ProgressDisplay) -> set[bytes]:
         """Send the database that is selected on both sides. Returns its conflicts."""
         self._database = database
+        owners = self._cluster.key_owners()
         conflicts: set[bytes] = set()
         async for keys in Scan(self._source):
             known = len(self.conflicts)
             # SCAN may return a key twice. A moved key is gone by then, but a conflicting one is not.
-            for owner, names in by_owner((key for key in keys if key not in conflicts), self._owners).items():
+            for owner, names in by_owner((key for key in keys if key not in conflicts), owners).items():
                 if not self._copy and _evicts(await self._memory(owner)):
                     raise CliError(
                         f"{self._cluster.connection(owner).address} has become a cache that evicts, so "
@@ -97,11 +99,12 @@ class Importer:
     async def _send_all(self, owner: str, keys: Sequence[bytes]) -> None:
         expiries = await self._read_expiries(keys)
         waiting, arrived = list(expiries), list[Sent]()
+        address = self._cluster.key_connection(owner).address
         while waiting:
-            size = self._batch.keys if owner in self._reached else 1
+            size = self._batch.keys if address in self._reached else 1
             batch, waiting = waiting[:size], waiting[size:]
             prints = await self._take_fingerprints(batch)
-            is_copied = owner not in self._reached and await self._check_route(owner, batch[0])
+            is_copied = address not in self._reached and await self._check_route(owner, batch[0])
             differing = await self._send(owner, batch, replace=self._options.replace or is_copied)
             for key, fingerprint in zip(batch, prints, strict=True):
                 if key in differing:
@@ -133,7 +136,7 @@ class Importer:
 
         On the source's machine, the target's address may lead to another server, or to the source itself.
         """
-        target = self._cluster.connection(owner)
+        target, address = self._cluster.connection(owner), self._cluster.key_connection(owner).address
         before = await _deliveries(target)
         (reply,) = await self._migrate(owner, [[key]], copy=True, replace=False)
         if reply == b"NOKEY":
@@ -143,11 +146,11 @@ class Importer:
             self._check(reply)
         if before is not None and before == await _deliveries(target):
             raise CliError(
-                f"{self._source.address} does not reach the target at {target.address}; give the target an "
+                f"{self._source.address} does not reach the target at {address}; give the target an "
                 "address that leads to it from the source's machine too",
                 [str(reply)] if is_unanswered else [],
             )
-        self._reached.add(owner)
+        self._reached[address] = owner
         return reply == b"OK"
 
     async def _send(self, owner: str, keys: Sequence[bytes], *, replace: bool) -> set[bytes]:
@@ -165,7 +168,7 @@ class Importer:
         replies = await self._migrate(owner, [[key] for key in keys], copy=self._copy, replace=False)
         busy = [key for key, reply in zip(keys, replies, strict=True) if is_busy(reply)]
         self._check(*(reply for reply in replies if not is_busy(reply)))
-        differing = set(await find_differing(self._source, self._cluster.connection(owner), busy))
+        differing = set(await find_differing(self._source, self._cluster.key_connection(owner), busy))
         equal = [key for key in busy if key not in differing]
         if equal and (self.deletes_later or not self._copy):  # a moved key brings its expiry along
             self._check(*await self._migrate(owner, [equal], copy=self._copy, replace=True))
@@ -175,7 +178,7 @@ class Importer:
         self, owner: str, batches: Sequence[Sequence[bytes]], *, copy: bool, replace: bool
     ) -> list[Reply]:
         flags = (*(("COPY",) if copy else ()), *(("REPLACE",) if replace else ()))
-        address, timeout_ms = self._cluster.connection(owner).address, self._options.timeout_ms
+        address, timeout_ms = self._cluster.key_connection(owner).address, self._options.timeout_ms
         commands = [
             migrate_command(address, keys, timeout_ms, flags, self._cluster.credentials, self._database)
             for keys in batches
@@ -196,7 +199,7 @@ class Importer:
 
         The `linked` keys, each with its database, go together: deleting one changes another's fingerprint.
         """
-        if any([await self._is_full(owner) for owner in self._reached]):
+        if any([await self._is_full(owner) for owner in self._reached.values()]):
             return False
         last: dict[int, list[Sent]] = {}
         for batch in self._arrivals.batches():
@@ -211,7 +214,7 @@ class Importer:
                 keys, waiting = waiting[: self._batch.keys], waiting[self._batch.keys :]
                 unordered = await self._delete(batch.database, keys)
                 with suppress(ReplyError):  # without WATCH or MULTI, they stay
-                    target = self._cluster.connection(batch.owner)
+                    target = self._cluster.key_connection(batch.owner)
                     await delete_equal(self._source, target, unordered, self._timeout)
         for database, keys in last.items():
             await self._delete(database, keys)

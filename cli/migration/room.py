@@ -49,7 +49,7 @@ class Room:
     def __init__(self, cluster: Cluster, *, replace: bool, may_write: bool = True) -> None:
         self._cluster = cluster
         self._replace, self._may_write = replace, may_write
-        self._owners = cluster.view.owners()
+        self._owners = cluster.key_owners()
         self._limited: dict[str, Memory] = {}
         self._needed = Counter[str]()
         self._failure = ""
@@ -67,6 +67,7 @@ class Room:
     async def measure(self, source: Client, database: int, slots: int = ALL_SLOTS) -> None:
         await source.select(database)
         await self._cluster.select(database)
+        self._owners = self._cluster.key_owners()
         loads: dict[str, _Load] = defaultdict(_Load)
         try:
             async for keys in Scan(source):
@@ -79,7 +80,7 @@ class Room:
             self._needed[owner] += await self._size_on(owner, source, load) - load.replaced
 
     async def _add(self, source: Client, owner: str, keys: Sequence[bytes], load: _Load) -> None:
-        sizes, present = [await _sizes(node, keys) for node in (source, self._cluster.connection(owner))]
+        sizes, present = [await _sizes(node, keys) for node in (source, self._cluster.key_connection(owner))]
         for key, size, old_size in zip(keys, sizes, present, strict=True):
             if size and (self._replace or not old_size):
                 load.add(key, size)
@@ -106,7 +107,7 @@ class Room:
             return 0
         # The hash tag puts the sample in the slot of the key. The key's own name could belong to a client.
         name = b"%b%b" % (key if b"}" in key else b"{%b}" % key, secrets.token_hex(6).encode())
-        target = self._cluster.connection(owner)
+        target = self._cluster.key_connection(owner)
         if self._owners[key_slot(name)][0] != owner or await target.call_many([("MULTI",)]) != [b"OK"]:
             return 0
         life_ms = _SAMPLE_LIFE_MS if isinstance(life, int) and life >= 0 else 0  # an expiry takes room too

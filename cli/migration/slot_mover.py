@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Collection, Mapping, Sequence
 
-from shoal.cli.errors import ReplyError, UnavailableError
+from shoal.cli.errors import CliError, ReplyError, UnavailableError
 from shoal.cli.migration.atomic_mover import AtomicMover, NotAtomicError, common_dialect
 from shoal.cli.migration.batches import group_slots
 from shoal.cli.migration.conflicts import Conflict
@@ -14,9 +14,10 @@ from shoal.cli.migration.progress import ProgressDisplay
 from shoal.cli.network.client import Client, Command, connected
 from shoal.cli.network.replies import Reply
 from shoal.cli.tasks import for_each
+from shoal.cli.topology.databases import homes_among, name_databases
 from shoal.cli.topology.discovery import Cluster, expect_ok
 from shoal.cli.topology.health import find_open_slots
-from shoal.cli.topology.key_counts import count_keys
+from shoal.cli.topology.key_counts import count_keys, keys_to_move
 from shoal.cluster.plans import Move
 from shoal.cluster.slots import SLOT_COUNT
 
@@ -41,6 +42,8 @@ class SlotMover:
 
     A slot stays open if one of its keys has different values on the two nodes, unless there is a list for
     `conflicts`. A slot that another tool takes is skipped (see other_tools.py).
+
+    The home slot of a whole database is never opened, because MIGRATE would leave the database behind.
 
     Source: Redis Cluster specification, "Live resharding"; CLUSTER SETSLOT documentation.
     """
@@ -71,9 +74,7 @@ class SlotMover:
         """
         for move in moves:
             self.remaining.setdefault(move.target, set()).update(move.slots)
-        counts = await for_each(
-            moves, lambda move: count_keys(self._cluster.connection(move.source), move.slots)
-        )
+        counts = await for_each(moves, lambda move: keys_to_move(self._cluster, move.source, move.slots))
         self._progress.begin(sum(len(move.slots) for move in moves), sum(sum(keys) for keys in counts))
         for target in dict.fromkeys(move.target for move in moves):
             work = [(move, keys) for move, keys in zip(moves, counts, strict=True) if move.target == target]
@@ -85,10 +86,35 @@ class SlotMover:
             try:
                 await self._move_atomically(move, counts)
             except NotAtomicError as refusal:
+                self._refuse_homes(move, str(refusal))
                 self._progress.warn(f"Moving slots key by key instead of atomically. {refusal}")
-        left = self.remaining[move.target] - self.guard.taken
-        if slots := [slot for slot in move.slots if slot in left]:
+        elif homes := self._closed_homes(move):
+            try:
+                await self._move_atomically(move, {slot: counts[slot] for slot in homes.values()})
+            except NotAtomicError as refusal:
+                self._refuse_homes(move, str(refusal))
+        self._refuse_homes(move, "the nodes of both shards must have the same kind of atomic migration")
+        if slots := self._left_of(move):
             await self._move_key_by_key(move, slots, counts)
+
+    def _left_of(self, move: Move) -> list[int]:
+        left = self.remaining[move.target] - self.guard.taken
+        return [slot for slot in move.slots if slot in left]
+
+    def _closed_homes(self, move: Move) -> dict[int, int]:
+        """The whole databases that have yet to move. A slot that someone else has opened must be finished."""
+        view = self._cluster.view
+        if not view.find(move.source).has_whole_databases:
+            return {}
+        return homes_among(view, set(self._left_of(move)) - {each.slot for each in find_open_slots(view)})
+
+    def _refuse_homes(self, move: Move, reason: str) -> None:
+        if homes := self._closed_homes(move):
+            slots = ", ".join(map(str, sorted(homes.values())))
+            raise CliError(
+                f"{name_databases(homes)} can move only atomically, which failed: {reason}",
+                [f"Remove that cause, or leave the home slots where they are: {slots}"],
+            )
 
     async def _move_atomically(self, move: Move, counts: Mapping[int, int]) -> None:
         """Move the slots that are not open. An open slot has keys on both nodes."""

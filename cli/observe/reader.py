@@ -18,7 +18,7 @@ from shoal.cli.observe.reading import Reading
 from shoal.cli.observe.requests import Requests
 from shoal.cli.observe.slow_log import SlowLog, parse_spikes
 from shoal.cli.observe.traffic import KeyMeter, SlotMeter
-from shoal.cli.topology.info_fields import keys_by_database, parse_info
+from shoal.cli.topology.info_fields import keys_by_database, other_databases, parse_info
 from shoal.cli.topology.migrations import Dialect, parse_migration
 from shoal.cli.topology.standalone import StandaloneNode
 from shoal.cli.topology.views import LiveNode, parse_cluster_nodes
@@ -99,7 +99,8 @@ class Reader:
         if is_cluster:
             keys = sum(keys_by_database(fields).values())
             view, state = tuple(parse_cluster_nodes(text_of(needed))), _parse_fields([others[1]])
-            node = LiveNode(next(line for line in view if line.is_myself), self._address, keys, view, state)
+            myself = next(line for line in view if line.is_myself)
+            node = LiveNode(myself, self._address, keys, view, state, other_databases(fields))
         else:
             node = StandaloneNode(self._address, fields).as_live_node()
         fields |= node.state

@@ -120,6 +120,13 @@ def shoal_cluster(pytestconfig: pytest.Config, _shoal_marker: Marker) -> Iterato
 
 
 @pytest.fixture(scope="session")
+def shoal_plain_cluster(pytestconfig: pytest.Config, _shoal_marker: Marker) -> Iterator[Cluster]:
+    """Like `shoal_cluster`, with `plain=True`: any client can use its `plain_url()`."""
+    with _servers(pytestconfig).plain_clusters.use(_shoal_marker) as cluster:
+        yield cluster
+
+
+@pytest.fixture(scope="session")
 def shoal_single_shard(pytestconfig: pytest.Config, _shoal_marker: Marker) -> Iterator[SingleShard]:
     """A running `shoal.SingleShard`. Faults and an advanced clock are undone before the next test."""
     with _servers(pytestconfig).single_shards.use(_shoal_marker) as shard:
@@ -156,6 +163,14 @@ def shoal_redis_cluster(pytestconfig: pytest.Config, shoal_cluster: Cluster) -> 
     servers = _servers(pytestconfig)
     servers.clusters.clear_once(shoal_cluster)
     return servers.cluster_client(shoal_cluster)
+
+
+@pytest.fixture
+def shoal_redis_plain(pytestconfig: pytest.Config, shoal_plain_cluster: Cluster) -> Iterator[redis.Redis]:
+    """A `redis.Redis` for database 1 of `shoal_plain_cluster`. No database has keys when the test starts."""
+    _servers(pytestconfig).plain_clusters.clear_once(shoal_plain_cluster)
+    with shoal_plain_cluster.plain_client() as client:
+        yield client
 
 
 @pytest.fixture

@@ -7,6 +7,7 @@ import re
 import sys
 from collections.abc import Callable, Generator, Iterable, Iterator
 from contextlib import ExitStack, contextmanager, suppress
+from functools import partial
 from typing import TYPE_CHECKING, Generic, TypeVar
 
 import pytest
@@ -87,10 +88,12 @@ class Servers:
         self._client_cleanup = ExitStack()
         self.standalone = Pool(self._new_server)
         self.clusters = Pool(self._new_cluster)
+        self.plain_clusters = Pool(partial(self._new_cluster, plain=True))
         self.single_shards = Pool(self._new_single_shard)
         for cleanup in (
             self.standalone.stop,
             self.clusters.stop,
+            self.plain_clusters.stop,
             self.single_shards.stop,
             self._environment.undo,
             self._client_cleanup.close,
@@ -144,6 +147,7 @@ class Servers:
         marker, fixtures = read_marker(item), getattr(item, "fixturenames", ())
         self.standalone.begin_test(marker.for_server(), must_be_empty="_shoal_empty_server" in fixtures)
         self.clusters.begin_test(marker, must_be_empty="shoal_redis_cluster" in fixtures)
+        self.plain_clusters.begin_test(marker, must_be_empty="shoal_redis_plain" in fixtures)
         self.single_shards.begin_test(marker, must_be_empty="shoal_redis_sentinel" in fixtures)
 
     @pytest.hookimpl(wrapper=True)
@@ -157,6 +161,8 @@ class Servers:
                 report.sections.append(("Shoal server", text))
             if "shoal_cluster" in fixtures and (text := self.clusters.report()):
                 report.sections.append(("Shoal cluster", text))
+            if "shoal_plain_cluster" in fixtures and (text := self.plain_clusters.report()):
+                report.sections.append(("Shoal plain cluster", text))
             if "shoal_single_shard" in fixtures and (text := self.single_shards.report()):
                 report.sections.append(("Shoal single shard", text))
         return report
@@ -165,12 +171,13 @@ class Servers:
         port = self._port if marker == Marker() else 0
         return Server(port=port, password=marker.password, config={**self._directives, **marker.config})
 
-    def _new_cluster(self, marker: Marker) -> Cluster:
+    def _new_cluster(self, marker: Marker, *, plain: bool = False) -> Cluster:
         if marker.witnesses or marker.durable:
             pytest.fail("witnesses= and durable= are only for shoal_single_shard", pytrace=False)
         return Cluster(
             primaries=marker.primaries,
             replicas=1 if marker.replicas is None else marker.replicas,
+            plain=plain,
             password=marker.password,
             config={**self._directives, **marker.config},
         )

@@ -9,6 +9,9 @@ There are two kinds of repair:
   keys. In a tie, a node that already claims the slot wins. If that takes the slot from its only owner, it
   moves as in a reshard, because a direct claim would hide the keys that have not arrived yet.
 
+No repair moves a whole database. So a home slot stays with its only owner, or else goes to the node that has
+the database.
+
 Source for the choice of owner: the behavior of `redis-cli --cluster fix` 7.0. That tool differs in one case:
 after an interrupted reshard, it moves the keys back if the source has more of them.
 """
@@ -17,9 +20,10 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Iterable, Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, fields
 
 from shoal.cli.errors import CliError
+from shoal.cli.topology.databases import homes_among, keys_by_home_slot
 from shoal.cli.topology.key_counts import KeyCounts
 from shoal.cli.topology.views import Topology
 from shoal.cluster.slot_sets import ALL_SLOTS, bits_of, slots_of
@@ -31,6 +35,7 @@ class SlotFacts:
 
     `migrating` maps a source to its target, and `importing` a target to its source. `keys` has the key count
     of each node that holds any. `lost` is the migration's target if it is unreachable and has no successor.
+    `database_holders` is None unless this is the home slot of a whole database.
     """
 
     slot: int
@@ -39,6 +44,7 @@ class SlotFacts:
     importing: Mapping[str, str] = field(default_factory=dict)
     keys: Mapping[str, int] = field(default_factory=dict)
     lost: str | None = None
+    database_holders: tuple[str, ...] | None = None
 
     @property
     def marked(self) -> set[str]:
@@ -58,6 +64,7 @@ class Repair:
     - `yielding` nodes send their keys to `owner` and drop their claims.
     - `close` lists the other nodes with a mark to remove.
     - `lost` is unreachable and may have the only copy of some keys.
+    - `rivals` have keys of the slot's whole database too, and would lose them.
     """
 
     slot: int
@@ -68,11 +75,12 @@ class Repair:
     yielding: tuple[str, ...] = ()
     close: tuple[str, ...] = ()
     lost: str | None = None
+    rivals: tuple[str, ...] = ()
 
     @property
     def shape(self) -> tuple[object, ...]:
         """A key for grouping slots that get the same repair."""
-        return (self.problem, self.owner, self.move_from, self.claim, self.yielding, self.close, self.lost)
+        return tuple(getattr(self, each.name) for each in fields(self) if each.name != "slot")
 
 
 def collect_facts(
@@ -88,6 +96,10 @@ def collect_facts(
         for marks, by_slot in ((node.line.migrating, migrating), (node.line.importing, importing)):
             for slot, peer in marks:
                 by_slot.setdefault(slot, {})[node.id] = successors.get(peer, peer)
+    held = {node.id: keys_by_home_slot(node) for node in view.primaries}
+    holders = {
+        slot: tuple(node for node in held if held[node][slot]) for slot in homes_among(view, counts).values()
+    }
     return [
         SlotFacts(
             slot,
@@ -96,6 +108,7 @@ def collect_facts(
             importing.get(slot, {}),
             counts[slot],
             next((peer for peer in migrating.get(slot, {}).values() if peer in unreachable), None),
+            holders.get(slot),
         )
         for slot in sorted(counts)
     ]
@@ -111,7 +124,7 @@ def plan_repairs(view: Topology, facts: Iterable[SlotFacts]) -> list[Repair]:
     """A repair for each slot that needs one, by slot."""
     wrong = [each for each in facts if not each.is_healthy]
     epochs = {node.id: node.line.config_epoch for node in view.primaries}
-    ownerless = [each.slot for each in wrong if not each.claimants and not each.keys]
+    ownerless = [each.slot for each in wrong if not (each.claimants or each.keys or each.database_holders)]
     spread = spread_slots(ownerless, {node.id: node.slot_count for node in view.primaries})
     return [plan_repair(each, epochs, spread.get(each.slot)) for each in wrong]
 
@@ -126,10 +139,11 @@ def plan_repair(facts: SlotFacts, epochs: Mapping[str, int], spare_owner: str | 
         close = tuple(sorted(facts.marked - {source, target, *others}))
         return Repair(facts.slot, problem, target, move_from=source, yielding=others, close=close)
     candidates = dict.fromkeys((*facts.claimants, *facts.keys))
-    if not candidates and spare_owner is None:
+    keepers = _keepers(facts)
+    if not (candidates or keepers) and spare_owner is None:
         raise CliError(f"slot {facts.slot} has no owner, and there is no primary to give it to")
     owner = max(
-        candidates,
+        keepers or candidates,
         key=lambda node: (facts.keys.get(node, 0), node in facts.claimants, epochs.get(node, 0)),
         default=spare_owner,
     )
@@ -147,7 +161,17 @@ def plan_repair(facts: SlotFacts, epochs: Mapping[str, int], spare_owner: str | 
         yielding=yielding,
         close=tuple(sorted(facts.marked - {*donors, *([owner] if is_migrated else [])})),
         lost=facts.lost,
+        rivals=tuple(node for node in keepers if node != owner and node in (facts.database_holders or ())),
     )
+
+
+def _keepers(facts: SlotFacts) -> tuple[str, ...]:
+    """The nodes that may get a home slot. Empty if it does not matter."""
+    if facts.database_holders is None:
+        return ()
+    if not facts.claimants:
+        return facts.database_holders
+    return tuple(node for node in facts.claimants if node in facts.database_holders) or facts.claimants
 
 
 def find_uninformed(view: Topology, repair: Repair) -> str | None:
@@ -193,9 +217,8 @@ def spread_slots(slots: Sequence[int], sizes: Mapping[str, int]) -> dict[int, st
 def describe_problem(facts: SlotFacts) -> str:
     """Describe what is wrong with a slot, without naming nodes."""
     if not facts.claimants:
-        holders = {0: "and no keys", 1: "but keys on one node"}.get(
-            len(facts.keys), f"but keys on {len(facts.keys)} nodes"
-        )
+        nodes = len({*facts.keys, *(facts.database_holders or ())})
+        holders = {0: "and no keys", 1: "but keys on one node"}.get(nodes, f"but keys on {nodes} nodes")
         problem = f"no owner {holders}"
     elif len(facts.claimants) > 1:
         problem = f"{len(facts.claimants)} owners"

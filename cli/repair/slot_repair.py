@@ -76,6 +76,7 @@ class Repairer:
         Owners are assigned first. While any slot has none, the cluster may be down and refuse MIGRATE.
         """
         self._skip_uninformed(repairs)
+        self._skip_split_databases(repairs)
         wanted, repairs = repairs, self._not_failed(repairs)
         claims = [repair for repair in repairs if repair.claim]
         await self._assign(claims)
@@ -99,6 +100,18 @@ class Repairer:
                     "reach each other"
                 )
                 self.failures[repair.slot] = failures.setdefault((node, repair.owner), failure)
+
+    def _skip_split_databases(self, repairs: Sequence[Repair]) -> None:
+        """Only the operator knows which copy of a whole database counts."""
+        for repair in repairs:
+            if repair.rivals:
+                nodes = (
+                    str(self._cluster.view.find(node).address) for node in (repair.owner, *repair.rivals)
+                )
+                self.failures[repair.slot] = CliError(
+                    f"{' and '.join(nodes)} have keys of the database whose home is slot {repair.slot}; "
+                    "run shoal backup, and give the slot to one of them with CLUSTER SETSLOT NODE"
+                )
 
     def _not_failed(self, repairs: Sequence[Repair]) -> list[Repair]:
         return [repair for repair in repairs if repair.slot not in self.failures]

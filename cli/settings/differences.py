@@ -1,4 +1,4 @@
-"""Where nodes differ in users, functions, persistence or eviction, or in whether they share those.
+"""Where nodes differ in users, functions, persistence, eviction or databases, or in whether they share those.
 
 Some differences are usual, and are not reported:
 
@@ -23,10 +23,14 @@ from shoal.cli.settings.users import Catalog, User
 from shoal.cli.topology.views import LiveNode
 
 _NODES_NAMED = 3
+_WHOLE = "cluster-whole-databases"
 _CONFIG_REMEDY = "Send the same CONFIG SET to all nodes, and then CONFIG REWRITE."
 _REMEDIES = {
     "users": "See ACL GETUSER. Send the same ACL SETUSER or ACL DELUSER to all nodes, and save the users.",
     "functions": "Send the same FUNCTION LOAD REPLACE or FUNCTION DELETE to all primaries.",
+    "databases": (
+        "Restart the nodes with the same value. A database moves and replicates only to a node that has it."
+    ),
     "sharing": (
         f"Only nodes with {SHARING} yes get the shared users, functions and directives. Turn it on where the"
         " server has it. Redis, Valkey and earlier versions of Shoal need each change themselves."
@@ -100,18 +104,15 @@ class Comparison:
             *self._functions(),
             *self._persistence(),
             *self._eviction(),
+            *self._databases(),
         )
         all_share = all(self._has_on(node.id, SHARING) for node in self.nodes)
         return [replace(each, all_share=all_share) for each in found if len(each.variants) > 1]
 
     def _sharing(self) -> Iterator[Difference]:
-        def state(node: LiveNode) -> str:
-            return text_of(self.settings[node.id].value(SHARING)) or "not available"
-
         known = [node for node in self.nodes if self.settings[node.id].directives]
         if any(self._has_on(node.id, SHARING) for node in known):
-            variants = [Variant(state(group[0]), group) for group in _grouped(known, state)]
-            yield Difference("sharing", SHARING, variants)
+            yield self._availability("sharing", SHARING, known)
 
     def _users(self) -> Iterator[Difference]:
         known = [(node, users) for node in self.nodes if (users := self.settings[node.id].users) is not None]
@@ -149,6 +150,23 @@ class Comparison:
         for nodes in shards.values() if len(limited) == len(writers) else [writers]:
             yield self._directive("eviction", "maxmemory", nodes)
         yield self._directive("eviction", "maxmemory-policy", writers)
+
+    def _databases(self) -> Iterator[Difference]:
+        known = [node for node in self.nodes if not node.is_witness and self.settings[node.id].directives]
+        if any(self._has_on(node.id, _WHOLE) for node in known):
+            yield self._availability("databases", _WHOLE, known)
+            yield self._availability("databases", "cluster-databases", known)
+        elif any(node.has_single_shard_directive for node in known):
+            yield self._availability("databases", "cluster-databases", known)
+
+    def _availability(self, kind: str, name: str, nodes: Sequence[LiveNode]) -> Difference:
+        """Like `_directive`, for one that some servers lack."""
+
+        def state(node: LiveNode) -> str:
+            value = self.settings[node.id].value(name)
+            return shown(value) if value else "not available"
+
+        return Difference(kind, name, [Variant(state(group[0]), group) for group in _grouped(nodes, state)])
 
     def _writers(self) -> list[LiveNode]:
         """The nodes that accept writes now, or after a failover."""

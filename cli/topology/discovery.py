@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Mapping
 from contextlib import asynccontextmanager
 from dataclasses import replace
 
@@ -14,7 +14,8 @@ from shoal.cli.network.addresses import Address
 from shoal.cli.network.client import CONNECT_TIMEOUT, Client, Credentials, connect
 from shoal.cli.network.replies import Reply
 from shoal.cli.tasks import for_each
-from shoal.cli.topology.info_fields import keys_by_database, parse_info
+from shoal.cli.topology.info_fields import other_databases, parse_info
+from shoal.cli.topology.plain_ports import find_plain_port
 from shoal.cli.topology.views import (
     LiveNode,
     NodeEntry,
@@ -24,6 +25,7 @@ from shoal.cli.topology.views import (
     node_address,
     parse_cluster_nodes,
 )
+from shoal.cluster.slots import SLOT_COUNT, home_slot
 
 _AGREEMENT_POLL = 0.05
 _SILENT_NODE_TIMEOUT = 1.0
@@ -37,6 +39,9 @@ class Cluster:
         self.credentials = credentials
         self._connections: dict[str, Client] = {}
         self._silent: set[str] = set()
+        self._plain_connections: dict[str, Client] = {}
+        self._home: str | None = None
+        """The owner of the selected database, if that is a whole one."""
         self.view = Topology(seed, ())
 
     def connection(self, node_id: str) -> Client:
@@ -77,15 +82,32 @@ class Cluster:
         return True
 
     async def select(self, database: int) -> None:
-        """Switch the connection to the primary of a single shard. Other clusters have only database 0."""
+        """Choose the database of `key_owners` and `key_connection`."""
+        self._home = None
         if (primary := self.view.single_shard) is not None:
             await self.connection(primary.id).select(database)
+        elif database:
+            slot = home_slot(database)
+            home = self.view.owners(among=1 << slot)[slot][0]
+            if home not in self._plain_connections:
+                address = await find_plain_port(self.connection(home), self.credentials)
+                self._plain_connections[home] = await connect(address, self.credentials)
+            await self._plain_connections[home].select(database)
+            self._home = home
+
+    def key_owners(self) -> Mapping[int, tuple[str, ...]]:
+        """Map each slot to the primaries that claim its keys in the selected database."""
+        return self.view.owners() if self._home is None else dict.fromkeys(range(SLOT_COUNT), (self._home,))
+
+    def key_connection(self, owner: str) -> Client:
+        """The connection on which one of the `key_owners` serves the selected database."""
+        return self.connection(owner) if self._home is None else self._plain_connections[owner]
 
     async def has_database(self, database: int) -> bool:
         return database < self.view.databases
 
     async def aclose(self) -> None:
-        for connection in self._connections.values():
+        for connection in (*self._connections.values(), *self._plain_connections.values()):
             await connection.aclose()
 
     async def _read_seed(self) -> tuple[LiveNode, Client]:
@@ -169,10 +191,8 @@ async def read_node(connection: Client) -> LiveNode:
 
 async def _count_other_databases(connection: Client, node: LiveNode) -> LiveNode:
     (reply,) = await connection.call_many([("INFO", "keyspace")])
-    counts = keys_by_database(parse_info(text_of(reply))) if isinstance(reply, bytes) else {}
-    counts.pop(0, None)
-    others = tuple(f"db{index}" for index in counts)
-    return replace(node, keys=node.keys + sum(counts.values()), other_databases=others)
+    counts = other_databases(parse_info(text_of(reply))) if isinstance(reply, bytes) else {}
+    return replace(node, keys=node.keys + sum(counts.values()), other_databases=counts)
 
 
 def expect_text(reply: Reply) -> str:

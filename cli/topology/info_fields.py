@@ -12,6 +12,11 @@ def parse_info(text: str) -> dict[str, str]:
     return {name: value for name, colon, value in pairs if colon}
 
 
+def other_databases(info: Mapping[str, str]) -> dict[int, int]:
+    """Like `keys_by_database`, without database 0."""
+    return {number: keys for number, keys in keys_by_database(info).items() if number}
+
+
 def keys_by_database(info: Mapping[str, str]) -> dict[int, int]:
     """The number of keys in each database that has any."""
     lines = (re.match(r"db(\d{1,10}):keys=(\d{1,20})", f"{name}:{value}") for name, value in info.items())

@@ -7,7 +7,9 @@ from collections.abc import Mapping, Sequence
 
 from shoal.cli.network.client import Client
 from shoal.cli.tasks import for_each
-from shoal.cli.topology.discovery import Cluster, expect_integer, expect_list
+from shoal.cli.topology.databases import keys_by_home_slot
+from shoal.cli.topology.discovery import Cluster, expect_integer, expect_list, expect_text
+from shoal.cli.topology.info_fields import parse_info
 from shoal.cli.topology.views import LiveNode
 from shoal.cluster.slots import SLOT_COUNT, key_slot, slot_ranges
 
@@ -27,6 +29,25 @@ async def count_keys(node: Client, slots: Sequence[int]) -> list[int]:
         replies = await node.call_many(commands)
         counts += [reply if isinstance(reply, int) else 0 for reply in replies]
     return counts
+
+
+async def keys_to_move(cluster: Cluster, node_id: str, slots: Sequence[int]) -> list[int]:
+    """Like `count_keys`, but a home slot also has the keys of its whole database."""
+    counts = await count_keys(cluster.connection(node_id), slots)
+    whole = keys_by_home_slot(cluster.view.find(node_id))
+    return [keys + whole[slot] for slot, keys in zip(slots, counts, strict=True)]
+
+
+async def bytes_to_move(cluster: Cluster, node_id: str, slots: Sequence[int]) -> list[int]:
+    """Like `estimate_bytes`. The whole databases of a node divide what its slots leave of its dataset."""
+    node, link = cluster.view.find(node_id), cluster.connection(node_id)
+    whole = keys_by_home_slot(node)
+    if whole.keys().isdisjoint(slots):
+        return await estimate_bytes(link, slots)
+    sizes = Counter(dict(zip(node.slots, await estimate_bytes(link, node.slots), strict=True)))
+    used = parse_info(expect_text(await link.call("INFO", "memory"))).get("used_memory_dataset", "")
+    rest = max(int(used[:20]) - sizes.total(), 0) if used.isdecimal() else 0
+    return [sizes[slot] + rest * whole[slot] // max(whole.total(), 1) for slot in slots]
 
 
 async def estimate_bytes(node: Client, slots: Sequence[int]) -> list[int]:

@@ -75,14 +75,17 @@ def growth_facts(view: Topology) -> list[str]:
         ]
     else:
         facts = [f"No command has used keys of several slots {since}."]
-    if used := _other_databases(view):
+    if view.whole_databases:
+        facts.append("On a plain port, each database above 0 stays on one shard, and works as before.")
+    elif used := _other_databases(view):
         facts.append(f"No slot can move while there are keys in {used}. Several shards have only database 0.")
     return facts
 
 
 def warn_of_growth(view: Topology, printer: Printer) -> None:
+    working = "cluster clients and plain ports" if view.whole_databases else "cluster clients"
     printer.warning(
-        "This is a single shard. Once a slot moves to a second one, only cluster clients work: "
+        f"This is a single shard. Once a slot moves to a second one, only {working} work: "
         "Sentinel clients find no primary, and the keys of a command must be in one slot."
     )
     for fact in growth_facts(view):
@@ -93,11 +96,11 @@ def check_may_split(view: Topology, printer: Printer) -> bool:
     """Call this before slots move. Returns whether that ends a single shard, after a warning."""
     if view.single_shard is None:
         return False
-    if used := _other_databases(view):
+    if not view.whole_databases and (used := _other_databases(view)):
         raise CliError(f"slots cannot move while there are keys in {used}; move them to database 0 first")
     warn_of_growth(view, printer)
     return True
 
 
 def _other_databases(view: Topology) -> str:
-    return ", ".join(name for node in view.primaries for name in node.other_databases)
+    return ", ".join(f"db{number}" for node in view.primaries for number in node.other_databases)

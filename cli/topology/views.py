@@ -164,7 +164,7 @@ def count_slots(ranges: Iterable[SlotRange]) -> int:
 class LiveNode:
     """A reachable node: its own line, its address, its key count and its whole view.
 
-    `state` has the fields of CLUSTER INFO. `other_databases` names those with keys, such as `db1`.
+    `state` has the fields of CLUSTER INFO. `other_databases` counts the keys of those above 0 that have any.
     """
 
     line: NodeEntry
@@ -172,7 +172,7 @@ class LiveNode:
     keys: int
     view: tuple[NodeEntry, ...]
     state: Mapping[str, str] = field(default_factory=dict, compare=False)
-    other_databases: tuple[str, ...] = ()
+    other_databases: Mapping[int, int] = field(default_factory=dict, compare=False)
 
     @property
     def id(self) -> str:
@@ -202,6 +202,10 @@ class LiveNode:
     @property
     def databases(self) -> int:
         return _parse_number(self.state.get("cluster_databases", "")) or 1
+
+    @property
+    def has_whole_databases(self) -> bool:
+        return self.state.get("cluster_whole_databases") == "1"
 
     def listed_ids(self, name: str) -> frozenset[str]:
         """The node ids in a field of CLUSTER INFO."""
@@ -269,7 +273,13 @@ class Topology:
     @property
     def databases(self) -> int:
         """How many databases clients can use."""
-        return self.single_shard.databases if self.single_shard is not None else 1
+        return self.single_shard.databases if self.single_shard is not None else len(self.whole_databases) + 1
+
+    @property
+    def whole_databases(self) -> range:
+        """The numbers of the databases that live on one shard each."""
+        counts = (node.databases for node in self.nodes if node.has_whole_databases)
+        return range(1, min(max(counts, default=1), SLOT_COUNT))
 
     @property
     def voter_ids(self) -> frozenset[str]:

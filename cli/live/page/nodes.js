@@ -1,8 +1,8 @@
-// The table of nodes, and the details of one.
+// The table of nodes, the databases of each, and the details of one.
 
 import { byId, element, pill, show, term } from "./elements.js";
 import { eventItem } from "./events.js";
-import { dot, nodeOf, overview } from "./model.js";
+import { dot, nodeAt, nodeOf, overview } from "./model.js";
 import { count, microseconds, rate, size } from "./units.js";
 
 const EVENTS_IN_DETAILS = 6;
@@ -67,6 +67,23 @@ function drawTable() {
     ?.querySelector("button").focus({ preventScroll: true });
 }
 
+function drawDatabases() {
+  const chip = ({ number, slot, keys }) => element(
+    "span",
+    { class: keys === 0 ? "muted" : "pill plain", title: `Database ${number} moves with slot ${slot}.` },
+    element("b", {}, `db${number}`),
+    keys === 0 ? "" : ` ${keys === null ? "unknown" : count(keys)}`,
+  );
+  const item = (address) => element(
+    "li",
+    {},
+    element("span", {}, address ? dot(nodeAt(address)) : "", address ?? "No owner"),
+    ...overview.databases.filter((each) => each.node === address).map(chip),
+  );
+  byId("homes").hidden = !overview.databases.length;
+  show("databases", [...new Set(overview.databases.map((each) => each.node))].sort().map(item));
+}
+
 function drawDetails() {
   const node = nodeOf(opened);
   if (!node) return byId("details").close();
@@ -78,6 +95,7 @@ function drawDetails() {
 
 export function drawNodes() {
   drawTable();
+  drawDatabases();
   drawDetails();
 }
 

@@ -1,0 +1,29 @@
+"""Where the whole databases of a cluster live."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+
+from shoal.cli.observe.survey import Survey
+from shoal.cluster.slots import home_slot
+
+
+@dataclass(frozen=True, slots=True)
+class DatabaseRow:
+    number: int
+    slot: int
+    node: str | None
+    """The address of the home slot's owner, if it has one."""
+    keys: int | None
+    """None if the owner does not tell."""
+
+
+def database_rows(survey: Survey) -> list[DatabaseRow]:
+    rows = []
+    for number in survey.topology.whole_databases:
+        slot = home_slot(number)
+        owner = survey.owner_of(slot)
+        reading = owner.reading if owner else None
+        keys = reading.node.other_databases.get(number, 0) if reading and reading.has_info else None
+        rows.append(DatabaseRow(number, slot, str(owner) if owner else None, keys))
+    return rows

@@ -1,0 +1,17 @@
+"""A node's plain port, which is the only way to the keys of a whole database."""
+
+from __future__ import annotations
+
+from shoal.cli.errors import CliError
+from shoal.cli.network.addresses import MAX_PORT, Address
+from shoal.cli.network.client import Client, Credentials
+from shoal.cli.topology.databases import PLAIN_PORT, PLAIN_TLS_PORT
+
+
+async def find_plain_port(node: Client, credentials: Credentials) -> Address:
+    """The one that takes the same kind of connection as `node`. Raises CliError if it is closed."""
+    directive = PLAIN_PORT if credentials.tls is None else PLAIN_TLS_PORT
+    match await node.call("CONFIG", "GET", directive):
+        case [_, bytes() as port] if port.isdigit() and len(port) <= 5 and 0 < int(port) <= MAX_PORT:
+            return Address(node.address.host, int(port))
+    raise CliError(f"{node.address} has no plain port, which a whole database needs; set its {directive}")
