@@ -1,35 +1,53 @@
-# Six identical nodes that form a cluster, and keep it. Applications in containers connect to node:6379.
+# Six identical nodes that form a cluster, and keep it. In containers, any client connects to
+# redis://node:6380/1, and a cluster client to node:6379.
 #
 #     echo "SHOAL_SECRET=$(openssl rand -hex 24)" > deploy/self-managing/.env
 #     docker compose -f deploy/self-managing/compose.yaml up --build --detach --wait
 #
+# With COMPOSE_PROFILES=host in .env, clients on this machine connect to redis://127.0.0.1:6379/1.
 # See deploy/README.md for growing and shrinking.
 name: shoal-self-managing
 
+x-node: &node
+  image: shoal
+  pull_policy: never
+  command: >-
+    --bind '*' --protected-mode no --appendonly yes --repl-diskless-sync-delay 0 --metrics-port 9121
+    --cluster-enabled yes --cluster-node-timeout 5000 --shutdown-on-sigterm failover
+    --cluster-seeds node:6379 --cluster-layout 3 1 --cluster-shared-state yes
+    --cluster-plain-port 6380 --cluster-whole-databases yes --cluster-databases 16
+    --cluster-plain-split-transactions yes --cluster-require-full-coverage no
+    --cluster-secret ${SHOAL_SECRET:?put a random SHOAL_SECRET into .env beside this file}
+  restart: unless-stopped
+  stop_grace_period: 60s
+  read_only: true
+  cap_drop: [ALL]
+  security_opt: ["no-new-privileges:true"]
+  healthcheck:
+    test: [CMD, shoal-health, --ready, "127.0.0.1:9121"]
+    interval: 2s
+    timeout: 3s
+    start_period: 60s
+
 services:
   node:
-    image: shoal
-    pull_policy: never
+    <<: *node
     build: {context: ../.., dockerfile: deploy/Containerfile}
     deploy:
       replicas: ${SHOAL_NODES:-6}
     entrypoint: [shoal-in-free-folder]
-    command: >-
-      --bind '*' --protected-mode no --appendonly yes --repl-diskless-sync-delay 0 --metrics-port 9121
-      --cluster-enabled yes --cluster-node-timeout 5000 --shutdown-on-sigterm failover
-      --cluster-seeds node:6379 --cluster-layout 3 1 --cluster-shared-state yes
-      --cluster-secret ${SHOAL_SECRET:?put a random SHOAL_SECRET into .env beside this file}
     volumes: ["data:/data"]
-    restart: unless-stopped
-    stop_grace_period: 60s
-    read_only: true
-    cap_drop: [ALL]
-    security_opt: ["no-new-privileges:true"]
-    healthcheck:
-      test: [CMD, shoal-health, --ready, "127.0.0.1:9121"]
-      interval: 2s
-      timeout: 3s
-      start_period: 60s
+
+  # The containers of one service cannot share a published port, so one more node has it. As a witness, it
+  # never gets data.
+  entry:
+    <<: *node
+    profiles: [host]
+    entrypoint: [shoal-server, --cluster-witness, "yes"]
+    ports: ["127.0.0.1:${SHOAL_PORT:-6379}:6380"]
+    volumes: ["entry:/data"]
+    depends_on: [node]
 
 volumes:
   data:
+  entry:

@@ -3,6 +3,7 @@ apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization
 resources:
   - ../kubernetes
+  - plain.yaml
 patches:
   - target: {kind: StatefulSet, name: shoal}
     patch: |-
@@ -10,5 +11,14 @@ patches:
       - {op: add, path: /spec/template/spec/containers/0/args/-, value: --cluster-layout 3 1}
       - {op: add, path: /spec/template/spec/containers/0/args/-, value: "--cluster-seeds shoal-nodes:6379"}
       - {op: add, path: /spec/template/spec/containers/0/args/-, value: --cluster-shared-state yes}
+      - {op: add, path: /spec/template/spec/containers/0/args/-, value: --cluster-whole-databases yes}
+      - {op: add, path: /spec/template/spec/containers/0/args/-, value: --cluster-databases 16}
+      - {op: add, path: /spec/template/spec/containers/0/args/-, value: --cluster-plain-split-transactions yes}
+      - {op: add, path: /spec/template/spec/containers/0/args/-, value: --cluster-require-full-coverage no}
+      - {op: add, path: /spec/template/spec/containers/0/args/-, value: --cluster-plain-port 6380}
+      - {op: add, path: /spec/template/spec/containers/0/ports/-, value: {name: plain, containerPort: 6380}}
+  - target: {kind: NetworkPolicy, name: shoal}
+    patch: |-
+      - {op: add, path: /spec/ingress/0/ports/-, value: {port: 6380}}
   - patch: |-
       {$patch: delete, apiVersion: batch/v1, kind: Job, metadata: {name: shoal-create}}

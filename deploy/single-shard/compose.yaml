@@ -3,6 +3,7 @@
 #     docker compose -f deploy/single-shard/compose.yaml up --detach --wait
 #
 # Applications in this network use node-0, node-1 and node-2 as the Sentinels of `mymaster`, on port 26379 or 6379.
+# Clients without Sentinel support connect to port 6380 of any node.
 # There is no password, so no port is published. See docs/single-shard.md.
 # For Celery or Sidekiq, add `--at-least-once-pops yes` to the entrypoint, so that a failover loses no job.
 name: shoal-single-shard
@@ -26,6 +27,7 @@ x-node: &node
     --cluster-single-shard yes --cluster-replicas-vote yes --cluster-databases 16 --cluster-sentinel-port 26379
     --cluster-durable-replicas 1 --appendonly yes --repl-diskless-sync-delay 0 --metrics-port 9121
     --cluster-preferred-endpoint-type hostname --cluster-resolve-hostnames yes --shutdown-on-sigterm failover
+    --cluster-plain-port 6380
   read_only: true
   cap_drop: [ALL]
   security_opt: ["no-new-privileges:true"]

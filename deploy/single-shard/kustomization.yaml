@@ -5,9 +5,6 @@ kind: Kustomization
 resources:
   - ../kubernetes
   - primary.yaml
-configMapGenerator:
-  - name: shoal-primary
-    files: [haproxy.cfg]
 patches:
   - target: {kind: StatefulSet, name: shoal}
     patch: |-
@@ -18,6 +15,8 @@ patches:
       - {op: add, path: /spec/template/spec/containers/0/args/-, value: --cluster-durable-replicas 1}
       - {op: add, path: /spec/template/spec/containers/0/args/-, value: --cluster-sentinel-port 26379}
       - {op: add, path: /spec/template/spec/containers/0/ports/-, value: {name: sentinel, containerPort: 26379}}
+      - {op: add, path: /spec/template/spec/containers/0/args/-, value: --cluster-plain-port 6380}
+      - {op: add, path: /spec/template/spec/containers/0/ports/-, value: {name: plain, containerPort: 6380}}
       - op: add
         path: /spec/template/spec/topologySpreadConstraints/-
         value:
@@ -32,6 +31,7 @@ patches:
   - target: {kind: NetworkPolicy, name: shoal}
     patch: |-
       - {op: add, path: /spec/ingress/0/ports/-, value: {port: 26379}}
+      - {op: add, path: /spec/ingress/0/ports/-, value: {port: 6380}}
   - target: {kind: Job, name: shoal-create}
     patch: |-
       - op: replace

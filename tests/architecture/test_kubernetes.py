@@ -2,10 +2,15 @@
 
 from __future__ import annotations
 
+import shlex
+
 import kubernetes_validate
 import pytest
 import yaml
 
+from shoal.cli.topology.databases import PLAIN_DIRECTIVES
+from shoal.node.server.config.command_line import parse_command_line
+from tests.architecture.test_deployment import config_from
 from tests.processes.pods import MANIFESTS, SELF_MANAGING, container_of, overlay_resources, resources
 
 RESOURCES = resources()
@@ -49,6 +54,32 @@ def test_pods_can_reach_each_other_before_they_are_ready() -> None:
     assert {port["targetPort"]: port["port"] for port in headless["ports"]} == ports
     allowed = {port["port"] for rule in spec("NetworkPolicy")["ingress"] for port in rule["ports"]}
     assert allowed == set(ports.values())
+
+
+def plain_port_behind(objects: dict, service: str) -> int:
+    """The port of the pods to which a service leads clients of port 6379. The policy must admit them."""
+    nodes, own = objects["StatefulSet", "shoal"], objects["Service", service]["spec"]
+    assert own["selector"] == nodes["spec"]["template"]["metadata"]["labels"]
+    (target,) = (port["targetPort"] for port in own["ports"] if port["port"] == 6379)
+    (number,) = (port["containerPort"] for port in container_of(nodes)["ports"] if port["name"] == target)
+    assert {"port": number} in objects["NetworkPolicy", "shoal"]["spec"]["ingress"][0]["ports"]
+    return number
+
+
+def test_the_self_managing_set_ups_lead_to_a_port_like_that_of_up_plain() -> None:
+    objects = overlay_resources(SELF_MANAGING)
+    of_pods = " ".join(word for word in container_of(objects["StatefulSet", "shoal"])["args"] if " " in word)
+    entry = yaml.safe_load((SELF_MANAGING / "compose.yaml").read_text())["services"]["entry"]
+    (published,) = entry["ports"]
+    assert published.startswith("127.0.0.1:"), "there is no password"
+    for text, port in (
+        (of_pods, plain_port_behind(objects, "shoal-plain")),
+        (entry["command"].partition("--cluster-secret")[0], int(published.rpartition(":")[2])),
+    ):
+        assert all(f"--{name} {value}" in text for name, value in PLAIN_DIRECTIVES.items())
+        directives = parse_command_line(shlex.split(text)).directives
+        config = config_from(f"cluster-enabled yes\ncluster-secret {'s' * 32}\n{directives}")
+        assert config.cluster_plain_port == port != config.port
 
 
 def test_the_kustomization_uses_every_file() -> None:

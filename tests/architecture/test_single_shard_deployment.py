@@ -10,6 +10,7 @@ import yaml
 from shoal.cli.topology.single_shard import DIRECTIVES
 from shoal.node.server.config.command_line import parse_command_line
 from tests.architecture.test_deployment import config_from
+from tests.architecture.test_kubernetes import plain_port_behind
 from tests.processes.pods import SINGLE_SHARD, container_of, overlay_resources
 
 
@@ -17,6 +18,7 @@ def assert_is_durable_single_shard(arguments: list[str]) -> None:
     config = config_from("cluster-enabled yes\n" + parse_command_line(arguments).directives)
     assert config.cluster_single_shard and config.cluster_replicas_vote and config.cluster_durable_replicas
     assert config.cluster_sentinel_port == 26379
+    assert config.cluster_plain_port == 6380
     assert config.cluster_databases == int(DIRECTIVES["cluster-databases"])
 
 
@@ -32,17 +34,14 @@ def test_compose_joins_three_nodes_under_the_names_that_they_announce() -> None:
     assert {node["volumes"][0].partition(":")[0] for node in nodes.values()} == set(compose["volumes"])
 
 
-def test_the_overlay_is_valid_and_its_job_and_proxy_name_every_pod() -> None:
+def test_the_overlay_is_valid_and_its_job_names_every_pod() -> None:
     objects = overlay_resources(SINGLE_SHARD)
     for resource in objects.values():
         kubernetes_validate.validate(resource, "1.33", strict=True)
-    nodes, proxy = objects["StatefulSet", "shoal"], objects["Deployment", "shoal-primary"]
+    nodes = objects["StatefulSet", "shoal"]
     assert_is_durable_single_shard([word for word in container_of(nodes)["args"] if " " in word])
     pods = [f"shoal-{number}.shoal-nodes" for number in range(nodes["spec"]["replicas"])]
     assert container_of(objects["Job", "shoal-create"])["args"] == [f"{pod}:6379" for pod in pods]
-    assert all(f'"{pod}.' in (SINGLE_SHARD / "haproxy.cfg").read_text() for pod in pods)
     assert 26379 in [port["port"] for port in objects["Service", "shoal"]["spec"]["ports"]]
     assert {"port": 26379} in objects["NetworkPolicy", "shoal"]["spec"]["ingress"][0]["ports"]
-    labels = proxy["spec"]["template"]["metadata"]["labels"]
-    assert objects["Service", "shoal-primary"]["spec"]["selector"] == labels
-    assert labels != objects["Service", "shoal"]["spec"]["selector"]
+    assert plain_port_behind(objects, "shoal-primary") == 6380
