@@ -30,6 +30,7 @@ def two_shards(*changes: dict[str, str], host: str = "127.0.0.1") -> Comparison:
 
 
 AOF, SMALL, LARGE = {"appendonly": "yes"}, {"maxmemory": "1"}, {"maxmemory": "2"}
+WHOLE = {"cluster-whole-databases": "yes", "cluster-databases": "16"}
 
 
 @pytest.mark.parametrize(
@@ -46,6 +47,10 @@ AOF, SMALL, LARGE = {"appendonly": "yes"}, {"maxmemory": "1"}, {"maxmemory": "2"
         ((SMALL, SMALL, LARGE, LARGE), []),
         ((SMALL, SMALL, {}, {}), ["maxmemory"]),
         ((LARGE, SMALL, LARGE, LARGE), ["maxmemory"]),
+        ((WHOLE, WHOLE, WHOLE, WHOLE), []),
+        ((WHOLE, WHOLE, WHOLE, WHOLE | {"cluster-databases": "4"}), ["cluster-databases"]),
+        ((WHOLE, WHOLE, {}, {}), ["cluster-whole-databases", "cluster-databases"]),
+        (({"cluster-databases": "1"}, {}, {}, {}), []),
     ],
 )
 def test_only_differences_that_put_data_at_risk_are_reported(changes, subjects):

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections import Counter
+from dataclasses import replace
 
 import pytest
 from hypothesis import given
@@ -174,3 +175,15 @@ def test_a_node_that_sees_the_new_owner_as_a_replica_is_uninformed(role: str, un
     view = Topology(Address("h", 1), (sees(first, second, role), sees(second, first, "master")))
     repair = Repair(7, "2 owners", second, claim=True, yielding=(first,))
     assert find_uninformed(view, repair) == uninformed
+
+
+@given(all_facts, st.lists(node, unique=True, max_size=3).map(tuple))
+def test_no_repair_takes_a_closed_home_slot_from_its_database(
+    facts: SlotFacts, holders: tuple[str, ...]
+) -> None:
+    facts = replace(facts, migrating={}, database_holders=holders)
+    repair = plan(facts)
+    assert repair.move_from is None
+    with_data = set(holders) & set(facts.claimants or holders)
+    assert with_data in (set(), {repair.owner, *repair.rivals})
+    assert not facts.claimants or repair.owner in facts.claimants
