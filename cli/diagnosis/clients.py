@@ -30,7 +30,7 @@ _MIN_SHARE = 0.001
 """Each command of `redis-cli -c` can cause a MOVED. On a busy cluster, those are not worth a warning."""
 _HOUSEKEEPING = re.compile(r"info|time|ping|replconf|.*\|.*")
 
-_ONE_SHARD = "run shoal up --single-shard, which keeps failover, or shoal up --standalone."
+_ONE_SHARD = "use a plain port (shoal up --plain), shoal up --single-shard or shoal up --standalone."
 _EXPLANATIONS = {
     "MOVED": (
         "A client without cluster support does not follow MOVED, so only some of its keys work",
