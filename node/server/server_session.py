@@ -100,6 +100,10 @@ class ServerSession(Session):
         return self.server.cluster is not None
 
     @property
+    def has_slots(self) -> bool:
+        return self.server.cluster is None or self.server.cluster.view.myself.owns_slots
+
+    @property
     def has_databases(self) -> bool:
         is_whole = self.is_on_plain_port and self.server.config.cluster_whole_databases
         return self.server.gates.has_databases or self.is_replay or is_whole
@@ -228,6 +232,27 @@ class SentinelSession(ServerSession):
     @property
     def pubsub(self) -> PubSub:
         return self.server.sentinel_pubsub
+
+
+class PlainSession(ServerSession):
+    """A client of `cluster-plain-port`. See `plain/`."""
+
+    __slots__ = ()
+
+    is_on_plain_port = True
+
+    def __init__(self, server: Server, session_id: int, address: str, local_address: str) -> None:
+        super().__init__(server, session_id, address, local_address)
+        server.plain_port.admit(self)
+
+    @property
+    def pubsub(self) -> PubSub:
+        return self.server.plain_port.pubsub
+
+    def _update_flags(self) -> None:
+        super()._update_flags()
+        if self.forwarding is not None:
+            self.forwarding.session_changed()
 
 
 class ScriptSession(ServerSession):
