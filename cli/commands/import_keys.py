@@ -19,6 +19,7 @@ from shoal.cli.search_indexes import IndexCopier
 from shoal.cli.topology.discovery import Cluster, expect_text
 from shoal.cli.topology.health import check
 from shoal.cli.topology.info_fields import keys_by_database, parse_info
+from shoal.cli.topology.plain_ports import refuse_plain_port
 from shoal.cli.topology.reports import report
 from shoal.cli.topology.standalone import StandaloneGroup, open_any
 
@@ -45,6 +46,8 @@ async def run_import(
         printer.step(f"Importing data from {source} to {kind} {seed}")
         info = await _read_info(link)
         _check_both_ends(cluster, info, printer)
+        if "shoal_version" in info:
+            await refuse_plain_port(link)
         all_sizes = {0: 0, **keys_by_database(info)}
         sizes = {index: size for index, size in all_sizes.items() if await cluster.has_database(index)}
         room = Room(cluster, replace=options.replace)

@@ -20,6 +20,7 @@ from shoal.cli.observe.slow_log import SlowLog, parse_spikes
 from shoal.cli.observe.traffic import KeyMeter, SlotMeter
 from shoal.cli.topology.info_fields import keys_by_database, other_databases, parse_info
 from shoal.cli.topology.migrations import Dialect, parse_migration
+from shoal.cli.topology.plain_ports import CLUSTER_MODE, plain_port_error
 from shoal.cli.topology.standalone import StandaloneNode
 from shoal.cli.topology.views import LiveNode, parse_cluster_nodes
 from shoal.cluster.slots import key_slot
@@ -28,6 +29,7 @@ from shoal.cluster.state.history import CAPACITY
 SETTINGS_SECONDS = 10
 _SECTIONS = "clients memory persistence stats replication cpu commandstats errorstats keyspace"
 _DIRECTIVES = (
+    CLUSTER_MODE,
     "cluster-node-timeout",
     "cluster-replica-validity-factor",
     "repl-ping-replica-period",
@@ -75,6 +77,8 @@ class Reader:
         fields = _parse_fields(
             await self._requests.send(("INFO", "server"), ("INFO", "cluster"), *directives)
         )
+        if (fields.get("cluster_enabled"), fields.get(CLUSTER_MODE)) == ("0", "yes"):
+            raise plain_port_error(self._address)
         self._settings |= fields
         if self._started is None and "uptime_in_seconds" in fields:
             self._started = time.time() - as_number(fields["uptime_in_seconds"])

@@ -15,7 +15,7 @@ from shoal.cli.network.client import CONNECT_TIMEOUT, Client, Credentials, conne
 from shoal.cli.network.replies import Reply
 from shoal.cli.tasks import for_each
 from shoal.cli.topology.info_fields import other_databases, parse_info
-from shoal.cli.topology.plain_ports import find_plain_port
+from shoal.cli.topology.plain_ports import find_plain_port, refuse_plain_port
 from shoal.cli.topology.views import (
     LiveNode,
     NodeEntry,
@@ -177,6 +177,7 @@ async def read_node(connection: Client) -> LiveNode:
     nodes, keys, info = await connection.call_many([("CLUSTER", "NODES"), ("DBSIZE",), ("CLUSTER", "INFO")])
     if isinstance(nodes, ReplyError):
         if "cluster support disabled" in str(nodes):
+            await refuse_plain_port(connection)
             raise NotInClusterModeError(
                 f"{connection.address} is not in cluster mode, and this command needs a cluster",
                 ["Without a cluster, use shoal info, call, backup, restore, import, dashboard, top or why."],

@@ -39,21 +39,20 @@ async def keys_to_move(cluster: Cluster, node_id: str, slots: Sequence[int]) -> 
 
 
 async def bytes_to_move(cluster: Cluster, node_id: str, slots: Sequence[int]) -> list[int]:
-    """Like `estimate_bytes`. The whole databases of a node divide what its slots leave of its dataset."""
+    """The memory of each slot, with its whole database. It comes from the node's statistics if they have it.
+
+    Otherwise the slots are sampled, and the whole databases divide the rest of the dataset by their keys.
+    """
     node, link = cluster.view.find(node_id), cluster.connection(node_id)
+    if (reported := await _reported_bytes(link, slots)) is not None:
+        return reported
     whole = keys_by_home_slot(node)
     if whole.keys().isdisjoint(slots):
-        return await estimate_bytes(link, slots)
-    sizes = Counter(dict(zip(node.slots, await estimate_bytes(link, node.slots), strict=True)))
+        return await _sampled_bytes(link, slots)
+    sizes = Counter(dict(zip(node.slots, await _sampled_bytes(link, node.slots), strict=True)))
     used = parse_info(expect_text(await link.call("INFO", "memory"))).get("used_memory_dataset", "")
     rest = max(int(used[:20]) - sizes.total(), 0) if used.isdecimal() else 0
     return [sizes[slot] + rest * whole[slot] // max(whole.total(), 1) for slot in slots]
-
-
-async def estimate_bytes(node: Client, slots: Sequence[int]) -> list[int]:
-    """The memory of each slot, from the node's statistics if they have it."""
-    reported = await _reported_bytes(node, slots)
-    return await _sampled_bytes(node, slots) if reported is None else reported
 
 
 async def _reported_bytes(node: Client, slots: Sequence[int]) -> list[int] | None:

@@ -7,6 +7,8 @@ from shoal.cli.network.addresses import MAX_PORT, Address
 from shoal.cli.network.client import Client, Credentials
 from shoal.cli.topology.databases import PLAIN_PORT, PLAIN_TLS_PORT
 
+CLUSTER_MODE = "cluster-enabled"
+
 
 async def find_plain_port(node: Client, credentials: Credentials) -> Address:
     """The one that takes the same kind of connection as `node`. Raises CliError if it is closed."""
@@ -15,3 +17,19 @@ async def find_plain_port(node: Client, credentials: Credentials) -> Address:
         case [_, bytes() as port] if port.isdigit() and len(port) <= 5 and 0 < int(port) <= MAX_PORT:
             return Address(node.address.host, int(port))
     raise CliError(f"{node.address} has no plain port, which a whole database needs; set its {directive}")
+
+
+async def refuse_plain_port(server: Client) -> None:
+    """Call this for a server that says it is standalone. A plain port says so too, except in its directives.
+
+    Its INFO and its snapshot would show one shard. An import from it could move keys onto themselves.
+    """
+    if await server.call_many([("CONFIG", "GET", CLUSTER_MODE)]) == [[CLUSTER_MODE.encode(), b"yes"]]:
+        raise plain_port_error(server.address)
+
+
+def plain_port_error(address: Address) -> CliError:
+    return CliError(
+        f"{address} is the plain port of a cluster, and this command needs a node's usual port",
+        ["shoal ls lists the ports of a local cluster. To send commands here, use shoal cli."],
+    )
