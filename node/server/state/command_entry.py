@@ -8,6 +8,7 @@ from shoal.cluster.slots import SLOT_COUNT, key_slot
 from shoal.node.commands.call import Call
 from shoal.node.commands.lazy_functions import LazyFunction
 from shoal.node.commands.spec import CommandSpec, Flag, Handler, KeyUse
+from shoal.node.dataset.database import Database
 from shoal.node.resp.replies import CommandError, Reply
 
 NO_SINGLE_KEY = -1
@@ -76,6 +77,7 @@ class CommandEntry:
         "script_at",
         "skip",
         "spec",
+        "uses_database",
         "writes_any_key",
     )
 
@@ -111,6 +113,8 @@ class CommandEntry:
             or (self.is_write and bool(self.script_at or spec.plug_in))
         )
         """Whether it may write keys that it does not name. A plug-in may be older than the flag for that."""
+        self.uses_database = _uses_database(spec)
+        """Whether it is about the selected database or shard channels, so that a home slot routes it."""
         self.may_grow = Flag.DENYOOM in spec.flags or bool(self.script_at) or spec.name == "EXEC"
         """Whether it may add data, so that it must wait for eviction."""
         self.reset_statistics()
@@ -147,6 +151,11 @@ class CommandEntry:
                 return SEVERAL_SLOTS
         return slot
 
+    def slot_in(self, database: Database, argv: Sequence[bytes]) -> int:
+        """`slot`, but the keys of a whole database belong to its home slot."""
+        slot = self.slot(argv)
+        return slot if database.home_slot is None or slot == ANY_SLOT else database.home_slot
+
     def reset_statistics(self) -> None:
         self.histogram_ns = [0] * HISTOGRAM_BUCKETS
         """How many calls took less than 2**n nanoseconds, but not less than 2**(n-1)."""
@@ -177,6 +186,11 @@ def _is_direct(spec: CommandSpec) -> bool:
     if spec.keys:
         return Flag.READONLY in spec.flags or Flag.WRITE in spec.flags
     return Flag.READONLY in spec.flags and "|" not in spec.name
+
+
+def _uses_database(spec: CommandSpec) -> bool:
+    is_for_node = spec.group == "scripting" or spec.name in ("FLUSHALL", "SWAPDB", "LOLWUT")
+    return bool(spec.keys or (spec.flags & (Flag.READONLY | Flag.WRITE) and not is_for_node))
 
 
 def _count_position(spec: CommandSpec) -> int:

@@ -25,7 +25,7 @@ def check_slots_may_move(context: ServerContext) -> None:
     How it arises: a slot has keys in every database, but a migration moves those of database 0.
     Why it matters: the others would stay on a node that no longer serves their slot.
     The rule: no slot moves while another database has a key, and those databases are closed from the first
-    move until one shard has all slots again.
+    move until one shard has all slots again. Whole databases do not count: they move with their home slots.
     """
     if context.config.cluster_single_shard and not context.gates.is_primary:
         raise CommandError("ERR Slots cannot move while this node is a replica")
@@ -37,7 +37,7 @@ def check_slots_may_move(context: ServerContext) -> None:
 
 
 def _other_databases_in_use(context: ServerContext) -> list[int]:
-    return [database.index for database in context.keyspace.databases[1:] if len(database)]
+    return [db.index for db in context.keyspace.databases[1:] if len(db) and db.home_slot is None]
 
 
 class SingleShard:
@@ -81,7 +81,8 @@ class SingleShard:
     def _end_waits_across_slots(self) -> None:
         for session in self._blocked.waiting_for(BlockReason.KEYS):
             wait = cast(WaitingForKeys, session.blocked).wait
-            if spans_slots(wait.keys if wait.destination is None else (*wait.keys, wait.destination)):
+            keys = wait.keys if wait.destination is None else (*wait.keys, wait.destination)
+            if session.home_slot is None and spans_slots(keys):
                 self._blocked.fail_wait(session, CommandError(Refusal.CROSS_SLOT.value))
 
     def _disconnect_from_other_databases(self) -> None:
