@@ -107,7 +107,8 @@ class ClusterNodes(NodeGroup):
 
     def _home_of(self, db: int) -> int:
         state = self._process_of(self.plain_node).info("CLUSTER", "INFO")
-        if not 0 < db < (databases := int(state.get("cluster_databases", 1))):
+        databases = int(state.get("cluster_databases", 1))
+        if not 0 < db < databases:
             raise ValueError(f"only the databases from 1 to {databases - 1} live on one shard, not {db}")
         return home_slot(db)
 

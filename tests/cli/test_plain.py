@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import json
+import shutil
 import socket
 import subprocess
 import sys
@@ -178,6 +180,25 @@ def test_a_backup_returns_each_database_to_its_present_shard(cluster, tmp_path):
     assert contents(cluster) == FILLED
     plain(cluster.plain_node.plain_port, 3).set("db", "changed")
     assert shoal("restore", cluster.port, tmp_path / "backup", "--json").document["conflicts"] == ["db"]
+
+
+def test_of_two_copies_of_a_database_restore_takes_that_of_the_newer_owner(cluster, tmp_path):
+    old, new = tmp_path / "old", tmp_path / "new"
+    succeeds("backup", cluster.port, old)
+    _, former, present = cluster.nodes
+    plain(present.plain_port).mset(dict.fromkeys(KEYS, "newer"))
+    cluster.reshard(to=present, databases=[1])
+    succeeds("backup", cluster.port, new)
+    # As if the former owner had not learned of the move when it was saved.
+    shutil.copy(next(old.glob(f"*{former.id}.rdb")), new)
+    before, after = (
+        {node["name"]: node for node in json.loads((each / "nodes.json").read_text())} for each in (old, new)
+    )
+    (new / "nodes.json").write_text(json.dumps([before[former.id], after[present.id]]))
+    for options in ((), ("--replace",)):
+        plain(present.plain_port).flushall()
+        shoal("restore", cluster.port, new, *options)
+        assert set(plain(present.plain_port).mget(KEYS)) == {"newer"}
 
 
 @pytest.mark.parametrize("policy", ["noeviction", "volatile-lru"])

@@ -85,6 +85,21 @@ def call(node, *command):
         return client.execute_command(*command)
 
 
+def test_each_primary_is_listed_with_its_whole_databases(browser):
+    with (
+        Cluster(plain=True, primaries=2, replicas=0, config=PATIENT) as cluster,
+        dashboard(cluster.url) as url,
+    ):
+        with cluster.plain_client(1) as client:
+            client.mset({"a": 1, "b": 2})
+        browser.get(url)
+        page = Page(browser)
+        page.wait_for("#databases", f"{HOST}:{cluster.primary_of_database(1).port}db1 2db3db5")
+        assert not page.evaluate("document.getElementById('homes').hidden")
+        browser.get("about:blank")  # or its failing requests would show in the log of the next test
+        assert browser.get_log("browser") == []
+
+
 def test_traffic_shows_at_both_widths_and_in_both_schemes(cluster, page, tmp_path):
     key = "<img src=x onerror=alert(1)>" + "long" * 50
     with skewed_load(cluster, key):
