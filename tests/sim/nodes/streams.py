@@ -5,7 +5,8 @@ from __future__ import annotations
 from collections.abc import Callable
 from functools import partial
 from itertools import count
-from socket import AF_INET
+from socket import AF_INET, SO_LINGER, SOL_SOCKET
+from struct import pack
 
 from shoal.node.runtime.network.without_epoll import READABLE, WRITABLE
 from tests.sim.nodes.network import Socket
@@ -55,7 +56,7 @@ class Stream:
         self._reader: Task | None = None
         self._writer: Task | None = None
         self._unread_bytes = self._sent_bytes = 0
-        self._is_connected = False
+        self._is_connected = self._resets_on_close = False
         socket.stream = self
         socket.on_open, socket.on_data, socket.on_close = self._opened, self._received, self._received
 
@@ -74,8 +75,9 @@ class Stream:
     def getsockname(self) -> tuple[str, int]:
         return self._socket.host, self._socket.port
 
-    def setsockopt(self, *option: int) -> None:
-        pass
+    def setsockopt(self, level: int, option: int, value: int | bytes) -> None:
+        if (level, option) == (SOL_SOCKET, SO_LINGER):
+            self._resets_on_close = value == pack("ii", 1, 0)
 
     def send(self, data: bytes | bytearray | memoryview) -> int:
         socket, network, split = self._socket, self._socket.network, 0
@@ -110,6 +112,8 @@ class Stream:
             self._poller.readable.pop(self._fd, None)
             if not data:
                 raise BlockingIOError
+        if not data and sender is not None and sender._resets_on_close:  # however the sender has ended
+            raise ConnectionResetError
         return data
 
     def shutdown(self, how: int) -> None:
