@@ -20,7 +20,7 @@ from shoal.cluster.slots import SLOT_COUNT, key_slot
 from tests.sim.checkers import Violation
 from tests.sim.nodes.client import Client, Command
 from tests.sim.nodes.network import Network
-from tests.sim.nodes.node import Node
+from tests.sim.nodes.node import PORT, Node
 from tests.sim.scheduler import Scheduler
 
 NODE_TIMEOUT_MS = 1000
@@ -99,12 +99,12 @@ class Cluster:
                 raise Violation(f"stuck: waited in vain until {what}")
             self.run(every_ms)
 
-    def connect(self, node: Node) -> Client:
-        return Client(self.network, node.address)
+    def connect(self, node: Node, port: int = PORT) -> Client:
+        return Client(self.network, (node.host, port))
 
-    def ask_all(self, node: Node, commands: Sequence[Command]) -> list[Any]:
+    def ask_all(self, node: Node, commands: Sequence[Command], port: int = PORT) -> list[Any]:
         """Run commands on a new connection and return their replies, including errors."""
-        client, results = self.connect(node), []
+        client, results = self.connect(node, port), []
         client.exchange(commands, results.append)
         self.run_until(lambda: results, f"{node} replies to {commands[:1]}", every_ms=1)
         client.socket.close()

@@ -44,7 +44,7 @@ class Socket:
         self.stream: Any = None
         """The `Stream` around this end, if it belongs to a node."""
         self.received_bytes = 0
-        self._has_vanished = False
+        self.has_vanished = False
         self._in_transit: deque[object] = deque()
         self._arrived = 0
         """How many items in transit wait only for the path to reopen."""
@@ -67,7 +67,7 @@ class Socket:
 
     def vanish(self) -> None:
         """Lose this end and its output. The peer gets a reset only in reply to its next data."""
-        self.is_open, self._has_vanished = False, True
+        self.is_open, self.has_vanished = False, True
         if not self.is_late:
             self._in_transit = deque([None] * len(self._in_transit))
         self.close()
@@ -91,8 +91,8 @@ class Socket:
 
     def _receive(self, item: object) -> None:
         if not self.is_open:
-            if self._has_vanished:
-                self._has_vanished = False
+            if self.has_vanished:
+                self.has_vanished = False
                 self._transmit(_CLOSE)
         elif item is _CLOSE or item is _REFUSE:
             self.is_open, self.is_refused = False, item is _REFUSE
