@@ -60,6 +60,7 @@ def read_settings(options: Namespace) -> Settings:
         primaries=primaries,
         replicas=replicas,
         node_timeout_ms=options.node_timeout,
+        plain=options.plain,
         durable=options.durable,
         linearizable_reads=options.linearizable_reads,
         seconds=options.seconds,

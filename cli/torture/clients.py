@@ -2,7 +2,7 @@
 
 Each client uses one slot, so a shard that hangs does not stop the load on the others. Like a real cluster
 client, it stays with a node until that node redirects it or fails. It bypasses the proxies, so it still
-reaches a primary that is cut off from the cluster.
+reaches a primary that is cut off from the cluster. A plain client stays with any node until that fails.
 """
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ import trio
 from shoal.cli.errors import CliError
 from shoal.cli.network.client import Client, Command, connect
 from shoal.cli.topology.discovery import expect_list
-from shoal.cli.torture.history import History, Operation, Outcome
+from shoal.cli.torture.history import REDIRECTS, History, Operation, Outcome
 from shoal.cli.torture.testbed import NO_LOGIN, Node, Testbed
 from shoal.cli.torture.workload import KeyRequest, Workload
 
@@ -48,7 +48,7 @@ class _SlotClient:
         self._clock = clock
         self._timeout = _TIMEOUTS[number % 2]
         self._random = Random(number)
-        self._owner = testbed.nodes[0]
+        self._owner = testbed.nodes[number % len(testbed.nodes) if testbed.settings.plain else 0]
         self._links: dict[Node, Client] = {}
 
     async def run(self, workload: Workload) -> None:
@@ -78,7 +78,7 @@ class _SlotClient:
                     await link.aclose()
                 return False
             code, port = operation.error.partition(" ")[0], operation.error.rpartition(":")[2]
-            if code not in ("MOVED", "ASK") or not port.isdecimal():
+            if code not in REDIRECTS or not port.isdecimal() or self._testbed.settings.plain:
                 return operation.outcome is Outcome.ACKNOWLEDGED
             node = self._testbed.by_port.get(int(port), node)
             if code == "MOVED":
@@ -92,11 +92,12 @@ class _SlotClient:
             raise CliError(f"{link.address} is not the primary")
 
     async def _send(self, request: KeyRequest, node: Node, *, is_asking: bool) -> Operation:
+        settings = self._testbed.settings
         if node not in self._links:
-            self._links[node] = await connect(node.address, NO_LOGIN, timeout=self._timeout)
-            if self._testbed.settings.is_single_shard:
+            self._links[node] = await connect(node.entrance, NO_LOGIN, timeout=self._timeout)
+            if settings.is_single_shard and not settings.plain:
                 await self._require_primary(self._links[node])
-        link, settings = self._links[node], self._testbed.settings
+        link = self._links[node]
         prefix: list[Command] = [("ASKING",)] if is_asking else []
         operation = self._history.invoke(request, self._number, node.name, self._clock())
         replies = await link.call_many([*prefix, *operation.commands()], timeout=self._timeout)

@@ -12,6 +12,7 @@ from shoal.cli.network.replies import Reply
 from shoal.cli.torture.workload import KeyRequest
 
 NEVER = sys.maxsize
+REDIRECTS = ("MOVED", "ASK")
 _REFUSALS = frozenset(
     "ASK BUSY CLUSTERDOWN EXECABORT LOADING MASTERDOWN MISCONF MOVED NOREPLICAS OOM READONLY TRYAGAIN".split()  # noqa: SIM905
 )

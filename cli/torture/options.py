@@ -13,6 +13,7 @@ _EXAMPLES = """examples:
   shoal torture
   shoal torture --durable --rounds 10
   shoal torture --single-shard --durable
+  shoal torture --plain --durable
   shoal torture --maxmemory 32
   shoal torture --server redis-server --faults cut --wait
   shoal torture --seed 7 -- --appendonly no        extra directives for every node"""
@@ -62,6 +63,7 @@ def add_torture_command(
         action="store_true",
         help="test one shard whose nodes all vote; with one replica, a witness is the third node",
     )
+    add("--plain", action="store_true", help="let the clients use the plain port of any node")
     add("--durable", action="store_true", help="turn on Shoal's durable mode, and allow no lost write")
     add(
         "--linearizable-reads",

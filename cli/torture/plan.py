@@ -22,6 +22,7 @@ class Settings:
     primaries: int
     replicas: int
     node_timeout_ms: int
+    plain: bool
     durable: bool
     linearizable_reads: bool
     seconds: int

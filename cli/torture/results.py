@@ -10,7 +10,7 @@ from itertools import pairwise
 
 from shoal.cli.torture.checkers import Anomaly, Finding
 from shoal.cli.torture.filler import MAX_EVICTED_SHARE
-from shoal.cli.torture.history import History, Outcome
+from shoal.cli.torture.history import REDIRECTS, History, Outcome
 from shoal.cli.torture.options import FaultKind
 from shoal.cli.torture.plan import Settings
 from shoal.cluster.slots import key_slot
@@ -85,6 +85,9 @@ class Round:
             reasons.append(f"{unread:,} keys could not be read, so they were not checked")
         if not self.counts["acknowledged_writes"]:
             reasons.append("no write was acknowledged")
+        codes = (each.error.partition(" ")[0] for each in self.history.operations)
+        if self.settings.plain and (redirects := sum(code in REDIRECTS for code in codes)):
+            reasons.append(f"plain clients got {redirects:,} redirects")
         if violations := Counter(each.anomaly for each in self.findings if self.is_violation(each)):
             listed = ", ".join(f"{count:,} {anomaly}" for anomaly, count in violations.items())
             reasons.append(f"the history breaks a guarantee ({listed})")

@@ -30,9 +30,9 @@ _START_TIMEOUT = 60.0
 
 
 class Node:
-    """Clients connect to `address`. The other nodes connect to the proxy at `announced`."""
+    """The tool connects to `address`, the workload to `entrance`, and other nodes to `announced`."""
 
-    def __init__(self, number: int, directory: Path, cleanup: ExitStack) -> None:
+    def __init__(self, number: int, directory: Path, cleanup: ExitStack, *, is_plain: bool) -> None:
         self.name = f"node{number}"
         self.home = directory / self.name
         self.source_ip = f"127.0.0.{number + 1}"
@@ -55,6 +55,10 @@ class Node:
             "--logfile": str(self.home / LOG_FILE),
             "--daemonize": "no",
         }
+        self.entrance = self.address
+        if is_plain:
+            self.entrance = Address(LOCAL_HOST, reserve_port(cleanup))
+            self.fixed_directives["--cluster-plain-port"] = str(self.entrance.port)
 
     def send_signal(self, number: int) -> None:
         """Signal the node's own process group, which includes a child that is saving a snapshot."""
@@ -135,7 +139,7 @@ async def open_testbed(settings: Settings, directory: Path) -> AsyncIterator[Tes
     """Reserve the nodes' ports and write their files. The end of the block kills their processes."""
     with ExitStack() as cleanup:
         count = settings.data_nodes + settings.witnesses
-        nodes = [Node(number, directory, cleanup) for number in range(1, count + 1)]
+        nodes = [Node(number, directory, cleanup, is_plain=settings.plain) for number in range(1, count + 1)]
         for witness in nodes[settings.data_nodes :]:
             witness.fixed_directives["--cluster-witness"] = "yes"
         for node in nodes:
@@ -164,6 +168,8 @@ def _prepare(node: Node, settings: Settings) -> None:
     directives["appendonly"] = "yes"
     if settings.is_single_shard:
         directives |= {"cluster-single-shard": "yes", "cluster-replicas-vote": "yes"}
+    if settings.plain:
+        directives["cluster-require-full-coverage"] = "no"
     if settings.durable:
         directives["cluster-durable-replicas"] = "1"
     if settings.linearizable_reads:

@@ -137,3 +137,12 @@ def test_a_single_shard_passes(tmp_path):
     report = json.loads(output)
     assert (status, report["errors"]) == (0, []), output
     assert report["counts"]["acknowledged_writes"] > 0
+
+
+def test_the_plain_port_passes(tmp_path):
+    """The clients follow no redirects, so each slot is served only if its commands are forwarded."""
+    options = "--plain --durable --seconds 2 --faults kill,reshard --json"
+    status, output = torture(tmp_path, f"{SHORT} {options}")
+    report = json.loads(output)
+    assert (status, report["errors"]) == (0, []), output
+    assert report["counts"]["acknowledged_writes"] > 0
