@@ -66,7 +66,7 @@ def execute(client: PlainClient, entry: CommandEntry, argv: Arguments) -> None:
         ]
         if client.watch is None:
             client.start(errand)
-        elif has_changed or client.watch[1].is_closed:
+        elif has_changed or not _still_watches(client, *client.watch):
             client.answer(null)
         else:
             errand.fallback = null
@@ -74,6 +74,11 @@ def execute(client: PlainClient, entry: CommandEntry, argv: Arguments) -> None:
             client.pause()  # the next command takes another link
     finally:
         unwatch(client)
+
+
+def _still_watches(client: PlainClient, slot: int, link: Link) -> bool:
+    """A primary that has been replaced may not know it, while the client has read from its successor."""
+    return not link.is_closed and client.forwarding.routes.owners[slot] is link.node
 
 
 def _errand_for(
