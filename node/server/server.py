@@ -23,6 +23,7 @@ from shoal.node.server.apply_config import (
     register_monitoring_hooks,
 )
 from shoal.node.server.client_input import ClientInput
+from shoal.node.server.clients import handing_back
 from shoal.node.server.clients.access import AccessControl
 from shoal.node.server.clients.client_eviction import ClientEviction
 from shoal.node.server.clients.client_limits import ClientLimits
@@ -235,6 +236,7 @@ class Server:
         self.replication.markers.load(auxiliary)
         self.pop_log.load(auxiliary)
         self.replication.provenance.load(auxiliary)
+        handing_back.end_links(self.context)
         if self.cluster is not None and self.slot_migrations is not None:
             self.cluster.dataset_copied(is_related=initial_replid == history.initial_replid)
             self.cluster.open_slots_copied(auxiliary.get(open_slot_encoding.FIELD, b""))

@@ -37,6 +37,16 @@ def refuse(context: ServerContext, session: Session, error: CommandError) -> Rep
     return Encodable.of_parts([b"%b%b %b\r\n" % (HANDED_BACK, _node_to_try(context, error.text), error.text)])
 
 
+def end_links(context: ServerContext) -> None:
+    """Call this after a full sync, which may have dropped their writes and skipped their key events.
+
+    An entry need not have noticed that this node was a replica. It learns it from the next greeting.
+    """
+    context.datasets_received += 1
+    for session in [session for session in context.sessions.values() if session.is_link]:
+        context.drop(session)
+
+
 def _node_to_try(context: ServerContext, text: bytes) -> bytes:
     """The address in a redirect is for clients. The entry may know the node under another."""
     kind, slot, *_ = text.split()

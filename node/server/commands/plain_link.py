@@ -43,7 +43,7 @@ _OF_THE_ENTRY = (b"+asking", b"+multi", b"+unwatch", b"+script|load")
 def plain_link(
     session: ServerSession, node_id: bytes, database: bytes, resp: bytes, access: bytes, *user: bytes
 ) -> Reply:
-    """Replies with the run id, which shows the entry whether this node has restarted since a write."""
+    """Replies with a name for the dataset. It changes when a restart or a full sync may have lost writes."""
     server, number = session.server, parse_int32(database)
     if node_id != cluster_of(session).view.myself.id.encode():
         raise CommandError("TRYAGAIN Another node has taken over this address")
@@ -58,7 +58,7 @@ def plain_link(
     session.db, session.resp = session.keyspace.databases[number], int(resp)
     session.is_link, session.no_touch = True, access.upper() == b"NO-TOUCH"
     session.no_evict = True  # its clients have their limits on the entry
-    return server.run_id.encode()
+    return f"{server.run_id}-{server.context.datasets_received}".encode()
 
 
 @command(

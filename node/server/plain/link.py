@@ -43,7 +43,8 @@ class Reign:
     """The time in which one process is a primary. A write of an earlier reign may have been lost."""
 
     node: Node
-    run_id: bytes
+    dataset: bytes
+    """The reply to a greeting."""
     is_over: bool = False
 
 

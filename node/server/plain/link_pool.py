@@ -53,12 +53,12 @@ class LinkPool:
         del self.links[link], links.by_node[link.node]
         links.on_close(link)
 
-    def _reign_of(self, node: Node, run_id: bytes) -> Reign:
+    def _reign_of(self, node: Node, dataset: bytes) -> Reign:
         reign = self._reigns.get(node)
-        if reign is None or reign.run_id != run_id:
+        if reign is None or reign.dataset != dataset:
             if reign is not None:
                 reign.is_over = True
-            reign = self._reigns[node] = Reign(node, run_id)
+            reign = self._reigns[node] = Reign(node, dataset)
         return reign
 
     def follow_cluster(self) -> None:
@@ -74,7 +74,7 @@ class LinkPool:
             if link.node.is_failing or link.node in gone:
                 link.close("it has failed" if link.node.is_failing else "it has left the cluster")
             elif isinstance(link.reign, Reign) and link.reign.is_over and link.node.is_primary:
-                link.reign = self._reign_of(link.node, link.reign.run_id)
+                link.reign = self._reign_of(link.node, link.reign.dataset)
 
     def sweep(self) -> None:
         now_ms = self._context.keyspace.steady_ms

@@ -55,6 +55,8 @@ class ServerContext:
         databases = config.cluster_databases if config.cluster_enabled else config.databases
         self.keyspace = Keyspace(databases, are_whole=config.cluster_whole_databases)
         self.keyspace.now_ms = self.keyspace.steady_ms = now_ms
+        self.datasets_received = 0
+        """How often a full sync has replaced the dataset."""
         self.pops = RememberedPops()
         self.encoding_limits = EncodingLimits()
         self.gates = Gates(gates, config, self.keyspace)
