@@ -54,7 +54,8 @@ class Forwarding:
 
     def retry_due(self) -> None:
         now_ms = self.context.keyspace.steady_ms
-        for retry in [retry for retry, due_ms in self._retries.items() if due_ms <= now_ms]:
+        due = [retry for retry, due_ms in self._retries.items() if due_ms <= now_ms]
+        for retry in sorted(due, key=self._retries.__getitem__):
             del self._retries[retry]
             retry()
         self.retry_ms = min(self._retries.values(), default=NEVER)
