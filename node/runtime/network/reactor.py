@@ -373,9 +373,10 @@ class Reactor:
         session = connection.session
         may_acknowledge = session.unreceived_pops is not None and not (connection.at_eof or session.closing)
         if may_acknowledge and not self._system.has_undelivered_output(connection.socket):
-            self.server.pop_log.client_closed(session)
-        if session.forwarding is not None and not (connection.at_eof or session.closing or session.out_bytes):
-            session.forwarding.has_received_all = not self._system.has_undelivered_output(connection.socket)
+            if session.forwarding is None:
+                self.server.pop_log.client_closed(session)
+            elif not (session.out_bytes or session.has_input or session.forwarding.is_waiting):
+                session.forwarding.has_received_all = True
         is_waiting = session.blocked is not None and not _outlasts_input(session)
         if connection.at_eof or is_waiting or session.link is not None or _is_done(session):
             self._close(connection)

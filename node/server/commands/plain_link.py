@@ -5,11 +5,12 @@ from __future__ import annotations
 from typing import cast
 
 from shoal.cluster.slots import SLOT_COUNT, key_slot
+from shoal.node.commands.counts import require_count
 from shoal.node.commands.generic.scan import scan
 from shoal.node.commands.options import parse_cursor, parse_int32
 from shoal.node.commands.registry import command
 from shoal.node.commands.spec import Arg, Flag, one_of, token
-from shoal.node.resp.replies import CommandError, Reply
+from shoal.node.resp.replies import OK, CommandError, Reply
 from shoal.node.server.acl.selectors import RuleError
 from shoal.node.server.acl.users import User
 from shoal.node.server.clients.handing_back import refuse
@@ -87,6 +88,24 @@ def plain_scan(session: ServerSession, cursor: bytes, *args: bytes) -> Reply:
     if end < SLOT_COUNT and not (following and following % SLOT_COUNT < end):
         following, keys = end, [key for key in keys if key_slot(key) < end]
     return [b"%d" % server.scan_tickets.issue(following), [*keys]]
+
+
+@command(
+    "PLAIN-RECEIVED",
+    arity=2,
+    flags=Flag.NOSCRIPT | Flag.NO_MULTI | Flag.STALE | Flag.SKIP_SLOWLOG | Flag.ALLOW_BUSY,
+    group="cluster",
+    since="7.0.0",
+    complexity="O(N) for N pops.",
+    summary="Acknowledges the pops of a link, except for a number of the latest.",
+    arguments=(Arg("open", "integer"),),
+    internal=True,
+    permission_of="multi",
+)
+def plain_received(session: ServerSession, still_open: bytes) -> Reply:
+    """Every link has the permission of MULTI. It affects only this connection."""
+    session.server.pop_log.link_has_received(session, all_but=require_count(still_open))
+    return OK
 
 
 def _user_with(session: ServerSession, name: bytes, *rules: bytes) -> User:

@@ -32,6 +32,7 @@ from shoal.node.server.plain.errand import ClientPipeline, Errand, LinkPipeline,
 from shoal.node.server.plain.forwarding import Forwarding
 from shoal.node.server.plain.link import Identity, Link, Refusal, Reign
 from shoal.node.server.plain.link_pool import LinkSet
+from shoal.node.server.plain.receipts import Receipts
 from shoal.node.server.state.client_state import Blocked, BlockReason, ReplyMode
 from shoal.node.server.state.session import Session
 
@@ -51,8 +52,9 @@ class PlainClient(ClientPipeline):
         self.watch: tuple[int, Link] | None = None
         """The slot of its watched keys, and the link on which it watches them."""
         self.on_end: Callable[[], None] = lambda: None
+        self.receipts = Receipts(session)
         self.has_received_all = False
-        """Whether it has closed its connection in order."""
+        """Whether it has closed its connection in order, which acknowledges its pops."""
         self.waited_for: list[Reign] = []
         """The reigns that its last WAIT was about."""
         self._may_have_changed = True
@@ -85,7 +87,7 @@ class PlainClient(ClientPipeline):
 
     def adopt(self, identity: Identity) -> None:
         """There must be no request, or the commands on the new links could overtake it."""
-        self._close_own_links(in_order=True)
+        self._close_own_links(in_order=self.session.unreceived_pops is None)
         self.own, self.usual = LinkSet(identity), self.forwarding.pool.shared(identity)
         session = self.session
         self.own.on_push = lambda link, data: session.send_bytes(data)
@@ -113,6 +115,9 @@ class PlainClient(ClientPipeline):
         self._enqueue(errand)
         for request, link in zip(errand.requests, links, strict=True):
             self._send(request, link)
+
+    def pops_received(self, count: int) -> None:
+        self.receipts.received(count)
 
     def answer(self, reply: bytes, *, is_pushed: bool = False) -> None:
         """Reply to the running command from here, after the earlier ones."""
@@ -272,12 +277,12 @@ class PlainClient(ClientPipeline):
 
     def end(self) -> None:
         """The connection has been closed."""
-        in_order = self.has_received_all and not self.requests
+        in_order = (self.has_received_all or self.session.unreceived_pops is None) and not self.requests
         self._drop_requests()
         self._close_own_links(in_order=in_order)
         self.on_end()
         self.on_end = lambda: None
-        self.session.forwarding = self.session.divert = None
+        self.session.forwarding = self.session.divert = self.session.unreceived_pops = None
 
     def _drop_requests(self) -> None:
         for request in self.requests:

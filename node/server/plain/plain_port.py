@@ -27,6 +27,7 @@ from shoal.node.server.plain.client import PlainClient
 from shoal.node.server.plain.destinations import FOR_ALL_SHARDS, FOR_THE_DATABASE, FUNCTION_WRITES
 from shoal.node.server.plain.errand import Errand, Merge, Request
 from shoal.node.server.plain.forwarding import Forwarding
+from shoal.node.server.plain.link import Link
 from shoal.node.server.plain.splitting import Parts, parts_of
 from shoal.node.server.plain.subscriber import Subscriber
 from shoal.node.server.runner import CommandRunner
@@ -38,6 +39,7 @@ from shoal.node.server.writes.pop_log import POPS
 
 _Way = Callable[[PlainClient, CommandEntry, Arguments], None]
 _KINDS = {kind.value.upper().decode(): kind for kind in Kind}
+_NO_ELEMENT = (b"$-1\r\n", b"*-1\r\n", b"_\r\n", b"*0\r\n")
 
 
 class PlainPort:
@@ -205,8 +207,9 @@ class PlainPort:
         ]
         errand = Errand(requests, parts.merge, scripts=self.forwarding.scripts.note(entry.spec.name, argv))
         errand.timeout = waiting.timeout_for(client.session, entry, argv)
-        if self._is_remembered_pop(entry):  # the next command on the same link acknowledges it
-            client.usual = client.own
+        if self._is_remembered_pop(entry):  # the end of its link must return the element
+            errand.links, errand.merge = client.own, partial(_end_pop, client, requests[0])
+            client.receipts.pop_begins()
         may_block = errand.timeout is not None or (entry.spec.plug_in and entry.flag_bits & Flag.BLOCKING)
         if may_block or destinations.needs_own_link(entry):
             errand.links = client.own
@@ -244,6 +247,12 @@ class PlainPort:
 def _may_write(entry: CommandEntry) -> bool:
     """Whether it must not run twice."""
     return entry.is_write or (bool(entry.flag_bits & Flag.ADMIN) and entry.spec.name != "CONFIG|GET")
+
+
+def _end_pop(client: PlainClient, request: Request, replies: list[bytes]) -> bytes:
+    has_element = not (merges.is_error(replies[0]) or replies[0] in _NO_ELEMENT)
+    client.receipts.pop_ends(cast(Link, request.link) if has_element else None)
+    return replies[0]
 
 
 def _send_to_each(

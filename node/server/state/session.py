@@ -289,6 +289,12 @@ class Session(Call, ClientConditions):
         """In a whole database: the slot that routes this session's commands, whatever keys they name."""
         return self.db.home_slot
 
+    def await_receipt(self, number: int) -> None:
+        """Call this before the reply to a remembered pop is sent."""
+        if self.unreceived_pops is None:
+            self.unreceived_pops = UnreceivedPops([], deque())
+        self.unreceived_pops.latest.append(number)
+
     def permitted_as(self, spec: CommandSpec) -> CommandSpec:
         """Return the command whose ACL rules decide about this one."""
         return spec

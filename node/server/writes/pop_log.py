@@ -15,7 +15,6 @@ Other servers ignore both. A node without the directive writes no record, but ho
 
 from __future__ import annotations
 
-from collections import deque
 from collections.abc import Mapping, Sequence
 from typing import Final
 
@@ -23,7 +22,6 @@ from shoal.cluster.effects import Level
 from shoal.node.dataset.observers import KeyObserver, ObservedDatabase
 from shoal.node.resp.writer import encode_command
 from shoal.node.server.persistence.aof_state import AofState
-from shoal.node.server.state.client_state import UnreceivedPops
 from shoal.node.server.state.command_table import CommandTable
 from shoal.node.server.state.context import ServerContext
 from shoal.node.server.state.remembered_pops import FIELD, Pop, parse_pop
@@ -71,11 +69,23 @@ class PopLog(KeyObserver):
         self._pops.add(pop)
         if self._propagation.is_wanted:
             self._write(RECORD + pop.text)
-        if session.unreceived_pops is None:
-            session.unreceived_pops = UnreceivedPops([], deque())
-        session.unreceived_pops.latest.append(pop.number)
+        session.await_receipt(pop.number)
 
     def input_arrived(self, session: Session) -> None:
+        """A link's input is that of its entry, which sends receipts instead (`plain/receipts.py`)."""
+        if not session.is_link:
+            self._acknowledge_sent(session)
+
+    def link_has_received(self, session: Session, *, all_but: int) -> None:
+        """The client behind a link has its pops, except for that many of the latest."""
+        if (pops := session.unreceived_pops) is not None:
+            count = max(len(pops.latest) - all_but, 0)
+            numbers, pops.latest = pops.latest[:count], pops.latest[count:]
+            self.settle(numbers)
+            if not (pops.latest or pops.earlier):
+                session.unreceived_pops = None
+
+    def _acknowledge_sent(self, session: Session) -> None:
         """Input says nothing about a reply that is still here: the client may be pipelining."""
         pops = session.unreceived_pops
         assert pops is not None
@@ -83,7 +93,11 @@ class PopLog(KeyObserver):
             pops.earlier.append((pops.queued_bytes, pops.latest))
             pops.latest = []
         while pops.earlier and pops.earlier[0][0] <= pops.queued_bytes - session.out_bytes:
-            self.settle(pops.earlier.popleft()[1])
+            numbers = pops.earlier.popleft()[1]
+            if session.forwarding is None:
+                self.settle(numbers)
+            else:
+                session.forwarding.pops_received(len(numbers))
         if not pops.earlier:
             session.unreceived_pops = None
 
@@ -96,7 +110,7 @@ class PopLog(KeyObserver):
         gates = self._context.gates
         has_outage = not gates.cluster_ok or gates.durability_problem or gates.cannot_confirm
         if not (has_outage or gates.pause.until_ms or gates.refuses_writes):
-            self.input_arrived(session)
+            self._acknowledge_sent(session)
 
     def abandon(self, session: Session) -> None:
         """The connection has ended, or this node is no longer its primary."""
@@ -111,7 +125,7 @@ class PopLog(KeyObserver):
         self.abandoned.clear()
         self.abandoned.update(dict.fromkeys(self._pops.by_number))
         for session in self._context.sessions.values():
-            if session.unreceived_pops is not None:
+            if session.unreceived_pops is not None and session.forwarding is None:
                 session.unreceived_pops = None
 
     def settle(self, numbers: Sequence[int]) -> None:

@@ -24,6 +24,7 @@ SLOTS = (0, 6000, 12000)
 PROMPT_MS = NODE_TIMEOUT_MS // 2
 """A reply that takes longer has waited for a fault."""
 _TEMPORARY = ("CLUSTERDOWN", "TRYAGAIN", "LOADING", "NOREPLICAS")
+_DISCARDED = "EXECABORT Transaction discarded because of: "
 
 Steps = Generator[int | Sequence[Command], Any, None]
 """Yields commands and gets their replies, or yields a delay in milliseconds. Each burst ends a delay."""
@@ -201,7 +202,7 @@ class Actor:
             raise Violation(f"mismatch: {self} got {replies} for {commands}")
         for error in filter(is_error, replies):
             stage.counts["errors"] += 1
-            if error.code not in _TEMPORARY:
+            if not str(error).removeprefix(_DISCARDED).startswith(_TEMPORARY):
                 raise Violation(f"{self} got {error} among {replies} for {commands}")
             self.notice(f"got {error}")
         if len(replies) < len(commands):

@@ -1,0 +1,54 @@
+"""`at-least-once-pops` for a plain client: tells the primaries which of its pops it has received.
+
+How it arises: a primary takes a client's next input as the receipt of a pop (`writes/pop_log.py`).
+Why it matters: input on a link proves nothing. The entry may have held that command back, while the reply has
+yet to reach the client. And the client's next command may go to another shard.
+The rule: the entry applies that rule to its client, and then sends `PLAIN-RECEIVED` on the links concerned.
+It names how many later pops are still open, so that a receipt can be skipped without harm.
+"""
+
+from __future__ import annotations
+
+from collections import Counter, deque
+
+from shoal.node.server.plain.link import Link
+from shoal.node.server.state.session import Session
+
+
+class Receipts:
+    def __init__(self, session: Session) -> None:
+        self._session = session
+        self._open: deque[Link] = deque()
+        """For each pop without a receipt, the link on which it has run."""
+        self._open_on: Counter[Link] = Counter()
+        self._due: dict[Link, None] = {}
+        self._is_popping = False
+
+    def pop_begins(self) -> None:
+        """Until it ends, nobody knows whether it is an open one."""
+        self._is_popping = True
+
+    def pop_ends(self, link: Link | None) -> None:
+        """Call this before the reply is sent. `link` is None if it has no element."""
+        self._is_popping = False
+        if link is not None:
+            self._open.append(link)
+            self._open_on[link] += 1
+            self._session.await_receipt(len(self._open))
+        self._send()
+
+    def received(self, count: int) -> None:
+        """The client has the replies of this many more pops."""
+        for _ in range(count):
+            link = self._open.popleft()
+            self._open_on[link] -= 1
+            self._due[link] = None
+        if not self._is_popping:
+            self._send()
+
+    def _send(self) -> None:
+        for link in self._due:
+            link.send_aside(b"PLAIN-RECEIVED", b"%d" % self._open_on[link])
+            if not self._open_on[link]:
+                del self._open_on[link]
+        self._due.clear()

@@ -1,0 +1,75 @@
+"""Each function breaks one rule of the plain port. The trial must notice, or it proves nothing."""
+
+from __future__ import annotations
+
+from pytest import MonkeyPatch
+
+from shoal.node.resp.writer import encode_command
+from shoal.node.runtime.network import plain_links
+from shoal.node.server.clients.handing_back import FENCE
+from shoal.node.server.dispatch import Dispatcher
+from shoal.node.server.plain import transactions, waiting
+from shoal.node.server.plain.link import Link
+from shoal.node.server.plain.subscriber import Subscriber
+from shoal.node.server.writes.pop_log import PopLog
+
+
+def resend_after_a_broken_link(patch: MonkeyPatch) -> None:
+    def close(link, reason, *, in_order=False):
+        link._end(link._unreachable(reason), in_order=in_order)
+
+    patch.setattr(Link, "close", close)
+
+
+def leave_out_the_fence(patch: MonkeyPatch) -> None:
+    """Only the refused request comes back, and the primary runs those behind it.
+
+    So that replies still fit, each request ends with a fence of its own, which a primary otherwise ignores.
+    """
+    execute, write, fence = Dispatcher.execute_here, Link.write, Link._fence
+
+    def take_back_one(link, replies):
+        first, *behind = link.requests
+        link.requests.clear()
+        link.requests.append(first)
+        fence(link, replies)
+        link.requests.extend(behind)
+
+    patch.setattr(Link, "_fence", take_back_one)
+    patch.setattr(Link, "write", lambda link, data: write(link, data + encode_command([FENCE])))
+    patch.setattr(Dispatcher, "execute_here", lambda *args: args[-1] == [FENCE] or execute(*args))
+
+
+def wait_across_a_failover(patch: MonkeyPatch) -> None:
+    """WAIT asks whichever node is the primary now."""
+    wait = waiting.wait_for_copies
+
+    def ask_the_owners(client, entry, argv):
+        client.written, client.waited_for = set(), []
+        wait(client, entry, argv)
+
+    patch.setattr(waiting, "wait_for_copies", ask_the_owners)
+
+
+def watch_on_any_link(patch: MonkeyPatch) -> None:
+    """EXEC goes to the owner as if nothing were watched, once the watch's link is of no use."""
+    execute = transactions.execute
+
+    def forget_watch(client, entry, argv):
+        if client.watch is not None and not transactions._still_watches(client, *client.watch):
+            client.watch = None
+        execute(client, entry, argv)
+
+    patch.setattr(transactions, "execute", forget_watch)
+
+
+def keep_subscribers(patch: MonkeyPatch) -> None:
+    patch.setattr(Subscriber, "_check_routes", lambda subscriber: None)
+
+
+def close_links_in_order(patch: MonkeyPatch) -> None:
+    patch.setattr(plain_links, "_reset_on_close", lambda sock, is_wanted: None)
+
+
+def take_input_on_a_link_as_a_receipt(patch: MonkeyPatch) -> None:
+    patch.setattr(PopLog, "input_arrived", PopLog._acknowledge_sent)

@@ -1,0 +1,89 @@
+"""Faults that need too rare a coincidence for the trial."""
+
+from __future__ import annotations
+
+import pytest
+
+from shoal.cluster.slots import key_slot
+from tests.sim.nodes.node import BUS_PORT, PLAIN_PORT, PORT, Node
+from tests.sim.plain.plain_cluster import A, B, C, PlainCluster
+
+
+def others(cluster: PlainCluster, *nodes: Node) -> list[str]:
+    return [each.host for each in cluster.nodes if each not in nodes]
+
+
+def remembered_pops(cluster: PlainCluster) -> int:
+    cluster.run(50)
+    return sum(len(shard[0].server.context.pops.by_number) for shard in cluster.shards)
+
+
+def test_a_pipelined_command_does_not_acknowledge_the_pop_before_it():
+    cluster = PlainCluster(at_least_once_pops=True)
+    worker, other = cluster.plain(), cluster.plain(node=cluster.owner(A))
+    assert other("RPUSH", A, 1, 2, 3) == 3
+    cluster.network.cut([cluster.entry.host], ["127.0.0.1"], PLAIN_PORT, one_way=True)
+    worker._client.send(("LPOP", A), ("LPOP", A), ("LLEN", A))
+    cluster.run(100)
+    assert other("LRANGE", A, 0, -1) == ["3"]
+    cluster.entry.kill()
+    cluster.run(100)
+    assert other("LRANGE", A, 0, -1) == ["1", "2", "3"]
+
+
+@pytest.mark.parametrize("command", [("PING",), ("GET", B), ("LLEN", A)])
+def test_any_command_acknowledges_the_pops_on_all_shards(command):
+    cluster = PlainCluster(at_least_once_pops=True)
+    worker = cluster.plain()
+    assert worker.pipeline(f"RPUSH {A} 1", f"RPUSH {C} 2", f"LPOP {A}", f"LPOP {C}") == [1, 1, "1", "2"]
+    assert remembered_pops(cluster) == 2
+    worker(*command)
+    assert remembered_pops(cluster) == 0
+
+
+def test_a_worker_that_is_busy_with_its_job_is_not_idle():
+    cluster = PlainCluster(at_least_once_pops=True, timeout=1)
+    worker = cluster.plain()
+    assert worker.pipeline(f"RPUSH {A} 1", f"LPOP {A}") == [1, "1"]
+    cluster.run(3000)
+    assert worker("LLEN", A) == 0
+
+
+def test_wait_counts_no_copy_of_a_write_that_was_lost_while_the_entry_heard_nothing():
+    cluster = PlainCluster()
+    client, (primary, replica) = cluster.plain(), cluster.shards[2]
+    cluster.network.cut([cluster.entry.host], others(cluster, cluster.entry), BUS_PORT)
+    lag = cluster.network.cut([primary.host], [replica.host], PORT)
+    assert client("SET", A, "lost") == "OK"
+    cluster.ask(replica, "CLUSTER", "FAILOVER", "TAKEOVER")
+    cluster.run(100)
+    cluster.network.heal(lag)
+    cluster.run_until(lambda: not primary.server.is_primary and not len(primary.server.keyspace), "it syncs")
+    cluster.ask(primary, "CLUSTER", "FAILOVER", "TAKEOVER")
+    cluster.run(300)
+    assert client("WAIT", 1, 300) == 0
+
+
+def test_exec_fails_if_the_client_has_read_from_another_primary_than_it_has_watched_on():
+    cluster = PlainCluster()
+    client, (primary, replica) = cluster.plain(), cluster.shards[2]
+    assert client("WATCH", A) == "OK"
+    cluster.network.cut([primary.host], others(cluster, primary), BUS_PORT)
+    cluster.ask(replica, "CLUSTER", "FAILOVER", "TAKEOVER")
+    cluster.run(100)
+    assert cluster.ask(replica, "SET", A, "changed") == "OK"
+    assert client.pipeline(f"GET {A}", "MULTI", f"SET {A} mine", "EXEC") == ["changed", "OK", "QUEUED", None]
+
+
+def test_a_client_that_is_always_refused_does_not_starve_the_one_behind_it():
+    cluster = PlainCluster()
+    cluster.network.max_delay_ms = 1
+    stuck, behind, source, target = cluster.plain(), cluster.plain(), cluster.owner(A), cluster.owner(B)
+    slot, elsewhere = key_slot(A.encode()), "{d}" if cluster.owner("{d}") is source else "{e}"
+    assert stuck("SET", A, 1) == behind("SET", elsewhere, 2) == "OK"
+    cluster.ask(target, "CLUSTER", "SETSLOT", slot, "IMPORTING", source.id)
+    cluster.ask(source, "CLUSTER", "SETSLOT", slot, "MIGRATING", target.id)
+    stuck._client.send(("MGET", A, f"{{{A}}}missing"))
+    behind._client.send(("GET", elsewhere))
+    assert behind.receive() == "2"
+    assert not stuck.drain()
