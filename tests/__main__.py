@@ -44,6 +44,7 @@ CYTHON_FILES = [str(path) for suffix in ("pyx", "pxd") for path in ROOT.glob(f"n
 BUILD = ("setup.py", "--quiet", "build_ext", "--inplace")
 SEEDS, MORE_SEEDS, NEW_SEEDS = 40, 110, 50
 """For the simulator. The first two are counted from 0, and the new ones differ with each commit."""
+PLAIN_SEEDS = 60
 BY_FILE = ("--dist", "loadfile", "--no-loadscope-reorder")
 """Keeps the order of tests/conftest.py. By default xdist ends with the smallest files, which may be slow."""
 ALL_TESTS = ("-n", "6", *BY_FILE, "--durations=20")
@@ -55,6 +56,7 @@ ONLY_IN_THE_LONG_RUN = (
     "tests/cli/test_side_by_side.py",
     "tests/processes/compatibility/test_rolling_move.py",
     PLANTED_BUGS,
+    "tests/sim/plain/test_trials.py::test_a_planted_bug_is_found",
     "tests/torture/test_planted_bugs.py",
 )
 """Slow tests of the checkers and the build, and the longest comparisons with real clusters."""
@@ -159,6 +161,7 @@ def remaining_stages(pytest: Sequence[str]) -> Stages:
     stages = {
         "new-seeds": _simulator(first_new_seed(ROOT), NEW_SEEDS),
         "more-seeds": _simulator(SEEDS, MORE_SEEDS),
+        "plain-seeds": Stage(("-m", "tests.sim.plain", "--seeds", str(PLAIN_SEEDS)), in_background=True),
         "slow": Stage((*pytest, "-n", "3", *BY_FILE, *slow)),
         "planted-bugs": Stage((*pytest, "-n", "2", PLANTED_BUGS)),
     }
@@ -237,7 +240,7 @@ def main(arguments: list[str]) -> int:
     known = chosen_stages(["long"], seed)
     for name in failed:
         again = ["only", name] if stages[name] == known.get(name) else arguments
-        if stages[name].arguments[:2] == ("-m", "tests.sim"):
+        if stages[name].arguments[1].startswith("tests.sim"):
             print(f"To repeat {name}: python {shlex.join(stages[name].arguments)}")
         else:
             print(f"To repeat {name}: SHOAL_TEST_SEED={seed} python -m tests {shlex.join(again)}")

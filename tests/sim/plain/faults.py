@@ -50,9 +50,9 @@ class Faults:
         self.later(delay_ms, partial(self._stage.burst, BURST_MS))
         self.later(delay_ms + self._rng.randrange(5, BURST_MS), hit)
 
-    def _repair_later(self, repair: Callable[[], None]) -> None:
-        delay_ms = self._rng.choice([20, 20, 300, 300, NODE_TIMEOUT_MS, OUTAGE_MS, OUTAGE_MS])
-        delay_ms = LONG_OUTAGE_MS if self._rng.random() < 0.03 else delay_ms
+    def _repair_later(self, repair: Callable[[], None], delay_ms: int = 0) -> None:
+        usual_ms = self._rng.choice([20, 20, 300, 300, NODE_TIMEOUT_MS, OUTAGE_MS, OUTAGE_MS])
+        delay_ms = delay_ms or (LONG_OUTAGE_MS if self._rng.random() < 0.03 else usual_ms)
         self.later(delay_ms, partial(self._stage.burst, BURST_MS))
         self.later(delay_ms + self._rng.randrange(BURST_MS), repair)
 
@@ -61,10 +61,10 @@ class Faults:
 
     # --- processes and machines --------------------------------------------------------------------
 
-    def kill(self, node: Node, *, loses_power: bool = False) -> None:
+    def kill(self, node: Node, *, loses_power: bool = False, outage_ms: int = 0) -> None:
         if node.is_alive:
             node.kill(loses_power=loses_power)
-            self._repair_later(node.start)
+            self._repair_later(node.start, outage_ms)
 
     def cut_power(self, node: Node) -> None:
         loses_power, self.may_cut_power = self.may_cut_power, False
@@ -99,10 +99,20 @@ class Faults:
             node.pause()
             self._repair_later(node.process.resume)
 
-    def kill_ahead_of_replicas(self, node: Node) -> None:
-        self._cut([node], self.shard_of(node), PORT)
-        self._stage.burst(2 * BURST_MS)
-        self.later(3 * BURST_MS, partial(self.kill, node))
+    def kill_ahead_of_replicas(self, node: Node, outage_ms: int = 0) -> None:
+        def kill() -> None:
+            self.kill(node, outage_ms=outage_ms)
+            for socket in held:
+                socket.reset()
+            self._network.deliver_late(held)
+
+        replicas = [each.host for each in self.shard_of(node) if each is not node]
+        held = [each for each in self._network.sockets_of(node.host) if each.peer.host in replicas]
+        held = [each for each in held if each.port == PORT]
+        for socket in held:
+            socket.is_late = True
+        self._stage.burst(BURST_MS)
+        self.later(2 * BURST_MS, kill)
 
     # --- the network -------------------------------------------------------------------------------
 
@@ -162,26 +172,29 @@ class Faults:
         if replicas := [each for each in self.shard_of(node) if not each.server.is_primary]:
             self._command(self._rng.choice(replicas), "CLUSTER", "FAILOVER")
 
-    def targets_for(self, slot: int) -> list[Node]:
+    def _targets_for(self, slot: int) -> list[Node]:
         primaries = [node for node in self._cluster.alive if node.view.myself.owns_slots]
         return [node for node in primaries if not owns(node, slot)]
 
     def move_atomically(self, node: Node) -> None:
         slot = self._rng.choice(self._places).slot
-        if targets := self.targets_for(slot):
+        if targets := self._targets_for(slot):
             self._command(self._rng.choice(targets), "CLUSTER", "MIGRATION", "IMPORT", slot, slot)
 
     def move_by_key(self, slot: int) -> None:
         """Returns when the slot has moved. It must not meet a failover: only `shoal fix` repairs that."""
         cluster, ask = self._cluster, self._cluster.ask
-        source, target = cluster.owner_of(slot), self._rng.choice(self.targets_for(slot))
+        if not (targets := self._targets_for(slot)):
+            return
+        source, target = cluster.owner_of(slot), self._rng.choice(targets)
         self._stage.note(f"operator: slot {slot} moves from {source} to {target}")
         ask(target, "CLUSTER", "SETSLOT", slot, "IMPORTING", source.id)
         ask(source, "CLUSTER", "SETSLOT", slot, "MIGRATING", target.id)
         while keys := sorted(ask(source, "CLUSTER", "GETKEYSINSLOT", slot, 1000)):
-            self._stage.burst(BURST_MS)
-            batch = self._rng.sample(keys, min(len(keys), 4))
-            ask(source, "MIGRATE", *target.address, "", 0, NODE_TIMEOUT_MS, "KEYS", *batch)
+            self._stage.burst(2 * BURST_MS)
+            batch = [key for key in keys if not key.endswith(":b")] or keys  # that splits each pair of lists
+            ask(source, "MIGRATE", *target.address, "", 0, NODE_TIMEOUT_MS, "KEYS", *batch[-8:])
+            cluster.run(BURST_MS)
         for node in (target, source):
             self._stage.burst(BURST_MS)
             ask(node, "CLUSTER", "SETSLOT", slot, "NODE", target.id)

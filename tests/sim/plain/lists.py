@@ -24,11 +24,30 @@ _DIGEST = sha1(LYING_SCRIPT.encode()).hexdigest()
 
 
 class Lists:
-    """The requests for each place, which all its actors share."""
+    """The requests for each place, which all its actors share, and where their values have appeared."""
 
     def __init__(self, stage: Stage, places: Sequence[Place]) -> None:
         self._workloads = {place: Workload(stage.rng, [b""], read_share=0.3) for place in places}
         self.place_of: dict[bytes, Place] = {}
+        self.holders: defaultdict[bytes, set[Node]] = defaultdict(set)
+        """The nodes that have ever had a value."""
+        self.first_turn: dict[bytes, int] = {}
+        self._turns = 0
+        self._observed: dict[tuple[Node, bytes], tuple[object, int]] = {}
+
+    def observe(self, node: Node) -> None:
+        """Call this after each turn of any node."""
+        self._turns += 1
+        databases = node.server.keyspace.databases
+        for key, place in self.place_of.items():
+            if (values := databases[place.database].stored(key)) is None:
+                continue
+            former, length = self._observed.get((node, key), (None, 0))
+            if values is not former or len(values) != length:
+                self._observed[node, key] = values, len(values)
+                for value in islice(values, length if values is former else 0, None):
+                    self.holders[value].add(node)
+                    self.first_turn.setdefault(value, self._turns)
 
     def next_request(self, place: Place) -> KeyRequest:
         request = self._workloads[place].next_request()
@@ -66,28 +85,30 @@ class Appender(_ListActor):
     _script_known_on = 0
 
     def work(self) -> Steps:
-        parts = [self._next_part() for _ in range(self.rng.randint(1, 6))]
+        usual = self.rng.choice(self.places)
+        parts = [self._next_part(usual) for _ in range(self.rng.randint(1, 6))]
         left = iter((yield [command for commands, _ in parts for command in commands]))
         for commands, operations in parts:
             replies = list(islice(left, len(commands)))
             if len(replies) == len(commands):
                 self._read(commands, operations, replies)
 
-    def _next_part(self) -> tuple[list[Command], list[Operation]]:
+    def _next_part(self, usual: Place) -> tuple[list[Command], list[Operation]]:
         rng, choice = self.rng, self.rng.random()
+        place = rng.choice([usual, rng.choice(self.places)])
         if choice < 0.05:
             return [("ECHO", b"%d" % rng.getrandbits(32))], []
         if choice < 0.15 and len(self.places) > 1:  # a transaction that is split
-            writes = [self.invoke(self.lists.next_append(place)) for place in rng.sample(self.places, 2)]
+            writes = [self.invoke(self.lists.next_append(each)) for each in rng.sample(self.places, 2)]
             return [("MULTI",), *writes[0].commands(), *writes[1].commands(), ("EXEC",)], writes
         if 0.15 <= choice < 0.25:
-            write = self.invoke(self.lists.next_append(rng.choice(self.places)))
+            write = self.invoke(self.lists.next_append(place))
             call = (
                 ("EVALSHA", _DIGEST) if self._script_known_on == self.connection else ("EVAL", LYING_SCRIPT)
             )
             self._script_known_on = self.connection
             return [(*call, 1, *write.request.keys, write.value)], [write]
-        operation = self.invoke(self.lists.next_request(rng.choice(self.places)))
+        operation = self.invoke(self.lists.next_request(place))
         return [*operation.commands()], [operation]
 
     def _read(self, commands: list[Command], operations: list[Operation], replies: list[Any]) -> None:
@@ -135,20 +156,8 @@ class Watcher(_ListActor):
 class Waiter(_ListActor):
     """Writes, and sends WAIT at once or in the next burst."""
 
-    _write: Operation | None = None
-    _holders: set[Node]
-
-    def observe(self, node: Node) -> None:
-        """Call this after each turn of any node."""
-        if self._write is not None and node not in self._holders:
-            key = self._write.request.keys[0]
-            database = node.server.keyspace.databases[self.places[0].database]
-            if self._write.value in (database.stored(key) or ()):
-                self._holders.add(node)
-
     def work(self) -> Steps:
         write = self.invoke(self.lists.next_append(self.rng.choice(self.places)))
-        self._write, self._holders = write, set()
         if replies := (yield write.commands()):
             self.complete(write, replies)
         yield self.rng.choice([0, 5000, 5000]) * self.stage.is_active
@@ -157,39 +166,44 @@ class Waiter(_ListActor):
             replies = yield [("WAIT", self.rng.randint(1, 2), self.patience_ms)]
             copies = replies[0] if replies and not is_error(replies[0]) else 0
             self.stage.counts["confirmed writes"] += copies > 0
-            if copies >= len(self._holders):
-                raise Violation(
-                    f"overstated: WAIT gave {self} {copies}, but only {self._holders} had the {write}"
-                )
-        self._write = None
+            if copies >= len(holders := self.lists.holders[write.value]):
+                raise Violation(f"overstated: WAIT gave {self} {copies}, but only {holders} had the {write}")
 
 
-def check_history(stage: Stage, final: Mapping[bytes, list[bytes]]) -> None:
+def check_history(stage: Stage, lists: Lists, final: Mapping[bytes, list[bytes]]) -> None:
     for finding in check(stage.history, final):
         is_rough = finding.operations and stage.episode_of[finding.operations[0].number].may_lose_writes
         allowed = [Anomaly.STALE_READ, *([] if stage.is_durable else [Anomaly.LOST, Anomaly.UNDONE_READ])]
         if not (is_rough and finding.anomaly in allowed):
             raise Violation(str(finding))
-    for problem in _disorders(stage.history.operations, final):
-        raise Violation(f"reordered: {problem}")
+    for later, earlier in _overtakers(stage.history.operations, lists, final):
+        raise Violation(f"reordered: the {later} has overtaken the {earlier}")
 
 
-def _disorders(operations: Sequence[Operation], final: Mapping[bytes, list[bytes]]) -> Iterator[str]:
+def _overtakers(
+    operations: Sequence[Operation], lists: Lists, final: Mapping[bytes, list[bytes]]
+) -> Iterator[tuple[Operation, Operation]]:
     """`check` allows any order within a pipeline, because its commands overlap in time."""
-    survivors: defaultdict[bytes, list[Operation]] = defaultdict(list)
-    for key, values in final.items():
+    survivors = {value for values in final.values() for value in values}
+    written: defaultdict[tuple[int, int], list[Operation]] = defaultdict(list)
+    """By connection and slot."""
+    for each in operations:
+        earlier = written[each.client, each.request.slot]
+        if each.value in survivors:
+            if earlier and lists.first_turn[earlier[-1].value] > lists.first_turn[each.value]:
+                yield each, earlier[-1]
+            earlier.append(each)
+        for key, values in zip(each.request.keys, each.lists, strict=False):
+            seen = {operations[int(value)] for value in values}
+            yield from ((write, each) for write in seen if _follows(write, each))
+            yield from ((each, write) for write in earlier if key in write.request.keys and write not in seen)
+    for values in final.values():
         latest: dict[int, Operation] = {}
         for write in (operations[int(value)] for value in values):
-            if latest.get(write.client, write).number > write.number:
-                yield f"the {latest[write.client]} has overtaken the {write}"
+            if _follows(latest.get(write.client, write), write):
+                yield latest[write.client], write
             latest[write.client] = write
-            survivors[key].append(write)
-    for read in (each for each in operations if each.lists):
-        seen = {operations[int(value)] for values in read.lists for value in values}
-        newest = {each.client: each for each in sorted(seen, key=lambda each: each.number)}
-        if newest.get(read.client, read).number > read.number:
-            yield f"the {newest[read.client]} has overtaken the {read}"
-        newest[read.client] = read
-        for write in (write for key in read.request.keys for write in survivors[key] if write not in seen):
-            if write.number < newest.get(write.client, write).number:
-                yield f"the {read} shows that the {newest[write.client]} has overtaken the {write}"
+
+
+def _follows(one: Operation, other: Operation) -> bool:
+    return one.client == other.client and one.number > other.number

@@ -5,7 +5,7 @@
 | A manual failover or a migration | Nothing. Only subscribers may be disconnected. |
 | A shard is dead or silent | Nothing, unless they use that shard or have their entry in it |
 | Connections break, also while a slot moves key by key | Disconnects |
-| A storm of overlapping faults | Also errors, stale reads, and in the default mode lost writes |
+| A lagging replica takes over, or faults overlap | Also errors, stale reads and, by default, lost writes |
 
 The actors check each reply (`lists.py`, `queues.py`, `readers.py`). In the end, all are served again, the
 history has no anomaly, and nothing is left of the clients.
@@ -28,7 +28,6 @@ from tests.sim.plain.lists import Appender, Lists, Waiter, Watcher, check_histor
 from tests.sim.plain.queues import Producer, Worker
 from tests.sim.plain.readers import KINDS_OF_CHANNEL, Publisher, Scanner, Subscriber, constant_keys
 
-EPISODES = 3
 _THIRDS = (5461, 5461, SLOT_COUNT - 2 * 5461)
 _DURABLE = {"cluster_durable_replicas": 1}
 LAYOUTS: list[tuple[tuple[int, ...], tuple[int, ...], dict[str, Any]]] = [
@@ -42,7 +41,10 @@ LAYOUTS: list[tuple[tuple[int, ...], tuple[int, ...], dict[str, Any]]] = [
 
 
 class Trial:
-    def __init__(self, seed: int) -> None:
+    """The seed selects the layout. `focus` is a name in EPISODES, and leaves out the others."""
+
+    def __init__(self, seed: int, focus: str = "") -> None:
+        self._focus = focus
         replicas, slot_counts, directives = LAYOUTS[seed % len(LAYOUTS)]
         self.rng = rng = Random(seed)
         self.cluster = Cluster(
@@ -69,12 +71,12 @@ class Trial:
         """Raises Violation."""
         self._fill()
         self._cast()
-        episodes = [self._plan, self._plan, self._lose_shard, self._break_connections, *[self._storm] * 3]
-        for episode in [*self.rng.choices(episodes, k=EPISODES), self._calm]:
+        episodes = [EPISODES[self._focus]] if self._focus else [*EPISODES.values(), *[Trial._storm] * 2]
+        for episode in [*self.rng.choices(episodes, k=3), Trial._calm]:
             self.stage.is_active = True
-            episode()
+            episode(self)
             self._settle()
-        check_history(self.stage, self._read_lists())
+        check_history(self.stage, self._lists, self._read_lists())
         self._check_leaks()
 
     def _ask(self, place: Place, commands: list[Any]) -> list[Any]:
@@ -93,12 +95,13 @@ class Trial:
             Appender(stage, places, lists)
         choices = [spread, [rng.choice(spread)], [whole], [whole]]
         Watcher(stage, rng.choice(choices), lists)
-        waiters = [Waiter(stage, rng.choice(choices), lists) for _ in range(2)]
+        for _ in range(2):
+            Waiter(stage, rng.choice(choices), lists)
         Scanner(stage, rng.choice([spread, spread, [whole]]))
         Producer(stage, Worker(stage, rng.choice([*spread, whole, whole])))
         Publisher(stage, Subscriber(stage, rng.choice([*spread, whole, whole]), rng.choice(KINDS_OF_CHANNEL)))
         for node in self.cluster.nodes:
-            node.after_turn = lambda node: [waiter.observe(node) for waiter in waiters]
+            node.after_turn = lists.observe
 
     # --- episodes ----------------------------------------------------------------------------------
 
@@ -111,15 +114,22 @@ class Trial:
     def _calm(self) -> None:
         self._begin(Episode("nothing", is_harmless=True))
 
-    def _plan(self) -> None:
-        slot = self.rng.choice(SLOTS)
-        if self._faults.targets_for(slot) and self.rng.random() < 0.33:
-            self._begin(Episode("a migration key by key", is_harmless=True, holds_slots=True))
-            self._faults.move_by_key(slot)
-        else:
-            operation = self.rng.choice(PLANNED)
-            self._begin(Episode(operation.__name__, is_harmless=True))
-            self._faults.strike(operation, 0)
+    def _fail_over(self) -> None:
+        self._begin(Episode("a manual failover", is_harmless=True))
+        self._faults.strike(Faults.fail_over, 0)
+
+    def _move_atomically(self) -> None:
+        self._begin(Episode("an atomic migration", is_harmless=True))
+        self._faults.strike(Faults.move_atomically, 0)
+
+    def _move_by_key(self) -> None:
+        self._begin(Episode("a migration key by key", is_harmless=True, holds_slots=True))
+        self._faults.move_by_key(self.rng.choice(SLOTS))
+
+    def _lose_writes(self) -> None:
+        self._begin(Episode("a failover to a lagging replica", may_lose_writes=True))
+        owner = self.cluster.owner_of(self.rng.choice(self.places).slot)
+        self._faults.kill_ahead_of_replicas(owner, outage_ms=OUTAGE_MS)
 
     def _lose_shard(self) -> None:
         cluster, faults = self.cluster, self._faults
@@ -140,8 +150,8 @@ class Trial:
         self._begin(Episode("broken connections"))
         for _ in range(3):
             self._faults.strike(self.rng.choice(OF_CONNECTIONS), self.rng.randrange(150))
-        if self._faults.targets_for(slot := self.rng.choice(SLOTS)) and self.rng.random() < 0.5:
-            self._faults.move_by_key(slot)
+        if self.rng.random() < 0.3:
+            self._faults.move_by_key(self.rng.choice(SLOTS))
 
     def _storm(self) -> None:
         self._begin(Episode("a storm", may_lose_writes=True))
@@ -202,6 +212,17 @@ class Trial:
         served = sum(each.is_link for node in self.cluster.nodes for each in node.server.sessions.values())
         if opened != served:
             raise Violation(f"leak: the entries have {opened} links, but the other ends have {served}")
+
+
+EPISODES = {
+    "failover": Trial._fail_over,
+    "migration": Trial._move_atomically,
+    "key-by-key": Trial._move_by_key,
+    "lost-shard": Trial._lose_shard,
+    "connections": Trial._break_connections,
+    "lost-writes": Trial._lose_writes,
+    "storm": Trial._storm,
+}
 
 
 def _remains_of_clients(node: Node) -> dict[str, object]:
