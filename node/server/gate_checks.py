@@ -5,6 +5,8 @@ from __future__ import annotations
 from hmac import compare_digest
 
 from shoal.cluster.routing import Request, Serve, route, spans_slots
+from shoal.cluster.slots import SLOT_COUNT
+from shoal.node.commands.options import parse_cursor
 from shoal.node.commands.spec import Flag
 from shoal.node.resp.parser import Arguments
 from shoal.node.resp.replies import CommandError
@@ -21,7 +23,7 @@ from shoal.node.server.durable.outage_check import timeout_of, waits_for_outage
 from shoal.node.server.jobs.eviction import Eviction
 from shoal.node.server.scripting.scripts import Scripts
 from shoal.node.server.state.client_state import Blocked, BlockReason
-from shoal.node.server.state.command_entry import RUN_INSIDE_MULTI, CommandEntry
+from shoal.node.server.state.command_entry import RUN_INSIDE_MULTI, SERVED_FOR_READS, CommandEntry
 from shoal.node.server.state.context import ServerContext
 from shoal.node.server.state.leaving_keys import wait_of
 from shoal.node.server.state.session import Session
@@ -89,6 +91,14 @@ class GateChecks:
 
     def check_database(self, session: Session, entry: CommandEntry, argv: Arguments, flags: int) -> None:
         check_stays_in(session.db.index, entry, argv, is_nested=session.transaction is not None)
+
+    def check_scan(self, session: Session, entry: CommandEntry, argv: Arguments, flags: int) -> None:
+        """In database 0, the slot in the cursor must be served here with all its keys."""
+        gates = self._gates
+        if gates.served is not None and not session.db.index:
+            slot = parse_cursor(argv[1]) % SLOT_COUNT
+            if gates.served[slot] < SERVED_FOR_READS or not gates.cluster_ok:
+                raise CommandError(f"TRYAGAIN Slot {slot} is moving or down")
 
     def hold_for_records(self, session: Session, entry: CommandEntry, argv: Arguments, flags: int) -> bool:
         """The nodes' own login never waits. If all start at once, they need it to catch up."""

@@ -96,6 +96,9 @@ GATES = (
     Gate(SLOT, lambda command: command.uses_database or command.writes_any_key, GateChecks.check_slot,
          when=lambda g: g.served, script=InScript(ScriptChecks.check_slots), is_compiled=True),
 
+    Gate("scan of a link", lambda command: command.spec.name == "PLAIN-SCAN", GateChecks.check_scan,
+         when=lambda g: g.served, client=lambda c: c.is_link, script=None),
+
     Gate("not caught up", uses_keys, "CLUSTERDOWN This node has not caught up with the shared state",
          when=lambda g: g.awaits_records and not g.loading, script=None),
 

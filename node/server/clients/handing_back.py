@@ -25,7 +25,10 @@ _FOR_NOW = (b"MOVED ", b"ASK ", b"TRYAGAIN ", b"CLUSTERDOWN ", b"LOADING ", b"RE
 
 
 def refuse(context: ServerContext, session: Session, error: CommandError) -> Reply:
-    """The reply to a command that has certainly not run. Only a link may get anything but the error."""
+    """The reply to a command that has certainly not run. Only a link may get anything but the error.
+
+    No handler may call this: the compiled dispatcher would go on with the rest of its batch.
+    """
     if not session.is_link:
         return error
     lacks_replicas = context.gates.is_durable and error.text.startswith(b"NOREPLICAS ")

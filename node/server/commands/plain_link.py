@@ -13,10 +13,9 @@ from shoal.node.commands.spec import Arg, Flag, one_of, token
 from shoal.node.resp.replies import OK, CommandError, Reply
 from shoal.node.server.acl.selectors import RuleError
 from shoal.node.server.acl.users import User
-from shoal.node.server.clients.handing_back import refuse
 from shoal.node.server.commands.cluster import cluster_of
 from shoal.node.server.server_session import ServerSession
-from shoal.node.server.state.command_entry import NOT_SERVED, SERVED_FOR_READS
+from shoal.node.server.state.command_entry import NOT_SERVED
 
 _OF_THE_ENTRY = (b"+asking", b"+multi", b"+unwatch", b"+script|load")
 """The entry sends these by itself. It has checked the client's own commands, and no script can run them."""
@@ -79,8 +78,6 @@ def plain_scan(session: ServerSession, cursor: bytes, *args: bytes) -> Reply:
     server, ticket = session.server, parse_cursor(cursor)
     served, slot, end = server.gates.served, ticket % SLOT_COUNT, SLOT_COUNT
     if served is not None and not session.db.index:
-        if served[slot] < SERVED_FOR_READS or not server.gates.cluster_ok:
-            return refuse(server.context, session, CommandError(f"TRYAGAIN Slot {slot} is moving or down"))
         end = min(served.index(NOT_SERVED, slot), SLOT_COUNT)
     start = server.scan_tickets.redeem(ticket)
     text, keys = cast(tuple[bytes, list[bytes]], scan(session, b"%d" % start, *args))

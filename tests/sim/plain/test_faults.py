@@ -79,7 +79,7 @@ def test_a_client_that_is_always_refused_does_not_starve_the_one_behind_it():
     cluster = PlainCluster()
     cluster.network.max_delay_ms = 1
     stuck, behind, source, target = cluster.plain(), cluster.plain(), cluster.owner(A), cluster.owner(B)
-    slot, elsewhere = key_slot(A.encode()), "{d}" if cluster.owner("{d}") is source else "{e}"
+    slot, elsewhere = key_slot(A.encode()), "{d}"
     assert stuck("SET", A, 1) == behind("SET", elsewhere, 2) == "OK"
     cluster.ask(target, "CLUSTER", "SETSLOT", slot, "IMPORTING", source.id)
     cluster.ask(source, "CLUSTER", "SETSLOT", slot, "MIGRATING", target.id)
@@ -87,3 +87,17 @@ def test_a_client_that_is_always_refused_does_not_starve_the_one_behind_it():
     behind._client.send(("GET", elsewhere))
     assert behind.receive() == "2"
     assert not stuck.drain()
+
+
+def test_a_write_behind_a_scan_that_is_handed_back_runs_once():
+    cluster = PlainCluster()
+    cluster.network.max_delay_ms = 1
+    scanner, writer, source = cluster.plain(), cluster.plain(), cluster.owner(A)
+    slot = key_slot(A.encode())
+    assert writer("SET", "{d}", 0) == "OK"
+    cluster.ask(source, "CLUSTER", "SETSLOT", slot, "MIGRATING", cluster.owner(B).id)
+    cluster.entry.pause()  # so that it sends both in one piece
+    scanner.send("SCAN", slot)
+    writer.send("INCR", "{d}")
+    cluster.entry.resume()
+    assert (writer.receive(), writer("GET", "{d}")) == (1, "1")
