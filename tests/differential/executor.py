@@ -21,6 +21,7 @@ from random import Random
 from typing import Protocol
 
 import hiredis
+import pytest
 
 from shoal.node import commands
 from shoal.node.commands.call import Call
@@ -30,6 +31,7 @@ from shoal.node.dataset.observers import Change
 from shoal.node.dataset.types.compact_encodings import EncodingLimits
 from shoal.node.resp.replies import OK, CommandError, Reply
 from shoal.node.resp.writer import encode, encode_command
+from tests.differential import plain_mode
 from tests.patience import DEADLINE_SECONDS
 from tests.sanitize import without_sanitizers
 from tests.unit.dataset.observing import observe
@@ -81,6 +83,8 @@ class LocalServer:
     """
 
     def __init__(self, replica: LocalServer | None = None) -> None:
+        if plain_mode.IS_ON:
+            pytest.skip("calls the handlers without a connection")
         load_all_commands()
         self.keyspace = Keyspace(DATABASES)
         self.call = Call(self.keyspace, Random(7), EncodingLimits())

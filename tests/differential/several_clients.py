@@ -11,6 +11,7 @@ from collections.abc import Mapping
 from contextlib import suppress
 
 from shoal.node.resp.writer import encode_command
+from tests.differential import plain_mode
 from tests.differential.executor import RealServer
 from tests.unit.server.client import World
 
@@ -69,6 +70,25 @@ class OurClients:
         return data
 
 
+class PlainClients:
+    """Clients of a plain port."""
+
+    def __init__(self, names: str) -> None:
+        self._shards = shards = plain_mode.Shards()
+        shards.entry.server.context.last_session_id = 999  # higher than any other integer reply
+        self._clients = {name: shards.connect() for name in names}
+        self.ids = {name: int(client.ask(b"CLIENT ID\r\n")[1:]) for name, client in self._clients.items()}
+
+    def send(self, name: str, argv: list[str]) -> None:
+        self._clients[name].send(encode_command(with_ids(argv, self.ids)))
+
+    def wait(self, milliseconds: int) -> None:
+        self._shards.run(milliseconds)
+
+    def received(self, name: str) -> bytes:
+        return self._clients[name].received()
+
+
 class RedisClients:
     """Clients of a real server."""
 
@@ -81,6 +101,7 @@ class RedisClients:
             connection.connect(address)
             connection.setblocking(False)
         self.ids = dict.fromkeys(names, 0)
+        self._adapters = {name: plain_mode.Adapter() for name in names}
         for name in names:
             self.send(name, ["CLIENT", "ID"])
             self.ids[name] = int(self.received(name)[1:])
@@ -91,7 +112,7 @@ class RedisClients:
         Redis reads clients in order of arrival, so it handles the first PING in the same turn as the command
         or later. It finishes that turn's output before it handles the second PING.
         """
-        self.sockets[name].sendall(encode_command(with_ids(argv, self.ids)))
+        self.sockets[name].sendall(self._adapters[name].adapt(encode_command(with_ids(argv, self.ids))))
         self.control.run("PING")
         self.control.run("PING")
 
@@ -126,7 +147,8 @@ def check_same(
     `resp` is one protocol version for all clients, or one per client. With `show_ids`, client ids in replies
     are compared by name.
     """
-    ours, theirs = OurClients(names), RedisClients(address, names)
+    ours = PlainClients(names) if plain_mode.IS_ON else OurClients(names)
+    theirs = RedisClients(address, names)
     both = (ours, theirs)
     try:
         for name in names:

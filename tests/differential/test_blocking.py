@@ -16,6 +16,7 @@ from hypothesis import HealthCheck, Phase, given, settings
 from hypothesis import strategies as st
 
 from shoal.node.resp.writer import encode_command
+from tests.differential import plain_mode
 from tests.differential.executor import RealServer
 from tests.differential.grammar import Command, Part, any_case, concat, drawn, pick, several
 from tests.peers import REDIS8_SERVER, REDIS88_SERVER, needs
@@ -196,6 +197,20 @@ class ShoalConnections:
         return found
 
 
+class PlainConnections:
+    """Connections to a plain port."""
+
+    def __init__(self) -> None:
+        shards = plain_mode.Shards()
+        self.clients = [shards.connect() for _ in range(WAITERS + 1)]
+
+    def send(self, number: int, data: bytes) -> None:
+        self.clients[number].send(data)
+
+    def received(self) -> list[bytes]:
+        return [client.received() for client in self.clients]
+
+
 class RedisConnections:
     """Connections to a real server."""
 
@@ -204,9 +219,10 @@ class RedisConnections:
         self.sockets = [socket.socket(socket.AF_UNIX) for _ in range(WAITERS + 1)]
         for connection in self.sockets:
             connection.connect(server.socket.getpeername())
+        self._adapters = [plain_mode.Adapter() for _ in self.sockets]
 
     def send(self, number: int, data: bytes) -> None:
-        self.sockets[number].sendall(data)
+        self.sockets[number].sendall(self._adapters[number].adapt(data))
 
     def received(self) -> list[bytes]:
         """Two PINGs on another connection ensure that all earlier commands have run and replied."""
@@ -260,7 +276,7 @@ def wakes_in_random_order(server: RealServer, commands: Sequence[Command]) -> bo
 def check(server: RealServer, done: list[Step]) -> None:
     """Run the steps on Shoal and on the real server."""
     with connected(server) as theirs:
-        ours = ShoalConnections()
+        ours = PlainConnections() if plain_mode.IS_ON else ShoalConnections()
         final_reads = [
             (WRITER, alone((command, key, *rest)))
             for key in (b"a", b"b", b"c")
@@ -335,6 +351,7 @@ def test_a_client_is_served_from_its_first_key_whichever_was_filled_first(redis8
     check(redis8, [(0, [(b"BLPOP", b"a", b"b", b"0")]), (WRITER, pushes)])
 
 
+@plain_mode.differs("SWAPDB is refused")
 def test_swapdb_serves_the_clients_of_all_keys_in_some_order(redis8: RealServer) -> None:
     lines = [
         (WRITER, b"RPUSH a 1\r\nRPUSH b 2\r\nSWAPDB 0 1\r\n"),

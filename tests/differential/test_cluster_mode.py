@@ -11,6 +11,7 @@ import pytest
 from shoal.cluster.effects import TopologyChanged
 from shoal.cluster.events import Tick
 from shoal.cluster.settings import ClusterSettings
+from tests.differential import plain_mode
 from tests.differential.executor import real_redis
 from tests.differential.grammar import (
     ODD_NUMBERS,
@@ -30,7 +31,7 @@ from tests.peers import REDIS8_SERVER, needs
 from tests.ports import free_port
 from tests.processes.nodes import wait_until
 
-pytestmark = [pytest.mark.peers, needs(REDIS8_SERVER)]
+pytestmark = [pytest.mark.peers, needs(REDIS8_SERVER), plain_mode.differs("there is no cluster mode")]
 
 ALL_SLOTS = b"CLUSTER ADDSLOTSRANGE 0 16383\r\n"
 PATTERNS = pick(

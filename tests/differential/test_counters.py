@@ -11,7 +11,7 @@ import pytest
 from tests.differential.executor import RealServer, real_redis
 from tests.differential.grammar import Part, read_commands
 from tests.differential.test_all_types import FAMILIES
-from tests.differential.twin import BATCH_BYTES, Ours, Theirs, Twin, encoded
+from tests.differential.twin import BATCH_BYTES, Client, Theirs, Twin, encoded, our_client
 from tests.patience import DEADLINE_SECONDS
 from tests.peers import REDIS8_SERVER, VALKEY8_SERVER, needs
 
@@ -28,7 +28,7 @@ FIELD_COMMANDS = """
 """
 
 
-def changes_by(server: Ours | Theirs, commands: list[tuple[bytes, ...]]) -> list[tuple[object, int]]:
+def changes_by(server: Client, commands: list[tuple[bytes, ...]]) -> list[tuple[object, int]]:
     """Each command, with how much it adds to the count."""
     server.ask(FRESH)
     lines = [line for command in [(b"PING",), *commands] for line in (command, (b"INFO", b"persistence"))]
@@ -60,7 +60,7 @@ def test_changes_of_expiring_fields_and_of_sort_are_counted_by_elements(twin: Tw
     assert changes_by(twin.ours, commands) == changes_by(twin.theirs, commands)
 
 
-def lazily_freed(server: Ours | Theirs) -> int:
+def lazily_freed(server: Client) -> int:
     deadline = time.monotonic() + DEADLINE_SECONDS
     while b"lazyfree_pending_objects:0" not in (info := server.ask(b"INFO memory\r\n")):
         assert time.monotonic() < deadline
@@ -84,7 +84,7 @@ def lazily_freed(server: Ours | Theirs) -> int:
 )
 def test_the_same_values_count_as_freed_lazily(adding: str, times: int, deleting: str, expected: int) -> None:
     with real_redis(REDIS8_SERVER) as real:
-        for server in (Ours(), Theirs(real)):
+        for server in (our_client(), Theirs(real)):
             server.ask(f'EVAL "for i=1,{times} do redis.call({adding}) end" 0\r\n{deleting}\r\n'.encode())
             deadline = time.monotonic() + DEADLINE_SECONDS
             while isinstance(server, Theirs) and lazily_freed(server) < expected:  # a thread counts them
@@ -98,7 +98,7 @@ def test_the_number_of_error_codes_from_scripts_is_limited(valkey8: RealServer) 
     texts = [b"word", b"A" * 30 + b" x", b"B" * 31 + b" x", *(b"E%d x" % (n % 150) for n in range(200))]
     errors = encoded([(b"EVAL", b"return {err=ARGV[1]}", b"0", text) for text in texts])
     reports = []
-    for server in (Ours(), Theirs(valkey8)):
+    for server in (our_client(), Theirs(valkey8)):
         server.ask(FRESH + errors + b"SET k v\r\nLPOP k\r\n")
         reports.append(server.ask(b"INFO errorstats\r\n"))
     assert reports[0] == reports[1]

@@ -13,7 +13,7 @@ import pytest
 from tests.differential.executor import real_redis
 from tests.differential.grammar import Command, Part, read_commands
 from tests.differential.test_all_types import FAMILIES
-from tests.differential.twin import BATCH_BYTES, Ours, Theirs, encoded
+from tests.differential.twin import BATCH_BYTES, Client, Theirs, encoded, our_client
 from tests.differential.typed_replies import parse_all
 from tests.peers import REDIS88_SERVER, VALKEY9_SERVER, needs
 
@@ -32,7 +32,7 @@ CHANGING_LITTLE = """
 """
 
 
-def accesses(server: Ours | Theirs, commands: Sequence[Command]) -> Iterator[tuple[Command, list[int]]]:
+def accesses(server: Client, commands: Sequence[Command]) -> Iterator[tuple[Command, list[int]]]:
     """Each command that succeeds, with its accesses to the arguments that are keys before and after it."""
     server.ask(COUNTING)
     probes = [
@@ -65,7 +65,7 @@ def valkey() -> Iterator[Theirs]:
 def test_generated_commands_count_the_same_accesses(valkey: Theirs, family: Part) -> None:
     for seed in range(3):
         commands = read_commands([family], Random(seed).randbytes(BATCH_BYTES))
-        for ours, theirs in zip(accesses(Ours(), commands), accesses(valkey, commands), strict=True):
+        for ours, theirs in zip(accesses(our_client(), commands), accesses(valkey, commands), strict=True):
             assert ours == theirs or not (ours[1] and theirs[1])
 
 
@@ -73,6 +73,6 @@ def test_a_command_that_changes_only_an_expiry_or_nothing_counts_as_an_access() 
     lines = ["SET s 1000000", "HSET h f 1", *CHANGING_LITTLE.strip().replace("\n", "|").split("|")]
     commands = [tuple(line.encode().split()) for line in lines]
     with real_redis(REDIS88_SERVER) as server:
-        both = zip(accesses(Ours(), commands), accesses(Theirs(server), commands), strict=True)
+        both = zip(accesses(our_client(), commands), accesses(Theirs(server), commands), strict=True)
         for (command, ours), (_, theirs) in both:
             assert ours == [min(count, 1) for count in theirs], command  # Redis looks some keys up twice

@@ -8,10 +8,11 @@ from collections.abc import Iterator
 import pytest
 
 from shoal.node.resp.writer import encode_command
-from tests.differential import scripts
+from tests.differential import plain_mode, scripts
 from tests.differential.executor import RealServer, real_redis
+from tests.differential.twin import END, Theirs, our_client
 from tests.peers import REDIS8_SERVER, VALKEY8_SERVER, needs
-from tests.unit.server.client import Client, World
+from tests.unit.server.client import Client
 
 pytestmark = [pytest.mark.peers, needs(REDIS8_SERVER)]
 
@@ -25,8 +26,7 @@ class Both:
     """Sends each command to Shoal and to a real server."""
 
     def __init__(self, real: RealServer, resp: int) -> None:
-        self.real = real
-        self.mine = World().client()
+        self.mine, self._theirs = our_client(), Theirs(real)
         for args in (("FLUSHALL",), ("HELLO", str(resp))):
             self.ask(*args)
 
@@ -37,7 +37,7 @@ class Both:
     def ask_bytes(self, *args: bytes) -> tuple[bytes, bytes]:
         """Like `ask`, with binary arguments."""
         command = encode_command(list(args))
-        return _raw(self.mine, command), _real_raw(self.real, command)
+        return self.mine.ask(command), self._theirs.ask(command)
 
 
 def _raw(client: Client, command: bytes) -> bytes:
@@ -48,20 +48,10 @@ def _raw(client: Client, command: bytes) -> bytes:
     return data
 
 
-def _real_raw(real: RealServer, command: bytes) -> bytes:
-    """Return the raw reply to a command. A trailing PING marks its end."""
-    mark = b"$13\r\nend-of-answer\r\n"
-    real.socket.sendall(command + encode_command([b"PING", b"end-of-answer"]))
-    data = b""
-    while not data.endswith(mark):
-        data += real.socket.recv(1 << 20)
-    return data.removesuffix(mark)
-
-
 @pytest.fixture(params=[2, 3], ids=["resp2", "resp3"])
 def both(request: pytest.FixtureRequest, redis8: RealServer) -> Iterator[Both]:
     yield Both(redis8, request.param)
-    _real_raw(redis8, encode_command([b"HELLO", b"2"]))
+    Theirs(redis8).ask(b"HELLO 2\r\n")
 
 
 @needs(VALKEY8_SERVER)
@@ -131,6 +121,7 @@ MONITORED = (
 )
 
 
+@plain_mode.differs("MONITOR is refused")
 def test_monitor_shows_what_a_script_calls_as_redis_does(redis8: RealServer) -> None:
     both = Both(redis8, 2)
     watcher = both.mine.server.connect("127.0.0.1:1", "127.0.0.1:2")
@@ -151,10 +142,10 @@ def test_monitor_shows_what_a_script_calls_as_redis_does(redis8: RealServer) -> 
 
 
 def _monitored(data: bytes) -> list[str]:
-    """MONITOR's lines without times, addresses and the marker PINGs."""
+    """MONITOR's lines without times, addresses and the end markers."""
     lines = re.sub(r"^\+[\d.]+ \[(\d+) (?!lua)[^\]]*\]", r"[\1 client]", data.decode(), flags=re.MULTILINE)
     lines = re.sub(r"^\+[\d.]+ ", "", lines, flags=re.MULTILINE)
-    return [line for line in lines.split("\r\n") if line and "end-of-answer" not in line]
+    return [line for line in lines.split("\r\n") if line and END.decode() not in line]
 
 
 def _without_addresses(reply: bytes) -> bytes:

@@ -14,11 +14,12 @@ import pytest
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
+from tests.differential import plain_mode
 from tests.differential.executor import RealServer
 from tests.differential.several_clients import WAIT_MS, Line, check_same
 from tests.peers import REDIS8_SERVER, needs
 
-pytestmark = [pytest.mark.peers, needs(REDIS8_SERVER)]
+pytestmark = [pytest.mark.peers, needs(REDIS8_SERVER), plain_mode.differs("CLIENT TRACKING is refused")]
 
 SCRIPTS = {
     "a key that was read": """

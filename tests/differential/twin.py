@@ -9,6 +9,7 @@ from __future__ import annotations
 import time
 from collections.abc import Sequence
 from random import Random
+from typing import Protocol
 
 from hypothesis import HealthCheck, Phase, given, settings
 from hypothesis import strategies as st
@@ -18,6 +19,7 @@ from shoal.node.dataset.dataset_check import check_dataset
 from shoal.node.resp.writer import encode_command, encode_commands
 from shoal.node.server.config.config import Config
 from shoal.node.server.server import Server
+from tests.differential import plain_mode
 from tests.differential.executor import RealServer
 from tests.differential.grammar import BYTES_PER_COMMAND, Command, Part, read_commands
 from tests.differential.reply_differences import comparable, is_known
@@ -27,7 +29,12 @@ COMMANDS_PER_BATCH = 200
 BATCH_BYTES = COMMANDS_PER_BATCH * BYTES_PER_COMMAND
 END = b"the end of a batch"
 END_REPLY = b"$%d\r\n%b\r\n" % (len(END), END)
-DATABASES = 16
+DATABASES = 2 if plain_mode.IS_ON else 16
+
+
+class Client(Protocol):
+    def ask(self, data: bytes) -> bytes:
+        """Send commands and return the raw replies."""
 
 
 class Ours:
@@ -58,15 +65,20 @@ class Ours:
         return b"".join(found)
 
 
+def our_client(**directives: object) -> Ours | plain_mode.Connection:
+    """A client of a new server, or in plain mode of a new cluster."""
+    return plain_mode.Shards(**directives).connect() if plain_mode.IS_ON else Ours(**directives)
+
+
 class Theirs:
     """A client of a real server."""
 
     def __init__(self, server: RealServer) -> None:
-        self.socket = server.socket
+        self.socket, self._adapter = server.socket, plain_mode.Adapter()
 
     def ask(self, data: bytes) -> bytes:
         """Send commands and return the raw replies."""
-        self.socket.sendall(data + encode_command([b"ECHO", END]))
+        self.socket.sendall(self._adapter.adapt(data) + encode_command([b"ECHO", END]))
         found = b""
         while not found.endswith(END_REPLY):
             part = self.socket.recv(1 << 20)
@@ -92,7 +104,7 @@ class Twin:
     """A Shoal server and a real one. `probes` are extra commands for comparing their datasets."""
 
     def __init__(self, real: RealServer, probes: Sequence[Command] = (), **directives: object) -> None:
-        self.ours = Ours(**directives)
+        self.ours = our_client(**directives)
         self.theirs = Theirs(real)
         self._questions = [(b"SELECT", b"0"), (b"DEBUG", b"DIGEST"), *probes]
         self.question = encoded(self._questions)
@@ -139,7 +151,7 @@ class Twin:
                 raise MismatchError(index, f"{name} payloads are answered {answers!r}: {loaded}")
             self._compare_state(index, seen, server)
 
-    def _compare_state(self, index: int, expected: bytes, server: Ours | Theirs) -> None:
+    def _compare_state(self, index: int, expected: bytes, server: Client) -> None:
         found = server.ask(self.question)
         if found != expected:
             compare_replies(index, self._questions, parse_all(expected), parse_all(found))
@@ -172,7 +184,7 @@ def compare_replies(
             raise MismatchError(current, f"{command} gave {first}\nRedis gives {second}")
 
 
-def payloads_of(server: Ours | Theirs) -> list[Command]:
+def payloads_of(server: Client) -> list[Command]:
     """The SELECT and RESTORE commands that copy the dataset to an empty server."""
     selects = [(b"SELECT", b"%d" % database) for database in range(DATABASES)]
     listed = parse_all(

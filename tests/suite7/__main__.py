@@ -2,6 +2,9 @@
 
 Each file runs separately, in a copy of the suite under $SHOAL_PEERS. A failure that is not listed in
 known_failures.toml is an error. So is a listed failure that passes, which keeps the list current.
+
+With `--plain`, each file gets a new cluster of three shards, and reaches it through the plain port of a node
+that does not have its database. known_plain_failures.toml lists what differs there.
 """
 
 from __future__ import annotations
@@ -14,7 +17,7 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from queue import SimpleQueue
 
-from tests.suite7.files import CLUSTER_FILES, PERSISTENCE_FILES, TLS_UNIT_FILES, UNIT_FILES
+from tests.suite7.files import CLUSTER_FILES, PERSISTENCE_FILES, PLAIN_FILES, TLS_UNIT_FILES, UNIT_FILES
 from tests.suite7.known import Expectation, expectations, surprises
 from tests.suite7.suite import SUITE, Run, Suite, shoal_server
 
@@ -33,6 +36,7 @@ def main() -> int:
     )
     parser.add_argument("--server", type=Path, default=shoal_server(), help="the server under test")
     parser.add_argument("--tls", action="store_true", help="use TLS everywhere; needs the Tcl package tls")
+    parser.add_argument("--plain", action="store_true", help="use a whole database through a plain port")
     parser.add_argument("--logs", type=Path, help="a folder for each file's output")
     options = parser.parse_args()
     if not SUITE.exists():
@@ -44,21 +48,24 @@ def main() -> int:
         return 2
     unit_files = TLS_UNIT_FILES if options.tls else UNIT_FILES
     names = options.files or list(PERSISTENCE_FILES if options.persistence else ())
+    names = names or list(PLAIN_FILES if options.plain else ())
     names = names or [
         *([] if options.cluster else unit_files),
         *([] if options.unit else CLUSTER_FILES),
     ]
-    runs = run_all(names, options.server, options.clients, options.logs, tls=options.tls)
-    return report(runs)
+    runs = run_all(names, options.server, options.clients, options.logs, tls=options.tls, plain=options.plain)
+    return report(runs, expectations(plain=options.plain))
 
 
-def run_all(names: list[str], server: Path, clients: int, logs: Path | None, *, tls: bool) -> list[Run]:
+def run_all(
+    names: list[str], server: Path, clients: int, logs: Path | None, *, tls: bool, plain: bool
+) -> list[Run]:
     """Run the files in order. Those of the cluster suite run last, one at a time."""
-    expected = expectations()
+    expected = expectations(plain=plain)
     with tempfile.TemporaryDirectory(prefix="suite7-") as folder:
         idle: SimpleQueue[Suite] = SimpleQueue()
         for number in range(clients):
-            idle.put(Suite(Path(folder), number, server, tls=tls))
+            idle.put(Suite(Path(folder), number, server, tls=tls, plain=plain))
 
         def run(name: str) -> Run:
             suite = idle.get()
@@ -87,9 +94,8 @@ def show(run: Run) -> None:
     )
 
 
-def report(runs: list[Run]) -> int:
+def report(runs: list[Run], expected: dict[str, Expectation]) -> int:
     """Print the totals and the unexpected results. Returns the exit status."""
-    expected = expectations()
     unit = [run for run in runs if not run.name[0].isdigit()]
     cluster = [run for run in runs if run.name[0].isdigit()]
     if unit:

@@ -63,6 +63,14 @@ UNIT_FILES = (
 TLS_UNIT_FILES = (*(name for name in UNIT_FILES if name != "unit/cluster"), "unit/tls")
 """The suite itself skips unit/cluster in TLS mode, and unit/tls otherwise."""
 
+PLAIN_FILES = (
+    *(name for name in UNIT_FILES if name.startswith("unit/type/")),
+    *("unit/sort", "unit/scan", "unit/bitops", "unit/bitfield", "unit/geo", "unit/hyperloglog"),
+    *("unit/keyspace", "unit/expire", "unit/dump", "unit/multi", "unit/scripting", "unit/functions"),
+    *("unit/pubsub", "unit/pubsubshard", "unit/protocol", "unit/quit"),
+)
+"""About what an application does, as opposed to an operator. They also run through a plain port."""
+
 PERSISTENCE_FILES = (
     "integration/aof",
     "integration/aof-multi-part",

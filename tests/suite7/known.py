@@ -9,6 +9,7 @@ from pathlib import Path
 from tests.suite7.output import Outcome
 
 PATH = Path(__file__).with_name("known_failures.toml")
+PLAIN_PATH = PATH.with_name("known_plain_failures.toml")
 
 
 @dataclass(frozen=True, slots=True)
@@ -23,10 +24,24 @@ class Expectation:
     """Tests that may pass or fail, with the reasons."""
 
 
-def expectations() -> dict[str, Expectation]:
+def expectations(*, plain: bool = False) -> dict[str, Expectation]:
     """The expectations by file. Raises ValueError if an entry has no reason."""
+    found = _read(PATH)
+    if plain:
+        for name, more in _read(PLAIN_PATH).items():
+            usual = found.get(name, Expectation(0, {}))
+            found[name] = Expectation(
+                more.tests,
+                usual.failures | more.failures,
+                usual.skipped | more.skipped,
+                usual.sometimes | more.sometimes,
+            )
+    return found
+
+
+def _read(path: Path) -> dict[str, Expectation]:
     read: dict[str, Expectation] = {}
-    for name, entry in tomllib.loads(PATH.read_text()).items():
+    for name, entry in tomllib.loads(path.read_text()).items():
         lists = [entry.get(kind, {}) for kind in ("failures", "skipped", "sometimes")]
         if not all(isinstance(reason, str) and reason for reasons in lists for reason in reasons.values()):
             raise ValueError(f"{name}: a known failure without a reason")

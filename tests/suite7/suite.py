@@ -7,12 +7,16 @@ import shutil
 import subprocess
 import sys
 import time
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator, Sequence
+from contextlib import contextmanager, nullcontext
 from dataclasses import dataclass
 from pathlib import Path
+from tempfile import TemporaryDirectory
 
 from tests.certificates import write_dh_parameters
 from tests.peers import ROOT
+from tests.ports import HOST
+from tests.processes.plain_cluster import plain_cluster
 from tests.suite7.output import Outcome, cluster_outcome, unit_outcome
 from tests.suite7.updates import update
 
@@ -24,6 +28,9 @@ PORTS_APART = 500
 UNIT_BASE_PORT = 21000
 CLUSTER_BASE_PORT = 13000
 """These ports and their bus ports are below the ephemeral range, where connections could occupy them."""
+AS_IN_THE_SUITE = ("--enable-debug-command", "local", "--notify-keyspace-events", "KEA")
+NOT_ON_A_PLAIN_PORT = "-needs:repl"
+"""These tests read the replication stream, or make the server a replica."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -42,8 +49,10 @@ def shoal_server() -> Path:
 class Suite:
     """One copy of the suite. It runs one file at a time, in its own port range."""
 
-    def __init__(self, folder: Path, number: int, server: Path, *, tls: bool = False) -> None:
-        self._options = ["--tls"] if tls else []
+    def __init__(
+        self, folder: Path, number: int, server: Path, *, tls: bool = False, plain: bool = False
+    ) -> None:
+        self._options, self._server, self._is_plain = ["--tls"] if tls else [], server, plain
         self.path = folder / f"suite-{number}"
         self.number = number
         shutil.copytree(SUITE, self.path, symlinks=True, ignore=shutil.ignore_patterns(".git*", "deps"))
@@ -82,9 +91,19 @@ class Suite:
             options = ["--clients", "1", "--baseport", str(port), "--single", name]
             for test in skipped:
                 options += ["--skiptest", test]
-            text = self._execute(UNIT_SECONDS, "./runtest", *options)
+            with self._plain_port() if self._is_plain else nullcontext(()) as target:
+                text = self._execute(UNIT_SECONDS, "./runtest", *options, *target)
             outcome = unit_outcome(text)
         return Run(name, outcome, time.monotonic() - started, text)
+
+    @contextmanager
+    def _plain_port(self) -> Iterator[Sequence[str]]:
+        """Yields the options that aim the suite at a new cluster. The suite works in database 9."""
+        with (
+            TemporaryDirectory(dir=self.path) as folder,
+            plain_cluster(Path(folder), *AS_IN_THE_SUITE, command=(str(self._server),)) as cluster,
+        ):
+            yield "--host", HOST, "--port", str(cluster.port), "--durable", "--tags", NOT_ON_A_PLAIN_PORT
 
     def _execute(self, seconds: float, *command: str) -> str:
         """Run a command in a new session, then kill the session: the suite leaves servers running."""
