@@ -7,6 +7,7 @@ behavior are not patched but listed in `known_failures.toml`.
 
 from __future__ import annotations
 
+import re
 from pathlib import Path
 
 LISTPACKS = """
@@ -38,6 +39,34 @@ REPLACEMENTS = {
         "set skip_configs {": "set skip_configs {" + NEWER_IMMUTABLE_DIRECTIVES,
     },
 }
+
+UNTIL_RUN = """
+proc until_run {client args} {
+    set blocked [s blocked_clients]
+    $client {*}$args
+    set ::has_reply 0
+    fileevent [$client channel] readable {set ::has_reply 1}
+    for {set tries 0} {$tries < 500 && !$::has_reply && [s blocked_clients] <= $blocked} {incr tries} {
+        after 10
+        update
+    }
+    fileevent [$client channel] readable {}
+}
+"""
+_UNAWAITED = re.compile(
+    r"^( +)(\$rd\d* +(?:b[lrz]|xread|\$pop).*\n)(?! *(?:wait_for_|after |\}))", re.IGNORECASE | re.MULTILINE
+)
+
+
+def await_blocking_commands(tests: Path) -> None:
+    """Some tests send a blocking command, and assume that it runs before another connection's next command.
+
+    One server mostly reads them in that order. Behind a plain port, they take different links.
+    """
+    with (tests / "support" / "test.tcl").open("a") as support:
+        support.write(UNTIL_RUN)
+    for file in (tests / "unit" / "type").glob("*.tcl"):
+        file.write_text(_UNAWAITED.sub(r"\1until_run \2", file.read_text()))
 
 
 def update(tests: Path) -> None:

@@ -1,4 +1,4 @@
-"""Describes clients for CLIENT LIST and CLIENT INFO, and selects them for CLIENT KILL."""
+"""Describes clients for CLIENT LIST and CLIENT INFO, and selects them for CLIENT KILL and UNBLOCK."""
 
 from __future__ import annotations
 
@@ -16,6 +16,7 @@ from shoal.node.server.state.session import Session
 
 TYPES = (b"normal", b"master", b"primary", b"replica", b"slave", b"pubsub")
 SYNTAX_ERROR = "ERR syntax error"
+UNBLOCKED = "UNBLOCKED client unblocked via CLIENT UNBLOCK"
 
 
 def describe(session: Session, *running: bytes) -> bytes:
@@ -161,3 +162,12 @@ def parse_kill_filter(arguments: Sequence[bytes], users: Mapping[bytes, User]) -
         else:
             raise CommandError(SYNTAX_ERROR)
     return wanted
+
+
+def parse_unblocking(client: bytes, *how: bytes) -> tuple[int, bytes]:
+    """Returns the client id, and `timeout` or `error`. Raises CommandError."""
+    number = require_integer(client, "ERR value is not an integer or out of range")
+    keyword = how[0].lower() if len(how) == 1 else b"" if how else b"timeout"
+    if keyword not in (b"timeout", b"error"):
+        raise CommandError("ERR CLIENT UNBLOCK reason should be TIMEOUT or ERROR")
+    return number, keyword

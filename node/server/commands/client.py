@@ -10,16 +10,16 @@ from shoal.node.dataset.algorithms.numbers import parse_integer
 from shoal.node.resp.replies import NO_REPLY, OK, CommandError, Reply, Verbatim
 from shoal.node.server.clients.client_list import (
     SYNTAX_ERROR,
+    UNBLOCKED,
     checked_type,
     describe,
     parse_kill_filter,
+    parse_unblocking,
     type_of,
 )
 from shoal.node.server.commands.connection import checked_name, find_unfit_byte
 from shoal.node.server.server_session import ServerSession
 from shoal.node.server.state.client_state import ReplyMode
-
-UNBLOCKED = "UNBLOCKED client unblocked via CLIENT UNBLOCK"
 
 COMMON = Flag.NOSCRIPT | Flag.LOADING | Flag.STALE
 _ADMIN = Flag.ADMIN | COMMON
@@ -365,12 +365,7 @@ def _is_on(switch: bytes) -> bool:
     ),
 )
 def client_unblock(session: ServerSession, client: bytes, *how: bytes) -> Reply:
-    number = parse_integer(client)
-    if number is None:
-        raise CommandError("ERR value is not an integer or out of range")
-    keyword = how[0].lower() if len(how) == 1 else b"" if how else b"timeout"
-    if keyword not in (b"timeout", b"error"):
-        raise CommandError("ERR CLIENT UNBLOCK reason should be TIMEOUT or ERROR")
+    number, keyword = parse_unblocking(client, *how)
     target = session.server.sessions.get(number)
     if target is None or target.blocked is None or target.blocked.on_timeout is None:
         return 0

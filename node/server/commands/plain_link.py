@@ -13,6 +13,7 @@ from shoal.node.resp.replies import CommandError, Reply
 from shoal.node.server.acl.selectors import RuleError
 from shoal.node.server.acl.users import User
 from shoal.node.server.clients.handing_back import refuse
+from shoal.node.server.commands.client import client_unblock
 from shoal.node.server.commands.cluster import cluster_of
 from shoal.node.server.server_session import ServerSession
 from shoal.node.server.state.command_entry import NOT_SERVED, SERVED_FOR_READS
@@ -43,7 +44,7 @@ _OF_THE_ENTRY = (b"+asking", b"+multi", b"+unwatch", b"+script|load")
 def plain_link(
     session: ServerSession, node_id: bytes, database: bytes, resp: bytes, access: bytes, *user: bytes
 ) -> Reply:
-    """Replies with the run id, which shows the entry whether this node has restarted since a write."""
+    """Replies with the run id, which shows the entry whether this node has restarted, and the client id."""
     server, number = session.server, parse_int32(database)
     if node_id != cluster_of(session).view.myself.id.encode():
         raise CommandError("TRYAGAIN Another node has taken over this address")
@@ -58,7 +59,23 @@ def plain_link(
     session.db, session.resp = session.keyspace.databases[number], int(resp)
     session.is_link, session.no_touch = True, access.upper() == b"NO-TOUCH"
     session.no_evict = True  # its clients have their limits on the entry
-    return server.run_id.encode()
+    return b"%b %d" % (server.run_id.encode(), session.id)
+
+
+@command(
+    "PLAIN-UNBLOCK",
+    arity=4,
+    flags=Flag.ADMIN | Flag.NOSCRIPT | Flag.STALE,
+    group="connection",
+    since="7.0.0",
+    complexity="O(log(N)) for N clients.",
+    summary="Runs CLIENT UNBLOCK on a link, unless this node has restarted and reused its client id.",
+    arguments=(Arg("run-id"), Arg("client-id", "integer"), one_of("how", token("TIMEOUT"), token("ERROR"))),
+    internal=True,
+    permission_of="client|unblock",
+)
+def plain_unblock(session: ServerSession, run_id: bytes, link: bytes, how: bytes) -> Reply:
+    return client_unblock(session, link, how) if run_id == session.server.run_id.encode() else 0
 
 
 @command(

@@ -243,6 +243,14 @@ class PlainClient(ClientPipeline):
             for request in waiting:
                 self._route(request)
 
+    def end_stuck_wait(self, error: bytes | None) -> bool:
+        """End a blocking command that no primary has at the moment. Returns whether there was one."""
+        errand = _errand_of(self.requests[0]) if self.requests and not self.in_flight else None
+        if errand is None or errand.timeout is None:
+            return False
+        self._give_up(errand.requests, error or encode(NULL_ARRAY, self.session.resp))
+        return True
+
     @property
     def _patience_ms(self) -> int:
         """Long enough to detect a silent primary and elect another."""

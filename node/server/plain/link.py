@@ -105,6 +105,8 @@ class Link(LinkPipeline):
         self._context, self.node, self._identity, self._reign_of = context, node, identity, reign_of
         session.link = self
         self.is_closed = False
+        self.remote_id: list[bytes] = []
+        """The other node's run id, and its client id for this link. Empty until it has accepted the link."""
         self.scripts: set[bytes] = set()
         """The digests of those that were loaded through this link."""
         self.on_push: Callable[[Link, bytes], None] = lambda link, data: None
@@ -115,11 +117,6 @@ class Link(LinkPipeline):
         """Send a command whose reply nobody needs."""
         if not self.is_closed:
             self.send(Request(encode_command(command), 0, False))
-
-    def send_unanswered(self, *command: bytes) -> None:
-        """Send a command that has only pushes for a reply. The link must have been accepted."""
-        if not self.is_closed:
-            self.write(encode_command(command))
 
     def opened(self) -> None:
         database, resp, no_touch, user = self._identity
@@ -147,7 +144,8 @@ class Link(LinkPipeline):
         if reply.startswith(b"-") and not (was_login and b"without any password" in reply):
             self._end(self._explain(reply[1:]))
         elif not was_login:
-            self.reign = self._reign_of(self.node, reply)
+            self.remote_id = reply.split()[1:]
+            self.reign = self._reign_of(self.node, self.remote_id[0])
             for request in self.requests:
                 self.write(request.data)
 

@@ -42,7 +42,7 @@ def _integers(combine: Callable[[list[int]], int]) -> Merge:
     return lambda replies: b":%d\r\n" % combine([int(reply[1:]) for reply in replies])
 
 
-total, least = _integers(sum), _integers(min)
+total, least, most = _integers(sum), _integers(min), _integers(max)
 
 
 def least_of_each(replies: list[bytes]) -> bytes:

@@ -20,6 +20,7 @@ from shoal.node.server.clients.access import AccessControl
 from shoal.node.server.clients.blocked_clients import BlockedClients
 from shoal.node.server.clients.pubsub import PubSub, check_runs_while_subscribed
 from shoal.node.server.config.config import DIRECTIVES
+from shoal.node.server.config.directive_types import NO_EFFECT
 from shoal.node.server.dispatch import Dispatcher
 from shoal.node.server.gate_checks import LOGINS, GateChecks
 from shoal.node.server.plain import destinations, merges, transactions, waiting
@@ -143,6 +144,7 @@ class PlainPort:
             "EXEC": transactions.execute,
             "WAIT": waiting.wait_for_copies,
             "WAITAOF": waiting.wait_for_copies,
+            "CLIENT|UNBLOCK": waiting.unblock,
             "SCAN": _scan,
             "CONFIG|SET": self._set_directives,
             **dict.fromkeys(SUBSCRIPTIONS, self._change_subscriptions),
@@ -231,13 +233,15 @@ class PlainPort:
         _send_to_each(client, slots, entry, argv, merges.unless_failed(merges.first, is_write=entry.is_write))
 
     def _set_directives(self, client: PlainClient, entry: CommandEntry, argv: Arguments) -> None:
-        for name in argv[2::2]:
-            directive = DIRECTIVES.get(name.decode("latin-1").lower())
-            if directive is not None and directive.mutable and not directive.shareable:
+        """A directive that has no effect is not worth a shared record, or an error."""
+        known = [DIRECTIVES.get(name.decode("latin-1").lower()) for name in argv[2::2]]
+        effective = [each for each in known if each is not None and not each.caveat.startswith(NO_EFFECT)]
+        for directive in effective:
+            if directive.mutable and not directive.shareable:
                 raise CommandError(
                     f"ERR '{directive.name}' belongs to one node. Set it on that node's usual port."
                 )
-        way = self._run_here if self._context.gates.shares_state else self._tell_all_shards
+        way = self._run_here if effective and self._context.gates.shares_state else self._tell_all_shards
         way(client, entry, argv)
 
 

@@ -46,6 +46,7 @@ class Subscriber:
     def __init__(self, client: PlainClient, pubsub: PubSub) -> None:
         self._client, self._pubsub, self._routes = client, pubsub, client.forwarding.routes
         self._sources: dict[tuple[Kind, bytes], _Sources] = {}
+        self._ending: set[tuple[Kind, bytes]] = set()
         self._links: dict[int, LinkSet] = {}
         """By database, which decides where a shard channel is."""
         client.forwarding.route_watchers[self._check_routes] = None
@@ -79,14 +80,25 @@ class Subscriber:
             self._client.answer(confirm([]), is_pushed=True)
 
     def unsubscribe(self, kind: Kind, names: Arguments) -> None:
-        session = self._client.session
+        """It waits for the primaries, so that PUBLISH counts the client only if it gets the message."""
+        by_link: dict[Link, list[Arguments]] = defaultdict(list)
         for name in names or [name for its_kind, name in self._sources if its_kind is kind]:
-            if (sources := self._sources.pop((kind, name), None)) is not None:
+            if (sources := self._sources.get((kind, name))) is not None:
+                self._ending.add((kind, name))
                 for link in sources.links:
-                    link.send_unanswered(kind.value + b"unsubscribe", name)
-        self._client.answer(
-            encode(self._pubsub.unsubscribe(session, kind, names), session.resp), is_pushed=True
-        )
+                    by_link[link].append([kind.value + b"unsubscribe", name])
+        requests = [Request(encode_commands([*some, [b"PING"]]), 0, False) for some in by_link.values()]
+
+        def confirm(_: list[bytes]) -> bytes:
+            session = self._client.session
+            while self._ending:
+                del self._sources[self._ending.pop()]
+            return encode(self._pubsub.unsubscribe(session, kind, names), session.resp)
+
+        if requests:
+            self._client.start_on(Errand(requests, confirm, fallback=b"", is_pushed=True), list(by_link))
+        else:
+            self._client.answer(confirm([]), is_pushed=True)
 
     def end(self) -> None:
         self._sources.clear()
@@ -145,7 +157,7 @@ class Subscriber:
     def _check_shard_channel(self, link: Link, name: bytes) -> None:
         """The primary ends the subscription when the slot leaves, maybe before the entry knows of that."""
         sources = self._sources.get((Kind.SHARD, name))
-        if sources is not None and link in sources.links:
+        if sources is not None and link in sources.links and (Kind.SHARD, name) not in self._ending:
             self._client.disconnect("the slot of its shard channel has moved")
 
 

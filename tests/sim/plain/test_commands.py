@@ -3,6 +3,7 @@
 import pytest
 
 from shoal.cluster.slots import key_slot
+from shoal.node.server.clients.client_list import UNBLOCKED
 from shoal.node.server.plain.pipelines import MAX_REQUESTS
 from tests.sim.plain.plain_cluster import KEYS, A, B, C, PlainCluster
 from tests.sim.single_shard.shard import CLOSED
@@ -128,6 +129,46 @@ def test_a_client_that_leaves_while_it_is_blocked_takes_no_element(cluster):
     cluster.run(50)
     worker.close()
     assert other.pipeline(f"RPUSH {A} job", f"LLEN {A}") == [1, 1]
+
+
+@pytest.mark.parametrize(
+    ("line", "how", "reply"),
+    [(f"BLPOP {A} 0", "TIMEOUT", None), (f"BLPOP {A} 0", "ERROR", UNBLOCKED), ("WAIT 5 0", "TIMEOUT", 1)],
+)
+def test_client_unblock_ends_a_wait_on_the_primary(cluster, line, how, reply):
+    worker, other = cluster.plain(), cluster.plain(1)
+    number = worker("CLIENT", "ID")
+    worker.send(*line.split())
+    cluster.run(50)
+    assert other.pipeline(*[f"CLIENT UNBLOCK {number} {how}"] * 2) == [1, 0]
+    assert worker.receive() == reply
+    assert worker.pipeline(f"RPUSH {A} job", f"LLEN {A}") == [1, 1]
+
+
+def test_client_unblock_ends_a_wait_that_has_no_primary():
+    cluster = PlainCluster(replicas=0)
+    worker = cluster.plain()
+    number = worker("CLIENT", "ID")
+    cluster.owner(A).kill()
+    cluster.run(3000)
+    worker.send("BLPOP", A, 0)
+    assert cluster.plain()("CLIENT", "UNBLOCK", number, "ERROR") == 1
+    assert worker.receive() == UNBLOCKED
+
+
+def test_a_link_of_an_earlier_run_is_not_mistaken_for_a_client_with_its_id(cluster):
+    owner = cluster.owner(A)
+    cluster.connect(owner).send(("BLPOP", A, 0))
+    cluster.run(50)
+    (number,) = [number for number, session in owner.server.sessions.items() if session.blocked]
+    runs = ("0" * 40, owner.server.run_id)
+    assert [cluster.ask(owner, "PLAIN-UNBLOCK", run, number, "TIMEOUT") for run in runs] == [0, 1]
+
+
+def test_config_set_accepts_a_directive_that_has_no_effect(cluster):
+    client = cluster.plain(1)
+    assert client("CONFIG", "SET", "list-compress-depth", 2) == "OK"
+    assert client("CONFIG", "GET", "list-compress-depth") == ["list-compress-depth", "2"]
 
 
 def test_a_wait_follows_its_slot_and_keeps_its_timeout(cluster):

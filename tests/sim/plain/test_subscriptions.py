@@ -3,6 +3,7 @@
 import pytest
 
 from shoal.cluster.slots import key_slot
+from tests.sim.nodes.node import PORT
 from tests.sim.plain.plain_cluster import KEYS, A, B, PlainCluster
 
 
@@ -32,6 +33,17 @@ def test_in_a_whole_database_publish_counts_the_subscribers_of_all_entries(clust
     for node in cluster.nodes:
         cluster.plain(1, node)("SUBSCRIBE", "news")
     assert cluster.plain(1)("PUBLISH", "news", "one") == len(cluster.nodes)
+
+
+def test_publish_counts_a_client_that_unsubscribes_only_if_it_gets_the_message(cluster):
+    listener, home = cluster.plain(1), cluster.home(1)
+    listener("SUBSCRIBE", "news")
+    cluster.network.cut([cluster.entry.host], [home.host], PORT)
+    listener.send("UNSUBSCRIBE")
+    assert cluster.ask(home, "PUBLISH", "news", "one") == 1
+    cluster.network.heal()
+    assert messages(cluster, listener) == [["message", "news", "one"], ["unsubscribe", "news", 0]]
+    assert cluster.ask(home, "PUBLISH", "news", "two") == 0
 
 
 def test_a_pattern_gets_each_key_event_and_each_message_once(cluster):
