@@ -1,0 +1,53 @@
+"""The usual commands of a plain client stay in compiled code, on its entry and on their owner."""
+
+from __future__ import annotations
+
+import pytest
+
+from shoal.node.implementation import IS_COMPILED
+from shoal.node.server.dispatch import Dispatcher
+from tests.sim.plain.plain_cluster import PlainCluster
+
+pytestmark = pytest.mark.skipif(not IS_COMPILED, reason="needs the compiled implementation")
+
+USUAL = """SET s v EX 100; GET s; INCR n; EXPIRE n 100; TTL n; EXISTS s; HSET h f v; HGETALL h; LPUSH l a;
+    RPOP l; SADD m a; SMEMBERS m; ZADD z 1 a; ZRANGE z 0 -1; XADD x * f v; MGET {t}1 {t}2; DEL {t}1 {t}2"""
+INTERRUPTIONS = ["PING", "MULTI; GET s; EXEC", "BLPOP l 0.001", "MGET a b", "EVAL return(1) 0", "NOSUCH"]
+
+
+@pytest.fixture
+def in_python(monkeypatch):
+    """The commands that the compiled loop of any node has left to Python."""
+    names, execute = [], Dispatcher.execute
+
+    def noting(self, session, argv):
+        if session.is_plain:
+            names.append(argv[0].decode())
+        execute(self, session, argv)
+
+    monkeypatch.setattr(Dispatcher, "execute", noting)
+    return names
+
+
+@pytest.mark.parametrize("database", [0, 1])
+@pytest.mark.parametrize("opening", ["HELLO 2", "HELLO 3", "AUTH ann any"])
+def test_they_do_once_the_links_are_open_and_again_after_other_commands(in_python, database, opening):
+    cluster = PlainCluster(replicas=0)
+    cluster.ask(cluster.entry, "ACL", "SETUSER", "ann", "on", "nopass", "~?", "~{t}*", "+@all", "-@dangerous")
+    client = cluster.plain(database)
+    client.pipeline(opening, *USUAL.split(";"))
+    for lines in INTERRUPTIONS:
+        client.pipeline(*lines.split(";"))
+        assert in_python
+        in_python.clear()
+        assert client.pipeline(*USUAL.split(";") * 20)[-17:-15] == ["OK", "v"]
+        assert [name for name in in_python if name in USUAL][1:] == [], lines  # one may find the window full
+
+
+def test_in_a_whole_database_they_do_with_keys_in_several_slots(in_python):
+    client = PlainCluster(replicas=0).plain(1)
+    client("GET", "a")
+    in_python.clear()
+    lines = ("MSET a 1 b 2", "MGET a b", "RPUSH l x", "LMOVE l m LEFT LEFT", "DEL a b m")
+    assert client.pipeline(*lines) == ["OK", ["1", "2"], 1, "x", 3]
+    assert in_python == []
