@@ -148,6 +148,11 @@ class Network:
     def delay_ms(self) -> int:
         return 1 + int(self.rng.random() * self.max_delay_ms)
 
+    def split_point(self, data: bytes | bytearray | memoryview) -> int:
+        """Where a node's send is cut, or 0."""
+        is_split = len(data) > 1 and self.rng.random() < self.split_share
+        return self.rng.randrange(1, len(data)) if is_split else 0
+
     def sockets_of(self, host: str) -> list[Socket]:
         return [socket for socket in self.sockets if socket.host == host]
 

@@ -78,7 +78,7 @@ class Stream:
         pass
 
     def send(self, data: bytes | bytearray | memoryview) -> int:
-        socket, network, split = self._socket, self._socket.network, 0
+        socket, network = self._socket, self._socket.network
         if not socket.is_open:
             raise BrokenPipeError
         if network.send_buffer_bytes is not None and socket.peer.stream is not None:
@@ -88,8 +88,7 @@ class Stream:
             self._unread_bytes += len(data)
             if self._unread_bytes >= network.send_buffer_bytes:
                 self._poller.full.add(self._fd)
-        if len(data) > 1 and network.rng.random() < network.split_share:
-            split = network.rng.randrange(1, len(data))
+        if split := network.split_point(data):
             socket.send(bytes(data[:split]))
         if data:
             socket.send(bytes(data[split:]))

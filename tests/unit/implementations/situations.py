@@ -9,6 +9,7 @@ import re
 from collections.abc import Iterator
 from random import Random
 from typing import Any, ClassVar
+from zlib import crc32
 
 from hiredis import ReplyError
 
@@ -16,7 +17,7 @@ from shoal.cluster.slots import SLOT_COUNT, key_slot
 from shoal.node.resp.writer import encode_command
 from tests.sim.nodes.cluster import Cluster
 from tests.sim.nodes.network import Socket
-from tests.sim.nodes.node import PORT, Node
+from tests.sim.nodes.node import PLAIN_PORT, PORT, Node
 from tests.unit.implementations import grammar
 from tests.unit.implementations.mixed_grammar import BLOCKING, LIMITED_USER, MixedGrammar
 from tests.unit.implementations.wiretap import Wiretap
@@ -352,8 +353,38 @@ class AtomicExport(TwoShards):
         self.ask(source, "CLUSTER", "MIGRATESLOTS", "SLOTSRANGE", SLOT, SLOT, "NODE", target.id)
 
 
+class PlainClients(TwoShards):
+    """Half of the clients start in a whole database. Replies arrive in pieces, also on the links."""
+
+    directives: ClassVar = {"cluster_whole_databases": True}
+    evidence = ("PLAIN-LINK", "QUEUED", "NOPERM", "user_script", "use a hash tag")
+
+    def __init__(self, seed: int) -> None:
+        super().__init__(seed)
+        # Not random, because the builds may send to two connections in another order.
+        self.cluster.network.split_point = lambda data: crc32(data) % (len(data) or 1)
+
+    def _connect(self, index: int) -> Socket:
+        entry = self.cluster.nodes[index % len(self.cluster.nodes)]
+        socket = self.cluster.network.connect("127.0.0.1", (entry.host, PLAIN_PORT))
+        self.tap.names[socket.peer] = f"replies to client {index}"
+        socket.send(b"SELECT %d\r\n" % (index % 2))
+        return socket
+
+
+class PlainFailovers(PlainClients):
+    """Commands are handed back, and sent again."""
+
+    evidence = ("PLAIN-FENCE",)
+
+    def round(self, number: int) -> Iterator[Outcome]:
+        self.tell(self.primary if number % 2 else self.cluster.nodes[1], "CLUSTER FAILOVER")
+        yield from self.traffic(STEPS)
+        self.cluster.run_until(self.cluster.is_settled, "the roles have changed")
+
+
 _KINDS = (Situation, BlockedClients, BusyScripts, DurableMode, SingleShard, Snapshots, Indexes)
-SITUATIONS = {kind.__name__: kind for kind in (*_KINDS, KeyByKey, AtomicExport)}
+SITUATIONS = {kind.__name__: kind for kind in (*_KINDS, KeyByKey, AtomicExport, PlainClients, PlainFailovers)}
 
 
 def outcomes(name: str, seed: int) -> Iterator[Outcome]:

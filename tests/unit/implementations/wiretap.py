@@ -9,7 +9,7 @@ from shoal.node.resp.parser import CommandParser
 from shoal.node.resp.writer import encode_command
 from tests.sim.nodes.cluster import Cluster
 from tests.sim.nodes.network import Socket
-from tests.sim.nodes.node import PORT
+from tests.sim.nodes.node import PLAIN_PORT, PORT
 from tests.unit.samples import load
 
 _ABOUT_A_SLOT = re.compile(rb"SYNCSLOTS\r\n\$\d\r\n(RDB|CAPA)\r\n|\*([3-9]|\d\d+)\r\n\$3\r\nDEL\r\n")
@@ -29,7 +29,7 @@ class Wiretap:
         cluster.network.on_send = self._record
 
     def _record(self, socket: Socket, item: object) -> None:
-        if socket.port != PORT or socket.stream is None:
+        if socket.port not in (PORT, PLAIN_PORT) or socket.stream is None:
             return
         if socket not in self.names:
             self.names[socket] = f"from {socket.host} to {socket.peer.host}, number {len(self.names)}"
