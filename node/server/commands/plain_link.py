@@ -5,11 +5,12 @@ from __future__ import annotations
 from typing import cast
 
 from shoal.cluster.slots import SLOT_COUNT, key_slot
+from shoal.node.commands.counts import require_count
 from shoal.node.commands.generic.scan import scan
 from shoal.node.commands.options import parse_cursor, parse_int32
 from shoal.node.commands.registry import command
 from shoal.node.commands.spec import Arg, Flag, one_of, token
-from shoal.node.resp.replies import CommandError, Reply
+from shoal.node.resp.replies import OK, CommandError, Reply
 from shoal.node.server.acl.selectors import RuleError
 from shoal.node.server.acl.users import User
 from shoal.node.server.clients.handing_back import refuse
@@ -44,7 +45,10 @@ _OF_THE_ENTRY = (b"+asking", b"+multi", b"+unwatch", b"+script|load")
 def plain_link(
     session: ServerSession, node_id: bytes, database: bytes, resp: bytes, access: bytes, *user: bytes
 ) -> Reply:
-    """Replies with the run id, which shows the entry whether this node has restarted, and the client id."""
+    """Replies with the run id, the number of full syncs, and the client id.
+
+    The first two name the dataset. They change when a restart or a full sync may have lost writes.
+    """
     server, number = session.server, parse_int32(database)
     if node_id != cluster_of(session).view.myself.id.encode():
         raise CommandError("TRYAGAIN Another node has taken over this address")
@@ -59,7 +63,7 @@ def plain_link(
     session.db, session.resp = session.keyspace.databases[number], int(resp)
     session.is_link, session.no_touch = True, access.upper() == b"NO-TOUCH"
     session.no_evict = True  # its clients have their limits on the entry
-    return b"%b %d" % (server.run_id.encode(), session.id)
+    return f"{server.run_id} {server.context.datasets_received} {session.id}".encode()
 
 
 @command(
@@ -104,6 +108,24 @@ def plain_scan(session: ServerSession, cursor: bytes, *args: bytes) -> Reply:
     if end < SLOT_COUNT and not (following and following % SLOT_COUNT < end):
         following, keys = end, [key for key in keys if key_slot(key) < end]
     return [b"%d" % server.scan_tickets.issue(following), [*keys]]
+
+
+@command(
+    "PLAIN-RECEIVED",
+    arity=2,
+    flags=Flag.NOSCRIPT | Flag.NO_MULTI | Flag.STALE | Flag.SKIP_SLOWLOG | Flag.ALLOW_BUSY,
+    group="cluster",
+    since="7.0.0",
+    complexity="O(N) for N pops.",
+    summary="Acknowledges the pops of a link, except for a number of the latest.",
+    arguments=(Arg("open", "integer"),),
+    internal=True,
+    permission_of="multi",
+)
+def plain_received(session: ServerSession, still_open: bytes) -> Reply:
+    """Every link has the permission of MULTI. It affects only this connection."""
+    session.server.pop_log.link_has_received(session, all_but=require_count(still_open))
+    return OK
 
 
 def _user_with(session: ServerSession, name: bytes, *rules: bytes) -> User:

@@ -43,7 +43,8 @@ class Reign:
     """The time in which one process is a primary. A write of an earlier reign may have been lost."""
 
     node: Node
-    run_id: bytes
+    dataset: bytes
+    """The reply to a greeting."""
     is_over: bool = False
 
 
@@ -144,8 +145,9 @@ class Link(LinkPipeline):
         if reply.startswith(b"-") and not (was_login and b"without any password" in reply):
             self._end(self._explain(reply[1:]))
         elif not was_login:
-            self.remote_id = reply.split()[1:]
-            self.reign = self._reign_of(self.node, self.remote_id[0])
+            _, run_id, full_syncs, client_id = reply.split()
+            self.remote_id = [run_id, client_id]
+            self.reign = self._reign_of(self.node, b"%b-%b" % (run_id, full_syncs))
             for request in self.requests:
                 self.write(request.data)
 

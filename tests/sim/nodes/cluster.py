@@ -20,7 +20,7 @@ from shoal.cluster.slots import SLOT_COUNT, key_slot
 from tests.sim.checkers import Violation
 from tests.sim.nodes.client import Client, Command
 from tests.sim.nodes.network import Network
-from tests.sim.nodes.node import Node
+from tests.sim.nodes.node import PORT, Node
 from tests.sim.scheduler import Scheduler
 
 NODE_TIMEOUT_MS = 1000
@@ -99,14 +99,18 @@ class Cluster:
                 raise Violation(f"stuck: waited in vain until {what}")
             self.run(every_ms)
 
-    def connect(self, node: Node) -> Client:
-        return Client(self.network, node.address)
+    def connect(self, node: Node, port: int = PORT) -> Client:
+        return Client(self.network, (node.host, port))
 
-    def ask_all(self, node: Node, commands: Sequence[Command]) -> list[Any]:
+    def ask_all(self, node: Node, commands: Sequence[Command], port: int = PORT) -> list[Any]:
         """Run commands on a new connection and return their replies, including errors."""
-        client, results = self.connect(node), []
+        return self.ask_on(self.connect(node, port), commands, str(node))
+
+    def ask_on(self, client: Client, commands: Sequence[Command], peer: str = "a node") -> list[Any]:
+        """`ask_all` on a given connection, which is closed afterwards."""
+        results: list[list[Any]] = []
         client.exchange(commands, results.append)
-        self.run_until(lambda: results, f"{node} replies to {commands[:1]}", every_ms=1)
+        self.run_until(lambda: results, f"{peer} replies to {commands[:1]}", every_ms=1)
         client.socket.close()
         return results[0]
 
