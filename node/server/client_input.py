@@ -188,6 +188,8 @@ class ClientInput:
     def _refuse_protocol(self, session: Session) -> None:
         """Report a protocol error and close the client, once all earlier commands have finished."""
         error = session.parser.error
+        if session.forwarding is not None:
+            session.forwarding.pause()
         if session.closing or session.blocked is not None:
             return
         if isinstance(error, QueryBufferExceeded):

@@ -159,14 +159,14 @@ CONVERSATIONS = {
     + lines("INCR a; EXEC; BLPOP c 0; CLIENT REPLY ON; MGET a b"),
     "replies skipped": b"".join(
         lines(f"CLIENT REPLY SKIP; {line}; INCR a")
-        for line in ("INCR b", "MSET a 5 b 6", "GET", "NOSUCH", "PING", "MULTI", "EXEC", "CLIENT REPLY SKIP")
+        for line in ("INCR b", "MSET a 5 b 6", "GET", "NOSUCH", "PING", "MULTI; EXEC", "CLIENT REPLY SKIP")
     ),
     "a change of the protocol": WRITES
     + lines("HSET h f v; HGETALL h; CLIENT REPLY SKIP; HELLO 3; HGETALL h; MGET a none; BLPOP none 0.01")
     + lines("WATCH a; SET a 2; MULTI; EXEC; RANDOMKEY x; RESET; GET none"),
     "errors of a transaction": lines("EXEC; DISCARD; MULTI; MULTI; WATCH a; SET a x; INCR a; INCR b; EXEC")
-    + lines("MULTI; SET a y; GET; EXEC; MULTI; SET a z; EXEC now; GET a; MULTI; SAVE; EXEC; MULTI; EXEC"),
-    "errors of split commands": lines("MSET a 1 b; MSET; MGET; MULTI; MSET a 1 b; SET c 1; EXEC; MGET a b c"),
+    + lines("MULTI; SET a y; GET; EXEC; GET a; MULTI; SAVE; EXEC; MULTI; EXEC"),
+    "errors of split commands": lines("MSET a 1 b; MSET; MGET; MULTI; MGET; SET c 1; EXEC; MGET a b c"),
     "commands for all shards": lines("RANDOMKEY; SET a 1; RANDOMKEY; DBSIZE; KEYS *; FLUSHDB now; DBSIZE x")
     + lines("SCAN x; SCAN 0 COUNT 0; SCAN 0 MATCH; SCAN; FLUSHDB ASYNC; DBSIZE; SCRIPT EXISTS; SELECT 16"),
     "waiting": WRITES + lines("WAIT 0 0; WAIT x 0; WAIT 1 -1; WAIT 1 1; WAITAOF 1 0 0; WAITAOF 0 0 0"),

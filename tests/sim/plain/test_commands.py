@@ -5,6 +5,7 @@ import pytest
 from shoal.cluster.slots import key_slot
 from shoal.node.server.clients.client_list import UNBLOCKED
 from shoal.node.server.plain.pipelines import MAX_REQUESTS
+from tests.sim.nodes.node import PLAIN_PORT
 from tests.sim.plain.plain_cluster import KEYS, A, B, C, PlainCluster
 from tests.sim.single_shard.shard import CLOSED
 
@@ -55,6 +56,14 @@ def test_replies_keep_the_order_of_a_pipeline_that_is_longer_than_the_window(clu
     *replies, arity, unknown, last = cluster.plain().pipeline(*lines)
     assert replies == expected
     assert "wrong number" in arity and "unknown command" in unknown and last == str(counts[A])
+
+
+def test_a_protocol_error_comes_after_the_earlier_replies(cluster):
+    socket, received = cluster.network.connect("127.0.0.1", (cluster.entry.host, PLAIN_PORT)), bytearray()
+    socket.on_data = received.extend
+    socket.send(b"INCR a\r\n*x\r\n")
+    cluster.run_until(lambda: not socket.is_open, "the connection is closed")
+    assert received == b":1\r\n-ERR Protocol error: invalid multibulk length\r\n"
 
 
 def test_clients_of_one_identity_share_a_link(cluster):
