@@ -266,7 +266,7 @@ def client_reply(session: ServerSession, mode: bytes) -> Reply:
     if keyword == b"off":
         session.reply_mode = ReplyMode.OFF
     elif keyword == b"skip":
-        if session.reply_mode is ReplyMode.ON:
+        if session.reply_mode is not ReplyMode.OFF:
             session.reply_mode = ReplyMode.SKIP_NEXT
     else:
         raise CommandError(SYNTAX_ERROR)

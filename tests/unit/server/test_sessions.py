@@ -40,6 +40,11 @@ def test_reply_skip_suppresses_exactly_one_reply(client):
     assert client.received() == ["1", "PONG"]
 
 
+def test_a_skipped_reply_skip_still_skips_the_next_reply(client):
+    client.send(pipeline(("CLIENT", "REPLY", "SKIP"), ("CLIENT", "REPLY", "SKIP"), ("ECHO", "a"), ("PING",)))
+    assert client.received() == ["PONG"]
+
+
 def test_reply_skip_while_off_changes_nothing(client):
     client.send(pipeline(("CLIENT", "REPLY", "OFF"), ("CLIENT", "REPLY", "SKIP"), ("PING",), ("PING",)))
     assert client.received() == []
