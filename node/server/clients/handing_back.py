@@ -25,7 +25,10 @@ _FOR_NOW = (b"MOVED ", b"ASK ", b"TRYAGAIN ", b"CLUSTERDOWN ", b"LOADING ", b"RE
 
 
 def refuse(context: ServerContext, session: Session, error: CommandError) -> Reply:
-    """The reply to a command that has certainly not run. Only a link may get anything but the error."""
+    """The reply to a command that has certainly not run. Only a link may get anything but the error.
+
+    No handler may call this: the compiled dispatcher would go on with the rest of its batch.
+    """
     if not session.is_link:
         return error
     lacks_replicas = context.gates.is_durable and error.text.startswith(b"NOREPLICAS ")
@@ -35,6 +38,16 @@ def refuse(context: ServerContext, session: Session, error: CommandError) -> Rep
         session.end_transaction()
     session.divert = _skip_until_fence
     return Encodable.of_parts([b"%b%b %b\r\n" % (HANDED_BACK, _node_to_try(context, error.text), error.text)])
+
+
+def end_links(context: ServerContext) -> None:
+    """Call this after a full sync, which may have dropped their writes and skipped their key events.
+
+    An entry need not have noticed that this node was a replica. It learns it from the next greeting.
+    """
+    context.datasets_received += 1
+    for session in [session for session in context.sessions.values() if session.is_link]:
+        context.drop(session)
 
 
 def _node_to_try(context: ServerContext, text: bytes) -> bytes:

@@ -5,17 +5,18 @@ from __future__ import annotations
 from typing import cast
 
 from shoal.cluster.slots import SLOT_COUNT, key_slot
+from shoal.node.commands.counts import require_count
 from shoal.node.commands.generic.scan import scan
 from shoal.node.commands.options import parse_cursor, parse_int32
 from shoal.node.commands.registry import command
 from shoal.node.commands.spec import Arg, Flag, one_of, token
-from shoal.node.resp.replies import CommandError, Reply
+from shoal.node.resp.replies import OK, CommandError, Reply
 from shoal.node.server.acl.selectors import RuleError
 from shoal.node.server.acl.users import User
-from shoal.node.server.clients.handing_back import refuse
+from shoal.node.server.commands.client import client_unblock
 from shoal.node.server.commands.cluster import cluster_of
 from shoal.node.server.server_session import ServerSession
-from shoal.node.server.state.command_entry import NOT_SERVED, SERVED_FOR_READS
+from shoal.node.server.state.command_entry import NOT_SERVED
 
 _OF_THE_ENTRY = (b"+asking", b"+multi", b"+unwatch", b"+script|load")
 """The entry sends these by itself. It has checked the client's own commands, and no script can run them."""
@@ -43,7 +44,10 @@ _OF_THE_ENTRY = (b"+asking", b"+multi", b"+unwatch", b"+script|load")
 def plain_link(
     session: ServerSession, node_id: bytes, database: bytes, resp: bytes, access: bytes, *user: bytes
 ) -> Reply:
-    """Replies with the run id, which shows the entry whether this node has restarted since a write."""
+    """Replies with the run id, the number of full syncs, and the client id.
+
+    The first two name the dataset. They change when a restart or a full sync may have lost writes.
+    """
     server, number = session.server, parse_int32(database)
     if node_id != cluster_of(session).view.myself.id.encode():
         raise CommandError("TRYAGAIN Another node has taken over this address")
@@ -58,7 +62,23 @@ def plain_link(
     session.db, session.resp = session.keyspace.databases[number], int(resp)
     session.is_link, session.no_touch = True, access.upper() == b"NO-TOUCH"
     session.no_evict = True  # its clients have their limits on the entry
-    return server.run_id.encode()
+    return f"{server.run_id} {server.context.datasets_received} {session.id}".encode()
+
+
+@command(
+    "PLAIN-UNBLOCK",
+    arity=4,
+    flags=Flag.ADMIN | Flag.NOSCRIPT | Flag.STALE,
+    group="connection",
+    since="7.0.0",
+    complexity="O(log(N)) for N clients.",
+    summary="Runs CLIENT UNBLOCK on a link, unless this node has restarted and reused its client id.",
+    arguments=(Arg("run-id"), Arg("client-id", "integer"), one_of("how", token("TIMEOUT"), token("ERROR"))),
+    internal=True,
+    permission_of="client|unblock",
+)
+def plain_unblock(session: ServerSession, run_id: bytes, link: bytes, how: bytes) -> Reply:
+    return client_unblock(session, link, how) if run_id == session.server.run_id.encode() else 0
 
 
 @command(
@@ -78,8 +98,6 @@ def plain_scan(session: ServerSession, cursor: bytes, *args: bytes) -> Reply:
     server, ticket = session.server, parse_cursor(cursor)
     served, slot, end = server.gates.served, ticket % SLOT_COUNT, SLOT_COUNT
     if served is not None and not session.db.index:
-        if served[slot] < SERVED_FOR_READS or not server.gates.cluster_ok:
-            return refuse(server.context, session, CommandError(f"TRYAGAIN Slot {slot} is moving or down"))
         end = min(served.index(NOT_SERVED, slot), SLOT_COUNT)
     start = server.scan_tickets.redeem(ticket)
     text, keys = cast(tuple[bytes, list[bytes]], scan(session, b"%d" % start, *args))
@@ -87,6 +105,24 @@ def plain_scan(session: ServerSession, cursor: bytes, *args: bytes) -> Reply:
     if end < SLOT_COUNT and not (following and following % SLOT_COUNT < end):
         following, keys = end, [key for key in keys if key_slot(key) < end]
     return [b"%d" % server.scan_tickets.issue(following), [*keys]]
+
+
+@command(
+    "PLAIN-RECEIVED",
+    arity=2,
+    flags=Flag.NOSCRIPT | Flag.NO_MULTI | Flag.STALE | Flag.SKIP_SLOWLOG | Flag.ALLOW_BUSY,
+    group="cluster",
+    since="7.0.0",
+    complexity="O(N) for N pops.",
+    summary="Acknowledges the pops of a link, except for a number of the latest.",
+    arguments=(Arg("open", "integer"),),
+    internal=True,
+    permission_of="multi",
+)
+def plain_received(session: ServerSession, still_open: bytes) -> Reply:
+    """Every link has the permission of MULTI. It affects only this connection."""
+    session.server.pop_log.link_has_received(session, all_but=require_count(still_open))
+    return OK
 
 
 def _user_with(session: ServerSession, name: bytes, *rules: bytes) -> User:

@@ -32,6 +32,7 @@ from shoal.node.server.plain.errand import ClientPipeline, Errand, LinkPipeline,
 from shoal.node.server.plain.forwarding import Forwarding
 from shoal.node.server.plain.link import Identity, Link, Refusal, Reign
 from shoal.node.server.plain.link_pool import LinkSet
+from shoal.node.server.plain.receipts import Receipts
 from shoal.node.server.state.client_state import Blocked, BlockReason, ReplyMode
 from shoal.node.server.state.session import Session
 
@@ -51,8 +52,9 @@ class PlainClient(ClientPipeline):
         self.watch: tuple[int, Link] | None = None
         """The slot of its watched keys, and the link on which it watches them."""
         self.on_end: Callable[[], None] = lambda: None
+        self.receipts = Receipts(session)
         self.has_received_all = False
-        """Whether it has closed its connection in order."""
+        """Whether it has closed its connection in order, which acknowledges its pops."""
         self.waited_for: list[Reign] = []
         """The reigns that its last WAIT was about."""
         self._may_have_changed = True
@@ -85,7 +87,7 @@ class PlainClient(ClientPipeline):
 
     def adopt(self, identity: Identity) -> None:
         """There must be no request, or the commands on the new links could overtake it."""
-        self._close_own_links(in_order=True)
+        self._close_own_links(in_order=self.session.unreceived_pops is None)
         self.own, self.usual = LinkSet(identity), self.forwarding.pool.shared(identity)
         session = self.session
         self.own.on_push = lambda link, data: session.send_bytes(data)
@@ -113,6 +115,9 @@ class PlainClient(ClientPipeline):
         self._enqueue(errand)
         for request, link in zip(errand.requests, links, strict=True):
             self._send(request, link)
+
+    def pops_received(self, count: int) -> None:
+        self.receipts.received(count)
 
     def answer(self, reply: bytes, *, is_pushed: bool = False) -> None:
         """Reply to the running command from here, after the earlier ones."""
@@ -218,7 +223,8 @@ class PlainClient(ClientPipeline):
             self._stuck_at, self._stuck_since_ms, self._attempts = self.requests[0], now_ms, 0
         # MOVED and then ASK is the longest way that needs no waiting.
         delay_ms = 0 if self._attempts < 2 else min(1 << min(self._attempts, 16) - 1, MAX_DELAY_MS)
-        self.forwarding.retry_at(now_ms + delay_ms, self.retry)
+        # Clients that retry in step would always be skipped behind the same one.
+        self.forwarding.retry_at(now_ms + self._context.rng.randint(delay_ms // 2, delay_ms), self.retry)
 
     def retry(self) -> None:
         waiting = [request for request in self.requests if request.reply is None]
@@ -242,6 +248,14 @@ class PlainClient(ClientPipeline):
         else:
             for request in waiting:
                 self._route(request)
+
+    def end_stuck_wait(self, error: bytes | None) -> bool:
+        """End a blocking command that no primary has at the moment. Returns whether there was one."""
+        errand = _errand_of(self.requests[0]) if self.requests and not self.in_flight else None
+        if errand is None or errand.timeout is None:
+            return False
+        self._give_up(errand.requests, error or encode(NULL_ARRAY, self.session.resp))
+        return True
 
     @property
     def _patience_ms(self) -> int:
@@ -271,12 +285,12 @@ class PlainClient(ClientPipeline):
 
     def end(self) -> None:
         """The connection has been closed."""
-        in_order = self.has_received_all and not self.requests
+        in_order = (self.has_received_all or self.session.unreceived_pops is None) and not self.requests
         self._drop_requests()
         self._close_own_links(in_order=in_order)
         self.on_end()
         self.on_end = lambda: None
-        self.session.forwarding = self.session.divert = None
+        self.session.forwarding = self.session.divert = self.session.unreceived_pops = None
 
     def _drop_requests(self) -> None:
         for request in self.requests:

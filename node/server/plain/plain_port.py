@@ -20,6 +20,7 @@ from shoal.node.server.clients.access import AccessControl
 from shoal.node.server.clients.blocked_clients import BlockedClients
 from shoal.node.server.clients.pubsub import PubSub, check_runs_while_subscribed
 from shoal.node.server.config.config import DIRECTIVES
+from shoal.node.server.config.directive_types import NO_EFFECT
 from shoal.node.server.dispatch import Dispatcher
 from shoal.node.server.gate_checks import LOGINS, GateChecks
 from shoal.node.server.plain import destinations, merges, transactions, waiting
@@ -27,6 +28,7 @@ from shoal.node.server.plain.client import PlainClient
 from shoal.node.server.plain.destinations import FOR_ALL_SHARDS, FOR_THE_DATABASE, FUNCTION_WRITES
 from shoal.node.server.plain.errand import Errand, Merge, Request
 from shoal.node.server.plain.forwarding import Forwarding
+from shoal.node.server.plain.link import Link
 from shoal.node.server.plain.splitting import Parts, parts_of
 from shoal.node.server.plain.subscriber import Subscriber
 from shoal.node.server.runner import CommandRunner
@@ -38,6 +40,7 @@ from shoal.node.server.writes.pop_log import POPS
 
 _Way = Callable[[PlainClient, CommandEntry, Arguments], None]
 _KINDS = {kind.value.upper().decode(): kind for kind in Kind}
+_NO_ELEMENT = (b"$-1\r\n", b"*-1\r\n", b"_\r\n", b"*0\r\n")
 
 
 class PlainPort:
@@ -143,6 +146,7 @@ class PlainPort:
             "EXEC": transactions.execute,
             "WAIT": waiting.wait_for_copies,
             "WAITAOF": waiting.wait_for_copies,
+            "CLIENT|UNBLOCK": waiting.unblock,
             "SCAN": _scan,
             "CONFIG|SET": self._set_directives,
             **dict.fromkeys(SUBSCRIPTIONS, self._change_subscriptions),
@@ -205,8 +209,9 @@ class PlainPort:
         ]
         errand = Errand(requests, parts.merge, scripts=self.forwarding.scripts.note(entry.spec.name, argv))
         errand.timeout = waiting.timeout_for(client.session, entry, argv)
-        if self._is_remembered_pop(entry):  # the next command on the same link acknowledges it
-            client.usual = client.own
+        if self._is_remembered_pop(entry):  # the end of its link must return the element
+            errand.links, errand.merge = client.own, partial(_end_pop, client, requests[0])
+            client.receipts.pop_begins()
         may_block = errand.timeout is not None or (entry.spec.plug_in and entry.flag_bits & Flag.BLOCKING)
         if may_block or destinations.needs_own_link(entry):
             errand.links = client.own
@@ -231,19 +236,27 @@ class PlainPort:
         _send_to_each(client, slots, entry, argv, merges.unless_failed(merges.first, is_write=entry.is_write))
 
     def _set_directives(self, client: PlainClient, entry: CommandEntry, argv: Arguments) -> None:
-        for name in argv[2::2]:
-            directive = DIRECTIVES.get(name.decode("latin-1").lower())
-            if directive is not None and directive.mutable and not directive.shareable:
+        """A directive that has no effect is not worth a shared record, or an error."""
+        known = [DIRECTIVES.get(name.decode("latin-1").lower()) for name in argv[2::2]]
+        effective = [each for each in known if each is not None and not each.caveat.startswith(NO_EFFECT)]
+        for directive in effective:
+            if directive.mutable and not directive.shareable:
                 raise CommandError(
                     f"ERR '{directive.name}' belongs to one node. Set it on that node's usual port."
                 )
-        way = self._run_here if self._context.gates.shares_state else self._tell_all_shards
+        way = self._run_here if effective and self._context.gates.shares_state else self._tell_all_shards
         way(client, entry, argv)
 
 
 def _may_write(entry: CommandEntry) -> bool:
     """Whether it must not run twice."""
     return entry.is_write or (bool(entry.flag_bits & Flag.ADMIN) and entry.spec.name != "CONFIG|GET")
+
+
+def _end_pop(client: PlainClient, request: Request, replies: list[bytes]) -> bytes:
+    has_element = not (merges.is_error(replies[0]) or replies[0] in _NO_ELEMENT)
+    client.receipts.pop_ends(cast(Link, request.link) if has_element else None)
+    return replies[0]
 
 
 def _send_to_each(

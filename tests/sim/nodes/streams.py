@@ -5,7 +5,8 @@ from __future__ import annotations
 from collections.abc import Callable
 from functools import partial
 from itertools import count
-from socket import AF_INET
+from socket import AF_INET, SO_LINGER, SOL_SOCKET
+from struct import pack
 
 from shoal.node.runtime.network.without_epoll import READABLE, WRITABLE
 from tests.sim.nodes.network import Socket
@@ -55,7 +56,7 @@ class Stream:
         self._reader: Task | None = None
         self._writer: Task | None = None
         self._unread_bytes = self._sent_bytes = 0
-        self._is_connected = False
+        self._is_connected = self._resets_on_close = False
         socket.stream = self
         socket.on_open, socket.on_data, socket.on_close = self._opened, self._received, self._received
 
@@ -74,11 +75,12 @@ class Stream:
     def getsockname(self) -> tuple[str, int]:
         return self._socket.host, self._socket.port
 
-    def setsockopt(self, *option: int) -> None:
-        pass
+    def setsockopt(self, level: int, option: int, value: int | bytes) -> None:
+        if (level, option) == (SOL_SOCKET, SO_LINGER):
+            self._resets_on_close = value == pack("ii", 1, 0)
 
     def send(self, data: bytes | bytearray | memoryview) -> int:
-        socket, network, split = self._socket, self._socket.network, 0
+        socket, network = self._socket, self._socket.network
         if not socket.is_open:
             raise BrokenPipeError
         if network.send_buffer_bytes is not None and socket.peer.stream is not None:
@@ -88,8 +90,7 @@ class Stream:
             self._unread_bytes += len(data)
             if self._unread_bytes >= network.send_buffer_bytes:
                 self._poller.full.add(self._fd)
-        if len(data) > 1 and network.rng.random() < network.split_share:
-            split = network.rng.randrange(1, len(data))
+        if split := network.split_point(data):
             socket.send(bytes(data[:split]))
         if data:
             socket.send(bytes(data[split:]))
@@ -110,6 +111,8 @@ class Stream:
             self._poller.readable.pop(self._fd, None)
             if not data:
                 raise BlockingIOError
+        if not data and sender is not None and sender._resets_on_close:  # however the sender has ended
+            raise ConnectionResetError
         return data
 
     def shutdown(self, how: int) -> None:
