@@ -87,6 +87,15 @@ WITHOUT_LINUX_TESTS = (
     "tests/processes/tls/test_connections.py",
 )
 """The tests that depend most on the poller, for a pass that hides what macOS lacks."""
+PLAIN_MODE_TESTS = (
+    *("-n", "2", *BY_FILE, "--hypothesis-profile=half"),
+    *(
+        f"tests/differential/test_{name}.py"
+        for name in ("acl", "agreed_replies", "all_types", "functions", "keys", "pubsub", "scripts")
+    ),
+    "tests/differential/test_blocking.py::test_clients_blocked_on_several_keys_are_served_as_in_redis",
+)
+"""The differential tests in which a plain port does more than pass bytes on."""
 BACKGROUND = ("nice", "-n", "5")
 """Checks that only compute fill the gaps in which the tests wait, and give way to the tests' nodes."""
 QUICK_TESTS = (
@@ -161,6 +170,7 @@ def remaining_stages(pytest: Sequence[str]) -> Stages:
         "more-seeds": _simulator(SEEDS, MORE_SEEDS),
         "slow": Stage((*pytest, "-n", "3", *BY_FILE, *slow)),
         "planted-bugs": Stage((*pytest, "-n", "2", PLANTED_BUGS)),
+        "plain-mode": Stage((*pytest, *PLAIN_MODE_TESTS), {"SHOAL_PLAIN_MODE": "1"}),
     }
     if not runs_pure():
         stages["pure-searches"] = Stage((*pytest, *PURE_TESTS, "-m", SEARCHES), {"SHOAL_PURE": "1"})

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import os
 import time
+from collections.abc import Mapping
 
 import pytest
 
@@ -28,6 +29,15 @@ _LEFT_OUT = [b"ECHO", b"left out"]
 def differs(reason: str) -> pytest.MarkDecorator:
     """Marks a test of something that the plain port does not promise."""
     return pytest.mark.skipif(IS_ON, reason=f"on a plain port, {reason}")
+
+
+def cases(scripts: Mapping[str, str], reasons: Mapping[str, str]) -> list[object]:
+    """Parameters by name. Those with a reason differ on a plain port."""
+    assert reasons.keys() <= scripts.keys()
+    return [
+        pytest.param(script, id=name, marks=[differs(reasons[name])] if name in reasons else [])
+        for name, script in scripts.items()
+    ]
 
 
 class Adapter:
@@ -55,6 +65,8 @@ class Adapter:
             return [argv, *_SELECT_SILENTLY]
         if name in (b"MOVE", b"SWAPDB") or (name == b"COPY" and b"DB" in map(bytes.upper, argv[3:])):
             return [_LEFT_OUT]
+        if name == b"EVAL" and any(b"call('select'" in script for script in argv[1:2]):
+            return [_LEFT_OUT]
         if name in (b"SELECT", b"FLUSHALL") and self._is_queuing:
             return [_LEFT_OUT]
         if name == b"SELECT":
@@ -77,7 +89,7 @@ class Shards:
 
     def use_real_time(self) -> None:
         for node in self._cluster.nodes:
-            node.clock_skew_ms = time.time_ns() // 1_000_000 - self._cluster.scheduler.now
+            node.clock_skew_ms += time.time_ns() // 1_000_000 - node.process.system.unix_ms()
 
     def run(self, milliseconds: int = 0) -> None:
         """Let this time pass, and then go on until no node has work."""

@@ -12,6 +12,7 @@ from hypothesis import strategies as st
 
 from shoal.node.commands.spec import CommandSpec, Flag
 from shoal.node.server.acl.catalog import Catalog
+from tests.differential import plain_mode
 from tests.differential.executor import RealServer
 from tests.differential.several_clients import check_same, parse
 from tests.peers import REDIS8_SERVER, needs
@@ -277,8 +278,11 @@ SCRIPTS = {
 }
 
 
+NOT_PLAIN = {"transaction": "a permission that is lost before EXEC discards the whole transaction"}
+
+
 @pytest.mark.parametrize("resp", [2, 3])
-@pytest.mark.parametrize("script", SCRIPTS.values(), ids=SCRIPTS)
+@pytest.mark.parametrize("script", plain_mode.cases(SCRIPTS, NOT_PLAIN))
 def test_acl_scenarios_match_redis(redis8: RealServer, script: str, resp: int) -> None:
     address = str(redis8.socket.getpeername())
     try:

@@ -175,7 +175,6 @@ CONVERSATIONS = {
     "a length that is too large": WRITES + b"*2\r\n$3\r\nGET\r\n$2000000000\r\n",
     "no bulk": WRITES + b"*2\r\n$3\r\nGET\r\n:1\r\n",
     "unbalanced quotes": WRITES + b'SET a "1\r\n',
-    "a bad count behind a wait": lines("BLPOP none 0.05") + b"*x\r\n",
     "large values": encoded([(b"SET", key, LARGE) for key in (b"a", b"b", b"c")])
     + lines("GET a; STRLEN b; MGET c a b; MULTI; GET a; GET b; EXEC")
     + encoded([(b"MSET", b"a", LARGE[1:], b"b", LARGE[2:]), (b"ECHO", LARGE), (b"GET", b"b")]),

@@ -10,6 +10,7 @@ import pytest
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
+from tests.differential import plain_mode
 from tests.differential.executor import RealServer
 from tests.differential.several_clients import Line, check_same, parse
 from tests.peers import REDIS8_SERVER, needs
@@ -170,6 +171,9 @@ SCRIPTS = {
         b SPUBLISH x
     """,
 }
+NOT_PLAIN = dict.fromkeys(
+    ("messages to oneself follow the reply", "in a transaction"), "a transaction cannot subscribe"
+)
 
 KEYSPACE_SCRIPTS = {
     "both channels": ("KEA", "SET k v", "LPUSH l 1", "SADD s 1", "HSET h f 1", "ZADD z 1 m", "DEL k l s h z"),
@@ -253,7 +257,7 @@ def address(redis8: RealServer) -> str:
 
 
 @pytest.mark.parametrize("resp", [2, 3])
-@pytest.mark.parametrize("script", SCRIPTS.values(), ids=SCRIPTS)
+@pytest.mark.parametrize("script", plain_mode.cases(SCRIPTS, NOT_PLAIN))
 def test_pubsub_scenarios_match_redis(address: str, script: str, resp: int) -> None:
     check_same(address, parse(script), resp)
 
@@ -269,6 +273,7 @@ def test_keyspace_notifications_are_those_of_redis(address: str, script: tuple[s
     check_same(address, lines + [("wait", []) if c == "wait" else ("a", c.split()) for c in commands], 2)
 
 
+@plain_mode.differs("a message may overtake the reply of the command that caused it")
 def test_a_resp3_client_receives_its_own_messages_and_events(address: str) -> None:
     lines = """
         a CONFIG SET notify-keyspace-events KEA

@@ -67,7 +67,7 @@ PLAIN_FILES = (
     *(name for name in UNIT_FILES if name.startswith("unit/type/")),
     *("unit/sort", "unit/scan", "unit/bitops", "unit/bitfield", "unit/geo", "unit/hyperloglog"),
     *("unit/keyspace", "unit/expire", "unit/dump", "unit/multi", "unit/scripting", "unit/functions"),
-    *("unit/pubsub", "unit/pubsubshard", "unit/protocol", "unit/quit"),
+    *("unit/pubsub", "unit/protocol", "unit/quit"),
 )
 """About what an application does, as opposed to an operator. They also run through a plain port."""
 

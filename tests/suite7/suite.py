@@ -18,7 +18,7 @@ from tests.peers import ROOT
 from tests.ports import HOST
 from tests.processes.plain_cluster import plain_cluster
 from tests.suite7.output import Outcome, cluster_outcome, unit_outcome
-from tests.suite7.updates import await_blocking_commands, update
+from tests.suite7.updates import update, update_for_plain_port
 
 SUITE = ROOT / "suite7"
 TOOLS = ("redis-cli", "redis-benchmark", "redis-check-rdb", "redis-check-aof")
@@ -28,7 +28,7 @@ PORTS_APART = 500
 UNIT_BASE_PORT = 21000
 CLUSTER_BASE_PORT = 13000
 """These ports and their bus ports are below the ephemeral range, where connections could occupy them."""
-AS_IN_THE_SUITE = ("--enable-debug-command", "yes", "--notify-keyspace-events", "KEA")
+AS_IN_THE_SUITE = ("--enable-debug-command", "yes", "--notify-keyspace-events", "KEA", "--appendonly", "yes")
 NOT_ON_A_PLAIN_PORT = "-needs:repl"
 """These tests read the replication stream, or make the server a replica."""
 
@@ -62,7 +62,7 @@ class Suite:
             self._link(source / tool, ROOT / "redis7" / "bin" / tool)
         update(self.path / "tests")
         if plain:
-            await_blocking_commands(self.path / "tests")
+            update_for_plain_port(self.path / "tests")
         if tls:
             self._create_certificates()
         instances = self.path / "tests" / "instances.tcl"

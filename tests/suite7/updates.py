@@ -44,13 +44,14 @@ UNTIL_RUN = """
 proc until_run {client args} {
     set blocked [s blocked_clients]
     $client {*}$args
+    set channel [$client channel]
     set ::has_reply 0
-    fileevent [$client channel] readable {set ::has_reply 1}
+    fileevent $channel readable "set ::has_reply 1; fileevent $channel readable {}"
     for {set tries 0} {$tries < 500 && !$::has_reply && [s blocked_clients] <= $blocked} {incr tries} {
         after 10
         update
     }
-    fileevent [$client channel] readable {}
+    fileevent $channel readable {}
 }
 """
 _UNAWAITED = re.compile(
@@ -58,11 +59,25 @@ _UNAWAITED = re.compile(
 )
 
 
-def await_blocking_commands(tests: Path) -> None:
+_ASKS_THE_SHARD = {"catch {r ping} e": "catch {r slowlog len} e"}
+"""They test for BUSY, but the entry answers PING by itself."""
+PLAIN_REPLACEMENTS = {
+    "unit/scripting": _ASKS_THE_SHARD,
+    "unit/functions": _ASKS_THE_SHARD,
+    # The AOF belongs to one node, so it is on from the start.
+    "support/server": {
+        "set saved_config {}": "set saved_config {}\ndict unset overrides appendonly\n"
+        "dict unset overrides aof-use-rdb-preamble"
+    },
+}
+
+
+def update_for_plain_port(tests: Path) -> None:
     """Some tests send a blocking command, and assume that it runs before another connection's next command.
 
-    One server mostly reads them in that order. Behind a plain port, they take different links.
+    One server mostly reads them in that order. Behind a plain port they take different links, so they wait.
     """
+    _replace(tests, PLAIN_REPLACEMENTS)
     with (tests / "support" / "test.tcl").open("a") as support:
         support.write(UNTIL_RUN)
     for file in (tests / "unit" / "type").glob("*.tcl"):
@@ -73,7 +88,11 @@ def update(tests: Path) -> None:
     """Apply the changes to the folder `tests` of a copy."""
     with (tests / "support" / "test.tcl").open("a") as support:
         support.write(LISTPACKS)
-    for name, replacements in REPLACEMENTS.items():
+    _replace(tests, REPLACEMENTS)
+
+
+def _replace(tests: Path, by_file: dict[str, dict[str, str]]) -> None:
+    for name, replacements in by_file.items():
         file = tests / f"{name}.tcl"
         text = file.read_text()
         for old, new in replacements.items():

@@ -90,6 +90,11 @@ def test_what_must_be_atomic_across_slots_gets_advice(cluster, line):
     assert reply.startswith("CROSSSLOT") and "a database above 0" in reply
 
 
+@pytest.mark.parametrize("database", [0, 1])
+def test_swapdb_is_refused_with_the_reason(cluster, database):
+    assert "another shard" in cluster.plain(database)("SWAPDB", 0, 1)
+
+
 def test_a_split_write_that_fails_in_part_has_no_reply(cluster):
     cluster.ask(cluster.owner(A), "CONFIG", "SET", "maxmemory", 1)
     assert cluster.plain()("MSET", A, 1, "{a}x", 2).startswith("OOM")
