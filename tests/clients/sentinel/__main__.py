@@ -8,7 +8,7 @@ from __future__ import annotations
 import argparse
 import sys
 
-from tests.clients.sentinel.trial import APPLICATIONS, run_trial
+from tests.clients.sentinel.trial import NAMES, run_trial
 
 
 def main() -> int:
@@ -16,7 +16,7 @@ def main() -> int:
     parser.add_argument("--kills", type=int, default=10)
     parser.add_argument("--at-most-once", action="store_true", help="leave at-least-once-pops off")
     parser.add_argument("--outages", action="store_true", help="also restart both replicas at once")
-    parser.add_argument("--applications", nargs="+", choices=APPLICATIONS, default=list(APPLICATIONS))
+    parser.add_argument("--applications", nargs="+", choices=NAMES, default=list(NAMES))
     parser.add_argument("--pause", type=float, default=0.01, help="seconds between two jobs, or two bursts")
     options = parser.parse_args()
     runs = run_trial(

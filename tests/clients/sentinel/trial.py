@@ -1,173 +1,24 @@
-"""Kills the primary of a durable shard and restarts its replicas, while applications enqueue and run jobs.
-
-Each program in applications/ takes a role as its argument, and prints one line for each event:
-
-- `produce` enqueues numbered jobs until its input ends, and prints `queued N` after each acknowledgment.
-- `work` runs jobs, and prints `done N`. Like a supervisor, the trial starts it again if it exits.
-- `finish` starts after the last fault, and prints `finished 0` when no more jobs can be done. For a library
-  that keeps an interrupted job on the server, it first prints `done N` for each stored job.
-
-Celery and Sidekiq fetch with BRPOP. Their jobs come in bursts, so that many pops are under way at a kill.
-Such a job is lost unless a worker has run it.
-"""
+"""Kills the primary of a durable shard and restarts its replicas, while applications enqueue and run jobs."""
 
 from __future__ import annotations
 
-import os
-import subprocess
 import sys
-import threading
-from collections import Counter, defaultdict
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from contextlib import ExitStack
-from dataclasses import dataclass
-from pathlib import Path
 
 import shoal
-from tests.patience import DEADLINE_SECONDS, attempts
+from tests.clients.application_runs import APPLICATIONS, PASSWORD, Run, wait_for_bursts, wait_for_progress
+from tests.patience import DEADLINE_SECONDS
 
-FOLDER = Path(__file__).with_name("applications")
-PASSWORD = "secret"
-JOBS_BETWEEN_KILLS = 20
-_INTERPRETERS = {".py": sys.executable, ".mjs": "node", ".rb": "ruby"}
-
-
-@dataclass(frozen=True)
-class Application:
-    file: str
-    workers: int = 1
-    """The number of processes."""
-    has_bursts: bool = False
-
-
-APPLICATIONS = {
-    "Celery": Application("celery_jobs.py", workers=4, has_bursts=True),
-    "rq": Application("rq_jobs.py"),
-    "django-redis": Application("django_cache.py", workers=0),
-    "BullMQ": Application("bullmq.mjs"),
-    "node-redis": Application("node_redis.mjs"),
-    "Sidekiq": Application("sidekiq_jobs.rb", has_bursts=True),
-}
-
-
-class Run:
-    """The processes of one application, and what they have printed."""
-
-    def __init__(self, name: str, shard: shoal.SingleShard, stack: ExitStack, pause_seconds: float) -> None:
-        self.name, self.application, self._stack = name, APPLICATIONS[name], stack
-        self._environment = {
-            **os.environ,
-            "SENTINEL_PORTS": ",".join(str(port) for _, port in shard.sentinels),
-            "PASSWORD": PASSWORD,
-            "DATABASE": str(list(APPLICATIONS).index(name)),
-            "PAUSE_SECONDS": str(pause_seconds),
-        }
-        self.events: dict[str, set[int]] = defaultdict(set)
-        self.other_output: list[str] = []
-        self._readers: dict[subprocess.Popen[str], threading.Thread] = {}
-        self._done_by: dict[subprocess.Popen[str], list[int]] = defaultdict(list)
-        self._producer = self._start("produce")
-        self._workers = [self._start("work") for _ in range(self.application.workers)]
-        self._all_workers = list(enumerate(self._workers))
-        """Also those that have exited, each with its place in `_workers`."""
-
-    def _start(self, role: str) -> subprocess.Popen[str]:
-        path, pipe = FOLDER / self.application.file, subprocess.PIPE
-        command = [_INTERPRETERS[path.suffix], str(path), role]
-        process = self._stack.enter_context(
-            subprocess.Popen(
-                command, env=self._environment, stdin=pipe, stdout=pipe, stderr=subprocess.STDOUT, text=True
-            )
-        )
-        reader = self._readers[process] = threading.Thread(target=self._read, args=[process])
-        reader.start()
-        self._stack.callback(reader.join)
-        self._stack.callback(process.kill)
-        return process
-
-    def _read(self, process: subprocess.Popen[str]) -> None:
-        for line in process.stdout or ():
-            event, _, number = line.strip().partition(" ")
-            if number.isdecimal():
-                self.events[event].add(int(number))
-                if event == "done":
-                    self._done_by[process].append(int(number))
-            else:
-                self.other_output.append(line)
-
-    def wait(self, condition: Callable[[], object], what: str) -> None:
-        for _ in attempts():
-            if condition():
-                return
-            for place, worker in enumerate(self._workers):
-                if worker.poll() is not None:
-                    self._workers[place] = self._start("work")
-                    self._all_workers.append((place, self._workers[place]))
-            if self._producer.poll():
-                break
-        raise AssertionError(f"{self.name}: waited in vain until {what}\n{''.join(self.other_output[-40:])}")
-
-    def wait_for_progress(self, before: Counter[str]) -> None:
-        """Wait until more jobs have been acknowledged, answered (in Celery), and run by each worker."""
-        wanted = Counter(queued=JOBS_BETWEEN_KILLS)
-        for place in range(len(self._workers)):
-            wanted[f"done by worker {place}"] = JOBS_BETWEEN_KILLS // 2
-        if self.name == "Celery":
-            wanted["result"] = 2
-        self.wait(lambda: self.counts - before >= wanted, f"it reports {dict(wanted)}")
-
-    def wait_for_next_job(self) -> None:
-        before = len(self.events["queued"])
-        self.wait(lambda: len(self.events["queued"]) > before, "a burst is under way")
-
-    @property
-    def counts(self) -> Counter[str]:
-        counts = Counter({event: len(numbers) for event, numbers in self.events.copy().items()})
-        for place, worker in self._all_workers:
-            counts[f"done by worker {place}"] += len(self._done_by[worker])
-        return counts
-
-    @property
-    def worker_exits(self) -> int:
-        return len(self._all_workers) - len(self._workers)
-
-    def stop_producing(self) -> None:
-        assert self._producer.stdin is not None
-        self._producer.stdin.close()
-        assert self._producer.wait(DEADLINE_SECONDS) == 0, "".join(self.other_output[-40:])
-        self._readers[self._producer].join()
-        self._environment["LAST_JOB"] = str(max(self.events["queued"]))
-        self._start("finish")
-
-    def wait_until_finished(self) -> None:
-        """The queues keep their order, so a job is lost if it is missing when the last ones are done."""
-        last = set(sorted(self.events["queued"])[-2:])
-        self.wait(lambda: last <= self.events["done"], "the last jobs are done")
-        self.wait(lambda: self.events["finished"], "all stored jobs are listed")
-
-    @property
-    def missing(self) -> set[int]:
-        return self.events["queued"] - self.events["done"].copy()
-
-    @property
-    def repeats(self) -> int:
-        """How often the workers have run a job again."""
-        jobs = [number for _, process in self._all_workers for number in self._done_by[process]]
-        return len(jobs) - len(set(jobs))
-
-
-def _wait_for_progress(runs: Sequence[Run]) -> None:
-    for run, before in [(run, run.counts) for run in runs]:
-        run.wait_for_progress(before)
+NAMES = ("Celery", "rq", "django-redis", "BullMQ", "node-redis", "Sidekiq")
+"""The applications that have settings for Sentinel."""
 
 
 def _kill_primary(shard: shoal.SingleShard, runs: Sequence[Run]) -> None:
     victim = shard.primary
-    for run in runs:
-        if run.application.has_bursts:
-            run.wait_for_next_job()
+    wait_for_bursts(runs)
     shard.kill(victim)
-    _wait_for_progress(runs)
+    wait_for_progress(runs)
     assert shard.primary is not victim
     shard.restart(victim)
 
@@ -198,17 +49,22 @@ def run_trial(
     config = {"appendonly": True, "cluster-node-timeout": 10_000, "at-least-once-pops": at_least_once}
     with shoal.SingleShard(durable=True, password=PASSWORD, config=config) as shard, ExitStack() as stack:
         pauses = {False: pause_seconds, True: burst_pause_seconds or pause_seconds}
-        runs = [Run(name, shard, stack, pauses[APPLICATIONS[name].has_bursts]) for name in names]
-        _wait_for_progress(runs)
+        ports, runs = " ".join(str(port) for _, port in shard.sentinels), []
+        for name in names:
+            pause = pauses[APPLICATIONS[name].has_bursts]
+            settings = {"SENTINEL_PORTS": ports, "DATABASE": NAMES.index(name), "PAUSE_SECONDS": pause}
+            runs.append(Run(name, settings, stack))
+        wait_for_progress(runs)
         for number in range(rounds):
             print(f"round {number + 1} of {rounds}", file=sys.stderr)
             _kill_primary(shard, runs)
             shard.wait_ok(DEADLINE_SECONDS)
             _restart_replicas(shard, 2 if outages and number % 2 else 1)
             shard.wait_ok(DEADLINE_SECONDS)
-            _wait_for_progress(runs)
+            wait_for_progress(runs)
         for run in runs:
             run.stop_producing()
+            run.list_stored_jobs()
         for run in runs:
             run.wait_until_finished()
     return runs

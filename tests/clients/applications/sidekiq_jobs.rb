@@ -5,8 +5,9 @@ QUIET_SECONDS = 5
 
 $stdout.sync = true
 password = ENV.fetch("PASSWORD")
-sentinels = ENV.fetch("SENTINEL_PORTS").split(",").map { |port| {host: "127.0.0.1", port: port.to_i, password: password} }
+sentinels = ENV.fetch("SENTINEL_PORTS", "").split.map { |port| {host: "127.0.0.1", port: port.to_i, password: password} }
 redis = {url: "redis://mymaster/#{ENV.fetch("DATABASE")}", sentinels: sentinels, role: :master, password: password}
+redis = {url: ENV["URL"]} if ENV["URL"]
 Redis.silence_deprecations = true
 Sidekiq.configure_client { |config| config.redis = redis }
 Sidekiq.configure_server { |config| config.redis = redis }
@@ -25,10 +26,11 @@ elsif ARGV[0] == "produce"
     next if Sidekiq.redis { |stored| stored.llen("queue:default") } > BURST
     Sidekiq::Client.push_bulk("class" => Job, "args" => numbers.map { |number| [number] })
     numbers.each { |number| puts "queued #{number}" }
-  rescue Redis::BaseConnectionError
-    next
+  rescue Redis::BaseConnectionError => error
+    puts "failed #{error.class}"
   rescue Redis::CommandError => error
     raise unless error.message.match?(/NOREPLICAS|EXECABORT/)
+    puts "failed #{error.message}"
   end
 elsif ARGV[0] == "work"
   exec "sidekiq", "--require", __FILE__, "--concurrency", "20"

@@ -1,7 +1,6 @@
-import redis
 import rq
 from rq.cli.helpers import get_redis_from_config
-from settings import DATABASE, PASSWORD, ROLE, SENTINELS, produce, report
+from settings import DATABASE, PASSWORD, ROLE, SENTINELS, URL, produce, report
 
 SENTINEL = {
     "INSTANCES": SENTINELS,
@@ -10,11 +9,11 @@ SENTINEL = {
     "PASSWORD": PASSWORD,
     "SENTINEL_KWARGS": {"password": PASSWORD},
 }
-connection = get_redis_from_config({"SENTINEL": SENTINEL})
+connection = get_redis_from_config({"REDIS_URL": URL} if URL else {"SENTINEL": SENTINEL})
 queue = rq.Queue(connection=connection)
 
 if ROLE == "produce":
-    produce(lambda number: queue.enqueue(report, "done", number, job_id=str(number)), redis.ConnectionError)
+    produce(lambda number: queue.enqueue(report, "done", number, job_id=str(number)))
 elif ROLE == "work":
     rq.SimpleWorker([queue], connection=connection).work(logging_level="ERROR")
 else:  # rq keeps a job that was interrupted, and later lists it as failed

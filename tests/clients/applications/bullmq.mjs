@@ -1,9 +1,10 @@
 import { Queue, Worker } from "bullmq";
 import Redis from "ioredis";
-import { database, exit, password, produce, report, role, sentinels, tolerate } from "./settings.mjs";
+import { database, exit, password, produce, report, role, sentinels, tolerate, url } from "./settings.mjs";
 
 const options = { sentinels, name: "mymaster", password, sentinelPassword: password, db: database };
-const connection = new Redis({ ...options, maxRetriesPerRequest: null }).on("error", tolerate);
+const patient = { maxRetriesPerRequest: null };
+const connection = (url ? new Redis(url, patient) : new Redis({ ...options, ...patient })).on("error", tolerate);
 
 if (role === "work") {
   new Worker("jobs", async (job) => report("done", job.data), { connection }).on("error", tolerate);

@@ -2,18 +2,17 @@ import time
 
 import celery
 import kombu.exceptions
-import redis
-from settings import DATABASE, PASSWORD, ROLE, SENTINELS, produce, report
+from settings import DATABASE, LOST_CONNECTION, PASSWORD, ROLE, SENTINELS, URL, produce, report
 
-URL = ";".join(f"sentinel://:{PASSWORD}@{host}:{port}/{DATABASE}" for host, port in SENTINELS)
-OPTIONS = {"master_name": "mymaster", "sentinel_kwargs": {"password": PASSWORD}}
-ERRORS = (kombu.exceptions.OperationalError, redis.ConnectionError)
+LOCATION = URL or ";".join(f"sentinel://:{PASSWORD}@{host}:{port}/{DATABASE}" for host, port in SENTINELS)
+OPTIONS = {} if URL else {"master_name": "mymaster", "sentinel_kwargs": {"password": PASSWORD}}
+ERRORS = (kombu.exceptions.OperationalError, *LOST_CONNECTION)
 RESULT_SECONDS = QUIET_SECONDS = 5
 BURST = 40
 # By default, Celery needs an hour to deliver a job again that a worker had recorded before it reconnected.
 REDELIVERY = {"visibility_timeout": 10, "unacked_restore_interval": 1, "unacked_restore_throttle": 1}
 
-app = celery.Celery(broker=URL, backend=URL)
+app = celery.Celery(broker=LOCATION, backend=LOCATION)
 app.conf.update(broker_transport_options=OPTIONS | REDELIVERY, result_backend_transport_options=OPTIONS)
 
 
@@ -29,8 +28,8 @@ def enqueue(number):
     if wants_result:
         try:
             report("result", result.get(RESULT_SECONDS))
-        except (celery.exceptions.TimeoutError, *ERRORS):
-            return
+        except (celery.exceptions.TimeoutError, *ERRORS) as error:
+            report("failed", f"{type(error).__name__} while it waited for a result")
 
 
 if ROLE == "produce":

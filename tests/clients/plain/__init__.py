@@ -1,0 +1,1 @@
+"""Real applications on three shards, through the plain port. Start with `trial`."""
