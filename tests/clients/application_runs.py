@@ -131,8 +131,12 @@ class Run:
             wanted["result"] = 2
         self.wait(lambda: self.counts - before >= wanted, f"it reports {dict(wanted)}")
 
-    def wait_for_next_job(self) -> None:
-        before = len(self.events["queued"])
+    def ask_for_bursts(self, count: int) -> None:
+        assert self._producer.stdin is not None
+        self._producer.stdin.write("." * count)
+        self._producer.stdin.flush()
+
+    def wait_for_next_job(self, before: int) -> None:
         self.wait(lambda: len(self.events["queued"]) > before, "a burst is under way")
 
     @property
@@ -196,7 +200,10 @@ def wait_for_progress(runs: Sequence[Run]) -> None:
         run.wait_for_progress(before)
 
 
-def wait_for_bursts(runs: Sequence[Run]) -> None:
-    for run in runs:
-        if run.application.has_bursts:
-            run.wait_for_next_job()
+def start_bursts(runs: Sequence[Run]) -> None:
+    """Each sends several, so that the fastest is still at it when the slowest has begun."""
+    before = {run: len(run.events["queued"]) for run in runs if run.application.has_bursts}
+    for run in before:
+        run.ask_for_bursts(3)
+    for run, count in before.items():
+        run.wait_for_next_job(count)

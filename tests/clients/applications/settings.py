@@ -18,10 +18,15 @@ def report(event, number):
     os.write(1, f"{event} {number}\n".encode())
 
 
+def pause():
+    """A byte of input ends the pause. Returns False at the end of the input."""
+    return not select.select([0], [], [], float(os.environ["PAUSE_SECONDS"]))[0] or bool(os.read(0, 1))
+
+
 def produce(enqueue, errors=LOST_CONNECTION, burst=1):
     """Go on after `errors` and NOREPLICAS. Any other error would also surprise an application on Redis."""
     for number in itertools.count(1):
-        if number % burst == 0 and select.select([sys.stdin], [], [], float(os.environ["PAUSE_SECONDS"]))[0]:
+        if number % burst == 0 and not pause():
             return
         try:
             enqueue(number)

@@ -22,7 +22,7 @@ if Sidekiq.server?
   # Sidekiq has loaded this file for its jobs.
 elsif ARGV[0] == "produce"
   (1..).each_slice(BURST) do |numbers|
-    break if IO.select([$stdin], nil, nil, ENV.fetch("PAUSE_SECONDS").to_f)
+    break if IO.select([$stdin], nil, nil, ENV.fetch("PAUSE_SECONDS").to_f) && $stdin.read_nonblock(1, exception: false).nil?
     next if Sidekiq.redis { |stored| stored.llen("queue:default") } > BURST
     Sidekiq::Client.push_bulk("class" => Job, "args" => numbers.map { |number| [number] })
     numbers.each { |number| puts "queued #{number}" }

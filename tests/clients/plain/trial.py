@@ -16,7 +16,7 @@ import psutil
 
 import shoal
 from shoal.cluster.slots import home_slot, key_slot
-from tests.clients.application_runs import APPLICATIONS, PASSWORD, Run, wait_for_bursts, wait_for_progress
+from tests.clients.application_runs import APPLICATIONS, PASSWORD, Run, start_bursts, wait_for_progress
 from tests.clients.plain.cluster import PlainCluster, plain_cluster
 from tests.patience import DEADLINE_SECONDS
 
@@ -53,7 +53,7 @@ class Outcome:
 
 def _kill_owner(cluster: shoal.Cluster, runs: Sequence[Run]) -> None:
     victim = cluster.primary_of(HUEY_QUEUE)
-    wait_for_bursts(runs)
+    start_bursts(runs)
     cluster.kill(victim)
     wait_for_progress(runs)
     cluster.restart(victim)
@@ -63,7 +63,7 @@ def _kill_owner(cluster: shoal.Cluster, runs: Sequence[Run]) -> None:
 def _move_database(plain: PlainCluster, runs: Sequence[Run]) -> None:
     cluster = plain.cluster
     (target,) = set(cluster.primaries) - {cluster.primary_of(HUEY_QUEUE), plain.entry}
-    wait_for_bursts(runs)
+    start_bursts(runs)
     cluster.reshard(to=target, slots=_MOVING_SLOTS)
 
 
@@ -76,7 +76,7 @@ def run_trial(
         cluster, outcomes = plain.cluster, []
         cluster.reshard(to=cluster.nodes[1], slots=_MOVING_SLOTS)  # from now on, they have one owner
         for name, database in applications:
-            pause = 1 if APPLICATIONS[name].has_bursts else 0.1
+            pause = 4 if APPLICATIONS[name].has_bursts else 0.2
             url = f"redis://:{PASSWORD}@{plain.entry.host}:{plain.port}/{database}"
             settings = {"URL": url, "DATABASE": database, "PAUSE_SECONDS": pause}
             outcomes.append(Outcome(Run(name, settings, stack), database))

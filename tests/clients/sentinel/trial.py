@@ -7,7 +7,7 @@ from collections.abc import Sequence
 from contextlib import ExitStack
 
 import shoal
-from tests.clients.application_runs import APPLICATIONS, PASSWORD, Run, wait_for_bursts, wait_for_progress
+from tests.clients.application_runs import APPLICATIONS, PASSWORD, Run, start_bursts, wait_for_progress
 from tests.patience import DEADLINE_SECONDS
 
 NAMES = ("Celery", "rq", "django-redis", "BullMQ", "node-redis", "Sidekiq")
@@ -16,7 +16,7 @@ NAMES = ("Celery", "rq", "django-redis", "BullMQ", "node-redis", "Sidekiq")
 
 def _kill_primary(shard: shoal.SingleShard, runs: Sequence[Run]) -> None:
     victim = shard.primary
-    wait_for_bursts(runs)
+    start_bursts(runs)
     shard.kill(victim)
     wait_for_progress(runs)
     assert shard.primary is not victim
