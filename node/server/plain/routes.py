@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from shoal.cluster.routing import sole_owner
 from shoal.cluster.slot_sets import ranges_of
 from shoal.cluster.slots import SLOT_COUNT
 from shoal.cluster.state.view import Node
@@ -23,6 +24,8 @@ class Routes:
         """Also of those that have failed, because a command for all shards must not leave them out."""
         self.nearest_slot = 0
         """For a command that any shard can run: one of this node's shard, if that works."""
+        self.is_single_shard = False
+        """If so, database 0 is whole too."""
         self._primaries: list[tuple[Node, int, bool]] = []
 
     def update(self) -> bool:
@@ -38,6 +41,7 @@ class Routes:
         if primaries == self._primaries:
             return False
         self._primaries = primaries
+        self.is_single_shard = self._context.config.cluster_single_shard and bool(sole_owner(cluster.view))
         self.slot_of_each_shard = sorted(map(_first_slot, nodes)) or [0]
         self.owners[:] = [None] * SLOT_COUNT
         for node in nodes:
