@@ -15,7 +15,7 @@ from shoal.node.runtime.network.sockets import ListeningFailed
 from shoal.node.runtime.network.tls.certificates import Certificates
 from shoal.node.runtime.process import working_directory
 from shoal.node.runtime.process.crash_report import CrashReport
-from shoal.node.runtime.process.file_limit import allow_clients
+from shoal.node.runtime.process.file_limit import allow_configured_clients
 from shoal.node.runtime.process.log import Log
 from shoal.node.runtime.process.oom_score import OomScore
 from shoal.node.runtime.process.title import set_title
@@ -122,6 +122,7 @@ def _apply_sentinel_port(config: Config, listeners: ClientListeners, log: Log) -
 
 def _apply_plain_ports(config: Config, listeners: ClientListeners, log: Log) -> None:
     check_plain_ports(config)
+    _apply_maxclients(config)
     _rebind(listeners, log, PORT_TAKEN)
 
 
@@ -134,7 +135,7 @@ def _rebind(listeners: ClientListeners, log: Log, error_reply: str) -> None:
 
 
 def _apply_maxclients(config: Config) -> None:
-    possible = allow_clients(config.maxclients, serves_http=bool(config.metrics_port))
+    possible = allow_configured_clients(config)
     if possible < config.maxclients:
         raise DirectiveError(
             f"The operating system is not able to handle the specified number of clients, try with {possible}"

@@ -52,6 +52,7 @@ class PlainLinks:
         sock, problem = None, "connecting took too long"
         with scope, self._system.move_on_after(timeout_ms / 1000):
             try:
+                self._check_room()
                 sock = await self._system.dial(effect.host, effect.port, tls, source_ip=source_ip)
             except (OSError, UnicodeError) as error:
                 problem = str(error)
@@ -71,6 +72,12 @@ class PlainLinks:
             self._reactor.add(Connection(sock, session) if tls is None else TlsConnection(sock, session))  # type: ignore[arg-type]
             session.link.opened()
         self._reactor.finish_turn()
+
+    def _check_room(self) -> None:
+        """More links would take the descriptors that the node needs for its files."""
+        links = len(self._reactor.connections) - len(self._server.sessions) + len(self._attempts)
+        if links > self._server.config.maxclients:
+            raise OSError("the entry has as many links as its maxclients allows")
 
 
 def _reset_on_close(sock: socket.socket, *, is_wanted: bool) -> None:

@@ -5,9 +5,17 @@ from __future__ import annotations
 import resource
 from contextlib import suppress
 
+from shoal.node.server.config.config import Config
+
 RESERVED_FILES = 32
 """For everything that is not a client: listening sockets, links, snapshots, the log."""
 MAX_HTTP_CONNECTIONS = 32
+
+
+def allow_configured_clients(config: Config) -> int:
+    """`allow_clients` for `maxclients`. A node with a plain port may open as many links again."""
+    files = 2 if config.cluster_plain_port or config.cluster_plain_tls_port else 1
+    return allow_clients(files * config.maxclients, serves_http=bool(config.metrics_port)) // files
 
 
 def allow_clients(count: int, *, serves_http: bool = False) -> int:

@@ -7,7 +7,7 @@ from shoal.node.server.native cimport output
 cdef unsigned char _LF, _MINUS, _ZERO, _NINE
 cdef unsigned char _BULK, _VERBATIM, _ARRAY, _SET, _PUSH, _MAP, _ATTRIBUTES, _HANDED_BACK
 cdef long long _MAX_LENGTH
-cdef Py_ssize_t MAX_REQUESTS, MAX_REQUEST_BYTES
+cdef Py_ssize_t MAX_REQUESTS, MAX_REQUEST_BYTES, MAX_REPLY_BYTES
 
 
 @cython.final
@@ -42,7 +42,7 @@ cdef class Request:
 cdef class ClientPipeline:
     cdef public object session, requests
     cdef object _append, _take_first
-    cdef public Py_ssize_t request_bytes, in_flight
+    cdef public Py_ssize_t request_bytes, in_flight, window
     cdef public bint is_paused
     cdef public set written
     cdef public dict links

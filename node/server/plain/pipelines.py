@@ -18,6 +18,9 @@ from shoal.node.server.state.session import Session
 MAX_REQUESTS = 256
 MAX_REQUEST_BYTES = 1024 * 1024
 """With that many requests or bytes under way, a client's next command waits."""
+FIRST_WINDOW = 16
+MAX_REPLY_BYTES = 32 * 1024 * 1024
+"""A shared link is read even if a client is not. So one that gets large replies may have fewer requests."""
 
 _LF, _MINUS, _ZERO, _NINE = b"\n-09"
 _BULK, _VERBATIM, _ARRAY, _SET, _PUSH, _MAP, _ATTRIBUTES, _HANDED_BACK = b"$=*~>%|?"
@@ -109,6 +112,8 @@ class ClientPipeline:
         self.requests: deque[Request] = deque()
         self._append, self._take_first = self.requests.append, self.requests.popleft
         self.request_bytes = 0
+        self.window = FIRST_WINDOW
+        """The most requests that it may have now."""
         self.in_flight = 0
         """How many of them a link has."""
         self.is_paused = False
@@ -123,7 +128,7 @@ class ClientPipeline:
         """That of its database, if it is a whole one."""
 
     def is_full(self) -> bool:
-        return len(self.requests) >= MAX_REQUESTS or self.request_bytes >= MAX_REQUEST_BYTES
+        return len(self.requests) >= self.window or self.request_bytes >= MAX_REQUEST_BYTES
 
     def add(self, request: Request) -> None:
         request.client = self
@@ -213,6 +218,9 @@ class LinkPipeline:
         if client is None:
             return False
         client.in_flight -= 1
+        client.window = min(client.window + 1, MAX_REQUESTS)
+        if client.window * len(reply) > MAX_REPLY_BYTES:
+            client.window = max(MAX_REPLY_BYTES // len(reply), 1)
         if request.may_write:
             client.written.add(self.reign)
         return ClientPipeline.pass_replies(client)

@@ -1,7 +1,9 @@
 """Timeouts and limits on the plain port, and what is left behind."""
 
+from shoal.node.server.clients.client_limits import MAX_UNSENT_BYTES
 from shoal.node.server.plain.link_pool import IDLE_MS
-from tests.sim.plain.plain_cluster import A, B, PlainCluster
+from shoal.node.server.plain.pipelines import MAX_REPLY_BYTES, MAX_REQUESTS
+from tests.sim.plain.plain_cluster import A, B, C, PlainCluster
 from tests.sim.single_shard.shard import CLOSED
 
 
@@ -49,3 +51,29 @@ def test_no_link_outlives_its_use():
     cluster.run(2 * IDLE_MS + 2000)
     assert sum(map(cluster.links_on, cluster.nodes)) == 0
     assert cluster.plain()("INCR", A) == 1
+
+
+def take_nothing(data):
+    raise BlockingIOError
+
+
+def test_large_replies_do_not_pile_up_for_a_client_that_does_not_read():
+    cluster, size = PlainCluster(0), 1 << 20
+    client = cluster.plain()
+    client("SETRANGE", A, size - 1, "x")
+    (session,) = [each for each in cluster.entry.server.sessions.values() if each.is_on_plain_port]
+    reactor, sizes = cluster.entry.process.runtime.reactor, []
+    reactor.by_session[session.id].transmit = take_nothing
+    cluster.entry.after_turn = lambda node: sizes.append(session.out_bytes)
+    client._client.send(*[("GET", A)] * MAX_REQUESTS)
+    cluster.run(300)
+    assert MAX_UNSENT_BYTES < max(sizes) <= MAX_UNSENT_BYTES + MAX_REPLY_BYTES + size
+
+
+def test_an_entry_opens_no_more_links_than_it_has_descriptors_for():
+    cluster = PlainCluster(0)
+    client = cluster.plain()
+    client.pipeline(f"GET {A}", f"BLPOP {A} 0.01")
+    cluster.ask(cluster.entry, "CONFIG", "SET", "maxclients", 2)
+    assert client("GET", C).endswith("the entry has as many links as its maxclients allows")
+    assert client("GET", A) is None
