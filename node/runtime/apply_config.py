@@ -15,7 +15,7 @@ from shoal.node.runtime.network.sockets import ListeningFailed
 from shoal.node.runtime.network.tls.certificates import Certificates
 from shoal.node.runtime.process import working_directory
 from shoal.node.runtime.process.crash_report import CrashReport
-from shoal.node.runtime.process.file_limit import allow_configured_clients
+from shoal.node.runtime.process.file_limit import allow_configured_clients, limit_clients
 from shoal.node.runtime.process.log import Log
 from shoal.node.runtime.process.oom_score import OomScore
 from shoal.node.runtime.process.title import set_title
@@ -122,8 +122,8 @@ def _apply_sentinel_port(config: Config, listeners: ClientListeners, log: Log) -
 
 def _apply_plain_ports(config: Config, listeners: ClientListeners, log: Log) -> None:
     check_plain_ports(config)
-    _apply_maxclients(config)
     _rebind(listeners, log, PORT_TAKEN)
+    limit_clients(config, log)
 
 
 def _rebind(listeners: ClientListeners, log: Log, error_reply: str) -> None:

@@ -34,7 +34,7 @@ from shoal.node.runtime.process.clock import unix_ms, unix_us
 from shoal.node.runtime.process.crash_report import CrashReport
 from shoal.node.runtime.process.daemon import DEFAULT_PIDFILE, detach, pidfile
 from shoal.node.runtime.process.fatal_errors import FatalErrors, run_main_task
-from shoal.node.runtime.process.file_limit import allow_configured_clients
+from shoal.node.runtime.process.file_limit import limit_clients
 from shoal.node.runtime.process.garbage_collector import tune_collector
 from shoal.node.runtime.process.log import Log
 from shoal.node.server.acl.lines import AclError
@@ -170,17 +170,6 @@ def refuse_to_start(log: Log, error: BaseException) -> None:
     log.warning("Refusing to start.")
     log.warning(str(error))
     print(error, file=sys.stderr)
-
-
-def limit_clients(config: Config, log: Log) -> None:
-    """Raise the open-file limit to fit `maxclients`, or lower `maxclients` to fit the limit."""
-    wanted = config.maxclients
-    config.maxclients = max(1, allow_configured_clients(config))
-    if config.maxclients < wanted:
-        log.warning(
-            f"You requested maxclients of {wanted} requiring more open files than the system allows."
-            f" maxclients has been reduced to {config.maxclients}; raise 'ulimit -n' for more."
-        )
 
 
 def build_server(config: Config, log: Log) -> Server:

@@ -5,11 +5,23 @@ from __future__ import annotations
 import resource
 from contextlib import suppress
 
+from shoal.node.runtime.process.log import Log
 from shoal.node.server.config.config import Config
 
 RESERVED_FILES = 32
 """For everything that is not a client: listening sockets, links, snapshots, the log."""
 MAX_HTTP_CONNECTIONS = 32
+
+
+def limit_clients(config: Config, log: Log) -> None:
+    """Raise the open-file limit to fit `maxclients`, or lower `maxclients` to fit the limit."""
+    wanted = config.maxclients
+    config.maxclients = max(1, allow_configured_clients(config))
+    if config.maxclients < wanted:
+        log.warning(
+            f"You requested maxclients of {wanted} requiring more open files than the system allows."
+            f" maxclients has been reduced to {config.maxclients}; raise 'ulimit -n' for more."
+        )
 
 
 def allow_configured_clients(config: Config) -> int:
