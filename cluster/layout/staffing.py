@@ -48,6 +48,8 @@ def _fill_seat(picture: Picture, group: Group) -> Step | str | None:
     """Returns None if there is no node for it."""
     if not group.primary.is_fit:
         return f"{group.primary.id} {group.primary.status.why_unfit}"
+    if group.primary.status.working_replicas > len(group.others):
+        return f"{group.primary.id} has a replica that this node has yet to hear from"
     zones = Counter(member.status.zone for member in group.seated)
     for action, nodes in ((Action.REPLICATE, _spares(picture)), (Action.RELEASE, _extras(picture))):
         if candidates := [node for node in nodes if node not in group.members]:

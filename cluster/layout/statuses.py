@@ -41,6 +41,7 @@ def own(context: Context) -> Status:
         context.upkeep.failure,
         " ".join(sorted(_relied_on(context))),
         me.slot_count,
+        sum(node.is_working for node in me.replicas),
         has_copy=_has_copy(context),
         has_stray_keys=me.is_primary and not me.slot_count and not context.dataset.is_empty(),
         is_busy=has_open_slots or context.upkeep.is_exporting or context.manual.active,

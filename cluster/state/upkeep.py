@@ -28,6 +28,7 @@ class Status(NamedTuple):
     relies_on: str = ""
     """On a primary in durable mode: the ids of the nodes without which it could confirm no write."""
     slot_count: int = 0
+    working_replicas: int = 0
     has_copy: bool = False
     """Whether it is a replica in sync, and in durable mode complete."""
     has_stray_keys: bool = False
@@ -50,9 +51,10 @@ class Status(NamedTuple):
         if len(lines) < len(cls._fields) or not all(map(str.isprintable, lines)):
             raise ValueError("invalid status")
         primary, zone, why_unfit, failure = (line[:MAX_TEXT_LENGTH] for line in lines[:4])
-        relies_on, count, *flags = lines[4:]
+        relies_on, slots, replicas, *flags = lines[4:]
         truths = (flag == "1" for flag in flags)
-        return cls(primary, zone, why_unfit, failure, relies_on, parse_number(count), *truths)
+        counts = parse_number(slots), parse_number(replicas)
+        return cls(primary, zone, why_unfit, failure, relies_on, *counts, *truths)
 
 
 class Action(Enum):

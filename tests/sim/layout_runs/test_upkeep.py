@@ -131,6 +131,16 @@ def test_a_spare_from_another_zone_takes_the_seat():
     assert replica_of(fleet.settle(), fleet.owner_of(0)) is spares[1]
 
 
+def test_a_spare_does_not_take_the_seat_of_a_replica_that_it_has_yet_to_meet():
+    fleet = Fleet(0, 2, Layout(1, 1)).settle()
+    replica, spare = replica_of(fleet, fleet.owner_of(0)), fleet.add()
+    fleet.network.cut([spare.host], [replica.host])
+    fleet.run(LONG_MS)
+    assert fleet.owner_of(0).id in spare.view.nodes
+    fleet.network.heal()
+    assert not fleet.settle().steps()
+
+
 def test_a_lost_node_is_remembered_until_it_is_replaced():
     fleet = three_shards()
     primary = fleet.owner_of(0)
