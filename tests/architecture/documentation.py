@@ -54,6 +54,7 @@ FOREIGN = {
         "valkey-cli",
         "npm",
         "REDIS_URL",
+        "COMPOSE_PROFILES",
         "Type",
     ),
     *(member.name for member in signal.Signals),
