@@ -162,7 +162,7 @@ class Waiter(_ListActor):
             self.complete(write, replies)
         yield self.rng.choice([0, 5000, 5000]) * self.stage.is_active
         if write.outcome is Outcome.ACKNOWLEDGED and self.is_connected:
-            self.patience_ms = self.rng.choice([10, 10, 300])
+            self.patience_ms = self.rng.choice([10, 300])
             replies = yield [("WAIT", self.rng.randint(1, 2), self.patience_ms)]
             copies = replies[0] if replies and not is_error(replies[0]) else 0
             self.stage.counts["confirmed writes"] += copies > 0

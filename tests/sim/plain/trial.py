@@ -127,9 +127,11 @@ class Trial:
         self._faults.move_by_key(self.rng.choice(SLOTS))
 
     def _lose_writes(self) -> None:
-        self._begin(Episode("a failover to a lagging replica", may_lose_writes=True))
-        owner = self.cluster.owner_of(self.rng.choice(self.places).slot)
+        """It aims at a waiter, whose first write is then among the lost ones."""
+        waiter = next(actor for actor in self.stage.actors if isinstance(actor, Waiter))
+        owner = self.cluster.owner_of(self.rng.choice(waiter.places).slot)
         self._faults.kill_ahead_of_replicas(owner, outage_ms=OUTAGE_MS)
+        self._begin(Episode("a failover to a lagging replica", may_lose_writes=True))
 
     def _lose_shard(self) -> None:
         cluster, faults = self.cluster, self._faults
