@@ -142,6 +142,8 @@ async def reload_aof(server: Server, log: Log, aof: AppendOnlyFile, waiting: Ses
     except (LoadingFailed, OSError) as error:
         log.warning(str(error))
         reply = CommandError("ERR Error trying to load the AOF files, check server logs.")
+    finally:
+        server.end_loading()
     server.blocked.end_wait(waiting, reply)
 
 

@@ -154,6 +154,12 @@ def test_debug_reload_and_loadaof_reply_after_loading(tmp_path: Path) -> None:
             assert node.ask("GET", "written") == "1"
 
 
+def test_debug_loadaof_without_a_file_does_not_leave_the_node_loading(tmp_path: Path) -> None:
+    with running_node(tmp_path, *DEBUG) as node:
+        node.ask("DEBUG", "LOADAOF")
+        assert node.ask("DBSIZE") == 0
+
+
 @pytest.mark.parametrize("kept", ON_DISK)
 def test_a_small_dataset_is_loaded_before_the_first_reply(tmp_path: Path, kept: str) -> None:
     with running_node(tmp_path, *ON_DISK[kept], *DEBUG) as node:
