@@ -65,6 +65,7 @@ PLAIN_REPLACEMENTS = {
     "unit/scripting": _ASKS_THE_SHARD,
     "unit/functions": _ASKS_THE_SHARD,
     # The AOF belongs to one node, so it is on from the start.
+    "unit/expire": {"r config set appendonly yes": ""},
     "support/server": {
         "set saved_config {}": "set saved_config {}\ndict unset overrides appendonly\n"
         "dict unset overrides aof-use-rdb-preamble"
