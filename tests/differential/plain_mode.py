@@ -88,6 +88,8 @@ class Shards:
         return Connection(self)
 
     def use_real_time(self) -> None:
+        """A little virtual time passes too, so that polling lets background work end."""
+        self.run(1)
         for node in self._cluster.nodes:
             node.clock_skew_ms += time.time_ns() // 1_000_000 - node.process.system.unix_ms()
 

@@ -11,6 +11,7 @@ from collections.abc import Mapping
 from contextlib import suppress
 
 from shoal.node.resp.writer import encode_command
+from shoal.node.server.plain.errand import split_values
 from tests.differential import plain_mode
 from tests.differential.executor import RealServer
 from tests.unit.server.client import World
@@ -42,6 +43,11 @@ def without_ids(data: bytes, ids: dict[str, int]) -> bytes:
 def with_resp3_nulls(data: bytes) -> bytes:
     """Hide a known difference: after a flush, Redis pushes a RESP2 null on behalf of a RESP2 client."""
     return data.replace(INVALIDATE + b"$-1\r\n", INVALIDATE + b"_\r\n")
+
+
+def pushes_first(data: bytes) -> bytes:
+    """Hide a known difference: on a plain port, a message may overtake the reply to its command."""
+    return b"".join(sorted(split_values(data), key=lambda value: not value.startswith(b">")))
 
 
 class OurClients:
@@ -166,6 +172,8 @@ def check_same(
                 mine, real = ours.received(name), with_resp3_nulls(theirs.received(name))
                 if show_ids:
                     mine, real = without_ids(mine, ours.ids), without_ids(real, theirs.ids)
+                if plain_mode.IS_ON:
+                    mine, real = pushes_first(mine), pushes_first(real)
                 assert mine == real, (line, name)
     finally:
         theirs.close()

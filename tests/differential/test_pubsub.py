@@ -273,7 +273,6 @@ def test_keyspace_notifications_are_those_of_redis(address: str, script: tuple[s
     check_same(address, lines + [("wait", []) if c == "wait" else ("a", c.split()) for c in commands], 2)
 
 
-@plain_mode.differs("a message may overtake the reply of the command that caused it")
 def test_a_resp3_client_receives_its_own_messages_and_events(address: str) -> None:
     lines = """
         a CONFIG SET notify-keyspace-events KEA

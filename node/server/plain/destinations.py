@@ -62,7 +62,7 @@ def runs_on_entry(entry: CommandEntry) -> bool:
 def needs_own_link(entry: CommandEntry) -> bool:
     """Whether it may wait for long, or must not wait behind others. Blocking commands are not judged here."""
     name = entry.spec.name
-    if name == "MIGRATE" or name.endswith("|KILL") or name in FUNCTION_WRITES:
+    if name == "MIGRATE" or name in FUNCTION_WRITES or entry.spec.flags & Flag.ALLOW_BUSY:
         return True
     return not (entry.names_keys or entry.spec.group in _QUICK_GROUPS or name in _QUICK)
 

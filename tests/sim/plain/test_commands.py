@@ -208,6 +208,14 @@ def test_evalsha_finds_its_script_on_other_shards_and_after_a_failover(cluster):
     assert client("EVALSHA", digest, 1, B).startswith("NOSCRIPT")
 
 
+def test_what_a_busy_server_answers_does_not_wait_behind_other_clients(cluster):
+    stuck, operator = cluster.plain(1), cluster.plain(1)
+    cluster.ask(cluster.home(1), "CLIENT", "PAUSE", 100_000, "WRITE")
+    stuck.send("SET", A, "v")
+    assert "running_script" in operator("FUNCTION", "STATS")
+    assert operator("SCRIPT", "KILL").startswith("NOTBUSY")
+
+
 def test_a_script_that_returns_a_redirect_is_not_sent_again(cluster):
     client, script = cluster.plain(), "redis.call('incr', KEYS[1]) return redis.error_reply('MOVED 1 x:1')"
     assert client("EVAL", script, 1, A) == "MOVED 1 x:1"
