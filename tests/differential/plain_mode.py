@@ -94,10 +94,12 @@ class Shards:
             node.clock_skew_ms += time.time_ns() // 1_000_000 - node.process.system.unix_ms()
 
     def run(self, milliseconds: int = 0) -> None:
-        """Let this time pass, and then go on until no node has work."""
+        """Let this time pass, and then go on until no node has work. Meanwhile no key expires."""
         cluster = self._cluster
         cluster.run(milliseconds)
         while any(node.server.wants_turn or node.process.poller.poll() for node in cluster.nodes):
+            for node in cluster.nodes:
+                node.clock_skew_ms -= 1
             cluster.run(1)
 
 
