@@ -286,13 +286,18 @@ def check(server: RealServer, done: list[Step]) -> None:
                 (b"XRANGE", b"-", b"+"),
             )
         ]
+        blocked: set[int] = set()
         for index, (number, commands) in enumerate([*done, *final_reads]):
-            if wakes_in_random_order(server, commands):
+            if wakes_in_random_order(server, commands) or number in blocked:
                 continue
+            if plain_mode.IS_ON and number != WRITER:  # queued commands would race on their links
+                commands = commands[:1]
+                blocked.add(number)
             data = b"".join(encode_command(list(command)) for command in commands)
             ours.send(number, data)
             theirs.send(number, data)
             mine, real = ([IDLE_TIME.sub(b"", data) for data in one.received()] for one in (ours, theirs))
+            blocked = {waiter for waiter in blocked if not real[waiter]}
             if mine != real:
                 history = "\n".join(map(repr, done[: index + 1]))
                 assert mine == real, f"after\n{history}"
@@ -316,6 +321,7 @@ def test_clients_blocked_on_one_type_are_served_as_in_redis(
     check(redis8, data.draw(st.lists(ONE_KEY[kind], min_size=3, max_size=20)))
 
 
+@plain_mode.differs("the queued commands of two clients may run in any order")
 def test_input_queued_while_blocked_runs_before_the_next_client_resumes(redis8: RealServer) -> None:
     check(
         redis8,
