@@ -102,17 +102,18 @@ class Picture(NamedTuple):
         """Why slots may be elsewhere than we think, or an empty string."""
         for group in self.groups:
             if group.slots and group.primary.status is SILENT:
-                return f"{group.primary.id} has slots, and does not answer"
+                return f"{group.primary.id} does not answer, or its slots keep changing"
             if group.primary.status.is_busy:
                 return f"{group.primary.id} is in a migration or a failover"
         return "" if self.covers_all_slots else NO_OWNER
 
 
-def take(context: Context, charter: Charter) -> Picture | None:
+def take(context: Context, charter: Charter, own: Status) -> Picture | None:
     """Returns None unless a majority of the voters has our charter, and is as we see it."""
     view = context.view
     nodes = sorted((node for node in view.nodes.values() if not node.handshake), key=lambda node: node.id)
-    known = {node: status for node in nodes if (status := statuses.of(context, node)) is not None}
+    known = {node: status for node in view.others() if (status := statuses.of(context, node)) is not None}
+    known[view.myself] = own
     if not view.is_majority_where(known.__contains__):
         return None
     primaries = sorted(

@@ -67,7 +67,13 @@ def cluster_info_text(server: Server, cluster: ClusterMode) -> bytes:
     if (shared := server.shared_state).is_on:
         text += b"cluster_shared_state:%b\r\n" % (b"ok" if shared.has_caught_up else b"catching-up")
         text += b"cluster_shared_changes:%d\r\n" % shared.store.records.counter
-    return text + _single_shard_info(server) if server.config.cluster_single_shard else text
+    if server.config.cluster_whole_databases:
+        text += b"cluster_whole_databases:1\r\n"
+    if server.config.cluster_single_shard:
+        return text + _single_shard_info(server)
+    if server.config.cluster_whole_databases:
+        text += b"cluster_databases:%d\r\n" % server.config.cluster_databases
+    return text
 
 
 def _info_lines(fields: Mapping[str, object]) -> bytes:

@@ -5,9 +5,10 @@ import pytest
 from shoal.cluster.slots import key_slot
 from shoal.node.server.clients.client_list import UNBLOCKED
 from shoal.node.server.plain.pipelines import MAX_REQUESTS
+from tests.sim.nodes.client import Client
 from tests.sim.nodes.node import PLAIN_PORT
-from tests.sim.plain.plain_cluster import KEYS, A, B, C, PlainCluster
-from tests.sim.single_shard.shard import CLOSED
+from tests.sim.plain.plain_cluster import KEYS, A, B, C, PlainCluster, PlainConnection
+from tests.sim.single_shard.shard import CLOSED, Shard
 
 
 @pytest.fixture
@@ -266,3 +267,14 @@ def test_without_whole_databases_there_is_only_database_0():
     client = cluster.plain()
     assert client("SELECT", 1).startswith("ERR")
     assert client.pipeline("SELECT 0", f"SET {A} 1") == ["OK", "OK"]
+
+
+def test_database_0_of_a_single_shard_is_whole_until_it_grows():
+    shard = Shard(spare=True)
+    client = PlainConnection(shard, shard.replica, Client(shard.network, (shard.replica.host, PLAIN_PORT)))
+    assert client.pipeline(f"MSETNX {A} 1 {B} 2", f"RENAME {A} {C}") == [1, "OK"]
+    spare, slot = shard.shards[1][0], key_slot(B.encode())
+    shard.ask(shard.primary, "CLUSTER", "MIGRATESLOTS", "SLOTSRANGE", slot, slot, "NODE", spare.id)
+    shard.run_until(lambda: spare.view.myself.slot_count and shard.is_settled(), "the slot moves")
+    assert client("MGET", B, C) == ["2", "1"]
+    assert client("RENAME", B, C).startswith("CROSSSLOT")
