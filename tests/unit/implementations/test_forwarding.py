@@ -35,13 +35,13 @@ def test_they_do_once_the_links_are_open_and_again_after_other_commands(in_pytho
     cluster = PlainCluster(replicas=0)
     cluster.ask(cluster.entry, "ACL", "SETUSER", "ann", "on", "nopass", "~?", "~{t}*", "+@all", "-@dangerous")
     client = cluster.plain(database)
-    client.pipeline(opening, *USUAL.split(";"))
+    client.pipeline(opening, *USUAL.split(";") * 20)  # this also widens its window
     for lines in INTERRUPTIONS:
         client.pipeline(*lines.split(";"))
         assert in_python
         in_python.clear()
-        assert client.pipeline(*USUAL.split(";") * 20)[-17:-15] == ["OK", "v"]
-        assert [name for name in in_python if name in USUAL][1:] == [], lines  # one may find the window full
+        assert client.pipeline(*USUAL.split(";") * 10)[-17:-15] == ["OK", "v"]
+        assert in_python == [], lines
 
 
 def test_in_a_whole_database_they_do_with_keys_in_several_slots(in_python):
