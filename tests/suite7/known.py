@@ -28,10 +28,11 @@ def expectations(*, plain: bool = False) -> dict[str, Expectation]:
     """The expectations by file. Raises ValueError if an entry has no reason."""
     found = _read(PATH)
     if plain:
-        for name, more in _read(PLAIN_PATH).items():
-            usual = found.get(name, Expectation(0, {}))
+        further, nothing = _read(PLAIN_PATH), Expectation(0, {})
+        for name in found | further:
+            usual, more = found.get(name, nothing), further.get(name, nothing)
             found[name] = Expectation(
-                more.tests,
+                0,  # the suite leaves out many tests on a server that it has not started
                 usual.failures | more.failures,
                 usual.skipped | more.skipped,
                 usual.sometimes | more.sometimes,

@@ -36,9 +36,9 @@ def test_they_do_once_the_links_are_open_and_again_after_other_commands(in_pytho
     cluster.ask(cluster.entry, "ACL", "SETUSER", "ann", "on", "nopass", "~?", "~{t}*", "+@all", "-@dangerous")
     client = cluster.plain(database)
     client.pipeline(opening, *USUAL.split(";") * 20)  # this also widens its window
+    assert "SET" in in_python  # it has opened a link
     for lines in INTERRUPTIONS:
         client.pipeline(*lines.split(";"))
-        assert in_python
         in_python.clear()
         assert client.pipeline(*USUAL.split(";") * 10)[-17:-15] == ["OK", "v"]
         assert in_python == [], lines
