@@ -88,14 +88,18 @@ class Shards:
         return Connection(self)
 
     def use_real_time(self) -> None:
+        """A little virtual time passes too, so that polling lets background work end."""
+        self.run(1)
         for node in self._cluster.nodes:
             node.clock_skew_ms += time.time_ns() // 1_000_000 - node.process.system.unix_ms()
 
     def run(self, milliseconds: int = 0) -> None:
-        """Let this time pass, and then go on until no node has work."""
+        """Let this time pass, and then go on until no node has work. Meanwhile no key expires."""
         cluster = self._cluster
         cluster.run(milliseconds)
         while any(node.server.wants_turn or node.process.poller.poll() for node in cluster.nodes):
+            for node in cluster.nodes:
+                node.clock_skew_ms -= 1
             cluster.run(1)
 
 
