@@ -67,7 +67,7 @@ def test_a_scan_misses_no_key_when_its_slot_fails_over_or_moves(plain: PlainClus
     def scan_into(tag: str) -> None:
         for key in scan:
             found.add(key)
-            if sum(each.startswith(tag) for each in found) == KEYS_PER_GROUP // 2:
+            if key.startswith(tag) and sum(each.startswith(tag) for each in found) == KEYS_PER_GROUP // 2:
                 return
         raise AssertionError(f"the scan has ended before the middle of {tag}")
 
