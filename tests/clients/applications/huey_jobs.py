@@ -6,7 +6,8 @@ from settings import ROLE, URL, produce, report
 BURST = 40
 QUIET_SECONDS = 5
 
-huey = RedisHuey("jobs", url=URL)
+# A worker drops its job if a read times out, and redis-py's five seconds may not cover a failover.
+huey = RedisHuey("jobs", url=f"{URL}?socket_timeout=60")
 
 
 @huey.task()

@@ -1,7 +1,10 @@
+import time
+
 import rq
 from rq.cli.helpers import get_redis_from_config
 from settings import DATABASE, PASSWORD, ROLE, SENTINELS, URL, produce, report
 
+MAX_BACKLOG = 20
 SENTINEL = {
     "INSTANCES": SENTINELS,
     "MASTER_NAME": "mymaster",
@@ -12,8 +15,16 @@ SENTINEL = {
 connection = get_redis_from_config({"REDIS_URL": URL} if URL else {"SENTINEL": SENTINEL})
 queue = rq.Queue(connection=connection)
 
+
+def enqueue(number):
+    """The worker is much slower than this, and has to catch up at the end."""
+    while len(queue) > MAX_BACKLOG:
+        time.sleep(0.1)
+    queue.enqueue(report, "done", number, job_id=str(number))
+
+
 if ROLE == "produce":
-    produce(lambda number: queue.enqueue(report, "done", number, job_id=str(number)))
+    produce(enqueue)
 elif ROLE == "work":
     rq.SimpleWorker([queue], connection=connection).work(logging_level="ERROR")
 else:  # rq keeps a job that was interrupted, and later lists it as failed
