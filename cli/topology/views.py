@@ -5,7 +5,7 @@ Source: Redis documentation, CLUSTER NODES, "Serialization format".
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Collection, Iterable, Iterator, Mapping
 from dataclasses import dataclass, field
 from itertools import chain
 
@@ -164,7 +164,7 @@ def count_slots(ranges: Iterable[SlotRange]) -> int:
 class LiveNode:
     """A reachable node: its own line, its address, its key count and its whole view.
 
-    `state` has the fields of CLUSTER INFO. `other_databases` names those with keys, such as `db1`.
+    `state` has the fields of CLUSTER INFO. `other_databases` counts the keys of those above 0 that have any.
     """
 
     line: NodeEntry
@@ -172,7 +172,7 @@ class LiveNode:
     keys: int
     view: tuple[NodeEntry, ...]
     state: Mapping[str, str] = field(default_factory=dict, compare=False)
-    other_databases: tuple[str, ...] = ()
+    other_databases: Mapping[int, int] = field(default_factory=dict, compare=False)
 
     @property
     def id(self) -> str:
@@ -196,12 +196,20 @@ class LiveNode:
         return "cluster_single_shard" in self.state
 
     @property
+    def keeps_layout(self) -> bool:
+        return bool(self.state.get("cluster_layout"))
+
+    @property
     def sentinel_name(self) -> str:
         return self.state.get("cluster_sentinel_name", "")
 
     @property
     def databases(self) -> int:
         return _parse_number(self.state.get("cluster_databases", "")) or 1
+
+    @property
+    def has_whole_databases(self) -> bool:
+        return self.state.get("cluster_whole_databases") == "1"
 
     def listed_ids(self, name: str) -> frozenset[str]:
         """The node ids in a field of CLUSTER INFO."""
@@ -269,7 +277,13 @@ class Topology:
     @property
     def databases(self) -> int:
         """How many databases clients can use."""
-        return self.single_shard.databases if self.single_shard is not None else 1
+        return self.single_shard.databases if self.single_shard is not None else len(self.whole_databases) + 1
+
+    @property
+    def whole_databases(self) -> range:
+        """The numbers of the databases that live on one shard each."""
+        counts = (node.databases for node in self.nodes if node.has_whole_databases)
+        return range(1, min(max(counts, default=1), SLOT_COUNT))
 
     @property
     def voter_ids(self) -> frozenset[str]:
@@ -328,9 +342,9 @@ class Topology:
             owners.update(contested)
         return owners
 
-    def least_replicated_primary(self, *, excluding: str = "") -> LiveNode:
+    def least_replicated_primary(self, *, excluding: Collection[str] = ()) -> LiveNode:
         """The primary with the fewest replicas. Ties go to the first."""
-        candidates = [node for node in self.primaries if node.id != excluding]
+        candidates = [node for node in self.primaries if node.id not in excluding]
         if not candidates:
             raise CliError("the cluster has no other primary; add one first with shoal add-node")
         return min(candidates, key=lambda node: len(self.replicas_of(node.id)))

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
 
 from shoal.cluster.effects import Level, LogLine
@@ -74,12 +74,21 @@ def config_set(session: ServerSession, *args: bytes) -> Reply:
     if session.is_on_plain_port and session.shared_state is not None:
         return change_on_all_nodes(session, session.shared_state, args)
     with refusing_changes():
-        session.server.config.change(parse_changes(session, args))
+        changes = parse_changes(session, args)
+        if shared := session.shared_state:
+            shared.check_config_set(args[::2], args[1::2])
+        session.server.config.change(changes)
     _share_layout(session.server, args[::2])
     return OK
 
 
-def change_on_all_nodes(session: ServerSession, shared: SharedState, args: Sequence[bytes]) -> Reply:
+def change_on_all_nodes(
+    session: ServerSession,
+    shared: SharedState,
+    args: Sequence[bytes],
+    check: Callable[[], None] = lambda: None,
+) -> Reply:
+    """`check` runs once a majority has answered, because the user may have changed by then."""
     with refusing_changes():
         changes = parse_changes(session, args)
         for name, _ in changes:
@@ -87,6 +96,7 @@ def change_on_all_nodes(session: ServerSession, shared: SharedState, args: Seque
                 raise ChangeError(name, "it cannot be shared, so use CONFIG SET on each node")
 
     def plan(edit: Edit) -> Reply:
+        check()
         with refusing_changes():
             return shared.directives.set_values(changes, edit)
 

@@ -75,6 +75,8 @@ class PlainClient(ClientPipeline):
         session = self.session
         user = (session.user.name, *describe_permissions(session.user))
         identity = Identity(session.db.index, session.resp, session.no_touch, user)
+        is_whole = identity.database or self.forwarding.routes.is_single_shard
+        self.home_slot = home_slot(identity.database) if is_whole else -1
         self._may_have_changed = identity != self.usual.identity
         return identity if self._may_have_changed else None
 
@@ -91,7 +93,6 @@ class PlainClient(ClientPipeline):
         self.own, self.usual = LinkSet(identity), self.forwarding.pool.shared(identity)
         session = self.session
         self.own.on_push = lambda link, data: session.send_bytes(data)
-        self.home_slot = home_slot(identity.database) if identity.database else -1
 
     @property
     def nearest_slot(self) -> int:

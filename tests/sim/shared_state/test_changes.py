@@ -4,8 +4,10 @@ from __future__ import annotations
 
 import pytest
 
-from shoal.node.server.config.config import DIRECTIVES, Config
+from shoal.node.persistence.functions_payload import dump_functions
+from shoal.node.server.config.config import DIRECTIVES, Config, Renaming
 from shoal.node.server.config.config_file import split_value
+from shoal.node.server.config.directive_types import DirectiveError
 from tests.sim.nodes.node import PORT
 from tests.sim.shared_state.sharing import APP, FILE, Sharing, key_of, libraries_of, library, users_of
 from tests.sim.test_rest import rests, until_all_rest
@@ -98,6 +100,29 @@ def test_cluster_config_set_reaches_all_nodes_and_config_set_stays_local():
     assert [node.server.config.maxmemory_samples for node in cluster.nodes] == [9, 5, 5, 5]
 
 
+def test_a_value_that_this_node_cannot_put_in_force_is_not_shared():
+    def refuse() -> None:
+        raise DirectiveError("too many")
+
+    cluster = Sharing()
+    cluster.nodes[0].server.config.on_change(["maxclients"], refuse)
+    error = cluster.refusal(cluster.nodes[0], "CLUSTER", "CONFIG-SET", "timeout", 5, "maxclients", 99_999)
+    assert error.endswith("'maxclients') - too many")
+    assert [node.server.config.timeout for node in cluster.nodes] == [0] * 3
+
+
+def test_cluster_config_set_is_no_way_around_a_removed_config():
+    cluster = Sharing(replicas=(0,), renamed_commands=[Renaming("CONFIG", "")])
+    assert "CONFIG is renamed" in cluster.refusal(cluster.nodes[0], "CLUSTER", "CONFIG-SET", "timeout", 5)
+
+
+def test_the_slow_log_hides_a_password_in_cluster_config_set():
+    cluster = Sharing(replicas=(0,), slowlog_log_slower_than=0)
+    cluster.refusal(cluster.nodes[0], "CLUSTER", "CONFIG-SET", "timeout", 5, "masterauth", "secret")
+    ((_, _, _, command, *_),) = cluster.ask(cluster.nodes[0], "SLOWLOG", "GET", 1)
+    assert command == ["CLUSTER", "CONFIG-SET", "timeout", "5", "masterauth", "(redacted)"]
+
+
 def test_a_shareable_directive_reads_what_it_shows_and_is_no_secret():
     for name, directive in DIRECTIVES.items():
         if directive.shareable:
@@ -151,6 +176,25 @@ def test_sharing_gives_no_user_a_new_permission():
     cluster.login = [("AUTH", "app", "secret")]
     assert cluster.refusal(node, "CLUSTER", "CONFIG-SET", "timeout", 5).startswith("NOPERM")
     assert cluster.refusal(node, "SHARED-SYNC", node.id, node.id, "0").startswith("NOPERM")
+
+
+@pytest.mark.parametrize("revoke", [("DELUSER", "app"), ("SETUSER", "app", "-acl")])
+@pytest.mark.parametrize("leaves", [False, True])
+def test_a_user_cannot_undo_its_revocation_on_a_node_that_has_missed_it(revoke, leaves):
+    cluster = Sharing(cluster_node_timeout=15_000)
+    behind, other, _ = cluster.nodes
+    cluster.ask(other, *APP)
+    cluster.isolate(behind, port=PORT)
+    cluster.ask(other, "ACL", *revoke)
+    revoked, client = other.server.acl.lines, cluster.connect(behind)
+    client.send(("AUTH", "app", "secret"), APP)
+    cluster.run(100)
+    if leaves:
+        client.socket.close()
+    cluster.network.heal()
+    cluster.run(10_000)
+    assert [node.server.acl.lines for node in cluster.nodes] == [revoked] * 3
+    assert leaves or str(client.replies[1]).startswith("NOPERM Nothing was changed")
 
 
 def test_no_change_runs_in_a_transaction():
@@ -263,6 +307,22 @@ def test_a_minority_refuses_changes_and_gets_those_of_the_majority_later():
     assert users_of(alone) == {"app"}
 
 
+def test_changes_that_find_no_majority_do_not_wait_one_after_the_other():
+    cluster = Sharing(cluster_node_timeout=5000)
+    cluster.isolate(node := cluster.nodes[0], port=PORT)
+    began_ms = cluster.scheduler.now
+    errors = cluster.ask_at_once([(node, APP)] * 4)
+    assert all(str(error).startswith("CLUSTERDOWN Nothing was changed") for error in errors)
+    assert cluster.scheduler.now - began_ms < 6000
+
+
+def test_a_change_may_queue_for_longer_than_the_node_timeout_while_others_succeed():
+    cluster = Sharing(replicas=(1, 0, 0), cluster_node_timeout=2000)
+    cluster.network.max_delay_ms, began_ms = 40, cluster.scheduler.now
+    assert cluster.ask_at_once([(cluster.nodes[0], APP)] * 50) == ["OK"] * 50
+    assert cluster.scheduler.now - began_ms > 4000
+
+
 def test_a_change_that_no_majority_can_save_is_not_acknowledged_but_spreads():
     cluster = Sharing()
     for node in cluster.nodes[1:]:
@@ -314,7 +374,52 @@ def test_the_default_user_can_be_closed_once_every_node_has_another_login():
     assert cluster.is_equal()
 
 
+@pytest.mark.parametrize("directives", [{}, {"requirepass": "old", "masterauth": "old"}])
+def test_requirepass_cannot_set_a_password_that_the_next_start_would_undo(directives):
+    cluster, change = Sharing(**directives), ("CONFIG", "SET", "requirepass", "new")
+    node = cluster.nodes[0]
+    cluster.ask(node, "ACL", "SETUSER", "default", "-flushall")
+    assert "the default user is shared" in cluster.refusal(node, *change)
+    assert cluster.ask(node, "CONFIG", "SET", "requirepass", directives.get("requirepass", "")) == "OK"
+
+
+def test_the_password_of_the_nodes_can_be_replaced_as_the_manual_says():
+    cluster = Sharing(replicas=(1, 0, 0), requirepass="old", masterauth="old")
+    first = cluster.nodes[0]
+    cluster.ask(first, "ACL", "SETUSER", "default", ">new")
+    cluster.login = [("AUTH", "new")]
+    for node in cluster.nodes:
+        cluster.ask(node, "CONFIG", "SET", "masterauth", "new")
+    assert not any("requirepass has no effect" in line for line in cluster.log)
+    cluster.ask(first, "ACL", "SETUSER", "default", "<old")
+    assert any("requirepass has no effect" in line for line in cluster.log)
+    assert cluster.ask(first, "CONFIG", "SET", "requirepass", "new") == "OK"
+    assert cluster.is_equal()
+
+
 # --- cost --------------------------------------------------------------------------------------------
+
+
+def test_a_change_may_be_larger_than_a_command_may_be(monkeypatch):
+    cluster = Sharing(client_query_buffer_limit=1024 * 1024)
+    server = cluster.nodes[0].server
+    server.config.aclfile = "users.acl"
+    text = "".join(f"user user{number} ~{'k' * 50_000}\n" for number in range(50))
+    monkeypatch.setattr(server.host, "read_file", lambda path: text)
+    assert cluster.ask(cluster.nodes[0], "ACL", "LOAD") == "OK"
+    assert cluster.is_equal()
+
+
+def test_many_libraries_are_loaded_and_deleted_in_one_step():
+    """Each step takes time in proportion to all libraries."""
+    cluster = Sharing(replicas=(0, 1, 0))
+    keyspace = cluster.nodes[1].server.keyspace
+    before, dump = keyspace.changes, dump_functions([library(f"lib{at}").encode() for at in range(50)])
+    for command, count in (("RESTORE", dump), 50), (("FLUSH",), 0):
+        cluster.ask(cluster.nodes[0], "FUNCTION", *command)
+        cluster.converge()
+        assert len(libraries_of(cluster.nodes[2])) == count
+    assert keyspace.changes - before == 2
 
 
 def test_a_quiet_cluster_rests_and_sends_no_records():
