@@ -9,6 +9,7 @@ from shoal.node.runtime.network import plain_links
 from shoal.node.server.clients.handing_back import FENCE
 from shoal.node.server.dispatch import Dispatcher
 from shoal.node.server.plain import transactions, waiting
+from shoal.node.server.plain.client import PlainClient
 from shoal.node.server.plain.link import Link
 from shoal.node.server.plain.subscriber import Subscriber
 from shoal.node.server.writes.pop_log import PopLog
@@ -26,7 +27,14 @@ def leave_out_the_fence(patch: MonkeyPatch) -> None:
 
     So that replies still fit, each request ends with a fence of its own, which a primary otherwise ignores.
     """
-    execute, write, fence = Dispatcher.execute_here, Link.write, Link._fence
+    execute, send, fence = Dispatcher.execute_here, Link.send, Link._fence
+
+    def send_with_fence(link, request):
+        data, request.data = request.data, request.data + encode_command([FENCE])
+        if link.reign is None:  # it leaves after the greeting
+            data = request.data
+        send(link, request)
+        request.data = data
 
     def take_back_one(link, replies):
         first, *behind = link.requests
@@ -36,7 +44,8 @@ def leave_out_the_fence(patch: MonkeyPatch) -> None:
         link.requests.extend(behind)
 
     patch.setattr(Link, "_fence", take_back_one)
-    patch.setattr(Link, "write", lambda link, data: write(link, data + encode_command([FENCE])))
+    patch.setattr(Link, "send", send_with_fence)
+    patch.setattr(PlainClient, "publish_state", lambda client: None)  # the compiled loop has its own `send`
     patch.setattr(Dispatcher, "execute_here", lambda *args: args[-1] == [FENCE] or execute(*args))
 
 
