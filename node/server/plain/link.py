@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Callable, Iterator
 from typing import TYPE_CHECKING, NamedTuple, Protocol, cast
 
@@ -24,6 +25,8 @@ else:
     from shoal.node.server.plain.pipelines import LinkPipeline, Request
 
 _FENCE = encode_command((FENCE,))
+_ACCEPTED = re.compile(rb"\$\d+\r\n(\w+) (\d+) (\d+)\r\n")
+_OTHER_SERVER = "runs a server that cannot serve a plain port"
 _PASSING = (b"TRYAGAIN ", b"LOADING ", b"BUSY ", b"ERR This instance has cluster support disabled")
 """Refusals of a greeting that waiting may cure. A node has no cluster until it has loaded its files."""
 
@@ -144,8 +147,12 @@ class Link(LinkPipeline):
         was_login, self._awaits_login = self._awaits_login, False
         if reply.startswith(b"-") and not (was_login and b"without any password" in reply):
             self._end(self._explain(reply[1:]))
-        elif not was_login:
-            _, run_id, full_syncs, client_id = reply.split()
+        elif was_login:
+            pass
+        elif (accepted := _ACCEPTED.fullmatch(reply)) is None:
+            self._end(self._refused_for_good(_OTHER_SERVER))
+        else:
+            run_id, full_syncs, client_id = accepted.groups()
             self.remote_id = [run_id, client_id]
             self.reign = self._reign_of(self.node, b"%b-%b" % (run_id, full_syncs))
             for request in self.requests:
@@ -156,11 +163,14 @@ class Link(LinkPipeline):
         if error.startswith(_PASSING):
             return self._unreachable(printable(error))
         if error.startswith(b"ERR unknown command"):
-            problem = "runs a server that cannot serve a plain port"
+            problem = _OTHER_SERVER
         elif error.startswith((b"NOAUTH ", b"NOPERM ", b"WRONGPASS ")):
             problem = f"refuses this node's masteruser and masterauth: {printable(error)}"
         else:
             problem = f"refuses this node's link: {printable(error)}"
+        return self._refused_for_good(problem)
+
+    def _refused_for_good(self, problem: str) -> Refusal:
         return Refusal(f"ERR {address_of(self.node)} {problem}".encode(), is_final=True)
 
     def _unreachable(self, reason: str) -> Refusal:
@@ -173,10 +183,10 @@ class Link(LinkPipeline):
         node = self._context.cluster.view.nodes.get(node_id.decode("latin-1"))
         self.write(_FENCE)
         self.scripts.clear()
-        refusal = Refusal(error, node)
+        refused = self.requests[0] if self.requests else None  # its client may have gone
         for request in self._take_requests():
+            refusal = Refusal(error, node if request is refused else None)
             cast(Sender, request.client).take_back(request, refusal)
-            refusal = Refusal(error)
 
     def _take_requests(self) -> Iterator[Request]:
         """Those that a client still waits for. It may end because of an earlier one."""

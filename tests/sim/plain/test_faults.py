@@ -101,3 +101,30 @@ def test_a_write_behind_a_scan_that_is_handed_back_runs_once():
     writer.send("INCR", "{d}")
     cluster.entry.resume()
     assert (writer.receive(), writer("GET", "{d}")) == (1, "1")
+
+
+def test_the_redirect_for_a_client_that_has_gone_is_not_followed_by_the_one_behind_it():
+    cluster = PlainCluster(0)
+    gone, behind, source, target = cluster.plain(), cluster.plain(), cluster.owner(A), cluster.owner(B)
+    slot, number = key_slot(A.encode()), gone("CLIENT", "ID")
+    assert behind("SET", A, 10) == "OK"
+    cluster.ask(target, "CLUSTER", "SETSLOT", slot, "IMPORTING", source.id)
+    cluster.ask(source, "CLUSTER", "SETSLOT", slot, "MIGRATING", target.id)
+    source.pause()
+    gone.send("GET", f"{{{A}}}missing")
+    behind.send("INCR", A)
+    assert cluster.ask(cluster.entry, "CLIENT", "KILL", "ID", number) == 1
+    source.resume()
+    assert behind.receive() == 11
+
+
+@pytest.mark.parametrize("answer", [b"+OK\r\n", b"HTTP/1.1 400 Bad Request for you\r\n", b">1\r\n:1\r\n"])
+def test_an_entry_survives_another_program_on_the_address_of_a_primary(answer):
+    cluster = PlainCluster(0)
+    client, owner = cluster.plain(), cluster.owner(A)
+    owner.pause()
+    client.send("INCR", A)
+    (link,) = cluster.entry.server.plain_port.forwarding.pool.links
+    link.receive(answer)
+    cluster.entry.process.runtime.reactor.finish_turn()
+    assert client.receive().endswith("runs a server that cannot serve a plain port")
