@@ -195,7 +195,7 @@ class PlainClient(ClientPipeline):
     def outlasts_input(self) -> bool:
         """Whether it has requests that go on after its EOF. As on one server, a blocking command does not."""
         errand = _errand_of(self.requests[0]) if self.requests else None
-        return bool(self.requests) and (errand is None or errand.timeout is None)
+        return bool(self.requests) and not (errand and errand.may_block)
 
     # --- sending again -----------------------------------------------------------------------------
 

@@ -51,6 +51,8 @@ class Errand:
     scripts: Sequence[bytes] = ()
     """The digests of the scripts that it calls."""
     timeout: Timeout | None = None
+    may_block: bool = False
+    """Whether it may wait for ever, so that it has to end with its client's input."""
     fallback: bytes | None = None
     """If set, a request is of no use on any other link, and gets this reply if it comes back."""
     is_pushed: bool = False

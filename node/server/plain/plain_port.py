@@ -212,8 +212,9 @@ class PlainPort:
         if self._is_remembered_pop(entry):  # the end of its link must return the element
             errand.links, errand.merge = client.own, partial(_end_pop, client, requests[0])
             client.receipts.pop_begins()
-        may_block = errand.timeout is not None or (entry.spec.plug_in and entry.flag_bits & Flag.BLOCKING)
-        if may_block or destinations.needs_own_link(entry):
+        is_blocking_plug_in = bool(entry.spec.plug_in and entry.flag_bits & Flag.BLOCKING)
+        errand.may_block = errand.timeout is not None or is_blocking_plug_in
+        if errand.may_block or destinations.needs_own_link(entry):
             errand.links = client.own
         client.start(errand)
 

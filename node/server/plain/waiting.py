@@ -60,13 +60,12 @@ def wait_for_copies(client: PlainClient, entry: CommandEntry, argv: Arguments) -
 
     data = encode_command(argv)
     if not reigns:
-        client.start(
-            Errand([Request(data, slot, False) for slot in client.slot_of_each_shard], merge, client.own)
-        )
+        requests = [Request(data, slot, False) for slot in client.slot_of_each_shard]
+        client.start(Errand(requests, merge, client.own, may_block=True))
     elif any(reign.is_over or reign.node.is_failing for reign in reigns):
         client.answer(nothing)
     else:
-        errand = Errand([Request(data, 0, False) for _ in reigns], merge, fallback=nothing)
+        errand = Errand([Request(data, 0, False) for _ in reigns], merge, may_block=True, fallback=nothing)
         client.start_on(errand, [client.forwarding.pool.link_to(reign.node, client.own) for reign in reigns])
 
 

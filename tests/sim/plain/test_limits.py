@@ -77,3 +77,13 @@ def test_an_entry_opens_no_more_links_than_it_has_descriptors_for():
     cluster.ask(cluster.entry, "CONFIG", "SET", "maxclients", 2)
     assert client("GET", C).endswith("the entry has as many links as its maxclients allows")
     assert client("GET", A) is None
+
+
+def test_a_wait_for_replicas_ends_with_its_client():
+    cluster = PlainCluster(0)
+    client = cluster.plain()
+    client.send("WAIT", 1, 0)
+    cluster.run(50)
+    assert sum(map(cluster.links_on, cluster.nodes)) == 3
+    client.close()
+    assert sum(map(cluster.links_on, cluster.nodes)) == 0
