@@ -15,6 +15,7 @@ from shoal.node.server.acl.users import User
 from shoal.node.server.clients.handing_back import FENCE, HANDED_BACK
 from shoal.node.server.cluster.migration.peer_links import own_credentials, printable
 from shoal.node.server.cluster.shard_queries.gathering import address_of
+from shoal.node.server.config.config import Config
 from shoal.node.server.state.context import ServerContext
 from shoal.node.server.state.effects import ClosePlainLink
 from shoal.node.server.state.session import Session
@@ -29,6 +30,14 @@ _ACCEPTED = re.compile(rb"\$\d+\r\n(\w+) (\d+) (\d+)\r\n")
 _OTHER_SERVER = "runs a server that cannot serve a plain port"
 _PASSING = (b"TRYAGAIN ", b"LOADING ", b"BUSY ", b"ERR This instance has cluster support disabled")
 """Refusals of a greeting that waiting may cure. A node has no cluster until it has loaded its files."""
+
+
+def renamed(config: Config, name: bytes, *arguments: bytes) -> list[bytes]:
+    """A command of the entry's own, after `rename-command`. Those of clients have the new names already."""
+    for old, new, _ in config.renamed_commands:
+        if name.lower() == old.lower().encode("utf-8", "surrogateescape"):
+            name = new.encode("utf-8", "surrogateescape")
+    return [name, *arguments]
 
 
 class Identity(NamedTuple):
@@ -120,14 +129,14 @@ class Link(LinkPipeline):
     def send_aside(self, *command: bytes) -> None:
         """Send a command whose reply nobody needs."""
         if not self.is_closed:
-            self.send(Request(encode_command(command), 0, False))
+            self.send(Request(encode_command(renamed(self._context.config, *command)), 0, False))
 
     def opened(self) -> None:
         database, resp, no_touch, user = self._identity
         access = b"NO-TOUCH" if no_touch else b"TOUCH"
         commands = [[b"PLAIN-LINK", self.node.id.encode(), b"%d" % database, b"%d" % resp, access, *user]]
         if credentials := own_credentials(self._context.config):
-            commands.insert(0, [b"AUTH", *credentials])
+            commands.insert(0, renamed(self._context.config, b"AUTH", *credentials))
         self._awaits_login = bool(credentials)
         self.write(encode_commands(commands))
 

@@ -11,6 +11,7 @@ from __future__ import annotations
 
 import re
 from collections import defaultdict
+from collections.abc import Iterable
 from typing import NamedTuple, cast
 
 from shoal.cluster.slots import home_slot, key_slot
@@ -22,7 +23,7 @@ from shoal.node.server.clients.pubsub import PubSub
 from shoal.node.server.plain import merges
 from shoal.node.server.plain.client import PlainClient
 from shoal.node.server.plain.errand import Errand, Request
-from shoal.node.server.plain.link import Identity, Link
+from shoal.node.server.plain.link import Identity, Link, renamed
 from shoal.node.server.plain.link_pool import LinkSet
 from shoal.node.server.state.client_state import Kind
 
@@ -52,15 +53,13 @@ class Subscriber:
         client.forwarding.route_watchers[self._check_routes] = None
 
     def subscribe(self, kind: Kind, names: Arguments) -> None:
-        """A subscription has only pushes for a reply, so a PING follows it."""
         places = {name: self._place(kind, name) for name in names if (kind, name) not in self._sources}
         by_slot: dict[int, list[bytes]] = defaultdict(list)
         for name, (slot, _) in places.items():
             for each in self._slots(slot):
                 by_slot[each].append(name)
         requests = [
-            Request(encode_commands([[kind.value + b"subscribe", *some], [b"PING"]]), slot, False)
-            for slot, some in by_slot.items()
+            self._request([[kind.value + b"subscribe", *some]], slot) for slot, some in by_slot.items()
         ]
 
         def confirm(_: list[bytes]) -> bytes:
@@ -70,7 +69,7 @@ class Subscriber:
             for request in requests:
                 for name in by_slot[request.slot]:
                     self._sources[kind, name].links.append(cast(Link, request.link))
-            self._check_routes()
+            self._check_sources(self._sources[kind, name] for name in places)
             return encode(self._pubsub.subscribe(session, kind, names), session.resp)
 
         if requests:
@@ -87,7 +86,7 @@ class Subscriber:
                 self._ending.add((kind, name))
                 for link in sources.links:
                     by_link[link].append([kind.value + b"unsubscribe", name])
-        requests = [Request(encode_commands([*some, [b"PING"]]), 0, False) for some in by_link.values()]
+        requests = [self._request(some, 0) for some in by_link.values()]
 
         def confirm(_: list[bytes]) -> bytes:
             session = self._client.session
@@ -99,6 +98,12 @@ class Subscriber:
             self._client.start_on(Errand(requests, confirm, fallback=b"", is_pushed=True), list(by_link))
         else:
             self._client.answer(confirm([]), is_pushed=True)
+
+    def _request(self, commands: list[Arguments], slot: int) -> Request:
+        """They have only pushes for a reply, so a PING follows them."""
+        config = self._client.forwarding.context.config
+        lines = [renamed(config, *command) for command in [*commands, [b"PING"]]]
+        return Request(encode_commands(lines), slot, False)
 
     def end(self) -> None:
         self._sources.clear()
@@ -128,8 +133,11 @@ class Subscriber:
         return self._links[database]
 
     def _check_routes(self) -> None:
+        self._check_sources(self._sources.values())
+
+    def _check_sources(self, sources: Iterable[_Sources]) -> None:
         owners = self._routes.owners
-        for links, slot, is_anywhere in self._sources.values():
+        for links, slot, is_anywhere in sources:
             is_right = is_anywhere or {link.node for link in links} >= {
                 owners[at] for at in self._slots(slot)
             }

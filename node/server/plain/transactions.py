@@ -10,10 +10,11 @@ from shoal.cluster.slots import key_slot
 from shoal.node.resp.parser import Arguments
 from shoal.node.resp.replies import NULL_ARRAY, CommandError
 from shoal.node.resp.writer import encode, encode_command, encode_commands
+from shoal.node.server.config.config import Config
 from shoal.node.server.plain import merges
 from shoal.node.server.plain.client import PlainClient
 from shoal.node.server.plain.errand import Errand, Request, split_values
-from shoal.node.server.plain.link import Link
+from shoal.node.server.plain.link import Link, renamed
 from shoal.node.server.plain.splitting import CROSS_SLOT, Parts, parts_of
 from shoal.node.server.state.command_entry import ANY_SLOT, SEVERAL_SLOTS, CommandEntry
 from shoal.node.server.state.transaction import Transaction, keys_of
@@ -84,20 +85,22 @@ def _still_watches(client: PlainClient, slot: int, link: Link) -> bool:
 def _errand_for(
     client: PlainClient, transaction: Transaction, entry: CommandEntry, argv: Arguments
 ) -> Errand:
-    slots = {client.home_slot}
+    config, slots = client.forwarding.context.config, {client.home_slot}
     if client.home_slot < 0:
         slots = {*map(key_slot, keys_of(transaction, entry, argv)), *(client.watch or ())[:1]}
     if len(slots) <= 1:
         slot = next(iter(slots), client.nearest_slot)
-        return Errand([_request(slot, transaction.queued, argv)], lambda replies: _outcome(replies[0]))
-    may_split = client.forwarding.context.config.cluster_plain_split_transactions
-    if not may_split or client.watch is not None or len(argv) > 1:
+        request = _request(config, slot, transaction.queued, argv)
+        return Errand([request], lambda replies: _outcome(replies[0]))
+    if not config.cluster_plain_split_transactions or client.watch is not None or len(argv) > 1:
         raise CommandError(CROSS_SLOT)
-    return _split(transaction)
+    return _split(config, transaction, argv)
 
 
-def _request(slot: int, queued: list[tuple[CommandEntry, Arguments]], exec_: Arguments) -> Request:
-    data = encode_commands([[b"MULTI"], *[argv for _, argv in queued], exec_])
+def _request(
+    config: Config, slot: int, queued: list[tuple[CommandEntry, Arguments]], exec_: Arguments
+) -> Request:
+    data = encode_commands([renamed(config, b"MULTI"), *[argv for _, argv in queued], exec_])
     return Request(data, slot, any(entry.is_write for entry, _ in queued), len(queued) + 2)
 
 
@@ -110,7 +113,7 @@ def _outcome(replies: bytes) -> bytes:
     return b"%b: %b" % (_DISCARDED, error[1:].removeprefix(b"ERR "))
 
 
-def _split(transaction: Transaction) -> Errand:
+def _split(config: Config, transaction: Transaction, exec_: Arguments) -> Errand:
     """One transaction for each slot. A command without keys stays with the one before it."""
     queued: dict[int, list[tuple[CommandEntry, Arguments]]] = defaultdict(list)
     commands = [parts_of(entry, argv) for entry, argv in transaction.queued]
@@ -120,7 +123,7 @@ def _split(transaction: Transaction) -> Errand:
             commands[index] = Parts({slot: argv})
         for slot, part in commands[index].by_slot.items():
             queued[slot].append((entry, part))
-    requests = [_request(slot, some, [b"EXEC"]) for slot, some in queued.items()]
+    requests = [_request(config, slot, some, exec_) for slot, some in queued.items()]
     is_write = any(request.may_write for request in requests)
     merge = merges.unless_failed(partial(_join, commands, list(queued)), is_write=is_write)
     return Errand(requests, lambda replies: merge(list(map(_outcome, replies))))

@@ -32,9 +32,8 @@ def timeout_for(session: Session, entry: CommandEntry, argv: Arguments) -> Timeo
 def _with_rest(entry: CommandEntry, argv: Arguments, rest_ms: int) -> bytes:
     argv = list(argv)
     if entry.spec.group == "stream":
-        options = 4 if entry.spec.name == "XREADGROUP" and argv[1].upper() == b"GROUP" else 1
-        words = [word.upper() for word in argv]
-        argv[words.index(b"BLOCK", options) + 1] = b"%d" % rest_ms
+        streams = entry.spec.routed_positions(argv)[0] - 1
+        argv[streams:streams] = [b"BLOCK", b"%d" % rest_ms]  # the last one counts
     else:
         argv[entry.skip if entry.spec.arguments[0].name == "timeout" else -1] = b"%.3f" % (rest_ms / 1000)
     return encode_command(argv)

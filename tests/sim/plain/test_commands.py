@@ -1,9 +1,12 @@
 """What becomes of each kind of command on the plain port."""
 
+from hashlib import sha1
+
 import pytest
 
 from shoal.cluster.slots import key_slot
 from shoal.node.server.clients.client_list import UNBLOCKED
+from shoal.node.server.config.config import Renaming
 from shoal.node.server.plain.pipelines import MAX_REQUESTS
 from tests.sim.nodes.client import Client
 from tests.sim.nodes.node import PLAIN_PORT
@@ -196,6 +199,27 @@ def test_a_wait_follows_its_slot_and_keeps_its_timeout(cluster):
     cluster.plain()("RPUSH", A, "job")
     assert (patient.receive(), impatient.receive()) == ([A, "job"], None)
     assert 5000 <= cluster.scheduler.now - began_ms < 5300
+
+
+def test_a_read_of_a_stream_keeps_its_arguments_when_it_follows_its_slot(cluster):
+    reader, writer = cluster.plain(), cluster.plain()
+    writer("XGROUP", "CREATE", A, "block", "$", "MKSTREAM")
+    reader.send("XREADGROUP", "COUNT", 1, "GROUP", "block", "me", "BLOCK", 60_000, "STREAMS", A, ">")
+    cluster.move(key_slot(A.encode()), cluster.owner(B))
+    writer("XADD", A, "1-1", "field", "value")
+    assert reader.receive() == [[A, [["1-1", ["field", "value"]]]]]
+    assert writer("XPENDING", A, "block")[-1] == [["me", "1"]]
+
+
+def test_the_entry_uses_the_new_names_of_renamed_commands():
+    names = ("MULTI", "EXEC", "SCRIPT", "SUBSCRIBE", "PING")
+    renamings = [Renaming(name, f"MY{name}") for name in names]
+    cluster = PlainCluster(0, renamed_commands=renamings, cluster_plain_split_transactions=True)
+    client = cluster.plain()
+    assert client.pipeline("MYMULTI", f"INCR {A}", f"INCR {B}", "MYEXEC")[-1] == [1, 1]
+    assert client("EVAL", "return 7", 1, A) == 7
+    assert client("EVALSHA", sha1(b"return 7").hexdigest(), 1, B) == 7
+    assert client("MYSUBSCRIBE", "news") == ["subscribe", "news", 1]
 
 
 def test_evalsha_finds_its_script_on_other_shards_and_after_a_failover(cluster):

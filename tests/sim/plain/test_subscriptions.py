@@ -3,6 +3,7 @@
 import pytest
 
 from shoal.cluster.slots import key_slot
+from shoal.node.server.plain.subscriber import Subscriber
 from tests.sim.nodes.node import PORT
 from tests.sim.plain.plain_cluster import KEYS, A, B, PlainCluster
 
@@ -90,3 +91,10 @@ def test_a_shard_channel_is_heard_until_its_primary_dies(cluster, database):
     (cluster.home(database) if database else cluster.owner(A)).kill()
     cluster.run(100)
     assert not listener.is_open
+
+
+def test_the_work_for_a_subscription_does_not_grow_with_the_earlier_ones(cluster, monkeypatch):
+    listener, looks, slots = cluster.plain(1), [], Subscriber._slots
+    monkeypatch.setattr(Subscriber, "_slots", lambda self, slot: looks.append(slot) or slots(self, slot))
+    assert listener.pipeline(*[f"SSUBSCRIBE {number}" for number in range(50)])[-1][-1] == 50
+    assert len(looks) <= 2 * 50
