@@ -19,7 +19,7 @@ from shoal.node.server.server_session import ServerSession
 from shoal.node.server.state.command_entry import NOT_SERVED
 
 _OF_THE_ENTRY = (b"+asking", b"+multi", b"+unwatch", b"+script|load")
-"""The entry sends these by itself. It has checked the client's own commands, and no script can run them."""
+"""The entry sends these by itself, and has checked the client's own. A script gains nothing by them."""
 
 
 @command(
