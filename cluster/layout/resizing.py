@@ -48,7 +48,7 @@ def steps(picture: Picture, draining: Sequence[Group], newcomer: Group | None) -
     moves = plan_moves({node: list(slots_of(group.slots)) for node, group in groups.items()}, surplus)
     if not moves and len(picture.shards) == picture.layout.shards:
         yield Step(Action.FINISH)
-    for move in moves[:1]:
+    for move in moves:  # one that waits for a node must not hold up those that would free one
         source, target = groups[move.source], groups[move.target]
         if source.primary.status.failure:
             yield f"the last migration from {move.source} has failed: {source.primary.status.failure}"
