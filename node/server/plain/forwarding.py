@@ -39,12 +39,12 @@ class Forwarding:
             self._members = members
             self.pool.follow_cluster()
         was_single_shard = self.routes.is_single_shard
-        if self.routes.update():
-            for session in (
-                self.context.sessions.values() if self.routes.is_single_shard != was_single_shard else ()
-            ):
+        has_new_routes = self.routes.update()
+        if self.routes.is_single_shard != was_single_shard:
+            for session in self.context.sessions.values():
                 if session.forwarding is not None:
                     session.forwarding.session_changed()
+        if has_new_routes:
             for request in [request for link in self.pool.links for request in link.requests]:
                 if request.client is not None:
                     cast(_Pausable, request.client).pause()

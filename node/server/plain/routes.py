@@ -31,7 +31,10 @@ class Routes:
     def update(self) -> bool:
         """Returns whether any route has changed."""
         cluster = self._context.cluster
-        if cluster is None or self._context.gates.awaits_records:  # its clients' users may have been deleted
+        if cluster is None:
+            return False
+        self.is_single_shard = self._context.config.cluster_single_shard and bool(sole_owner(cluster.view))
+        if self._context.gates.awaits_records:  # its clients' users may have been deleted
             return False
         nodes = [node for node in cluster.view.nodes.values() if node.owns_slots]
         own = cluster.view.myself.shard_primary
@@ -41,7 +44,6 @@ class Routes:
         if primaries == self._primaries:
             return False
         self._primaries = primaries
-        self.is_single_shard = self._context.config.cluster_single_shard and bool(sole_owner(cluster.view))
         self.slot_of_each_shard = sorted(map(_first_slot, nodes)) or [0]
         self.owners[:] = [None] * SLOT_COUNT
         for node in nodes:

@@ -302,3 +302,18 @@ def test_database_0_of_a_single_shard_is_whole_until_it_grows():
     shard.run_until(lambda: spare.view.myself.slot_count and shard.is_settled(), "the slot moves")
     assert client("MGET", B, C) == ["2", "1"]
     assert client("RENAME", B, C).startswith("CROSSSLOT")
+
+
+def test_database_0_of_a_single_shard_is_whole_before_the_entry_has_the_shared_state():
+    shard = Shard(cluster_shared_state=True)
+    entry = shard.replica
+    entry.kill()
+    shard.network.cut([entry.host], [node.host for node in shard.alive])
+    entry.start()
+    client = Client(shard.network, (entry.host, PLAIN_PORT))
+    client.send(("MSETNX", A, 1, B, 2))
+    shard.run(100)
+    assert entry.server.gates.awaits_records and client.replies == []
+    shard.network.heal()
+    shard.run_until(lambda: client.replies, "the entry has caught up")
+    assert client.replies == [1]
