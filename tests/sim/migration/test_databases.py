@@ -258,7 +258,7 @@ def test_an_empty_database_gets_no_keys_while_its_home_slot_is_open():
 
 def with_unreceived_pops() -> DatabaseMove:
     move = DatabaseMove((1, 1, 0), at_least_once_pops=True)
-    move.moving.ask_each("RPUSH jobs 0 1 2 3; LPOP jobs; PING")
+    move.moving.ask_each("RPUSH jobs 0 1 2 3; LPOP jobs; PLAIN-RECEIVED 0")
     worker = move.link(move.source)
     move.run(10)
     worker.send(("LPOP", "jobs"), ("BLPOP", "jobs", 0))
