@@ -67,7 +67,9 @@ cdef class LinkPipeline:
 
     cpdef write(self, bytes data)
 
-    @cython.locals(framer=Framer, pieces=list, at=Py_ssize_t, end=Py_ssize_t, has_called=bint, request=Request)
+    @cython.locals(
+        framer=Framer, pieces=list, at=Py_ssize_t, end=Py_ssize_t, has_called=bint, request=Request
+    )
     cpdef bint receive(self, bytes data) except -1
 
     @cython.locals(client=ClientPipeline)
