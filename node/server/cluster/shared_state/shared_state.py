@@ -266,7 +266,7 @@ class SharedState:
     def _changing(self, change: Change, edit: Edit) -> Generator[None, None, Reply]:
         store, records = self.store, self.store.records
         if not (is_draft := self._is_alone):
-            # If each queued change waited anew for a majority, the last could run long after it was sent.
+            # If each queued change waited again for a majority, the last could run long after it was sent.
             since_ms = max(change.sent_ms, self._last_majority_ms)
             yield from self._round((), lambda: records.version, since_ms, UNCHANGED)
             if self._catch_up is not None:
