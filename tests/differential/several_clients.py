@@ -11,7 +11,7 @@ from collections.abc import Mapping
 from contextlib import suppress
 
 from shoal.node.resp.writer import encode_command
-from shoal.node.server.plain.errand import split_values
+from shoal.node.server.plain.chosen_pipelines import split_values
 from tests.differential import plain_mode
 from tests.differential.executor import RealServer
 from tests.unit.server.client import World

@@ -28,7 +28,8 @@ from shoal.node.resp.replies import NULL_ARRAY
 from shoal.node.resp.writer import encode
 from shoal.node.server.acl.description import describe_permissions
 from shoal.node.server.cluster.outage import GRACE_MS
-from shoal.node.server.plain.errand import ClientPipeline, Errand, LinkPipeline, PartlyDone, Request
+from shoal.node.server.plain.chosen_pipelines import ClientPipeline, LinkPipeline, Request
+from shoal.node.server.plain.errand import Errand, PartlyDone
 from shoal.node.server.plain.forwarding import Forwarding
 from shoal.node.server.plain.link import Identity, Link, Refusal, Reign
 from shoal.node.server.plain.link_pool import LinkSet

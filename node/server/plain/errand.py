@@ -3,27 +3,10 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
-from typing import TYPE_CHECKING
 
 from shoal.lazy_dataclasses import dataclass
-from shoal.node.implementation import IS_COMPILED
+from shoal.node.server.plain.chosen_pipelines import Request
 from shoal.node.server.plain.link_pool import LinkSet
-
-if IS_COMPILED and not TYPE_CHECKING:
-    from shoal.node.server.native.pipelines import ClientPipeline, LinkPipeline, Request, split_values
-else:
-    from shoal.node.server.plain.pipelines import ClientPipeline, LinkPipeline, Request, split_values
-
-__all__ = [
-    "ClientPipeline",
-    "Errand",
-    "LinkPipeline",
-    "Merge",
-    "PartlyDone",
-    "Request",
-    "Timeout",
-    "split_values",
-]
 
 Merge = Callable[[list[bytes]], bytes]
 """Makes the client's reply from those of the requests."""

@@ -4,11 +4,10 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable, Iterator
-from typing import TYPE_CHECKING, NamedTuple, Protocol, cast
+from typing import NamedTuple, Protocol, cast
 
 from shoal.cluster.state.view import Node
 from shoal.lazy_dataclasses import dataclass
-from shoal.node.implementation import IS_COMPILED
 from shoal.node.resp.replies import Reply
 from shoal.node.resp.writer import encode_command, encode_commands
 from shoal.node.server.acl.users import User
@@ -16,14 +15,10 @@ from shoal.node.server.clients.handing_back import FENCE, HANDED_BACK
 from shoal.node.server.cluster.migration.peer_links import own_credentials, printable
 from shoal.node.server.cluster.shard_queries.gathering import address_of
 from shoal.node.server.config.config import Config
+from shoal.node.server.plain.chosen_pipelines import LinkPipeline, Request
 from shoal.node.server.state.context import ServerContext
 from shoal.node.server.state.effects import ClosePlainLink
 from shoal.node.server.state.session import Session
-
-if IS_COMPILED and not TYPE_CHECKING:
-    from shoal.node.server.native.pipelines import LinkPipeline, Request
-else:
-    from shoal.node.server.plain.pipelines import LinkPipeline, Request
 
 _FENCE = encode_command((FENCE,))
 _ACCEPTED = re.compile(rb"\$\d+\r\n(\w+) (\d+) (\d+)\r\n")

@@ -5,7 +5,8 @@ from __future__ import annotations
 from collections.abc import Callable
 from random import Random
 
-from shoal.node.server.plain.errand import Merge, PartlyDone, split_values
+from shoal.node.server.plain.chosen_pipelines import split_values
+from shoal.node.server.plain.errand import Merge, PartlyDone
 
 _NULLS = (b"$-1\r\n", b"_\r\n")
 

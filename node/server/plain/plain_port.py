@@ -24,9 +24,10 @@ from shoal.node.server.config.directive_types import NO_EFFECT
 from shoal.node.server.dispatch import Dispatcher
 from shoal.node.server.gate_checks import LOGINS, GateChecks
 from shoal.node.server.plain import destinations, merges, transactions, waiting
+from shoal.node.server.plain.chosen_pipelines import Request
 from shoal.node.server.plain.client import PlainClient
 from shoal.node.server.plain.destinations import FOR_ALL_SHARDS, FOR_THE_DATABASE, FUNCTION_WRITES
-from shoal.node.server.plain.errand import Errand, Merge, Request
+from shoal.node.server.plain.errand import Errand, Merge
 from shoal.node.server.plain.forwarding import Forwarding
 from shoal.node.server.plain.link import Link
 from shoal.node.server.plain.splitting import Parts, parts_of

@@ -21,8 +21,9 @@ from shoal.node.server.acl.users import DEFAULT
 from shoal.node.server.clients.keyspace_notifications import classes_heard
 from shoal.node.server.clients.pubsub import PubSub
 from shoal.node.server.plain import merges
+from shoal.node.server.plain.chosen_pipelines import Request
 from shoal.node.server.plain.client import PlainClient
-from shoal.node.server.plain.errand import Errand, Request
+from shoal.node.server.plain.errand import Errand
 from shoal.node.server.plain.link import Identity, Link, renamed
 from shoal.node.server.plain.link_pool import LinkSet
 from shoal.node.server.state.client_state import Kind

@@ -12,8 +12,9 @@ from shoal.node.resp.replies import NULL_ARRAY, CommandError
 from shoal.node.resp.writer import encode, encode_command, encode_commands
 from shoal.node.server.config.config import Config
 from shoal.node.server.plain import merges
+from shoal.node.server.plain.chosen_pipelines import Request, split_values
 from shoal.node.server.plain.client import PlainClient
-from shoal.node.server.plain.errand import Errand, Request, split_values
+from shoal.node.server.plain.errand import Errand
 from shoal.node.server.plain.link import Link, renamed
 from shoal.node.server.plain.splitting import CROSS_SLOT, Parts, parts_of
 from shoal.node.server.state.command_entry import ANY_SLOT, SEVERAL_SLOTS, CommandEntry

@@ -11,8 +11,9 @@ from shoal.node.resp.writer import encode_command
 from shoal.node.server.clients.client_list import UNBLOCKED, parse_unblocking
 from shoal.node.server.durable.outage_check import timeout_of
 from shoal.node.server.plain import merges
+from shoal.node.server.plain.chosen_pipelines import Request
 from shoal.node.server.plain.client import PlainClient
-from shoal.node.server.plain.errand import Errand, Request, Timeout
+from shoal.node.server.plain.errand import Errand, Timeout
 from shoal.node.server.plain.link import Reign
 from shoal.node.server.state.command_entry import CommandEntry
 from shoal.node.server.state.session import Session

@@ -8,7 +8,7 @@ from random import Random
 import hiredis
 import pytest
 
-from shoal.node.server.plain.errand import ClientPipeline, LinkPipeline, Request, split_values
+from shoal.node.server.plain.chosen_pipelines import ClientPipeline, LinkPipeline, Request, split_values
 from tests.unit.server.client import World
 
 TEXTS = [
