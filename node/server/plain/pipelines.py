@@ -154,6 +154,8 @@ class ClientPipeline:
             self.fell_quiet()
         return has_called
 
+    # `PlainClient` has these two. A compiled class cannot declare them abstract.
+
     def part_answered(self, request: Request) -> None:
         raise NotImplementedError
 
@@ -226,4 +228,5 @@ class LinkPipeline:
         return ClientPipeline.pass_replies(client)
 
     def received_other(self, data: bytes, is_handed_back: bool) -> None:
+        """`Link` has this. A compiled class cannot declare it abstract."""
         raise NotImplementedError

@@ -117,6 +117,7 @@ class Actor:
         return f"{type(self).__name__} {self.host} of {places} through {self.entry}"
 
     def work(self) -> Steps:
+        """One round. Each kind of actor has its own."""
         raise NotImplementedError
 
     def check(self) -> None:
