@@ -25,7 +25,8 @@ from shoal.node.server.config.config_file import check_plain_ports
 from shoal.node.server.config.directive_types import DirectiveError
 from shoal.node.server.server import Server
 
-PLAIN_PORTS = ["cluster-plain-port", "cluster-plain-tls-port"]
+PLAIN_TLS_PORT = "cluster-plain-tls-port"
+PLAIN_PORTS = ["cluster-plain-port", PLAIN_TLS_PORT]
 PORT_TAKEN = "Unable to listen on this port. Check server logs."
 TLS_FAILED = "Unable to update TLS configuration. Check server logs."
 ADDRESS_TAKEN = "Failed to bind to specified addresses."
@@ -87,7 +88,7 @@ def register_tls_hooks(server: Server, log: Log, certificates: Certificates, bus
             log.warning(str(error))
             raise DirectiveError(TLS_FAILED) from None
 
-    config.on_change([name for name in DIRECTIVES if name.startswith("tls-")] + [PLAIN_PORTS[1]], apply_tls)
+    config.on_change([name for name in DIRECTIVES if name.startswith("tls-")] + [PLAIN_TLS_PORT], apply_tls)
     config.on_change(["tls-cluster", "cluster-secret"], bus.drop_links)
     config.on_change(["tls-replication"], lambda: _apply_tls_replication(server))
 

@@ -224,7 +224,7 @@ class PlainClient(ClientPipeline):
         if self._stuck_at is not self.requests[0]:
             self._stuck_at, self._stuck_since_ms, self._attempts = self.requests[0], now_ms, 0
         # MOVED and then ASK is the longest way that needs no waiting.
-        delay_ms = 0 if self._attempts < 2 else min(1 << min(self._attempts, 16) - 1, MAX_DELAY_MS)
+        delay_ms = 0 if self._attempts < 2 else min(2 ** min(self._attempts - 1, 15), MAX_DELAY_MS)
         # Clients that retry in step would always be skipped behind the same one.
         self.forwarding.retry_at(now_ms + self._context.rng.randint(delay_ms // 2, delay_ms), self.retry)
 

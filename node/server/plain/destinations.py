@@ -55,8 +55,8 @@ def refusal_of(entry: CommandEntry) -> str | None:
 
 
 def runs_on_entry(entry: CommandEntry) -> bool:
-    is_for_shards = entry.spec.name in FOR_ALL_SHARDS or refusal_of(entry) is not None
-    return _is_among(entry, _OF_THE_ENTRY) and not is_for_shards
+    """For a command that is neither refused nor for all shards."""
+    return _is_among(entry, _OF_THE_ENTRY)
 
 
 def needs_own_link(entry: CommandEntry) -> bool:

@@ -3,19 +3,17 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import Protocol, cast
+from typing import cast
 
+from shoal.cluster.state.view import Node
 from shoal.node.server.acl.users import User
 from shoal.node.server.clients.blocked_clients import BlockedClients
 from shoal.node.server.jobs.schedule import NEVER, NOW
 from shoal.node.server.plain.known_scripts import KnownScripts
 from shoal.node.server.plain.link_pool import LinkPool
 from shoal.node.server.plain.routes import Routes
+from shoal.node.server.state.client_state import Forwarded
 from shoal.node.server.state.context import ServerContext
-
-
-class _Pausable(Protocol):
-    def pause(self) -> None: ...
 
 
 class Forwarding:
@@ -26,15 +24,13 @@ class Forwarding:
         self.route_watchers: dict[Callable[[], None], None] = {}
         self.retry_ms = NEVER
         self._retries: dict[Callable[[], None], int] = {}
-        self._members: list[tuple[object, bool, bool]] = []
+        self._members: list[tuple[Node, bool, bool]] = []
 
     def follow_cluster(self) -> None:
         """Call this after each change of the topology, and on each tick."""
         cluster = self.context.cluster
         nodes = () if cluster is None else cluster.view.nodes.values()
-        members: list[tuple[object, bool, bool]] = [
-            (node, node.is_primary, node.is_failing) for node in nodes
-        ]
+        members = [(node, node.is_primary, node.is_failing) for node in nodes]
         if members != self._members:
             self._members = members
             self.pool.follow_cluster()
@@ -47,7 +43,7 @@ class Forwarding:
         if has_new_routes:
             for request in [request for link in self.pool.links for request in link.requests]:
                 if request.client is not None:
-                    cast(_Pausable, request.client).pause()
+                    cast(Forwarded, request.client).pause()
             for retry in self._retries:
                 self.retry_at(NOW, retry)
             for watcher in list(self.route_watchers):

@@ -51,7 +51,7 @@ class Reign:
 
     node: Node
     dataset: bytes
-    """The reply to a greeting."""
+    """The run id and the number of full syncs."""
     is_over: bool = False
 
 

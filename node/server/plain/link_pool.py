@@ -69,9 +69,8 @@ class LinkPool:
         nodes = cluster.view.nodes
         for node in [node for node in self._reigns if not node.is_primary or nodes.get(node.id) is not node]:
             self._reigns.pop(node).is_over = True
-        gone = {node for node in {link.node for link in self.links} if nodes.get(node.id) is not node}
         for link in list(self.links):
-            if link.node.is_failing or link.node in gone:
+            if link.node.is_failing or nodes.get(link.node.id) is not link.node:
                 link.close("it has failed" if link.node.is_failing else "it has left the cluster")
             elif isinstance(link.reign, Reign) and link.reign.is_over and link.node.is_primary:
                 link.reign = self._reign_of(link.node, link.reign.dataset)
