@@ -52,6 +52,7 @@ class UpkeepTrial:
         self._copies: dict[str, str] = {}
         """The shard whose data each id has had last."""
         self._known: dict[str, set[str]] = {}
+        """The ids that each node has known since its start."""
         self._forgotten: set[str] = set()
 
     def run(self) -> None:
@@ -108,6 +109,7 @@ class UpkeepTrial:
             node.resume()
 
     def _kill(self, node: Node) -> None:
+        self._known.pop(node.id, None)  # to lose unsaved gossip is not to forget a node
         node.kill()
         self._later(partial(self._start, node))
 
