@@ -77,16 +77,14 @@ class BlockedClients:
     def _reply(self, session: Session, reply: Reply) -> None:
         blocked = self.forget(session)
         argv = [] if blocked is None else blocked.argv
+        if isinstance(reply, CommandError):
+            self._context.statistics.count_error(reply)
+            if session.last_entry is not None:
+                session.last_entry.failed_calls += 1
         self._replies.send(session, session.last_entry, argv, reply)
 
-    def fail_wait(self, session: Session, error: CommandError) -> None:
-        """Unblock a client with an error that its command did not raise."""
-        self._context.statistics.count_error(error)
-        self.end_wait_soon(session, error)
-
     def turn_away(self, session: Session, error: CommandError) -> None:
-        """`fail_wait` for a command that has done nothing yet, and may succeed on another node."""
-        self._context.statistics.count_error(error)
+        """Refuse a command that has done nothing yet, and may succeed on another node."""
         self.end_wait_soon(session, refuse(self._context, session, error))
 
     def resume_paused(self) -> None:

@@ -259,10 +259,9 @@ class BlockedOnKeys:
             if wait.gone is None:
                 if not self._hold(session, wait, blocked_key):
                     self._serve_client(session, wait, blocked_key)
-            elif session.last_entry is not None:
+            else:
                 self.has_left_work = True
-                session.last_entry.failed_calls += 1
-                self.clients.fail_wait(session, wait.gone)
+                self.clients.end_wait_soon(session, wait.gone)
 
     def _offer(self, session: Session, wait: KeyWait, blocked_key: BlockedKey) -> bool:
         """Try to serve a client. Returns False if the key can serve no more."""
@@ -292,7 +291,7 @@ class BlockedOnKeys:
         try:
             self._acl.check(session, entry.spec, blocked.argv)
         except CommandError as error:
-            self.clients.fail_wait(session, error)
+            self.clients.end_wait_soon(session, error)
             return False
         return True
 

@@ -39,4 +39,4 @@ def fail_waits_for_local_aof(clients: BlockedClients) -> None:
     """Fail the waits for the local AOF after it has been turned off."""
     for session in clients.waiting_for(BlockReason.WAIT):
         if isinstance(session.blocked, WaitingForCopies) and session.blocked.needs_local_aof:
-            clients.fail_wait(session, CommandError(NO_LOCAL_AOF))
+            clients.end_wait_soon(session, CommandError(NO_LOCAL_AOF))

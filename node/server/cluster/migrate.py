@@ -118,7 +118,10 @@ class KeysInFlight:
                 database.changed(key, "del")
             if gone:
                 self._runner.propagation.record_deletion(database.index, *gone)
-        self._runner.finish_blocked(request.session, OK if error is None else CommandError(error))
+        entry = request.session.last_entry
+        assert entry is not None
+        reply = OK if error is None else self._runner.failed(entry, CommandError(error))
+        self._runner.finish_blocked(request.session, reply)
         for session in self._blocked.waiting_for(BlockReason.MIGRATE):
             self._blocked.unblock(session)
         self._blocked.run_pending(request.session)  # last, since its next command may be another MIGRATE

@@ -369,10 +369,6 @@ def client_unblock(session: ServerSession, client: bytes, *how: bytes) -> Reply:
     target = session.server.sessions.get(number)
     if target is None or target.blocked is None or target.blocked.on_timeout is None:
         return 0
-    if keyword == b"error":
-        if target.last_entry is not None:
-            target.last_entry.failed_calls += 1
-        session.server.blocked.fail_wait(target, CommandError(UNBLOCKED))
-    else:
-        session.server.blocked.end_wait_soon(target, target.blocked.on_timeout())
+    reply = CommandError(UNBLOCKED) if keyword == b"error" else target.blocked.on_timeout()
+    session.server.blocked.end_wait_soon(target, reply)
     return 1

@@ -201,7 +201,7 @@ class Replication:
                 if session.is_link:
                     self._blocked.turn_away(session, CommandError(NO_PRIMARY))
                 else:
-                    self._blocked.fail_wait(session, CommandError(_UNBLOCKED))
+                    self._blocked.end_wait_soon(session, CommandError(_UNBLOCKED))
                     session.close_after_reply()
 
     def _replace_link(self, host: str, port: int) -> None:

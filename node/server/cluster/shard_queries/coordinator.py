@@ -123,8 +123,6 @@ class ShardQueries:
         self._forget(gathering)
         reply = self._reply_to(gathering)
         if session is not None and reply is not NO_REPLY:
-            if isinstance(reply, CommandError):
-                self._context.statistics.count_error(reply)
             self._blocked.end_wait(session, reply)
 
     def _reply_to(self, gathering: Gathering) -> Reply:

@@ -255,7 +255,6 @@ class SharedState:
             reply = yield from self._changing(change, edit)
         except CommandError as error:
             reply = error
-            self._context.statistics.count_error(error)
         if session.blocked is wait:
             if change.is_write:
                 session.write_offset = self._stream.history.offset

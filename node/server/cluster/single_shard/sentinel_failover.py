@@ -19,6 +19,6 @@ def await_failover(clients: BlockedClients, session: Session) -> Reply:
 def answer_failover(clients: BlockedClients, error: str) -> None:
     for session in clients.waiting_for(BlockReason.FAILOVER):
         if error:
-            clients.fail_wait(session, CommandError(error))
+            clients.end_wait_soon(session, CommandError(error))
         else:
             clients.end_wait_soon(session, OK)

@@ -83,7 +83,7 @@ class SingleShard:
             wait = cast(WaitingForKeys, session.blocked).wait
             keys = wait.keys if wait.destination is None else (*wait.keys, wait.destination)
             if session.home_slot is None and spans_slots(keys):
-                self._blocked.fail_wait(session, CommandError(Refusal.CROSS_SLOT.value))
+                self._blocked.end_wait_soon(session, CommandError(Refusal.CROSS_SLOT.value))
 
     def _disconnect_from_other_databases(self) -> None:
         are_whole = self._context.config.cluster_whole_databases

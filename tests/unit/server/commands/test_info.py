@@ -1,5 +1,7 @@
 """The sections and counters of INFO."""
 
+import pytest
+
 from shoal.node.resp.writer import encode_command
 from shoal.node.server.commands.info_sections import human_bytes
 from shoal.node.server.jobs.memory_usage import EMPTY_SERVER_BYTES
@@ -159,3 +161,27 @@ def test_info_sees_the_commands_before_it_in_the_same_read() -> None:
         assert found["cmdstat_get"].startswith(f"calls={2 * count},")
         assert found["rdb_changes_since_last_save"] == str(count)
     assert count == 2
+
+
+@pytest.mark.parametrize(
+    ("waiting", "ending", "code"),
+    [
+        ("BLPOP list 0", "REPLICAOF 127.0.0.1 1", "UNBLOCKED"),
+        ("WAIT 1 0", "REPLICAOF 127.0.0.1 1", "UNBLOCKED"),
+        ("BLPOP list 0", "CLIENT UNBLOCK {id} ERROR", "UNBLOCKED"),
+        ("BLPOP list 0", "ACL SETUSER default -blpop; RPUSH list a", "NOPERM"),
+        ("BLMOVE list stream LEFT LEFT 0", "RPUSH list a", "WRONGTYPE"),
+        ("XREADGROUP GROUP group me BLOCK 0 STREAMS stream >", "XGROUP DESTROY stream group", "NOGROUP"),
+    ],
+)
+def test_a_wait_that_ends_with_an_error_is_one_failed_call(waiting, ending, code):
+    world = World()
+    waiter, other = world.client(), world.client()
+    other("XGROUP", "CREATE", "stream", "group", "$", "MKSTREAM")
+    waiter.send(f"{waiting}\r\n".encode())
+    for line in ending.format(id=waiter.session.id).split(";"):
+        other(*line.split())
+    found = info(other, "commandstats", "errorstats")
+    counts = found[f"cmdstat_{waiting.split()[0].lower()}"]
+    assert counts.startswith("calls=1,") and counts.endswith("rejected_calls=0,failed_calls=1")
+    assert found[f"errorstat_{code}"] == "count=1"
