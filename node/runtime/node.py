@@ -74,6 +74,7 @@ from shoal.node.server.state.effects import (
     AbortSnapshot,
     AppendToAof,
     BeginSnapshot,
+    CancelSnapshot,
     ClosePlainLink,
     ClosePrimaryLink,
     CloseSession,
@@ -339,6 +340,8 @@ class NodeRuntime:
                 self._save(waiting)
             case BeginSnapshot(waiting):
                 self._start_writing(self.snapshots.begin_for(waiting), None)
+            case CancelSnapshot():
+                self.snapshots.abort()
             case ReplaceSnapshot():
                 self.snapshots.replace()
             case KeepDataset():

@@ -49,8 +49,8 @@ AS_IN_82 = frozenset({"bitop", "xadd", "xtrim"})
 AS_IN_88 = frozenset({"set", "xreadgroup"})
 AS_IN_VALKEY = frozenset({"georadius", "georadiusbymember", "xread"})
 """Only Redis 8.0 marks their key specifications as incomplete."""
-AS_IN_VALKEY_9 = frozenset({"cluster|syncslots"})
-"""Redis uses this name for a different protocol."""
+AS_IN_VALKEY_9 = frozenset({"bgsave", "cluster|syncslots"})
+"""Redis lacks BGSAVE CANCEL, and uses the other name for a different protocol."""
 AS_IN_VALKEY_92 = frozenset({"exec"})
 """No reference server has these options. See tests/unit/server/commands/test_conditional_exec.py."""
 DEPRECATION = frozenset({"deprecated_since", "replaced_by", "doc_flags"})

@@ -27,7 +27,7 @@ if TYPE_CHECKING:
     from shoal.node.server.server import Server
     from shoal.node.server.state.session import Session
 
-GIVEN_UP = "ERR The snapshot was given up for a later one"
+GIVEN_UP = "ERR The snapshot was given up for a later one, or cancelled"
 RETRY_AFTER_SECONDS = 5
 """How long a save point waits after a snapshot failed."""
 

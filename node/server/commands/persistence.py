@@ -3,13 +3,13 @@
 from __future__ import annotations
 
 from shoal.node.commands.registry import command
-from shoal.node.commands.spec import Flag, token
-from shoal.node.resp.replies import NO_REPLY, CommandError, Reply
+from shoal.node.commands.spec import Flag, one_of, token
+from shoal.node.resp.replies import NO_REPLY, CommandError, Reply, Status
 from shoal.node.server.persistence.aof_state import REWRITE_SCHEDULED
 from shoal.node.server.persistence.rdb_state import SAVE_SCHEDULED
 from shoal.node.server.server_session import ServerSession
 from shoal.node.server.state.client_state import Blocked, BlockReason
-from shoal.node.server.state.effects import BeginSnapshot, RewriteAof, SaveSnapshot
+from shoal.node.server.state.effects import BeginSnapshot, CancelSnapshot, RewriteAof, SaveSnapshot
 
 IN_PROGRESS = "ERR Background save already in progress"
 REWRITE_IN_PROGRESS = "ERR Background append only file rewriting already in progress"
@@ -43,11 +43,15 @@ def save(session: ServerSession) -> Reply:
     group="server",
     since="1.0.0",
     complexity="O(1)",
-    summary="Starts writing a snapshot in the background.",
-    arguments=(token("SCHEDULE", optional=True, since="3.2.2"),),
-    history=(("3.2.2", "Accepts `SCHEDULE`."),),
+    summary="Starts writing a snapshot in the background, or cancels that.",
+    arguments=(
+        one_of("operation", token("SCHEDULE", since="3.2.2"), token("CANCEL", since="8.1.0"), optional=True),
+    ),
+    history=(("3.2.2", "Accepts `SCHEDULE`."), ("8.1.0", "Accepts `CANCEL`.")),
 )
 def bgsave(session: ServerSession, *options: bytes) -> Reply:
+    if len(options) == 1 and options[0].lower() == b"cancel":
+        return _cancel_save(session)
     if options and (len(options) > 1 or options[0].lower() != b"schedule"):
         raise CommandError("ERR syntax error")
     server = session.server
@@ -61,6 +65,19 @@ def bgsave(session: ServerSession, *options: bytes) -> Reply:
     server.blocked.block(session, Blocked(BlockReason.RUNTIME))
     server.effects.append(BeginSnapshot(session))
     return NO_REPLY
+
+
+def _cancel_save(session: ServerSession) -> Reply:
+    server = session.server
+    if server.pause.shutdown_until_ms:
+        raise CommandError("ERR A shutdown is in progress. Use SHUTDOWN ABORT to cancel it.")
+    if server.rdb.in_progress_since is not None:
+        server.effects.append(CancelSnapshot())
+        return Status(b"Background saving cancelled")
+    if not server.rdb.save_scheduled:
+        raise CommandError("ERR Background saving is currently not in progress or scheduled")
+    server.rdb.save_scheduled = False
+    return Status(b"Scheduled background saving cancelled")
 
 
 @command(

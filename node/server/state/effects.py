@@ -30,6 +30,11 @@ class BeginSnapshot:
 
 
 @dataclass(frozen=True, slots=True)
+class CancelSnapshot:
+    """Abort the background save, whatever it is for. That does not count as a failed save."""
+
+
+@dataclass(frozen=True, slots=True)
 class AppendToAof:
     """Append the turn's writes to the AOF with one system call. Always the first effect."""
 
@@ -272,6 +277,7 @@ ServerEffect: TypeAlias = (
     | RestartAof
     | SaveSnapshot
     | BeginSnapshot
+    | CancelSnapshot
     | ReplaceSnapshot
     | KeepDataset
     | SaveForReplicas

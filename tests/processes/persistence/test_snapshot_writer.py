@@ -86,6 +86,22 @@ def test_a_hung_disk_blocks_no_client(node: Node) -> None:
     assert node.ask("DBSIZE") == KEYS + 1
 
 
+def test_a_cancelled_snapshot_keeps_the_last_one_and_is_no_failure(node: Node) -> None:
+    node.ask("SAVE")
+    node.ask("SET", "key", "unsaved")
+    writer = begin(node, "BGSAVE")
+    assert node.ask("BGSAVE", "CANCEL") == "Background saving cancelled"
+    with pytest.raises(hiredis.ReplyError, match="not in progress or scheduled"):
+        node.ask("BGSAVE", "CANCEL")
+    wait_until(lambda: not is_running(writer) and not temporary_files(node), "the writer has cleaned up")
+    assert node.info("persistence")["rdb_last_bgsave_status"] == "ok"
+    begin(node, "BGREWRITEAOF")
+    assert node.ask("BGSAVE", "SCHEDULE") == "Background saving scheduled"
+    assert node.ask("BGSAVE", "CANCEL") == "Scheduled background saving cancelled"
+    restart(node)
+    assert node.ask("DBSIZE") == KEYS
+
+
 def test_killing_the_writer_fails_only_the_snapshot(node: Node) -> None:
     node.ask("SET", "key", "first")
     node.ask("SAVE")
