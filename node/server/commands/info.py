@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+from shoal.node.commands.call import Steps
 from shoal.node.commands.registry import command
 from shoal.node.commands.spec import Arg, Flag
 from shoal.node.resp.replies import Reply, Verbatim
 from shoal.node.server.commands.info_sections import info_text, plain_info_text, sentinel_info_text
+from shoal.node.server.monitoring.keysizes import keysizes_section
 from shoal.node.server.server_session import ServerSession
 
 
@@ -15,7 +17,7 @@ from shoal.node.server.server_session import ServerSession
     flags=Flag.LOADING | Flag.STALE,
     group="server",
     since="1.0.0",
-    complexity="O(1)",
+    complexity="O(1), or for the section keysizes O(N) for N keys.",
     summary="Returns the server's state and counters, by section.",
     history=(("7.0.0", "Accepts more than one `section`."),),
     arguments=(Arg("section", optional=True, multiple=True),),
@@ -28,6 +30,17 @@ def info(session: ServerSession, *sections: bytes) -> Reply:
         text = sentinel_info_text(session, wanted)
     else:
         text = (plain_info_text if session.is_plain else info_text)(session.server, wanted)
+        if "keysizes" in map(str.lower, wanted) and not session.server.loading:
+            return session.run_in_steps(_with_keysizes(session, text))
+    return _reply(text)
+
+
+def _with_keysizes(session: ServerSession, text: str) -> Steps:
+    section = yield from keysizes_section(session.keyspace)
+    return _reply(f"{text}\r\n{section}" if text else section)
+
+
+def _reply(text: str) -> Reply:
     return Verbatim(text.encode("utf-8", "surrogateescape"))
 
 

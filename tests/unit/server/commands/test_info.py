@@ -185,3 +185,19 @@ def test_a_wait_that_ends_with_an_error_is_one_failed_call(waiting, ending, code
     counts = found[f"cmdstat_{waiting.split()[0].lower()}"]
     assert counts.startswith("calls=1,") and counts.endswith("rejected_calls=0,failed_calls=1")
     assert found[f"errorstat_{code}"] == "count=1"
+
+
+def test_keysizes_counts_each_lasting_key_once_while_others_write():
+    world = World()
+    asker, writer = world.client(), world.client()
+    for number in range(70_000):
+        asker.session.db.load(b"{%d}%d" % (number % 2 * number, number), b"12345", None)
+    asker.send(b"INFO keysizes cpu\r\n")
+    assert asker.received() == []
+    while not (replies := asker.received()):
+        for number in range(20_000):
+            writer.session.db.load(b"{0}new %d" % number, b"", None)
+        assert writer("PING") == "PONG"
+        world.pass_time(1)
+    assert replies[0].startswith("# CPU") and "\r\n\r\n# Keysizes\r\n" in replies[0]
+    assert fields(replies[0])["db0_distrib_strings_sizes"].split(",")[-1] == "4=70000"
