@@ -166,12 +166,12 @@ class Database(StoredKeys):
         is_observed = self.watchers or self.indexes.filters or keyspace.observers.of[Change.DROPPED]
         return bool(is_observed or keyspace.snapshots)
 
-    def drop_from_slot(self, slot: int, limit: int) -> list[bytes]:
+    def drop_from_slot(self, slot: int, limit: int, event: str | None = None) -> list[bytes]:
         """`drop` and return up to `limit` keys of a slot, expired or not."""
         keys = self.store.scan_slot(slot, 0, limit)[1][:limit]
         if not self.drop_whole_slot(slot, len(keys)):
             for key in keys:
-                self.drop(key, None)
+                self.drop(key, event)
         return keys
 
     def drop_whole_slot(self, slot: int, limit: int) -> int:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from dataclasses import replace
 
 from shoal.cluster.events import (
@@ -169,10 +169,12 @@ def parse_slot(text: bytes) -> int:
 def _slots_in_ranges(subcommand: str, bounds: tuple[bytes, ...]) -> tuple[int, ...]:
     if len(bounds) % 2:
         raise CommandError(f"ERR wrong number of arguments for 'cluster|{subcommand}' command")
-    slots: list[int] = []
+    return tuple(slot for slots in parse_ranges(bounds) for slot in slots)
+
+
+def parse_ranges(bounds: Sequence[bytes]) -> Iterator[range]:
     for first_text, last_text in zip(bounds[::2], bounds[1::2], strict=True):
         first, last = parse_slot(first_text), parse_slot(last_text)
         if first > last:
             raise CommandError(f"ERR start slot number {first} is greater than end slot number {last}")
-        slots += range(first, last + 1)
-    return tuple(slots)
+        yield range(first, last + 1)

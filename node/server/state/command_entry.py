@@ -33,6 +33,7 @@ SUBSCRIPTIONS = frozenset(
     {"SUBSCRIBE", "PSUBSCRIBE", "SSUBSCRIBE", "UNSUBSCRIBE", "PUNSUBSCRIBE", "SUNSUBSCRIBE"}
 )
 
+_FOR_THE_NODE = frozenset({"FLUSHALL", "SWAPDB", "LOLWUT", "TRIMSLOTS", "CLUSTER|FLUSHSLOT"})
 _ALSO_DIRECT = frozenset(
     {"PING", "ECHO", "TIME", "PUBLISH", "SPUBLISH", "SCRIPT|EXISTS", "ACL|WHOAMI", "WAIT", "WAITAOF"}
     | {"CLIENT|ID", "CLIENT|GETNAME", "CLUSTER|KEYSLOT", "CLUSTER|MYID", "CLUSTER|SLOTS"}
@@ -189,7 +190,7 @@ def _is_direct(spec: CommandSpec) -> bool:
 
 
 def _uses_database(spec: CommandSpec) -> bool:
-    is_for_node = spec.group == "scripting" or spec.name in ("FLUSHALL", "SWAPDB", "LOLWUT")
+    is_for_node = spec.group == "scripting" or spec.name in _FOR_THE_NODE
     return bool(spec.keys or (spec.flags & (Flag.READONLY | Flag.WRITE) and not is_for_node))
 
 
