@@ -18,6 +18,7 @@ from shoal.node.server.clients.pubsub import check_runs_while_subscribed
 from shoal.node.server.clients.tracking import Tracking
 from shoal.node.server.cluster.migration.peer_links import own_credentials
 from shoal.node.server.cluster.single_shard.command_check import admit
+from shoal.node.server.cluster.single_shard.sentinel_view import SentinelView
 from shoal.node.server.durable.command_check import check_durable, is_frozen_read
 from shoal.node.server.durable.outage_check import timeout_of, waits_for_outage
 from shoal.node.server.jobs.eviction import Eviction
@@ -123,6 +124,20 @@ class GateChecks:
         timeout_ms = None if _is_queued(session, entry) else timeout_of(entry, argv, session.now_ms)
         self._postponed.add(session, argv, timeout_ms)
         return True
+
+    def redirect(self, session: Session, entry: CommandEntry, argv: Arguments, flags: int) -> bool:
+        """During FAILOVER, the target is no primary until it has agreed, and would send the client back."""
+        context = self._context
+        if until_ms := self._gates.pause.failover_until_ms:
+            self._blocked.block(session, Blocked(BlockReason.PAUSE, until_ms, argv))
+            return True
+        address = context.config.replicaof
+        if context.cluster is not None:
+            address = SentinelView(context, session).address(context.cluster.view.myself.shard_primary)
+        assert address is not None
+        if entry.spec.name == "EXEC":
+            session.end_transaction()
+        raise CommandError(f"REDIRECT {address[0]}:{address[1]}")
 
     def turn_away(self, session: Session, entry: CommandEntry, argv: Arguments, flags: int) -> bool:
         return not admit(self._context, session, entry, is_write=bool(flags & _WRITE))

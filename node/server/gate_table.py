@@ -76,6 +76,10 @@ GATES = (
 
     Gate("link to a replica", all_but(*SUBSCRIPTIONS), NO_PRIMARY,
          when=lambda g: not g.is_primary, client=lambda c: c.is_link, script=None),
+    Gate("redirected write", WRITES, GateChecks.redirect, script=None,
+         when=lambda g: g.redirects, client=lambda c: c.follows_redirects),
+    Gate("redirected read", having(Flag.READONLY), GateChecks.redirect, script=None,
+         when=lambda g: g.redirects, client=lambda c: c.follows_redirects and not c.readonly),
     Gate("single shard is down", uses_keys, GateChecks.turn_away, script=None, client=lambda c: not c.is_link,
          when=lambda g: g.serves_any_slot
                         and (not g.cluster_ok or g.durability_problem or g.lacks_durable_replicas)),

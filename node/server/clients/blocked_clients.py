@@ -87,6 +87,11 @@ class BlockedClients:
         """Refuse a command that has done nothing yet, and may succeed on another node."""
         self.end_wait_soon(session, refuse(self._context, session, error))
 
+    def start_over(self, session: Session) -> None:
+        """Take a command that has done nothing yet through the gates again, in the next turn."""
+        if (blocked := self.forget(session)) is not None:
+            self.block(session, Blocked(BlockReason.PAUSE, session.steady_ms, blocked.argv))
+
     def resume_paused(self) -> None:
         """Retry the commands that a pause held. Another pause may hold them again."""
         for session in self.waiting_for(BlockReason.PAUSE):

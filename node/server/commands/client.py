@@ -330,6 +330,22 @@ def client_no_evict(session: ServerSession, switch: bytes) -> Reply:
 
 
 @command(
+    "CLIENT|CAPA",
+    arity=-3,
+    flags=COMMON | Flag.ALLOW_BUSY,
+    group="connection",
+    since="8.0.0",
+    complexity="O(1)",
+    summary="Says what this client understands. With REDIRECT, a replica sends it to the primary.",
+    arguments=(Arg("capability", multiple=True),),
+)
+def client_capa(session: ServerSession, *capabilities: bytes) -> Reply:
+    if b"redirect" in map(bytes.lower, capabilities):
+        session.follows_redirects = True
+    return OK
+
+
+@command(
     "CLIENT|NO-TOUCH",
     arity=3,
     flags=COMMON,

@@ -335,9 +335,7 @@ def cluster_getkeysinslot(session: ServerSession, slot: bytes, count: bytes) -> 
     acl={"connection"},
 )
 def readonly(session: ServerSession) -> Reply:
-    cluster_of(session)
-    session.readonly = True
-    return OK
+    return _set_readonly(session, True)
 
 
 @command(
@@ -351,8 +349,13 @@ def readonly(session: ServerSession) -> Reply:
     acl={"connection"},
 )
 def readwrite(session: ServerSession) -> Reply:
-    cluster_of(session)
-    session.readonly = False
+    return _set_readonly(session, False)
+
+
+def _set_readonly(session: ServerSession, is_on: bool) -> Reply:
+    if not session.follows_redirects:
+        cluster_of(session)
+    session.readonly = is_on
     return OK
 
 

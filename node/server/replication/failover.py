@@ -35,15 +35,6 @@ class CoordinatedFailover:
     Why it ends: ABORT, a refusal or the optional timeout makes this node a writable primary again. With
     FORCE, the timeout hands over even to a replica that is behind.
 
-    How it arises: an operator wants another node to be the primary, and no write to be lost.
-    What goes wrong without the rule: the new primary begins while the old one still takes writes, or before
-    it has the last of them.
-    The rule: nothing is written any more. Once a replica has acknowledged everything, this node becomes its
-    replica and asks it, with PSYNC … FAILOVER, to be the primary. Only when it agrees are clients let go,
-    to learn from READONLY where they are.
-    Why it ends: ABORT, the target's refusal, and the time limit, if there is one, make this node a primary
-    that takes writes again, unless FORCE wants the role handed over even to a replica that lacks some.
-
     Source: Redis's documentation of FAILOVER.
     """
 

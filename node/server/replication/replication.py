@@ -200,6 +200,8 @@ class Replication:
             for session in self._blocked.waiting_for(reason):
                 if session.is_link:
                     self._blocked.turn_away(session, CommandError(NO_PRIMARY))
+                elif session.follows_redirects and reason is BlockReason.KEYS and not session.readonly:
+                    self._blocked.start_over(session)
                 else:
                     self._blocked.end_wait_soon(session, CommandError(_UNBLOCKED))
                     session.close_after_reply()

@@ -199,6 +199,11 @@ class Gates:
         return bool(refusing & self.closed_now() & self.closing(UNKNOWN, Flag.WRITE | Flag.DENYOOM))
 
     @property
+    def redirects(self) -> bool:
+        """Whether this is a replica of a primary that serves all keys."""
+        return not self.is_primary and (self.is_shard_replica or not self.config.cluster_enabled)
+
+    @property
     def is_stale_replica(self) -> bool:
         return self.is_primary_link_down and not self.config.replica_serve_stale_data
 

@@ -69,6 +69,8 @@ class ClientConditions(ABC):
     readonly = FlagInput[bool]()
     asking = FlagInput[bool]()
     no_touch = FlagInput[bool]()
+    follows_redirects = FlagInput[bool]()
+    """Whether it has sent CLIENT CAPA REDIRECT. As in Valkey, RESET keeps this."""
     is_replay = FlagInput[bool]()
     """Whether the commands come from the primary or the AOF, so that no gate applies."""
     is_replica_link = FlagInput[bool]()
@@ -197,7 +199,7 @@ class Session(Call, ClientConditions):
         self._reply_mode = ReplyMode.ON
         self._readonly = self._asking = self._no_touch = self._is_redirect_target = False
         self._is_replay = self._is_replica_link = self._skips_confirmation = False
-        self._has_silent_command = self._reads_replica = self._is_link = False
+        self._has_silent_command = self._reads_replica = self._is_link = self._follows_redirects = False
         self._update_flags()
         if self.must_authenticate:
             self.parser.restrict(True)
