@@ -96,7 +96,7 @@ class SingleShard:
         """They get no error, because workers survive a lost connection but not MOVED or CLUSTERDOWN."""
         for reason in (BlockReason.KEYS, BlockReason.OUTAGE):
             for session in self._blocked.waiting_for(reason):
-                if not session.is_link:  # its commands are handed back
+                if not (session.is_link or self._redirects(session)):  # a link's commands are handed back
                     self._blocked.forget(session)
                     session.close_after_reply()
 
@@ -107,8 +107,12 @@ class SingleShard:
         """
         self._disconnect_blocked_clients()
         for session in self._context.sessions.values():
-            if session.blocked is None and not session.closing and _is_application(session):
+            is_idle = session.blocked is None and not session.closing
+            if is_idle and _is_application(session) and not self._redirects(session):
                 session.close_after_reply()
+
+    def _redirects(self, session: Session) -> bool:
+        return session.follows_redirects and session.subscriptions is None and self._view.myself.is_replica
 
 
 def _is_application(session: Session) -> bool:
