@@ -29,7 +29,7 @@ def test_default_all_and_everything() -> None:
 
 def test_the_identity_of_the_server() -> None:
     found = info(World(port=7001, cluster_enabled=True).client(), "server", "cluster")
-    assert found["redis_version"] == "8.0.0" and found["shoal_version"]
+    assert found["redis_version"] == "8.8.0" and found["shoal_version"]
     assert (found["redis_mode"], found["tcp_port"], found["run_id"]) == ("cluster", "7001", "a" * 40)
     assert found["cluster_enabled"] == "1"
 
