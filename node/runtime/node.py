@@ -346,14 +346,8 @@ class NodeRuntime:
                 self.snapshots.replace()
             case KeepDataset():
                 self.kept_copies.begin(effect)
-            case SaveForReplicas():
-                self.sync_files.save()
-            case AbortSnapshot():
-                self.sync_files.abort()
-            case ReadSnapshot():
-                self.sync_files.read(effect)
-            case CloseSnapshot(transfer_id):
-                self.sync_files.close(transfer_id)
+            case SaveForReplicas() | AbortSnapshot() | ReadSnapshot() | CloseSnapshot():
+                self.sync_files.perform(effect)
             case Shutdown():
                 self.shutdown.begin(effect)
             case AbortShutdown(waiting):

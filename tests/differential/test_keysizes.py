@@ -28,11 +28,11 @@ def write(rng: Random) -> tuple[bytes, ...]:
 @pytest.mark.parametrize("seed", range(3))
 def test_the_histograms_follow_the_writes(redis88, seed):
     twin, rng = Twin(redis88), Random(seed)
-    twin.theirs.run("FLUSHALL")
+    redis88.run("FLUSHALL")
     for database in (b"0", b"2", b"0"):
         writes = encoded([(b"SELECT", database), *(write(rng) for _ in range(60))])
         for server in (twin.ours, twin.theirs):
             server.ask(writes)
         mine, real = (server.ask(encoded([(b"INFO", b"keysizes")])) for server in (twin.ours, twin.theirs))
         assert b"_distrib_" in real and mine == real
-    twin.theirs.run("FLUSHALL")
+    redis88.run("FLUSHALL")

@@ -6,6 +6,8 @@ from collections.abc import Awaitable, Callable
 from pathlib import Path
 from typing import TYPE_CHECKING, BinaryIO
 
+from shoal.node.server.state.effects import AbortSnapshot, CloseSnapshot, ReadSnapshot, SaveForReplicas
+
 if TYPE_CHECKING:
     from shoal.node.runtime.disk.disk import Disk
     from shoal.node.runtime.disk.rdb_saver import RdbSaver
@@ -13,7 +15,6 @@ if TYPE_CHECKING:
     from shoal.node.runtime.process.log import Log
     from shoal.node.server.replication.disk_transfer import DiskTransfer
     from shoal.node.server.server import Server
-    from shoal.node.server.state.effects import ReadSnapshot
 
 StartTurn = Callable[[Callable[[], Awaitable[None]]], None]
 """Starts a task, and finishes a turn when it ends."""
@@ -48,6 +49,17 @@ class DiskSyncIo:
         self._saving: SnapshotFile | None = None
         self._files: dict[int, _OpenFile] = {}
         """By transfer ID."""
+
+    def perform(self, effect: SaveForReplicas | AbortSnapshot | ReadSnapshot | CloseSnapshot) -> None:
+        match effect:
+            case SaveForReplicas():
+                self.save()
+            case AbortSnapshot():
+                self.abort()
+            case ReadSnapshot():
+                self.read(effect)
+            case CloseSnapshot(transfer_id):
+                self.close(transfer_id)
 
     def save(self) -> None:
         """Start the BGSAVE for waiting replicas, unless something has come up that prevents it."""

@@ -336,7 +336,7 @@ def client_no_evict(session: ServerSession, switch: bytes) -> Reply:
     group="connection",
     since="8.0.0",
     complexity="O(1)",
-    summary="Says what this client understands. With REDIRECT, a replica sends it to the primary.",
+    summary="Says what this client understands, such as the redirects of a replica.",
     arguments=(Arg("capability", multiple=True),),
 )
 def client_capa(session: ServerSession, *capabilities: bytes) -> Reply:
