@@ -28,7 +28,7 @@ class CommandLogs:
     def __init__(self, context: ServerContext, table: CommandTable) -> None:
         self._context = context
         self._table = table
-        self.slow, self.large_requests, self.large_replies = Slowlog(), Slowlog(), Slowlog()
+        self.slow, self.large_requests, self.large_replies = (Slowlog(context.config) for _ in range(3))
         self.by_type = {
             b"slow": self.slow,
             b"large-request": self.large_requests,

@@ -6,11 +6,9 @@ from collections import deque
 
 from shoal.lazy_dataclasses import dataclass
 from shoal.node.resp.parser import Arguments
+from shoal.node.server.config.config import Config
 from shoal.node.server.monitoring.redaction import redacted
 from shoal.node.server.state.session import Session
-
-MAX_SHOWN_ARGUMENTS = 32
-MAX_SHOWN_BYTES = 128
 
 
 @dataclass(frozen=True, slots=True)
@@ -29,8 +27,9 @@ class SlowEntry:
 class Slowlog:
     """The latest entries, newest first."""
 
-    def __init__(self, max_length: int = 128) -> None:
-        self.entries: deque[SlowEntry] = deque(maxlen=max_length)
+    def __init__(self, config: Config) -> None:
+        self._config = config
+        self.entries: deque[SlowEntry] = deque(maxlen=config.slowlog_max_len)
         self.next_id = 0
 
     def resize(self, max_length: int) -> None:
@@ -39,16 +38,17 @@ class Slowlog:
 
     def record(self, session: Session, argv: Arguments, measure: int) -> None:
         """Log a command, with its arguments redacted and truncated."""
-        shown = [_shorten(argument) for argument in redacted(argv)[:MAX_SHOWN_ARGUMENTS]]
-        if len(argv) > MAX_SHOWN_ARGUMENTS:
-            rest = len(argv) - MAX_SHOWN_ARGUMENTS + 1
+        max_count, max_bytes = self._config.slowlog_entry_max_argc, self._config.slowlog_entry_max_string_len
+        shown = [_shorten(argument, max_bytes) for argument in redacted(argv)[:max_count]]
+        if len(argv) > max_count:
+            rest = len(argv) - max_count + 1
             shown[-1] = b"... (%d more arguments)" % rest
         entry = SlowEntry(self.next_id, session.now_ms // 1000, measure, shown, session.address, session.name)
         self.entries.appendleft(entry)
         self.next_id += 1
 
 
-def _shorten(argument: bytes) -> bytes:
-    if len(argument) <= MAX_SHOWN_BYTES:
+def _shorten(argument: bytes, max_bytes: int) -> bytes:
+    if len(argument) <= max_bytes:
         return argument
-    return b"%b... (%d more bytes)" % (argument[:MAX_SHOWN_BYTES], len(argument) - MAX_SHOWN_BYTES)
+    return b"%b... (%d more bytes)" % (argument[:max_bytes], len(argument) - max_bytes)

@@ -189,6 +189,12 @@ class ClusterDirectives:
     slot_migration_max_failover_repl_bytes = SignedMemory(
         0, -1, LONG_MAX, caveat="differs: values from 0 to 32 KiB count as 32 KiB", origin="newer"
     )
+    cluster_slot_migration_handoff_max_lag_bytes = Memory(
+        1 << 20, 0, LONG_MAX, caveat="none: see slot-migration-max-failover-repl-bytes", origin="newer"
+    )
+    cluster_slot_migration_write_pause_timeout = Integer(
+        10_000, 0, LONG_MAX, caveat="none: only the target's decision ends a handoff", origin="newer"
+    )
     cluster_blacklist_ttl = Integer(
         60, caveat="differs: in seconds, as in Valkey", cluster_field="blacklist_ttl_s", origin="newer"
     )

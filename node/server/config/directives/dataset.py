@@ -42,8 +42,9 @@ class DatasetDirectives:
         mutable=False, caveat="none: each process puts its keys into an order of its own", origin="newer"
     )
     vset_force_single_threaded_execution = YesNo(
-        False, caveat="none: there are no vector sets", origin="newer"
+        False, caveat="none: commands always run in one thread", origin="newer"
     )
+    key_memory_histograms = YesNo(False, caveat="none: INFO keysizes has only lengths", origin="newer")
 
     maxmemory = Memory(0, 0, ULONG_MAX, shareable=True)
     maxmemory_copies = Memory(0, 0, ULONG_MAX, origin="shoal", shareable=True)

@@ -5,6 +5,7 @@ from __future__ import annotations
 from shoal.node.resp.limits import LOWEST_MAX_BULK_BYTES, MAX_BULK_BYTES
 from shoal.node.server.config.directive_syntax import BindAddresses, BufferLimit, OutputBufferLimits
 from shoal.node.server.config.directive_types import (
+    INT_MAX,
     LONG_MAX,
     UINT_MAX,
     Choice,
@@ -59,6 +60,7 @@ class NetworkDirectives:
     io_threads = Integer(1, 1, 128, mutable=False, caveat=_NO_THREADS)
     io_threads_do_reads = YesNo(False, mutable=False, caveat=_NO_THREADS)
     events_per_io_thread = Integer(2, hidden=True, caveat=_NO_THREADS, origin="newer")
+    lookahead = Integer(16, 1, INT_MAX, caveat="none: the size of a batch is fixed", origin="newer")
     prefetch_batch_max_size = Integer(16, 0, 128, caveat=_NO_THREADS, origin="newer")
 
     requirepass = Text(sensitive=True)

@@ -81,6 +81,9 @@ class PersistenceDirectives:
     auto_aof_rewrite_percentage = Integer(100, shareable=True)
     auto_aof_rewrite_min_size = Memory(64 << 20, 0, LONG_MAX, shareable=True)
     aof_load_truncated = YesNo(True)
+    aof_load_corrupt_tail_max_size = Integer(
+        0, 0, LONG_MAX, caveat="none: a damaged AOF stops the start until it is repaired", origin="newer"
+    )
     aof_use_rdb_preamble = YesNo(True)
     aof_timestamp_enabled = YesNo(False)
     aof_disable_auto_gc = YesNo(False)

@@ -7,11 +7,13 @@ from string import Formatter
 
 from shoal.node.server.config.directive_syntax import OomScores, Percentiles
 from shoal.node.server.config.directive_types import (
+    INT_MAX,
     LONG_MAX,
     Choice,
     ChoiceSet,
     DirectiveError,
     Integer,
+    Memory,
     Text,
     YesNo,
 )
@@ -88,6 +90,8 @@ class ProcessDirectives:
     slowlog_max_len = Integer(
         128, 0, LONG_MAX, alias="commandlog-slow-execution-max-len", origin="newer alias", shareable=True
     )
+    slowlog_entry_max_argc = Integer(32, 2, INT_MAX, origin="newer", shareable=True)
+    slowlog_entry_max_string_len = Memory(128, 1, LONG_MAX, origin="newer", shareable=True)
     commandlog_request_larger_than = Integer(1 << 20, -1, LONG_MAX, origin="newer", shareable=True)
     commandlog_large_request_max_len = Integer(128, 0, LONG_MAX, origin="newer", shareable=True)
     commandlog_reply_larger_than = Integer(1 << 20, -1, LONG_MAX, origin="newer", shareable=True)

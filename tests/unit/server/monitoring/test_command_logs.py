@@ -104,3 +104,10 @@ def test_logged_sizes_match_valkey() -> None:
     mine = entries(World().client())
     assert [len(log) for log in mine] == [len(LINES), len(LINES)]
     assert mine == [[[size, [arg.decode() for arg in argv]] for size, argv in log] for log in theirs]
+
+
+def test_directives_limit_the_arguments_of_an_entry() -> None:
+    client = World(slowlog_log_slower_than=0).client()
+    assert client("CONFIG", "SET", "slowlog-entry-max-argc", 3, "slowlog-entry-max-string-len", 4) == "OK"
+    client("SADD", "colors", "red", "green")
+    assert client("SLOWLOG", "GET", 1)[0][3] == ["SADD", "colo... (2 more bytes)", "... (2 more arguments)"]
