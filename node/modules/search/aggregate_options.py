@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Container, Sequence
+from itertools import takewhile
 from random import Random
 from typing import cast
 
@@ -24,6 +25,8 @@ from shoal.node.modules.search.options import (
 from shoal.node.modules.search.words import Words, bad_arguments, shown
 from shoal.plugin import Budget, CommandError
 
+KEY, SCORE = b"__key", b"__score"
+
 MAX_STAGES = 128
 """Each GROUPBY can nest arrays one level deeper, so this also bounds their depth."""
 MAX_SORT_KEYS = 8
@@ -34,7 +37,9 @@ _NOT_IN_PIPELINE = "Property `%s` not loaded nor in pipeline"
 
 
 class AggregateOptions(Options):
-    adds_scores = loads_all = with_count = False
+    text: bytes
+    """The query."""
+    adds_scores = loads_all = with_count = with_scores = with_sort_keys = no_content = False
     cursor: tuple[int, int] | None = None
     """The rows per read, and the milliseconds that it may be idle."""
 
@@ -51,13 +56,23 @@ class AggregateOptions(Options):
         self.is_grouped = False
         self._unresolved: dict[bytes, str] = {}
         """Names that must come from the documents, with the error if they do not."""
-        self.read(Words(words), _READERS, _SWITCHES)
-        if any(name.startswith(b"\0") for name in (*self.loads, *self.computed, *self._unresolved)):
-            # Such names are those of our own columns.
-            raise CommandError("The name of a property cannot begin with a null byte")
+        self.places: dict[bytes, int] = {}
+        """A row has its fields in the order of their first mention, after those that the query gives."""
+        self._read_all(words)
         arranged = [stage for stage in self.stages if isinstance(stage, Arrange)]
         if arranged and arranged[-1].limit is None:
             arranged[-1].limit = DEFAULT_SORTED_ROWS
+
+    def _read_all(self, arguments: Sequence[bytes]) -> None:
+        if not arguments:
+            raise CommandError("No query string provided")
+        self.text = arguments[0]
+        self.read(Words(arguments[1:]), _READERS, _SWITCHES)
+
+    def final_arrangements(self) -> list[Arrange]:
+        """Return each SORTBY and LIMIT that no GROUPBY follows."""
+        stages = takewhile(lambda stage: not isinstance(stage, Group), reversed(self.stages))
+        return [stage for stage in stages if isinstance(stage, Arrange)][::-1]
 
     def resolve(self, definition: Definition, provided: Container[bytes]) -> None:
         """Load the fields of the schema that the stages use. The query itself gives those in `provided`."""
@@ -72,6 +87,8 @@ class AggregateOptions(Options):
                 self.implied.add(name)  # there, LOAD * does not load single fields
         if self.is_grouped:
             self.loads = {name: path for name, path in self.loads.items() if name in self._unresolved}
+        else:
+            self.places = {name: place for name, place in self.places.items() if name not in provided}
         for reveal in [each for each in self.stages if isinstance(each, Reveal)]:
             reveal.names = [name for name in reveal.names if self._hides(name, definition)]
         self.stages = [each for each in self.stages if not isinstance(each, Reveal) or each.names]
@@ -110,8 +127,13 @@ class AggregateOptions(Options):
         self._size.spend(0, sum(map(len, some)))
         return some
 
+    def _mention(self, name: bytes) -> None:
+        if name.startswith(b"\0"):  # such names are those of our own columns
+            raise CommandError("The name of a property cannot begin with a null byte")
+        self.places.setdefault(name, len(self.places))
+
     def _use(self, word: bytes, error: str) -> bytes:
-        name = word.removeprefix(b"@")
+        self._mention(name := word.removeprefix(b"@"))
         if name not in self.computed:
             if self.is_grouped:
                 raise CommandError(error % shown(name))
@@ -142,6 +164,7 @@ class AggregateOptions(Options):
             self._load(name.removeprefix(b"@"), path.removeprefix(b"@"))
 
     def _load(self, name: bytes, path: bytes) -> None:
+        self._mention(name)
         if name in self.implied and name not in self.loads and name not in self.computed and name == path:
             if not self.stages or type(self.stages[-1]) is not Reveal:
                 self._add(Reveal())
@@ -154,6 +177,7 @@ class AggregateOptions(Options):
         text = words.take("APPLY")
         stage = Apply(self._expression(text), words.take("AS") if words.skip(b"AS") else text)
         self._add(stage)
+        self._mention(stage.name)
         self.computed.add(stage.name)
 
     def read_filter(self, words: Words) -> None:
@@ -176,7 +200,10 @@ class AggregateOptions(Options):
                 raise CommandError(f"Property `{shown(name)}` specified more than once")
             stage.reducers[name] = parse_reducer(kind, arguments, self._use_in_reducer, self._rng)
         self._add(stage)
-        self.computed, self.is_grouped = {*stage.names, *stage.reducers}, True
+        self.places.clear()
+        for name in (*stage.names, *stage.reducers):
+            self._mention(name)
+        self.computed, self.is_grouped = set(self.places), True
 
     def _use_in_reducer(self, word: bytes) -> bytes:
         return self._use(word, "Property `%s` not present in document or pipeline")
@@ -224,8 +251,7 @@ class AggregateOptions(Options):
         self.cursor = count, idle_ms
 
 
-_READERS: Readers = {
-    **COMMON_READERS,
+STAGE_READERS: Readers = {
     b"LOAD": AggregateOptions.read_load,
     b"APPLY": AggregateOptions.read_apply,
     b"FILTER": AggregateOptions.read_filter,
@@ -234,9 +260,13 @@ _READERS: Readers = {
     b"LIMIT": AggregateOptions.read_limit,
     b"WITHCURSOR": AggregateOptions.read_cursor,
 }
+_READERS: Readers = {**COMMON_READERS, **STAGE_READERS}
 _SWITCHES = {
     **COMMON_SWITCHES,
     b"ADDSCORES": "adds_scores",
+    b"WITHSCORES": "with_scores",
+    b"WITHSORTKEYS": "with_sort_keys",
+    b"NOCONTENT": "no_content",
     b"WITHCOUNT": "with_count",  # the count is always exact
     b"WITHOUTCOUNT": "with_count",
 }

@@ -11,11 +11,11 @@ from collections import deque
 from collections.abc import Generator, Sequence
 from dataclasses import dataclass, replace
 from itertools import takewhile
-from typing import Any, cast
+from typing import Any, ClassVar, NamedTuple, cast
 
 import numpy as np
 
-from shoal.node.modules.search.aggregate_options import AggregateOptions
+from shoal.node.modules.search.aggregate_options import SCORE, AggregateOptions
 from shoal.node.modules.search.aggregation.batches import MAX_ROWS, Batch, Stream, column_size
 from shoal.node.modules.search.aggregation.cursors import QueryBudget
 from shoal.node.modules.search.aggregation.grouping import Group, Subtotals
@@ -25,13 +25,16 @@ from shoal.node.modules.search.aggregation.values import Value
 from shoal.node.modules.search.catalog import Catalog
 from shoal.node.modules.search.cluster.rows import Answer, FormerAnswer, read_answer, unpacked
 from shoal.node.modules.search.declarations import MAX_AGGREGATE_MEMORY
+from shoal.node.modules.search.index.parts import Ids
 from shoal.node.modules.search.loading import EVERYTHING, Loader
 from shoal.node.modules.search.matching import QueryRequest, find_matches
 from shoal.node.modules.search.reading import Reader
+from shoal.node.modules.search.visibility import Visibility
 from shoal.node.modules.search.words import shown
 from shoal.plugin import Answers, Call, CommandError
 
-SCORE = b"__score"
+ROW_SCORE = b"\0score"
+"""The column of WITHSCORES."""
 ALL_ROWS = 1 << 62
 STEP_UNITS = 2048
 KEYS_PER_ROUND = 4096
@@ -50,26 +53,38 @@ class Ask:
     answers: Answers | None = None
 
 
+class Found(NamedTuple):
+    ids: Ids
+    given: dict[bytes, Any]
+    """The columns that the query has computed."""
+    visibility: Visibility
+
+
 class Aggregation(QueryRequest):
+    part: ClassVar[bytes] = b"AGGREGATE-PART"
+    """The word in FT._SHARD."""
+    former_part: ClassVar[bytes | None] = b"FT.AGGREGATE"
+    """That of a node of an earlier release, which exchanges a `FormerAnswer`."""
+    has_bare_rows = False
+    """Whether a row is only its fields in RESP3 too."""
+
     def __init__(self, call: Call, name: bytes, words: Sequence[bytes]) -> None:
         """`words` are the query and the options."""
-        if not words:
-            raise CommandError("No query string provided")
         began_ns, memory = call.clock_ns(), call.module_data(Catalog).cursors.memory
         memory.limit = _memory_limit(call)
         budget = QueryBudget(memory)
-        options = self.options = AggregateOptions(words[1:], call.rng)
-        super().__init__(call, name, words[0], options, budget)
+        options = self.options = self._parse(call, words)
+        super().__init__(call, name, options.text, options, budget)
         self.words, self.call = words, call
         self.page_size = options.cursor[0] if options.cursor else ALL_ROWS
         self._provided = self.distance_names + [SCORE] * options.adds_scores
         options.resolve(self.definition, self._provided)
         by_row = takewhile(lambda stage: not isinstance(stage, Group | Arrange), options.stages)
-        self.leading = [] if self.nearest else list(by_row)
+        self.leading = [] if self._is_ranked else list(by_row)
         self._others = options.stages[len(self.leading) :]
-        self._next = None if self.nearest or not self._others else self._others[0]
+        self._next = None if self._is_ranked or not self._others else self._others[0]
         is_gathered = isinstance(self._next, Group) or (isinstance(self._next, Arrange) and self._next.keys)
-        self._is_paged = options.cursor is not None and not (self.nearest or is_gathered)
+        self._is_paged = options.cursor is not None and not (self._is_ranked or is_gathered)
         """Whether a page needs only a part of the matches."""
         self._reader: Reader | None = None
         self._rounds_left: deque[list[bytes]] = deque()
@@ -80,6 +95,14 @@ class Aggregation(QueryRequest):
         self.is_complete = True
         self.shard_profiles: list[dict[bytes, Any]] = []
         self.parsing_ns = self.spent_ns = call.clock_ns() - began_ns
+
+    def _parse(self, call: Call, words: Sequence[bytes]) -> AggregateOptions:
+        return AggregateOptions(words, call.rng)
+
+    @property
+    def _is_ranked(self) -> bool:
+        """Whether a shard's match may lose its place to another's. Then no stage can run on the shards."""
+        return self.nearest is not None
 
     @property
     def found(self) -> int:
@@ -157,18 +180,23 @@ class Aggregation(QueryRequest):
         set_aside += reader.finish()
         self._stop_reading()
 
-    def _start_reading(self) -> Reader:
-        call, options = self.call, self.options
-        matches = find_matches(call, self, options, options.adds_scores, keeps_invisible=True)
+    def _find(self) -> Found:
+        options = self.options
+        score_names = [SCORE] * options.adds_scores + [ROW_SCORE] * options.with_scores
+        matches = find_matches(self.call, self, options, bool(score_names), keeps_invisible=True)
         index, ids, given = matches.index, matches.ids, dict[bytes, Any](matches.distances)
-        self.budget.spend(len(options.in_keys or ()))
-        if options.adds_scores:
-            given[SCORE] = np.broadcast_to(matches.scores, len(ids))
+        for name in score_names:
+            given[name] = np.broadcast_to(matches.scores, len(ids))
         if self.nearest is not None:
             order = np.lexsort((index.serials[ids], given[self.distance_names[-1]]))
             ids, given = ids[order], {name: numbers[order] for name, numbers in given.items()}
+        return Found(ids, given, matches.visibility)
+
+    def _start_reading(self) -> Reader:
+        (ids, given, visibility), index = self._find(), self.db.index_of(self.entry)
+        self.budget.spend(len(self.options.in_keys or ()))
         self.first_key = index.keys[ids[0]] if len(ids) else b""
-        reader = Reader(index, ids, matches.visibility, self.budget)
+        reader = Reader(index, ids, visibility, self.budget)
         for name, numbers in given.items():
             reader.give(name, numbers)
         index.readers.append(reader.changed)

@@ -7,7 +7,7 @@ from functools import partial
 from typing import Any
 
 from shoal.node.modules.json import api as json
-from shoal.node.modules.search.aggregate_options import AggregateOptions
+from shoal.node.modules.search.aggregate_options import KEY, AggregateOptions
 from shoal.node.modules.search.aggregation.batches import (
     CALL_UNITS,
     ROWS_PER_UNIT,
@@ -25,7 +25,6 @@ from shoal.node.modules.search.index.parts import Ids
 from shoal.node.modules.search.words import to_number
 from shoal.plugin import Budget, Database
 
-KEY = b"__key"
 EVERYTHING = b"\0*"
 """The column of LOAD *. Each of its values has alternating names and values."""
 

@@ -2,35 +2,34 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Container, Generator, Iterator, Sequence
+from collections.abc import Callable, Generator, Sequence
 from dataclasses import dataclass
 from typing import Any
 
 from shoal.node.modules.search.aggregating import Aggregation, Ask
-from shoal.node.modules.search.aggregation.batches import Batch, Column, replies_of, rows_per_batch, values_of
+from shoal.node.modules.search.aggregation.batches import Batch, rows_per_batch
 from shoal.node.modules.search.aggregation.cursors import Cursor
-from shoal.node.modules.search.aggregation.output import MAX_BYTES_AT_ONCE, PART_BYTES, Output, spliced
+from shoal.node.modules.search.aggregation.output import PART_BYTES, Output, spliced
 from shoal.node.modules.search.aggregation.values import as_reply
 from shoal.node.modules.search.catalog import Catalog
-from shoal.node.modules.search.cluster.parts import PART
 from shoal.node.modules.search.cluster.queries import PARTIAL_WARNING, InSteps, ask_shards
-from shoal.node.modules.search.loading import EVERYTHING
+from shoal.node.modules.search.row_replies import items_per_row, write_rows
 from shoal.node.modules.search.searching import result_map
 from shoal.node.modules.search.words import Words, to_count
-from shoal.plugin import OK, Answers, Call, CommandError, Execute, Reply, Steps, encode_reply
+from shoal.plugin import OK, Answers, Call, CommandError, Execute, Reply, Steps
 
 _HERE = object()
 """The answer of a node that has all documents, and so needs no network."""
 
 
 @dataclass
-class _Page:
+class Page:
     rows: Output
     count: int = 0
     is_last: bool = False
 
     @classmethod
-    def of(cls, query: Aggregation) -> _Page:
+    def of(cls, query: Aggregation) -> Page:
         return cls(Output(query.call.protocol, query.budget, as_reply))
 
 
@@ -63,38 +62,46 @@ class Pager:
             return call.run_in_steps(self._go_on(call, id_))
 
         query, words = self._query, (*self._query.words, *ask.options)
-        former = b"FT.AGGREGATE", *words
+        former = None if query.former_part is None else (query.former_part, *words)
         return ask_shards(
             call,
             query.entry,
-            (PART, *words),
+            (query.part, *words),
             lambda: _HERE,
             merge,
             query.options,
             InSteps(former, query.timeout_ms),
         )
 
-    def _reply(self, call: Call, id_: int, page: _Page) -> Reply:
+    def _results(self, call: Call, page: Page) -> Reply:
         query = self._query
-        if call.protocol == 3:
-            results = result_map(query.total, page.rows.take_array(page.count))
-            results[b"warning"] = [] if query.is_complete else [PARTIAL_WARNING]
-            reply: Reply = results
-        else:
-            reply = page.rows.take(b"*%d\r\n:%d\r\n" % (page.count + 1, query.total))
-        if page.is_last or query.options.cursor is None:
+        if call.protocol == 2:
+            count = 1 + page.count * items_per_row(query.options)
+            return page.rows.take(b"*%d\r\n:%d\r\n" % (count, query.total))
+        results = result_map(query.total, page.rows.take_array(page.count))
+        results[b"warning"] = [] if query.is_complete else [PARTIAL_WARNING]
+        return results
+
+    def _reply(self, call: Call, id_: int, page: Page) -> Reply:
+        reply, has_cursor = self._results(call, page), self._query.options.cursor is not None
+        if page.is_last or not has_cursor:
             self._stream.close()
-            return self._finish(reply if query.options.cursor is None else [reply, 0])
-        cursors, name = call.module_data(Catalog).cursors, query.definition.name
-        id_ = id_ or cursors.new_id(name, call.rng)
-        cursors.by_id[id_] = Cursor(name, self.read, call.now_ms + query.options.cursor[1])
+            return self._finish([reply, 0] if has_cursor else reply)
         finish, self._finish = self._finish, lambda reply: reply
-        return finish([reply, id_])
+        return finish([reply, self.keep(call, id_)])
+
+    def keep(self, call: Call, id_: int = 0) -> int:
+        """Let FT.CURSOR read on. Returns the cursor's id."""
+        cursors, name = call.module_data(Catalog).cursors, self._query.definition.name
+        assert self._query.options.cursor is not None
+        id_ = id_ or cursors.new_id(name, call.rng)
+        cursors.by_id[id_] = Cursor(name, self.read, call.now_ms + self._query.options.cursor[1])
+        return id_
 
 
 def _pages(query: Aggregation) -> Generator[Any, None, None]:
     """A full page waits for one more row, so that the last page can say that it is."""
-    page = _Page.of(query)
+    page = Page.of(query)
     try:
         for batch in query.rows():
             if type(batch) is not Batch:
@@ -105,9 +112,9 @@ def _pages(query: Aggregation) -> Generator[Any, None, None]:
                 if page.count >= query.page_size:
                     query.budget.release(page.rows.size)
                     yield page
-                    page = _Page.of(query)
+                    page = Page.of(query)
                 piece = batch.sliced(start, start + min(query.page_size - page.count, most))
-                yield from _write_rows(piece, page.rows, query)
+                yield from write_rows(piece, page.rows, query)
                 page.count += len(piece)
                 start += len(piece)
         page.is_last = True
@@ -116,49 +123,14 @@ def _pages(query: Aggregation) -> Generator[Any, None, None]:
         query.close()
 
 
-def _write_rows(batch: Batch, output: Output, query: Aggregation) -> Iterator[None]:
-    size = batch.size() + len(batch) * sum(len(name) + 16 for name in batch.columns)
-    is_small = size <= MAX_BYTES_AT_ONCE
-    rows = _rows_of(batch, query.options.computed, replies_of if is_small else values_of)
-    query.budget.spend(2 * len(batch) * (len(batch.columns) + 1), size * is_small)
-    if output.protocol == 3:
-        rows = [{b"extra_attributes": row, b"values": []} for row in rows]
-    if is_small:
-        output.add(encode_reply(rows, output.protocol).partition(b"\n")[2])  # without their count
-    else:
-        for row in rows:
-            yield from output.write(row)
-    yield
-
-
-def _rows_of(
-    batch: Batch, computed: Container[bytes], listed: Callable[[Column], list[Any]]
-) -> list[dict[bytes, Any]]:
-    """A field that a document lacks is left out. A null that a stage has computed is shown."""
-    rows: list[dict[bytes, Any]] = [{} for _ in range(len(batch))]
-    for name, column in batch.columns.items():
-        if name == EVERYTHING:
-            for row, words in zip(rows, values_of(column), strict=True):
-                _add_missing(row, words or ())
-            continue
-        shows_null = name in computed
-        for row, value in zip(rows, listed(column), strict=True):
-            if value is not None or shows_null:
-                row[name] = value
-    return rows
-
-
-def _add_missing(row: dict[bytes, Any], words: Any) -> None:
-    pairs = iter(words)
-    for name, value in zip(pairs, pairs, strict=True):
-        row.setdefault(name, value)
-
-
 def ft_cursor(call: Call, action: bytes, name: bytes, number: bytes, *options: bytes) -> Reply:
     catalog, id_ = call.module_data(Catalog), to_count(number)
     if id_ is None:
         raise CommandError("Bad cursor ID")
+    count = len(catalog.cursors.by_id)
     catalog.cursors.drop_idle(call.now_ms)
+    if action.upper() == b"GC":
+        return count - len(catalog.cursors.by_id)
     cursor, entry = catalog.cursors.by_id.get(id_), catalog.find(name)
     if cursor is not None and (entry is None or entry.definition.name != cursor.index):
         cursor = None
@@ -169,9 +141,9 @@ def ft_cursor(call: Call, action: bytes, name: bytes, number: bytes, *options: b
         return OK
     if action.upper() != b"READ":
         raise CommandError("Unknown subcommand")
+    size = _page_size(options)
     if cursor is None:
         raise CommandError("Cursor not found")
-    size = _page_size(options)
     del catalog.cursors.by_id[id_]
     return call.run_in_steps(cursor.read(call, id_, size))
 
@@ -180,7 +152,9 @@ def _page_size(options: Sequence[bytes]) -> int:
     if not (words := Words(options)):
         return 0
     words.choice("FT.CURSOR READ", (b"COUNT",))
-    return words.count("COUNT")
+    if (size := to_count(words.take("COUNT"))) is None:
+        raise CommandError("Bad value for COUNT")
+    return size
 
 
 def drop_idle_cursors(call: Call, execute: Execute) -> None:

@@ -9,7 +9,7 @@ from random import Random
 
 import pytest
 
-from shoal.node.modules.search import aggregating, paging, reading
+from shoal.node.modules.search import aggregating, paging, reading, row_replies
 from shoal.node.modules.search.aggregation import (
     batches,
     cursors,
@@ -93,6 +93,7 @@ def use_small_steps(monkeypatch, rows=16):
         monkeypatch.setattr(module, "MAX_TABLE_SIZE", 7)
     for module in (output, paging):
         monkeypatch.setattr(module, "PART_BYTES", 200)
+    for module in (output, row_replies):
         monkeypatch.setattr(module, "MAX_BYTES_AT_ONCE", 600)
     monkeypatch.setattr(output, "_ITEMS_AT_ONCE", 8)
     monkeypatch.setattr(sorting, "_SAMPLES_PER_BUCKET", 4)

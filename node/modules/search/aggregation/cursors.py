@@ -65,11 +65,14 @@ class Cursors:
     def count_of(self, index: bytes) -> int:
         return sum(cursor.index == index for cursor in self.by_id.values())
 
-    def new_id(self, index: bytes, rng: Random) -> int:
-        if self.count_of(index) >= MAX_CURSORS:
+    def check_room(self, index: bytes, count: int) -> None:
+        if self.count_of(index) + count > MAX_CURSORS:
             raise CommandError("Too many cursors allocated for index")
         if self.memory.is_used_up:
             raise CommandError(NO_MEMORY)
+
+    def new_id(self, index: bytes, rng: Random) -> int:
+        self.check_room(index, 1)
         while (id_ := rng.randrange(1, 1 << 48)) in self.by_id:  # small enough for JavaScript
             pass
         return id_

@@ -5,31 +5,30 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Any
 
+from shoal.node.modules.search.aggregate_options import KEY
 from shoal.node.modules.search.aggregating import Aggregation
 from shoal.node.modules.search.aggregation.batches import Batch, Stream, values_of
 from shoal.node.modules.search.aggregation.output import Output, spliced
 from shoal.node.modules.search.aggregation.pipeline import total_after
 from shoal.node.modules.search.cluster.queries import ask_shards
 from shoal.node.modules.search.cluster.rows import Answer, FormerAnswer, former_rows, packed
-from shoal.node.modules.search.loading import KEY
 from shoal.plugin import Call, Reply, Steps
 
-PART = b"AGGREGATE-PART"
-"""The word in FT._SHARD. A node of an earlier release sends FT.AGGREGATE there, and gets a `FormerAnswer`."""
+PART = Aggregation.part
 
 _KEYS = b"\0key"
 _ROW_BYTES = 400
 
 
-def answer_in_steps(call: Call, name: bytes, *words: bytes) -> Reply:
+def answer_in_steps(call: Call, name: bytes, *words: bytes, kind: type[Aggregation] = Aggregation) -> Reply:
     """The reply names the slots that this shard has at the matching. The steps then fill in its answer."""
-    query, answers = Aggregation(call, name, words), list[list[Any]]()
+    query, answers = kind(call, name, words), list[list[Any]]()
 
     def part() -> list[Any]:
         answers.append([])
         return answers[0]
 
-    reply = ask_shards(call, query.entry, (PART, *words), part, list, query.options)
+    reply = ask_shards(call, query.entry, (kind.part, *words), part, list, query.options)
     return call.run_in_steps(_filled(query, answers[0], reply)) if answers else reply
 
 
