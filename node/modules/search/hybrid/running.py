@@ -1,0 +1,146 @@
+"""Runs FT.HYBRID. Each shard sends the rows of its own two windows, which contain its part of the whole's."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from copy import copy
+from functools import partial
+
+import numpy as np
+
+from shoal.node.modules.search.aggregating import Aggregation, Found
+from shoal.node.modules.search.aggregation.batches import Stream
+from shoal.node.modules.search.aggregation.pipeline import run_stages, total_after
+from shoal.node.modules.search.aggregation.sorting import Arrange
+from shoal.node.modules.search.catalog import Catalog
+from shoal.node.modules.search.cluster.parts import answer_in_steps
+from shoal.node.modules.search.cluster.queries import PARTIAL_WARNING
+from shoal.node.modules.search.declarations import DEFAULT_DIALECT
+from shoal.node.modules.search.hybrid.clauses import HybridOptions
+from shoal.node.modules.search.hybrid.fusion import DISTANCE, SEARCH, TEXT_SCORE, VSIM
+from shoal.node.modules.search.matching import QueryRequest, find_matches
+from shoal.node.modules.search.paging import Page, Pager
+from shoal.node.modules.search.query.nodes import And, Everything, Maybe, Node, Not, Or, Similar, Tags
+from shoal.node.modules.search.query.planner import query_vector
+from shoal.node.modules.search.ranking import first_by_number
+from shoal.node.modules.search.words import shown
+from shoal.plugin import Call, CommandError, Reply
+
+
+class Hybrid(Aggregation):
+    """As a `QueryRequest`, it is the SEARCH clause."""
+
+    part, former_part = b"HYBRID-PART", None
+    options: HybridOptions
+
+    def __init__(self, call: Call, name: bytes, words: Sequence[bytes]) -> None:
+        self.began_ns = call.clock_ns()
+        super().__init__(call, name, words)
+        self.root = self.root and _for_hybrid(self.root, "SEARCH")
+        self._vectors = self._vector_request(call, name)
+        self.has_bare_rows = self.options.cursor is None
+
+    def _parse(self, call: Call, words: Sequence[bytes]) -> HybridOptions:
+        options = HybridOptions(words, call.rng)
+        options.dialect = max(DEFAULT_DIALECT(call), 2)
+        return options
+
+    def _vector_request(self, call: Call, name: bytes) -> QueryRequest:
+        request, node = QueryRequest(call, name, self.options.filter, self.options, self.budget), self._node()
+        among = request.root and _for_hybrid(request.root, "VSIM FILTER")
+        request.root, request.distance_names = node, [DISTANCE]
+        request.nearest = None if node.count is None else node
+        if not isinstance(among, Everything):
+            request.add_filters([among or Not(Everything())])
+        return request
+
+    def _node(self) -> Similar:
+        options, fusion = self.options, self.options.fusion
+        field = self.definition.by_name.get(options.field)
+        if field is None or field.vector is None:
+            raise CommandError(f"Expected a VECTOR field `{shown(options.field)}`")
+        blob, name = options.vector, options.vector[1:]
+        if blob.startswith(b"$"):
+            if name not in options.parameters and len(blob) != field.vector.blob_bytes:
+                raise CommandError(f"No such parameter `{shown(name)}`")
+            blob = options.parameters.get(name, blob)
+        count, fusion.metric = fusion.neighbors and fusion.vector_window, field.vector.metric
+        node = Similar(field.name, name, blob, count, options.radius, alias=DISTANCE)
+        if field.vector.algorithm == b"HNSW":  # redisvl sends them for any field
+            node.settings = options.vector_settings
+        if options.cursor is not None:
+            query_vector(node, field.vector)  # or else only the first read would fail
+        return node
+
+    @property
+    def _is_ranked(self) -> bool:
+        return True
+
+    @property
+    def _needs_order(self) -> bool:
+        return False
+
+    @property
+    def total(self) -> int:
+        return total_after(self.options.stages, self.options.fusion.count)
+
+    def _find(self) -> Found:
+        call, options, fusion = self.call, self.options, self.options.fusion
+        texts = find_matches(call, self, options, True)
+        vectors = find_matches(call, self._vectors, options, False)
+        scores, distances = np.full(len(texts.ids), texts.scores, np.float64), vectors.distances[DISTANCE]
+        best = first_by_number(-scores, texts.index.serials[texts.ids], fusion.window)
+        nearest = first_by_number(distances, texts.index.serials[vectors.ids], fusion.vector_window)
+        ids = np.union1d(texts.ids[best], vectors.ids[nearest])
+        given = {name: np.full(len(ids), np.nan) for name in (TEXT_SCORE, DISTANCE)}
+        given[TEXT_SCORE][ids.searchsorted(texts.ids[best])] = scores[best]
+        given[DISTANCE][ids.searchsorted(vectors.ids[nearest])] = distances[nearest]
+        return Found(ids, given, texts.visibility)
+
+    def rows(self) -> Stream:
+        fused = self.options.fusion.run(self._rounds(), self.budget)
+        return run_stages(self.options.stages, Arrange().sorted(fused, self.budget), self.budget)
+
+
+def _for_hybrid(node: Node, clause: str) -> Node:
+    """Return a tree in which tags have no score, as in Redis. Other queries may share the given one."""
+    if isinstance(node, Similar):
+        raise CommandError(f"Vector expressions are not allowed in FT.HYBRID {clause}")
+    if isinstance(node, Tags):
+        node = copy(node)
+        node.weight = 0.0
+    elif isinstance(node, And | Or):
+        node = copy(node)
+        node.children = [_for_hybrid(child, clause) for child in node.children]
+    elif isinstance(node, Not | Maybe):
+        node = copy(node)
+        node.child = _for_hybrid(node.child, clause)
+    return node
+
+
+class _FusedPager(Pager):
+    _query: Hybrid
+
+    def _results(self, call: Call, page: Page) -> Reply:
+        query = self._query
+        return {
+            b"total_results": query.total,
+            b"results": page.rows.take_array(page.count),
+            b"warnings": [] if query.is_complete else [PARTIAL_WARNING],
+            b"execution_time": (call.clock_ns() - query.began_ns) / 1e6,
+        }
+
+
+def ft_hybrid(call: Call, name: bytes, *words: bytes) -> Reply:
+    query = Hybrid(call, name, words)
+    if query.options.cursor is None:
+        return call.run_in_steps(_FusedPager(query).read(call))
+    call.module_data(Catalog).cursors.check_room(query.definition.name, 2)
+    cursors: dict[bytes, Reply] = {}
+    for clause, each in ((SEARCH, query), (VSIM, Hybrid(call, name, words))):
+        each.options.fusion.only = clause
+        cursors[clause] = Pager(each).keep(call)
+    return cursors
+
+
+answer_hybrid = partial(answer_in_steps, kind=Hybrid)
