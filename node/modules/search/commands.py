@@ -10,6 +10,7 @@ from shoal.node.modules.search.catalog import Catalog
 from shoal.node.modules.search.cluster.parts import PART, answer_at_once, answer_in_steps, former_part
 from shoal.node.modules.search.cluster.queries import InSteps, ask_shards, check_caught_up, check_version
 from shoal.node.modules.search.definition import TAG
+from shoal.node.modules.search.hybrid.running import Hybrid, answer_hybrid
 from shoal.node.modules.search.info import info_part, merge_info
 from shoal.node.modules.search.paging import Pager
 from shoal.node.modules.search.pausing import with_pauses
@@ -149,6 +150,7 @@ _FOR_SHARDS: dict[bytes, tuple[Callable[..., Reply], range]] = {
     b"FT.SEARCH": (ft_search, _ANY),
     b"FT.AGGREGATE": (answer_at_once, _ANY),
     PART: (answer_in_steps, _ANY),
+    Hybrid.part: (answer_hybrid, _ANY),
     b"FT.PROFILE": (_profile_at_once, _ANY),
     b"FT.INFO": (ft_info, range(1)),
     b"FT.TAGVALS": (ft_tagvals, range(1, 2)),

@@ -51,6 +51,8 @@ _declare("FT.INFO", 2, _READ, "commands.ft_info", _CONSTANT, "Returns an index's
 _declare("FT.SEARCH", -2, _READ, "commands.ft_search", _BY_MATCHES, "Returns documents that match a query.")
 _declare("FT.AGGREGATE", -2, _READ, "commands.ft_aggregate", _BY_MATCHES,
          "Groups, transforms and sorts the documents that match a query.")
+_declare("FT.HYBRID", -2, _READ, "hybrid.running.ft_hybrid", "That of its text query and its vector search.",
+         "Fuses the best matches of a text query and a vector search.")
 _declare("FT.CURSOR", -4, _READ, "paging.ft_cursor", "O(N) for N rows.",
          "Reads further rows of an aggregation, or discards them.")
 _declare("FT.PROFILE", -5, _READ, "commands.ft_profile", _BY_MATCHES, "Runs a query, and reports its time.")
