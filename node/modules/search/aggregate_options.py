@@ -9,6 +9,7 @@ from typing import cast
 
 from shoal.node.modules.search.aggregation.cursors import DEFAULT_COUNT, MAX_IDLE_MS
 from shoal.node.modules.search.aggregation.expressions import Expression, parse_expression
+from shoal.node.modules.search.aggregation.functions import MATCHED_TERMS
 from shoal.node.modules.search.aggregation.grouping import Group
 from shoal.node.modules.search.aggregation.pipeline import HIDDEN, Apply, Filter, Reveal, Stage
 from shoal.node.modules.search.aggregation.reducers import parse_reducer
@@ -39,7 +40,7 @@ _NOT_IN_PIPELINE = "Property `%s` not loaded nor in pipeline"
 class AggregateOptions(Options):
     text: bytes
     """The query."""
-    adds_scores = loads_all = with_count = with_scores = with_sort_keys = no_content = False
+    adds_scores = loads_all = with_count = with_scores = with_sort_keys = no_content = needs_terms = False
     cursor: tuple[int, int] | None = None
     """The rows per read, and the milliseconds that it may be idle."""
 
@@ -147,7 +148,10 @@ class AggregateOptions(Options):
         expression = parse_expression(text)
         self._size.spend(expression.token_count)
         for name in expression.names:
-            self._use(name, _NOT_IN_PIPELINE)
+            if name == MATCHED_TERMS:
+                self.needs_terms |= not self.is_grouped
+            else:
+                self._use(name, _NOT_IN_PIPELINE)
         return expression
 
     def read_load(self, words: Words) -> None:
@@ -174,14 +178,16 @@ class AggregateOptions(Options):
         self.loads[name] = path
 
     def read_apply(self, words: Words) -> None:
-        text = words.take("APPLY")
-        stage = Apply(self._expression(text), words.take("AS") if words.skip(b"AS") else text)
+        text = words.take("APPLY/FILTER")
+        if (is_named := words.skip(b"AS")) and not words:
+            raise CommandError("AS needs argument")
+        stage = Apply(self._expression(text), words.take("AS") if is_named else text)
         self._add(stage)
         self._mention(stage.name)
         self.computed.add(stage.name)
 
     def read_filter(self, words: Words) -> None:
-        self._add(Filter(self._expression(words.take("FILTER"))))
+        self._add(Filter(self._expression(words.take("APPLY/FILTER"))))
 
     def read_group(self, words: Words) -> None:
         stage = Group()
@@ -250,6 +256,9 @@ class AggregateOptions(Options):
                 idle_ms = min(words.count("MAXIDLE", 1), MAX_IDLE_MS)
         self.cursor = count, idle_ms
 
+    def refuse(self, words: Words) -> None:
+        raise CommandError(f"{shown(words.previous().upper())} is not supported on FT.AGGREGATE")
+
 
 STAGE_READERS: Readers = {
     b"LOAD": AggregateOptions.read_load,
@@ -260,7 +269,11 @@ STAGE_READERS: Readers = {
     b"LIMIT": AggregateOptions.read_limit,
     b"WITHCURSOR": AggregateOptions.read_cursor,
 }
-_READERS: Readers = {**COMMON_READERS, **STAGE_READERS}
+_READERS: Readers = {
+    **COMMON_READERS,
+    **STAGE_READERS,
+    **dict.fromkeys((b"RETURN", b"HIGHLIGHT", b"SUMMARIZE"), AggregateOptions.refuse),
+}
 _SWITCHES = {
     **COMMON_SWITCHES,
     b"ADDSCORES": "adds_scores",

@@ -169,7 +169,7 @@ class Aggregation(QueryRequest):
         """Yield the rows of one round. The matching happens before the first pause."""
         options, reader = self.options, self._start_reading()
         reader.most_work = self.budget.work + units
-        loader = Loader(self.db, self.entry, options, self.dialect, self.budget)
+        loader = Loader(self, options)
         first = self._next if isinstance(self._next, Arrange) and chooses and not self.leading else None
         most = MAX_ROWS
         if first is not None and not first.keys and first.wanted is not None:

@@ -16,14 +16,15 @@ from shoal.node.modules.search.aggregation.batches import (
     column_size,
     picked,
 )
+from shoal.node.modules.search.aggregation.functions import MATCHED_TERMS
 from shoal.node.modules.search.aggregation.grouping import Group
 from shoal.node.modules.search.aggregation.sorting import Arrange
 from shoal.node.modules.search.aggregation.values import VALUE_BYTES, Value, shown_as
-from shoal.node.modules.search.catalog import Entry
 from shoal.node.modules.search.documents import JsonDocument, source_of
 from shoal.node.modules.search.index.parts import Ids
+from shoal.node.modules.search.matched_terms import MatchedTerms
+from shoal.node.modules.search.matching import QueryRequest
 from shoal.node.modules.search.words import to_number
-from shoal.plugin import Budget, Database
 
 EVERYTHING = b"\0*"
 """The column of LOAD *. Each of its values has alternating names and values."""
@@ -34,18 +35,19 @@ _JSON_UNITS = 16
 
 
 class Loader:
-    def __init__(
-        self, db: Database, entry: Entry, options: AggregateOptions, dialect: int, budget: Budget
-    ) -> None:
+    def __init__(self, query: QueryRequest, options: AggregateOptions) -> None:
+        db, entry = query.db, query.entry
         index = db.index_of(entry)
-        self._db, self._index, self._budget = db, index, budget
+        self._db, self._index, self._budget = db, index, query.budget
         self._is_filled = db.index_progress(entry) == 1
         self._is_json = index.definition.is_json
-        self._as_array = self._is_json and dialect >= 3
+        self._as_array = self._is_json and query.dialect >= 3
         self._sources = options.loads
         holding = (stage for stage in options.stages if isinstance(stage, Group | Arrange))
         self._feeds_groups = isinstance(next(holding, None), Group)
         self.names = [*options.loads, *[EVERYTHING] * (options.loads_all and not options.is_grouped)]
+        self.names += [MATCHED_TERMS] * options.needs_terms
+        self._terms = MatchedTerms(query, options) if options.needs_terms else None
         self._indexed = {name for name in options.loads if self._has(name, name in options.implied)}
         self.needs_documents = len(self._indexed) < len(self.names)
         self.most_documents = 64 if self._is_json else 1024
@@ -88,6 +90,8 @@ class Loader:
         columns = self.indexed(ids, self.names)
         if not self.needs_documents:
             return columns
+        if self._terms is not None:
+            columns[MATCHED_TERMS] = self._terms.column(ids)
         keys = picked(self._index.keys, ids.tolist())
         # Reading a hash can delete its expired fields, and so change the index. It is not used from here on.
         db = self._db

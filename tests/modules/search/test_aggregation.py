@@ -517,3 +517,24 @@ def test_a_cursor_reads_on_with_the_present_rules_of_its_reader(shop):
         list(shop.documents)[reading.FIRST_DOCUMENTS :],
     )
     assert keys == read_ahead + [key for key in later if key.startswith("d:1")]
+
+
+@pytest.mark.parametrize(
+    ("text", "layout", "seconds"),
+    [
+        ("1970-01-02T00:00-01:30", "%FT%R%z", "91800"),
+        ("1971", "%Y", "31536000"),
+        ("12345,more", "%s", "12345"),
+        ("1970-13-01", "%F", None),
+        ("1970", "%Y%Q", None),
+    ],
+)
+def test_parsetime(shop, text, layout, seconds):
+    assert shop.rows(f"FT.AGGREGATE i @m:[1,1] APPLY parsetime('{text}','{layout}') AS t") == [{"t": seconds}]
+
+
+def test_scores_and_sort_keys_keep_their_digits_in_a_long_reply(monkeypatch):
+    shop, query = Shop(), f"{KEYS} WITHSCORES WITHSORTKEYS APPLY @m/7 AS x SORTBY 1 @x MAX {SIZE}"
+    at_once = shop.run(query)
+    use_small_steps(monkeypatch)
+    assert len(at_once) == 1 + 3 * SIZE and shop.run(query) == at_once

@@ -96,3 +96,44 @@ def test_generated_aggregations_agree(oracle, seed):
     commands = [make_command(rng, is_json) for _ in range(QUERIES)]
     differences = [(command, found[1]) for command in commands if (found := pair.first_difference([command]))]
     assert not differences, "\n".join(f"{command}\n{text}" for command, text in differences[:5])
+
+
+LAYOUTS = ["%FT%TZ", "%Y%m%d", "%c", "%D %r", "%A, %e %B %Y %R", "%Y %j", "%y-%b-%d %%", "%F %I%p"]
+BAD_STAGES = [
+    "RETURN 1 n", "HIGHLIGHT", "SUMMARIZE", "APPLY", "APPLY 1 AS", "APPLY split()", "APPLY substr(1)",
+    "APPLY parsetime(1,2)", "APPLY parsetime()", "APPLY to_number('x')", "APPLY format('%')",
+    "GROUPBY 0 REDUCE COUNT 1 @n", "GROUPBY 0 REDUCE SUM 0", "GROUPBY 0 REDUCE RANDOM_SAMPLE 2 @n 1001",
+    "GROUPBY 0 REDUCE FIRST_VALUE 2 @n x",
+]  # fmt: skip
+
+
+def make_shaped_command(rng):
+    """It sorts, so that Redis's count is exact."""
+    query = rng.choice(["*", "@text:paris", "@text:(ada|zug)", "@tag:{paris}", "@stext:byr* -@n:[4 4]"])
+    if rng.random() < 0.2:
+        return "FT.AGGREGATE", "i", "*", *rng.choice(BAD_STAGES).split()
+    layout, text = rng.choice(LAYOUTS), f"timefmt({rng.randrange(1 << 31)},'%s')"
+    stages = [
+        ("APPLY", f"parsetime({rng.choice([text % layout, '@stag'])},'{layout}')", "AS", "time"),
+        ("APPLY", f"matched_terms({rng.choice(['', '1', '-1'])})", "AS", "terms"),
+        ("APPLY", "@sn+1", "AS", "x"),
+        ("LOAD", 2, "@text", "@extra"),
+    ]
+    flags = rng.sample(["WITHSCORES", "WITHSORTKEYS", "ADDSCORES", "NOCONTENT"], rng.randrange(4))
+    key = rng.choice(["@utag", "@sn"])
+    ending = rng.choice(
+        [f"SORTBY 2 {key} @id", f"SORTBY 2 {key} @id LOAD 1 @n", f"GROUPBY 1 {key} SORTBY 1 {key}"]
+    )
+    chosen = [word for stage in rng.sample(stages, rng.randrange(5)) for word in stage]
+    return "FT.AGGREGATE", "i", query, "SCORER", "DISMAX", *flags, *chosen, *ending.split(), "DIALECT", 2
+
+
+@pytest.mark.parametrize("protocol", [2, 3])
+def test_the_parts_of_rows_their_order_and_errors_agree(oracle, protocol):
+    rng, pair = Random(protocol), Pair(oracle, lambda command, ours, theirs: plain(ours) == plain(theirs))
+    pair.reset(protocol)
+    assert pair.first_difference(list(setup_commands(rng, False))) is None
+    commands = [make_shaped_command(rng) for _ in range(2 * QUERIES)]
+    commands += [("FT.CURSOR", "GC", "i", 0), ("FT.CURSOR", "READ", "i", 1, "COUNT", "x")]
+    differences = [(command, found[1]) for command in commands if (found := pair.first_difference([command]))]
+    assert not differences, "\n".join(f"{command}\n{text}" for command, text in differences[:5])

@@ -16,9 +16,17 @@ from typing import Any, NamedTuple, TypeAlias
 import numpy as np
 
 from shoal.node.modules.search.aggregation.functions import FUNCTIONS
-from shoal.node.modules.search.aggregation.values import Row, Value, are_alike, as_number, comparable, size_of
+from shoal.node.modules.search.aggregation.values import (
+    Array,
+    Row,
+    Value,
+    are_alike,
+    as_number,
+    comparable,
+    size_of,
+)
 from shoal.node.modules.search.index.tokens import unescaped
-from shoal.node.modules.search.words import shown, to_number, unsupported
+from shoal.node.modules.search.words import shown, to_number
 from shoal.plugin import Budget, CommandError
 
 MAX_TOKENS = 10_000
@@ -185,12 +193,12 @@ class _Parser:
             return _Term(lambda row, budget: constant, of_columns)
         if token[:1].isalpha() and self._tokens[-2][0] == b"(":
             return self._call()
+        if token[:1].isalpha():
+            raise CommandError(f"{self._error()}: Unknown symbol '{shown(token)}'")
         raise self._error()
 
     def _call(self) -> _Term:
         name = self._tokens.pop()[0]
-        if name.lower() in (b"parsetime", b"matched_terms"):
-            raise unsupported(name)
         function = FUNCTIONS.get(name.lower())
         if function is None:
             raise CommandError(f"Unknown function name '{shown(name)}'")
@@ -200,12 +208,17 @@ class _Parser:
             arguments.append(self.expression(1))
         self.expect(b")")
         if not function.fewest <= len(arguments) <= function.most:
-            raise CommandError(f"Invalid number of arguments for function '{shown(name)}'")
+            raise CommandError(function.miscount % shown(name))
+        if function.reads is not None:
+            self.names[function.reads] = None
+            arguments.insert(0, _Term(_field(function.reads)))
         of_columns = None if function.of_column is None else _mapped(function.of_column, arguments[0])
         return _Term(_called(function.run, [each.evaluate for each in arguments]), of_columns)
 
 
 def _is_large(value: Any) -> bool:
+    if type(value) is Array:
+        return value.size > _SHORT
     return len(value) > _SHORT if isinstance(value, bytes) else isinstance(value, list)
 
 

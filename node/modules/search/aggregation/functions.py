@@ -1,4 +1,4 @@
-"""The functions of APPLY and FILTER. Each returns null for an argument of the wrong kind."""
+"""The functions of APPLY and FILTER. Most return null for an argument of the wrong kind."""
 
 from __future__ import annotations
 
@@ -9,14 +9,20 @@ from typing import Any, NamedTuple
 
 import numpy as np
 
+from shoal.node.modules.search.aggregation.times import MAX_LAYOUT_BYTES, parse_time
 from shoal.node.modules.search.aggregation.values import VALUE_BYTES, Array, Value, as_number, as_text
 from shoal.node.modules.search.index.places import Point, meters_between, parse_point
 from shoal.node.modules.search.index.tokens import lowered
+from shoal.node.modules.search.words import shown
 from shoal.plugin import CommandError
 
 MAX_FORMATTED_BYTES = 1 << 16
 MAX_PIECES = 250_000
+MAX_MATCHED_TERMS = 100
+MATCHED_TERMS = b"\0terms"
+"""The column from which `matched_terms` takes them."""
 
+_MISCOUNT = "Invalid number of arguments for %s"
 _ALL_BYTES = range(256)
 _DAY = 86_400
 _LAST_SECOND = 253_402_300_799  # of the year 9999
@@ -30,6 +36,10 @@ class Function(NamedTuple):
     most: int = 1
     """The number of arguments."""
     of_column: Callable[[Any], Any] | None = None
+    reads: bytes | None = None
+    """A column whose value precedes the arguments."""
+    miscount: str = "Invalid arguments for function '%s'"
+    """The error for another number of arguments."""
 
 
 def _of_number(compute: Callable[[Any], Any]) -> Function:
@@ -40,7 +50,7 @@ def _of_number(compute: Callable[[Any], Any]) -> Function:
         with np.errstate(all="ignore"):
             return float(compute(number))
 
-    return Function(run, of_column=compute)
+    return Function(run, of_column=compute, miscount=_MISCOUNT)
 
 
 def _moment(value: Value) -> Any:
@@ -59,12 +69,40 @@ def _of_time(compute: Callable[[Any, int], int]) -> Function:
     return Function(run)
 
 
+def _refuse_number(value: Value, position: int, function: str) -> None:
+    if isinstance(value, float):
+        raise CommandError(
+            f"Invalid type (1) for argument {position} in function '{function}'. "
+            "VALIDATE_ARG__STRING(v, 0) was false."
+        )
+
+
+def _parse_time(text: Value, layout: Value) -> Value:
+    _refuse_number(text, 0, "parsetime")
+    _refuse_number(layout, 1, "parsetime")
+    return parse_time(text, layout) if isinstance(text, bytes) and isinstance(layout, bytes) else None
+
+
 def _format_time(value: Value, layout: Value = b"%FT%TZ") -> Value:
+    _refuse_number(layout, 1, "timefmt")
     moment = _moment(value)
-    if moment is None or not isinstance(layout, bytes) or len(layout) > 256 or _PADDED.search(layout):
+    if (
+        moment is None
+        or not isinstance(layout, bytes)
+        or len(layout) > MAX_LAYOUT_BYTES
+        or _PADDED.search(layout)
+    ):
         return None
     text: str = moment.strftime(layout.decode(errors="replace").replace("\0", ""))
     return text.encode()
+
+
+def _matched_terms(terms: Value, most: Value = None) -> Value:
+    if not isinstance(terms, list):
+        return None
+    wanted = as_number(most) or 0
+    count = int(wanted) if 1 <= wanted < MAX_MATCHED_TERMS else MAX_MATCHED_TERMS
+    return terms if len(terms) <= count else terms[:count]
 
 
 def _upper(text: Value) -> Value:
@@ -90,7 +128,7 @@ def _format(layout: Value, *values: Value) -> Value:
         if match[1] == b"%":
             return b"%"
         if match[1] != b"s":
-            raise CommandError("Unknown format specifier passed")
+            raise CommandError("Unknown format specifier passed" if match[1] else "Bad format string!")
         for value in remaining:
             text = b"(null)" if value is None else as_text(value)
             size += len(text)
@@ -126,7 +164,7 @@ def _of_texts(compute: Callable[..., int], count: int) -> Function:
 def _to_number(value: Value) -> Value:
     number = as_number(value)
     if number is None and value is not None:
-        raise CommandError("to_number: cannot convert string")
+        raise CommandError(f"to_number: cannot convert string '{shown(as_text(value))}'")
     return number
 
 
@@ -160,10 +198,12 @@ FUNCTIONS = {
     b"contains": _of_texts(bytes.count, 2),
     b"substr": Function(_substring, 3, 3),
     b"format": Function(_format, 1, 256),
-    b"split": Function(_split, 1, 3),
+    b"split": Function(_split, 1, 3, miscount=_MISCOUNT),
     b"to_number": Function(_to_number),
     b"to_str": Function(as_text),
     b"geodistance": Function(_distance, 2, 4),
+    b"matched_terms": Function(_matched_terms, 0, 1, reads=MATCHED_TERMS),
+    b"parsetime": Function(_parse_time, 2, 2),
     b"timefmt": Function(_format_time, 1, 2),
     b"minute": _of_time(lambda _, seconds: seconds - seconds % 60),
     b"hour": _of_time(lambda _, seconds: seconds - seconds % 3600),

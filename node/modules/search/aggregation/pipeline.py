@@ -49,7 +49,7 @@ def _of_columns(expression: Expression, batch: Batch, budget: Budget) -> Column 
     if expression.of_columns is None:
         return None
     for name in expression.names:
-        if not isinstance(column := batch.columns[name], np.ndarray) or has_nan(column):
+        if not isinstance(column := batch.columns.get(name), np.ndarray) or has_nan(column):
             return None
     budget.spend(expression.token_count * (CALL_UNITS + len(batch) // (8 * ROWS_PER_UNIT)))
     try:
@@ -62,6 +62,7 @@ def _of_columns(expression: Expression, batch: Batch, budget: Budget) -> Column 
 
 def _row_by_row(expression: Expression, batch: Batch, budget: Budget) -> Iterator[tuple[Batch, Column]]:
     evaluate, names, units = expression.evaluate, expression.names, expression.token_count + 2
+    names = tuple(name for name in names if name in batch.columns)  # a group has no matched terms
     rows = zip(*(values_of(batch.columns[name]) for name in names), batch.ranks.tolist(), strict=True)
     results: list[Value] = []
     start = size = 0

@@ -325,13 +325,20 @@ def parse_reducer(
     """`use` checks the name of a field that the reducer reads, and returns it without `@`."""
     words, option, keyword = Words(arguments), shown(kind), kind.upper()
     if keyword == b"COUNT":
+        if words:
+            raise CommandError("Count accepts 0 values only")
         reducer: Reducer = Count()
     elif keyword in (*_OF_ONE_FIELD, b"QUANTILE", b"RANDOM_SAMPLE", b"FIRST_VALUE"):
+        if not words:
+            raise CommandError(f"Missing arguments for {option}")
         reducer = _of_field(keyword, use(words.take(option)), words, use, rng)
     else:
         raise unsupported(kind) if keyword == b"COLLECT" else CommandError(f"No such reducer: {option}")
     if words:
-        raise CommandError(f"Unknown argument `{shown(words.take(option))}` for {option}")
+        position = words.position
+        raise CommandError(
+            f"Unknown argument `{shown(words.take(option))}` at position {position} for {option}"
+        )
     return reducer
 
 
@@ -343,10 +350,12 @@ def _of_field(kind: bytes, name: bytes, words: Words, use: Callable[[bytes], byt
         if not 0 <= fraction <= 1:
             raise CommandError("Percentage must be between 0.0 and 1.0")
         if words:
-            words.count("QUANTILE")  # a resolution, which an exact result does not need
+            words.count("<resolution>")  # an exact result needs none
         return Quantile(name, fraction)
     if kind == b"RANDOM_SAMPLE":
-        return RandomSample(name, words.count("RANDOM_SAMPLE", 0, MAX_SAMPLE), rng)
+        if (size := words.count("<sample size>")) > MAX_SAMPLE:
+            raise CommandError("Sample size too large")
+        return RandomSample(name, size, rng)
     if not words.skip(b"BY"):
         return FirstValue(name, None, False)
     by = use(words.take("FIRST_VALUE"))
