@@ -286,6 +286,18 @@ def test_a_search_covers_all_shards_from_a_replica(cluster):
     assert (count, sorted(found)) == (3, sorted(KEYS))
 
 
+def test_a_hybrid_search_ranks_the_documents_of_all_shards(cluster):
+    client, vector = (
+        cluster.plain(),
+        ("VECTOR", "FLAT", 6, "TYPE", "UINT8", "DIM", 1, "DISTANCE_METRIC", "L2"),
+    )
+    assert client("FT.CREATE", "index", "SCHEMA", "v", *vector) == "OK"
+    for number, key in enumerate(KEYS):
+        client("HSET", key, "v", number)
+    reply = client("FT.HYBRID", "index", "SEARCH", "word", "VSIM", "@v", "9", "KNN", 2, "K", 2)
+    assert [row[1] for row in reply[3]] == [KEYS[2], KEYS[1]]
+
+
 def test_without_whole_databases_there_is_only_database_0():
     cluster = PlainCluster(0, cluster_whole_databases=False, cluster_databases=1)
     client = cluster.plain()
