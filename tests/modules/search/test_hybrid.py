@@ -11,7 +11,8 @@ import pytest
 from shoal.node.modules.search.aggregation import cursors
 from shoal.node.modules.search.catalog import Catalog
 from shoal.node.resp.writer import encode_command
-from tests.modules.harness import run_example
+from tests.embedded.projects import run_pytest
+from tests.embedded.test_documented_examples import extract
 from tests.modules.search.support import Searcher, blob
 from tests.modules.search.test_aggregation import use_small_steps
 from tests.unit.server.client import World
@@ -96,8 +97,10 @@ def node():
     assert not node.keyspace.module_data[Catalog].held_bytes()
 
 
-def test_the_example():
-    run_example("hybrid-search.md")
+@pytest.mark.processes
+def test_the_example(tmp_path):
+    extract("hybrid-search.md", tmp_path)
+    assert "1 passed" in run_pytest(tmp_path)
 
 
 @pytest.mark.parametrize("is_json", [False, True])

@@ -91,7 +91,7 @@ class Hybrid(Aggregation):
         scores, distances = np.full(len(texts.ids), texts.scores, np.float64), vectors.distances[DISTANCE]
         best = first_by_number(-scores, texts.index.serials[texts.ids], fusion.window)
         nearest = first_by_number(distances, texts.index.serials[vectors.ids], fusion.vector_window)
-        ids = np.union1d(texts.ids[best], vectors.ids[nearest])
+        ids = np.sort(np.fromiter({*texts.ids[best].tolist(), *vectors.ids[nearest].tolist()}, np.int64))
         given = {name: np.full(len(ids), np.nan) for name in (TEXT_SCORE, DISTANCE)}
         given[TEXT_SCORE][ids.searchsorted(texts.ids[best])] = scores[best]
         given[DISTANCE][ids.searchsorted(vectors.ids[nearest])] = distances[nearest]
