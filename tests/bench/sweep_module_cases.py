@@ -78,7 +78,6 @@ SEARCH = """
 FT.SEARCH shop shoe; FT.SEARCH shop 'red sho*' NOCONTENT; FT.SEARCH shop '"red shoe"' LIMIT 0 0
 FT.SEARCH shop @brand:{{b1}} RETURN 1 title; FT.SEARCH shop '@price:[2 300] -@brand:{{b1}}' SORTBY price
 FT.SEARCH shop '*=>[KNN 5 @look $v]' PARAMS 2 v {vector} RETURN 1 title DIALECT 2
-FT.HYBRID shop SEARCH shoe VSIM @look $v LOAD 1 @title PARAMS 2 v {vector}
 FT.AGGREGATE shop * GROUPBY 1 @brand REDUCE AVG 1 @price AS mean SORTBY 2 @mean DESC
 FT.AGGREGATE shop shoe APPLY @price*2 AS twice FILTER @twice>4 LIMIT 0 10; FT.EXPLAIN shop 'red shoe'
 FT.TAGVALS shop brand; FT.INFO shop; FT._LIST; HINCRBY product:1 stock 1

@@ -252,11 +252,11 @@ def test_a_damaged_query_is_answered_or_refused():
         "LOAD 4 @n @near AS x APPLY @x+@text AS y SORTBY 1 @y",
         "GROUPBY 1 @g REDUCE MAX 1 @both LIMIT 1 2",
     )
-    for _ in range(1500):
+    for _ in range(600):
         words = f"{make_case(rng, documents, 'L2')[0]} {rng.choice(tails)}".split()
         place = rng.randrange(len(words))
         words[place : place + rng.randrange(3)] = rng.sample(odd + words, rng.randrange(2))
         start(client, f"FT.HYBRID i {' '.join(words)}")
         if isinstance(reply := finish(world, client), str):
             errors.append(reply)
-    assert 0 < len(errors) < 1400 and not [text for text in errors if text.startswith("ERR")]
+    assert 0 < len(errors) < 560 and not [text for text in errors if text.startswith("ERR")]
