@@ -1,0 +1,1 @@
+"""How FT.SEARCH shows its matches: HIGHLIGHT, SUMMARIZE, EXPLAINSCORE and FORMAT EXPAND."""
