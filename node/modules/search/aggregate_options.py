@@ -23,6 +23,7 @@ from shoal.node.modules.search.options import (
     read_aliased,
     read_limit,
 )
+from shoal.node.modules.search.showing.expanding import read_format
 from shoal.node.modules.search.words import Words, bad_arguments, shown
 from shoal.plugin import Budget, CommandError
 
@@ -41,6 +42,7 @@ class AggregateOptions(Options):
     text: bytes
     """The query."""
     adds_scores = loads_all = with_count = with_scores = with_sort_keys = no_content = needs_terms = False
+    expands_json = False
     cursor: tuple[int, int] | None = None
     """The rows per read, and the milliseconds that it may be idle."""
 
@@ -256,6 +258,9 @@ class AggregateOptions(Options):
                 idle_ms = min(words.count("MAXIDLE", 1), MAX_IDLE_MS)
         self.cursor = count, idle_ms
 
+    def read_format(self, words: Words) -> None:
+        self.expands_json = read_format(words)
+
     def refuse(self, words: Words) -> None:
         raise CommandError(f"{shown(words.previous().upper())} is not supported on FT.AGGREGATE")
 
@@ -267,6 +272,7 @@ STAGE_READERS: Readers = {
     b"GROUPBY": AggregateOptions.read_group,
     b"SORTBY": AggregateOptions.read_sort,
     b"LIMIT": AggregateOptions.read_limit,
+    b"FORMAT": AggregateOptions.read_format,
     b"WITHCURSOR": AggregateOptions.read_cursor,
 }
 _READERS: Readers = {

@@ -29,6 +29,7 @@ from shoal.node.modules.search.index.parts import Ids
 from shoal.node.modules.search.loading import EVERYTHING, Loader
 from shoal.node.modules.search.matching import QueryRequest, find_matches
 from shoal.node.modules.search.reading import Reader
+from shoal.node.modules.search.showing.expanding import check_expandable
 from shoal.node.modules.search.visibility import Visibility
 from shoal.node.modules.search.words import shown
 from shoal.plugin import Answers, Call, CommandError
@@ -75,6 +76,8 @@ class Aggregation(QueryRequest):
         budget = QueryBudget(memory)
         options = self.options = self._parse(call, words)
         super().__init__(call, name, options.text, options, budget)
+        if options.expands_json:
+            check_expandable(call, self.definition)
         self.words, self.call = words, call
         self.page_size = options.cursor[0] if options.cursor else ALL_ROWS
         self._provided = self.distance_names + [SCORE] * options.adds_scores

@@ -41,7 +41,7 @@ class Loader:
         self._db, self._index, self._budget = db, index, query.budget
         self._is_filled = db.index_progress(entry) == 1
         self._is_json = index.definition.is_json
-        self._as_array = self._is_json and query.dialect >= 3
+        self._as_array = self._is_json and (query.dialect >= 3 or options.expands_json)
         self._sources = options.loads
         holding = (stage for stage in options.stages if isinstance(stage, Group | Arrange))
         self._feeds_groups = isinstance(next(holding, None), Group)
@@ -157,4 +157,4 @@ def _with_all_values(path: bytes, is_sortable: bool, document: JsonDocument) -> 
     if is_sortable and is_all:
         return first
     text = document.text(path, True)
-    return text if first is None or text is None else shown_as(first, text)
+    return None if text is None else shown_as(text if first is None else first, text)

@@ -30,7 +30,9 @@ class Page:
 
     @classmethod
     def of(cls, query: Aggregation) -> Page:
-        return cls(Output(query.call.protocol, query.budget, as_reply))
+        return cls(
+            Output(query.call.protocol, query.budget, None if query.options.expands_json else as_reply)
+        )
 
 
 class Pager:
@@ -80,7 +82,7 @@ class Pager:
             return page.rows.take(b"*%d\r\n:%d\r\n" % (count, query.total))
         results = result_map(query.total, page.rows.take_array(page.count))
         results[b"warning"] = [] if query.is_complete else [PARTIAL_WARNING]
-        return results
+        return results | {b"format": b"EXPAND"} if query.options.expands_json else results
 
     def _reply(self, call: Call, id_: int, page: Page) -> Reply:
         reply, has_cursor = self._results(call, page), self._query.options.cursor is not None

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Generator, Iterator
 from itertools import chain
 from typing import Any
 
@@ -10,9 +10,10 @@ from shoal.node.modules.search.aggregate_options import AggregateOptions
 from shoal.node.modules.search.aggregating import ROW_SCORE, Aggregation
 from shoal.node.modules.search.aggregation.batches import Batch, Column, replies_of, values_of
 from shoal.node.modules.search.aggregation.output import MAX_BYTES_AT_ONCE, Output
-from shoal.node.modules.search.aggregation.values import Value
+from shoal.node.modules.search.aggregation.values import Shown, Value
 from shoal.node.modules.search.loading import EVERYTHING
-from shoal.plugin import Encodable, encode_reply
+from shoal.node.modules.search.showing.expanding import expanded
+from shoal.plugin import Budget, Encodable, Reply, encode_reply
 
 
 def items_per_row(options: AggregateOptions) -> int:
@@ -33,7 +34,9 @@ def write_rows(batch: Batch, output: Output, query: Aggregation) -> Iterator[Non
         )
     if options.with_sort_keys:
         parts[b"sortkey"] = _sort_keys(batch, options)
-    if not options.no_content:
+    if options.expands_json and not options.no_content:
+        parts[b"extra_attributes"] = yield from _expanded_fields(batch, query)
+    elif not options.no_content:
         parts[b"extra_attributes"] = _fields(batch, options, replies_of if is_small else values_of)
     query.budget.spend(2 * len(batch) * (len(batch.columns) + 1), size * is_small)
     if protocol == 3 and not query.has_bare_rows:
@@ -89,3 +92,22 @@ def _add_missing(row: dict[bytes, Any], words: Any) -> None:
     pairs = iter(words)
     for name, value in zip(pairs, pairs, strict=True):
         row.setdefault(name, value)
+
+
+def _expanded_fields(batch: Batch, query: Aggregation) -> Generator[None, None, list[Any]]:
+    rows, options = _fields(batch, query.options, values_of), query.options
+    has_root = EVERYTHING in batch.columns and b"$" not in options.places
+    for row in rows:
+        for name, value in row.items():
+            row[name] = (expanded if has_root and name == b"$" else _expanded)(value, query.budget)
+        yield
+    return rows
+
+
+def _expanded(value: Value, budget: Budget) -> Reply:
+    budget.spend()
+    if isinstance(value, Shown):
+        return expanded(value.text, budget)
+    if isinstance(value, list):
+        return [_expanded(each, budget) for each in value]
+    return int(value) if isinstance(value, float) and value.is_integer() and abs(value) < 2**63 else value

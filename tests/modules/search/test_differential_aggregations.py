@@ -137,3 +137,17 @@ def test_the_parts_of_rows_their_order_and_errors_agree(oracle, protocol):
     commands += [("FT.CURSOR", "GC", "i", 0), ("FT.CURSOR", "READ", "i", 1, "COUNT", "x")]
     differences = [(command, found[1]) for command in commands if (found := pair.first_difference([command]))]
     assert not differences, "\n".join(f"{command}\n{text}" for command, text in differences[:5])
+
+
+@pytest.mark.parametrize(("protocol", "is_json"), [(3, True), (3, False), (2, True)])
+def test_the_formats_agree(oracle, protocol, is_json):
+    """The ids have one digit, because Redis sorts them as strings after LOAD *."""
+    pair = Pair(oracle, lambda command, ours, theirs: plain(ours) == plain(theirs))
+    pair.reset(protocol)
+    pipelines = "LOAD *", "LOAD 4 @n @ns @tags @text APPLY @n/4 AS x", "GROUPBY 1 @id REDUCE SUM 1 @sn"
+    commands = [
+        ("FT.AGGREGATE", "i", "@id:[0 9]", *f"{stages} SORTBY 1 @id FORMAT {name}".split())
+        for stages in pipelines
+        for name in ("EXPAND", "STRING", "other", "")
+    ]
+    assert pair.first_difference([*setup_commands(Random(1), is_json), *commands]) is None
