@@ -113,8 +113,6 @@ GATES = (
          script=InScript(SAME, "OOM allow-oom flag is not set on the script, can not run it when used memory"
                                " > 'maxmemory'",
                          lambda run: not (run.wrote or run.script.flags & ScriptFlag.ALLOW_OOM), rank=6)),
-    Gate("no memory to queue", all_but("EXEC", "DISCARD", "QUIT", "RESET"), OOM,
-         when=lambda g: g.is_out_of_memory, client=lambda c: c.transaction, script=None, closes_exec=False),
 
     Gate("read-only replica", WRITES, READ_ONLY_REPLICA,
          when=lambda g: not g.is_primary and g.config.replica_read_only,

@@ -107,6 +107,17 @@ def test_beyond_maxmemory_only_what_needs_memory_is_refused() -> None:
     assert client("EXEC").startswith("EXECABORT")
 
 
+def test_a_full_node_runs_a_transaction_that_needs_no_memory() -> None:
+    """Workers acknowledge their jobs like this, and so make room."""
+    client = World().client()
+    client("HSET", "jobs", "first", "body")
+    client("CONFIG", "SET", "maxmemory", 1)
+    assert client("SET", "k", "v").startswith("OOM ")
+    client("MULTI")
+    assert client("HGET", "jobs", "first") == client("HDEL", "jobs", "first") == "QUEUED"
+    assert client("EXEC") == ["body", 1]
+
+
 class OneFile(NoHost):
     """A host with a single file."""
 
