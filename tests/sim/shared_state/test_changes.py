@@ -360,6 +360,13 @@ def test_a_change_that_would_lock_the_nodes_out_is_refused(command, directives):
     assert "would lock the nodes out" in cluster.refusal(cluster.nodes[0], *command)
 
 
+@pytest.mark.parametrize("rule", ["-flushall", "resetkeys", "resetchannels"])
+def test_the_nodes_user_keeps_all_permissions_while_there_is_a_plain_port(rule):
+    cluster, change = Sharing(cluster_plain_port=6380), ("ACL", "SETUSER", "default", rule)
+    assert "would lock the nodes out" in cluster.refusal(cluster.nodes[0], *change)
+    assert cluster.ask(cluster.nodes[0], *APP) == "OK"
+
+
 def test_the_default_user_can_be_closed_once_every_node_has_another_login():
     cluster, close = Sharing(replicas=(1, 0, 0)), ("ACL", "SETUSER", "default", "off")
     cluster.ask(cluster.nodes[0], *APP)

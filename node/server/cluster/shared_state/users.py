@@ -108,7 +108,11 @@ class SharedUsers:
             if user is None or not user.is_open:
                 return set()
         specs = {name: find([name]) for name in BETWEEN_NODES}
-        return {name for name, spec in specs.items() if spec and not self._acl.denial(user, spec, [name])}
+        allowed = {name for name, spec in specs.items() if spec and not self._acl.denial(user, spec, [name])}
+        config = self._context.config
+        if (config.cluster_plain_port or config.cluster_plain_tls_port) and not user.is_limited:
+            allowed.add(b"PLAIN-LINK")  # it needs all commands, keys and channels
+        return allowed
 
     # --- records -----------------------------------------------------------------------------------
 
