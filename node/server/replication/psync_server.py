@@ -83,10 +83,26 @@ class PsyncServer:
         if expected and replica.cluster_databases < (databases := self._context.config.cluster_databases):
             # Its SELECT would fail, and the following writes would go to another database.
             raise CommandError(f"NOMASTERLINK Can't SYNC: the replica needs cluster-databases {databases}")
+        if self._would_mix_databases(replica):
+            raise CommandError("NOMASTERLINK Can't SYNC: the replica needs cluster-whole-databases yes")
         if self._context.gates.is_primary_link_down:
             raise CommandError("NOMASTERLINK Can't SYNC while not connected with my master")
         if not replica.wants_everything and not replica.knows_end_mark:
             raise CommandError("ERR Filtered replica requires EOF capability")
+
+    def _would_mix_databases(self, replica: Replica) -> bool:
+        """Whether it is a member of the cluster that runs another server, while databases are whole.
+
+        Redis ignores a SELECT in cluster mode, so it would write all keys to database 0, and could then take
+        over. Only its address tells it from a standalone replica, which is welcome.
+        """
+        cluster = self._context.cluster
+        if cluster is None or replica.expected_primary or not self._context.keyspace.whole_databases:
+            return False
+        return replica.port != 0 and any(
+            node.ip == replica.host and replica.port in (node.tcp_port, node.tls_port)
+            for node in cluster.view.nodes.values()
+        )
 
     def _check_term(self, replica: Replica, leading: Term | None) -> None:
         marker = self._stream.marker

@@ -65,6 +65,23 @@ def test_no_database_above_0_moves_to_or_from_valkey(tmp_path):
         assert "db1" in theirs.ask("INFO", "keyspace") and "db1" not in ours.ask("INFO", "keyspace")
 
 
+def test_redis_copies_whole_databases_only_as_a_standalone_replica(tmp_path):
+    """In cluster mode, it would put the keys of all databases into database 0."""
+    whole = "--cluster-whole-databases", "yes", "--cluster-databases", "4"
+    with (
+        mixed.started(tmp_path / "ours", [SHOAL], *whole) as (ours,),
+        mixed.started(tmp_path / "member", [REDIS88]) as (member,),
+        running_node(tmp_path / "standalone", command=REDIS88) as standalone,
+    ):
+        mixed.share_slots([ours])
+        mixed.introduce([ours, member])
+        member.ask("CLUSTER", "REPLICATE", ours.ask("CLUSTER", "MYID"))
+        wait_until(lambda: "needs cluster-whole-databases" in member.log, "the member is refused")
+        standalone.ask("REPLICAOF", "127.0.0.1", ours.port)
+        wait_until(lambda: standalone.info("replication")["master_link_status"] == "up", "the other syncs")
+        assert member.info("replication")["master_link_status"] == "down"
+
+
 def test_slots_move_to_valkey_and_back_with_mixed_replicas(tmp_path):
     with cluster_of(tmp_path, [SHOAL, VALKEY], [VALKEY, SHOAL]) as nodes:
         ours, theirs, _, their_replica = nodes
