@@ -115,7 +115,7 @@ class GateChecks:
         return is_held
 
     def hold_for_outage(self, session: Session, entry: CommandEntry, argv: Arguments, flags: int) -> bool:
-        if not waits_for_outage(self._context, session, entry, may_write=bool(flags & _MAY_WRITE)):
+        if not waits_for_outage(self._context, session, entry, argv, may_write=bool(flags & _MAY_WRITE)):
             return False
         if self._gates.cannot_confirm:
             session.skip_confirmation()  # of MOVED or a syntax error

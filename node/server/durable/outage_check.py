@@ -23,7 +23,7 @@ _COLLECTIONS = frozenset({"list", "set", "sorted-set"})
 
 
 def waits_for_outage(
-    context: ServerContext, session: Session, entry: CommandEntry, *, may_write: bool
+    context: ServerContext, session: Session, entry: CommandEntry, argv: Arguments, *, may_write: bool
 ) -> bool:
     gates, cluster = context.gates, context.cluster
     if cluster is None or session.is_replica_link or not uses_keys(entry):
@@ -35,6 +35,8 @@ def waits_for_outage(
         return False
     if not (gates.lacks_durable_replicas or gates.durability_problem):
         return True
+    if session.is_link and (session.transaction or timeout_of(entry, argv, session.now_ms) is None):
+        return False  # only a command that blocks is sure to have no other client's reads behind it
     return _has_pop(session, entry)
 
 
