@@ -19,7 +19,7 @@ from tests.differential.grammar import (
     several,
 )
 from tests.differential.twin import Twin, run_any
-from tests.peers import REDIS8_SERVER, needs
+from tests.peers import REDIS8_SERVER, REDIS88_SERVER, needs
 
 pytestmark = [pytest.mark.peers, needs(REDIS8_SERVER)]
 
@@ -98,3 +98,15 @@ COMBINATIONS: list[Part] = [
 @pytest.mark.usefixtures("any_tables")
 def test_sorted_set_commands_match_redis(twin: Twin) -> None:
     run_any(twin, [*CHANGES, *SIMPLE, *RANGES, *LEX_RANGES, *COMBINATIONS])
+
+
+@needs(REDIS88_SERVER)
+def test_aggregate_count_matches_redis_8_8(redis88) -> None:
+    count = concat(several(WEIGHTS, 1), "AGGREGATE", any_case("COUNT"), several(AGGREGATE, 1))
+    commands: list[Part] = [
+        concat("ZADD", KEYS, PAIRS),
+        concat("SADD", KEYS, MEMBERS),
+        concat(pick("ZUNION", "ZINTER", "ZDIFF"), COUNTED_KEYS, count, "WITHSCORES"),
+        concat(pick("ZUNIONSTORE", "ZINTERSTORE"), KEYS, TWO_KEYS, count),
+    ]
+    run_any(Twin(redis88), commands)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from itertools import islice
 
 from shoal.lazy_dataclasses import dataclass
 from shoal.node.commands.call import Call
@@ -15,12 +16,21 @@ from shoal.node.commands.spec import Arg, Flag, KeyUse, counted_keys, key_arg, k
 from shoal.node.dataset.algorithms.numbers import require_float, require_integer
 from shoal.node.dataset.algorithms.score_loops import MAX, MIN, SUM
 from shoal.node.dataset.database import WRONG_TYPE
-from shoal.node.dataset.types.sorted_set_algebra import Source, count_common, difference, intersection, union
+from shoal.node.dataset.types.sorted_set_algebra import (
+    COUNT,
+    Source,
+    count_common,
+    difference,
+    intersection,
+    union,
+)
 from shoal.node.dataset.types.sorted_sets import SortedSet
 from shoal.node.dataset.types.values import SetValue
+from shoal.node.resp.floats import format_float
 from shoal.node.resp.replies import CommandError, PairList, Reply
 
-_AGGREGATES = {b"SUM": SUM, b"MIN": MIN, b"MAX": MAX}
+_AGGREGATES = {b"SUM": SUM, b"MIN": MIN, b"MAX": MAX, b"COUNT": COUNT}
+_MEMBERS_PER_ZADD = 64
 _EMPTY = SetValue()
 
 
@@ -89,7 +99,12 @@ _WEIGHTS = (
         "oneof",
         token="AGGREGATE",
         optional=True,
-        arguments=(token("SUM"), token("MIN"), token("MAX")),
+        arguments=(
+            token("SUM"),
+            token("MIN"),
+            token("MAX"),
+            Arg("count", "pure-token", token="COUNT", since="8.8.0"),
+        ),
     ),
 )
 _READ_KEYS = (counted_keys(_READ, count_at=1),)
@@ -176,6 +191,17 @@ def zintercard(call: Call, numkeys: bytes, *rest: bytes) -> Reply:
 # --- stored ----------------------------------------------------------------------------------------
 
 
+def _store(call: Call, key: bytes, result: SortedSet, request: Combination, event: str) -> int:
+    """Replicas get the result of AGGREGATE COUNT, which servers before Redis 8.8 lack."""
+    result = as_stored(call, result)
+    if request.aggregate == COUNT and call.keyspace.is_propagating:
+        call.propagate(b"DEL", key)
+        words = (word for score, member in result for word in (format_float(score), member))
+        while batch := tuple(islice(words, 2 * _MEMBERS_PER_ZADD)):
+            call.propagate(b"ZADD", key, *batch)
+    return store_result(call, key, result, event)
+
+
 @command(
     "ZUNIONSTORE",
     arity=-4,
@@ -190,7 +216,7 @@ def zintercard(call: Call, numkeys: bytes, *rest: bytes) -> Reply:
 def zunionstore(call: Call, destination: bytes, numkeys: bytes, *rest: bytes) -> Reply:
     request = parse_combination(call, "zunionstore", numkeys, rest, _WEIGHTED)
     result = SortedSet.of(union(request.sources, request.weights, request.aggregate))
-    return store_result(call, destination, as_stored(call, result), "zunionstore")
+    return _store(call, destination, result, request, "zunionstore")
 
 
 @command(
@@ -207,7 +233,7 @@ def zunionstore(call: Call, destination: bytes, numkeys: bytes, *rest: bytes) ->
 def zinterstore(call: Call, destination: bytes, numkeys: bytes, *rest: bytes) -> Reply:
     request = parse_combination(call, "zinterstore", numkeys, rest, _WEIGHTED)
     result = SortedSet.of(intersection(request.sources, request.weights, request.aggregate))
-    return store_result(call, destination, as_stored(call, result), "zinterstore")
+    return _store(call, destination, result, request, "zinterstore")
 
 
 @command(

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
 from itertools import islice, repeat
+from operator import itemgetter
 from typing import TYPE_CHECKING
 
 from shoal.node.dataset.algorithms.score_loops import SUM
@@ -23,6 +24,9 @@ else:
     from shoal.node.dataset.algorithms.score_loops import intersect, unite
 
 Source = SortedSet | SetValue
+Pairs = Iterable[tuple[bytes, float]]
+COUNT = -1
+"""An aggregate beside those of `score_loops.py`: the sum as if each score were 1."""
 _MIN_PART = 16
 """A count with a limit tests at least this many members at a time."""
 
@@ -30,19 +34,25 @@ _MIN_PART = 16
 def union(sources: Sequence[Source], weights: Sequence[float], aggregate: int) -> dict[bytes, float]:
     totals: dict[bytes, float] = {}
     for at in _by_size(sources):
-        unite(totals, _pairs(sources[at]), weights[at], aggregate)
+        unite(totals, *_operands(_pairs(sources[at]), weights[at], aggregate))
     return totals
 
 
 def intersection(sources: Sequence[Source], weights: Sequence[float], aggregate: int) -> dict[bytes, float]:
     smallest, *others = _by_size(sources)
     totals: dict[bytes, float] = {}
-    unite(totals, _pairs(sources[smallest]), weights[smallest], SUM)
+    unite(totals, *_operands(_pairs(sources[smallest]), weights[smallest], aggregate))
     for at in others:
         other = sources[at]
         pairs = _pairs(other) if len(other) < LOOKUP_COST * len(totals) else _pairs_of(other, totals)
-        totals = intersect(totals, pairs, weights[at], aggregate)
+        totals = intersect(totals, *_operands(pairs, weights[at], aggregate))
     return totals
+
+
+def _operands(pairs: Pairs, weight: float, aggregate: int) -> tuple[Pairs, float, int]:
+    if aggregate == COUNT:
+        return zip(map(itemgetter(0), pairs), repeat(1.0)), weight, SUM
+    return pairs, weight, aggregate
 
 
 def count_common(sources: Sequence[Source], limit: int) -> int:
@@ -78,12 +88,12 @@ def _table(source: Source) -> Table[float] | SetValue:
     return source.scores if isinstance(source, SortedSet) else source
 
 
-def _pairs(source: Source) -> Iterable[tuple[bytes, float]]:
+def _pairs(source: Source) -> Pairs:
     """A sorted set is visited in order, which makes the result cheap to sort."""
     return source.items() if isinstance(source, SortedSet) else zip(source, repeat(1.0))
 
 
-def _pairs_of(source: Source, members: Iterable[bytes]) -> Iterable[tuple[bytes, float]]:
+def _pairs_of(source: Source, members: Iterable[bytes]) -> Pairs:
     """The pairs of those members that the source has."""
     if not isinstance(source, SortedSet):
         return ((member, 1.0) for member in members if member in source)

@@ -183,6 +183,7 @@ NEWER_CASES = [
     (READ, "XDELEX s ACKED IDS 1 5-1", []),
     (READ, "XDELEX s DELREF IDS 2 5-1 7-7", ["XACK s g 5-1", "XDEL s 5-1"]),
     (READ, "XACKDEL s g ACKED IDS 2 5-1 6-1", ["XACK s g 5-1 6-1", "XDEL s 5-1 6-1"]),
+    (["ZADD z 5 a"], "ZUNIONSTORE z 2 z z AGGREGATE COUNT", ["DEL z", "ZADD z 2 a"]),
     (READ, "XADD s KEEPREF MAXLEN 1 7-7 a 1", ["XADD s MAXLEN 1 7-7 a 1"]),
     (READ, "XTRIM s MINID 6 DELREF", ["XACK s g 5-1", "XTRIM s MAXLEN 1"]),
     ([*READ, "XACK s g 6-1"], "XTRIM s MAXLEN 0 ACKED", ["XDEL s 6-1", "XSETID s 6-1 MAXDELETEDID 0-1"]),
