@@ -7,10 +7,12 @@ is filled, and a command that would pass the limit is refused.
 from __future__ import annotations
 
 from array import array
+from collections.abc import Sequence
+from itertools import groupby
 from math import nan
 
 from shoal.node.modules.time_series.loops import bucket_loops
-from shoal.node.modules.time_series.range_query import Aggregation, RangeQuery
+from shoal.node.modules.time_series.range_query import RangeQuery
 from shoal.node.modules.time_series.timeline import MAX_TIME, Reader, Samples, no_samples
 from shoal.plugin import CommandError
 
@@ -23,18 +25,16 @@ class EmptyBuckets:
     def __init__(self) -> None:
         self._left = MAX_EMPTY_BUCKETS
 
-    def fill(self, reader: Reader, query: RangeQuery, buckets: Samples, span: list[int]) -> Samples:
+    def fill(
+        self, reader: Reader, query: RangeQuery, kind: int, buckets: Samples, span: list[int]
+    ) -> Samples:
         """Return the buckets with the empty ones in between, up to the query's count.
 
         `span` has the times of the outer samples, whose buckets are empty if they have only NaN.
         """
-        aggregation = query.aggregation
-        assert aggregation is not None
-        duration, alignment = aggregation.duration, aggregation.alignment
+        duration, alignment = _grid_of(query)
         numbers = [(start - alignment) // duration for start in buckets[0]]
-        ends = numbers + [
-            (time - alignment) // duration for time in _ends_of_line(reader, query, aggregation)
-        ]
+        ends = numbers + [(time - alignment) // duration for time in _ends_of_line(reader, query, kind)]
         ends += [(time - alignment) // duration for time in span]
         filled = starts, results = no_samples()
         if not ends:
@@ -43,16 +43,14 @@ class EmptyBuckets:
         expected, last = (min(ends), max(ends))[::step]
         for number, start, result in zip(numbers, *buckets, strict=True):
             if number != expected:
-                self._add_gap(reader, query, aggregation, range(expected, number, step), filled)
+                self._add_gap(reader, query, kind, range(expected, number, step), filled)
             starts.append(start)
             results.append(result)
             expected = number + step
-        self._add_gap(reader, query, aggregation, range(expected, last + step, step), filled)
+        self._add_gap(reader, query, kind, range(expected, last + step, step), filled)
         return filled
 
-    def _add_gap(
-        self, reader: Reader, query: RangeQuery, aggregation: Aggregation, gap: range, filled: Samples
-    ) -> None:
+    def _add_gap(self, reader: Reader, query: RangeQuery, kind: int, gap: range, filled: Samples) -> None:
         starts, results = filled
         if not (gap := gap[: max(query.count - len(starts), 0)]):
             return
@@ -62,21 +60,51 @@ class EmptyBuckets:
                 " use COUNT or longer buckets"
             )
         self._left -= len(gap)
-        duration, alignment = aggregation.duration, aggregation.alignment
+        duration, alignment = _grid_of(query)
         edges = range(gap.start * duration + alignment, gap.stop * duration + alignment, gap.step * duration)
         starts.extend(edges if min(edges[0], edges[-1]) >= 0 else (max(edge, 0) for edge in edges))
-        match bucket_loops.AGGREGATORS[aggregation.kind]:
-            case b"twa":
-                results += _interpolated(reader, query, edges)
-            case b"last":
-                results += (results[-1:] or array("d", [nan])) * len(gap)
-            case name:
-                results += array("d", [0 if name.startswith((b"sum", b"count")) else nan]) * len(gap)
+        ends = range(edges.start + duration, edges.stop + duration, edges.step)
+        _add_results(reader, query, kind, ends, results)
 
 
-def _ends_of_line(reader: Reader, query: RangeQuery, aggregation: Aggregation) -> tuple[int, ...]:
+def _grid_of(query: RangeQuery) -> tuple[int, int]:
+    assert query.aggregation is not None
+    return query.aggregation.duration, query.aggregation.alignment
+
+
+def widened(
+    reader: Reader, query: RangeQuery, kind: int, buckets: Samples, starts: array[int]
+) -> array[float]:
+    """Return a result for each of `starts`. Those that `buckets` lacks count as empty."""
+    if buckets[0] == starts:
+        return buckets[1]
+    known, results = dict(zip(*buckets, strict=True)), array("d")
+    duration, alignment = _grid_of(query)
+    for is_known, run in groupby(starts, known.__contains__):
+        if is_known:
+            results.extend(map(known.__getitem__, run))
+        else:
+            ends = [start + duration - (start - alignment) % duration for start in run]
+            _add_results(reader, query, kind, ends, results)
+    return results
+
+
+def _add_results(
+    reader: Reader, query: RangeQuery, kind: int, ends: Sequence[int], results: array[float]
+) -> None:
+    """Append the results of a run of empty buckets, given by their ends."""
+    match bucket_loops.AGGREGATORS[kind]:
+        case b"twa":
+            results += _interpolated(reader, query, ends)
+        case b"last":
+            results += (results[-1:] or array("d", [nan])) * len(ends)
+        case name:
+            results += array("d", [0 if name.startswith((b"sum", b"count")) else nan]) * len(ends)
+
+
+def _ends_of_line(reader: Reader, query: RangeQuery, kind: int) -> tuple[int, ...]:
     """Return the part of the range in which a time-weighted average exists, even between two samples."""
-    if bucket_loops.AGGREGATORS[aggregation.kind] != b"twa":
+    if bucket_loops.AGGREGATORS[kind] != b"twa":
         return ()
     first, last = reader.first_number(0, MAX_TIME), reader.first_number(0, MAX_TIME, True)
     if first is None or last is None:
@@ -85,12 +113,11 @@ def _ends_of_line(reader: Reader, query: RangeQuery, aggregation: Aggregation) -
     return (low, high) if low <= high else ()
 
 
-def _interpolated(reader: Reader, query: RangeQuery, edges: range) -> array[float]:
+def _interpolated(reader: Reader, query: RangeQuery, ends: Sequence[int]) -> array[float]:
     """Return the time-weighted averages of a run of empty buckets."""
-    low, high, duration = query.low, query.high, abs(edges.step)
-    before = reader.first_number(0, max(min(edges[0], edges[-1]), low) - 1, True)
-    after = reader.first_number(min(max(edges[0], edges[-1]) + duration, high + 1), MAX_TIME)
+    low, high, duration = query.low, query.high, _grid_of(query)[0]
+    before = reader.first_number(0, max(min(ends[0], ends[-1]) - duration, low) - 1, True)
+    after = reader.first_number(min(max(ends[0], ends[-1]), high + 1), MAX_TIME)
     if before is None or after is None:
-        return array("d", [nan]) * len(edges)
-    ends = array("Q", range(edges.start + duration, edges.stop + duration, edges.step))
-    return bucket_loops.mean_heights(ends, duration, low, high, *before, *after)
+        return array("d", [nan]) * len(ends)
+    return bucket_loops.mean_heights(array("Q", ends), duration, low, high, *before, *after)

@@ -160,7 +160,9 @@ def create_rule(call: Call, key: bytes, name: bytes, *words: bytes) -> Reply:
     options, db = Options("ts.createrule", words), call.db
     if len(words) > 4 or b"AGGREGATION" not in options:
         raise wrong_arity(options.command)
-    kind, duration = options.aggregation()
+    (kind, *more_kinds), duration = options.aggregation()
+    if more_kinds:
+        raise CommandError("ERR TSDB: CREATERULE requires exactly one aggregation type")
     rest = options.after(b"AGGREGATION")[2:]
     alignment = require_time(rest[0], "ERR TSDB: Couldn't parse alignTimestamp") if rest else 0
     if key == name:

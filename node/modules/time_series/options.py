@@ -8,6 +8,7 @@ from shoal.node.modules.time_series.loops import bucket_loops, sample_text_loops
 from shoal.node.modules.time_series.series import POLICIES
 from shoal.plugin import CommandError, require_float, require_integer
 
+MAX_AGGREGATORS = 16
 BAD_AGGREGATION = "ERR TSDB: Couldn't parse AGGREGATION"
 _AGGREGATORS = {name: kind for kind, name in enumerate(bucket_loops.AGGREGATORS) if kind}
 
@@ -56,15 +57,22 @@ class Options(dict[bytes, int]):
             raise CommandError("ERR TSDB: IGNORE arguments cannot be negative")
         return limits
 
-    def aggregation(self) -> tuple[int, int]:
-        """Return the number of the aggregator, and the duration of a bucket."""
-        name, text = self.operands(b"AGGREGATION", 2, BAD_AGGREGATION)
+    def aggregation(self) -> tuple[list[int], int]:
+        """Return the numbers of the aggregators, and the duration of a bucket."""
+        names, text = self.operands(b"AGGREGATION", 2, BAD_AGGREGATION)
         duration = require_integer(text, BAD_AGGREGATION)
-        if (kind := _AGGREGATORS.get(name.lower())) is None:
-            raise CommandError("ERR TSDB: Unknown aggregation type")
+        kinds: list[int] = []
+        for name in names.lower().split(b",", MAX_AGGREGATORS):
+            if names and not name:
+                raise CommandError("ERR TSDB: Empty aggregation type in list")
+            if len(kinds) == MAX_AGGREGATORS:
+                raise CommandError("ERR TSDB: Too many aggregation types")
+            if name not in _AGGREGATORS:
+                raise CommandError("ERR TSDB: Unknown aggregation type")
+            kinds.append(_AGGREGATORS[name])
         if duration <= 0:
             raise CommandError("ERR TSDB: bucketDuration must be greater than zero")
-        return kind, duration
+        return kinds, duration
 
 
 def wrong_arity(command: str) -> CommandError:

@@ -140,6 +140,8 @@ def _ranges(call: Call, command: str, words: Sequence[bytes], *, is_reversed: bo
     if not options.after(b"FILTER"):
         raise CommandError("ERR TSDB: missing labels for filter argument")
     filters, grouping = parse_filters(options.after(b"FILTER")), _parse_grouping(everything)
+    if grouping and query.aggregation and len(query.aggregation.kinds) > 1:
+        raise CommandError("ERR TSDB: GROUPBY is not allowed when multiple aggregators are specified")
 
     read = read_for_group if grouping is not None and is_reversed else read_range
 
@@ -184,7 +186,7 @@ def _by_series(call: Call, rows: list[Any], query: RangeQuery) -> Reply:
     endings = [encode_samples(array("Q", row[2]), array("d", row[3]), resp) for row in rows]
     if resp != 3:
         return series_reply(call, rows, endings)
-    names = [] if query.aggregation is None else [bucket_loops.AGGREGATORS[query.aggregation.kind]]
+    names = [bucket_loops.AGGREGATORS[kind] for kind in query.aggregation.kinds] if query.aggregation else []
     facts = encode_reply({b"aggregators": names}, 3)
     return series_reply(call, rows, [facts + ending for ending in endings], 2)
 

@@ -14,7 +14,7 @@ from shoal.plugin import CommandError, require_float
 
 @dataclass(slots=True)
 class Aggregation:
-    kind: int
+    kinds: list[int]
     duration: int
     alignment: int = 0
     reports_empty: bool = False

@@ -8,7 +8,7 @@ from dataclasses import replace
 from itertools import chain, compress
 
 from shoal.node.modules.time_series.compaction import open_bucket
-from shoal.node.modules.time_series.empty_buckets import EmptyBuckets
+from shoal.node.modules.time_series.empty_buckets import EmptyBuckets, widened
 from shoal.node.modules.time_series.loops import bucket_loops
 from shoal.node.modules.time_series.range_query import Aggregation, RangeQuery
 from shoal.node.modules.time_series.series import Series
@@ -19,28 +19,54 @@ _SCANNED_PER_LOOKUP = 32
 
 
 def read_range(db: Database, series: Series, query: RangeQuery, empty_buckets: EmptyBuckets) -> Samples:
+    """With several aggregators, all values of one come before those of the next."""
     reader, aggregation = series.reader(), query.aggregation
     if query.has_latest or query.times is not None or query.value_range is not None:
         batches = _filtered(reader, query, open_bucket(db, series) if query.has_latest else None)
     else:
         batches = reader.batches(query.low, query.high, query.is_reversed)
-    if aggregation is None:
-        times, values = next(batches, None) or no_samples()
-        while len(times) < query.count and (more := next(batches, None)):
-            times += more[0]
-            values += more[1]
-    else:
-        if aggregation.reports_empty:
-            span: list[int] = []
-            buckets = _aggregated(reader, query, aggregation, _noting_span(batches, span))
-            times, values = empty_buckets.fill(reader, query, buckets, span)
-        else:
-            times, values = _aggregated(reader, query, aggregation, batches)
-        if aggregation.shift:
-            times = array("Q", [time + aggregation.shift for time in times])
+    if aggregation is not None:
+        return _read_buckets(reader, query, aggregation, batches, empty_buckets)
+    times, values = next(batches, None) or no_samples()
+    while len(times) < query.count and (more := next(batches, None)):
+        times += more[0]
+        values += more[1]
     if len(times) > query.count:
         del times[query.count :], values[query.count :]
     return times, values
+
+
+def _read_buckets(
+    reader: Reader,
+    query: RangeQuery,
+    aggregation: Aggregation,
+    batches: Iterator[Samples],
+    empty: EmptyBuckets,
+) -> Samples:
+    if aggregation.reports_empty:
+        span: list[int] = []
+        columns = _aggregated(reader, query, aggregation, _noting_span(batches, span))
+        columns = {kind: empty.fill(reader, query, kind, column, span) for kind, column in columns.items()}
+    else:
+        columns = _aggregated(reader, query, aggregation, batches)
+    starts, values = columns[aggregation.kinds[0]]
+    if len(aggregation.kinds) > 1:
+        starts, values = _all_starts(columns, query), array("d")
+        for kind in aggregation.kinds:
+            values += widened(reader, query, kind, columns[kind], starts)
+    elif len(starts) > query.count:
+        del starts[query.count :], values[query.count :]
+    if aggregation.shift:
+        starts = array("Q", [start + aggregation.shift for start in starts])
+    return starts, values
+
+
+def _all_starts(columns: dict[int, Samples], query: RangeQuery) -> array[int]:
+    """A bucket is reported if any aggregator reports it. They can disagree because of NaN."""
+    starts, *others = [times for times, _ in columns.values()]
+    if any(other != starts for other in others):
+        starts = array("Q", sorted(dict.fromkeys(chain(starts, *others)), reverse=query.is_reversed))
+    return starts[: query.count]
 
 
 def _filtered(reader: Reader, query: RangeQuery, latest: Sample | None) -> Iterator[Samples]:
@@ -79,26 +105,35 @@ def _noting_span(batches: Iterator[Samples], span: list[int]) -> Iterator[Sample
 
 def _aggregated(
     reader: Reader, query: RangeQuery, aggregation: Aggregation, batches: Iterator[Samples]
-) -> Samples:
-    starts, results = no_samples()
-    if (batch := next(batches, None)) is None:
-        return starts, results
-    bucket = bucket_loops.Bucket(aggregation.kind, aggregation.duration, aggregation.alignment)
-    bucket.earliest, bucket.latest = query.low, query.high
-    bucket.move_to(batch[0][0])
-    is_weighted = bucket.is_weighted()
-    if is_weighted and (previous := _neighbor(reader, bucket, is_later=query.is_reversed)) is not None:
-        bucket.precede(*previous)
+) -> dict[int, Samples]:
+    """Return the buckets of each aggregator. The samples are decoded once for all."""
+    columns: dict[int, Samples] = {}
+    batch, buckets = next(batches, None), []
+    for kind in aggregation.kinds:
+        if batch is not None and kind not in columns:
+            bucket = bucket_loops.Bucket(kind, aggregation.duration, aggregation.alignment)
+            bucket.earliest, bucket.latest = query.low, query.high
+            bucket.move_to(batch[0][0])
+            if bucket.is_weighted() and (previous := _neighbor(reader, bucket, is_later=query.is_reversed)):
+                bucket.precede(*previous)
+            buckets.append(bucket)
+        columns[kind] = no_samples()
     while batch is not None:
-        bucket.aggregate(batch[0], batch[1], starts, results)
-        if len(starts) >= query.count:
-            return starts, results
+        has_enough = False
+        for bucket in buckets:
+            starts, results = columns[bucket.kind]
+            bucket.aggregate(batch[0], batch[1], starts, results)
+            has_enough |= len(starts) >= query.count
+        if has_enough:
+            return columns
         batch = next(batches, None)
-    if bucket.count:
-        following = _neighbor(reader, bucket, is_later=not query.is_reversed) if is_weighted else None
-        starts.append(bucket.start)
-        results.append(bucket.result() if following is None else bucket.close(*following))
-    return starts, results
+    for bucket in buckets:
+        if bucket.count:
+            starts, results = columns[bucket.kind]
+            following = bucket.is_weighted() and _neighbor(reader, bucket, is_later=not query.is_reversed)
+            starts.append(bucket.start)
+            results.append(bucket.close(*following) if following else bucket.result())
+    return columns
 
 
 def _neighbor(reader: Reader, bucket: bucket_loops.Bucket, *, is_later: bool) -> Sample | None:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from array import array
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from functools import partial
 from typing import Any
 
@@ -31,6 +31,8 @@ def sample_reply(call: Call, sample: Sample | None) -> Reply:
 
 
 def encode_samples(times: array[int], values: array[float], resp: int) -> bytes:
+    if len(values) > len(times):
+        return b"".join([b"*%d\r\n" % len(times), *_framed_rows(times, values, resp)])
     if len(times) <= _SAMPLES_AT_ONCE:
         return b"*%d\r\n%b" % (len(times), _framed(times, values, resp))
     parts = [slice(start, start + _SAMPLES_AT_ONCE) for start in range(0, len(times), _SAMPLES_AT_ONCE)]
@@ -40,6 +42,20 @@ def encode_samples(times: array[int], values: array[float], resp: int) -> bytes:
 def _framed(times: array[int], values: array[float], resp: int) -> bytes:
     """msgspec finds the shortest digits of a double about ten times faster than `repr`."""
     return bytes(sample_text_loops.frame_samples(times, values, _as_json(values.tolist()), resp))
+
+
+def _framed_rows(times: array[int], values: array[float], resp: int) -> Iterator[bytes]:
+    """Give each timestamp a value from each column. A framed sample has three lines."""
+    form = b"*%d\r\n" % (width := 1 + len(values) // len(times)) + b"%b\r\n" * width
+    for start in range(0, len(times), _SAMPLES_AT_ONCE):
+        part = times[start : start + _SAMPLES_AT_ONCE]
+        columns = [
+            _framed(part, values[at : at + len(part)], resp).splitlines()
+            for at in range(start, len(values), len(times))
+        ]
+        yield b"".join(
+            map(form.__mod__, zip(columns[0][1::3], *(each[2::3] for each in columns), strict=True))
+        )
 
 
 def labels_reply(call: Call, labels: Sequence[Sequence[bytes | None]]) -> Reply:

@@ -30,9 +30,8 @@ parse_timestamp, parse_value = sample_text_loops.parse_timestamp, sample_text_lo
 
 
 def _parse_sample(call: Call, timestamp: bytes, text: bytes) -> Sample:
-    """A primary that runs Redis 8.6 or later can send NaN."""
     time, value = parse_timestamp(timestamp), parse_value(text)
-    if isnan(value) and not (call.is_replaying and text.lower() in (b"nan", b"-nan", b"+nan")):
+    if isnan(value) and text.lower() not in (b"nan", b"-nan", b"+nan"):
         raise CommandError("ERR TSDB: invalid value")
     return (time if time >= 0 else _present_time(call, timestamp)), value
 
@@ -67,8 +66,8 @@ def _store(
         return True
     if time < series.earliest:
         raise CommandError("ERR TSDB: Timestamp is older than retention")
-    if policy != b"last" and (old := _value_at(series, time)) is not None:
-        if isnan(old) and policy in (b"min", b"max", b"sum") and not call.is_replaying:
+    if (policy != b"last" or isnan(value)) and (old := _value_at(series, time)) is not None:
+        if isnan(old) != isnan(value) and policy in (b"min", b"max", b"sum") and not call.is_replaying:
             raise CommandError(_DUPLICATE_NAN)
         value = _merged(policy, old, value)
     if not series.rules:
@@ -95,6 +94,8 @@ def _value_at(series: Series, time: int) -> float | None:
 def _merged(policy: bytes, old: float, new: float) -> float:
     if policy == b"block":
         raise CommandError(_DUPLICATE)
+    if isnan(old) or isnan(new):
+        return old if isnan(new) else new
     return {b"first": old, b"min": min(new, old), b"max": max(new, old), b"sum": old + new}[policy]
 
 

@@ -84,7 +84,7 @@ class Script:
 
     def value(self):
         if self.rng.random() < 0.02:
-            return self.pick("x", "", "inf", "nan", "+1", ".5", "5.", "01", "1e", "1e999", "-")
+            return self.pick("x", "", "inf", "nanx", "+1", ".5", "5.", "01", "1e", "1e999", "-")
         rng = self.rng
         return self.pick(rng.randint(-3, 9), 5, rng.randint(0, 999) / 8, repr(rng.random()), "1e-7", "2.5E+3")
 

@@ -82,13 +82,5 @@ def test_a_series_is_saved_in_the_oldest_version_that_can_hold_it(name, version)
     assert samples(node, name) == AGGREGATES[name]
 
 
-@pytest.mark.parametrize(
-    "command", [("TS.ADD", 50, "nan"), ("TS.INCRBY", 1), ("TS.ADD", 1, 5, "ON_DUPLICATE", "SUM")]
-)
-def test_a_client_cannot_make_nan(command):
-    with pytest.raises(AssertionError, match=r"NaN|invalid value"):
-        with_rules(GAPS)(command[0], "raw", *command[1:])
-
-
 def test_the_command_that_cluster_scripts_send_is_accepted():
     assert Node(1)("timeseries.REFRESHCLUSTER") == b"OK"
