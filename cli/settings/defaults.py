@@ -63,7 +63,10 @@ _NAMES_BY_VALUE = {
     "25": "active-defrag-cycle-max",
     "60": "cluster-blacklist-ttl repl-timeout",
     "64": "hash-max-listpack-value set-max-listpack-value zset-max-listpack-value",
-    "100": "active-defrag-threshold-upper auto-aof-rewrite-percentage stream-node-max-entries",
+    "100": """
+        active-defrag-threshold-upper auto-aof-rewrite-percentage stream-idmp-duration stream-idmp-maxsize
+        stream-node-max-entries
+    """,
     "128": """
         acllog-max-len commandlog-large-reply-max-len commandlog-large-request-max-len
         set-max-listpack-entries slowlog-max-len zset-max-listpack-entries

@@ -7,9 +7,11 @@ from __future__ import annotations
 
 from shoal.cluster.slots import key_slot
 from shoal.node.dataset.database import Database
+from shoal.node.dataset.expiry.newer_streams import newer_streams
 from shoal.node.dataset.keyspace import Keyspace
 from shoal.node.dataset.structures.invariants import InvariantError, ensure
 from shoal.node.dataset.types.hashes import ExpiringHash
+from shoal.node.dataset.types.streams import Stream
 from shoal.node.dataset.types.values import is_empty, type_of
 
 
@@ -46,6 +48,9 @@ def _check_key(database: Database, key: bytes) -> None:
         indexed = database.expiring_hashes.group_table(key_slot(key)).get(key)
         is_indexed = indexed is not None and indexed <= min(value.expiries.at.values())
         ensure(is_indexed, "it is known when the next field of a hash expires")
+    if isinstance(value, Stream) and value.has_newer_state:
+        index = newer_streams(database)
+        ensure(index is not None and key in index.group_table(key_slot(key)), "a newer stream is listed")
     counted = database.store.memory_bytes(key)
     database.recount(key)
     ensure(database.store.memory_bytes(key) == counted, "the value was counted after its last change")

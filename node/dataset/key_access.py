@@ -20,6 +20,7 @@ from typing import TypeVar, cast
 from shoal.cluster.slots import key_slot
 from shoal.node.dataset.expiry.field_expiry import ExpiringHashes, for_changing, live_fields, watch_fields
 from shoal.node.dataset.expiry.live_fields import LiveFields
+from shoal.node.dataset.expiry.newer_streams import list_stream
 from shoal.node.dataset.indexes import Indexes
 from shoal.node.dataset.keyspace_state import KeyspaceState
 from shoal.node.dataset.observers import Change, Watcher
@@ -206,6 +207,8 @@ class KeyAccess:
             keyspace.observers.report(self, key, Change.CREATED, "new")
         if isinstance(value, ExpiringHash):
             watch_fields(self, key, value)
+        elif type(value) is Stream and value.has_newer_state:
+            list_stream(self, key, value)
 
     def replace(self, key: bytes, value: Value) -> None:
         """Change only the value of a key that was just found. Call `changed` afterwards."""

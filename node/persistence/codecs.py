@@ -145,6 +145,8 @@ def _hash_commands(key: bytes, value: HashValue) -> Iterator[Command]:
 
 
 def _encode_stream(value: Stream, dialect: Dialect) -> Encoded:
+    if value.has_newer_state:  # no server that needs padding can read it
+        return rdb.STREAM_5, encode_stream(value, dialect.string, kind=rdb.STREAM_5)
     return rdb.STREAM_2, encode_stream(value, dialect.string, pads_listpacks=dialect.pads_listpacks)
 
 
@@ -153,12 +155,23 @@ def _stream_commands(key: bytes, stream: Stream) -> Iterator[Command]:
     empty = Stream()
     empty.groups.update(stream.groups)
     empty.entries_added = stream.entries_added
-    kind, parts = _encode_stream(empty, Dialect())
-    yield b"RESTORE", key, b"0", seal_parts([bytes((kind,)), *parts])
+    kind, version = rdb.STREAM_2, rdb.RDB_VERSION
+    if stream.has_newer_state:
+        kind, version = rdb.STREAM_5, rdb.RDB_VERSION_OF_REDIS_8_8
+    if stream.producers is not None:
+        empty.producers = stream.producers.emptied()
+        empty.producers.added -= stream.producers.tracked  # each XIDMPRECORD counts again
+    yield b"RESTORE", key, b"0", seal_parts([bytes((kind,)), *encode_stream(empty, kind=kind)], version)
     for entry_id, pairs in stream.entries():
         yield b"XADD", key, format_id(entry_id), *pairs
     added, deleted = b"%d" % stream.entries_added, format_id(stream.max_deleted_id)
     yield b"XSETID", key, format_id(stream.last_id), b"ENTRIESADDED", added, b"MAXDELETEDID", deleted
+    if (producers := stream.producers) is not None and producers.tracked:
+        duration, max_size = b"%d" % producers.duration, b"%d" % producers.max_size
+        yield b"XCFGSET", key, b"IDMP-DURATION", duration, b"IDMP-MAXSIZE", max_size
+        for name, producer in producers.by_name.pairs():
+            for message, entry_id in producer.messages.items():
+                yield b"XIDMPRECORD", key, name, message, format_id(entry_id)
 
 
 def _module_commands(key: bytes, value: ModuleValue) -> Iterator[Command] | None:

@@ -56,12 +56,12 @@ def seal(body: bytes, version: int = RDB_VERSION) -> bytes:
     return body + footer(crc64(body), version)
 
 
-def seal_parts(parts: Sequence[bytes]) -> bytes:
+def seal_parts(parts: Sequence[bytes], version: int = RDB_VERSION) -> bytes:
     """`seal` for a body in parts, which it copies only once."""
     checksum = 0
     for part in parts:
         checksum = crc64(part, checksum)
-    return b"".join([*parts, footer(checksum)])
+    return b"".join([*parts, footer(checksum, version)])
 
 
 def footer(checksum: int, version: int = RDB_VERSION) -> bytes:

@@ -1,11 +1,12 @@
 """The RDB encoding of streams: nodes, metadata and consumer groups.
 
-There are five versions. Shoal reads all, and writes version 2, which Redis 7.0 and later read.
+There are five versions. Shoal reads all. It writes version 2, which Redis 7.0 and later read, unless a stream
+needs version 5.
 
 1. The original.
 2. Adds the greatest deleted ID and the counts of added and read entries.
 3. Adds each consumer's active time (Redis 7.2).
-4. Adds the state of idempotent producers, which is skipped (Redis 8.6).
+4. Adds the state of idempotent producers (Redis 8.6).
 5. Adds entries that consumers have released (Redis 8.8).
 """
 
@@ -20,6 +21,7 @@ from shoal.node.dataset.types.stream_append import NodeFiller, NodeLimits
 from shoal.node.dataset.types.stream_groups import ConsumerGroup
 from shoal.node.dataset.types.stream_ids import ID_BYTES, SEQUENCE_BITS, SEQUENCE_MAX, make_id
 from shoal.node.dataset.types.stream_nodes import DELETED, SAME_FIELDS, StreamNode
+from shoal.node.dataset.types.stream_producers import DEFAULT_LIMITS, MAX_DURATION, MAX_SIZE, new_producers
 from shoal.node.dataset.types.streams import Stream
 from shoal.node.implementation import IS_COMPILED
 from shoal.node.persistence import rdb_format as rdb
@@ -48,7 +50,11 @@ Unassigned = dict[int, tuple[int, int]]
 
 
 def encode_stream(
-    stream: Stream, string: StringEncoder = encode_string, *, pads_listpacks: bool = False
+    stream: Stream,
+    string: StringEncoder = encode_string,
+    *,
+    pads_listpacks: bool = False,
+    kind: int = rdb.STREAM_2,
 ) -> Iterator[bytes]:
     """Encode a stream, one node or pending entry per step. `listpack.py` explains padding."""
     # A trim can leave a node with only deleted entries, and Redis 8.8 refuses data with such a node.
@@ -73,8 +79,25 @@ def encode_stream(
         yield encode_length(len(group.consumers))
         for consumer in group.by_name():
             yield encode_string(consumer.name) + _encode_time(consumer.seen_ms)
+            if kind == rdb.STREAM_5:
+                yield _encode_time(-1 if consumer.active_ms is None else consumer.active_ms)
             yield encode_length(len(consumer.pending))
             yield from map(_encode_id, consumer.pending)
+        if kind == rdb.STREAM_5:
+            yield encode_length(group.released)
+            yield from map(_encode_id, group.released_ids())
+    if kind == rdb.STREAM_5:
+        yield from _encode_producers(stream)
+
+
+def _encode_producers(stream: Stream) -> Iterator[bytes]:
+    producers = stream.producers or new_producers()
+    yield from map(encode_length, (producers.duration, producers.max_size, len(producers.by_name)))
+    for name, producer in producers.by_name.pairs():
+        yield encode_string(name) + encode_length(len(producer.messages))
+        for message, entry_id in producer.messages.items():
+            yield encode_string(message) + _encode_two_lengths(entry_id)
+    yield _encode_int64(producers.added) + _encode_int64(producers.duplicates)
 
 
 def _encode_int64(number: int) -> bytes:
@@ -155,23 +178,27 @@ def _read_stream(kind: int) -> Reading:
         yield from _read_pending(group, kind)
         stream.groups[name] = group
     if kind >= rdb.STREAM_4:
-        yield from _skip_producers()
+        yield from _read_producers(stream)
     return stream
 
 
-def _skip_producers() -> Generator[Primitive, Any, None]:
-    """Skip two retention limits, each producer's messages with their entry IDs, and two counters."""
-    yield _two_lengths
+def _read_producers(stream: Stream) -> Generator[Primitive, Any, None]:
+    """Read two limits, each producer's messages, and two counters. Redis saves them for every stream."""
+    duration, max_size = (yield RdbSource.length), (yield RdbSource.length)
+    if not (1 <= duration <= MAX_DURATION and 1 <= max_size <= MAX_SIZE):
+        raise RdbError("a stream's limits for idempotent producers are out of range")
+    producers = new_producers(duration, max_size)
     for _ in range((yield RdbSource.length)):
-        yield RdbSource.string
+        name = yield RdbSource.string
         for _ in range((yield RdbSource.length)):
-            yield RdbSource.string
-            yield _two_lengths
-    yield _two_lengths
+            producers.record(name, (yield RdbSource.string), (yield _two_lengths))
+    producers.added, producers.duplicates = (yield _int64), (yield _int64)
+    if producers.tracked or producers.added or producers.duplicates or (duration, max_size) != DEFAULT_LIMITS:
+        stream.producers = producers
 
 
 def _read_pending(group: ConsumerGroup, kind: int) -> Generator[Primitive, Any, None]:
-    """Read a group's pending entries and consumers. Each entry must belong to exactly one consumer."""
+    """Read a group's pending entries and consumers. Each entry has one consumer, or is released."""
     unassigned: Unassigned = {}
     for _ in range((yield RdbSource.length)):
         entry_id, delivered_ms, deliveries = yield _pending_entry
@@ -199,17 +226,12 @@ def _read_pending(group: ConsumerGroup, kind: int) -> Generator[Primitive, Any, 
 
 
 def _read_released(group: ConsumerGroup, unassigned: Unassigned) -> Generator[Primitive, Any, None]:
-    """Read the entries released by XNACK.
-
-    They are assigned to a consumer with an empty name, so XCLAIM and XAUTOCLAIM can still claim them.
-    """
+    """Read the entries released by XNACK, in the order of their release."""
     for _ in range((yield RdbSource.length)):
         entry_id = yield _id
         if entry_id not in unassigned:
             raise RdbError("an entry is released and pending for a consumer, or not in its group")
-        consumer = group.consumers.get(b"") or group.add_consumer(b"", 0)
-        delivered_ms, deliveries = unassigned.pop(entry_id)
-        group.assign(entry_id, consumer, delivered_ms).deliveries = deliveries
+        group.release(entry_id).deliveries = unassigned.pop(entry_id)[1]
 
 
 def _node(first_id: int, blob: bytes) -> StreamNode:

@@ -11,6 +11,7 @@ from functools import partial
 from itertools import islice
 
 from shoal.node.dataset.copies import PART_BYTES
+from shoal.node.dataset.expiry.newer_streams import has_newer_streams
 from shoal.node.dataset.keyspace import Keyspace
 from shoal.node.dataset.newer_keys import NewerKeys
 from shoal.node.dataset.storage.records import NO_ACCESS_INFO, AccessInfo, StringBatch
@@ -205,6 +206,8 @@ def lowest_version(keyspace: Keyspace, *, for_valkey: bool = False) -> int:
 
 def needs_redis_8_8(keyspace: Keyspace) -> bool:
     """Whether any value can be stored only in the format of Redis 8.8."""
+    if any(map(has_newer_streams, keyspace.databases)):
+        return True
     indexes = (index for database in keyspace.databases for index in database.indexes.by_factory.values())
     return any(isinstance(index, NewerKeys) and index.has_keys for index in indexes)
 

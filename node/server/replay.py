@@ -46,7 +46,7 @@ class Replay:
         self._table = table
         self._runner = runner
         self.suspension = suspension
-        self.knows = table.can_replay
+        self.knows = table.knows
         self.new_session = new_session
         """Takes an ID, an address, and a callback for the reply of a command that was suspended."""
 

@@ -114,6 +114,9 @@ XRANGE stream - +; XREVRANGE stream + - COUNT 10; XREAD COUNT 100 STREAMS stream
 {_DELIVERY} => XGROUP CREATECONSUMER tmp:{{i}} g c => XREADGROUP GROUP g c STREAMS tmp:{{i}} >
 XREADGROUP GROUP group consumer COUNT 10 STREAMS stream 0; {_PENDING} => XACK tmp:{{i}} g 1{{i}}-1
 {_PENDING} => XACKDEL tmp:{{i}} g IDS 1 1{{i}}-1; XPENDING stream group; XPENDING stream group - + 10
+{_PENDING} => XNACK tmp:{{i}} g FAIL IDS 1 1{{i}}-1; {_ENTRY} => XCFGSET tmp IDMP-MAXSIZE 50
+XADD tmp IDMP p {{i}} * field {{a}}; XADD tmp IDMPAUTO p * field {{i}}
+{_ENTRY} => XIDMPRECORD tmp p {{i}} 1{{i}}-1
 XCLAIM stream group consumer 0 {{id}}; XAUTOCLAIM stream group consumer 0 0 COUNT 10
 XINFO STREAM stream; XINFO GROUPS stream; XINFO CONSUMERS stream group; XGROUP SETID stream group $
 XGROUP CREATE stream g{{i}} $ <= XGROUP DESTROY stream g{{i}}

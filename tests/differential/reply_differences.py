@@ -21,7 +21,7 @@ SINCE_7_2 = frozenset({b"inactive", b"active-time"})
 SINCE_8_6 = frozenset(
     b"idmp-duration idmp-maxsize pids-tracked iids-tracked iids-added iids-duplicates nacked-count".split()
 )
-"""Fields of XINFO about idempotent producers and XNACK, which we do not have."""
+"""Fields of XINFO about idempotent producers and XNACK, which we report only for streams that use them."""
 NODE_COUNTS = frozenset({b"radix-tree-keys", b"radix-tree-nodes"})
 """Ignored in XINFO STREAM FULL, which also runs on restored payloads: Shoal's omit empty nodes."""
 MILLISECONDS = frozenset({b"PTTL", b"PEXPIRETIME", b"HPTTL", b"HPEXPIRETIME"})

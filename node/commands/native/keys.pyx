@@ -13,6 +13,7 @@ from shoal.node.resp.native.writer cimport (
 from shoal.node.dataset.types.hashes import ExpiringHash
 from shoal.node.dataset.types.lazy_freeing import counts_as_lazy
 from shoal.node.dataset.types.module_values import ModuleValue
+from shoal.node.dataset.types.streams import Stream
 from shoal.node.dataset.types.value_type import VALUE_TYPES
 
 
@@ -103,6 +104,8 @@ cdef Outcome rename(NativeCall call) except FAILED:
     value = value_of(call.place.entry)
     cdef int64_t expiry_ms = expiry_of(call.place.entry)
     if equals(call.argv[1], call.argv[2]) or isinstance(value, (ModuleValue, ExpiringHash)):
+        return DECLINED
+    if type(value) is Stream and value.has_newer_state:
         return DECLINED
     if call.hides_expired and expiry_ms != NO_EXPIRY:  # a writable replica must remember the key
         return DECLINED

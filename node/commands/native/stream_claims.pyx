@@ -27,7 +27,7 @@ cdef class _Claim:
     cdef Consumer consumer
     cdef Cursor cursor
     cdef int64_t idle_since_ms, delivered_ms, deliveries  # the last is negative without RETRYCOUNT
-    cdef bint just_ids
+    cdef bint just_ids, must_decline
     cdef list chosen, deleted  # ids: all to claim or to forget, and only the latter
 
     cdef bint begin(self, NativeCall call) except -1:
@@ -49,8 +49,12 @@ cdef class _Claim:
             if pending is not None:
                 self.chosen.append(entry_id)
                 self.deleted.append(entry_id)
-        elif is_forced if pending is None else pending.delivered_ms <= self.idle_since_ms:
+                self.must_decline |= pending.is_released()
+        elif is_forced if pending is None else self._is_idle(pending):
             self.chosen.append(entry_id)
+
+    cdef bint _is_idle(self, PendingEntry pending) noexcept:
+        return pending.delivered_ms <= self.idle_since_ms or pending.is_released()
 
     cdef bint write_claimed(self) except -1:
         """If the result is False, decline."""
@@ -63,7 +67,7 @@ cdef class _Claim:
                 write_id(&self.call.reply, entry_id)
             elif not write_entry(&self.call.reply, &self.cursor, max_size):
                 return False
-        return True
+        return not self.must_decline
 
     cdef int apply(self) except -1:
         cdef PendingEntry pending

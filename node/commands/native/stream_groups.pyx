@@ -1,4 +1,4 @@
-"""XACK, XACKDEL, the list of XPENDING, and XGROUP SETID as a primary sends it after each delivery."""
+"""XACK, XACKDEL, XNACK, the list of XPENDING, and XGROUP SETID as a primary sends it after each delivery."""
 
 from libc.stdint cimport INT64_MAX, int64_t
 
@@ -15,6 +15,7 @@ from shoal.node.resp.native.buffer cimport Buffer, is_keyword, parse_integer, sl
 from shoal.node.resp.native.writer cimport write_array, write_bulk, write_integer, write_ok
 
 from shoal.node.commands.stream.deletions import DELETED, NOT_FOUND, STILL_REFERENCED
+from shoal.node.dataset.expiry.newer_streams import list_stream
 from shoal.node.dataset.structures.long_calls import let_threads_run
 
 cdef enum:
@@ -88,6 +89,45 @@ cdef int _propagate_ids(NativeCall call, const char* name, int arguments, list i
         write_id(out, entry_id)
 
 
+cdef Outcome xnack(NativeCall call) except FAILED:
+    """With the options in their usual order, while no blocked client may be waiting to claim the entries."""
+    stream = call.find_for_change()
+    cdef PendingLists group = group_in(stream, call.argv[2])
+    cdef bint is_silent = is_keyword(call.argv[3], b"silent"), is_fatal = is_keyword(call.argv[3], b"fatal")
+    cdef int64_t count
+    if group is None or not (is_silent or is_fatal or is_keyword(call.argv[3], b"fail")):
+        return DECLINED
+    if not is_keyword(call.argv[4], b"ids") or not parse_integer(call.argv[5], &count):
+        return DECLINED
+    cdef bint is_forced = is_keyword(call.argv[call.argc - 1], b"force")
+    cdef int end = call.argc - is_forced
+    cdef int64_t deliveries = INT64_MAX if is_fatal else -1
+    if is_keyword(call.argv[end - 2], b"retrycount"):
+        end -= 2
+        if not parse_integer(call.argv[end + 1], &deliveries) or deliveries < 0:
+            return DECLINED
+    cdef list ids = parse_ids(call.argv + 6, min(end - 6, MAX_ELEMENTS))
+    if not 0 < count == len(ids) == end - 6 or (group.is_read_by_delivery and call.db.watchers):
+        return DECLINED
+
+    cdef PendingEntry pending
+    cdef Py_ssize_t released = 0, before = group.released
+    for entry_id in ids:
+        if entry_id in group.pending or (is_forced and (<StreamEntries>stream).has(entry_id)):
+            pending = group.release(entry_id)
+            if deliveries >= 0:
+                pending.deliveries = deliveries
+            elif is_silent and pending.deliveries > 0:
+                pending.deliveries -= 1
+            released += 1
+    if released and not before:
+        list_stream(call.db, to_bytes(call.argv[1]), stream)
+    write_integer(&call.reply, released)
+    call.touch()
+    call.changed_unwatched(None, released)
+    return DONE
+
+
 # --- XPENDING --------------------------------------------------------------------------------------------
 
 
@@ -116,20 +156,22 @@ cdef bint _write_pending(
     """If the result is False, decline."""
     cdef Py_ssize_t written = 0, array_at = call.reply.size, max_size = array_at + MAX_REPLY_BYTES
     cdef PendingEntry pending
+    cdef int64_t idle_ms
     cdef list ids, entries
     while written < count and start <= end:
         ids, entries = index.items_from(start, PENDING_PER_STEP)
         for entry_id, pending in zip(ids, entries):
             if written == count or entry_id > end:
                 break
-            if pending.delivered_ms > idle_since_ms:
+            if pending.delivered_ms > idle_since_ms and not pending.is_released():
                 continue
             if pending.delivered_ms < 0 or call.reply.size > max_size + written * MAX_PENDING_BYTES:
                 return False
             write_array(&call.reply, 4)
             write_id(&call.reply, entry_id)
             write_bulk(&call.reply, slice_of(<bytes?>pending.consumer.name))
-            write_integer(&call.reply, max(call.now_ms - pending.delivered_ms, 0))
+            idle_ms = -1 if pending.is_released() else max(call.now_ms - pending.delivered_ms, 0)
+            write_integer(&call.reply, idle_ms)
             write_integer(&call.reply, pending.deliveries)
             written += 1
         start = (ids[-1] if ids else end) + 1
@@ -160,5 +202,6 @@ HANDLERS = {
     "XACK": handler(xack),
     "XACKDEL": handler(xackdel),
     "XGROUP|SETID": handler(xgroup_setid),
+    "XNACK": handler(xnack),
     "XPENDING": handler(xpending),
 }

@@ -1,4 +1,4 @@
-"""XADD, XTRIM and XDEL. KEEPREF, DELREF and ACKED are left to Python."""
+"""XADD, XTRIM, XDEL and XIDMPRECORD. KEEPREF, DELREF and ACKED are left to Python."""
 
 from libc.stdint cimport int64_t, uint64_t
 from libc.string cimport memchr
@@ -6,13 +6,18 @@ from libc.string cimport memchr
 from shoal.node.commands.native.call cimport (
     DECLINED, DONE, FAILED, MAX_ELEMENTS, NativeCall, Outcome, handler
 )
+from shoal.node.commands.native.stream_deliveries cimport begin_command
 from shoal.node.commands.native.stream_ids cimport parse_id, parse_ids, write_id
 from shoal.node.dataset.native.stream_append cimport (
     MAX_ID_BYTES, EntryId, NodeFiller, format_id, join_id, split_id
 )
 from shoal.node.dataset.native.stream_loops cimport StreamEntries
-from shoal.node.resp.native.buffer cimport Slice, equals, is_keyword, literal, parse_integer, to_bytes
-from shoal.node.resp.native.writer cimport write_array, write_bulk, write_bulk_integer, write_integer
+from shoal.node.resp.native.buffer cimport (
+    Buffer, Slice, equals, is_keyword, literal, parse_integer, slice_of, to_bytes
+)
+from shoal.node.resp.native.writer cimport (
+    write_array, write_bulk, write_bulk_integer, write_integer, write_ok
+)
 
 from shoal.node.commands.stream.add_options import default_limit
 from shoal.node.dataset.types import stream_nodes, streams
@@ -83,7 +88,12 @@ cdef Outcome xtrim(NativeCall call) except FAILED:
 cdef Outcome xadd(NativeCall call) except FAILED:
     cdef Cap cap
     cdef bint may_create = not is_keyword(call.argv[2], b"nomkstream")
-    found, threshold = call.find_for_change(), _parse_cap(call, 2 if may_create else 3, &cap)
+    cdef int start = 2 if may_create else 3
+    if _producer_words(call, start):
+        return _add_once(call, start, start + _producer_words(call, start))
+    found, threshold = call.find_for_change(), _parse_cap(call, start, &cap)
+    if threshold is not None and cap.threshold_at and _producer_words(call, cap.end):
+        return _add_once(call, cap.end, start)
     cdef int count = call.argc - cap.end - 1
     if threshold is None or not 2 <= count <= MAX_ELEMENTS or count % 2:
         return DECLINED
@@ -180,4 +190,108 @@ cdef Outcome xdel(NativeCall call) except FAILED:
     return DONE
 
 
-HANDLERS = {"XADD": handler(xadd), "XDEL": handler(xdel), "XTRIM": handler(xtrim)}
+# --- idempotent producers: see `stream/producers.py`, which also handles a stream's first message ---------
+
+
+cdef int _producer_words(NativeCall call, int position) noexcept:
+    """The length of IDMP or IDMPAUTO with its operands, or 0 if neither is here with room for an entry."""
+    if position + 5 > call.argc:
+        return 0
+    return 3 if is_keyword(call.argv[position], b"idmp") else 2 * is_keyword(call.argv[position], b"idmpauto")
+
+
+cdef object _producers_in(found):
+    """The producers in a result of `find`. If they are None, decline."""
+    producers = (<StreamEntries>found).producers if type(found) is Stream else None
+    return producers if producers is not None and producers.tracked else None
+
+
+cdef Outcome _add_once(NativeCall call, int option_at, int cap_at) except FAILED:
+    cdef Cap cap
+    cdef EntryId entry_id
+    found, threshold = call.find_for_change(), _parse_cap(call, cap_at, &cap)
+    cdef int words = _producer_words(call, option_at), id_at = max(cap.end, option_at + words)
+    cdef int index, count = call.argc - id_at - 1
+    producers = _producers_in(found)
+    if producers is None or threshold is None or not 2 <= count <= MAX_ELEMENTS or count % 2:
+        return DECLINED
+    cdef StreamEntries stream = found
+    cdef const Slice* pairs = call.argv + id_at + 1
+    if call.ignores_expiry or not equals(call.argv[id_at], literal(b"*")):
+        return DECLINED
+    name = to_bytes(call.argv[option_at + 1])
+    if words == 3:
+        message = to_bytes(call.argv[option_at + 2])
+    else:
+        message = producers.message_of([to_bytes(pairs[index]) for index in range(count)])
+    if (earlier := producers.find(name, message, call.now_ms)) is not None:
+        return _repeat(call, stream, name, message, earlier)
+    if not (name and message and _choose_id(literal(b"*"), split_id(stream.last_id), call.now_ms, &entry_id)):
+        return DECLINED
+
+    _append(call, stream, entry_id, pairs, count)
+    producers.record(name, message, stream.last_id)
+    call.has_uncounted_change = True
+    write_id(&call.reply, stream.last_id)
+    cdef Py_ssize_t dropped = _trim(call, stream, &cap, threshold)
+    call.touch()
+    call.changed("xadd", 1)
+    if dropped:
+        call.announce("xtrim")
+    if call.is_propagating:
+        write_id(_begin_for_key(call, b"XADD", 3 + count), stream.last_id)
+        for index in range(count):
+            write_bulk(&call.propagated, pairs[index])
+        _propagate_record(call, name, message, stream.last_id)
+        if dropped:
+            write_bulk(_begin_for_key(call, b"XTRIM", 4), literal(b"MAXLEN"))
+            write_bulk_integer(&call.propagated, stream.length)
+    return DONE
+
+
+cdef Outcome _repeat(NativeCall call, StreamEntries stream, name, message, entry_id) except FAILED:
+    if call.is_propagating:
+        if not stream.has(entry_id):
+            return DECLINED
+        _propagate_record(call, name, message, entry_id)
+    stream.producers.duplicates += 1
+    write_id(&call.reply, entry_id)
+    call.touch()
+    call.changed_unwatched(None, 1)
+    return DONE
+
+
+cdef Outcome xidmprecord(NativeCall call) except FAILED:
+    """For a new message."""
+    stream, entry_id = call.find_for_change(), parse_id(call.argv[4], False)
+    producers, name, message = _producers_in(stream), to_bytes(call.argv[2]), to_bytes(call.argv[3])
+    if producers is None or entry_id is None or not (name and message):
+        return DECLINED
+    if not (<StreamEntries>stream).has(entry_id) or producers.find(name, message, 0) is not None:
+        return DECLINED
+    producers.record(name, message, entry_id)
+    write_ok(&call.reply)
+    call.touch()
+    call.changed_unwatched(None, 1)
+    if call.is_propagating:
+        _propagate_record(call, name, message, entry_id)
+    return DONE
+
+
+cdef Buffer* _begin_for_key(NativeCall call, const char* name, Py_ssize_t words) except NULL:
+    write_bulk(begin_command(call, name, words), call.argv[1])
+    return &call.propagated
+
+
+cdef int _propagate_record(NativeCall call, bytes name, bytes message, entry_id) except -1:
+    write_bulk(_begin_for_key(call, b"XIDMPRECORD", 5), slice_of(name))
+    write_bulk(&call.propagated, slice_of(message))
+    return write_id(&call.propagated, entry_id)
+
+
+HANDLERS = {
+    "XADD": handler(xadd),
+    "XDEL": handler(xdel),
+    "XIDMPRECORD": handler(xidmprecord),
+    "XTRIM": handler(xtrim),
+}

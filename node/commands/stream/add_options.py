@@ -71,6 +71,7 @@ ENTRIES_TRIMMED_AT_ONCE = 10_000
 """The default limit if nodes have no entry limit."""
 MOST_TRIMMED_AT_ONCE = 1_000_000
 
+_PRODUCER_OPERANDS = {b"IDMP": 2, b"IDMPAUTO": 1}
 _BOTH_STRATEGIES = "ERR syntax error, MAXLEN and MINID options at the same time are not compatible"
 
 
@@ -113,6 +114,9 @@ class TrimOptions:
     """The positions of options that Redis 7.0 lacks. They are not propagated."""
     create: bool = True
     """False after NOMKSTREAM."""
+    producer: bytes = b""
+    message: bytes = b""
+    """The operands of IDMP. IDMPAUTO has only the first."""
     size: int = 0
     """The number of arguments that the options take up."""
 
@@ -163,6 +167,9 @@ def parse_trim_options(words: Sequence[bytes], *, for_xadd: bool) -> TrimOptions
             options.newer_at += (position,)
         elif word == b"NOMKSTREAM" and for_xadd:
             options.create = False
+        elif for_xadd and word in _PRODUCER_OPERANDS and position + _PRODUCER_OPERANDS[word] < len(words):
+            _parse_producer(options, word, *words[position + 1 : position + 1 + _PRODUCER_OPERANDS[word]])
+            position += _PRODUCER_OPERANDS[word]
         elif for_xadd:
             break
         else:
@@ -181,6 +188,15 @@ def check_trim_strategy(options: TrimOptions, *, needed: bool) -> None:
         raise CommandError("ERR syntax error, LIMIT cannot be used without specifying a trimming strategy")
     if needed and options.strategy is None:
         raise CommandError("ERR syntax error, XTRIM must be called with a trimming strategy")
+
+
+def _parse_producer(options: TrimOptions, option: bytes, name: bytes, message: bytes | None = None) -> None:
+    if options.producer:
+        raise CommandError("ERR syntax error, IDMP/IDMPAUTO specified multiple times")
+    if not name or message == b"":
+        missing = b"idempotent" if name else b"producer"
+        raise CommandError(b"ERR syntax error, %b requires a non-empty %b ID" % (option, missing))
+    options.producer, options.message = name, message or b""
 
 
 def _parse_strategy(options: TrimOptions, args: Sequence[bytes], position: int) -> int:

@@ -64,7 +64,9 @@ class _Claim:
     def is_idle(self, entry_id: int) -> bool:
         """Whether a pending entry has reached the minimum idle time."""
         pending = self.group.pending[entry_id]
-        return not self.min_idle_ms or self.call.now_ms - pending.delivered_ms >= self.min_idle_ms
+        if not self.min_idle_ms or pending.is_released():
+            return True
+        return self.call.now_ms - pending.delivered_ms >= self.min_idle_ms
 
     def take(self, entry_id: int) -> Reply:
         """Claim an existing entry and return its part of the reply."""
@@ -84,7 +86,11 @@ class _Claim:
         """Remove a pending entry that was deleted from the stream."""
         pending = self.group.pending[entry_id]
         self.group.forget(entry_id)
-        propagate_claim(self.call, self.key, self.group_name, self.group, entry_id, pending)
+        if pending.is_released():  # an XCLAIM would create a consumer
+            self.call.db.changed_unwatched(self.key)
+            self.call.propagate(b"XACK", self.key, self.group_name, format_id(entry_id))
+        else:
+            propagate_claim(self.call, self.key, self.group_name, self.group, entry_id, pending)
 
 
 @command(
@@ -132,7 +138,7 @@ def xclaim(call: Call, key: bytes, name: bytes, consumer: bytes, min_idle_ms: by
                 claim.forget(entry_id)
         elif claim.is_idle(entry_id) if is_pending else options.force:
             claimed.append(claim.take(entry_id))
-    if reaches_further and not call.propagated:
+    if reaches_further and all(each[0] != b"XCLAIM" for each in call.propagated or ()):
         propagate_group(call, key, name, group)
     claim.finish()
     return claimed

@@ -15,6 +15,7 @@ from shoal.node.commands.stream.add_options import (
     parse_trim_options,
     trim_args,
 )
+from shoal.node.commands.stream.producers import producers_of, record, repeat
 from shoal.node.commands.stream.references import KEEPREF, policy_arg, trim_by_policy
 from shoal.node.dataset.algorithms.numbers import require_integer
 from shoal.node.dataset.types.stream_ids import format_id, parse_strict_id
@@ -37,6 +38,12 @@ _ZERO = NewId(0, 0)
         key_arg(),
         Arg("nomkstream", "pure-token", token="NOMKSTREAM", optional=True, since="6.2.0"),
         policy_arg(),
+        one_of(
+            "idmp",
+            Arg("pid", token="IDMPAUTO"),
+            block("idmp", Arg("pid"), Arg("iid"), token="IDMP"),
+            optional=True,
+        ),
         trim_args(optional=True),
         one_of("id-selector", Arg("auto-id", "pure-token", token="*"), Arg("id")),
         block("data", Arg("field"), Arg("value"), multiple=True),
@@ -46,6 +53,7 @@ _ZERO = NewId(0, 0)
         ("6.2.0", "Accepts `NOMKSTREAM`, `MINID` and `LIMIT`."),
         ("7.0.0", "Accepts ids such as `ms-*`."),
         ("8.2.0", "Accepts `KEEPREF`, `DELREF` and `ACKED`."),
+        ("8.6.0", "Accepts `IDMP` and `IDMPAUTO`."),
     ),
 )
 def xadd(call: Call, key: bytes, id_or_option: bytes, *pairs: bytes) -> Reply:
@@ -69,6 +77,8 @@ def _add_with_options(call: Call, key: bytes, args: tuple[bytes, ...]) -> Reply:
     """XADD with any id and options."""
     options = NO_TRIMMING if args[0][:1].isdigit() else parse_trim_options(args, for_xadd=True)
     given = parse_new_id(args[options.size]) if options.size < len(args) else AUTOMATIC
+    if options.producer and given != AUTOMATIC and not call.is_replaying:
+        raise CommandError("ERR syntax error, IDMP/IDMPAUTO can be used only with auto-generated IDs")
     check_trim_strategy(options, needed=False)
     trim = options.trim(call)
     pairs = args[options.size + 1 :]
@@ -79,16 +89,25 @@ def _add_with_options(call: Call, key: bytes, args: tuple[bytes, ...]) -> Reply:
     stream = call.db.change_as(key, Stream)
     if stream is None and not options.create:
         return None
+    message = options.producer and (options.message or producers_of(call, stream).message_of(pairs))
+    if message and given == AUTOMATIC:
+        earlier = None if stream is None else repeat(call, key, stream, options.producer, message)
+        if earlier is not None or call.is_replaying:
+            return earlier
     entry_id = given.following(0 if stream is None else stream.last_id, call.now_ms)
     if stream is None:
         stream = Stream()
         call.db.set(key, stream)
     stream.append(entry_id, pairs, call.encoding_limits.stream_nodes)
-    call.db.changed(key, "xadd")
     text = format_id(entry_id)
-    if trim is not None and options.policy != KEEPREF:
+    is_propagated_in_parts = message or (trim is not None and options.policy != KEEPREF)
+    if is_propagated_in_parts:
         call.propagate(b"XADD", key, text, *pairs)
-        if trim_by_policy(call, key, stream, trim, options.policy):
+    if message:
+        record(call, key, stream, options.producer, message, entry_id)
+    call.db.changed(key, "xadd")
+    if is_propagated_in_parts:
+        if trim is not None and trim_by_policy(call, key, stream, trim, options.policy):
             call.db.announce(key, "xtrim")
         return text
     if trim is not None and stream.trim(trim):

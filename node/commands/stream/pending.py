@@ -116,13 +116,15 @@ def _listing(call: Call, group: ConsumerGroup, filters: _Filters) -> Reply:
     wanted = (
         (entry_id, pending[entry_id])
         for entry_id in pending.irange(filters.start, filters.end)
-        if not filters.idle_ms or call.now_ms - pending[entry_id].delivered_ms >= filters.idle_ms
+        if not filters.idle_ms
+        or pending[entry_id].is_released()
+        or call.now_ms - pending[entry_id].delivered_ms >= filters.idle_ms
     )
     return [
         [
             format_id(entry_id),
             entry.consumer.name,
-            max(call.now_ms - entry.delivered_ms, 0),
+            -1 if entry.is_released() else max(call.now_ms - entry.delivered_ms, 0),
             entry.deliveries,
         ]
         for entry_id, entry in islice(wanted, filters.count)

@@ -39,7 +39,11 @@ def delete_references(call: Call, key: bytes, stream: Stream, ids: Sequence[int]
 
 
 def trim_by_policy(call: Call, key: bytes, stream: Stream, trim: Trim, policy: bytes) -> int:
-    """Trim with DELREF or ACKED and propagate the result; returns the number of deleted entries."""
+    """Trim and propagate the result; returns the number of deleted entries."""
+    if policy == KEEPREF:
+        if dropped := stream.trim(trim):
+            call.propagate(b"XTRIM", key, b"MAXLEN", b"%d" % len(stream))
+        return dropped
     deleted = stream.trim_each(trim, only_acknowledged=policy == ACKED)
     if policy == DELREF:
         delete_references(call, key, stream, deleted)

@@ -11,10 +11,15 @@ cdef class Consumer:
     cdef public SortedChunks pending
 
 
+cdef Consumer _NOBODY
+
+
 cdef class PendingEntry:
     cdef public Consumer consumer
     cdef public int64_t delivered_ms, deliveries
     cdef public object order
+
+    cpdef bint is_released(self) noexcept
 
 
 cdef class Membership:
@@ -38,14 +43,17 @@ cdef class PendingLists:
     cdef public object last_id, entries_read, _serial
     cdef public SortedChunks pending, _by_delivery
     cdef public ConsumerLookup consumers
-    cdef public bint is_read_by_delivery
-    cdef public Py_ssize_t memory_bytes
+    cdef public bint is_read_by_delivery, has_released
+    cdef public Py_ssize_t memory_bytes, released
     cdef public Tally tally
 
     cpdef _grow(self, Py_ssize_t added_bytes)
 
     @cython.locals(old=PendingEntry)
     cpdef PendingEntry deliver(self, entry_id, Consumer consumer, at_ms)
+
+    @cython.locals(old=PendingEntry)
+    cpdef PendingEntry release(self, entry_id)
 
     cdef PendingEntry _put(self, entry_id, PendingEntry old, PendingEntry new)
 

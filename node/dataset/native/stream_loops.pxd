@@ -9,7 +9,7 @@ from shoal.node.dataset.native.stream_node_loops cimport StreamNode as Node
 
 cdef class StreamEntries:
     cdef public Py_ssize_t length, radix_nodes, _earlier_bytes
-    cdef public object last_id, max_deleted_id, entries_added, filler, groups, _token
+    cdef public object last_id, max_deleted_id, entries_added, filler, groups, producers, _token
     cdef public SortedChunks nodes
 
     cdef Py_ssize_t _last_node_bytes(self) except -1

@@ -13,6 +13,8 @@ GROUP_BYTES, CONSUMER_BYTES, PENDING_BYTES = 1020, 470, 230
 
 SERIAL_SHIFT, TIME_SHIFT = 128, 192
 """A key of the index by delivery is one integer: the time, a serial number, and the entry's id."""
+RELEASED_MS = -1
+"""The time of released entries in that index, which puts them first."""
 
 
 class PendingEntry:
@@ -29,6 +31,10 @@ class PendingEntry:
         self.deliveries = deliveries
         self.order = order
         """Its key in the group's index by delivery."""
+
+    def is_released(self) -> bool:
+        """Whether XNACK has taken the entry from its consumer."""
+        return self.consumer is _NOBODY
 
     @property
     def next_count(self) -> int:
@@ -55,6 +61,10 @@ class Consumer:
         other = Consumer(self.name, self.seen_ms)
         other.active_ms, other.pending = self.active_ms, self.pending.copy()
         return other
+
+
+_NOBODY = Consumer(b"", 0)
+"""Stands for the consumer of released entries. It lists none of them, and is in no group."""
 
 
 class Membership:
@@ -105,10 +115,12 @@ class PendingLists:
         "_serial",
         "consumers",
         "entries_read",
+        "has_released",
         "is_read_by_delivery",
         "last_id",
         "memory_bytes",
         "pending",
+        "released",
         "tally",
     )
 
@@ -123,6 +135,8 @@ class PendingLists:
         """Whether `by_delivery` has been used."""
         self._serial = 0
         """Counts the deliveries since then, to order those of one millisecond. It is kept shifted."""
+        self.released, self.has_released = 0, False
+        """How many pending entries have no consumer, and whether there ever was one."""
         self.memory_bytes, self.tally = GROUP_BYTES, Tally()
 
     def _grow(self, added_bytes: int) -> None:
@@ -145,14 +159,26 @@ class PendingLists:
         deliveries = 1 if old is None else old.deliveries
         return self._put(entry_id, old, PendingEntry(consumer, at_ms, deliveries, order))
 
+    def release(self, entry_id: int) -> PendingEntry:
+        """Make an entry pending for no consumer, after those released before. A new one has no delivery."""
+        old = self.pending.get(entry_id)
+        self._serial += 1 << SERIAL_SHIFT
+        self.has_released = True
+        order = (RELEASED_MS << TIME_SHIFT) + self._serial + entry_id
+        return self._put(entry_id, old, PendingEntry(_NOBODY, 0, 0 if old is None else old.deliveries, order))
+
     def _put(self, entry_id: int, old: PendingEntry | None, new: PendingEntry) -> PendingEntry:
         if old is None:
             self._grow(PENDING_BYTES)
         else:
             del self._by_delivery[old.order]
-            if old.consumer.name != new.consumer.name:
+            if old.consumer is not new.consumer or old.consumer is _NOBODY:
                 self._take_from_consumer(entry_id, old)
-        self.pending[entry_id] = new.consumer.pending[entry_id] = new
+        self.pending[entry_id] = new
+        if new.consumer is _NOBODY:
+            self.released += 1
+        else:
+            new.consumer.pending[entry_id] = new
         self._by_delivery[new.order] = None
         return new
 
@@ -167,5 +193,8 @@ class PendingLists:
         return True
 
     def _take_from_consumer(self, entry_id: int, pending: PendingEntry) -> None:
+        if pending.consumer is _NOBODY:
+            self.released -= 1
+            return
         consumer = self.consumers.get(pending.consumer.name)
         del consumer.pending[entry_id]

@@ -8,11 +8,18 @@ just returned may be modified.
 from __future__ import annotations
 
 from collections.abc import Iterator
+from itertools import islice
 from typing import TYPE_CHECKING, Any
 
 from shoal.node.dataset.structures.invariants import ensure
 from shoal.node.dataset.types.stream_consumers import Consumer, Consumers
-from shoal.node.dataset.types.stream_group_loops import CONSUMER_BYTES, GROUP_BYTES, PENDING_BYTES, TIME_SHIFT
+from shoal.node.dataset.types.stream_group_loops import (
+    CONSUMER_BYTES,
+    GROUP_BYTES,
+    PENDING_BYTES,
+    RELEASED_MS,
+    TIME_SHIFT,
+)
 from shoal.node.dataset.types.stream_ids import MAX_ID
 from shoal.node.implementation import IS_COMPILED
 
@@ -44,6 +51,11 @@ class ConsumerGroup(PendingLists):
                 return
             yield order & MAX_ID
 
+    def released_ids(self) -> Iterator[int]:
+        """The ids of the entries without a consumer, in the order of their release."""
+        ids = (order & MAX_ID for order in self._by_delivery)
+        return islice((each for each in ids if self.pending[each].is_released()), self.released)
+
     def by_name(self) -> Iterator[Consumer]:
         """The consumers in the order of their names. They must not be changed."""
         return self.consumers.by_name()
@@ -70,18 +82,24 @@ class ConsumerGroup(PendingLists):
             all(name == consumer.name for name, consumer in consumers), "consumers are known by their names"
         )
         of_consumers = sum(len(consumer.pending) for _, consumer in consumers)
-        ensure(of_consumers == len(self.pending), "each pending entry is one consumer's")
-        counted = sum(CONSUMER_BYTES + len(name) for name in self.consumers) + of_consumers * PENDING_BYTES
+        ensure(of_consumers + self.released == len(self.pending), "each entry is one consumer's or released")
+        counted = sum(CONSUMER_BYTES + len(name) for name in self.consumers)
+        counted += len(self.pending) * PENDING_BYTES
         ensure(self.memory_bytes == GROUP_BYTES + counted, "the bytes of a group are counted")
         for index in (self.pending, *(consumer.pending for _, consumer in consumers)):
             index.check()
         for entry_id, pending in self.pending.items():
+            if pending.is_released():
+                continue
             name = pending.consumer.name
             ensure(name in self.consumers, "the consumer of a pending entry is one of the group")
             is_known = self.consumers[name].pending.get(entry_id) is pending
             ensure(is_known, "a pending entry is known to its consumer")
         indexed = [(order >> TIME_SHIFT, order & MAX_ID) for order in self._by_delivery]
-        is_indexed = sorted(indexed) == sorted((each.delivered_ms, key) for key, each in self.pending.items())
+        is_indexed = sorted(indexed) == sorted(
+            (RELEASED_MS if each.is_released() else each.delivered_ms, key)
+            for key, each in self.pending.items()
+        )
         ensure(is_indexed, "each pending entry is indexed by the time of its last delivery")
 
     def pieces(self) -> list[object]:
@@ -94,6 +112,7 @@ class ConsumerGroup(PendingLists):
         other.pending, other._serial = self.pending.copy(), self._serial
         other._by_delivery, other.is_read_by_delivery = self._by_delivery.copy(), self.is_read_by_delivery
         other.consumers = self.consumers.copy()
+        other.released, other.has_released = self.released, self.has_released
         other.memory_bytes = self.memory_bytes
         return other
 

@@ -19,6 +19,9 @@ if IS_COMPILED and not TYPE_CHECKING:
 else:
     from shoal.node.dataset.types.stream_radix_tree import EMPTY_TREE_NODES, nodes_of_key
 
+if TYPE_CHECKING:
+    from shoal.node.dataset.types.stream_producer_loops import Producers
+
 _EMPTY_BYTES = 700 if IS_COMPILED else 1150
 """A stream with its map of nodes and its filler."""
 
@@ -36,6 +39,7 @@ class StreamEntries:
         "length",
         "max_deleted_id",
         "nodes",
+        "producers",
         "radix_nodes",
     )
 
@@ -53,6 +57,7 @@ class StreamEntries:
         self.filler: NodeFiller | None = None
         """Appends to the last node. Created on demand."""
         self.groups = Groups()
+        self.producers: Producers | None = None
         self._earlier_bytes = 0
         """The memory of all nodes but the last, which is the only one that grows."""
         self._token: object = None
@@ -62,7 +67,8 @@ class StreamEntries:
         return self.length
 
     def memory_bytes(self) -> int:
-        return _EMPTY_BYTES + self._earlier_bytes + self._last_node_bytes() + self.groups.tally.memory_bytes
+        total = _EMPTY_BYTES + self._earlier_bytes + self._last_node_bytes() + self.groups.tally.memory_bytes
+        return total if self.producers is None else total + self.producers.memory_bytes
 
     def _last_node_bytes(self) -> int:
         node = self.nodes.last()

@@ -15,6 +15,7 @@ from shoal.node.dataset.structures.invariants import ensure
 from shoal.node.dataset.types.stream_groups import ConsumerGroup
 from shoal.node.dataset.types.stream_ids import MAX_ID
 from shoal.node.dataset.types.stream_nodes import Entry as Entry
+from shoal.node.dataset.types.stream_producers import DEFAULT_LIMITS
 from shoal.node.implementation import IS_COMPILED
 
 if IS_COMPILED and not TYPE_CHECKING:
@@ -42,6 +43,14 @@ class Stream(StreamEntries):
     """A stream. Unlike other containers, it is not deleted when it becomes empty."""
 
     __slots__ = ()
+
+    @property
+    def has_newer_state(self) -> bool:
+        """Whether it needs the stored form of Redis 8.8. Counters alone do not, so there is a way back."""
+        producers = self.producers
+        if producers and (producers.tracked or (producers.duration, producers.max_size) != DEFAULT_LIMITS):
+            return True
+        return bool(self.groups) and any(group.released for group in self.groups.values())
 
     def trim(self, trim: Trim) -> int:
         """Drop entries from the front and return how many. Takes O(1) per affected node."""
@@ -115,12 +124,15 @@ class Stream(StreamEntries):
         counted = sum(node.memory_bytes for node in nodes[:-1])
         ensure(self._earlier_bytes == counted, "the bytes of the nodes are counted")
         self.groups.check()
+        if self.producers is not None:
+            self.producers.check()
 
     def pieces(self) -> list[object]:
         """See `ValueType.pieces`."""
         nodes = [node for _, chunk in self.nodes.chunks for node in chunk]
         batches = (nodes[start : start + NODES_PER_PIECE] for start in range(0, len(nodes), NODES_PER_PIECE))
-        return [*batches, *(group.pieces for group in self.groups.values())]
+        producers = () if self.producers is None else self.producers.pieces()
+        return [*batches, *producers, *(group.pieces for group in self.groups.values())]
 
     def copied(self) -> Stream:
         """Return an independent copy."""
@@ -131,6 +143,7 @@ class Stream(StreamEntries):
         other.nodes = self.nodes.copy()
         self._token, other._token = object(), object()
         self.filler = None
+        other.producers = None if self.producers is None else self.producers.copy()
         for name, group in self.groups.items():
             other.groups[name] = group.copy()
         return other

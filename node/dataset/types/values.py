@@ -94,7 +94,8 @@ def _stream_digest(digest: int, value: Stream) -> int:
 
 
 def _stream_effort(value: Stream) -> int:
-    return len(value) + sum(len(group.pending) + len(group.consumers) for group in value.groups.values())
+    of_groups = sum(len(group.pending) + len(group.consumers) for group in value.groups.values())
+    return len(value) + of_groups + (0 if value.producers is None else value.producers.tracked)
 
 
 def _stream_allocations(value: Stream, limits: EncodingLimits) -> int:
@@ -150,6 +151,7 @@ STREAM: ValueType[Stream] = ValueType(
     check=Stream.check,
     may_be_empty=True,
     allocations=_stream_allocations,
+    needs_redis_8_8=lambda value: value.has_newer_state,
     pieces=methodcaller("pieces"),
 )
 

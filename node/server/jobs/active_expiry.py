@@ -1,4 +1,4 @@
-"""Deletes expired keys and hash fields in the background.
+"""Deletes expired keys, hash fields and messages of idempotent producers in the background.
 
 An access detects an expired key by itself. This cycle is for keys that nobody accesses. It deletes a small
 batch per turn, so that a million keys with the same expiry do not stall clients. The cycle also frees
@@ -12,6 +12,7 @@ from __future__ import annotations
 
 from shoal.node.dataset.database import Database
 from shoal.node.dataset.expiry.field_expiry import expire_due_fields
+from shoal.node.dataset.expiry.newer_streams import NewerStreams, visit_due_streams
 from shoal.node.server.jobs.lazy_free import LazyFree
 from shoal.node.server.jobs.schedule import NEVER, NOW
 from shoal.node.server.monitoring.command_timing import CommandTimer
@@ -80,6 +81,9 @@ class ActiveExpiry:
         if keyspace.local_expiries and not self._context.gates.is_primary:
             keyspace.expire_local_keys(_batch_size(changes))
             self._propagation.propagate_each()
+        for db in keyspace.databases:
+            if NewerStreams in db.indexes.by_factory and visit_due_streams(db, _batch_size(2 * changes)):
+                self.next_ms = NOW
         if not keyspace.deletes_expired:
             return
         began_ns = self._timer.clock_ns()

@@ -6,7 +6,7 @@ from collections.abc import Callable, Iterable, Sequence
 from copy import copy
 from functools import cache
 
-from shoal.node.commands.foreign_commands import FOREIGN_COMMANDS, REWORDINGS
+from shoal.node.commands.foreign_commands import REWORDINGS
 from shoal.node.commands.registry import COMMANDS
 from shoal.node.commands.spec import CommandSpec, Handler
 from shoal.node.resp.parser import Arguments
@@ -37,11 +37,6 @@ class CommandTable:
         """Containers that also run without a subcommand, such as COMMAND."""
         self.all_entries: list[CommandEntry] = []
         self._fixed_replies: dict[Callable[[], Reply], Encodable] = {}
-        self._foreign = {
-            spec.full_name.encode(): CommandEntry(spec, spec.handler)
-            for spec in FOREIGN_COMMANDS
-            if spec.handler
-        }
         self._add(COMMANDS.values())
         for renaming in renamings:
             self._rename(renaming)
@@ -78,19 +73,9 @@ class CommandTable:
         """Whether there is such a command, whatever its arguments."""
         return self.look_up(argv) is not None
 
-    def can_replay(self, argv: Arguments) -> bool:
-        """Whether the command is accepted from a primary or the AOF. Its arguments are not checked."""
-        return self.look_up(argv) is not None or argv[0].lower() in self._foreign
-
     def find_replayed(self, argv: Arguments) -> tuple[CommandEntry, Arguments]:
         """`find` for a command from a primary or the AOF. Also returns the arguments to run it with."""
-        try:
-            entry = self.find(argv)
-        except CommandError:
-            foreign = self._foreign.get(argv[0].lower())
-            if foreign is None or len(argv) < foreign.min_args:
-                raise
-            return foreign, argv
+        entry = self.find(argv)
         reword = REWORDINGS.get(entry.spec.name)
         return entry, argv if reword is None else reword(argv)
 

@@ -218,7 +218,8 @@ ONLY_IN_REDIS_88 = """
     XADD % 5 f v
     XCFGSET % IDMP-DURATION 5000
     XADD % IDMP producer first * f v
-    XADD % NOMKSTREAM MAXLEN ~ 100 LIMIT 5 IDMPAUTO producer * f v
+    XADD % NOMKSTREAM MAXLEN ~ 100 LIMIT 5 IDMPAUTO producer * f v g 12
+    XADD % IDMP producer first * f v
     XREADGROUP GROUP g c COUNT 4 STREAMS % >
     MULTI
     XNACK % g SILENT IDS 1 1
@@ -233,29 +234,38 @@ ONLY_IN_REDIS_88 = """
 """
 
 
-def test_redis_8_8_stream_state_arrives_by_sync_restore_and_aof(tmp_path: Path) -> None:
-    hidden = (b"consumers",)  # one without a name holds the released entries here
-    with two_nodes(tmp_path, "redis 8.8", "shoal") as (redis, ours):
-        run(redis, *ONLY_IN_REDIS_88.replace("%", "copied").strip().splitlines())
-        follow(ours, redis)
-        run(redis, *ONLY_IN_REDIS_88.replace("%", "streamed").strip().splitlines())
-        redis.ask("RESTORE", "restored", 0, redis.ask("DUMP", "copied").encode(errors="surrogateescape"))
-        catch_up(ours, redis)
-        expected = contents(redis, hidden=hidden)
-        assert contents(ours, hidden=hidden) == expected
-        assert redis.info("stats")["sync_full"] == "1"
-        ours.stop()
-        ours.start()
-        assert contents(ours, hidden=hidden) == expected
-        rewrite(redis, "no")
-        restart_from_files(ours, redis)
-        assert contents(ours, hidden=hidden) == expected
-        for node in (redis, ours):
+@pytest.mark.parametrize("names", [("redis 8.8", "shoal"), ("shoal", "redis 8.8")])
+def test_redis_8_8_stream_state_arrives_by_sync_restore_and_aof(tmp_path: Path, names) -> None:
+    def write_to(key: str) -> None:
+        lines = ONLY_IN_REDIS_88.replace("%", key).strip().splitlines()
+        run(source, *(line for line in lines if names[0] != "shoal" or ":" not in line))
+
+    def check_target() -> None:
+        for key in ("copied", "streamed", "restored"):
+            run(target, f"XADD {key} IDMP producer first * f v", f"XADD {key} IDMPAUTO producer * g 12 f v")
+            assert pairs(target.ask("XINFO", "STREAM", key))["idmp-duration"] == 5000
+        assert contents(target) == contents(source)
+        assert "CRITICAL" not in target.log
+
+    with two_nodes(tmp_path, *names) as (source, target):
+        write_to("copied")
+        follow(target, source)
+        write_to("streamed")
+        source.ask("RESTORE", "restored", 0, source.ask("DUMP", "copied").encode(errors="surrogateescape"))
+        catch_up(target, source)
+        assert source.info("stats")["sync_full"] == "1"
+        run(target, "REPLICAOF NO ONE")
+        check_target()
+        target.stop()
+        target.start()
+        check_target()
+        rewrite(source, "no")
+        restart_from_files(target, source)
+        check_target()
+        for node in (source, target):
             run(node, "XAUTOCLAIM streamed g d 1000000 0")
             counts = [entry[3] for entry in node.ask("XPENDING", "streamed", "g", "-", "+", 9, "d")]
             assert counts == [1, 2, (1 << 63) - 1, 8, 1]
-        with pytest.raises(hiredis.ReplyError, match="unknown command"):
-            ours.ask("XCFGSET", "streamed", "IDMP-DURATION", 1)
 
 
 @pytest.mark.parametrize(

@@ -219,6 +219,9 @@ BY_TYPE = {
         XREADGROUP GROUP g $consumer COUNT $count STREAMS $stream $pending;
         XREADGROUP GROUP g ann STREAMS {b}y $stream 0 >; XREADGROUP GROUP g ann STREAMS $stream $stream > 0;
         XACKDEL $stream g $policy IDS 2 $pending $pending; XACKDEL $stream g IDS $count $pending;
+        XNACK $stream g SILENT IDS 2 $pending $pending; XNACK $stream g FATAL IDS $count $pending;
+        XADD $stream IDMP $consumer $count * f v; XADD $stream MAXLEN 9 IDMPAUTO ann * f $count;
+        XIDMPRECORD $stream $consumer $count $pending;
         XPENDING $stream g - + $count; XPENDING $stream g IDLE $idle $pending $pending 9 $consumer;
         XCLAIM $stream g $consumer $idle $pending $pending; XCLAIM $stream g ann 0 $pending $claim-option;
         XCLAIM $stream g bob 0 $pending TIME $time RETRYCOUNT $integer FORCE JUSTID LASTID $pending;

@@ -91,13 +91,13 @@ def test_every_version_is_read(kind: int) -> None:
     assert (stream.entries_added, stream.max_deleted_id) == counted
 
 
-def test_a_released_entry_is_pending_for_a_consumer_without_a_name() -> None:
+def test_a_released_entry_is_pending_for_no_consumer() -> None:
     data = stream_data(rdb.STREAM_5, pending=[5, 7], released=[7])
     group = read(rdb.STREAM_5, data).groups[b"g"]
     assert {name: list(consumer.pending) for name, consumer in group.consumers.items()} == {
         b"alice": [5 << 64],
-        b"": [7 << 64],
     }
+    assert list(group.released_ids()) == [7 << 64]
     assert group.pending[7 << 64].deliveries == 4
     with pytest.raises(RdbError, match="released and pending for a consumer"):
         read(rdb.STREAM_5, stream_data(rdb.STREAM_5, released=[5]))

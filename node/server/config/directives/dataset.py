@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from shoal.node.dataset.types.stream_producers import DEFAULT_DURATION, DEFAULT_SIZE, MAX_DURATION, MAX_SIZE
 from shoal.node.server.config.directive_syntax import KeyspaceEvents
 from shoal.node.server.config.directive_types import (
     INT_MAX,
@@ -71,6 +72,8 @@ class DatasetDirectives:
     hll_sparse_max_bytes = Memory(3000, 0, LONG_MAX, shareable=True)
     stream_node_max_bytes = Memory(4096, 0, LONG_MAX, shareable=True)
     stream_node_max_entries = Integer(100, 0, LONG_MAX, shareable=True)
+    stream_idmp_duration = Integer(DEFAULT_DURATION, 1, MAX_DURATION, origin="newer", shareable=True)
+    stream_idmp_maxsize = Integer(DEFAULT_SIZE, 1, MAX_SIZE, origin="newer", shareable=True)
 
     locale_collate = Text(caveat="none: SORT ALPHA compares bytes, in any locale", origin="newer")
     activerehashing = YesNo(True, caveat="none: Python resizes its tables itself")
