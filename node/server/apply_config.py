@@ -64,6 +64,7 @@ def register_data_hooks(
         (["repl-backlog-size"], stream.resize_backlog),
         (_ENCODINGS, lambda: _apply_encodings(context)),
         (["stream-node-max-bytes", "stream-node-max-entries"], lambda: _apply_stream_nodes(context)),
+        (["stream-idmp-duration", "stream-idmp-maxsize"], lambda: _apply_stream_producers(context)),
         (["maxmemory", "maxmemory-policy", "lfu-log-factor", "lfu-decay-time"], eviction.apply_config),
         (["activedefrag"], lambda: context.keyspace.set_defragmenting(context.config.activedefrag)),
         (["rdb-field-expiry-format", "rdb-listpack-format"], lambda: _apply_rdb_formats(context)),
@@ -118,6 +119,11 @@ def _apply_encodings(context: ServerContext) -> None:
 def _apply_stream_nodes(context: ServerContext) -> None:
     limits = NodeLimits(context.config.stream_node_max_bytes, context.config.stream_node_max_entries)
     context.encoding_limits.stream_nodes = limits
+
+
+def _apply_stream_producers(context: ServerContext) -> None:
+    config = context.config
+    context.encoding_limits.stream_producers = config.stream_idmp_duration, config.stream_idmp_maxsize
 
 
 def _apply_input_limits(context: ServerContext) -> None:

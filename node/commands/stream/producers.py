@@ -20,8 +20,6 @@ from shoal.node.dataset.algorithms.numbers import require_integer
 from shoal.node.dataset.expiry.newer_streams import list_stream
 from shoal.node.dataset.types.stream_ids import format_id, parse_strict_id
 from shoal.node.dataset.types.stream_producers import (
-    DEFAULT_DURATION,
-    DEFAULT_SIZE,
     MAX_DURATION,
     MAX_SIZE,
     new_producers,
@@ -40,10 +38,7 @@ def producers_of(call: Call, stream: Stream | None) -> Producers:
     """Return the stream's producers, or the empty ones that it would get now."""
     if stream is not None and stream.producers is not None:
         return stream.producers
-    directive = call.directive_values.get
-    return new_producers(
-        directive("stream_idmp_duration", DEFAULT_DURATION), directive("stream_idmp_maxsize", DEFAULT_SIZE)
-    )
+    return new_producers(*call.encoding_limits.stream_producers)
 
 
 def record(call: Call, key: bytes, stream: Stream, name: bytes, message: bytes, entry_id: int) -> None:

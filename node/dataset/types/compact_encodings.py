@@ -19,6 +19,7 @@ from shoal.node.dataset.types.lists import ListValue
 from shoal.node.dataset.types.sets import SetValue
 from shoal.node.dataset.types.sorted_sets import SortedSet
 from shoal.node.dataset.types.stream_append import NodeLimits
+from shoal.node.dataset.types.stream_producers import DEFAULT_LIMITS
 
 EMBEDDED_STRING_MAX_BYTES = 44
 """Longest string Redis stores in one piece with its object header."""
@@ -30,7 +31,7 @@ FEW_ALLOCATIONS = 64
 
 @dataclass(slots=True)
 class EncodingLimits:
-    """The configured size limits of Redis's compact encodings and of stream nodes."""
+    """The configured size limits of Redis's compact encodings and of streams."""
 
     hash_max_listpack_entries: int = 512
     hash_max_listpack_value: int = 64
@@ -42,6 +43,7 @@ class EncodingLimits:
     list_max_listpack_size: int = -2
     hll_sparse_max_bytes: int = 3000
     stream_nodes: NodeLimits = field(default_factory=NodeLimits)
+    stream_producers: tuple[int, int] = DEFAULT_LIMITS
 
 
 def of_string(value: bytes | bytearray, limits: EncodingLimits) -> bytes:

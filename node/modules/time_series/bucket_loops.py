@@ -127,7 +127,7 @@ class Bucket:
     def result(self) -> float:
         """Return the aggregate if no sample follows the bucket."""
         kind = self.kind
-        if kind == _COUNT or kind >= _COUNT_NAN:
+        if kind >= _COUNT_NAN:
             return self.count
         if not self.count:
             return _NAN
@@ -143,7 +143,7 @@ class Bucket:
             return self.low if kind == _MIN else self.high
         if kind >= _FIRST:
             return self.first_value if kind == _FIRST else self.last_value
-        return self.total
+        return self.total if kind == _SUM else self.count
 
     def _variance(self) -> float:
         total, count = self.total, self.count

@@ -73,7 +73,7 @@ def test_ranges_and_reducers(seed):
         rows = []
         for time in sorted(series["a"] | series["b"]):
             values = taken(name, [samples[time] for samples in series.values() if time in samples])
-            rows.append([time, reduce(values) if values or reduce is len else nan])
+            rows.append([time, reduce(values) if values or name == "countnan" else nan])
         groups = node("TS.MRANGE", "-", "+", "FILTER", "kind=x", "GROUPBY", "kind", "REDUCE", name)
         assert groups[b"kind=x"][-1] == close_to(rows), name
 

@@ -174,3 +174,8 @@ def test_a_script_of_a_limited_user_in_a_transaction_adds_once():
     assert first != second == third
     loaded.load_aof(node.take_aof())
     assert info(loaded) == info(node)
+
+
+def test_the_directives_apply_from_the_start():
+    client = World(stream_idmp_maxsize=1).client()
+    assert len({add(client, message) for message in "abba"}) == 3
