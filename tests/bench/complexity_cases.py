@@ -86,7 +86,8 @@ XLEN stream; XDEL stream {half}-1; XADD stream * f v => XTRIM stream MAXLEN ~ 10
 XSETID stream 9000000000000-0; XINFO STREAM stream; XINFO GROUPS stream; XINFO CONSUMERS stream group
 SET tmp x => DELEX tmp IFEQ x; SET tmp x => DELIFEQ tmp x; INCREX bounded; MSETEX 1 key:{half} x EX 1000
 XDELEX stream ACKED IDS 1 {last}-1; XACKDEL stream group ACKED IDS 1 {last}-1
-XNACK stream group FAIL IDS 1 {half}-1; XCFGSET stream IDMP-MAXSIZE 100; XIDMPRECORD stream p m {half}-1
+XNACK stream group FAIL IDS 1 {last}-1; XCFGSET stream IDMP-MAXSIZE 100
+DEL tmp => XADD tmp 1-1 f v => XIDMPRECORD tmp p m 1-1
 """
 """O(1) or O(log N)."""
 

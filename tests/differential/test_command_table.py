@@ -44,9 +44,9 @@ AS_IN_8 = frozenset(
     }
 )  # fmt: skip
 """Commands that gained options, or became callable from scripts, between Redis 7.0 and 8.0."""
-AS_IN_82 = frozenset({"bitop", "xadd", "xtrim"})
+AS_IN_82 = frozenset({"bitop", "xtrim"})
 """Commands that gained options in Redis 8.2."""
-AS_IN_88 = frozenset({"set", "xreadgroup"})
+AS_IN_88 = frozenset({"set", "xadd", "xreadgroup", "zinter", "zinterstore", "zunion", "zunionstore"})
 AS_IN_VALKEY = frozenset({"georadius", "georadiusbymember", "xread"})
 """Only Redis 8.0 marks their key specifications as incomplete."""
 AS_IN_VALKEY_9 = frozenset({"bgsave", "cluster|syncslots"})

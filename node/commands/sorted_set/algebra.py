@@ -107,6 +107,7 @@ _WEIGHTS = (
         ),
     ),
 )
+_HISTORY = (("8.8.0", "Accepts `AGGREGATE COUNT`."),)
 _READ_KEYS = (counted_keys(_READ, count_at=1),)
 _READ_ARGUMENTS = (Arg("numkeys", "integer"), key_arg(multiple=True))
 _STORE_KEYS = (key_at(1, KeyUse.OW | KeyUse.UPDATE), counted_keys(_READ, count_at=2))
@@ -134,6 +135,7 @@ def _reply(scores: dict[bytes, float], with_scores: bool) -> Reply:
     summary="Returns the members that are in any of the sorted sets, combining their scores.",
     keys=_READ_KEYS,
     arguments=(*_READ_ARGUMENTS, *_WEIGHTS, _WITHSCORES),
+    history=_HISTORY,
 )
 def zunion(call: Call, numkeys: bytes, *rest: bytes) -> Reply:
     request = parse_combination(call, "zunion", numkeys, rest, _WEIGHTED | _SCORED)
@@ -150,6 +152,7 @@ def zunion(call: Call, numkeys: bytes, *rest: bytes) -> Reply:
     summary="Returns the members that are in all of the sorted sets, combining their scores.",
     keys=_READ_KEYS,
     arguments=(*_READ_ARGUMENTS, *_WEIGHTS, _WITHSCORES),
+    history=_HISTORY,
 )
 def zinter(call: Call, numkeys: bytes, *rest: bytes) -> Reply:
     request = parse_combination(call, "zinter", numkeys, rest, _WEIGHTED | _SCORED)
@@ -212,6 +215,7 @@ def _store(call: Call, key: bytes, result: SortedSet, request: Combination, even
     summary="Stores the members that are in any of the sorted sets, combining their scores.",
     keys=_STORE_KEYS,
     arguments=(*_STORE_ARGUMENTS, *_WEIGHTS),
+    history=_HISTORY,
 )
 def zunionstore(call: Call, destination: bytes, numkeys: bytes, *rest: bytes) -> Reply:
     request = parse_combination(call, "zunionstore", numkeys, rest, _WEIGHTED)
@@ -229,6 +233,7 @@ def zunionstore(call: Call, destination: bytes, numkeys: bytes, *rest: bytes) ->
     summary="Stores the members that are in all of the sorted sets, combining their scores.",
     keys=_STORE_KEYS,
     arguments=(*_STORE_ARGUMENTS, *_WEIGHTS),
+    history=_HISTORY,
 )
 def zinterstore(call: Call, destination: bytes, numkeys: bytes, *rest: bytes) -> Reply:
     request = parse_combination(call, "zinterstore", numkeys, rest, _WEIGHTED)

@@ -38,11 +38,12 @@ _ZERO = NewId(0, 0)
         key_arg(),
         Arg("nomkstream", "pure-token", token="NOMKSTREAM", optional=True, since="6.2.0"),
         policy_arg(),
-        one_of(
+        Arg(
             "idmp",
-            Arg("pid", token="IDMPAUTO"),
-            block("idmp", Arg("pid"), Arg("iid"), token="IDMP"),
+            "oneof",
             optional=True,
+            since="8.6.0",
+            arguments=(Arg("pid", token="IDMPAUTO"), block("idmp", Arg("pid"), Arg("iid"), token="IDMP")),
         ),
         trim_args(optional=True),
         one_of("id-selector", Arg("auto-id", "pure-token", token="*"), Arg("id")),
@@ -53,7 +54,6 @@ _ZERO = NewId(0, 0)
         ("6.2.0", "Accepts `NOMKSTREAM`, `MINID` and `LIMIT`."),
         ("7.0.0", "Accepts ids such as `ms-*`."),
         ("8.2.0", "Accepts `KEEPREF`, `DELREF` and `ACKED`."),
-        ("8.6.0", "Accepts `IDMP` and `IDMPAUTO`."),
     ),
 )
 def xadd(call: Call, key: bytes, id_or_option: bytes, *pairs: bytes) -> Reply:
