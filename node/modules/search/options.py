@@ -16,7 +16,7 @@ MAX_RESULTS = 1_000_000
 Readers = Mapping[bytes, Callable[[Any, Words], None]]
 """For each keyword, the method that reads its arguments."""
 
-_UNSUPPORTED = (b"EXPLAINSCORE", b"EXPANDER", b"PAYLOAD", b"SUMMARIZE", b"HIGHLIGHT", b"FORMAT")
+_UNSUPPORTED = (b"EXPLAINSCORE", b"PAYLOAD", b"SUMMARIZE", b"HIGHLIGHT", b"FORMAT")
 
 
 class Options:
@@ -27,6 +27,7 @@ class Options:
     parameters: Mapping[bytes, bytes] = {}
     scorer: type[Scorer] = Bm25
     language: bytes | None = None
+    expander = b"DEFAULT"
     is_verbatim = False
     keeps_stop_words = False
     slop = -1
@@ -86,6 +87,9 @@ class Options:
         if self.language == b"chinese":
             raise unsupported(b"LANGUAGE chinese")
 
+    def read_expander(self, words: Words) -> None:
+        self.expander = words.take("EXPANDER")
+
     def read_slop(self, words: Words) -> None:
         self.slop = -1 if words.skip(b"-1") else words.count("SLOP")
 
@@ -102,6 +106,7 @@ COMMON_READERS: Readers = {
     b"PARAMS": Options.read_parameters,
     b"SCORER": Options.read_scorer,
     b"LANGUAGE": Options.read_language,
+    b"EXPANDER": Options.read_expander,
     b"SLOP": Options.read_slop,
     b"INFIELDS": Options.read_in_fields,
     b"INKEYS": Options.read_in_keys,
