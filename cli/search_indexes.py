@@ -1,4 +1,4 @@
-"""Copy the definitions of search indexes, and their aliases, for `shoal restore` and `shoal import`.
+"""Copy the definitions of search indexes, their aliases and synonyms, for `shoal restore` and `shoal import`.
 
 They belong to no key, so DUMP and MIGRATE leave them out. Copy them before the keys: an index with
 SKIPINITIALSCAN sees only later writes.
@@ -23,17 +23,19 @@ from shoal.cli.network.snapshot_download import receive_snapshot
 from shoal.cli.snapshot_server import loaded
 from shoal.cli.topology.discovery import Cluster, expect_list
 
-_CREATE, _ALIAS = b"FT.CREATE", b"FT.ALIASADD"
+_CREATE, _ALIAS, _SYNONYMS = b"FT.CREATE", b"FT.ALIASADD", b"FT.SYNUPDATE"
 _OVERWRITING = {_CREATE: "FT._RESTORE", _ALIAS: "FT.ALIASUPDATE"}
+_TITLES = {_CREATE: "", _ALIAS: "the alias ", _SYNONYMS: "the synonyms of "}
 _NAMED = 10
 
 
 class Name(NamedTuple):
     command: bytes
     name: bytes
+    group: bytes = b""
 
     def __str__(self) -> str:
-        return f"{'the alias ' if self.command == _ALIAS else ''}{text_of(self.name)}"
+        return _TITLES[self.command] + text_of(self.name)
 
 
 Definitions: TypeAlias = dict[Name, list[bytes]]
@@ -47,6 +49,8 @@ async def read_definitions(link: Client) -> Definitions:
         match words:
             case [bytes() as command, bytes() as name, *rest] if command in _OVERWRITING:
                 definitions[Name(command, name)] = [word for word in rest if isinstance(word, bytes)]
+            case [b"FT.SYNUPDATE", bytes() as name, bytes() as group, *rest]:
+                definitions[Name(_SYNONYMS, name, group)] = [word for word in rest if isinstance(word, bytes)]
             case _:
                 raise CliError(f"{link.address} answers FT._DEFINITIONS with something else: {words!r:.100}")
     return definitions
@@ -73,6 +77,22 @@ class IndexCopier:
         self._seen |= definitions
         await self._cluster.select(0)
         target = self._cluster.connection(self._cluster.view.primaries[0].id)
+        synonyms = {name: definitions.pop(name) for name in list(definitions) if name.command == _SYNONYMS}
+        await self._copy_indexes(definitions, target)
+        if not self._dry_run:
+            await self._copy_synonyms(synonyms, target)
+
+    async def _copy_synonyms(self, synonyms: Definitions, target: Client) -> None:
+        """They join those that the index has. Another index of the same name gets none."""
+        for name, words in synonyms.items():
+            index = Name(_CREATE, name.name)
+            if index not in self._conflicts and index not in self._failures:
+                try:
+                    await target.call("FT.SYNUPDATE", name.name, name.group, *words)
+                except ReplyError as error:
+                    self._failures[Name(_SYNONYMS, name.name)] = str(error)
+
+    async def _copy_indexes(self, definitions: Definitions, target: Client) -> None:
         try:
             present = await read_definitions(target)
         except ReplyError as error:

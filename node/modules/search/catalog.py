@@ -9,6 +9,7 @@ from shoal.node.modules.search.aggregation.cursors import Cursors
 from shoal.node.modules.search.definition import Definition
 from shoal.node.modules.search.index.doomed import Drop
 from shoal.node.modules.search.index.search_index import SearchIndex
+from shoal.node.modules.search.index.synonyms import Synonyms
 from shoal.node.modules.search.newer_forms import read_definitions
 from shoal.node.modules.search.stored_form import NEWER_VERSIONS, VERSION, load_definition, save_definition
 from shoal.node.modules.vector_graph import Backlog
@@ -20,9 +21,10 @@ class Entry:
 
     def __init__(self, definition: Definition, backlog: Backlog) -> None:
         self.definition, self._backlog = definition, backlog
+        self.synonyms = Synonyms()
 
     def __call__(self) -> SearchIndex:
-        return SearchIndex(self.definition, self._backlog)
+        return SearchIndex(self.definition, self._backlog, self.synonyms)
 
 
 @data_type("ft_index0", version=VERSION, also_loads=NEWER_VERSIONS)
@@ -64,7 +66,7 @@ class Catalog(ModuleData):
         return bool(names)
 
     def held_bytes(self) -> int:
-        return self.cursors.memory.size
+        return self.cursors.memory.size + sum([entry.synonyms.memory for entry in self.entries.values()])
 
     def indexes(self) -> Iterable[Entry | Drop]:
         return [*self.entries.values(), *self.drops]
@@ -75,13 +77,14 @@ class Catalog(ModuleData):
     def commands(self) -> Iterator[tuple[bytes, ...]]:
         for entry in self.entries.values():
             yield b"FT.CREATE", *entry.definition.arguments()
+            yield from entry.synonyms.commands(entry.definition.name)
         for alias, name in self.aliases.items():
             yield b"FT.ALIASADD", alias, name
 
     def save(self) -> Iterator[Item]:
         yield len(self.entries)
         for name, entry in self.entries.items():
-            yield from save_definition(entry.definition, self.aliases_of(name))
+            yield from save_definition(entry.definition, self.aliases_of(name), entry.synonyms)
 
     @classmethod
     def load(cls, items: Items) -> Loading[Self]:
@@ -91,8 +94,9 @@ class Catalog(ModuleData):
                 loaded.append((yield from load_definition(items)))  # noqa: PERF401
         else:
             loaded, catalog.left_out = read_definitions((yield from items.rest()), items.version)
-        for definition, aliases in loaded:
+        for definition, aliases, synonyms in loaded:
             catalog.add(definition)
+            catalog.entries[definition.name].synonyms = synonyms
             catalog.aliases |= dict.fromkeys(aliases, definition.name)
         return catalog
 

@@ -25,6 +25,7 @@ from shoal.node.modules.search.definition import (
     VectorOptions,
 )
 from shoal.node.modules.search.documents import json_path
+from shoal.node.modules.search.extras import require_libraries
 from shoal.node.modules.search.index.tokens import lowered
 from shoal.node.modules.search.words import OUT_OF_BOUNDS, Words, bad_arguments, shown, to_number, unsupported
 from shoal.plugin import CommandError
@@ -62,7 +63,7 @@ def parse_definition(arguments: Sequence[bytes], *, is_strict: bool = False) -> 
             if is_strict:
                 raise unsupported(b"TEMPORARY")
             words.take("TEMPORARY")
-        else:
+        elif word.upper() != b"ASYNC":  # existing keys are always read in the background
             settings.update([_setting(word, words)])
     if is_strict and settings.get("language") == b"chinese":
         raise unsupported(b"LANGUAGE chinese")
@@ -91,8 +92,7 @@ def with_fields(definition: Definition, words: Words, is_strict: bool) -> Defini
 
 
 def _require_supported(field: Field, is_json: bool) -> None:
-    if field.kind == GEOSHAPE or b"PHONETIC" in field.flags:
-        raise unsupported(GEOSHAPE if field.kind == GEOSHAPE else b"PHONETIC")
+    require_libraries(field)
     if is_json and json_path(field.path) is None:
         raise CommandError(f"Invalid JSONPath '{shown(field.path)}' in attribute '{shown(field.name)}'")
 
@@ -149,7 +149,7 @@ def _field(words: Words, is_json: bool) -> Field:
             if not math.isfinite(weight):
                 raise bad_arguments("weight", OUT_OF_BOUNDS)
         elif kind == TEXT and words.skip(b"PHONETIC"):
-            words.take("PHONETIC")
+            _read_matcher(words)
             flags.add(b"PHONETIC")
         elif kind == TAG and words.skip(b"SEPARATOR"):
             separator = words.take("SEPARATOR")
@@ -159,7 +159,20 @@ def _field(words: Words, is_json: bool) -> Field:
             break
     if b"SORTABLE" in flags and (kind == NUMERIC or b"CASESENSITIVE" in flags):
         flags.add(b"UNF")
+    if kind == GEOSHAPE:  # a snapshot always names one, and must give the same definition
+        flags = flags - {b"SPHERICAL"} if b"FLAT" in flags else flags | {b"SPHERICAL"}
     return Field(name, path, kind, frozenset(flags), weight, separator.strip(b"\0"), vector)
+
+
+def _read_matcher(words: Words) -> None:
+    """As in Redis, all languages have the same rules."""
+    if not words:
+        raise CommandError("PHONETIC requires an argument")
+    if words.take("PHONETIC") not in (b"dm:en", b"dm:fr", b"dm:pt", b"dm:es"):
+        raise CommandError(
+            "Matcher Format: <2 chars algorithm>:<2 chars language>. Support algorithms: double metaphone "
+            "(dm). Supported languages: English (en), French (fr), Portuguese (pt) and Spanish (es)"
+        )
 
 
 def _vector_options(words: Words) -> VectorOptions:

@@ -10,6 +10,7 @@ lazy_type("shoal-ftv", f"{_PACKAGE}.cluster.versions")
 timer(every_ms=250, for_types=["ft_index0", "shoal-ftv"])(
     lazy(f"{_PACKAGE}.cluster.spreading", "compare_with_shards")
 )
+timer(every_ms=250, for_types=["ft_index0"])(lazy(f"{_PACKAGE}.cluster.synonyms", "compare_with_shards"))
 timer(every_ms=100, for_types=["ft_index0"])(lazy(f"{_PACKAGE}.catalog", "extend_graphs"))
 timer(every_ms=5000, for_types=["ft_index0"])(lazy(f"{_PACKAGE}.paging", "drop_idle_cursors"))
 timer(every_ms=100, for_types=["ft_index0"])(lazy(f"{_PACKAGE}.dropping", "go_on"))
@@ -45,6 +46,11 @@ _declare("FT.ALIASADD", 3, _GROW, "cluster.spreading.ft_aliasadd", _CONSTANT, "G
 _declare("FT.ALIASUPDATE", 3, _GROW, "cluster.spreading.ft_aliasupdate", _CONSTANT,
          "Adds an alias, or moves it.")
 _declare("FT.ALIASDEL", 2, _WRITE, "cluster.spreading.ft_aliasdel", _CONSTANT, "Deletes an alias.")
+_declare("FT.SYNUPDATE", -4, _GROW, "cluster.synonyms.ft_synupdate", "O(N) for N words.",
+         "Adds words to a group of synonyms.")
+_declare("FT.SYNDUMP", 2, _READ, "cluster.synonyms.ft_syndump", "O(N) for N synonyms.",
+         "Returns the synonyms of an index, with their groups.")
+_declare("FT.SYNADD", -1, _WRITE, "cluster.synonyms.ft_synadd", _CONSTANT, "Fails. Use FT.SYNUPDATE.")
 
 _declare("FT._LIST", 1, _READ, "commands.ft_list", "O(N) for N indexes.", "Returns the names of all indexes.")
 _declare("FT.INFO", 2, _READ, "commands.ft_info", _CONSTANT, "Returns an index's definition and statistics.")
@@ -88,6 +94,10 @@ _declare("FT._DROPSTEP", 1, _WRITE, "dropping.ft_dropstep", _CONSTANT,
          "Deletes some documents of a dropped index.", "psync")
 _declare("FT._SYNC", -2, _WRITE, "cluster.spreading.ft_sync", "O(N) for N definitions.",
          "Applies the definitions that are newer than this node's.", "psync")
+_declare("FT._SYNMERGE", -3, _WRITE, "cluster.synonyms.ft_synmerge", "O(N) for N synonyms.",
+         "Adds another shard's synonyms.", "psync")
+_declare("FT._SYNDIGEST", 1, _READ, "cluster.synonyms.ft_syndigest", "O(N) for N indexes.",
+         "Returns a hash of each index's synonyms.", "psync")
 _declare("FT._DIGEST", 1, _READ, "cluster.spreading.ft_digest", _CONSTANT,
          "Returns a hash of all definitions.", "psync")
 _declare("FT._FLUSHED", 1, _READ, "cluster.spreading.ft_flushed", "O(N) for N definitions.",

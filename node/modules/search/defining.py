@@ -25,7 +25,7 @@ def ft_create(call: Call, *arguments: bytes) -> Reply:
     typed = parse_definition(arguments, is_strict=not call.is_replaying)
     definition = with_usual_paths(call, typed, 0)
     create_index(call, definition)
-    if definition != typed:
+    if definition != typed or b"ASYNC" in map(bytes.upper, arguments):  # an earlier release refuses that
         call.propagate(b"FT.CREATE", *definition.arguments())
     return OK
 

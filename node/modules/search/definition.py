@@ -107,6 +107,10 @@ class Definition:
         return DEFAULT_STOP_WORDS if self.own_stop_words is None else self.own_stop_words
 
     @cached_property
+    def has_phonetics(self) -> bool:
+        return any(b"PHONETIC" in field.flags for field in self.fields)
+
+    @cached_property
     def fingerprint(self) -> bytes:
         """Tells the nodes of a cluster whether their definitions are equal."""
         return digest(self.arguments())

@@ -11,7 +11,7 @@ from typing import TypeVar
 
 from shoal.node.modules.search.definition import Definition
 from shoal.node.modules.search.documents import usual_path
-from shoal.node.modules.search.stored_form import load_definition
+from shoal.node.modules.search.stored_form import Stored, load_definition
 from shoal.node.modules.search.words import shown
 from shoal.plugin import Item, Loading
 
@@ -50,9 +50,7 @@ class _TakenItems:
             self.position += 1
 
 
-def read_definitions(
-    items: Sequence[Item], version: int
-) -> tuple[list[tuple[Definition, list[bytes]]], list[str]]:
+def read_definitions(items: Sequence[Item], version: int) -> tuple[list[Stored], list[str]]:
     """Return the definitions with their aliases, and a warning for each other. The first item counts them."""
     loaded, warnings, position = [], [], _next_start(items, 1)
     while position < len(items):
@@ -61,8 +59,8 @@ def read_definitions(
         try:
             next(load_definition(taken, taken.skip_numbers if version >= _RERANK_VERSION else None))
         except StopIteration as done:
-            definition, aliases = done.value
-            loaded.append((_with_usual_paths(definition), aliases))
+            definition, aliases, synonyms = done.value
+            loaded.append((_with_usual_paths(definition), aliases, synonyms))
             position = _next_start(items, taken.position)
         except ValueError as error:
             warnings.append(f"for the index {shown(name[:-1])!r}: {error}. Create it with FT.CREATE.")

@@ -24,9 +24,13 @@ from shoal.node.modules.search.definition import (
     VectorOptions,
 )
 from shoal.node.modules.search.documents import json_path
+from shoal.node.modules.search.index.synonyms import Synonyms
+from shoal.node.modules.search.index.tokens import lowered
 from shoal.plugin import CommandError, Item, Loading
 
 T = TypeVar("T")
+Stored = tuple[Definition, list[bytes], Synonyms]
+"""The list has the aliases."""
 
 VERSION, NEWER_VERSIONS = 23, range(24, 1024)
 _INDEXALL_VERSION, _SVS_VERSION = 24, 25
@@ -34,7 +38,7 @@ _INDEXALL_VERSION, _SVS_VERSION = 24, 25
 _UNLESS_OPTION = {b"NOOFFSETS": 0x1, b"NOFIELDS": 0x2, b"NOFREQS": 0x10, b"NOHL": 0x40}
 _OPTIONS = {b"MAXTEXTFIELDS": 0x80, b"SKIPINITIALSCAN": 0x1_0000}
 _HAS_STOP_WORDS, _HAS_SYNONYMS, _HAS_ALIAS, _HAS_VECTORS = 0x8, 0x100, 0x4000, 0x8000
-_HAS_SUFFIX_TRIE, _HAS_SHAPES, _HAS_NON_EMPTY = 0x2_0000, 0x4_0000, 0x8_0000
+_HAS_PHONETICS, _HAS_SUFFIX_TRIE, _HAS_SHAPES, _HAS_NON_EMPTY = 0x400, 0x2_0000, 0x4_0000, 0x8_0000
 _NARROW_TEXT_FIELDS = 32
 
 _KINDS = {TEXT: 1, NUMERIC: 2, GEO: 4, TAG: 8, VECTOR: 16, GEOSHAPE: 32}
@@ -60,9 +64,9 @@ class Source(Protocol):
     def string(self) -> Loading[bytes]: ...
 
 
-def save_definition(definition: Definition, aliases: Sequence[bytes]) -> Iterator[Item]:
+def save_definition(definition: Definition, aliases: Sequence[bytes], synonyms: Synonyms) -> Iterator[Item]:
     yield definition.name + b"\0"
-    yield _index_bits(definition)
+    yield _index_bits(definition) | _HAS_SYNONYMS * bool(synonyms.count)
     yield len(definition.fields)
     texts = sortables = 0
     for field in definition.fields:
@@ -85,6 +89,10 @@ def save_definition(definition: Definition, aliases: Sequence[bytes]) -> Iterato
     yield from (definition.score, LANGUAGES.index(definition.language))
     if definition.own_stop_words is not None:
         yield from _strings(sorted(definition.own_stop_words), b"")
+    if synonyms.count:
+        yield len(synonyms.groups_of)
+        for word, groups in synonyms.groups_of.items():
+            yield from (word + b"\0", *_strings(list(groups), b"\0"))
     yield _NO_TIMEOUT
     yield from _strings(aliases, b"\0")
 
@@ -98,6 +106,7 @@ def _index_bits(definition: Definition) -> int:
         (_OPTIONS[b"MAXTEXTFIELDS"], sum(field.kind == TEXT for field in fields) > _NARROW_TEXT_FIELDS),
         (_HAS_ALIAS, any(field.name != field.path for field in fields)),
         (_HAS_VECTORS, any(field.kind == VECTOR for field in fields)),
+        (_HAS_PHONETICS, definition.has_phonetics),
         (_HAS_SHAPES, any(field.kind == GEOSHAPE for field in fields)),
         (_HAS_SUFFIX_TRIE, any(b"WITHSUFFIXTRIE" in field.flags for field in fields)),
         (_HAS_NON_EMPTY, any(f.kind in (TEXT, TAG) and b"INDEXEMPTY" not in f.flags for f in fields)),
@@ -139,10 +148,8 @@ def _strings(texts: Sequence[bytes], ending: bytes) -> list[Item]:
     return [len(texts), *(text + ending for text in texts)]
 
 
-def load_definition(
-    items: Source, after_field: Callable[[], None] | None = None
-) -> Loading[tuple[Definition, list[bytes]]]:
-    """Return a definition and its aliases. Synonyms and the timeout of a temporary index are left out."""
+def load_definition(items: Source, after_field: Callable[[], None] | None = None) -> Loading[Stored]:
+    """The timeout of a temporary index is left out."""
     name, bits = (yield from _load_name(items)), (yield from items.unsigned())
     fields = []
     for _ in range((yield from items.unsigned())):
@@ -157,9 +164,11 @@ def load_definition(
     score, language = (yield from items.double()), (yield from _load_choice(items, LANGUAGES))
     yield from _load_numbers(items, items.version >= _INDEXALL_VERSION)
     stop_words = frozenset((yield from _load_strings(items, b""))) if bits & _HAS_STOP_WORDS else None
+    synonyms = Synonyms()
     for _ in range((yield from items.unsigned()) if bits & _HAS_SYNONYMS else 0):
-        yield from items.string()
-        yield from _load_strings(items, b"")
+        word = lowered((yield from _load_name(items)))
+        for group in (yield from _load_strings(items, b"\0")):
+            synonyms.add(group, [word])
     yield from items.signed()
     aliases = yield from _load_strings(items, b"\0")
     options = _names(_UNLESS_OPTION, ~bits) | _names(_OPTIONS, bits)
@@ -169,7 +178,7 @@ def load_definition(
         score_field, payload_field, stop_words,
     )  # fmt: skip
     try:
-        return parse_definition(definition.arguments()), aliases  # which checks every value
+        return parse_definition(definition.arguments()), aliases, synonyms  # which checks every value
     except CommandError as error:
         raise ValueError(f"the index {name!r} is invalid: {error}") from None
 

@@ -73,7 +73,7 @@ class Versions(ModuleData):
         """Caches `digest_of`."""
         self.late: set[bytes] = set()
         """The indexes that came later than on other shards, and may still lack keys that clients expect."""
-        self.next_comparison_ms = 0
+        self.next_comparison_ms = self.next_synonyms_ms = 0
         self.at_flush: dict[Key, int] | None = None
         """The stamps at the last flush. They are not saved: a node that forgets a flush keeps its indexes."""
         self._is_newly_flushed, self._flush_ends_ms = False, 0
@@ -179,6 +179,8 @@ def adopt(call: Call, records: Iterable[Record], mode: bytes) -> None:
         if definition is not None:
             if _define(call, definition) and (mode == LATE or call.is_replaying):
                 call.module_data(Versions).late.add(record.name)
+            if record.stamp != call.module_data(Versions).stamps.get((INDEX, record.name), 0):
+                catalog.entries[record.name].synonyms.clear()  # it was created again
         elif record.kind == INDEX:
             if record.name in catalog.entries:
                 catalog.drop(record.name)

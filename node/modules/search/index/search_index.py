@@ -11,8 +11,9 @@ import numpy as np
 
 from shoal.node.modules.json import api as json
 from shoal.node.modules.search.aggregation.expressions import parse_expression
-from shoal.node.modules.search.definition import GEO, NUMERIC, TAG, TEXT, Definition, Field
+from shoal.node.modules.search.definition import GEO, GEOSHAPE, NUMERIC, TAG, TEXT, Definition, Field
 from shoal.node.modules.search.documents import Document, IndexingError, as_document
+from shoal.node.modules.search.extras import has_libraries
 from shoal.node.modules.search.index.freeing import in_pieces
 from shoal.node.modules.search.index.numbers import NumericIndex
 from shoal.node.modules.search.index.parts import (
@@ -26,6 +27,8 @@ from shoal.node.modules.search.index.parts import (
     grown,
 )
 from shoal.node.modules.search.index.places import PlaceIndex
+from shoal.node.modules.search.index.shapes import ShapeIndex
+from shoal.node.modules.search.index.synonyms import Synonyms
 from shoal.node.modules.search.index.tags import TagIndex
 from shoal.node.modules.search.index.text import TextIndex
 from shoal.node.modules.search.index.vectors import VectorIndex
@@ -67,8 +70,8 @@ class Scores:
 class SearchIndex(KeyIndex):
     fills_in_background = True
 
-    def __init__(self, definition: Definition, backlog: Backlog) -> None:
-        self.definition, self._backlog = definition, backlog
+    def __init__(self, definition: Definition, backlog: Backlog, synonyms: Synonyms) -> None:
+        self.definition, self._backlog, self.synonyms = definition, backlog, synonyms
         self.prefixes = definition.prefixes
         self.types = (json.Document,) if definition.is_json else (HashValue,)
         self.reads_existing_keys = b"SKIPINITIALSCAN" not in definition.options
@@ -99,6 +102,7 @@ class SearchIndex(KeyIndex):
         self.tags: dict[bytes, TagIndex] = {}
         self.numbers: dict[bytes, NumericIndex] = {}
         self.places: dict[bytes, PlaceIndex] = {}
+        self.shapes: dict[bytes, ShapeIndex] = {}
         self.vectors: dict[bytes, VectorIndex] = {}
         self.sort_values: dict[bytes, SortValues] = {}
         self.missing: dict[bytes, MissingValues] = {}
@@ -124,6 +128,8 @@ class SearchIndex(KeyIndex):
                 self.numbers[name] = NumericIndex(field)
             elif field.kind == GEO and is_searched:
                 self.places[name] = PlaceIndex(field)
+            elif field.kind == GEOSHAPE and is_searched and has_libraries(field):
+                self.shapes[name] = ShapeIndex(field)
             elif field.vector:
                 self.vectors[name] = VectorIndex(field, field.vector)
                 if graph := self.vectors[name].graph:
@@ -135,6 +141,7 @@ class SearchIndex(KeyIndex):
         self._parts: list[Part] = [self.text] if self.text.fields else []
         for parts in (self.tags, self.numbers, self.places, self.vectors, self.sort_values, self.missing):
             self._parts += parts.values()
+        self._parts += self.shapes.values()
         if self.scores:
             self._parts.append(self.scores)
         if self.keys:
@@ -188,7 +195,7 @@ class SearchIndex(KeyIndex):
 
     def pieces(self) -> list[object]:
         large: list[object] = [self.ids, self.keys, *self.text.containers()]
-        for parts in (self.tags, self.numbers, self.places, self.sort_values):
+        for parts in (self.tags, self.numbers, self.places, self.shapes, self.sort_values):
             large += [each for part in parts.values() for each in part.containers()]
         return [self.ids, *self._parts, *in_pieces(large)]
 

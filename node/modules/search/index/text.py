@@ -11,10 +11,11 @@ import numpy as np
 
 from shoal.node.modules.search.definition import LANGUAGES, Definition, Field
 from shoal.node.modules.search.documents import Document
+from shoal.node.modules.search.extras import has_libraries
 from shoal.node.modules.search.index.loops import word_loops
 from shoal.node.modules.search.index.parts import BYTES_OVERHEAD, grow_list, grown
 from shoal.node.modules.search.index.postings import Postings
-from shoal.node.modules.search.index.tokens import STEM_MARK, stems_of
+from shoal.node.modules.search.index.tokens import SOUND_MARK, STEM_MARK, indexed_sound, stems_of
 
 ID_SHIFT = 32
 FIELD_SHIFT = 16
@@ -24,6 +25,7 @@ MAX_FREQUENCY = word_loops.MAX_FREQUENCY
 BETWEEN_WORDS, BETWEEN_VALUES = word_loops.BETWEEN_WORDS, word_loops.BETWEEN_VALUES
 
 _IRREGULAR_BYTES, _DOCUMENT_BYTES, _TEXT_BYTES = 150, 24, 8 + BYTES_OVERHEAD
+_SOUND_BYTES = 110
 
 Content = tuple[bytes, list[bytes | None]]
 """A document's language, and the words of each field."""
@@ -36,6 +38,7 @@ class TextField:
         self.weight = min(max(1, int(field.weight)), MAX_FREQUENCY)
         self.stem_weight = max(1, self.weight // 5)
         self.is_stemmed = b"NOSTEM" not in field.flags
+        self.has_sounds = b"PHONETIC" in field.flags and has_libraries(field)
         self.keeps_empty = b"INDEXEMPTY" in field.flags
         self.words: list[bytes | None] = []
         """By id, as `joined_words` returns them."""
@@ -54,6 +57,9 @@ class WordPostings(Postings):
         return [word for word in regular if stems[word] == stem_term] + [*self._irregular.get(stem_term, ())]
 
     def term_changed(self, term: bytes, sign: int) -> None:
+        if term.startswith(SOUND_MARK):  # not among `terms`, so that no pattern finds it
+            self._term_bytes += sign * _SOUND_BYTES
+            return
         super().term_changed(term, sign)
         stem = b"" if term.startswith(STEM_MARK) else stems_of(self._language)[term]
         if not term.startswith(stem[1:]):
@@ -137,6 +143,9 @@ class TextIndex:
             if field.is_stemmed:
                 stems = word_loops.stem_terms(words, stems_of(language))
                 top = word_loops.count_terms(entries, stems, bits, field.stem_weight, top)
+            if field.has_sounds:
+                sounds = list(filter(None, map(indexed_sound, words)))
+                top = word_loops.count_terms(entries, sounds, bits, field.weight, top)
         return entries, length, top, size
 
     def containers(self) -> list[object]:

@@ -1,21 +1,25 @@
-"""Splits text into words, and finds their stems. Documents and queries use the same rules."""
+"""Splits text into words, and finds their stems and sounds. Documents and queries use the same rules."""
 
 from __future__ import annotations
 
 import re
-from functools import cache
+from functools import cache, lru_cache
 
 import Stemmer
 
+from shoal.node.modules.search.extras import library
 from shoal.node.modules.search.index.loops import word_loops
 
 MIN_STEMMED_LENGTH = 4
 STEM_MARK = b"\2"
 """Starts a stem in the index. No word has a control character, so a stem is never taken for one."""
+SOUND_MARK = b"\4"
 
+_MIN_SOUNDED_LENGTH, _MAX_SOUNDED_LENGTH, _SOUND_LENGTH = 3, 64, 4
 _MAX_STEMMED_LENGTH = 64
 _CACHED_STEMS = 50_000
 _ESCAPED_PUNCTUATION = re.compile(rb"\\([\s!-/:-@\[-`{-~])")
+_TO_ASCII = bytes(byte if 0 < byte < 128 else ord("?") for byte in range(256))
 _BACKSLASH = ord("\\")
 
 lowered, split_words = word_loops.lowered, word_loops.split_words
@@ -52,3 +56,18 @@ class Stems(dict[bytes, bytes]):
 
 
 stems_of = cache(Stems)
+
+
+def sound_term(word: bytes) -> bytes:
+    """Return the term of a word's primary Double Metaphone code, or nothing if it has none."""
+    return _sound_term(word[:_MAX_SOUNDED_LENGTH])
+
+
+@lru_cache(_CACHED_STEMS)
+def _sound_term(word: bytes) -> bytes:
+    code: str = library(b"PHONETIC").doublemetaphone(word.translate(_TO_ASCII).decode())[0]
+    return SOUND_MARK + code[:_SOUND_LENGTH].encode() if code else b""
+
+
+def indexed_sound(word: bytes) -> bytes:
+    return sound_term(word) if len(word) >= _MIN_SOUNDED_LENGTH else b""

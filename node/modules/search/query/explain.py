@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
-from shoal.node.modules.search.index.tokens import STEM_MARK, lowered
+from shoal.node.modules.search.index.tokens import SOUND_MARK, STEM_MARK, lowered
 from shoal.node.modules.search.query import nodes
-from shoal.node.modules.search.query.planner import expansions
-from shoal.node.modules.search.words import to_number
+from shoal.node.modules.search.query.expansion import Expander
 
+_MARKS = bytes.maketrans(STEM_MARK + SOUND_MARK, b"+<")
 _PATTERNS = {
     "PREFIX": b"PREFIX{%s*}",
     "SUFFIX": b"SUFFIX{*%s}",
@@ -18,11 +18,11 @@ _PATTERNS = {
 }
 
 
-def explain(node: nodes.Node | None, language: bytes | None) -> list[bytes]:
-    """Return the lines. With a language, words are shown with their stems."""
+def explain(node: nodes.Node | None, expander: Expander) -> list[bytes]:
+    """Return the lines."""
     if node is None:
         return [b"<empty>"]
-    lines = _lines(node, language)
+    lines = _lines(node, expander)
     attributes = [b"$weight: %g;" % node.weight] if node.weight != 1 else []
     if node.slop is not None:
         attributes.append(b"$slop: %d;" % node.slop)
@@ -33,40 +33,42 @@ def explain(node: nodes.Node | None, language: bytes | None) -> list[bytes]:
     return lines
 
 
-def _lines(node: nodes.Node, language: bytes | None) -> list[bytes]:
+def _lines(node: nodes.Node, expander: Expander) -> list[bytes]:
     match node:
         case nodes.And(children) | nodes.Or(children):
             head = b"INTERSECT {" if isinstance(node, nodes.And) else b"UNION {"
-            return _block(head, (line for child in children for line in explain(child, language)))
+            return _block(head, (line for child in children for line in explain(child, expander)))
         case nodes.Not(child):
-            return _block(b"NOT{", explain(child, language))
+            return _block(b"NOT{", explain(child, expander))
         case nodes.Maybe(child):
-            return _block(b"OPTIONAL{", explain(child, language))
+            return _block(b"OPTIONAL{", explain(child, expander))
         case nodes.Word(text, fields):
-            if language is None or to_number(text) is not None:
-                return [_scope(fields) + text]
-            stems = [term.replace(STEM_MARK, b"+") + b"(expanded)" for term in expansions(text, language)[1:]]
-            return _block(_scope(fields) + b"UNION {", (_scope(fields) + term for term in (text, *stems)))
+            terms = [b"~" + group for group in expander.groups(node)]
+            terms += [term.translate(_MARKS) for term in expander.terms(node, expander.fields(fields))[1:]]
+            lines = [_scope(fields) + term for term in (text, *(term + b"(expanded)" for term in terms))]
+            return _block(_scope(fields) + b"UNION {", lines) if terms else lines
         case nodes.Phrase(words, fields):
             return _block(_scope(fields) + b"EXACT {", (_scope(fields) + word for word in words))
         case nodes.Pattern(kind, text, fields):
             return [_scope(fields) + _PATTERNS[kind] % lowered(text)]
         case nodes.Tags(field, values):
-            tags = (value if isinstance(value, bytes) else _lines(value, None)[0] for value in values)
+            tags = (value if isinstance(value, bytes) else _lines(value, expander)[0] for value in values)
             return _block(b"TAG:@%s {" % field, tags)
         case nodes.Range(field, low, high, excludes_low, excludes_high):
             above, below = (b"<" if excludes else b"<=" for excludes in (excludes_low, excludes_high))
             return [b"NUMERIC {%f %s @%s %s %f}" % (low, above, field, below, high)]
         case nodes.Circle(field, center, radius, unit):
             return [b"GEO %s:{%f,%f --> %f %s}" % (field, *center, radius, unit)]
+        case nodes.Region(_, relation, shape):
+            return [b"GEOSHAPE{%d %s}" % (nodes.RELATIONS.index(relation) + 1, shape)]
         case nodes.Missing(field):
             return [b"ISMISSING{%s}" % field]
         case nodes.Similar():
-            return _similar(node, language)
+            return _similar(node, expander)
     return [b"<WILDCARD>"]
 
 
-def _similar(node: nodes.Similar, language: bytes | None) -> list[bytes]:
+def _similar(node: nodes.Similar, expander: Expander) -> list[bytes]:
     if node.count is None:
         text = b"Vectors that are within %g distance radius from" % node.radius
     else:
@@ -77,7 +79,7 @@ def _similar(node: nodes.Similar, language: bytes | None) -> list[bytes]:
         text += b", yields distance as `%s`" % node.alias
     if node.filter is None:
         return [b"VECTOR {%s}" % text]
-    return [*_block(b"VECTOR {", explain(node.filter, language))[:-1], b"} => {%s}" % text]
+    return [*_block(b"VECTOR {", explain(node.filter, expander))[:-1], b"} => {%s}" % text]
 
 
 def _block(head: bytes, lines: Iterable[bytes]) -> list[bytes]:

@@ -16,6 +16,7 @@ class Node:
     weight = 1.0
     slop: int | None = None
     in_order: bool | None = None
+    is_phonetic: bool | None = None
 
 
 class Everything(Node):
@@ -65,6 +66,17 @@ class Circle(Node):
     center: tuple[float, float]
     radius: float
     unit: bytes
+
+
+RELATIONS = (b"CONTAINS", b"WITHIN", b"DISJOINT", b"INTERSECTS")
+"""In the order of their numbers in FT.EXPLAIN."""
+
+
+@dataclass
+class Region(Node):
+    field: bytes
+    relation: bytes
+    shape: bytes
 
 
 @dataclass

@@ -20,6 +20,7 @@ from typing import Any
 from shoal.node.modules.search.index.places import METERS, is_on_earth
 from shoal.node.modules.search.index.tokens import lowered, split_words, unescaped
 from shoal.node.modules.search.query.nodes import (
+    RELATIONS,
     And,
     Circle,
     Everything,
@@ -33,12 +34,13 @@ from shoal.node.modules.search.query.nodes import (
     Phrase,
     Query,
     Range,
+    Region,
     Similar,
     Tags,
     Word,
 )
 from shoal.node.modules.search.query.scanner import AT, COMPARISONS, DOLLAR, END, Scanner
-from shoal.node.modules.search.words import shown, to_count, to_number, unsupported
+from shoal.node.modules.search.words import shown, to_count, to_number
 from shoal.plugin import CommandError
 
 MAX_DEPTH = 128
@@ -46,7 +48,6 @@ MAX_DEPTH = 128
 _ONLY_WORDS = re.compile(rb"[\w\x80-\xff ]*")
 _MAX_CACHED_BYTES = 256
 _CLOSERS = frozenset((END, b")", b"|"))
-_SHAPE_RELATIONS = (b"WITHIN", b"CONTAINS", b"INTERSECTS", b"DISJOINT")
 _VECTOR_SETTINGS = (b"ef_runtime", b"epsilon", b"hybrid_policy", b"batch_size")
 
 
@@ -266,8 +267,9 @@ class _Parser(Scanner):
 
     def _bracket(self, field: bytes) -> Node:
         keyword = self.token.upper()
-        if keyword in _SHAPE_RELATIONS:
-            raise unsupported(b"GEOSHAPE")
+        if keyword in RELATIONS and self.dialect > 1:
+            self.take()
+            return Region(field, keyword, self.parameter()[1])
         if keyword == b"VECTOR_RANGE" and self.dialect > 1:
             self.take()
             radius = self.number()
@@ -339,8 +341,7 @@ def _set_attribute(node: Node, name: bytes, text: bytes) -> None:
     elif key == b"inorder" and switch is not None:
         node.in_order = switch
     elif key == b"phonetic" and switch is not None:
-        if switch:
-            raise unsupported(b"PHONETIC")
+        node.is_phonetic = switch
     elif key in (b"weight", b"slop", b"inorder", b"phonetic"):
         raise CommandError(f"Invalid value ({shown(text)}) for `{shown(name)}`")
     elif key == b"yield_distance_as" and isinstance(node, Similar):

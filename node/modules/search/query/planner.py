@@ -7,7 +7,10 @@ from collections.abc import Callable, Hashable, Sequence
 from functools import partial
 from typing import Any
 
-from shoal.node.modules.search.definition import VectorOptions
+import numpy as np
+
+from shoal.node.modules.search.definition import GEOSHAPE, VectorOptions
+from shoal.node.modules.search.extras import require_libraries
 from shoal.node.modules.search.index.loops import word_loops
 from shoal.node.modules.search.index.matrix import Neighbors, Vector
 from shoal.node.modules.search.index.parts import Ids, Mask
@@ -15,27 +18,21 @@ from shoal.node.modules.search.index.places import METERS
 from shoal.node.modules.search.index.postings import Postings
 from shoal.node.modules.search.index.search_index import SearchIndex
 from shoal.node.modules.search.index.text import FIELD_BITS, TextField
-from shoal.node.modules.search.index.tokens import MIN_STEMMED_LENGTH, STEM_MARK, lowered, stems_of
+from shoal.node.modules.search.index.tokens import lowered
 from shoal.node.modules.search.index.vectors import to_vector
 from shoal.node.modules.search.options import Options
 from shoal.node.modules.search.query import nodes, steps
+from shoal.node.modules.search.query.expansion import Expander
 from shoal.node.modules.search.query.patterns import matching_terms
 from shoal.node.modules.search.query.progress import Progress
 from shoal.node.modules.search.query.proximity import Proximity
-from shoal.node.modules.search.query.scoring import Scorer, Scores
-from shoal.node.modules.search.query.steps import NOTHING, Step
+from shoal.node.modules.search.query.scoring import DisMax, Scorer, Scores
+from shoal.node.modules.search.query.steps import NOTHING, Add, Step
 from shoal.node.modules.search.words import shown, to_count, to_number, unsupported
 from shoal.plugin import CommandError
 
 _MAX_TERMS_AT_ONCE = 10_000
 _NEEDS_INDEXEMPTY = "Use `INDEXEMPTY` in field creation in order to index and query for empty strings"
-
-
-def expansions(word: bytes, language: bytes) -> list[bytes]:
-    """Return the terms that a word finds: itself, the words with its stem, and that stem as a word."""
-    stems = stems_of(language)
-    stem = stems.stem(word) if len(word) < MIN_STEMMED_LENGTH else stems[word][len(STEM_MARK) :] or word
-    return [word, STEM_MARK + stem] if stem == word else [word, STEM_MARK + stem, stem]
 
 
 def query_vector(node: nodes.Similar, options: VectorOptions) -> Vector:
@@ -76,6 +73,7 @@ class Planner:
     def __init__(self, index: SearchIndex, options: Options, scorer: Scorer, progress: Progress) -> None:
         self._index, self._options, self._scorer = index, options, scorer
         self._progress, self._check = progress, progress.check
+        self._expander = Expander(index, options)
         self.distances: dict[bytes, Neighbors] = {}
         """What each VECTOR_RANGE with an alias has found."""
 
@@ -102,16 +100,18 @@ class Planner:
         return self._close_together(node, step, slop, in_order) if slop >= 0 or in_order else step
 
     def _or(self, node: nodes.Or) -> Step:
-        children = [child for child in self._children(node) if child.estimate]
+        return self._any_of(self._children(node))
+
+    def _any_of(self, children: list[Step]) -> Step:
+        children, add = [child for child in children if child.estimate], self._scorer.add
         if len(children) < 2:
             return children[0] if children else NOTHING
-        lists = [child for child in children if isinstance(child, steps.Terms)]
+        lists = [child for child in children if isinstance(child, steps.Terms) and child.add is add]
         kinds = {(each.postings, each.field_bits) for each in lists}
         if len(lists) < len(children) or len(kinds) > 1:
-            return steps.Union(children, self._scorer.add, self._check)
-        return self._any_term(
-            lists[0].postings, [term for each in lists for term in each.terms], lists[0].field_bits
-        )
+            return steps.Union(children, add, self._check)
+        terms = [term for each in lists for term in each.terms]
+        return self._any_term(lists[0].postings, terms, lists[0].field_bits, self._scorer, add)
 
     def _not(self, node: nodes.Not) -> Step:
         child = self.plan(node.child)
@@ -130,58 +130,71 @@ class Planner:
 
     # --- text --------------------------------------------------------------------------------------
 
-    def _text_fields(self, names: nodes.Fields) -> Sequence[TextField]:
-        fields, allowed = self._index.text.fields, self._options.in_fields
-        if names is None and allowed is None:
-            return list(fields.values())
-        wanted = fields if names is None else dict.fromkeys(names)
-        return [fields[name] for name in wanted if name in fields and (allowed is None or name in allowed)]
-
     def _terms_of(self, node: nodes.Word | nodes.Pattern, fields: Sequence[TextField]) -> list[bytes]:
         if isinstance(node, nodes.Pattern):
             return self._matching(node, self._index.text.postings)
-        if self._options.is_verbatim or not node.text:
-            return [node.text]
-        if not any(field.is_stemmed for field in fields):
-            return [node.text]
-        return expansions(node.text, self._options.language or self._index.definition.language)
+        synonyms = [word for group in self._expander.groups(node) for word in self._members(group)]
+        return self._expander.terms(node, fields) + synonyms
+
+    def _members(self, group: bytes) -> list[bytes]:
+        self._check()
+        return list(
+            filter(self._index.text.postings.lists.__contains__, self._index.synonyms.words_of[group])
+        )
 
     def _matching(self, node: nodes.Pattern, postings: Postings, keeps_case: bool = False) -> list[bytes]:
         return self._progress.terms(id(node), postings, partial(matching_terms, node, keeps_case))
 
-    def _word(self, node: nodes.Word | nodes.Pattern) -> Step:
-        fields = self._text_fields(node.fields)
-        return self._in_fields(self._terms_of(node, fields), fields)
+    def _pattern(self, node: nodes.Pattern) -> Step:
+        """As in Redis, a document gets the score of only one of the terms."""
+        fields = self._expander.fields(node.fields)
+        return self._in_fields(self._terms_of(node, fields), fields, None)
 
-    def _in_fields(self, terms: list[bytes], fields: Sequence[TextField]) -> Step:
+    def _word(self, node: nodes.Word) -> Step:
+        fields = self._expander.fields(node.fields)
+        step = self._in_fields(self._expander.terms(node, fields), fields, self._scorer.add)
+        groups = self._expander.groups(node)
+        return self._any_of([step, *(self._group(group, fields) for group in groups)]) if groups else step
+
+    def _group(self, group: bytes, fields: Sequence[TextField]) -> Step:
+        words, text = self._members(group), self._index.text
+        if not self._scorer.counts_terms:
+            return self._in_fields(words, fields, self._scorer.add)
+        frequencies = self._any_term(text.postings, words, 0, DisMax(self._index), np.add)
+        in_fields = None if len(fields) == len(text.fields) else self._in_fields(words, fields, None)
+        return steps.Group(frequencies, in_fields, self._scorer)
+
+    def _in_fields(self, terms: list[bytes], fields: Sequence[TextField], add: Add) -> Step:
         text = self._index.text
         if not fields:
             return NOTHING
         if terms == [b""] and not any(field.keeps_empty for field in fields):
             raise CommandError(_NEEDS_INDEXEMPTY)
         if len(fields) == len(text.fields):
-            return self._any_term(text.postings, terms, 0)
-        step = self._any_term(text.postings, terms, sum({field.bit for field in fields}))
+            return self._any_term(text.postings, terms, 0, self._scorer, add)
+        step = self._any_term(text.postings, terms, sum({field.bit for field in fields}), self._scorer, add)
         if len(text.fields) <= FIELD_BITS:
             return step
         proximity = Proximity(text, fields, [set(terms)], math.inf, False, self._check)
         return self._verified(step, (frozenset(terms), *fields), proximity.test)
 
-    def _any_term(self, postings: Postings, terms: list[bytes], field_bits: int) -> Step:
+    def _any_term(
+        self, postings: Postings, terms: list[bytes], field_bits: int, scorer: Scorer, add: Add
+    ) -> Step:
         present = list(filter(postings.lists.__contains__, terms))
         if len(present) <= _MAX_TERMS_AT_ONCE:
-            step = steps.Terms(postings, present, field_bits, self._scorer)
+            step = steps.Terms(postings, present, field_bits, scorer, add)
             if step.estimate <= steps.MAX_UNMERGED or len(present) == 1:
                 return step if present else NOTHING
         self._check()
         halves = present[: len(present) // 2], present[len(present) // 2 :]
         return steps.Union(
-            [self._any_term(postings, half, field_bits) for half in halves], self._scorer.add, self._check
+            [self._any_term(postings, half, field_bits, scorer, add) for half in halves], add, self._check
         )
 
     def _phrase(self, node: nodes.Phrase) -> Step:
-        fields = self._text_fields(node.fields)
-        words = [self._in_fields([word], fields) for word in node.words]
+        fields = self._expander.fields(node.fields)
+        words = [self._in_fields([word], fields, self._scorer.add) for word in node.words]
         if len(words) < 2:
             return words[0] if words else NOTHING
         self._require_offsets()
@@ -199,14 +212,14 @@ class Planner:
         if len(places) < 2:
             return step
         self._require_offsets()
-        fields, widest = self._text_fields(None), math.inf if slop < 0 else slop
+        fields, widest = self._expander.fields(None), math.inf if slop < 0 else slop
         proximity = Proximity(self._index.text, fields, places, widest, in_order, self._check)
-        return self._verified(step, id(node), proximity.test)
+        return self._verified(step, (id(node), self._index.synonyms.fingerprint), proximity.test)
 
     def _places(self, node: nodes.Node) -> list[set[bytes]]:
         """Return the terms that may stand at each of the node's positions."""
         if isinstance(node, nodes.Word | nodes.Pattern):
-            return [set(self._terms_of(node, self._text_fields(node.fields)))]
+            return [set(self._terms_of(node, self._expander.fields(node.fields)))]
         if isinstance(node, nodes.Phrase):
             return [{word} for word in node.words]
         if isinstance(node, nodes.And | nodes.Or):
@@ -235,15 +248,18 @@ class Planner:
         index = self._index.tags.get(node.field)
         if index is None:
             return NOTHING
-        terms: list[bytes] = []
+        terms, patterns, scorer = [], [], self._scorer
         for value in node.values:
             if isinstance(value, nodes.Pattern):
-                terms += self._matching(value, index.postings, index.keeps_case)
+                found = self._matching(value, index.postings, index.keeps_case)
+                patterns.append(self._any_term(index.postings, found, 0, scorer, None))
             elif value or b"INDEXEMPTY" in index.field.flags:
                 terms.append(value if index.keeps_case else lowered(value))
             else:
                 raise CommandError(_NEEDS_INDEXEMPTY)
-        return self._any_term(index.postings, list(dict.fromkeys(terms)) if len(terms) > 1 else terms, 0)
+        terms = list(dict.fromkeys(terms)) if len(terms) > 1 else terms
+        step = self._any_term(index.postings, terms, 0, scorer, scorer.add)
+        return self._any_of([step, *patterns]) if patterns else step
 
     def _range(self, node: nodes.Range) -> Step:
         index = self._index.numbers.get(node.field)
@@ -266,6 +282,27 @@ class Planner:
             lambda: index.ids_in(spans),
             lambda ids: index.are_within(ids, node.center, meters),
             self._scorer.plain,
+        )
+
+    def _region(self, node: nodes.Region) -> Step:
+        index, score = self._index.shapes.get(node.field), self._scorer.plain
+        if index is None:
+            if (field := self._index.definition.by_name.get(node.field)) and field.kind == GEOSHAPE:
+                require_libraries(field)
+            return NOTHING
+        shape, is_disjoint = index.query_shape(node.shape), node.relation == b"DISJOINT"
+        near = steps.Predicate(
+            index.count_in_strip(shape), partial(index.in_strip, shape), partial(index.are_near, shape), score
+        )
+        relate = partial(index.relate, b"INTERSECTS" if is_disjoint else node.relation, shape, self._check)
+        step = self._verified(near, id(node), relate)
+        if not is_disjoint:
+            return step
+        return steps.Predicate(
+            len(self._index.ids),
+            self._index.all_ids,
+            lambda ids: index.have_shapes(ids) & ~step.test(ids)[0],
+            score,
         )
 
     def _missing(self, node: nodes.Missing) -> Step:
@@ -295,11 +332,12 @@ _PLANS: dict[type[nodes.Node], Callable[[Planner, Any], Step]] = {
     nodes.Not: Planner._not,
     nodes.Maybe: Planner._maybe,
     nodes.Word: Planner._word,
-    nodes.Pattern: Planner._word,
+    nodes.Pattern: Planner._pattern,
     nodes.Phrase: Planner._phrase,
     nodes.Tags: Planner._tags,
     nodes.Range: Planner._range,
     nodes.Circle: Planner._circle,
+    nodes.Region: Planner._region,
     nodes.Missing: Planner._missing,
     nodes.Similar: Planner._vector_range,
 }

@@ -13,7 +13,7 @@ import numpy as np
 from shoal.node.modules.search.index.loops import word_loops
 from shoal.node.modules.search.index.parts import NO_IDS, Ids, Mask
 from shoal.node.modules.search.index.text import BETWEEN_VALUES, BETWEEN_WORDS, TextField, TextIndex
-from shoal.node.modules.search.index.tokens import STEM_MARK, stems_of
+from shoal.node.modules.search.index.tokens import SOUND_MARK, STEM_MARK, indexed_sound, stems_of
 
 MAX_JOINED_BYTES = 1 << 20
 
@@ -22,6 +22,9 @@ _AFTER_DOCUMENT = b"\3"
 """A word of its own, like `BETWEEN_VALUES`."""
 _POSITION_BITS = 42
 _MAX_DISTANCE = 1 << (_POSITION_BITS - 1)
+
+_Forms = Callable[[bytes], list[bytes]]
+"""Returns the words that have a stem, or a sound."""
 
 
 class _Words:
@@ -80,8 +83,9 @@ class Proximity:
     ) -> None:
         self._index, self._fields, self._places, self._check = index, fields, places, check
         self._widest, self._in_order = int(min(slop + len(places) - 1, _MAX_DISTANCE)), in_order
-        self._words: dict[tuple[int, bool], _Words] = {}
-        """By the number of the place, and by whether the field is stemmed."""
+        self._words: dict[tuple[int, bool, bool], _Words] = {}
+        """By the number of the place, and by whether the field has stems and sounds."""
+        self._has_sounds = any(field.has_sounds for field in fields)
 
     def test(self, ids: list[int]) -> Mask:
         index = self._index
@@ -104,14 +108,19 @@ class Proximity:
         for column in columns:
             texts.append((text := _Text(column), origins))
             origins = origins + text.lengths
-        forms = self._index.postings.forms if language is None else _forms_among(columns, language)
-        if language is not None:
+        forms = (
+            self._index.postings.forms
+            if language is None
+            else _forms_among(columns, stems_of(language).__getitem__)
+        )
+        sounding = _forms_among(columns if self._has_sounds else [], indexed_sound)
+        if language is not None or self._has_sounds:
             self._words.clear()
 
         def spots(place: int) -> Ids:
             self._check()
             found = [
-                text.find(self._wanted(place, field.is_stemmed, forms), first)
+                text.find(self._wanted(place, field, forms, sounding), first)
                 for field, (text, first) in zip(self._fields, texts, strict=True)
             ]
             return found[0] if len(found) == 1 else np.sort(np.concatenate([NO_IDS, *found]))
@@ -120,17 +129,20 @@ class Proximity:
         mask[self._close_starts(spots) >> _POSITION_BITS] = True
         return mask
 
-    def _wanted(self, place: int, is_stemmed: bool, forms: Callable[[bytes], list[bytes]]) -> _Words:
-        if (place, is_stemmed) not in self._words:
-            words = set()
+    def _wanted(self, place: int, field: TextField, forms: _Forms, sounding: _Forms) -> _Words:
+        key = place, field.is_stemmed, field.has_sounds
+        if key not in self._words:
+            words: set[bytes] = set()
             for term in self._places[place]:
-                if not term.startswith(STEM_MARK):
+                if term.startswith(SOUND_MARK):
+                    words.update(sounding(term) if field.has_sounds else ())
+                elif not term.startswith(STEM_MARK):
                     words.add(term)
-                elif is_stemmed:
+                elif field.is_stemmed:
                     self._check()
                     words.update(forms(term))
-            self._words[place, is_stemmed] = _Words(words - {BETWEEN_VALUES, _AFTER_DOCUMENT})
-        return self._words[place, is_stemmed]
+            self._words[key] = _Words(words - {BETWEEN_VALUES, _AFTER_DOCUMENT})
+        return self._words[key]
 
     def _close_starts(self, spots: Callable[[int], Ids]) -> Ids:
         """Return the first spot of each match.
@@ -168,9 +180,8 @@ def _following(spots: Ids, lowest: Ids) -> Ids:
     return np.append(spots, 1 << 62)[spots.searchsorted(lowest)]
 
 
-def _forms_among(columns: list[list[bytes]], language: bytes) -> Callable[[bytes], list[bytes]]:
+def _forms_among(columns: list[list[bytes]], term_of: Callable[[bytes], bytes]) -> _Forms:
     forms: dict[bytes, list[bytes]] = {}
-    stems = stems_of(language)
     for word in set(b"".join(map(b"".join, columns)).split(BETWEEN_WORDS)):
-        forms.setdefault(stems[word], []).append(word)
-    return lambda stem: forms.get(stem, [])
+        forms.setdefault(term_of(word), []).append(word)
+    return lambda term: forms.get(term, [])

@@ -25,6 +25,8 @@ Tested: TypeAlias = tuple[Mask, Scores]
 """Which of the ids match. The scores of the others mean nothing."""
 Check: TypeAlias = Callable[[], None]
 """Raises an error if the query's time is up."""
+Add: TypeAlias = np.ufunc | None
+"""Combines the scores of alternatives. With None, the first that matches counts alone."""
 
 MAX_UNMERGED = 1_000_000
 """Merging cannot be interrupted, so more ids than this are merged in several steps."""
@@ -68,7 +70,7 @@ def locate(ids: Ids, among: Ids) -> tuple[Mask, Ids]:
     return among[places] == ids, places
 
 
-def merged(ids: Ids, scores: Scores, add: np.ufunc) -> Found:
+def merged(ids: Ids, scores: Scores, add: Add) -> Found:
     """Combine the scores of equal ids."""
     if len(ids) < 2:
         return ids, scores
@@ -78,6 +80,8 @@ def merged(ids: Ids, scores: Scores, add: np.ufunc) -> Found:
     is_first[0] = True
     np.not_equal(ids[1:], ids[:-1], out=is_first[1:])
     starts = is_first.nonzero()[0]
+    if add is None:
+        return ids[starts], picked(scores, order[starts])
     if isinstance(scores, np.ndarray):
         return ids[starts], add.reduceat(scores[order], starts)
     return ids[starts], scores and add.reduceat(np.full(len(ids), scores), starts)
@@ -96,9 +100,11 @@ class Given(Step):
 class Terms(Step):
     """Any of some tags or words. A word must be in a field with a bit in `field_bits`, unless that is 0."""
 
-    def __init__(self, postings: Postings, terms: list[bytes], field_bits: int, scorer: Scorer) -> None:
+    def __init__(
+        self, postings: Postings, terms: list[bytes], field_bits: int, scorer: Scorer, add: Add
+    ) -> None:
         self.postings, self.terms, self.field_bits, self._scorer = postings, terms, field_bits, scorer
-        self._counts = list(map(postings.count, terms))
+        self.add, self._counts = add, list(map(postings.count, terms))
         self.estimate = sum(self._counts)
 
     def find(self) -> Found:
@@ -114,7 +120,7 @@ class Terms(Step):
         if self.field_bits:
             mask = (entries & self.field_bits).astype(np.bool_)
             ids, scores = ids[mask], picked(scores, mask)
-        return merged(ids, scores, scorer.add) if counts[1:] else (ids, scores)
+        return merged(ids, scores, self.add) if counts[1:] else (ids, scores)
 
     def test(self, ids: Ids) -> Tested:
         """Look each id up under each term, unless reading all entries is less work."""
@@ -131,11 +137,29 @@ class Terms(Step):
         if count == 1:
             return mask, self._scores(ids, entries, scorer.rarity(self.estimate))
         rarities = np.array([[scorer.rarity(documents)] for documents in self._counts])
-        return np.logical_or.reduce(mask), scorer.add.reduce(self._scores(ids, entries, rarities) * mask)
+        scores = self._scores(ids, entries, rarities) * mask
+        total = scores[mask.argmax(0), np.arange(len(ids))] if self.add is None else self.add.reduce(scores)
+        return np.logical_or.reduce(mask), total
 
     def _scores(self, ids: Ids, entries: Ids, rarities: Scores) -> Scores:
         frequencies = (entries & MAX_FREQUENCY).astype(np.float64) if self.postings.shift else 1.0
         return self._scorer.term(ids, frequencies, rarities)
+
+
+class Group(Step):
+    """Synonyms. They are scored as one term, which occurs wherever one of them does."""
+
+    def __init__(self, frequencies: Step, in_fields: Step | None, scorer: Scorer) -> None:
+        self._frequencies, self._in_fields, self._scorer = frequencies, in_fields, scorer
+        self.estimate = frequencies.estimate
+
+    def find(self) -> Found:
+        ids, frequencies = self._frequencies.find()
+        scores = self._scorer.term(ids, frequencies, self._scorer.rarity(len(ids)))
+        if self._in_fields is None:
+            return ids, scores
+        mask, _ = self._in_fields.test(ids)
+        return ids[mask], picked(scores, mask)
 
 
 class Between(Step):
@@ -205,7 +229,7 @@ class Intersection(Step):
 
 
 class Union(Step):
-    def __init__(self, children: list[Step], add: np.ufunc, check: Check) -> None:
+    def __init__(self, children: list[Step], add: Add, check: Check) -> None:
         self._children, self._add, self._check = children, add, check
         self.estimate = sum([child.estimate for child in children])
 
@@ -232,8 +256,8 @@ class Union(Step):
         for child in self._children[1:]:
             self._check()
             matches, more = child.test(ids)
-            mask, more = mask | matches, matching_only(more, matches)
-            scores = self._add(scores, more) if isinstance(more, np.ndarray) else scores
+            mask, more = mask | matches, matching_only(more, matches if self._add else matches & ~mask)
+            scores = (self._add or np.add)(scores, more) if isinstance(more, np.ndarray) else scores
         return mask, scores
 
 

@@ -1,0 +1,39 @@
+"""The libraries that only some fields need. Without one, an index still loads, and the rest of it works."""
+
+from __future__ import annotations
+
+from functools import cache
+from importlib import import_module
+from typing import Any
+
+from shoal.node.modules.search.definition import Field
+from shoal.plugin import CommandError
+
+_NEEDS = {
+    b"FLAT": ("shapely", "geoshape"),
+    b"SPHERICAL": ("spherely", "geoshape"),
+    b"PHONETIC": ("doublemetaphone", "phonetic"),
+}
+"""For a field's flag: the library, and the extra that installs it."""
+
+
+@cache
+def library(flag: bytes) -> Any:
+    """Return None if it is missing. That holds until a restart, so that all documents are indexed alike."""
+    try:
+        return import_module(_NEEDS[flag][0])
+    except ImportError:
+        return None
+
+
+def has_libraries(field: Field) -> bool:
+    return all(map(library, _NEEDS.keys() & field.flags))
+
+
+def require_libraries(field: Field) -> None:
+    for flag in _NEEDS.keys() & field.flags:
+        if library(flag) is None:
+            name, extra = _NEEDS[flag]
+            raise CommandError(
+                f"{extra.upper()} needs {name}: install the extra 'shoal[{extra}]', and restart the node"
+            )

@@ -1,0 +1,73 @@
+"""Shapes on a plane, by shapely, and on a sphere, by spherely. The two have the same predicates."""
+
+from __future__ import annotations
+
+import math
+from itertools import chain
+from struct import pack
+from typing import Any, NamedTuple
+
+from shoal.node.modules.search.extras import library
+from shoal.node.modules.search.index.wkt import Ring, ShapeError
+
+_WKB_POINT, _WKB_POLYGON = 1, 3
+_HEMISPHERE = 1.41
+"""A little less than the chord of a right angle."""
+_ROUNDING = 1e-12
+
+
+class Shape(NamedTuple):
+    geometry: Any
+    box: tuple[float, ...]
+    """The lowest x, y and z, and the highest."""
+    points: int
+    memory: int
+    """What the library takes, with the lookup tables that queries add."""
+
+
+def flat_shape(rings: list[Ring]) -> Shape:
+    shapely, points = library(b"FLAT"), sum(map(len, rings))
+    geometry = shapely.from_wkb(_binary(rings))
+    if points > 1 and not shapely.is_valid(geometry):
+        raise ShapeError(f"invalid geometry: {shapely.is_valid_reason(geometry)}")
+    xs, ys = zip(*rings[0], strict=True)
+    memory = 200 + (points > 1) * 200 * len(rings) + 24 * points
+    return Shape(geometry, (min(xs), min(ys), 0, max(xs), max(ys), 0), points, memory)
+
+
+def _binary(rings: list[Ring]) -> bytes:
+    """Shapely reads well-known binary several times faster than lists of points."""
+    if len(rings[0]) == 1:
+        return pack("<BI2d", 1, _WKB_POINT, *rings[0][0])
+    closed = [pack(f"<I{2 * len(ring) + 2}d", len(ring) + 1, *chain(*ring, ring[0])) for ring in rings]
+    return pack("<BII", 1, _WKB_POLYGON, len(rings)) + b"".join(closed)
+
+
+def spherical_shape(rings: list[Ring]) -> Shape:
+    """Edges follow great circles, and a ring encloses the smaller part of the sphere."""
+    spherely, (outline, *holes), points = library(b"SPHERICAL"), rings, sum(map(len, rings))
+    try:
+        geometry = (
+            spherely.create_polygon(outline, holes) if points > 1 else spherely.create_point(*outline[0])
+        )
+    except (ValueError, RuntimeError) as error:
+        raise ShapeError(f"invalid geometry: {error}") from None
+    memory = 600 + (points > 1) * 650 * len(rings) + 60 * points
+    return Shape(geometry, _box_in_space(rings), points, memory)
+
+
+def _box_in_space(rings: list[Ring]) -> tuple[float, ...]:
+    """A box in space needs no rule for the poles or the date line.
+
+    A cap that is smaller than a hemisphere is convex. So if it has a polygon's corners, it has the polygon.
+    """
+    corners = []
+    for longitude, latitude in chain(*rings):
+        east, north = math.radians(longitude), math.radians(latitude)
+        corners.append((math.cos(north) * math.cos(east), math.cos(north) * math.sin(east), math.sin(north)))
+    x, y, z = map(sum, zip(*corners, strict=True))
+    length = math.hypot(x, y, z)
+    x, y, z = center = (x / length, y / length, z / length) if length else corners[0]
+    reach = max([math.dist(center, corner) for corner in corners])
+    reach = (reach if reach < _HEMISPHERE else 2) + _ROUNDING
+    return x - reach, y - reach, z - reach, x + reach, y + reach, z + reach

@@ -1,0 +1,138 @@
+"""The index of a GEOSHAPE field.
+
+Each shape has a box. Boxes of a similar width form a layer, which is sorted by their left sides. So those
+that can meet another box are one run in each layer. Their other sides are compared with numpy, and only the
+shapes that remain go to the library.
+"""
+
+from __future__ import annotations
+
+import math
+from collections import Counter
+from collections.abc import Callable
+
+import numpy as np
+from xxhash import xxh3_64_intdigest
+
+from shoal.node.modules.search.definition import Field
+from shoal.node.modules.search.documents import Document, IndexingError
+from shoal.node.modules.search.extras import library
+from shoal.node.modules.search.index.geometry import Shape, flat_shape, spherical_shape
+from shoal.node.modules.search.index.numbers import SortedPairs, Span
+from shoal.node.modules.search.index.parts import NO_IDS, Ids, Mask, grow_list, grown
+from shoal.node.modules.search.index.wkt import ShapeError, read_rings
+from shoal.plugin import CommandError
+
+_PREDICATES = {b"WITHIN": "contains", b"CONTAINS": "within", b"INTERSECTS": "intersects"}
+"""As seen from the query's shape, which must come first to be used in its prepared form."""
+_NARROWEST = 2.0**-30
+_ENTRY_BYTES = 110
+_PAIRS_PER_CALL = 1_000_000
+"""The time is checked after the library may have compared this many pairs of edges."""
+
+
+def _layer_of(left: float, right: float) -> float:
+    """Return the least power of 4 above the width."""
+    return 4.0 ** math.ceil(math.frexp(max(right - left, _NARROWEST))[1] / 2)
+
+
+class ShapeIndex:
+    def __init__(self, field: Field) -> None:
+        self._field, is_flat = field, b"FLAT" in field.flags
+        self._library = library(b"FLAT" if is_flat else b"SPHERICAL")
+        self._shape = flat_shape if is_flat else spherical_shape
+        self._layers: dict[float, SortedPairs] = {}
+        self._layer_sizes: Counter[float] = Counter()
+        self._geometries: list[object] = []
+        """By id, like the arrays."""
+        self._boxes = np.empty((0, 6))
+        self._points = self._sizes = self._fingerprints = NO_IDS
+        self.memory = 0
+
+    def read(self, document: Document) -> tuple[int, Shape] | None:
+        texts = document.strings(self._field)
+        if not texts:
+            return None
+        if len(texts) > 1:
+            raise IndexingError(self._field, "GEOMETRY field does not support array type")
+        try:
+            return xxh3_64_intdigest(texts[0]) >> 1 | 1, self._shape(read_rings(texts[0]))
+        except ShapeError as error:
+            raise IndexingError(self._field, f"Error indexing geoshape: {error}") from None
+
+    def put(self, id_: int, content: tuple[int, Shape] | None) -> bool:
+        old, (new, shape) = self._fingerprints.item(id_), content or (0, None)
+        if old == new:
+            return False
+        self._fingerprints[id_] = new
+        if old:
+            self._remove(id_)
+        if shape:
+            self._geometries[id_], self._boxes[id_], self._points[id_], self._sizes[id_] = shape
+            layer = _layer_of(shape.box[0], shape.box[3])
+            if layer not in self._layers:
+                self._layers[layer] = SortedPairs()
+            self._layers[layer].add(shape.box[0], id_)
+            self._layer_sizes[layer] += 1
+            self.memory += _ENTRY_BYTES + shape.memory
+        return True
+
+    def _remove(self, id_: int) -> None:
+        left = self._boxes.item(id_, 0)
+        layer = _layer_of(left, self._boxes.item(id_, 3))
+        self._layers[layer].remove(left, id_)
+        self._layer_sizes[layer] -= 1
+        if not self._layer_sizes[layer]:
+            del self._layers[layer]
+        self._geometries[id_], self._boxes[id_] = None, np.nan
+        self.memory -= _ENTRY_BYTES + self._sizes.item(id_)
+
+    def containers(self) -> list[object]:
+        return [self._geometries]
+
+    def grow(self, capacity: int) -> None:
+        grow_list(self._geometries, capacity)
+        self._boxes = grown(self._boxes.ravel(), capacity * 6, np.nan).reshape(capacity, 6)
+        self._points, self._sizes = grown(self._points, capacity), grown(self._sizes, capacity)
+        self._fingerprints = grown(self._fingerprints, capacity)
+
+    # --- queries -----------------------------------------------------------------------------------
+
+    def query_shape(self, text: bytes) -> Shape:
+        try:
+            shape = self._shape(read_rings(text))
+        except ShapeError as error:
+            raise CommandError(f"Error querying geoshape index: {error}") from None
+        self._library.prepare(shape.geometry)
+        return shape
+
+    def have_shapes(self, ids: Ids) -> Mask:
+        return self._fingerprints[ids] > 0
+
+    def _runs(self, shape: Shape) -> list[tuple[SortedPairs, Span]]:
+        left, right = shape.box[0], shape.box[3]
+        return [(pairs, pairs.span(left - width, right)) for width, pairs in self._layers.items()]
+
+    def count_in_strip(self, shape: Shape) -> int:
+        return sum([pairs.count(span) for pairs, span in self._runs(shape)])
+
+    def in_strip(self, shape: Shape) -> Ids:
+        """Return at least the documents that `are_near` accepts."""
+        return np.concatenate([NO_IDS, *(pairs.ids(span) for pairs, span in self._runs(shape))])
+
+    def are_near(self, shape: Shape, ids: Ids) -> Mask:
+        """Whether the boxes meet."""
+        boxes = self._boxes.take(ids, axis=0)
+        meet = (boxes[:, :3] <= shape.box[3:]) & (boxes[:, 3:] >= shape.box[:3])
+        mask: Mask = meet[:, 0] & meet[:, 1] & meet[:, 2]
+        return mask
+
+    def relate(self, relation: bytes, shape: Shape, check: Callable[[], None], ids: list[int]) -> Mask:
+        """Each of the documents must have a shape."""
+        predicate, mask = getattr(self._library, _PREDICATES[relation]), np.empty(len(ids), np.bool_)
+        geometries = np.fromiter(map(self._geometries.__getitem__, ids), object, len(ids))
+        batch = _PAIRS_PER_CALL // (shape.points + self._points[ids].max()) ** 2 + 1
+        for start in range(0, len(ids), batch):
+            check()
+            mask[start : start + batch] = predicate(shape.geometry, geometries[start : start + batch])
+        return mask

@@ -1,0 +1,62 @@
+"""What a word of a query finds besides itself: its synonyms, its sound and its stem."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Sequence
+
+from shoal.node.modules.search.extras import require_libraries
+from shoal.node.modules.search.index.search_index import SearchIndex
+from shoal.node.modules.search.index.text import TextField
+from shoal.node.modules.search.index.tokens import MIN_STEMMED_LENGTH, STEM_MARK, sound_term, stems_of
+from shoal.node.modules.search.options import Options
+from shoal.node.modules.search.query.nodes import Fields, Word
+from shoal.plugin import CommandError
+
+
+def expansions(word: bytes, language: bytes) -> list[bytes]:
+    """Return the terms that a word finds: itself, the words with its stem, and that stem as a word."""
+    stems = stems_of(language)
+    stem = stems.stem(word) if len(word) < MIN_STEMMED_LENGTH else stems[word][len(STEM_MARK) :] or word
+    return [word, STEM_MARK + stem] if stem == word else [word, STEM_MARK + stem, stem]
+
+
+class Expander:
+    def __init__(self, index: SearchIndex, options: Options) -> None:
+        self._index, self._options = index, options
+        self._kind = None if options.is_verbatim else options.expander
+
+    def fields(self, names: Fields) -> Sequence[TextField]:
+        fields, allowed = self._index.text.fields, self._options.in_fields
+        if names is None and allowed is None:
+            return list(fields.values())
+        wanted = fields if names is None else dict.fromkeys(names)
+        return [fields[name] for name in wanted if name in fields and (allowed is None or name in allowed)]
+
+    def groups(self, node: Word) -> Collection[bytes]:
+        """Return the word's groups of synonyms."""
+        return (
+            self._index.synonyms.groups_of.get(node.text, ())
+            if self._kind in (b"DEFAULT", b"SYNONYM")
+            else ()
+        )
+
+    def terms(self, node: Word, fields: Sequence[TextField]) -> list[bytes]:
+        """Return the word, and the terms of its sound and its stem."""
+        terms, kind = [node.text], self._kind
+        if not node.text:
+            return terms
+        if kind in (b"DEFAULT", b"SBSTEM") and any(field.is_stemmed for field in fields):
+            terms = expansions(node.text, self._options.language or self._index.definition.language)
+        if (node.is_phonetic or self._index.definition.has_phonetics) and kind in (b"DEFAULT", b"PHONETIC"):
+            terms[1:1] = _sounds(node, fields)
+        return terms
+
+
+def _sounds(node: Word, fields: Sequence[TextField]) -> list[bytes]:
+    phonetic = [each.field for each in fields if b"PHONETIC" in each.field.flags]
+    if not phonetic and node.is_phonetic is not None:
+        raise CommandError("field does not support phonetics")
+    if not phonetic or node.is_phonetic is False:
+        return []
+    require_libraries(phonetic[0])
+    return [term] if (term := sound_term(node.text)) else []
