@@ -14,8 +14,7 @@ from shoal.node.modules.search.hybrid.running import Hybrid, answer_hybrid
 from shoal.node.modules.search.info import info_part, merge_info
 from shoal.node.modules.search.paging import Pager
 from shoal.node.modules.search.pausing import with_pauses
-from shoal.node.modules.search.query.expansion import Expander
-from shoal.node.modules.search.query.explain import explain
+from shoal.node.modules.search.query.explain import Explainer
 from shoal.node.modules.search.searching import Search
 from shoal.node.modules.search.visibility import Visibility
 from shoal.node.modules.search.words import Words
@@ -93,7 +92,8 @@ def _with_profile(call: Call, results: Reply, shards: Sequence[Reply], started_n
 
 def ft_explaincli(call: Call, name: bytes, *words: bytes) -> list[bytes]:
     search = Search(call, name, words)
-    return [*explain(search.root, Expander(call.db.index_of(search.entry), search.options)), b""]
+    explainer = Explainer(call.db.index_of(search.entry), search.options, search.dialect, search.check)
+    return [*explainer.lines(search.root), b""]
 
 
 def ft_explain(call: Call, name: bytes, *words: bytes) -> Reply:

@@ -152,6 +152,8 @@ def _field(words: Words, is_json: bool) -> Field:
             _read_matcher(words)
             flags.add(b"PHONETIC")
         elif kind == TAG and words.skip(b"SEPARATOR"):
+            if not words:
+                raise CommandError("SEPARATOR requires an argument")
             separator = words.take("SEPARATOR")
             if len(separator) != 1:
                 raise CommandError(f"Tag separator must be a single character. Got `{shown(separator)}`")

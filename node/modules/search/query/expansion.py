@@ -56,7 +56,8 @@ def _sounds(node: Word, fields: Sequence[TextField]) -> list[bytes]:
     phonetic = [each.field for each in fields if b"PHONETIC" in each.field.flags]
     if not phonetic and node.is_phonetic is not None:
         raise CommandError("field does not support phonetics")
-    if not phonetic or node.is_phonetic is False:
+    if node.is_phonetic:
+        require_libraries(phonetic[0])
+    if node.is_phonetic is False or not any(field.has_sounds for field in fields):
         return []
-    require_libraries(phonetic[0])
     return [term] if (term := sound_term(node.text)) else []

@@ -2,11 +2,16 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
+from itertools import chain, groupby
 
+from shoal.node.modules.search.index.search_index import SearchIndex
 from shoal.node.modules.search.index.tokens import SOUND_MARK, STEM_MARK, lowered
+from shoal.node.modules.search.options import Options
 from shoal.node.modules.search.query import nodes
 from shoal.node.modules.search.query.expansion import Expander
+from shoal.node.modules.search.query.scanner import DOLLAR, QUOTES
+from shoal.node.modules.search.words import to_number
 
 _MARKS = bytes.maketrans(STEM_MARK + SOUND_MARK, b"+<")
 _PATTERNS = {
@@ -18,73 +23,118 @@ _PATTERNS = {
 }
 
 
-def explain(node: nodes.Node | None, expander: Expander) -> list[bytes]:
-    """Return the lines."""
-    if node is None:
-        return [b"<empty>"]
-    lines = _lines(node, expander)
+class Explainer:
+    def __init__(self, index: SearchIndex, options: Options, dialect: int, check: Callable[[], None]) -> None:
+        self._check = check
+        self._text_fields, self._expander, self._dialect = (
+            index.text.fields,
+            Expander(index, options),
+            dialect,
+        )
+
+    def lines(self, node: nodes.Node | None, scope: nodes.Fields = None) -> list[bytes]:
+        if node is None:
+            return [b"<empty>"]
+        self._check()
+        lines = self._bare_lines(node, scope if node.scope is None else node.scope)
+        if attributes := _attributes(node):
+            is_term = len(lines) == 1 and isinstance(node, nodes.Word | nodes.Phrase)
+            lines[-1] += (b" => {%s}" if is_term else b" => { %s }") % attributes
+        return lines
+
+    def _bare_lines(self, node: nodes.Node, scope: nodes.Fields) -> list[bytes]:
+        prefix = self._prefix(scope)
+        match node:
+            case nodes.And() | nodes.Or():
+                head = b"INTERSECT {" if isinstance(node, nodes.And) else b"UNION {"
+                return _block(
+                    prefix + head, (line for each in _operands(node) for line in self.lines(each, scope))
+                )
+            case nodes.Not(child):
+                return _block(prefix + b"NOT{", self.lines(child, scope))
+            case nodes.Maybe(child):
+                return _block(prefix + b"OPTIONAL{", self.lines(child, scope))
+            case nodes.Word():
+                return self._word(node, prefix)
+            case nodes.Phrase([word]) if self._dialect == 1 or not word:
+                return [prefix + (word or b'""')]
+            case nodes.Phrase(words):
+                return _block(prefix + b"EXACT {", (prefix + word for word in words))
+            case nodes.Pattern(kind, text):
+                return [prefix + _PATTERNS[kind] % (text if kind == "WILDCARD" else lowered(text))]
+            case nodes.Tags(field, values, tokens):
+                typed = [list(run) for is_bar, run in groupby(tokens, b"|".__eq__) if not is_bar]
+                return _block(b"TAG:@%s {" % field, chain.from_iterable(map(_tag, values, typed)))
+            case nodes.Range(field, low, high, excludes_low, excludes_high):
+                above, below = (b"<" if excludes else b"<=" for excludes in (excludes_low, excludes_high))
+                return [b"NUMERIC {%f %s @%s %s %f}" % (low, above, field, below, high)]
+            case nodes.Circle(field, center, radius, unit):
+                return [b"GEO %s:{%f,%f --> %f %s}" % (field, *center, radius, unit)]
+            case nodes.Region(_, relation, shape):
+                return [b"GEOSHAPE{%d %s}" % (nodes.RELATIONS.index(relation) + 1, shape)]
+            case nodes.Missing(field):
+                return [b"ISMISSING{%s}" % field]
+            case nodes.Similar():
+                return self._similar(node)
+        return [b"<WILDCARD>"]
+
+    def _prefix(self, scope: nodes.Fields) -> bytes:
+        if scope is None:
+            return b""
+        return b"@%s:" % (b"|".join(filter(set(scope).__contains__, self._text_fields)) or b"NULL")
+
+    def _word(self, node: nodes.Word, prefix: bytes) -> list[bytes]:
+        expander = self._expander
+        terms = [b"~" + group for group in expander.groups(node)]
+        if self._dialect == 1 or to_number(node.text) is None:
+            terms += [
+                term.translate(_MARKS) for term in expander.terms(node, expander.fields(node.fields))[1:]
+            ]
+        lines = [prefix + (node.text or b'""'), *(prefix + term + b"(expanded)" for term in terms)]
+        return _block(prefix + b"UNION {", lines) if terms else lines
+
+    def _similar(self, node: nodes.Similar) -> list[bytes]:
+        if node.count is None:
+            text = b"Vectors that are within %g distance radius from" % node.radius
+        else:
+            text = b"K=%d nearest vectors to" % node.count
+        text += b" `$%s` in vector index associated with field @%s" % (node.parameter, node.field)
+        text += b"".join(
+            b", %s = %s" % (node.spellings.get(name, name), value) for name, value in node.settings.items()
+        )
+        if node.alias is not None:
+            text += b", yields distance as `%s`" % node.alias
+        if node.filter is None:
+            return [b"VECTOR {%s}" % text]
+        return [*_block(b"VECTOR {", self.lines(node.filter))[:-1], b"} => {%s}" % text]
+
+
+def _attributes(node: nodes.Node) -> bytes:
     attributes = [b"$weight: %g;" % node.weight] if node.weight != 1 else []
     if node.slop is not None:
         attributes.append(b"$slop: %d;" % node.slop)
-    if node.in_order is not None:
+    if node.slop is not None or node.in_order:
         attributes.append(b"$inorder: %s;" % (b"true" if node.in_order else b"false"))
-    if attributes:
-        lines[-1] += b" => { %s }" % b" ".join(attributes)
-    return lines
+    return b" ".join(attributes)
 
 
-def _lines(node: nodes.Node, expander: Expander) -> list[bytes]:
-    match node:
-        case nodes.And(children) | nodes.Or(children):
-            head = b"INTERSECT {" if isinstance(node, nodes.And) else b"UNION {"
-            return _block(head, (line for child in children for line in explain(child, expander)))
-        case nodes.Not(child):
-            return _block(b"NOT{", explain(child, expander))
-        case nodes.Maybe(child):
-            return _block(b"OPTIONAL{", explain(child, expander))
-        case nodes.Word(text, fields):
-            terms = [b"~" + group for group in expander.groups(node)]
-            terms += [term.translate(_MARKS) for term in expander.terms(node, expander.fields(fields))[1:]]
-            lines = [_scope(fields) + term for term in (text, *(term + b"(expanded)" for term in terms))]
-            return _block(_scope(fields) + b"UNION {", lines) if terms else lines
-        case nodes.Phrase(words, fields):
-            return _block(_scope(fields) + b"EXACT {", (_scope(fields) + word for word in words))
-        case nodes.Pattern(kind, text, fields):
-            return [_scope(fields) + _PATTERNS[kind] % lowered(text)]
-        case nodes.Tags(field, values):
-            tags = (value if isinstance(value, bytes) else _lines(value, expander)[0] for value in values)
-            return _block(b"TAG:@%s {" % field, tags)
-        case nodes.Range(field, low, high, excludes_low, excludes_high):
-            above, below = (b"<" if excludes else b"<=" for excludes in (excludes_low, excludes_high))
-            return [b"NUMERIC {%f %s @%s %s %f}" % (low, above, field, below, high)]
-        case nodes.Circle(field, center, radius, unit):
-            return [b"GEO %s:{%f,%f --> %f %s}" % (field, *center, radius, unit)]
-        case nodes.Region(_, relation, shape):
-            return [b"GEOSHAPE{%d %s}" % (nodes.RELATIONS.index(relation) + 1, shape)]
-        case nodes.Missing(field):
-            return [b"ISMISSING{%s}" % field]
-        case nodes.Similar():
-            return _similar(node, expander)
-    return [b"<WILDCARD>"]
+def _operands(node: nodes.And | nodes.Or) -> list[nodes.Node]:
+    """Redis shows `(a b) c` as `a b c`, but keeps `a (b c)`."""
+    first, *others = node.children
+    if isinstance(first, type(node)) and first.scope is None and not _attributes(first):
+        return _operands(first) + others
+    return node.children
 
 
-def _similar(node: nodes.Similar, expander: Expander) -> list[bytes]:
-    if node.count is None:
-        text = b"Vectors that are within %g distance radius from" % node.radius
-    else:
-        text = b"K=%d nearest vectors to" % node.count
-    text += b" `$%s` in vector index associated with field @%s" % (node.parameter, node.field)
-    text += b"".join(b", %s = %s" % (name.upper(), value) for name, value in node.settings.items())
-    if node.alias is not None:
-        text += b", yields distance as `%s`" % node.alias
-    if node.filter is None:
-        return [b"VECTOR {%s}" % text]
-    return [*_block(b"VECTOR {", explain(node.filter, expander))[:-1], b"} => {%s}" % text]
+def _tag(value: bytes | nodes.Pattern, tokens: list[bytes]) -> list[bytes]:
+    """Redis shows a tag with its escapes."""
+    if isinstance(value, nodes.Pattern):
+        return [_PATTERNS[value.kind] % value.text]
+    if len(tokens) > 1:
+        return _block(b"INTERSECT {", map(lowered, tokens))
+    (token,) = tokens
+    return [(value if token[0] == DOLLAR else token[1:-1] if token[0] in QUOTES else token) or b'""']
 
 
 def _block(head: bytes, lines: Iterable[bytes]) -> list[bytes]:
     return [head, *(b"  " + line for line in lines), b"}"]
-
-
-def _scope(fields: nodes.Fields) -> bytes:
-    return b"" if fields is None else b"@%s:" % b"|".join(fields)

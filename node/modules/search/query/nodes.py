@@ -17,6 +17,8 @@ class Node:
     slop: int | None = None
     in_order: bool | None = None
     is_phonetic: bool | None = None
+    scope: Fields = None
+    """The fields that the query names right before this node. For FT.EXPLAIN."""
 
 
 class Everything(Node):
@@ -49,6 +51,8 @@ class Pattern(Node):
 class Tags(Node):
     field: bytes
     values: list[bytes | Pattern]
+    tokens: list[bytes]
+    """What stands between the braces. For FT.EXPLAIN."""
 
 
 @dataclass
@@ -120,6 +124,8 @@ class Similar(Node):
     alias: bytes | None = None
     """The name under which a reply has the distance."""
     settings: dict[bytes, bytes] = dataclasses.field(default_factory=dict)
+    spellings: dict[bytes, bytes] = dataclasses.field(default_factory=dict)
+    """The name of each setting as the query has it. For FT.EXPLAIN."""
 
 
 @dataclass

@@ -39,7 +39,7 @@ from shoal.node.modules.search.query.nodes import (
     Tags,
     Word,
 )
-from shoal.node.modules.search.query.scanner import AT, COMPARISONS, DOLLAR, END, Scanner
+from shoal.node.modules.search.query.scanner import AT, COMPARISONS, DOLLAR, END, Scanner, not_a_number
 from shoal.node.modules.search.words import shown, to_count, to_number
 from shoal.plugin import CommandError
 
@@ -156,7 +156,8 @@ class _Parser(Scanner):
         """Parse an operand with its prefixes and attributes."""
         self._depth += 1
         if self._depth > MAX_DEPTH:
-            raise CommandError(f"The query is nested deeper than {MAX_DEPTH} levels")
+            reason = self.error() if self.dialect == 1 else "Parser stack overflow"
+            raise CommandError(f"The query is nested deeper than {MAX_DEPTH} levels. {reason}.")
         token = self.token
         if token[0] == AT:
             node = self._field_query(fields)
@@ -236,14 +237,21 @@ class _Parser(Scanner):
             self.expect(b"]")
             return node
         fields = tuple(name for name in names if outer is None or name in outer)
-        return self._union_1(fields) if self.dialect == 1 else self._unit(fields)
+        scoped = self._union_1(fields) if self.dialect == 1 else self._unit(fields)
+        if scoped is not None and scoped.scope is None:
+            scoped.scope = fields
+        return scoped
 
     def _tags(self, field: bytes) -> Tags:
-        values = [self._tag()]
+        start, values = self._position, [self._tag()]
         while self.skip(b"|"):
             values.append(self._tag())
-        self.expect(b"}")
-        return Tags(field, values)
+        node = Tags(field, values, self.taken_since(start))
+        if self.dialect > 1 or self.token is not END:
+            self.expect(b"}")
+        while self.dialect == 1 and self.skip(b"}"):
+            pass
+        return node
 
     def _tag(self) -> bytes | Pattern:
         if self.is_at_word():
@@ -275,13 +283,36 @@ class _Parser(Scanner):
             radius = self.number()
             self._similar.append(Similar(field, *self.parameter(), radius=radius))
             return self._similar[-1]
-        excludes_low, low = self.skip(b"("), self.number("Bad lower range")
+        if self.dialect > 1 and keyword[:1].isalpha() and to_number(keyword) is None:
+            raise self._unknown_operation()
+        is_circle = self._is_at_circle()
+        excludes_low, low = self._skip_exclusion(), self.number("" if is_circle else "Bad lower range")
         if self.token == b"]" and self.dialect > 1 and not excludes_low:
             return Range(field, low, low)
-        excludes_high, high = self.skip(b"("), self.number("Bad upper range")
+        excludes_high, high = self._skip_exclusion(), self.number("" if is_circle else "Bad upper range")
         if self.token == b"]":
             return Range(field, low, high, excludes_low, excludes_high)
         return circle(field, low, high, self.number(), self.word())
+
+    def _is_at_circle(self) -> bool:
+        return {b"]", b"(", b"-"}.isdisjoint(self._tokens[self._position : self._position + 4])
+
+    def _skip_exclusion(self) -> bool:
+        excludes = self.skip(b"(")
+        while excludes and self.dialect == 1 and self.skip(b"("):
+            pass
+        return excludes
+
+    def _unknown_operation(self) -> CommandError:
+        """Redis tells from the arguments what the word should have been."""
+        if self.ahead(2)[0] == DOLLAR:
+            return self.error("Syntax error: expecting vector similarity range command")
+        self.take()
+        if self.token[0] == DOLLAR:
+            return self.error("Syntax error: Expecting a geoshape predicate")
+        if to_number(self.token) is not None:
+            self.take()
+        return self.error()
 
     # --- vectors and attributes --------------------------------------------------------------------
 
@@ -296,16 +327,16 @@ class _Parser(Scanner):
         self.take()
         if self.token[0] != DOLLAR and to_count(self.token) is None:
             raise self.error()
-        text = self.word()
+        token, text = self.token, self.word()
         if (count := to_count(text)) is None:
-            raise CommandError(f"Invalid numeric value ({shown(text)}) for K")
+            raise not_a_number(token, text)
         node = Similar(self.field(), *self.parameter(), count=count, filter=among)
         while not self.skip(b"]"):
-            name, value = self.word().lower(), self.word()
-            if name == b"as":
+            name, value = self.word(), self.word()
+            if (key := name.lower()) == b"as":
                 node.alias = value
             else:
-                node.settings[name] = value
+                node.settings[key], node.spellings[key] = value, name
         if self.token == b"=>":
             self._attributes(node)
         node.alias = node.alias or b"__%s_score" % node.field
@@ -347,6 +378,6 @@ def _set_attribute(node: Node, name: bytes, text: bytes) -> None:
     elif key == b"yield_distance_as" and isinstance(node, Similar):
         node.alias = text
     elif key in _VECTOR_SETTINGS and isinstance(node, Similar):
-        node.settings[key] = text
+        node.settings[key], node.spellings[key] = text, name
     else:
         raise CommandError(f"Invalid attribute {shown(name)}")

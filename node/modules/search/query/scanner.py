@@ -7,7 +7,7 @@ that means nothing only separates words.
 from __future__ import annotations
 
 import re
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
 
 from shoal.node.modules.search.index.tokens import unescaped
 from shoal.node.modules.search.query.nodes import Fields, Pattern
@@ -52,9 +52,19 @@ class Scanner:
         tokens: list[bytes] = self._pattern.findall(text)
         if len(tokens) > MAX_TOKENS:
             raise CommandError(f"The query has more than {MAX_TOKENS} tokens")
+        if not COMPARISONS.isdisjoint(tokens):
+            tokens = [match[0] for match in self._matches()]
         self._tokens = [*tokens, END, END]
         self._position = self._parameter_bytes = 0
         self.token = self._tokens[0]
+
+    def _matches(self) -> Iterator[re.Match[bytes]]:
+        """A comparison needs a field before it. Elsewhere, as in `a<b`, it is punctuation."""
+        previous = END
+        for match in self._pattern.finditer(self._source):
+            if match[0] not in COMPARISONS or previous[0] == AT or previous in COMPARISONS:
+                previous = match[0]
+                yield match
 
     def take(self) -> bytes:
         token = self.token
@@ -81,12 +91,15 @@ class Scanner:
         """Return the token that comes this many places after `token`."""
         return self._tokens[self._position + count]
 
+    def taken_since(self, position: int) -> list[bytes]:
+        return self._tokens[position : self._position]
+
     def error(self, reason: str = "Syntax error") -> CommandError:
         """Describe the next token as Redis does: with its offset, and the last word up to there."""
         offset, near = 0, b""
-        for _, match in zip(range(self._position + 1), self._pattern.finditer(self._source), strict=False):
+        for _, match in zip(range(self._position + 1), self._matches(), strict=False):
             offset = match.start()
-            if match[0] not in SYMBOLS:
+            if match[0] not in SYMBOLS and (self.dialect > 1 or match[0][0] not in QUOTES):
                 near = match[0].lstrip(b"@$").strip(b"*\"'")
         return CommandError(f"{reason} at offset {offset} near {shown(near)}")
 
@@ -113,14 +126,14 @@ class Scanner:
             raise self.error()
         return self.token[1:], self._parameter(self.take())
 
-    def number(self, complaint: str = "Invalid numeric value") -> float:
+    def number(self, complaint: str = "") -> float:
         sign = 1
         while self.skip(b"-"):
             sign = -sign
         if self.token[0] == DOLLAR:
-            text = self.word()
+            name, text = self.token, self.word()
             if (number := to_number(text)) is None:
-                raise CommandError(f"{complaint}: {shown(text)}")
+                raise CommandError(f"{complaint}: {shown(text)}") if complaint else not_a_number(name, text)
         elif (number := to_number(self.token)) is None:
             raise self.error()
         else:
@@ -160,6 +173,10 @@ class Scanner:
         if self._parameter_bytes > MAX_PARAMETER_BYTES:
             raise CommandError(f"The parameters add more than {MAX_PARAMETER_BYTES} bytes to the query")
         return value
+
+
+def not_a_number(token: bytes, value: bytes) -> CommandError:
+    return CommandError(f"Invalid numeric value ({shown(value)}) for parameter `{shown(token[1:])}`")
 
 
 def _is_marked(token: bytes) -> bool:
