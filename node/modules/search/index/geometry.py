@@ -1,4 +1,4 @@
-"""Shapes on a plane, by shapely, and on a sphere, by spherely. The two have the same predicates."""
+"""Shapes on a plane, by shapely, and on a sphere, by spherely."""
 
 from __future__ import annotations
 
@@ -8,12 +8,15 @@ from struct import pack
 from typing import Any, NamedTuple
 
 from shoal.node.modules.search.extras import library
+from shoal.node.modules.search.index.parts import Mask
 from shoal.node.modules.search.index.wkt import Ring, ShapeError
 
 _WKB_POINT, _WKB_POLYGON = 1, 3
 _HEMISPHERE = 1.41
 """A little less than the chord of a right angle."""
-_ROUNDING = 1e-12
+_ROUNDING, _ROUNDING_METERS = 1e-12, 1e-7
+_PREDICATES = {b"WITHIN": "contains", b"CONTAINS": "within", b"INTERSECTS": "intersects"}
+"""As seen from the query's shape, which must come first to be used in its prepared form."""
 
 
 class Shape(NamedTuple):
@@ -23,6 +26,13 @@ class Shape(NamedTuple):
     points: int
     memory: int
     """What the library takes, with the lookup tables that queries add."""
+
+
+def have_relation(system: bytes, geometries: Any, relation: bytes, query: Shape) -> Mask:
+    mask: Mask = getattr(library(system), _PREDICATES[relation])(query.geometry, geometries)
+    if system == b"SPHERICAL" and relation == b"INTERSECTS":  # there, a border is no part of its polygon
+        mask[~mask] = library(system).distance(query.geometry, geometries[~mask]) < _ROUNDING_METERS
+    return mask
 
 
 def flat_shape(rings: list[Ring]) -> Shape:

@@ -17,14 +17,12 @@ from xxhash import xxh3_64_intdigest
 from shoal.node.modules.search.definition import Field
 from shoal.node.modules.search.documents import Document, IndexingError
 from shoal.node.modules.search.extras import library
-from shoal.node.modules.search.index.geometry import Shape, flat_shape, spherical_shape
+from shoal.node.modules.search.index.geometry import Shape, flat_shape, have_relation, spherical_shape
 from shoal.node.modules.search.index.numbers import SortedPairs, Span
 from shoal.node.modules.search.index.parts import NO_IDS, Ids, Mask, grow_list, grown
 from shoal.node.modules.search.index.wkt import ShapeError, read_rings
 from shoal.plugin import CommandError
 
-_PREDICATES = {b"WITHIN": "contains", b"CONTAINS": "within", b"INTERSECTS": "intersects"}
-"""As seen from the query's shape, which must come first to be used in its prepared form."""
 _NARROWEST = 2.0**-30
 _ENTRY_BYTES = 110
 _PAIRS_PER_CALL = 1_000_000
@@ -39,7 +37,7 @@ def _layer_of(left: float, right: float) -> float:
 class ShapeIndex:
     def __init__(self, field: Field) -> None:
         self._field, is_flat = field, b"FLAT" in field.flags
-        self._library = library(b"FLAT" if is_flat else b"SPHERICAL")
+        self._system = b"FLAT" if is_flat else b"SPHERICAL"
         self._shape = flat_shape if is_flat else spherical_shape
         self._layers: dict[float, SortedPairs] = {}
         self._layer_sizes: Counter[float] = Counter()
@@ -103,7 +101,7 @@ class ShapeIndex:
             shape = self._shape(read_rings(text))
         except ShapeError as error:
             raise CommandError(f"Error querying geoshape index: {error}") from None
-        self._library.prepare(shape.geometry)
+        library(self._system).prepare(shape.geometry)
         return shape
 
     def have_shapes(self, ids: Ids) -> Mask:
@@ -129,10 +127,11 @@ class ShapeIndex:
 
     def relate(self, relation: bytes, shape: Shape, check: Callable[[], None], ids: list[int]) -> Mask:
         """Each of the documents must have a shape."""
-        predicate, mask = getattr(self._library, _PREDICATES[relation]), np.empty(len(ids), np.bool_)
+        mask = np.empty(len(ids), np.bool_)
         geometries = np.fromiter(map(self._geometries.__getitem__, ids), object, len(ids))
         batch = _PAIRS_PER_CALL // (shape.points + self._points[ids].max()) ** 2 + 1
         for start in range(0, len(ids), batch):
             check()
-            mask[start : start + batch] = predicate(shape.geometry, geometries[start : start + batch])
+            some = slice(start, start + batch)
+            mask[some] = have_relation(self._system, geometries[some], relation, shape)
         return mask

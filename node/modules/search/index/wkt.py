@@ -11,7 +11,7 @@ from typing import TypeAlias
 from shoal.node.modules.search.words import shown, to_number
 
 MAX_TEXT_BYTES = 1 << 20
-MAX_POINTS = 10_000
+MAX_POINTS = 5000
 """The libraries cannot be interrupted, and may compare each edge with each other."""
 MAX_COORDINATE = 1e100
 
