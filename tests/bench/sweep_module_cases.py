@@ -80,6 +80,7 @@ FT.SEARCH shop @brand:{{b1}} RETURN 1 title; FT.SEARCH shop '@price:[2 300] -@br
 FT.SEARCH shop '*=>[KNN 5 @look $v]' PARAMS 2 v {vector} RETURN 1 title DIALECT 2
 FT.AGGREGATE shop * GROUPBY 1 @brand REDUCE AVG 1 @price AS mean SORTBY 2 @mean DESC
 FT.AGGREGATE shop shoe APPLY @price*2 AS twice FILTER @twice>4 LIMIT 0 10; FT.EXPLAIN shop 'red shoe'
+FT.SYNUPDATE shop feet boot sandal; FT.SYNDUMP shop
 FT.TAGVALS shop brand; FT.INFO shop; FT._LIST; HINCRBY product:1 stock 1
 HSET product:{new} title 'blue hat' brand b2 price {i} <= DEL product:{new}
 """

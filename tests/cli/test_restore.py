@@ -97,11 +97,14 @@ def test_search_indexes_are_imported_and_restored_and_others_of_their_name_are_k
     with Server() as source, source.client() as client:
         client.execute_command("FT.CREATE", "teas", "SKIPINITIALSCAN", "SCHEMA", "kind", "TAG")
         client.execute_command("FT.ALIASADD", "drinks", "teas")
+        for group in "ab":
+            client.execute_command("FT.SYNUPDATE", "teas", group, "chai")
         for key in DATA:
             client.hset(key, "kind", "green")
         kept = shoal("import", shared.url, "--from", source.url, "--copy")
         assert (kept.status, "search indexes: teas. They were kept" in kept.out) == (1, True)
         assert ask("FT.SEARCH teas @price:[0,1] LIMIT 0 0 DIALECT 2") == [0]
+        assert ask("FT.SYNDUMP teas") == []
         assert shoal("import", shared.url, "--from", source.url, "--replace").status == 0
     assert [ask("FT.SEARCH mine @kind:{green} LIMIT 0 0", node) for node in (0, 1)] == [[2], [2]]
 
@@ -109,3 +112,4 @@ def test_search_indexes_are_imported_and_restored_and_others_of_their_name_are_k
     shared.reset()
     assert "Restored 2 keys and 1 search index." in shoal("restore", shared.url, tmp_path).out
     assert ask("FT.SEARCH drinks @kind:{green} LIMIT 0 0") == [2]
+    assert len(ask("FT.SYNDUMP teas")[1]) == 2

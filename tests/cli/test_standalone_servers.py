@@ -28,6 +28,7 @@ LONG_ENTRY = {f"XADD s 1-1 f {'v' * 16378}": ("XREVRANGE s + -", [["1-1", ["f", 
 MODULES = {
     "FT.CREATE teas ON JSON SCHEMA $.kind AS kind TAG": ("FT._LIST", ["teas"]),
     "FT.ALIASADD drinks teas": ("FT.SEARCH drinks @kind:{green} NOCONTENT", [1, "tea"]),
+    "FT.SYNUPDATE teas hot chai": ("FT.SYNDUMP teas", ["chai", ["hot"]]),
     'JSON.SET tea $ {"kind":"green"}': ("JSON.GET tea .kind", '"green"'),
     "BF.ADD seen x": ("BF.EXISTS seen x", 1),
     "TS.CREATE {t}all": ("TS.ADD {t}all 1 5", 1),
