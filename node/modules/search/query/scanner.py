@@ -101,6 +101,8 @@ class Scanner:
             offset = match.start()
             if match[0] not in SYMBOLS and (self.dialect > 1 or match[0][0] not in QUOTES):
                 near = match[0].lstrip(b"@$").strip(b"*\"'")
+        if self.token == b"=>" and not near:  # KNN in dialect 1. Many guides quote this error.
+            near = self._source[offset + 1 : offset + 3]
         return CommandError(f"{reason} at offset {offset} near {shown(near)}")
 
     def is_at_word(self) -> bool:
