@@ -50,7 +50,7 @@ _declare("FT.SYNUPDATE", -4, _GROW, "cluster.synonyms.ft_synupdate", "O(N) for N
          "Adds words to a group of synonyms.")
 _declare("FT.SYNDUMP", 2, _READ, "cluster.synonyms.ft_syndump", "O(N) for N synonyms.",
          "Returns the synonyms of an index, with their groups.")
-_declare("FT.SYNADD", -1, _WRITE, "cluster.synonyms.ft_synadd", _CONSTANT, "Fails. Use FT.SYNUPDATE.")
+_declare("FT.SYNADD", -1, _WRITE, "cluster.synonyms.ft_synadd", _CONSTANT, "Refers to its successor.")
 
 _declare("FT._LIST", 1, _READ, "commands.ft_list", "O(N) for N indexes.", "Returns the names of all indexes.")
 _declare("FT.INFO", 2, _READ, "commands.ft_info", _CONSTANT, "Returns an index's definition and statistics.")

@@ -75,7 +75,7 @@ def _box_in_space(rings: list[Ring]) -> tuple[float, ...]:
     for longitude, latitude in chain(*rings):
         east, north = math.radians(longitude), math.radians(latitude)
         corners.append((math.cos(north) * math.cos(east), math.cos(north) * math.sin(east), math.sin(north)))
-    x, y, z = map(sum, zip(*corners, strict=True))
+    x, y, z = map(math.fsum, zip(*corners, strict=True))
     length = math.hypot(x, y, z)
     x, y, z = center = (x / length, y / length, z / length) if length else corners[0]
     reach = max([math.dist(center, corner) for corner in corners])
