@@ -13,8 +13,8 @@ from shoal.node.modules.search.index.tokens import STEM_MARK, lowered
 from shoal.node.modules.search.matching import QueryRequest
 from shoal.node.modules.search.options import Options
 from shoal.node.modules.search.query import nodes
+from shoal.node.modules.search.query.expansion import expansions
 from shoal.node.modules.search.query.patterns import matching_terms
-from shoal.node.modules.search.query.planner import expansions
 from shoal.plugin import CommandError
 
 MAX_QUERY_TERMS = 1000
