@@ -160,9 +160,15 @@ class Call:
             self.keyspace.module_data[cls] = cls()
         return cast(D, self.keyspace.module_data[cls])
 
-    def module_data_changed(self) -> None:
-        """Record a change to such data, so that the command is propagated and its indexes are built."""
-        self.keyspace.set_module_data(self.keyspace.module_data)
+    def module_data_changed(self, *, keeps_indexes: bool = False) -> None:
+        """Record a change to such data, so that the command is propagated and its indexes are built.
+
+        `keeps_indexes` says that it defines the same ones as before, which spares a look at each database.
+        """
+        if keeps_indexes:
+            self.keyspace.module_data_changes += 1
+        else:
+            self.keyspace.set_module_data(self.keyspace.module_data)
         self.keyspace.changes += 1
 
     def databases_with(self, factory: IndexFactory) -> list[Database]:
