@@ -13,3 +13,8 @@ def integers(numbers: array[int]) -> array[int]:
 def doubles(numbers: array[float]) -> array[float]:
     """Like `integers`."""
     return numbers
+
+
+def single(number: float) -> float:
+    """Round to a float of 32 bits."""
+    return array("f", (number,))[0]

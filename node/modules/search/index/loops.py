@@ -5,8 +5,8 @@ from typing import TYPE_CHECKING
 from shoal.plugin import IS_COMPILED
 
 if IS_COMPILED and not TYPE_CHECKING:
-    from shoal.node.modules.search.native import index_loops, word_loops
+    from shoal.node.modules.search.native import index_loops, marking_loops, suggestion_loops, word_loops
 else:
-    from shoal.node.modules.search import index_loops, word_loops
+    from shoal.node.modules.search import index_loops, marking_loops, suggestion_loops, word_loops
 
-__all__ = ["index_loops", "word_loops"]
+__all__ = ["index_loops", "marking_loops", "suggestion_loops", "word_loops"]

@@ -25,6 +25,11 @@ _BACKSLASH = ord("\\")
 lowered, split_words = word_loops.lowered, word_loops.split_words
 
 
+def is_word(term: bytes) -> bool:
+    """Other terms, such as stems, start with a control character."""
+    return term >= b" "
+
+
 def unescaped(text: bytes) -> bytes:
     """Remove each backslash that stands before punctuation or a space."""
     return b"".join(_ESCAPED_PUNCTUATION.split(text)) if _BACKSLASH in text else text

@@ -18,3 +18,7 @@ cdef inline int64_t* integers(numbers) except NULL:
 
 cdef inline double* doubles(numbers) except NULL:
     return <double*>_contents(numbers)
+
+
+cdef inline double single(double number) noexcept:
+    return <float>number

@@ -8,6 +8,7 @@ from itertools import compress, islice, repeat
 
 from sortedcontainers import SortedList
 
+from shoal.node.modules.search.index.loops import suggestion_loops
 from shoal.node.modules.search.index.tokens import lowered
 from shoal.node.modules.search.query.nodes import Pattern
 from shoal.plugin import CommandError
@@ -88,30 +89,8 @@ def _wildcard(pattern: str) -> re.Pattern[str]:
 
 
 def _similar_terms(word: str, limit: int, terms: SortedList[bytes]) -> Iterator[list[bytes]]:
-    """Yield the terms within a Levenshtein distance.
-
-    The sorted terms are walked like a trie. `rows[n]` has the distances from the first n letters of the term
-    to each start of the word. The next term reuses the rows of the letters that it shares. Once a row has no
-    distance within the limit, all terms with that start are skipped.
-    """
-    rows, previous, lowest = [list(range(len(word) + 1))], "", b""
-    while (term := next(terms.irange(lowest), None)) is not None:
-        letters, shared = _decoded(term), 0
-        while shared < min(len(rows) - 1, len(letters)) and letters[shared] == previous[shared]:
-            shared += 1
-        del rows[shared + 1 :]
-        previous, lowest = letters, term + b"\0"
-        for letter in letters[shared:]:
-            rows.append(_next_row(rows[-1], letter, word))
-            if min(rows[-1]) > limit:
-                start = letters[: len(rows) - 1].encode(errors="surrogateescape")
-                lowest = max(lowest, start + b"\xff")
-                break
-        yield [term] if term and len(rows) > len(letters) and rows[-1][-1] <= limit else []
-
-
-def _next_row(above: list[int], letter: str, word: str) -> list[int]:
-    row = [above[0] + 1]
-    for column, wanted in enumerate(word):
-        row.append(min(row[-1] + 1, above[column + 1] + 1, above[column] + (wanted != letter)))
-    return row
+    """Yield the terms within a Levenshtein distance. It leaps between batches, so they are small."""
+    lowest = b""
+    while batch := list(islice(terms.irange(lowest), _BATCH // 8 + 1)):
+        found, lowest = suggestion_loops.within_distance(word, limit, batch)
+        yield found
