@@ -14,12 +14,13 @@ from shoal.node.modules.search.index.matrix import Neighbors, Vector
 from shoal.node.modules.search.index.parts import NO_IDS, Ids, Mask
 from shoal.node.modules.search.index.search_index import SearchIndex
 from shoal.node.modules.search.options import Options
+from shoal.node.modules.search.payloads import hamming_scores
 from shoal.node.modules.search.query import steps
 from shoal.node.modules.search.query.nodes import And, Node, Similar
 from shoal.node.modules.search.query.parser import parse_query
 from shoal.node.modules.search.query.planner import Planner, query_vector
 from shoal.node.modules.search.query.progress import Progress
-from shoal.node.modules.search.query.scoring import Scorer, Scores
+from shoal.node.modules.search.query.scoring import Hamming, Scorer, Scores
 from shoal.node.modules.search.visibility import Visibility
 from shoal.node.modules.search.words import shown
 from shoal.plugin import Budget, Call, CommandError
@@ -114,6 +115,9 @@ def find_matches(
     for name in request.distance_names:
         is_knn = nearest is not None and name == nearest.alias
         distances[name] = nearness if is_knn else _distances_of(ids, planner.distances.get(name))
+    if isinstance(scorer, Hamming):
+        scores = hamming_scores(request.db, index, ids, options.payload, request.budget)
+        return Matches(index, ids, scores, distances, visibility)
     return Matches(index, ids, scorer.final(ids, scores), distances, visibility)
 
 

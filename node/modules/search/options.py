@@ -7,7 +7,7 @@ from typing import Any
 
 from shoal.node.modules.search.definition import LANGUAGES
 from shoal.node.modules.search.query.scoring import SCORERS, Bm25, Scorer
-from shoal.node.modules.search.words import Words, bad_arguments, shown, to_count, unsupported
+from shoal.node.modules.search.words import Words, shown, to_count, unsupported
 from shoal.plugin import CommandError
 
 MAX_DIALECT = 4
@@ -16,7 +16,8 @@ MAX_RESULTS = 1_000_000
 Readers = Mapping[bytes, Callable[[Any, Words], None]]
 """For each keyword, the method that reads its arguments."""
 
-_UNSUPPORTED = (b"EXPLAINSCORE", b"PAYLOAD", b"SUMMARIZE", b"HIGHLIGHT", b"FORMAT")
+_UNSUPPORTED = (b"EXPLAINSCORE", b"FORMAT")
+_REFUSED_BY = {b"SUMMARIZE": "FT.AGGREGATE", b"HIGHLIGHT": "FT.AGGREGATE", b"ADDSCORES": "FT.SEARCH"}
 
 
 class Options:
@@ -37,6 +38,8 @@ class Options:
     """The default. It can be spelled out."""
     in_fields: frozenset[bytes] | None = None
     in_keys: Sequence[bytes] | None = None
+    payload = b""
+    """What the scorer HAMMING compares with."""
 
     def read(self, words: Words, readers: Readers, switches: Mapping[bytes, str]) -> None:
         """Read all words. `switches` names the attribute that each keyword without arguments turns on."""
@@ -47,16 +50,22 @@ class Options:
                 setattr(self, switches[keyword], True)
             elif keyword in _UNSUPPORTED:
                 raise unsupported(keyword)
+            elif keyword in _REFUSED_BY:
+                raise CommandError(f"{keyword.decode()} is not supported on {_REFUSED_BY[keyword]}")
             else:
                 word, position = shown(words.previous()), words.position
                 raise CommandError(f"Unknown argument `{word}` at position {position} for <main>")
 
     def read_dialect(self, words: Words) -> None:
+        if not words:
+            raise CommandError("Need an argument for DIALECT")
         self.dialect = to_count(words.take("DIALECT"))
         if not self.dialect or self.dialect > MAX_DIALECT:
             raise CommandError(f"DIALECT requires a non negative integer >=1 and <= {MAX_DIALECT}")
 
     def read_timeout(self, words: Words) -> None:
+        if not words:
+            raise CommandError("Need argument for TIMEOUT")
         self.timeout_ms = to_count(words.take("TIMEOUT"))
         if self.timeout_ms is None:
             raise CommandError("TIMEOUT requires a non negative integer")
@@ -76,7 +85,7 @@ class Options:
     def read_scorer(self, words: Words) -> None:
         name = words.take("SCORER")
         if name not in SCORERS:
-            is_known = name in (b"HAMMING", b"BM25STD.NORM")
+            is_known = name == b"BM25STD.NORM"
             raise unsupported(name) if is_known else CommandError(f"No such scorer {shown(name)}")
         self.scorer = SCORERS[name]
 
@@ -89,6 +98,9 @@ class Options:
 
     def read_expander(self, words: Words) -> None:
         self.expander = words.take("EXPANDER")
+
+    def read_payload(self, words: Words) -> None:
+        self.payload = words.take("PAYLOAD")
 
     def read_slop(self, words: Words) -> None:
         self.slop = -1 if words.skip(b"-1") else words.count("SLOP")
@@ -107,6 +119,7 @@ COMMON_READERS: Readers = {
     b"SCORER": Options.read_scorer,
     b"LANGUAGE": Options.read_language,
     b"EXPANDER": Options.read_expander,
+    b"PAYLOAD": Options.read_payload,
     b"SLOP": Options.read_slop,
     b"INFIELDS": Options.read_in_fields,
     b"INKEYS": Options.read_in_keys,
@@ -138,7 +151,7 @@ def read_aliased(words: Words, option: str) -> list[tuple[bytes, bytes]]:
         if not result or path not in (b"AS", b"as"):
             result.append((path, path))
         elif (name := next(remaining, None)) is None:
-            raise bad_arguments(option, "AS must be followed by a name")
+            raise CommandError(f"{option} path AS name - must be accompanied with NAME")
         else:
             result[-1] = result[-1][0], name
     return result

@@ -3,8 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from contextlib import suppress
-from functools import lru_cache
 from math import inf, isnan
 from typing import Any, TypeAlias
 
@@ -16,147 +14,38 @@ from shoal.node.modules.search.documents import read_document, source_of, stored
 from shoal.node.modules.search.index.parts import Ids, Mask
 from shoal.node.modules.search.index.search_index import SearchIndex
 from shoal.node.modules.search.matching import Matches, QueryRequest, find_matches
-from shoal.node.modules.search.options import (
-    COMMON_READERS,
-    COMMON_SWITCHES,
-    MAX_RESULTS,
-    Options,
-    Readers,
-    read_aliased,
-    read_limit,
-)
-from shoal.node.modules.search.query.nodes import Node, Range
-from shoal.node.modules.search.query.parser import circle
 from shoal.node.modules.search.query.progress import FIRST_BATCH
 from shoal.node.modules.search.ranking import Heats, first_by_number, first_by_value, ranks_of
-from shoal.node.modules.search.words import Words, exact, rounded, shown, to_number
+from shoal.node.modules.search.search_options import options_of
+from shoal.node.modules.search.showing.expanding import check_expandable, expanded
+from shoal.node.modules.search.showing.explaining import as_statuses, explanations
+from shoal.node.modules.search.showing.highlighting import Highlighter, Styled, styled_fields
+from shoal.node.modules.search.words import exact, rounded, shown, to_number
 from shoal.plugin import Call, CommandError, Reply
 
 Part: TypeAlias = list[Any]
 """What one shard has found: the number of its matches, and its best rows in order."""
 Row: TypeAlias = Sequence[Any]
-KEY, SCORE, SORT_VALUE, SERIAL, DISTANCE, PAYLOAD, CONTENT = range(7)
-"""The columns of a row. `CONTENT` has alternating names and values."""
-
-MAX_FILTERS, MAX_RETURNED = 4096, 50_000
+KEY, SCORE, SORT_VALUE, SERIAL, DISTANCE, PAYLOAD, CONTENT, EXPLANATION = range(8)
+"""The columns of a row. `CONTENT` has alternating names and values. Only EXPLAINSCORE adds the last."""
 
 _KEY_NAME = b"__key"
 _ROWS_PER_CHECK = 64
-_MAX_CACHED_BYTES = 1024
 _MAX_RANKED = 10_000
 """Up to this many distinct strings are sorted, so that numpy can compare their ranks."""
 _FIELD_BYTES = 16
 _TOO_LARGE = "The fields of RETURN need more memory than search-max-aggregate-memory allows"
 
 
-class SearchOptions(Options):
-    offset, limit = 0, 10
-    sort_by: bytes | None = None
-    is_descending = False
-    returned: list[tuple[bytes, bytes]] | None = None
-    """Each path and its name, or None for the whole document."""
-    filters: tuple[Node, ...] = ()
-    no_content = with_scores = with_payloads = with_sort_keys = with_count = False
-
-    def read_limit(self, words: Words) -> None:
-        self.offset, self.limit = read_limit(words)
-        if max(self.limit, self.offset) > MAX_RESULTS:
-            raise CommandError(
-                f"{'LIMIT' if self.limit > MAX_RESULTS else 'OFFSET'} exceeds maximum of {MAX_RESULTS}"
-            )
-
-    def read_sort(self, words: Words) -> None:
-        if not words:
-            raise CommandError("Bad SORTBY arguments")
-        if self.sort_by is not None:
-            raise CommandError("Multiple SORTBY steps are not allowed")
-        self.sort_by = words.take("SORTBY").removeprefix(b"@")
-        self.is_descending = not words.skip(b"ASC") and words.skip(b"DESC")
-
-    def read_returned(self, words: Words) -> None:
-        self.returned = self.returned or []
-        self.returned += read_aliased(words, "RETURN")
-        self.no_content |= not self.returned
-        if len(self.returned) > MAX_RETURNED:
-            raise CommandError(f"RETURN has more than {MAX_RETURNED} fields")
-
-    def read_filter(self, words: Words) -> None:
-        field, low, high = words.take("FILTER"), words.take("FILTER"), words.take("FILTER")
-        lowest, highest = to_number(low.removeprefix(b"(")), to_number(high.removeprefix(b"("))
-        if lowest is None or highest is None:
-            raise CommandError(
-                f"Bad lower range: {shown(low)}" if lowest is None else f"Bad upper range: {shown(high)}"
-            )
-        self._add_filter(Range(field, lowest, highest, low.startswith(b"("), high.startswith(b"(")))
-
-    def read_geo_filter(self, words: Words) -> None:
-        field, (longitude, latitude, radius) = words.take("GEOFILTER"), map(words.number, ["GEOFILTER"] * 3)
-        self._add_filter(circle(field, longitude, latitude, radius, words.take("GEOFILTER")))
-
-    def _add_filter(self, node: Node) -> None:
-        if len(self.filters) == MAX_FILTERS:
-            raise CommandError(f"The query has more than {MAX_FILTERS} filters")
-        self.filters += (node,)
-
-
-_READERS: Readers = {
-    **COMMON_READERS,
-    b"LIMIT": SearchOptions.read_limit,
-    b"SORTBY": SearchOptions.read_sort,
-    b"RETURN": SearchOptions.read_returned,
-    b"FILTER": SearchOptions.read_filter,
-    b"GEOFILTER": SearchOptions.read_geo_filter,
-}
-_SWITCHES = {
-    **COMMON_SWITCHES,
-    b"NOCONTENT": "no_content",
-    b"WITHSCORES": "with_scores",
-    b"WITHPAYLOADS": "with_payloads",
-    b"WITHSORTKEYS": "with_sort_keys",
-    b"WITHCOUNT": "with_count",  # the count is always exact
-    b"WITHOUTCOUNT": "with_count",
-}
-
-
-def _parse_options(*parts: tuple[bytes, ...]) -> SearchOptions:
-    """No option may span two parts."""
-    options = SearchOptions()
-    for words in parts:
-        options.read(Words(words), _READERS, _SWITCHES)
-    return options
-
-
-_usual_options = lru_cache(256)(_parse_options)
-"""An application sends many queries with the same few options. Nothing changes them once they are read."""
-
-
-def _are_few(words: tuple[bytes, ...]) -> bool:
-    return len(words) < 100 and sum(map(len, words)) <= _MAX_CACHED_BYTES
-
-
-def _options_of(words: tuple[bytes, ...]) -> SearchOptions:
-    """PARAMS differs from query to query, but the options around it do not."""
-    if b"PARAMS" not in words:
-        return _usual_options(words) if _are_few(words) else _parse_options(words)
-    start, options = words.index(b"PARAMS"), SearchOptions()
-    rest = Words(words[start + 1 :])
-    with suppress(CommandError):  # the word may be the argument of another option
-        options.read_parameters(rest)
-        before, after = words[:start], words[start + 1 + rest.position :]
-        if _are_few(before + after) and not (usual := _usual_options(before, after)).parameters:
-            vars(options).update(vars(usual))
-            return options
-    return _parse_options(words)
-
-
 class Search(QueryRequest):
     _heats: Heats | None = None
+    _styled: Styled | None = None
 
     def __init__(self, call: Call, name: bytes, words: Sequence[bytes]) -> None:
         """`words` are the query and the options."""
         if not words:
             raise CommandError("No query string provided")
-        options = self.options = _options_of(tuple(words[1:]))
+        options = self.options = options_of(tuple(words[1:]))
         super().__init__(call, name, words[0], options)
         if options.filters:
             self.add_filters(list(options.filters))
@@ -167,6 +56,13 @@ class Search(QueryRequest):
             and sort_by not in self.distance_names
         ):
             raise CommandError(f"Property `{shown(sort_by)}` not loaded nor in schema")
+        if options.explains_scores and not options.with_scores:
+            raise CommandError("EXPLAINSCORE must be accompanied with WITHSCORES")
+        if options.expands_json:
+            check_expandable(call, self.definition)
+        self._as_arrays = self.definition.is_json and (self.dialect >= 3 or options.expands_json)
+        if options.styles is not None and not options.no_content:
+            self._styled = styled_fields(self.definition, options.styles, options.returned)
 
     # --- on each shard -----------------------------------------------------------------------------
 
@@ -194,11 +90,17 @@ class Search(QueryRequest):
         )
         distances = {name: column[positions].tolist() for name, column in matches.distances.items()}
         nearness = distances[self.distance_names[-1]] if self.nearest else [None] * count
-        payloads, contents = self._contents(call, keys, distances, skipped)
-        rows = zip(
-            keys, scores, sort_values, serials[positions].tolist(), nearness, payloads, contents, strict=True
+        columns = [keys, scores, sort_values, serials[positions].tolist(), nearness]
+        explained = (
+            [explanations(self, options, matches.index, ids, scores)] if options.explains_scores else []
         )
-        return [total, list(rows)]
+        highlighter = Highlighter(self, options, matches.index, ids, self._styled) if self._styled else None
+        payloads, contents = self._contents(call, keys, distances, skipped)
+        if highlighter is not None:
+            highlighter.apply(keys, contents, self._as_arrays)
+        if options.styles is not None and options.styles.named:
+            contents = [content and _ordered(content, options.styles.named) for content in contents]
+        return [total, list(zip(*columns, payloads, contents, *explained, strict=True))]
 
     def _first(self, call: Call, matches: Matches, serials: Ids, count: int) -> tuple[Ids, list[Any]]:
         """Return the positions of the best matches, and the values by which they are sorted."""
@@ -262,7 +164,7 @@ class Search(QueryRequest):
             hashes = map(db.read_hash, keys[skipped:])
             contents[skipped:] = [[] if each is None else list(each.flattened()) for each in hashes]
             return payloads, contents
-        returned, as_array = self._returned(distances), self.dialect >= 3
+        returned, as_array = self._returned(distances), self._as_arrays
         hidden = None if is_json else definition.payload_field
         returned = [each for each in returned if each[1] != hidden]
         needs_documents = is_whole or bool(returned) or options.with_payloads
@@ -273,7 +175,7 @@ class Search(QueryRequest):
             content = contents[number] = []
             for name, column in distances.items():
                 if not isnan(column[number]):
-                    content += name, rounded(column[number])
+                    content += name, (exact if options.expands_json else rounded)(column[number])
             document = read_document(db, keys[number], is_json) if needs_documents else None
             if document is None:
                 continue
@@ -319,13 +221,16 @@ class Search(QueryRequest):
         options = self.options
         total, rows = parts[0] if len(parts) == 1 else self._merged(parts)
         page = rows[options.offset : options.offset + options.limit]
+        if options.expands_json:
+            self.limit_time(call, self.timeout_ms * 1_000_000)  # the wait for the shards does not count
         if call.protocol == 3:
-            return result_map(total, list(map(self._result_map, page)))
+            results = result_map(total, list(map(self._result_map, page)))
+            return results | {b"format": b"EXPAND"} if options.expands_json else results
         reply: list[Reply] = [total]
         for row in page:
             reply.append(row[KEY])
             if options.with_scores:
-                reply.append(row[SCORE])
+                reply.append(_explained(row) if options.explains_scores else row[SCORE])
             if options.with_payloads:
                 reply.append(row[PAYLOAD])
             if options.with_sort_keys:
@@ -352,16 +257,26 @@ class Search(QueryRequest):
         options = self.options
         result = {b"id": row[KEY]}
         if options.with_scores:
-            result[b"score"] = row[SCORE]
+            result[b"score"] = _explained(row) if options.explains_scores else row[SCORE]
         if options.with_payloads:
             result[b"payload"] = row[PAYLOAD]
         if options.with_sort_keys:
             result[b"sortkey"] = _sort_key(row[SORT_VALUE])
         if not options.no_content:
             content = iter(row[CONTENT])
-            result[b"extra_attributes"] = dict(zip(content, content, strict=True))
+            fields = result[b"extra_attributes"] = dict(zip(content, content, strict=True))
+            if options.expands_json:
+                fields |= self._expanded(fields)
         result[b"values"] = []
         return result
+
+    def _expanded(self, fields: dict[bytes, bytes]) -> dict[bytes, Reply]:
+        keys = [name for path, name in self.options.returned or () if path == _KEY_NAME]
+        return {
+            name: float(text) if name in self.distance_names else expanded(text, self.budget)
+            for name, text in fields.items()
+            if name not in keys
+        }
 
 
 def result_map(total: int, results: Reply) -> dict[bytes, Reply]:
@@ -373,6 +288,16 @@ def result_map(total: int, results: Reply) -> dict[bytes, Reply]:
         b"results": results,
         b"warning": [],
     }
+
+
+def _explained(row: Row) -> Reply:
+    return [row[SCORE], as_statuses(row[EXPLANATION])]
+
+
+def _ordered(content: list[bytes], places: dict[bytes, int]) -> list[bytes]:
+    """Move the fields that have a place to the front of alternating names and values."""
+    starts = sorted(range(0, len(content), 2), key=lambda start: places.get(content[start], inf))
+    return [each for start in starts for each in content[start : start + 2]]
 
 
 def _without(name: bytes | None, content: list[bytes]) -> list[bytes]:

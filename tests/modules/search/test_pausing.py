@@ -6,7 +6,7 @@ from random import Random
 
 import pytest
 
-from shoal.node.modules.search import pausing, searching
+from shoal.node.modules.search import pausing, search_options, searching
 from shoal.node.modules.search.catalog import Catalog
 from shoal.node.modules.search.query import patterns, progress
 from shoal.node.resp.writer import encode_command
@@ -165,8 +165,8 @@ def test_return_cannot_repeat_a_field_without_limit(node):
 @pytest.mark.parametrize(
     ("option", "count", "error"),
     [
-        (("FILTER", "n", "0", "1"), searching.MAX_FILTERS, b"-The query has more than"),
-        (("RETURN", "1", "t"), searching.MAX_RETURNED, b"-RETURN has more than"),
+        (("FILTER", "n", "0", "1"), search_options.MAX_FILTERS, b"-The query has more than"),
+        (("RETURN", "1", "t"), search_options.MAX_RETURNED, b"-RETURN has more than"),
     ],
 )
 def test_an_option_cannot_be_repeated_without_limit(node, option, count, error):

@@ -81,6 +81,9 @@ class Planner:
         step: Step = _PLANS[type(node)](self, node)
         return step if node.weight == 1 else steps.Weighted(step, node.weight)
 
+    def terms(self, node: nodes.Word | nodes.Pattern) -> list[bytes]:
+        return self._terms_of(node, self._expander.fields(node.fields))
+
     # --- operators ---------------------------------------------------------------------------------
 
     def _everything(self, node: nodes.Everything) -> Step:
@@ -154,9 +157,9 @@ class Planner:
         fields = self._expander.fields(node.fields)
         step = self._in_fields(self._expander.terms(node, fields), fields, self._scorer.add)
         groups = self._expander.groups(node)
-        return self._any_of([step, *(self._group(group, fields) for group in groups)]) if groups else step
+        return self._any_of([step, *(self.group(group, fields) for group in groups)]) if groups else step
 
-    def _group(self, group: bytes, fields: Sequence[TextField]) -> Step:
+    def group(self, group: bytes, fields: Sequence[TextField]) -> Step:
         words, text = self._members(group), self._index.text
         if not self._scorer.counts_terms:
             return self._in_fields(words, fields, self._scorer.add)

@@ -121,6 +121,10 @@ class DisMax(TfIdf):
         return scores
 
 
+class Hamming(Scorer):
+    """It compares payloads, which the index lacks. See `payloads.py`."""
+
+
 SCORERS: dict[bytes, type[Scorer]] = {
     b"BM25STD": Bm25,
     b"BM25STD.TANH": Bm25Tanh,
@@ -128,5 +132,6 @@ SCORERS: dict[bytes, type[Scorer]] = {
     b"TFIDF": TfIdf,
     b"TFIDF.DOCNORM": TfIdfByLength,
     b"DISMAX": DisMax,
+    b"HAMMING": Hamming,
     b"DOCSCORE": Scorer,
 }

@@ -1,0 +1,153 @@
+"""The options of FT.SEARCH."""
+
+from __future__ import annotations
+
+from contextlib import suppress
+from functools import lru_cache
+
+from shoal.node.modules.search.index.places import METERS
+from shoal.node.modules.search.options import (
+    COMMON_READERS,
+    COMMON_SWITCHES,
+    MAX_RESULTS,
+    Options,
+    Readers,
+    read_aliased,
+    read_limit,
+)
+from shoal.node.modules.search.query.nodes import Node, Range
+from shoal.node.modules.search.query.parser import circle
+from shoal.node.modules.search.showing.expanding import read_format
+from shoal.node.modules.search.showing.styles import Styles
+from shoal.node.modules.search.words import Words, shown, to_number
+from shoal.plugin import CommandError
+
+MAX_FILTERS, MAX_RETURNED = 4096, 50_000
+
+_MAX_CACHED_BYTES = 1024
+
+
+class SearchOptions(Options):
+    offset, limit = 0, 10
+    sort_by: bytes | None = None
+    is_descending = False
+    returned: list[tuple[bytes, bytes]] | None = None
+    """Each path and its name, or None for the whole document."""
+    filters: tuple[Node, ...] = ()
+    no_content = with_scores = with_payloads = with_sort_keys = with_count = explains_scores = (
+        expands_json
+    ) = False
+    styles: Styles | None = None
+
+    def read_limit(self, words: Words) -> None:
+        self.offset, self.limit = read_limit(words)
+        if max(self.limit, self.offset) > MAX_RESULTS:
+            raise CommandError(
+                f"{'LIMIT' if self.limit > MAX_RESULTS else 'OFFSET'} exceeds maximum of {MAX_RESULTS}"
+            )
+
+    def read_sort(self, words: Words) -> None:
+        if not words:
+            raise CommandError("Bad SORTBY arguments")
+        if self.sort_by is not None:
+            raise CommandError("Multiple SORTBY steps are not allowed")
+        self.sort_by = words.take("SORTBY").removeprefix(b"@")
+        self.is_descending = not words.skip(b"ASC") and words.skip(b"DESC")
+        if words.peek() == b"MAX":
+            raise CommandError("SORTBY MAX is not supported by FT.SEARCH")
+
+    def read_returned(self, words: Words) -> None:
+        self.returned = self.returned or []
+        self.returned += read_aliased(words, "RETURN")
+        self.no_content |= not self.returned
+        if len(self.returned) > MAX_RETURNED:
+            raise CommandError(f"RETURN has more than {MAX_RETURNED} fields")
+
+    def read_style(self, words: Words) -> None:
+        clause, self.styles = words.previous().upper().decode(), self.styles or Styles()
+        try:
+            self.styles.read(clause, words)
+        except CommandError:
+            raise CommandError(f"Bad arguments for {clause}") from None
+
+    def read_format(self, words: Words) -> None:
+        self.expands_json = read_format(words)
+
+    def read_filter(self, words: Words) -> None:
+        if len(words) < 3:
+            raise CommandError("FILTER requires 3 arguments")
+        field, low, high = words.take("FILTER"), words.take("FILTER"), words.take("FILTER")
+        lowest, highest = to_number(low.removeprefix(b"(")), to_number(high.removeprefix(b"("))
+        if lowest is None or highest is None:
+            raise CommandError(
+                f"Bad lower range: {shown(low)}" if lowest is None else f"Bad upper range: {shown(high)}"
+            )
+        self._add_filter(Range(field, lowest, highest, low.startswith(b"("), high.startswith(b"(")))
+
+    def read_geo_filter(self, words: Words) -> None:
+        if len(words) < 5:
+            raise CommandError("GEOFILTER requires 5 arguments")
+        field = words.take("GEOFILTER")
+        longitude, latitude, radius = map(words.number, ("<lon>", "<lat>", "<radius>"))
+        if (unit := words.take("GEOFILTER")).lower() not in METERS:
+            raise CommandError(f"Unknown distance unit {shown(unit)}")
+        self._add_filter(circle(field, longitude, latitude, radius, unit))
+
+    def _add_filter(self, node: Node) -> None:
+        if len(self.filters) == MAX_FILTERS:
+            raise CommandError(f"The query has more than {MAX_FILTERS} filters")
+        self.filters += (node,)
+
+
+_READERS: Readers = {
+    **COMMON_READERS,
+    b"LIMIT": SearchOptions.read_limit,
+    b"SORTBY": SearchOptions.read_sort,
+    b"RETURN": SearchOptions.read_returned,
+    b"FILTER": SearchOptions.read_filter,
+    b"GEOFILTER": SearchOptions.read_geo_filter,
+    b"HIGHLIGHT": SearchOptions.read_style,
+    b"SUMMARIZE": SearchOptions.read_style,
+    b"FORMAT": SearchOptions.read_format,
+}
+_SWITCHES = {
+    **COMMON_SWITCHES,
+    b"NOCONTENT": "no_content",
+    b"WITHSCORES": "with_scores",
+    b"EXPLAINSCORE": "explains_scores",
+    b"WITHPAYLOADS": "with_payloads",
+    b"WITHSORTKEYS": "with_sort_keys",
+    b"WITHCOUNT": "with_count",  # the count is always exact
+    b"WITHOUTCOUNT": "with_count",
+}
+
+
+def _parse_options(*parts: tuple[bytes, ...]) -> SearchOptions:
+    """No option may span two parts."""
+    options = SearchOptions()
+    for words in parts:
+        options.read(Words(words), _READERS, _SWITCHES)
+    return options
+
+
+_usual_options = lru_cache(256)(_parse_options)
+"""An application sends many queries with the same few options. Nothing changes them once they are read."""
+
+
+def _are_few(words: tuple[bytes, ...]) -> bool:
+    return len(words) < 100 and sum(map(len, words)) <= _MAX_CACHED_BYTES
+
+
+def options_of(words: tuple[bytes, ...]) -> SearchOptions:
+    """PARAMS differs from query to query, but the options around it do not."""
+    if b"PARAMS" not in words:
+        return _usual_options(words) if _are_few(words) else _parse_options(words)
+    start, options = words.index(b"PARAMS"), SearchOptions()
+    rest = Words(words[start + 1 :])
+    with suppress(CommandError):  # the word may be the argument of another option
+        options.read_parameters(rest)
+        before, after = words[:start], words[start + 1 + rest.position :]
+        if _are_few(before + after) and not (usual := _usual_options(before, after)).parameters:
+            vars(options).update(vars(usual))
+            return options
+    return _parse_options(words)

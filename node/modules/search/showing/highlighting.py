@@ -1,0 +1,174 @@
+"""Marks the words by which each document of a page was found.
+
+The planner tells the terms of the query, with their synonyms. A word is marked if it, its stem or its sound
+is among them. As in Redis, a term that has matched is marked wherever the document has it.
+"""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Iterator, Sequence
+
+import msgspec
+
+from shoal.node.modules.search.definition import TEXT, Definition, Field
+from shoal.node.modules.search.documents import stored_document
+from shoal.node.modules.search.index.loops import marking_loops
+from shoal.node.modules.search.index.parts import Ids, Mask
+from shoal.node.modules.search.index.search_index import SearchIndex
+from shoal.node.modules.search.index.tokens import SOUND_MARK, STEM_MARK, indexed_sound, split_words, stems_of
+from shoal.node.modules.search.matching import QueryRequest
+from shoal.node.modules.search.options import Options
+from shoal.node.modules.search.query import nodes
+from shoal.node.modules.search.query.planner import Planner
+from shoal.node.modules.search.query.scoring import Scorer
+from shoal.node.modules.search.showing.styles import Style, Styles
+from shoal.node.modules.search.showing.summaries import fragments, opening
+from shoal.node.modules.search.words import shown
+from shoal.plugin import CommandError
+
+Styled = dict[bytes, tuple[Field, Style]]
+"""By the name that a TEXT field has in the reply."""
+
+MAX_TEXT_BYTES, MAX_ADDED_BYTES = 1 << 20, 64 << 20
+
+_NO_TAGS = b"", b""
+
+
+def styled_fields(
+    definition: Definition, styles: Styles, returned: Sequence[tuple[bytes, bytes]] | None
+) -> Styled:
+    """A clause without FIELDS is for those of RETURN, or else of the other clause, or else for all."""
+    if not definition.options.isdisjoint((b"NOHL", b"NOOFFSETS")):
+        raise CommandError("Cannot use highlight/summarize because NOOFSETS was specified at index level")
+    known = {field.path: field for field in definition.fields if field.kind == TEXT} | definition.by_name
+    if returned is not None:
+        found = [(name, known[path], styles.of(name)) for path, name in returned if path in known]
+    else:
+        for name in styles.named:
+            if name not in known or definition.is_json:
+                raise CommandError(f"No such property `{shown(name)}`")
+        found = [(known[name].path, known[name], styles.of(name)) for name in styles.named or known]
+    return {name: (field, style) for name, field, style in found if field.kind == TEXT and any(style)}
+
+
+def _reasons(
+    planner: Planner, node: nodes.Node | None, ids: Ids, among: Mask | None
+) -> Iterator[tuple[list[bytes], Mask | None]]:
+    """Yield terms, and the documents for which they count. None stands for all."""
+    if isinstance(node, nodes.Word) and node.fields is not None:
+        for term in planner.terms(node):  # a phrase of one term is not expanded
+            mask = planner.plan(nodes.Phrase([term], node.fields)).test(ids)[0]
+            yield [term], mask if among is None else mask & among
+    elif isinstance(node, nodes.Word | nodes.Pattern):
+        yield planner.terms(node), among
+    elif isinstance(node, nodes.Phrase):
+        yield node.words, among
+    elif isinstance(node, nodes.Similar):
+        yield from _reasons(planner, node.filter, ids, among)
+    elif isinstance(node, nodes.And):
+        for child in node.children:
+            yield from _reasons(planner, child, ids, among)
+    elif isinstance(node, nodes.Or | nodes.Maybe):
+        for child in node.children if isinstance(node, nodes.Or) else [node.child]:
+            if (mask := planner.plan(child).test(ids)[0]).any():
+                yield from _reasons(planner, child, ids, mask if among is None else mask & among)
+
+
+class Highlighter:
+    """Create it before the documents are read, because a read can expire one and change the index."""
+
+    def __init__(
+        self, query: QueryRequest, options: Options, index: SearchIndex, ids: Ids, styled: Styled
+    ) -> None:
+        self._query, self._text, self._styled, self._budget = query, index.text, styled, query.budget
+        planner = Planner(index, options, Scorer(index), query.progress)
+        self._stop_words, postings = index.definition.stop_words, index.text.postings
+        self._languages = [index.text.languages[id_] if index.text.fields else None for id_ in ids.tolist()]
+        numbers: dict[bytes, int] = {}
+        self._common: dict[bytes, int] = {}
+        self._optional: list[tuple[dict[bytes, int], Mask]] = []
+        for terms, among in _reasons(planner, query.root, ids, None):
+            query.check()
+            present = {
+                term: numbers.setdefault(term, len(numbers))
+                for term in terms
+                if term and term in postings.lists
+            }
+            if among is None:
+                self._common |= present
+            else:
+                self._optional.append((present, among))
+        total = len(index.ids) + 1
+        self._rarities = [int(math.log2(1 + total / postings.count(term))) for term in numbers]
+        self._initials = {term[:1] for term in numbers}
+        self._added_bytes = 0
+
+    def apply(self, keys: list[bytes], contents: list[list[bytes] | None], as_arrays: bool) -> None:
+        """Replace the values among each row's alternating names and values."""
+        is_json = self._query.definition.is_json
+        for row, content in enumerate(contents):
+            if not content:
+                continue
+            self._begin(row)
+            for at in range(1, len(content), 2):
+                if (found := self._styled.get(content[at - 1])) is None:
+                    continue
+                if as_arrays or (is_json and self._is_array(keys[row], found[0], content[at])):
+                    content[at] = msgspec.json.encode(self._in_json(msgspec.json.decode(content[at]), *found))
+                else:
+                    content[at] = self._in_text(content[at], *found)
+
+    def _is_array(self, key: bytes, field: Field, text: bytes) -> bool:
+        """A string can start with a bracket too."""
+        if not text.startswith(b"["):
+            return False
+        return (stored_document(self._query.db, key).text(field.path, True) or b"").startswith(b"[[")
+
+    def _begin(self, row: int) -> None:
+        self._terms, self._language = self._common, self._languages[row]
+        if self._optional:
+            self._terms = self._common.copy()
+            for terms, among in self._optional:
+                if among[row]:
+                    self._terms |= terms
+            self._budget.spend(len(self._optional) + len(self._terms) // 16)
+
+    def _in_json(self, value: object, field: Field, style: Style) -> object:
+        if isinstance(value, list):
+            return [self._in_json(each, field, style) for each in value]
+        if isinstance(value, str):
+            return self._in_text(value.encode(), field, style).decode(errors="replace")
+        return value
+
+    def _in_text(self, text: bytes, field: Field, style: Style) -> bytes:
+        (tags, summary), marks = style, self._marks(text, field)
+        if not marks:
+            return opening(text, summary) if summary and not tags else text
+        tags = tags or _NO_TAGS
+        if summary is None:
+            self._add_bytes(len(marks) * (len(tags[0]) + len(tags[1])))
+            return marking_loops.tagged(text, 0, len(text), marks, *tags)
+        self._add_bytes(len(marks) * (len(tags[0]) + len(tags[1]) + len(summary.separator)))
+        return summary.separator.join([*fragments(text, marks, self._rarities, summary, tags), b""])
+
+    def _add_bytes(self, size: int) -> None:
+        """Long tags can make a reply far larger than its documents."""
+        self._added_bytes += size
+        if self._added_bytes > MAX_ADDED_BYTES:
+            raise CommandError(f"HIGHLIGHT and SUMMARIZE would add more than {MAX_ADDED_BYTES} bytes")
+
+    def _marks(self, text: bytes, field: Field) -> list[marking_loops.Mark]:
+        indexed, terms, language = self._text.fields.get(field.name), self._terms, self._language
+        self._budget.spend(4 + len(text) // 16)
+        if indexed is None or language is None or not terms:
+            return []
+        if len(text) > MAX_TEXT_BYTES:
+            raise CommandError(f"HIGHLIGHT and SUMMARIZE take a text of at most {MAX_TEXT_BYTES} bytes")
+        words = split_words(text)
+        stems = stems_of(language) if indexed.is_stemmed and STEM_MARK in self._initials else None
+        if indexed.has_sounds and SOUND_MARK in self._initials:
+            terms = {
+                word: terms[sound] for word in set(words) if (sound := indexed_sound(word)) in terms
+            } | terms
+        return marking_loops.find_marks(text, words, self._stop_words, terms, stems)
