@@ -8,5 +8,6 @@ goes through four stages:
 3. Run: `matching.py` runs the steps on one shard.
 4. Reply: `searching.py` or `aggregating.py` merges the rows of all shards. An aggregation runs in steps.
 
-`hybrid/` has FT.HYBRID. `cluster/` takes definitions and queries to the other shards.
+`cluster/` takes definitions and queries to the other shards. `showing/`, `suggesting/` and `spelling/` have
+what a search page needs, and `hybrid/` has FT.HYBRID.
 """

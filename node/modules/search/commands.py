@@ -16,6 +16,7 @@ from shoal.node.modules.search.paging import Pager
 from shoal.node.modules.search.pausing import with_pauses
 from shoal.node.modules.search.query.explain import Explainer
 from shoal.node.modules.search.searching import Search
+from shoal.node.modules.search.spelling.checking import ft_spellcheck
 from shoal.node.modules.search.visibility import Visibility
 from shoal.node.modules.search.words import Words
 from shoal.plugin import Answers, Budget, Call, CommandError, Reply, SetReply
@@ -154,6 +155,7 @@ _FOR_SHARDS: dict[bytes, tuple[Callable[..., Reply], range]] = {
     b"FT.PROFILE": (_profile_at_once, _ANY),
     b"FT.INFO": (ft_info, range(1)),
     b"FT.TAGVALS": (ft_tagvals, range(1, 2)),
+    b"FT.SPELLCHECK": (ft_spellcheck, _ANY[1:]),
 }
 """Each with the numbers of arguments that may follow the index."""
 

@@ -1,12 +1,30 @@
 """The commands and directives of search. A node imports only this file until one of the commands runs."""
 
-from shoal.plugin import Flag, Integer, Memory, command, describe_plug_in, directive, lazy, lazy_type, timer
+from shoal.plugin import (
+    Flag,
+    Integer,
+    KeyUse,
+    Memory,
+    command,
+    describe_plug_in,
+    directive,
+    lazy,
+    lazy_type,
+    one_key,
+    timer,
+)
 
 _PACKAGE = "shoal.node.modules.search"
 
 describe_plug_in(_PACKAGE, name="search", version=21005)
 lazy_type("ft_index0", f"{_PACKAGE}.catalog")
 lazy_type("shoal-ftv", f"{_PACKAGE}.cluster.versions")
+lazy_type("trietype0", f"{_PACKAGE}.suggesting.suggestions")
+lazy_type("scdtype00", f"{_PACKAGE}.spelling.dictionaries")
+lazy_type("shoal-ftd", f"{_PACKAGE}.spelling.stamps")
+timer(every_ms=250, for_types=["scdtype00", "shoal-ftd"])(
+    lazy(f"{_PACKAGE}.spelling.spreading", "compare_with_shards")
+)
 timer(every_ms=250, for_types=["ft_index0", "shoal-ftv"])(
     lazy(f"{_PACKAGE}.cluster.spreading", "compare_with_shards")
 )
@@ -33,6 +51,13 @@ def _declare(
         name, arity=arity, flags=flags, group="module", acl={"search"}, since="8.0.0", complexity=complexity,
         summary=summary, internal=bool(permission_of), permission_of=permission_of,
     )(lazy(f"{_PACKAGE}.{module}", handler))  # fmt: skip
+
+
+def _declare_with_key(name: str, arity: int, flags: Flag, use: KeyUse, complexity: str, summary: str) -> None:
+    command(
+        name, arity=arity, flags=flags, keys=one_key(use), group="module", acl={"search"}, since="8.0.0",
+        complexity=complexity, summary=summary,
+    )(lazy(f"{_PACKAGE}.suggesting.commands", name.lower().replace(".", "_")))  # fmt: skip
 
 
 # fmt: off
@@ -66,7 +91,25 @@ _declare("FT.EXPLAIN", -3, _READ, "commands.ft_explain", _CONSTANT, "Returns the
 _declare("FT.EXPLAINCLI", -3, _READ, "commands.ft_explaincli", _CONSTANT, "Returns FT.EXPLAIN's lines.")
 _declare("FT.TAGVALS", 3, _READ, "commands.ft_tagvals", "O(N) for N tags.", "Returns the tags of a field.")
 
+_declare_with_key("FT.SUGADD", -4, _GROW, KeyUse.RW | KeyUse.UPDATE, "O(log N) for N suggestions.",
+                  "Adds a suggestion, or changes its score.")
+_declare_with_key("FT.SUGDEL", 3, _WRITE, KeyUse.RW | KeyUse.DELETE, "O(log N) for N suggestions.",
+                  "Deletes a suggestion.")
+_declare_with_key("FT.SUGGET", -3, _READ, KeyUse.RO | KeyUse.ACCESS,
+                  "O(N) at worst for N suggestions with the prefix.", "Returns the best completions.")
+_declare_with_key("FT.SUGLEN", 2, _READ, KeyUse.RO, _CONSTANT, "Returns the number of suggestions.")
+_declare("FT.DICTADD", -3, _GROW, "spelling.commands.ft_dictadd", "O(N) for N given words.",
+         "Adds words to a dictionary.")
+_declare("FT.DICTDEL", -3, _WRITE, "spelling.commands.ft_dictdel", "O(N) for N given words.",
+         "Deletes words from a dictionary.")
+_declare("FT.DICTDUMP", 2, _READ, "spelling.commands.ft_dictdump", "O(N log N) for N words.",
+         "Returns the words of a dictionary.")
+_declare("FT.SPELLCHECK", -3, _READ, "spelling.checking.ft_spellcheck", "O(N) for N words that start alike.",
+         "Returns corrections for the unknown words of a query.")
+
 # `shoal restore` and `shoal import` send these.
+_declare("FT._DICTLIST", 1, _READ, "spelling.commands.ft_dictlist", "O(N) for N dictionaries.",
+         "Returns the names of all dictionaries.")
 _declare("FT._DEFINITIONS", 1, _READ, "commands.ft_definitions", "O(N) for N definitions.",
          "Returns the commands that create all indexes and aliases.")
 _declare("FT._RESTORE", -4, _GROW, "cluster.spreading.ft_restore",
@@ -102,4 +145,8 @@ _declare("FT._DIGEST", 1, _READ, "cluster.spreading.ft_digest", _CONSTANT,
          "Returns a hash of all definitions.", "psync")
 _declare("FT._FLUSHED", 1, _READ, "cluster.spreading.ft_flushed", "O(N) for N definitions.",
          "Returns the definitions that a flush has deleted or left without documents.", "psync")
+_declare("FT._DICTSYNC", -2, _WRITE, "spelling.spreading.ft_dictsync", "O(N) for N words.",
+         "Applies the changes to dictionaries that are newer than this node's.", "psync")
+_declare("FT._DICTDIGEST", 1, _READ, "spelling.spreading.ft_dictdigest", _CONSTANT,
+         "Returns hashes of the words of all dictionaries.", "psync")
 # fmt: on

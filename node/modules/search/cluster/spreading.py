@@ -74,7 +74,7 @@ ft_aliasadd_if_new = partial(_define, defining.ft_aliasadd_if_new)
 ft_aliasdel_if_present = partial(_define, defining.ft_aliasdel_if_present)
 
 
-def _ask_primaries(
+def ask_primaries(
     call: Call, command: Sequence[bytes], part: Callable[[], Reply], merge: Callable[[Answers], Reply]
 ) -> Reply:
     """Merge the answers of those that work, with or without slots."""
@@ -84,7 +84,7 @@ def _ask_primaries(
 def _send(
     call: Call, records: Sequence[Record], mode: bytes, merge: Callable[[Answers], Reply] = lambda _: OK
 ) -> Reply:
-    return _ask_primaries(call, (SYNC, mode, *to_words(records)), partial(adopt, call, records, mode), merge)
+    return ask_primaries(call, (SYNC, mode, *to_words(records)), partial(adopt, call, records, mode), merge)
 
 
 def ft_sync(call: Call, *arguments: bytes) -> Reply:
@@ -153,7 +153,7 @@ def _await_deletions(call: Call) -> Reply:
             return call.run_in_steps(dropping.until_deleted(call))
         return _await_deletions(call) if any(counts) else OK
 
-    return _ask_primaries(call, (b"FT._DOOMED",), lambda: None, merge)
+    return ask_primaries(call, (b"FT._DOOMED",), lambda: None, merge)
 
 
 # --- shards that have missed a change ----------------------------------------------------------------
@@ -181,7 +181,7 @@ def compare_with_shards(call: Call, execute: Execute) -> None:
         return send_all() if call.has_slots else _drop_if_all_are_flushed(call, contents(call), send_all)
 
     versions.next_comparison_ms = now_ms + WAIT_MS
-    _ask_primaries(call, (b"FT._DIGEST",), partial(digest_of, call), merge)
+    ask_primaries(call, (b"FT._DIGEST",), partial(digest_of, call), merge)
     if returned := [key for key in contents(call) if is_flushed(call, key)]:
         _drop_if_all_are_flushed(call, returned, lambda dropped: None)
 
@@ -220,7 +220,7 @@ def _drop_if_all_are_flushed(call: Call, keys: Iterable[Key], then: Callable[[li
         records = [Record(*key, stamp + 1) for key, stamp in stamps.items() if (*key, stamp) in flushed]
         return _send(call, records, NOW, lambda answers: then(records)) if records else then([])
 
-    return _ask_primaries(call, (b"FT._FLUSHED",), partial(ft_flushed, call), merge)
+    return ask_primaries(call, (b"FT._FLUSHED",), partial(ft_flushed, call), merge)
 
 
 def ft_flushed(call: Call) -> Reply:

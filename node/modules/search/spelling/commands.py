@@ -1,0 +1,82 @@
+"""FT.DICTADD, FT.DICTDEL and FT.DICTDUMP."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+
+from shoal.node.modules.search.index.loops import suggestion_loops as loops
+from shoal.node.modules.search.spelling.dictionaries import ITSELF, Dictionaries
+from shoal.node.modules.search.spelling.spreading import spread
+from shoal.node.modules.search.spelling.stamps import Stamps
+from shoal.plugin import Call, CommandError, Reply, SetReply
+
+MAX_WORDS, MAX_BYTES = 250_000, 8 << 20
+"""For all dictionaries together, because a snapshot saves them in one step."""
+MAX_DICTIONARIES, MAX_NAME_BYTES, MAX_AT_ONCE, MAX_SPELLINGS = 10_000, 256, 50_000, 256
+
+
+def ft_dictadd(call: Call, name: bytes, *arguments: bytes) -> Reply:
+    dictionaries, words = call.module_data(Dictionaries), _valid_words(call, name, arguments)
+    new = [word for word in words if not dictionaries.has(name, word)]
+    if not call.is_replaying:
+        _check_room(dictionaries, name, new)
+        if call.is_clustered:
+            return spread(call, name, [ITSELF, *words], False, len(new))
+    _change(call, dictionaries.add, name, new if name in dictionaries.by_name else [ITSELF, *new])
+    return len(new)
+
+
+def ft_dictdel(call: Call, name: bytes, *arguments: bytes) -> Reply:
+    dictionaries, words = call.module_data(Dictionaries), _valid_words(call, name, arguments)
+    present = [word for word in words if dictionaries.has(name, word)]
+    if call.is_clustered and not call.is_replaying:
+        return spread(call, name, words, True, len(present))
+    _change(call, dictionaries.remove, name, present)
+    return len(present)
+
+
+def _valid_words(call: Call, name: bytes, words: Sequence[bytes]) -> list[bytes]:
+    if len(words) > MAX_AT_ONCE and not call.is_replaying:
+        raise CommandError(f"The command has more than {MAX_AT_ONCE} words")
+    if len(name) > MAX_NAME_BYTES and not call.is_replaying:
+        raise CommandError(f"The name of the dictionary is longer than {MAX_NAME_BYTES} bytes")
+    return list(dict.fromkeys(filter(loops.fits, words)))
+
+
+def _check_room(dictionaries: Dictionaries, name: bytes, new: list[bytes]) -> None:
+    dictionary, names = dictionaries.by_name.get(name), len(dictionaries.by_name)
+    if dictionary is None and names >= MAX_DICTIONARIES:
+        raise CommandError(f"Maximum number of dictionaries ({MAX_DICTIONARIES}) reached")
+    if (
+        dictionaries.count - names + len(new) > MAX_WORDS
+        or dictionaries.size + sum(map(len, new)) > MAX_BYTES
+    ):
+        raise CommandError(f"The dictionaries can hold {MAX_WORDS} words, and {MAX_BYTES} bytes")
+    spellings = {} if dictionary is None else dictionary.spellings
+    counts: dict[bytes, int] = {}
+    for term in map(loops.folded, new):
+        count = counts[term] = 1 + (counts.get(term) or len(spellings.get(term, ())))
+        if count > MAX_SPELLINGS:
+            raise CommandError(f"More than {MAX_SPELLINGS} words differ only in case")
+
+
+def _change(call: Call, change: Callable[[bytes, bytes], bool], name: bytes, words: list[bytes]) -> None:
+    """The words lose any stamps from a time in a cluster."""
+    stamps = call.module_data(Stamps)
+    for word in words:
+        change(name, word)
+    for word in () if stamps.is_empty() else words:
+        stamps.put((name, word), 0)
+    if words:
+        call.module_data_changed(keeps_indexes=True)
+
+
+def ft_dictdump(call: Call, name: bytes) -> Reply:
+    dictionary = call.module_data(Dictionaries).by_name.get(name)
+    if dictionary is None:
+        raise CommandError("could not open dict key")
+    return SetReply([*sorted(dictionary.words())])
+
+
+def ft_dictlist(call: Call) -> Reply:
+    return sorted(call.module_data(Dictionaries).by_name)

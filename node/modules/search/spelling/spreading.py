@@ -1,0 +1,141 @@
+"""Takes the words of dictionaries to all shards.
+
+They have commands and digests of their own. So an earlier release refuses these alone, and still agrees
+with the others on the indexes.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Sequence
+from functools import partial
+
+from shoal.node.modules.search.cluster.spreading import (
+    COMPARE_EVERY_MS,
+    COMPARE_MS_PER_SHARD,
+    WAIT_MS,
+    ask_primaries,
+)
+from shoal.node.modules.search.spelling.dictionaries import ITSELF, Dictionaries
+from shoal.node.modules.search.spelling.stamps import (
+    BUCKETS,
+    DELETED,
+    FORGET,
+    LATE,
+    MODES,
+    NOW,
+    SYNC,
+    Record,
+    Stamps,
+    to_words,
+)
+from shoal.node.modules.search.words import Words
+from shoal.plugin import OK, Answers, Call, Execute, Reply
+
+RECORDS_PER_ROUND = 4000
+
+
+def spread(call: Call, name: bytes, words: Iterable[bytes], deletes: bool, reply: Reply) -> Reply:
+    """A word that does not change here gets a new stamp too, because this node may have missed a change."""
+    stamp = call.module_data(Stamps).next_stamp(call.now_ms) + DELETED * deletes
+    records = [((name, word), stamp) for word in words]
+    _adopt(call, records)
+    return _send(call, [NOW, *to_words(records)], lambda answers: reply)
+
+
+def _send(
+    call: Call, words: Sequence[bytes], merge: Callable[[Answers], Reply] = lambda answers: OK
+) -> Reply:
+    return ask_primaries(call, (SYNC, *words), lambda: None, merge)
+
+
+def ft_dictsync(call: Call, *arguments: bytes) -> Reply:
+    words, records = Words(arguments), []
+    mode = words.choice("the mode", MODES)
+    if mode == FORGET:
+        return _forget(call, words.count("a stamp"))
+    while words:
+        records.append(((words.take("a name"), words.take("a word")), words.count("a stamp")))
+    if mode == NOW or not call.module_data(Stamps).awaits_other_flushes(call.steady_ms):
+        _adopt(call, records)
+    return OK
+
+
+def _adopt(call: Call, records: Iterable[Record]) -> None:
+    if newer := _apply(call, records):
+        call.module_data_changed(keeps_indexes=True)
+        call.propagate(SYNC, NOW, *to_words(newer))
+
+
+def _apply(call: Call, records: Iterable[Record]) -> list[Record]:
+    dictionaries, stamps, newer = call.module_data(Dictionaries), call.module_data(Stamps), []
+    for key, stamp in records:
+        if stamp > stamps.of(key):
+            (dictionaries.remove if stamp & DELETED else dictionaries.add)(*key)
+            stamps.put(key, stamp)
+            newer.append((key, stamp))
+    stamps.forget_old_deletions()
+    return newer
+
+
+def _forget(call: Call, last: int) -> Reply:
+    """All shards were flushed after this stamp."""
+    stamps = call.module_data(Stamps)
+    if stamps.lowest <= last:
+        call.module_data(Dictionaries).flushed()
+        _apply(call, stamps.take_after(last))
+        call.module_data_changed(keeps_indexes=True)
+    return OK
+
+
+def ft_dictdigest(call: Call) -> Reply:
+    """Clients flush no primary without slots, so it has no say in whether all are flushed."""
+    stamps = call.module_data(Stamps)
+    if not call.has_slots:
+        stamps.at_flush = 0
+    return [stamps.digests(), stamps.at_flush if call.has_slots else None]
+
+
+def compare_with_shards(call: Call, execute: Execute) -> None:
+    if not call.is_clustered:
+        return
+    stamps, now_ms = call.module_data(Stamps), call.steady_ms
+    if stamps.awaits_other_flushes(now_ms) or not call.is_primary or now_ms < stamps.next_comparison_ms:
+        return
+    _stamp_the_rest(call, stamps)
+    if stamps.is_empty():
+        return
+
+    def merge(answers: Answers) -> Reply:
+        stamps.next_comparison_ms = now_ms + max(COMPARE_EVERY_MS, COMPARE_MS_PER_SHARD * len(answers))
+        flushed = min((stamp for _, stamp in answers if stamp is not None), default=0)
+        if answers.is_complete and stamps.lowest <= flushed:
+            return _send(call, [FORGET, b"%d" % flushed])
+        records = _differing(stamps, {digests for digests, _ in answers})
+        if len(records) >= RECORDS_PER_ROUND:
+            stamps.next_comparison_ms = now_ms + COMPARE_MS_PER_SHARD * len(answers)
+        return _send(call, [LATE, *to_words(records)]) if records else None
+
+    stamps.next_comparison_ms = now_ms + WAIT_MS
+    ask_primaries(call, (b"FT._DICTDIGEST",), partial(ft_dictdigest, call), merge)
+
+
+def _stamp_the_rest(call: Call, stamps: Stamps) -> None:
+    """Words from Redis, or from outside a cluster, count as new."""
+    dictionaries, stamp = call.module_data(Dictionaries), stamps.next_stamp(call.now_ms)
+    for name, dictionary in dictionaries.by_name.items():
+        for word in (ITSELF, *dictionary.words()) if stamps.word_count < dictionaries.count else ():
+            if not stamps.of((name, word)):
+                stamps.put((name, word), stamp)
+
+
+def _differing(stamps: Stamps, digests: set[bytes]) -> list[Record]:
+    """Return the records of the next buckets in which some shard differs."""
+    own, records = stamps.digests(), list[Record]()
+    for _ in range(BUCKETS if digests - {own} else 0):
+        number = stamps.next_bucket = (stamps.next_bucket + 1) % BUCKETS
+        place = slice(8 * number, 8 * number + 8)
+        if any(other[place] != own[place] for other in digests):
+            records += stamps.buckets[number].stamps.items()
+        if len(records) >= RECORDS_PER_ROUND:
+            break
+    return records

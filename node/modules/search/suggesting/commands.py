@@ -1,0 +1,124 @@
+"""FT.SUGADD, FT.SUGGET, FT.SUGDEL and FT.SUGLEN."""
+
+from __future__ import annotations
+
+import math
+
+from shoal.node.modules.search.declarations import TIMEOUT
+from shoal.node.modules.search.index.loops import suggestion_loops as loops
+from shoal.node.modules.search.suggesting.suggestions import Suggestions
+from shoal.node.modules.search.words import MISSING, OUT_OF_BOUNDS, WRONG_TYPE, shown, to_number
+from shoal.plugin import Budget, Call, CommandError, Reply
+
+MAX_PREFIX_LETTERS, MAX_PREFIX_BYTES = 99, 199
+MAX_RESULTS = 100_000
+
+_EXACT_SCORE, _FUZZY_FACTOR, _TRIM_RATIO = 2.0**31, math.exp(-2), 10
+_FEW = 100
+_SWITCHES = frozenset((b"FUZZY", b"WITHSCORES", b"WITHPAYLOADS", b"TRIM", b"OPTIMIZE"))
+
+
+def ft_sugadd(call: Call, key: bytes, text: bytes, number: bytes, *options: bytes) -> Reply:
+    adds, payload = _add_options(options) if options else (False, b"")
+    existing, score = call.db.change_as(key, Suggestions), to_number(number)
+    if score is None:
+        raise CommandError("ERR invalid score")
+    suggestions = Suggestions() if existing is None else existing
+    if score and loops.fits(text):
+        suggestions.table.put(text, score, payload, adds)
+    if existing is None:
+        call.db.set(key, suggestions)
+    call.db.changed(key, "ft.sugadd")
+    return suggestions.table.count
+
+
+def _add_options(options: tuple[bytes, ...]) -> tuple[bool, bytes]:
+    if len(options) > 3:
+        raise CommandError("ERR wrong number of arguments for 'ft.sugadd' command")
+    adds, payload, words = False, b"", iter(options)
+    for word in words:
+        if word.upper() == b"INCR":
+            adds = True
+        elif word.upper() != b"PAYLOAD":
+            raise CommandError(f"Unknown argument `{shown(word)}`")
+        elif (given := next(words, None)) is None:
+            raise CommandError(f"Invalid payload: {MISSING}")
+        else:
+            payload = given
+    return adds, payload
+
+
+def ft_sugdel(call: Call, key: bytes, text: bytes) -> Reply:
+    suggestions = call.db.change_as(key, Suggestions)
+    if suggestions is None or not loops.fits(text) or not suggestions.table.remove(text):
+        return 0
+    call.db.changed(key, "ft.sugdel")
+    return 1
+
+
+def ft_suglen(call: Call, key: bytes) -> Reply:
+    suggestions = call.db.read_as(key, Suggestions)
+    return 0 if suggestions is None else suggestions.table.count
+
+
+def ft_sugget(call: Call, key: bytes, prefix: bytes, *options: bytes) -> Reply:
+    if len(options) > 7:
+        raise CommandError("ERR wrong number of arguments for 'ft.sugget' command")
+    if len(prefix) > MAX_PREFIX_BYTES:
+        raise CommandError("Invalid query length")
+    count, switches = _get_options(options)
+    suggestions = call.db.read_as(key, Suggestions)
+    if suggestions is None:
+        return None
+    if loops.letter_count(prefix) > MAX_PREFIX_LETTERS:
+        raise CommandError("Invalid query")
+    found = _best(call, suggestions.table, prefix, count, b"FUZZY" in switches)
+    if len(found) > MAX_RESULTS:
+        raise CommandError(f"The reply has more than {MAX_RESULTS} suggestions")
+    if b"TRIM" in switches and found and found[0][1] > 0:
+        found = [each for each in found if each[1] >= found[0][1] / _TRIM_RATIO]
+    reply: list[Reply] = []
+    for text, rank, payload in found:
+        reply.append(text)
+        if b"WITHSCORES" in switches:
+            reply.append(rank)
+        if b"WITHPAYLOADS" in switches:
+            reply.append(payload or None)
+    return reply
+
+
+def _get_options(options: tuple[bytes, ...]) -> tuple[int, list[bytes]]:
+    count, switches, words = 5, [], iter(options)
+    for word in words:
+        if (keyword := word.upper()) in _SWITCHES:
+            switches.append(keyword)
+        elif keyword != b"MAX":
+            raise CommandError(f"Unrecognized argument: {shown(word)}")
+        elif (given := next(words, None)) is None or (number := to_number(given)) is None:
+            raise CommandError(f"MAX: {MISSING if given is None else WRONG_TYPE}")
+        elif not 1 <= number < 2**32:
+            raise CommandError(f"MAX: {OUT_OF_BOUNDS}")
+        else:
+            count = min(int(number), MAX_RESULTS + 1)
+    return count, switches
+
+
+def _best(
+    call: Call, table: loops.Table, prefix: bytes, count: int, is_fuzzy: bool
+) -> list[tuple[bytes, float, bytes]]:
+    check = Budget.for_read(call, timeout_ms=TIMEOUT(call)).check if count > _FEW else None
+    best, start = loops.Best(table, count, len(prefix), check), loops.folded(prefix)
+    after_exact, beyond = start + b"\0\0", start + loops.BEYOND
+    best.search(start, after_exact, 1.0, _EXACT_SCORE)
+    best.search(after_exact, beyond, 1.0, 0.0)
+    covered = loops.BEYOND
+    for other in sorted(loops.one_edit_away(start, table.first_from, True)) if is_fuzzy else ():
+        if other.startswith(covered):
+            continue
+        covered = other
+        if start.startswith(other):
+            best.search(other, start, _FUZZY_FACTOR, 0.0)
+            best.search(beyond, other + loops.BEYOND, _FUZZY_FACTOR, 0.0)
+        else:
+            best.search(other, other + loops.BEYOND, _FUZZY_FACTOR, 0.0)
+    return best.in_order()
