@@ -1,4 +1,4 @@
-"""Copy the definitions of search indexes, their aliases and synonyms, for `shoal restore` and `shoal import`.
+"""Copy search indexes, aliases, synonyms and dictionaries, for `shoal restore` and `shoal import`.
 
 They belong to no key, so DUMP and MIGRATE leave them out. Copy them before the keys: an index with
 SKIPINITIALSCAN sees only later writes.
@@ -25,8 +25,9 @@ from shoal.cli.topology.discovery import Cluster, expect_list
 
 _CREATE, _ALIAS, _SYNONYMS = b"FT.CREATE", b"FT.ALIASADD", b"FT.SYNUPDATE"
 _OVERWRITING = {_CREATE: "FT._RESTORE", _ALIAS: "FT.ALIASUPDATE"}
-_TITLES = {_CREATE: "", _ALIAS: "the alias ", _SYNONYMS: "the synonyms of "}
-_NAMED = 10
+_DICTIONARY = b"FT.DICTADD"
+_TITLES = {_CREATE: "", _ALIAS: "the alias ", _SYNONYMS: "the synonyms of ", _DICTIONARY: "the dictionary "}
+_NAMED, _WORDS_AT_ONCE = 10, 1000
 
 
 class Name(NamedTuple):
@@ -65,6 +66,7 @@ class IndexCopier:
         self._replace = replace
         self._dry_run = dry_run
         self._seen: Definitions = {}
+        self._copied_words: dict[bytes, set[bytes]] = {}
         self._conflicts: set[Name] = set()
         self._failures: dict[Name, str] = {}
         self._has_missed_some = False
@@ -139,6 +141,25 @@ class IndexCopier:
         except ReplyError:
             definitions = await self._read_from_redis(source, credentials)
         await self.copy(definitions)
+        await self.copy_dictionaries(source)
+
+    async def copy_dictionaries(self, source: Client) -> None:
+        """The words join those that the cluster has. Only Shoal can list its dictionaries."""
+        (names,) = await source.call_many([("FT._DICTLIST",)])
+        if not isinstance(names, list) or self._dry_run:
+            return
+        target = self._cluster.connection(self._cluster.view.primaries[0].id)
+        for name in (name for name in names if isinstance(name, bytes)):
+            try:
+                listed = expect_list(await source.call("FT.DICTDUMP", name), "reading a dictionary")
+                # The empty word creates a dictionary without words.
+                words = {b"", *(word for word in listed if isinstance(word, bytes))}
+                new = sorted(words - self._copied_words.setdefault(name, set()))
+                for start in range(0, len(new), _WORDS_AT_ONCE):
+                    await target.call(_DICTIONARY, name, *new[start : start + _WORDS_AT_ONCE])
+                self._copied_words[name] |= words
+            except ReplyError as error:
+                self._failures[Name(_DICTIONARY, name)] = str(error)
 
     async def _read_from_redis(self, source: Client, credentials: Credentials) -> Definitions:
         """Only its snapshot has whole definitions. FT.INFO omits the aliases and some options."""

@@ -238,6 +238,7 @@ class Restorer:
             await self._copy_libraries(source)
             async with connected(address, Credentials(password=password)) as link:
                 await self.indexes.copy(await read_definitions(link))
+                await self.indexes.copy_dictionaries(link)
                 if skipped_indexes:
                     self.indexes.note_missed(
                         f"Any search indexes in {part.snapshot.path.name} are left out, because Shoal cannot "

@@ -99,6 +99,7 @@ def test_search_indexes_are_imported_and_restored_and_others_of_their_name_are_k
         client.execute_command("FT.ALIASADD", "drinks", "teas")
         for group in "ab":
             client.execute_command("FT.SYNUPDATE", "teas", group, "chai")
+        client.execute_command("FT.DICTADD", "names", "sencha")
         for key in DATA:
             client.hset(key, "kind", "green")
         kept = shoal("import", shared.url, "--from", source.url, "--copy")
@@ -113,3 +114,4 @@ def test_search_indexes_are_imported_and_restored_and_others_of_their_name_are_k
     assert "Restored 2 keys and 1 search index." in shoal("restore", shared.url, tmp_path).out
     assert ask("FT.SEARCH drinks @kind:{green} LIMIT 0 0") == [2]
     assert len(ask("FT.SYNDUMP teas")[1]) == 2
+    assert [len(ask("FT.DICTDUMP names", node)) for node in (0, 1)] == [1, 1]
