@@ -82,6 +82,9 @@ FT.AGGREGATE shop * GROUPBY 1 @brand REDUCE AVG 1 @price AS mean SORTBY 2 @mean 
 FT.AGGREGATE shop shoe APPLY @price*2 AS twice FILTER @twice>4 LIMIT 0 10; FT.EXPLAIN shop 'red shoe'
 FT.SYNUPDATE shop feet boot sandal; FT.SYNDUMP shop
 FT.TAGVALS shop brand; FT.INFO shop; FT._LIST; HINCRBY product:1 stock 1
+FT.SEARCH shop shoe RETURN 1 title HIGHLIGHT; FT.SEARCH shop shoe RETURN 1 title SUMMARIZE
+FT.SUGGET typed r; FT.SUGGET typed rod FUZZY; FT.SUGADD typed {new} 1 <= FT.SUGDEL typed {new}
+FT.SUGLEN typed; FT.SPELLCHECK shop shoo; FT.DICTADD names {new} <= FT.DICTDEL names {new}
 HSET product:{new} title 'blue hat' brand b2 price {i} <= DEL product:{new}
 """
 
@@ -145,6 +148,7 @@ def products(size: Size) -> Iterator[Command]:
     for number in range(size.elements):
         fields = ("title", f"red shoe number {number}", "brand", f"b{number % 5}", "price", number % 500)
         yield "HSET", f"product:{number}", *fields, "look", vector(rng)
+        yield "FT.SUGADD", "typed", f"red shoe {number}", 1 + number % 500
 
 
 MODULE_CASES = {

@@ -284,6 +284,10 @@ def test_a_search_covers_all_shards_from_a_replica(cluster):
         client("HSET", key, "text", "word")
     count, *found = client("FT.SEARCH", "index", "word", "NOCONTENT")
     assert (count, sorted(found)) == (3, sorted(KEYS))
+    assert client("FT.DICTADD", "names", "ward") == client("FT.SUGADD", "typed", "word", 1) == 1
+    assert client("FT.SUGGET", "typed", "w") == ["word"]
+    corrections = client("FT.SPELLCHECK", "index", "wird", "TERMS", "INCLUDE", "names")
+    assert corrections == [["TERM", "wird", [["1", "word"], ["0", "ward"]]]]
 
 
 def test_a_hybrid_search_ranks_the_documents_of_all_shards(cluster):
