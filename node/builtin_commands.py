@@ -9,6 +9,7 @@ from importlib import import_module
 from shoal.node.commands.registry import COMMANDS, PLUG_IN_NAMES, PLUG_INS, is_from
 from shoal.node.dataset.types.module_values import DATA_CLASSES, LAZY_TYPES, VALUE_CLASSES
 from shoal.node.modules import BUILT_IN
+from shoal.node.server.config.extensions import INFO_FUNCTIONS
 
 PACKAGES = ("shoal.node.commands", "shoal.node.server.commands")
 MODULES = tuple(f"shoal.node.modules.{name}" for name in BUILT_IN)
@@ -44,6 +45,7 @@ def _remove(package: str) -> None:
     listed = PLUG_IN_NAMES.pop(package, None)
     if listed is not None and listed not in PLUG_IN_NAMES.values():
         del PLUG_INS[listed]
+        INFO_FUNCTIONS.pop(listed, None)
 
 
 def _import_all(name: str) -> None:

@@ -144,6 +144,10 @@ class Call:
         """The configuration, for the directives of plug-ins."""
         return {}
 
+    def change_directive(self, name: str, text: str) -> None:
+        """For `Setting.set`."""
+        raise CommandError("ERR there is no configuration to change")
+
     @property
     def max_bulk_bytes(self) -> int:
         """`proto-max-bulk-len`, the longest string that the command may build. A replay has no limit."""

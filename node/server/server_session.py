@@ -28,6 +28,7 @@ from shoal.node.server.acl.users import default_user
 from shoal.node.server.clients.pubsub import PubSub
 from shoal.node.server.cluster.shard_queries.scope import Scope
 from shoal.node.server.cluster.shared_state.shared_state import SharedState
+from shoal.node.server.config.config import ChangeError
 from shoal.node.server.config.directive_types import ULONG_MAX
 from shoal.node.server.state.client_state import Blocked, BlockReason
 from shoal.node.server.state.session import Session
@@ -128,6 +129,12 @@ class ServerSession(Session):
     @property
     def directive_values(self) -> Mapping[str, Any]:
         return vars(self.server.config)
+
+    def change_directive(self, name: str, text: str) -> None:
+        try:
+            self.server.config.change([(name, [text])])
+        except ChangeError as error:
+            raise CommandError(f"ERR {name}: {error.reason}") from None
 
     def may_answer_with(self, elements: int) -> bool:
         """See `Call`. Earlier replies of the same transaction count only once EXEC has finished."""

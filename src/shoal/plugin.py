@@ -26,7 +26,7 @@ from shoal.node.commands.spec import (
 from shoal.node.dataset.algorithms.numbers import require_float, require_integer
 from shoal.node.dataset.database import Database
 from shoal.node.dataset.observers import Change, KeyEvent, KeyIndex, KeyObserver
-from shoal.node.dataset.types.hashes import HashValue
+from shoal.node.dataset.types.hashes import HashValue, new_hash
 from shoal.node.dataset.types.module_values import (
     Float32,
     Item,
@@ -52,8 +52,16 @@ from shoal.node.resp.replies import (
     Status,
 )
 from shoal.node.resp.writer import encode_reply
-from shoal.node.server.config.directive_types import Choice, DirectiveError, Integer, Memory, Text, YesNo
-from shoal.node.server.config.extensions import Execute, directive, subscribe, timer
+from shoal.node.server.config.directive_types import (
+    NO_EFFECT,
+    Choice,
+    DirectiveError,
+    Integer,
+    Memory,
+    Text,
+    YesNo,
+)
+from shoal.node.server.config.extensions import Execute, Setting, directive, info_sections, subscribe, timer
 
 __all__ = [
     # commands
@@ -69,11 +77,14 @@ __all__ = [
     "encode_reply",
     # types
     "data_type", "ModuleValue", "ModuleData", "Item", "Items", "Loading", "Float32", "Value", "HashValue",
-    "Pages",
+    "Pages", "new_hash",
     # observers
     "subscribe", "KeyIndex", "KeyObserver", "KeyEvent", "Change",
     # directives and timers
     "directive", "Integer", "Memory", "YesNo", "Text", "Choice", "DirectiveError", "timer", "Execute",
+    "Setting", "NO_EFFECT",
+    # INFO
+    "info_sections",
     # code that is imported on first use
     "lazy", "lazy_type",
     # compiled code

@@ -1,9 +1,9 @@
-"""What plug-ins declare for a server, besides commands and types: observers, directives and timers."""
+"""What plug-ins declare for a server, besides commands and types: observers, directives, timers and INFO."""
 
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Collection
+from collections.abc import Callable, Collection, Mapping
 from typing import Generic, NamedTuple, Protocol, TypeVar
 
 from shoal.node.commands.call import Call
@@ -41,11 +41,15 @@ class Setting(Generic[T]):
     """A plug-in's directive. Call it to get the present value."""
 
     def __init__(self, declaration: Directive[T]) -> None:
-        self._declaration = declaration
+        self.declaration = declaration
 
     def __call__(self, call: Call) -> T:
-        value: T = call.directive_values.get(self._declaration.attribute, self._declaration.default)
+        value: T = call.directive_values.get(self.declaration.attribute, self.declaration.default)
         return value
+
+    def set(self, call: Call, value: T) -> None:
+        """Change it on this node, as CONFIG SET would. Raises CommandError for an invalid value."""
+        call.change_directive(self.declaration.name, self.declaration.show(value))
 
 
 def directive(name: str, declaration: Directive[T]) -> Setting[T]:
@@ -97,6 +101,26 @@ def timer(*, every_ms: int, for_types: Collection[str] = ()) -> Callable[[TimerF
 
     def register(function: TimerFunction) -> TimerFunction:
         TIMERS.append(Timer(function, every_ms, frozenset(for_types)))
+        return function
+
+    return register
+
+
+InfoFunction = Callable[[Call], Mapping[str, Mapping[str, object]]]
+INFO_FUNCTIONS: dict[str, InfoFunction] = {}
+
+
+def info_sections(prefix: str) -> Callable[[InfoFunction], InfoFunction]:
+    """Declare a function that returns sections for INFO, each with its fields. It must only read.
+
+    All their names get the prefix and an underscore. It runs only if a client asks for them.
+    """
+    if not re.fullmatch("[a-z][a-z0-9_]*", prefix):
+        raise ValueError(f"the prefix of INFO sections is one word in lower case: {prefix!r}")
+
+    def register(function: InfoFunction) -> InfoFunction:
+        if INFO_FUNCTIONS.setdefault(prefix, function) is not function:
+            raise ValueError(f"the INFO sections of {prefix} are declared twice")
         return function
 
     return register

@@ -13,7 +13,7 @@ from shoal.node.server.config.config import DIRECTIVES
 REGISTRIES = (
     registry.COMMANDS, registry.PLUG_INS, registry.PLUG_IN_NAMES, registry.PLUG_IN_VERSIONS, DIRECTIVES,
     value_type.VALUE_TYPES, module_values.VALUE_CLASSES, module_values.DATA_CLASSES, extensions.SUBSCRIBERS,
-    extensions.TIMERS, module_values.LAZY_TYPES,
+    extensions.TIMERS, extensions.INFO_FUNCTIONS, module_values.LAZY_TYPES,
 )  # fmt: skip
 
 
