@@ -1,10 +1,30 @@
 """The commands and directives of search. A node imports only this file until one of the commands runs."""
 
-from shoal.plugin import Flag, Integer, Memory, command, describe_plug_in, directive, lazy, lazy_type, timer
+from typing import Any
+
+from shoal.plugin import (
+    NO_EFFECT,
+    Choice,
+    Flag,
+    Integer,
+    KeyUse,
+    Memory,
+    Setting,
+    YesNo,
+    command,
+    describe_plug_in,
+    directive,
+    info_sections,
+    key_at,
+    lazy,
+    lazy_type,
+    timer,
+)
 
 _PACKAGE = "shoal.node.modules.search"
+VERSION = 21005
 
-describe_plug_in(_PACKAGE, name="search", version=21005)
+describe_plug_in(_PACKAGE, name="search", version=VERSION)
 lazy_type("ft_index0", f"{_PACKAGE}.catalog")
 lazy_type("shoal-ftv", f"{_PACKAGE}.cluster.versions")
 timer(every_ms=250, for_types=["ft_index0", "shoal-ftv"])(
@@ -13,11 +33,66 @@ timer(every_ms=250, for_types=["ft_index0", "shoal-ftv"])(
 timer(every_ms=100, for_types=["ft_index0"])(lazy(f"{_PACKAGE}.catalog", "extend_graphs"))
 timer(every_ms=5000, for_types=["ft_index0"])(lazy(f"{_PACKAGE}.paging", "drop_idle_cursors"))
 timer(every_ms=100, for_types=["ft_index0"])(lazy(f"{_PACKAGE}.dropping", "go_on"))
+info_sections("search")(lazy(f"{_PACKAGE}.node_info", "sections"))
 
-DEFAULT_DIALECT = directive("search-default-dialect", Integer(1, minimum=1, maximum=4))
-TIMEOUT = directive("search-timeout", Integer(500, minimum=0))
+UNLIMITED, _MOST = -1, (1 << 63) - 1
+
+DEFAULT_DIALECT = directive("search-default-dialect", Integer(1, minimum=1, maximum=4, shareable=True))
+TIMEOUT = directive("search-timeout", Integer(500, minimum=0, shareable=True))
 MAX_TIMEOUT = directive("search-max-timeout", Integer(1000, minimum=0))
 MAX_AGGREGATE_MEMORY = directive("search-max-aggregate-memory", Memory(256 << 20, maximum=1 << 62))
+
+
+def _limit(name: str, default: int, minimum: int = UNLIMITED) -> Setting[int]:
+    return directive(name, Integer(default, minimum, _MOST, shareable=True))
+
+
+MAX_SEARCH_RESULTS = _limit("search-max-search-results", 1_000_000)
+MAX_AGGREGATE_RESULTS = _limit("search-max-aggregate-results", UNLIMITED)
+MAX_EXPANSIONS = _limit("search-max-prefix-expansions", UNLIMITED)
+MIN_PREFIX = _limit("search-min-prefix", 2, minimum=1)
+CURSOR_MAX_IDLE = _limit("search-cursor-max-idle", 300_000, minimum=1)
+
+
+def _unused(name: str, default: int, minimum: int = 0, maximum: int = _MOST) -> Setting[Any]:
+    caveat = f"{NO_EFFECT}Shoal's search has no such setting"
+    if isinstance(default, bool):
+        return directive(name, YesNo(default, caveat=caveat))
+    return directive(name, Integer(default, minimum, maximum, caveat=caveat))
+
+
+_ON_TIMEOUT = Choice("fail", ("fail", "return", "return-strict"), caveat=f"{NO_EFFECT}a late query fails")
+_EMPTY_NODES = _unused("search-fork-gc-clean-numeric-empty-nodes", True)
+OPTIONS: dict[bytes, Setting[Any]] = {
+    b"DEFAULT_DIALECT": DEFAULT_DIALECT,
+    b"TIMEOUT": TIMEOUT,
+    b"MAXSEARCHRESULTS": MAX_SEARCH_RESULTS,
+    b"MAXAGGREGATERESULTS": MAX_AGGREGATE_RESULTS,
+    b"MAXEXPANSIONS": MAX_EXPANSIONS,
+    b"MAXPREFIXEXPANSIONS": MAX_EXPANSIONS,
+    b"MINPREFIX": MIN_PREFIX,
+    b"CURSOR_MAX_IDLE": CURSOR_MAX_IDLE,
+    b"ON_TIMEOUT": directive("search-on-timeout", _ON_TIMEOUT),
+    b"MINSTEMLEN": _unused("search-min-stem-len", 4, minimum=2),
+    b"MIN_PHONETIC_TERM_LEN": _unused("search-min-phonetic-term-len", 3, minimum=1),
+    b"MULTI_TEXT_SLOP": _unused("search-multi-text-slop", 100),
+    b"WORKERS": _unused("search-workers", 0),
+    b"GCSCANSIZE": _unused("search-gc-scan-size", 100, minimum=1),
+    b"FORKGC_SLEEP_BEFORE_EXIT": _unused("search-fork-gc-sleep-before-exit", 0),
+    b"FORK_GC_RUN_INTERVAL": _unused("search-fork-gc-run-interval", 30, minimum=1),
+    b"FORK_GC_CLEAN_THRESHOLD": _unused("search-fork-gc-clean-threshold", 100),
+    b"FORK_GC_RETRY_INTERVAL": _unused("search-fork-gc-retry-interval", 5, minimum=1),
+    b"FORK_GC_CLEAN_NUMERIC_EMPTY_NODES": _EMPTY_NODES,
+    b"_FORK_GC_CLEAN_NUMERIC_EMPTY_NODES": _EMPTY_NODES,
+    b"UNION_ITERATOR_HEAP": _unused("search-union-iterator-heap", 20, minimum=1),
+    b"VSS_MAX_RESIZE": _unused("search-vss-max-resize", 0),
+    b"_NUMERIC_COMPRESS": _unused("search-_numeric-compress", False),
+    b"_NUMERIC_RANGES_PARENTS": _unused("search-_numeric-ranges-parents", 0, maximum=2),
+    b"_FREE_RESOURCE_ON_THREAD": _unused("search-_free-resource-on-thread", True),
+    b"_PRINT_PROFILE_CLOCK": _unused("search-_print-profile-clock", True),
+    b"_PRIORITIZE_INTERSECT_UNION_CHILDREN": _unused("search-_prioritize-intersect-union-children", False),
+}
+"""The directives by their names in FT.CONFIG."""
 
 _READ, _WRITE, _GROW = Flag.READONLY, Flag.WRITE, Flag.WRITE | Flag.DENYOOM
 _CONSTANT = "O(1)"
@@ -59,6 +134,30 @@ _declare("FT.PROFILE", -5, _READ, "commands.ft_profile", _BY_MATCHES, "Runs a qu
 _declare("FT.EXPLAIN", -3, _READ, "commands.ft_explain", _CONSTANT, "Returns the tree of a query.")
 _declare("FT.EXPLAINCLI", -3, _READ, "commands.ft_explaincli", _CONSTANT, "Returns FT.EXPLAIN's lines.")
 _declare("FT.TAGVALS", 3, _READ, "commands.ft_tagvals", "O(N) for N tags.", "Returns the tags of a field.")
+
+command(
+    "FT.CONFIG", arity=-3, flags=Flag.ADMIN | Flag.NOSCRIPT, group="module", since="8.0.0",
+    complexity=_CONSTANT, summary="Reads or changes the directives of search, by their older names.",
+)(lazy(f"{_PACKAGE}.configuring", "ft_config"))
+
+# The commands of RediSearch 1.
+_declare("FT.DROP", -2, _WRITE, "old_commands.ft_drop", "O(N) for N documents, or with KEEPDOCS O(1).",
+         "Deletes an index, and without KEEPDOCS its documents.")
+_declare("FT._DROPIFX", -2, _WRITE, "old_commands.ft_drop_if_present", "As for FT.DROP.",
+         "Runs FT.DROP if the index exists.")
+_UPDATED = key_at(2, KeyUse.RW | KeyUse.ACCESS | KeyUse.UPDATE)
+for _name, _arity, _flags, _keys, _handler, _summary in (
+    ("FT.ADD", -4, _GROW, _UPDATED, "ft_add", "Writes a document as a hash."),
+    ("FT.SAFEADD", -4, _GROW, _UPDATED, "ft_add", "Does the same as FT.ADD."),
+    ("FT.DEL", -3, _WRITE, key_at(2, KeyUse.RM | KeyUse.DELETE), "ft_del", "Deletes a document's key."),
+    ("FT.GET", 3, _READ, key_at(2, KeyUse.RO | KeyUse.ACCESS), "ft_get", "Returns an indexed document."),
+    ("FT.MGET", -3, _READ, key_at(2, KeyUse.RO | KeyUse.ACCESS, last=-1), "ft_mget",
+     "Returns indexed documents."),
+):
+    command(
+        _name, arity=_arity, flags=_flags, keys=(_keys,), group="module", acl={"search"}, since="8.0.0",
+        complexity="O(N) for N fields.", summary=_summary,
+    )(lazy(f"{_PACKAGE}.old_commands", _handler))
 
 # `shoal restore` and `shoal import` send these.
 _declare("FT._DEFINITIONS", 1, _READ, "commands.ft_definitions", "O(N) for N definitions.",

@@ -20,7 +20,7 @@ from shoal.node.modules.search.words import Words
 from shoal.plugin import OK, Call, CommandError, Database, Execute, Reply, Steps
 
 BEGIN, END = b"_BEGINDD", b"_ENDDD"
-_NO_EFFECT = b"FT._DROPINDEXIFX", b"_NONE"
+CARRIER = b"FT._DROPINDEXIFX", b"_NONE"
 """Carries `BEGIN` and `END` in the stream. An older replica ignores the options for an index that it lacks.
 
 It would stop at a new command, and take a new option of FT.DROPINDEX for a sign that its data differs.
@@ -56,13 +56,13 @@ def begin(call: Call, entry: Entry, began_ms: int) -> None:
     call.db.index_of(drop).keys = index.ids.copy()
     call.propagated = call.propagated or []
     if drop.permits is None:
-        call.propagate(*_NO_EFFECT, BEGIN, entry.definition.name, b"%d" % began_ms)
+        call.propagate(*CARRIER, BEGIN, entry.definition.name, b"%d" % began_ms)
 
 
 def end(call: Call) -> None:
     call.module_data(Catalog).drops.clear()
     call.module_data_changed()
-    call.propagate(*_NO_EFFECT, END)
+    call.propagate(*CARRIER, END)
 
 
 def follow(call: Call, words: Words) -> Reply:

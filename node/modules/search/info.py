@@ -22,6 +22,11 @@ _FLAGS = (
     b"INDEXEMPTY", b"INDEXMISSING",
 )  # fmt: skip
 _NO_FAILURES: list[Any] = [0, b"N/A", b"N/A"]
+_NO_COLLECTIONS: Reply = {
+    b"bytes_collected": 0.0, b"total_ms_run": 0.0, b"total_cycles": 0.0, b"average_cycle_time_ms": math.nan,
+    b"last_run_time_ms": 0.0, b"gc_numeric_trees_missed": 0.0, b"gc_blocks_denied": 0.0,
+}  # fmt: skip
+"""A document leaves the index at once, so there is never garbage to collect."""
 
 
 def info_part(call: Call, entry: Entry) -> Part:
@@ -35,6 +40,9 @@ def info_part(call: Call, entry: Entry) -> Part:
         b"positions": index.text.total_length,
         b"postings": sum(each.memory for each in postings),
         b"words": index.text.memory - index.text.postings.memory,
+        b"lists": sum(len(each.lists) for each in postings),
+        b"tags": sum(each.memory - each.postings.memory for each in index.tags.values()),
+        b"lengths": index.text.lengths.nbytes + index.text.top_frequencies.nbytes,
         b"vectors": sum(each.memory for each in index.vectors.values()),
         b"sortables": sum(each.memory for each in index.sort_values.values()),
         b"keys": index.key_bytes,
@@ -73,9 +81,12 @@ def merge_info(call: Call, definition: Definition, parts: Sequence[Part]) -> Rep
         b"attributes": [_attribute(field, call.protocol) for field in definition.fields],
         **_sizes(counts),
         b"hash_indexing_failures": errors[0][b"indexing failures"],
+        b"total_indexing_time": 0.0,  # an index has no clock: its time is part of the write's
         b"indexing": int(progress < 1),
         b"percent_indexed": float(progress),
         b"number_of_uses": sum(uses.values()),
+        b"cleaning": 0,
+        b"gc_stats": _NO_COLLECTIONS,
         b"cursor_stats": {
             b"global_idle": len(cursors.by_id),
             b"global_total": len(cursors.by_id),
@@ -103,11 +114,15 @@ def _sizes(counts: Counter[bytes]) -> dict[bytes, Reply]:
         b"num_records": counts[b"records"],
         b"inverted_sz_mb": counts[b"postings"] / _MEGABYTE,
         b"vector_index_sz_mb": counts[b"vectors"] / _MEGABYTE,
+        b"total_inverted_index_blocks": counts[b"lists"],
         b"offset_vectors_sz_mb": counts[b"words"] / _MEGABYTE,
         b"doc_table_size_mb": counts[b"ids"] / _MEGABYTE,
         b"sortable_values_size_mb": counts[b"sortables"] / _MEGABYTE,
         b"key_table_size_mb": counts[b"keys"] / _MEGABYTE,
+        b"tag_overhead_sz_mb": counts[b"tags"] / _MEGABYTE,
+        b"text_overhead_sz_mb": counts[b"lengths"] / _MEGABYTE,
         b"total_index_memory_sz_mb": counts[b"memory"] / _MEGABYTE,
+        b"geoshapes_sz_mb": counts[b"shapes"] / _MEGABYTE,
         b"records_per_doc_avg": ratio(b"records", b"documents"),
         b"bytes_per_record_avg": ratio(b"postings", b"records"),
         b"offsets_per_term_avg": ratio(b"positions", b"records"),

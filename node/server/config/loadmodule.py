@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 
 from shoal.node.server.config.config import DIRECTIVES
-from shoal.node.server.config.directive_types import DirectiveError
+from shoal.node.server.config.directive_types import NO_EFFECT, DirectiveError
 
 REDIS_8_PREFIXES = ("bf-", "cf-", "ts-", "search-", "vset-")
 """The directives of Redis 8's own modules have no dot."""
@@ -18,7 +18,7 @@ _PREFIXES = {
     "rediscompat": "",
 }
 """The files of the modules, and how their directives begin."""
-_OLD_NAMES = {"tschunktype": "ts-encoding"}
+_OLD_NAMES = {"tschunktype": "ts-encoding", "searchmaxexpansions": "search-max-prefix-expansions"}
 _SKIPPED = ("redisgears",)
 """Redis Stack's own configuration loads it, although few applications use it."""
 
@@ -34,7 +34,8 @@ def module_options(path: str, arguments: Sequence[str]) -> Iterator[tuple[str, s
         return
     if module not in _PREFIXES:
         raise DirectiveError("Modules are compiled for Redis and cannot be loaded")
-    names = {_letters(name): name for name in DIRECTIVES if name.startswith(REDIS_8_PREFIXES)} | _OLD_NAMES
+    effective = (name for name, each in DIRECTIVES.items() if not each.caveat.startswith(NO_EFFECT))
+    names = {_letters(name): name for name in effective if name.startswith(REDIS_8_PREFIXES)} | _OLD_NAMES
     rest, unknown = iter(arguments), []
     for option in rest:  # RETENTION_POLICY is ts-retention-policy
         name = names.get(_PREFIXES[module] + _letters(option)) or names.get(_letters(option))

@@ -33,7 +33,7 @@ def parts_of(entry: CommandEntry, argv: Arguments) -> Parts:
         return Parts({slot: argv})
     keys = entry.key_slice
     if keys is None or not (
-        "request_policy:multi_shard" in entry.spec.tips or entry.spec.name == "JSON.MGET"
+        "request_policy:multi_shard" in entry.spec.tips or entry.spec.name in ("JSON.MGET", "FT.MGET")
     ):
         raise CommandError(CROSS_SLOT)
     start, end, step = keys.indices(len(argv))

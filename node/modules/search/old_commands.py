@@ -1,0 +1,160 @@
+"""The commands of RediSearch 1 that clients still have. Replicas and the AOF get their modern forms."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass, field
+from typing import Any
+
+from shoal.node.modules.search import special_fields
+from shoal.node.modules.search.aggregation.expressions import parse_expression
+from shoal.node.modules.search.catalog import Catalog, Entry
+from shoal.node.modules.search.cluster.spreading import ft_dropindex
+from shoal.node.modules.search.declarations import MAX_TIMEOUT
+from shoal.node.modules.search.definition import LANGUAGES, NUMERIC, Definition
+from shoal.node.modules.search.documents import read_document
+from shoal.node.modules.search.words import MISSING, Words, shown, to_number
+from shoal.plugin import OK, Budget, Call, CommandError, HashValue, Reply, Status, new_hash
+
+
+def _entry(call: Call, name: bytes, error: str = "Unknown Index name") -> Entry:
+    if (entry := call.module_data(Catalog).find(name)) is None:
+        raise CommandError(error)
+    return entry
+
+
+def _only_option(command: str, options: tuple[bytes, ...]) -> bytes:
+    if len(options) > 1:
+        raise CommandError(f"ERR wrong number of arguments for '{command}' command")
+    return options[0].upper() if options else b""
+
+
+def ft_drop(call: Call, name: bytes, *options: bytes) -> Reply:
+    """Redis ignores an unknown option, so that a mistyped KEEPDOCS deletes the documents."""
+    option = _only_option("FT.DROP", options)
+    if option in (b"KEEPDOCS", b"_FORCEKEEPDOCS"):
+        return ft_dropindex(call, name)
+    return ft_dropindex(call, name, option or b"DD")
+
+
+def ft_drop_if_present(call: Call, name: bytes, *options: bytes) -> Reply:
+    return OK if call.module_data(Catalog).find(name) is None else ft_drop(call, name, *options)
+
+
+def ft_del(call: Call, name: bytes, key: bytes, *options: bytes) -> Reply:
+    _only_option("FT.DEL", options)  # DD makes no difference
+    _entry(call, name)
+    return int(_delete(call, key))
+
+
+def _delete(call: Call, key: bytes) -> bool:
+    if existed := call.db.delete(key):
+        call.db.changed(key, "del")
+        call.propagate(b"DEL", key)
+    return existed
+
+
+def ft_get(call: Call, name: bytes, key: bytes) -> Reply:
+    return _content(call, _entry(call, name), key)
+
+
+def ft_mget(call: Call, name: bytes, *keys: bytes) -> Reply:
+    entry = _entry(call, name)
+    contents = {key: _content(call, entry, key) for key in dict.fromkeys(keys)}
+    reply = [contents[key] for key in keys]  # a key may be repeated, so the data does not bound it
+    return reply if call.may_answer_with(sum(map(len, filter(None, reply)))) else None
+
+
+def _content(call: Call, entry: Entry, key: bytes) -> list[bytes] | None:
+    definition, is_indexed = entry.definition, key in call.db.index_of(entry).ids
+    document = read_document(call.db, key, definition.is_json) if is_indexed else None
+    if document is None:
+        return None
+    hidden = definition.score_field, definition.language_field, definition.payload_field
+    words = iter(document.everything(False))
+    return [word for pair in zip(words, words, strict=True) if pair[0] not in hidden for word in pair]
+
+
+# --- FT.ADD ----------------------------------------------------------------------------------------
+
+
+@dataclass
+class _Addition:
+    switches: set[bytes] = field(default_factory=set)
+    special: dict[bytes, bytes] = field(default_factory=dict)
+    """The score, language and payload that are to be stored."""
+    condition: bytes | None = None
+    pairs: tuple[bytes, ...] = ()
+
+
+def _parse_addition(score: bytes, arguments: tuple[bytes, ...]) -> _Addition:
+    addition, words, number = _Addition(), Words(arguments), to_number(score)
+    if number is None:
+        raise CommandError("Could not parse document score")
+    if not 0 <= number <= 1:
+        raise CommandError("Score must be between 0 and 1")
+    while (keyword := words.keyword()) != b"FIELDS":
+        if keyword in (b"REPLACE", b"PARTIAL", b"NOCREATE"):
+            addition.switches.add(keyword)
+        elif not keyword:
+            raise CommandError("No field list found")
+        elif keyword not in (b"LANGUAGE", b"PAYLOAD", b"IF"):
+            raise CommandError(f"Unknown keyword `{shown(words.previous())}` provided")
+        elif not words:
+            raise CommandError(f"{keyword.decode()}: {MISSING}")
+        else:
+            addition.special[keyword] = words.take("FT.ADD")
+    if len(words) % 2:
+        raise CommandError("Fields must be specified in FIELD VALUE pairs")
+    if addition.special.get(b"LANGUAGE", b"english").lower() not in LANGUAGES:
+        raise CommandError("Unsupported language")
+    if number != 1 or b"PARTIAL" in addition.switches:
+        addition.special[b"SCORE"] = score
+    addition.condition, addition.pairs = addition.special.pop(b"IF", None), arguments[words.position :]
+    return addition
+
+
+def ft_add(call: Call, name: bytes, key: bytes, score: bytes, *arguments: bytes) -> Reply:
+    addition, db = _parse_addition(score, arguments), call.db
+    entry = _entry(call, name, "Unknown index name")
+    if entry.definition.is_json:
+        raise CommandError("FT.ADD needs an index of hashes")
+    if not isinstance(present := db.peek(key), HashValue | None):
+        raise CommandError("Invalid Redis key")
+    if present is None or (old := db.read_hash(key)) is None:
+        if b"NOCREATE" in addition.switches:
+            raise CommandError("Document does not exist")
+    elif b"REPLACE" not in addition.switches:
+        raise CommandError("Document already exists")
+    elif addition.condition is not None and not _holds(call, addition.condition, entry.definition, old):
+        return Status(b"NOADD")
+    pairs = *addition.pairs, *special_fields.pairs_for(call, entry, addition.special)
+    if b"PARTIAL" not in addition.switches:
+        _delete(call, key)
+    if pairs:
+        if (value := db.change_hash(key, pairs)) is None:
+            db.set(key, value := new_hash())
+        value.put_pairs(pairs)
+        db.changed(key, "hset", len(pairs) // 2)
+        call.propagate(b"HSET", key, *pairs)
+    return OK
+
+
+class _StrictRow(dict[bytes, Any]):
+    """Notes whether an expression has used a value that the document lacks."""
+
+    has_missed = False
+
+    def get(self, name: bytes, default: Any = None, /) -> Any:
+        self.has_missed |= name not in self
+        return super().get(name, default)
+
+
+def _holds(call: Call, condition: bytes, definition: Definition, old: HashValue) -> bool:
+    expression, row, budget = parse_expression(condition), _StrictRow(), Budget()
+    budget.limit_time(call, MAX_TIMEOUT(call) * 1_000_000)
+    for name in expression.names:
+        if (known := definition.by_name.get(name)) is None:
+            raise CommandError(f"Property `{shown(name)}` not loaded nor in pipeline")
+        if (text := old.get(known.path)) is not None:
+            row[name] = to_number(text) if known.kind == NUMERIC else text
+    return bool(expression.evaluate(row, budget)) and not row.has_missed
