@@ -7,13 +7,14 @@ from functools import partial
 
 from shoal.node.modules.search.aggregating import Aggregation
 from shoal.node.modules.search.catalog import Catalog
-from shoal.node.modules.search.cluster.parts import PART, answer_at_once, answer_in_steps, former_part
+from shoal.node.modules.search.cluster.parts import PART, answer_at_once, answer_in_steps
 from shoal.node.modules.search.cluster.queries import InSteps, ask_shards, check_caught_up, check_version
 from shoal.node.modules.search.definition import TAG
 from shoal.node.modules.search.hybrid.running import Hybrid, answer_hybrid
 from shoal.node.modules.search.info import info_part, merge_info
 from shoal.node.modules.search.paging import Pager
 from shoal.node.modules.search.pausing import with_pauses
+from shoal.node.modules.search.profiling import ProfiledAggregation, answer_profiled, profile_at_once
 from shoal.node.modules.search.query.explain import explain
 from shoal.node.modules.search.searching import Search
 from shoal.node.modules.search.visibility import Visibility
@@ -36,58 +37,6 @@ def _search(call: Call, words: Sequence[bytes], parse: Callable[[], Search]) -> 
 
 def ft_aggregate(call: Call, name: bytes, *words: bytes) -> Reply:
     return call.run_in_steps(Pager(Aggregation(call, name, words)).read(call))
-
-
-def ft_profile(call: Call, name: bytes, *arguments: bytes) -> Reply:
-    """Times are in milliseconds."""
-    kind, words = _profiled(arguments)
-    if kind == b"SEARCH":
-        return _profile_at_once(call, name, *arguments)
-    started_ns, query = call.clock_ns(), Aggregation(call, name, words)
-
-    def finish(results: Reply) -> Reply:
-        return _with_profile(call, results, query.shard_profiles or [query.profile()], started_ns)
-
-    return call.run_in_steps(Pager(query, finish).read(call))
-
-
-def _profiled(arguments: Sequence[bytes]) -> tuple[bytes, Sequence[bytes]]:
-    """Return the kind of the query, and its words."""
-    words = Words(arguments)
-    kind = words.keyword()
-    if kind not in (b"SEARCH", b"AGGREGATE"):
-        raise CommandError("No `SEARCH` or `AGGREGATE` provided")
-    words.skip(b"LIMITED")
-    if not words.skip(b"QUERY"):
-        raise CommandError("The QUERY keyword is expected")
-    return kind, arguments[words.position :]
-
-
-def _profile_at_once(call: Call, name: bytes, *arguments: bytes) -> Reply:
-    """Only a node of an earlier release asks for an aggregation in this way. It merges the parts itself."""
-    (kind, words), clock = _profiled(arguments), call.clock_ns
-    started_ns = clock()
-    request = Search(call, name, words) if kind == b"SEARCH" else Aggregation(call, name, words)
-    parsing_ms = (clock() - started_ns) / 1e6
-
-    def part() -> list[object]:
-        start_ns = clock()
-        found = request.part(call) if isinstance(request, Search) else former_part(request)
-        total_ms = parsing_ms + (clock() - start_ns) / 1e6
-        return [found, {b"Total profile time": total_ms, b"Parsing time": parsing_ms, b"Matches": found[0]}]
-
-    def merge(answers: Answers) -> Reply:
-        parts = [found for found, _ in answers]
-        results = request.merge(call, parts) if isinstance(request, Search) else parts
-        return _with_profile(call, results, [times for _, times in answers], started_ns)
-
-    return ask_shards(call, request.entry, (b"FT.PROFILE", *arguments), part, merge, request.options)
-
-
-def _with_profile(call: Call, results: Reply, shards: Sequence[Reply], started_ns: int) -> Reply:
-    coordinator = {b"Total Coordinator time": (call.clock_ns() - started_ns) / 1e6}
-    profile: Reply = {b"Shards": shards, b"Coordinator": coordinator}
-    return {b"Results": results, b"Profile": profile} if call.protocol == 3 else [results, profile]
 
 
 def ft_explaincli(call: Call, name: bytes, *words: bytes) -> list[bytes]:
@@ -151,7 +100,8 @@ _FOR_SHARDS: dict[bytes, tuple[Callable[..., Reply], range]] = {
     b"FT.AGGREGATE": (answer_at_once, _ANY),
     PART: (answer_in_steps, _ANY),
     Hybrid.part: (answer_hybrid, _ANY),
-    b"FT.PROFILE": (_profile_at_once, _ANY),
+    b"FT.PROFILE": (profile_at_once, _ANY),
+    ProfiledAggregation.part: (answer_profiled, _ANY),
     b"FT.INFO": (ft_info, range(1)),
     b"FT.TAGVALS": (ft_tagvals, range(1, 2)),
 }

@@ -130,7 +130,7 @@ _declare("FT.HYBRID", -2, _READ, "hybrid.running.ft_hybrid", "That of its text q
          "Fuses the best matches of a text query and a vector search.")
 _declare("FT.CURSOR", -4, _READ, "paging.ft_cursor", "O(N) for N rows.",
          "Reads further rows of an aggregation, or discards them.")
-_declare("FT.PROFILE", -5, _READ, "commands.ft_profile", _BY_MATCHES, "Runs a query, and reports its time.")
+_declare("FT.PROFILE", -5, _READ, "profiling.ft_profile", _BY_MATCHES, "Runs a query, and reports its time.")
 _declare("FT.EXPLAIN", -3, _READ, "commands.ft_explain", _CONSTANT, "Returns the tree of a query.")
 _declare("FT.EXPLAINCLI", -3, _READ, "commands.ft_explaincli", _CONSTANT, "Returns FT.EXPLAIN's lines.")
 _declare("FT.TAGVALS", 3, _READ, "commands.ft_tagvals", "O(N) for N tags.", "Returns the tags of a field.")
