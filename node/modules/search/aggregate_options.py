@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
+import sys
 from collections.abc import Container, Sequence
 from itertools import takewhile
 from random import Random
 from typing import cast
 
-from shoal.node.modules.search.aggregation.cursors import DEFAULT_COUNT, MAX_IDLE_MS
+from shoal.node.modules.search.aggregation.cursors import DEFAULT_COUNT
 from shoal.node.modules.search.aggregation.expressions import Expression, parse_expression
 from shoal.node.modules.search.aggregation.functions import MATCHED_TERMS
 from shoal.node.modules.search.aggregation.grouping import Group
@@ -250,12 +251,12 @@ class AggregateOptions(Options):
         return last if isinstance(last, Arrange) else None
 
     def read_cursor(self, words: Words) -> None:
-        count, idle_ms = DEFAULT_COUNT, MAX_IDLE_MS
+        count, idle_ms = DEFAULT_COUNT, sys.maxsize
         while words.peek() in (b"COUNT", b"MAXIDLE"):
             if words.keyword() == b"COUNT":
                 count = words.count("COUNT", 1)
             else:
-                idle_ms = min(words.count("MAXIDLE", 1), MAX_IDLE_MS)
+                idle_ms = words.count("MAXIDLE", 1)
         self.cursor = count, idle_ms
 
     def read_format(self, words: Words) -> None:

@@ -19,7 +19,7 @@ from shoal.node.modules.search.aggregate_options import SCORE, AggregateOptions
 from shoal.node.modules.search.aggregation.batches import MAX_ROWS, Batch, Stream, column_size
 from shoal.node.modules.search.aggregation.cursors import QueryBudget
 from shoal.node.modules.search.aggregation.grouping import Group, Subtotals
-from shoal.node.modules.search.aggregation.pipeline import run_stages, total_after
+from shoal.node.modules.search.aggregation.pipeline import Stage, run_stages, total_after
 from shoal.node.modules.search.aggregation.sorting import Arrange
 from shoal.node.modules.search.aggregation.values import Value
 from shoal.node.modules.search.catalog import Catalog
@@ -29,6 +29,7 @@ from shoal.node.modules.search.index.parts import Ids
 from shoal.node.modules.search.loading import EVERYTHING, Loader
 from shoal.node.modules.search.matching import QueryRequest, find_matches
 from shoal.node.modules.search.reading import Reader
+from shoal.node.modules.search.row_limits import limit_aggregation
 from shoal.node.modules.search.showing.expanding import check_expandable
 from shoal.node.modules.search.visibility import Visibility
 from shoal.node.modules.search.words import shown
@@ -82,6 +83,7 @@ class Aggregation(QueryRequest):
         self.page_size = options.cursor[0] if options.cursor else ALL_ROWS
         self._provided = self.distance_names + [SCORE] * options.adds_scores
         options.resolve(self.definition, self._provided)
+        limit_aggregation(call, options)
         by_row = takewhile(lambda stage: not isinstance(stage, Group | Arrange), options.stages)
         self.leading = [] if self._is_ranked else list(by_row)
         self._others = options.stages[len(self.leading) :]
@@ -146,6 +148,9 @@ class Aggregation(QueryRequest):
             budget.check()
             units = STEP_UNITS
             yield
+
+    def through(self, stages: Sequence[Stage], rows: Stream) -> Stream:
+        return run_stages(stages, rows, self.budget)
 
     def _check_index(self) -> None:
         name = self.definition.name
@@ -219,7 +224,7 @@ class Aggregation(QueryRequest):
         oldest_first = self._is_paged or (is_cut and self._needs_order)
         units = ROUND_UNITS if self._is_paged else math.inf
         rows = self.own_rows(set_aside, oldest_first=oldest_first, units=units)
-        rows = run_stages(self.leading, rows, self.budget)
+        rows = self.through(self.leading, rows)
         if isinstance(stage, Arrange) and is_cut:
             return replace(stage, offset=0, limit=stage.wanted, keeps_ranks=True).run(rows, self.budget)
         if isinstance(stage, Group) and stage.has_subtotals:
@@ -237,7 +242,7 @@ class Aggregation(QueryRequest):
 
     def rows(self) -> Stream:
         """Yield the rows of the reply."""
-        return run_stages(self._others, self._rounds(), self.budget)
+        return self.through(self._others, self._rounds())
 
     def _rounds(self) -> Stream:
         answers: list[Answer | FormerAnswer] = []
@@ -247,7 +252,7 @@ class Aggregation(QueryRequest):
                 yield ask
             if ask.answers is None:
                 rows = self.own_rows(set_aside := list[bytes](), oldest_first=self._needs_order)
-                yield from run_stages(self.leading, rows, self.budget)
+                yield from self.through(self.leading, rows)
                 yield from self._plan_rounds(set_aside)
             else:
                 self.is_complete &= ask.answers.is_complete
@@ -293,7 +298,7 @@ class Aggregation(QueryRequest):
             answer = answers.pop(0)
             if isinstance(answer, FormerAnswer):
                 self.shard_profiles.append({b"Matches": answer.total})
-                yield from run_stages(self.leading, self._paid(answer.batches(names)), self.budget)
+                yield from self.through(self.leading, self._paid(answer.batches(names)))
                 continue
             self.shard_profiles.append(answer.profile)
             batches = (unpacked(answer.batches.pop(0)) for _ in range(len(answer.batches)))

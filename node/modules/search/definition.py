@@ -103,6 +103,14 @@ class Definition:
         return {field.name: field for field in self.fields}
 
     @cached_property
+    def hidden_fields(self) -> list[bytes]:
+        """The fields of a hash that FT.SEARCH does not show: the payload, and what FT.ADD has put there."""
+        added = [
+            each for each in (self.score_field, self.language_field) if each in (b"__score", b"__language")
+        ]
+        return [] if self.is_json else [each for each in (self.payload_field, *added) if each is not None]
+
+    @cached_property
     def stop_words(self) -> frozenset[bytes]:
         return DEFAULT_STOP_WORDS if self.own_stop_words is None else self.own_stop_words
 

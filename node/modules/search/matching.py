@@ -8,7 +8,13 @@ from dataclasses import dataclass
 import numpy as np
 
 from shoal.node.modules.search.catalog import Catalog
-from shoal.node.modules.search.declarations import DEFAULT_DIALECT, MAX_TIMEOUT, TIMEOUT
+from shoal.node.modules.search.declarations import (
+    DEFAULT_DIALECT,
+    MAX_EXPANSIONS,
+    MAX_TIMEOUT,
+    MIN_PREFIX,
+    TIMEOUT,
+)
 from shoal.node.modules.search.definition import Definition
 from shoal.node.modules.search.index.matrix import Neighbors, Vector
 from shoal.node.modules.search.index.parts import NO_IDS, Ids, Mask
@@ -28,6 +34,8 @@ from shoal.plugin import Budget, Call, CommandError
 class QueryRequest:
     """A parsed query, with the index that it names and the time that it may take."""
 
+    new_planner: Callable[..., Planner] = Planner
+
     def __init__(
         self, call: Call, name: bytes, text: bytes, options: Options, budget: Budget | None = None
     ) -> None:
@@ -46,7 +54,7 @@ class QueryRequest:
         self.timeout_ms = TIMEOUT(call) if options.timeout_ms is None else options.timeout_ms
         self.budget = budget or Budget()
         self.check = self.budget.check
-        self.progress = Progress(call.clock_ns, self.check)
+        self.progress = Progress(call.clock_ns, self.check, MIN_PREFIX(call), MAX_EXPANSIONS(call))
         self.limit_time(call, self.timeout_ms * 1_000_000)
 
     def _distance_names(self, searches: list[Similar]) -> list[bytes]:
@@ -93,7 +101,7 @@ def find_matches(
     index = request.db.index_of(request.entry)
     index.uses[request.dialect] += 1
     scorer = options.scorer(index) if needs_scores else Scorer(index)
-    planner = Planner(index, options, scorer, request.progress)
+    planner = request.new_planner(index, options, scorer, request.progress)
     nearest, visibility = request.nearest, Visibility(call, request.db, index, request.budget)
     accept = visibility.accept if visibility.hides_some else None
     node = request.root if nearest is None else nearest.filter

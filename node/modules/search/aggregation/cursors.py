@@ -10,7 +10,6 @@ from shoal.plugin import Budget, Call, CommandError, Steps
 
 MAX_CURSORS = 128
 """For each index."""
-MAX_IDLE_MS = 300_000
 DEFAULT_COUNT = 1000
 ALWAYS_GRANTED_BYTES = 2 << 20
 """What a query gets although others have taken all memory. It cannot open a cursor then."""

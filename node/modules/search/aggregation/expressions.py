@@ -56,6 +56,8 @@ class Expression(NamedTuple):
 class _Term(NamedTuple):
     evaluate: Evaluate
     of_columns: OfColumns | None = None
+    field: bytes | None = None
+    """Its name, if the term is only a field."""
 
 
 def _arithmetic(compute: Callable[[float, float], float]) -> Operator:
@@ -183,7 +185,7 @@ class _Parser:
         if len(token) > 1 and token.startswith(b"@"):
             name = unescaped(self._tokens.pop()[0][1:])
             self.names[name] = None
-            return _Term(_field(name), operator.itemgetter(name))
+            return _Term(_field(name), operator.itemgetter(name), name)
         constant: Value = (
             unescaped(token[1:-1]) if len(token) > 1 and token[0] in b"\"'" else to_number(token)
         )
@@ -212,6 +214,8 @@ class _Parser:
         if function.reads is not None:
             self.names[function.reads] = None
             arguments.insert(0, _Term(_field(function.reads)))
+        if name.lower() == b"exists" and (tested := arguments[0].field) is not None:  # this uses no value
+            return _Term(lambda row, budget: float(tested in row and row[tested] is not None))
         of_columns = None if function.of_column is None else _mapped(function.of_column, arguments[0])
         return _Term(_called(function.run, [each.evaluate for each in arguments]), of_columns)
 

@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Sequence
 from functools import partial
 
-from shoal.node.modules.search import defining, dropping
+from shoal.node.modules.search import defining, dropping, special_fields
 from shoal.node.modules.search.catalog import Catalog, Entry
 from shoal.node.modules.search.cluster.queries import check_caught_up, check_version, version_words
 from shoal.node.modules.search.cluster.versions import (
@@ -117,6 +117,8 @@ def ft_dropindex(call: Call, name: bytes, *options: bytes) -> Reply:
 def ft_dropindex_if_present(call: Call, name: bytes, *options: bytes) -> Reply:
     if call.is_replaying and options[:1] in ((dropping.BEGIN,), (dropping.END,)):
         return dropping.follow(call, Words(options))
+    if call.is_replaying and options[:1] == (special_fields.ADD_FIELD,):
+        return special_fields.follow(call, Words(options[1:]))
     return OK if call.module_data(Catalog).find(name) is None else ft_dropindex(call, name, *options)
 
 

@@ -111,6 +111,10 @@ class SearchIndex(KeyIndex):
         """Adopt a definition with further fields. They are empty until each document is put again."""
         added = definition.fields[len(self.definition.fields) :]
         self.definition = definition
+        self.text.redefine(definition)
+        if self.scores is None and definition.score_field is not None:  # from FT.ADD
+            self.scores = Scores(definition.score_field, definition.score)
+            self.scores.values = np.full(len(self.keys), definition.score)
         self._add_fields(added)
 
     def _add_fields(self, fields: tuple[Field, ...]) -> None:

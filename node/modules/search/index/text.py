@@ -80,6 +80,9 @@ class TextIndex:
     def add_field(self, field: Field) -> None:
         self.fields[field.name] = TextField(field, len(self.fields))
 
+    def redefine(self, definition: Definition) -> None:
+        self._definition, self.has_one_language = definition, definition.language_field is None
+
     def read(self, document: Document) -> Content | None:
         definition = self._definition
         texts = [

@@ -12,7 +12,6 @@ from shoal.node.modules.search.index.tokens import lowered
 from shoal.node.modules.search.query.nodes import Pattern
 from shoal.plugin import CommandError
 
-MIN_AFFIX_LENGTH = 2
 MAX_PATTERN_LENGTH = 1024
 
 _BATCH = 1024
@@ -20,7 +19,9 @@ _SIGMA, _FINAL_SIGMA = "\u03c3".encode(), "\u03c2".encode()
 _WILDCARD_PIECE = re.compile(r"\\.|.", re.DOTALL)
 
 
-def matching_terms(pattern: Pattern, keeps_case: bool, terms: SortedList[bytes]) -> Iterator[list[bytes]]:
+def matching_terms(
+    pattern: Pattern, keeps_case: bool, terms: SortedList[bytes], min_affix: int = 1
+) -> Iterator[list[bytes]]:
     """Yield them in batches, between which `terms` may change.
 
     Without a fixed start, all terms are read. As in Redis, a stem with its mark is a term too.
@@ -30,7 +31,7 @@ def matching_terms(pattern: Pattern, keeps_case: bool, terms: SortedList[bytes])
         raise CommandError(f"The pattern is longer than {MAX_PATTERN_LENGTH} bytes")
     if kind == "FUZZY":
         return _similar_terms(_decoded(text), pattern.distance, terms)
-    if kind != "WILDCARD" and len(text) < MIN_AFFIX_LENGTH:
+    if kind != "WILDCARD" and len(text) < min_affix:
         return iter(())
     start = re.split(rb"[*?\\]", text, maxsplit=1)[0] if kind == "WILDCARD" else text * (kind == "PREFIX")
     # A sigma has its own form at the end of a word, and a pattern does not tell where the word ends.

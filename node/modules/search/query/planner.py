@@ -147,7 +147,8 @@ class Planner:
         return expansions(node.text, self._options.language or self._index.definition.language)
 
     def _matching(self, node: nodes.Pattern, postings: Postings, keeps_case: bool = False) -> list[bytes]:
-        return self._progress.terms(id(node), postings, partial(matching_terms, node, keeps_case))
+        search = partial(matching_terms, node, keeps_case, min_affix=self._progress.min_affix)
+        return self._progress.terms(id(node), postings, search)[: self._progress.max_terms]
 
     def _word(self, node: nodes.Word | nodes.Pattern) -> Step:
         fields = self._text_fields(node.fields)

@@ -57,7 +57,11 @@ class _Notes:
 class Progress:
     """What the earlier attempts at one query have found. A `subject` names a loop in all attempts."""
 
-    def __init__(self, clock_ns: Callable[[], int], check: Callable[[], None]) -> None:
+    def __init__(
+        self, clock_ns: Callable[[], int], check: Callable[[], None], min_affix: int, max_terms: int
+    ) -> None:
+        self.min_affix, self.max_terms = min_affix, None if max_terms < 0 else max_terms
+        """The limits of a pattern, which stay the same through all attempts."""
         self._clock_ns, self.check = clock_ns, check
         self._ends_ns: int | None = None
         self._paused_loops, self._batch = 0, FIRST_BATCH
