@@ -81,6 +81,8 @@ FT.SEARCH shop '*=>[KNN 5 @look $v]' PARAMS 2 v {vector} RETURN 1 title DIALECT 
 FT.AGGREGATE shop * GROUPBY 1 @brand REDUCE AVG 1 @price AS mean SORTBY 2 @mean DESC
 FT.AGGREGATE shop shoe APPLY @price*2 AS twice FILTER @twice>4 LIMIT 0 10; FT.EXPLAIN shop 'red shoe'
 FT.TAGVALS shop brand; FT.INFO shop; FT._LIST; HINCRBY product:1 stock 1
+FT.GET shop product:1; FT.MGET shop product:1 product:2; FT.DEL shop product:none; FT.CONFIG GET TIMEOUT
+FT.ADD shop product:1 1 REPLACE PARTIAL IF @price<0 FIELDS stock 1
 HSET product:{new} title 'blue hat' brand b2 price {i} <= DEL product:{new}
 """
 

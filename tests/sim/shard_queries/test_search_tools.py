@@ -1,0 +1,34 @@
+"""FT.PROFILE and the old commands of search in a cluster."""
+
+from __future__ import annotations
+
+from shoal.cluster.slots import key_slot
+from tests.sim.shard_queries.test_queries import error_of
+from tests.sim.shard_queries.test_search import COUNT, CREATE, filled, wait_for
+
+
+def by_name(words):
+    return dict(zip(words[::2], words[1::2], strict=True))
+
+
+def test_each_shard_has_a_profile():
+    cluster, query = filled(), "@n:[0 9] ~(" * 12 + "@color:{red}" + ")" * 12
+    cluster.ask(cluster.nodes[0], *CREATE)
+    for kind in ("SEARCH", "AGGREGATE"):
+        _, profile = cluster.ask(cluster.nodes[1], "FT.PROFILE", "docs", kind, "QUERY", query, "DIALECT", 2)
+        roots = [by_name(by_name(shard)["Iterators profile"]) for shard in by_name(profile)["Shards"]]
+        assert (len(roots), sum(root["Counter"] for root in roots)) == (3, 10)
+
+
+def test_a_document_goes_to_the_shard_of_its_key_and_a_drop_to_all():
+    cluster = filled((1, 0, 0))
+    owner, other = cluster.owner_of(key_slot(b"b")), cluster.owner_of(key_slot(b"a"))
+    cluster.ask(other, *CREATE)
+    add = "FT.ADD", "docs", "b", 1, "PARTIAL", "FIELDS", "n", 1
+    assert "MOVED" in error_of(cluster, other, *add)
+    assert "SCORE_FIELD" in error_of(cluster, owner, *add[:3], "0.5", *add[4:])
+    cluster.ask(owner, *add)
+    assert (cluster.ask(owner, "FT.GET", "docs", "b"), cluster.ask(other, *COUNT)) == (["n", "1"], [31])
+    cluster.ask(other, "FT.DROP", "docs")
+    wait_for(cluster, {})
+    assert [cluster.ask(node, "DBSIZE") for node in cluster.nodes] == [0] * 4
