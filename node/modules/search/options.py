@@ -11,7 +11,6 @@ from shoal.node.modules.search.words import Words, bad_arguments, shown, to_coun
 from shoal.plugin import CommandError
 
 MAX_DIALECT = 4
-MAX_RESULTS = 1_000_000
 
 Readers = Mapping[bytes, Callable[[Any, Words], None]]
 """For each keyword, the method that reads its arguments."""

@@ -19,7 +19,6 @@ from shoal.node.modules.search.matching import Matches, QueryRequest, find_match
 from shoal.node.modules.search.options import (
     COMMON_READERS,
     COMMON_SWITCHES,
-    MAX_RESULTS,
     Options,
     Readers,
     read_aliased,
@@ -29,6 +28,7 @@ from shoal.node.modules.search.query.nodes import Node, Range
 from shoal.node.modules.search.query.parser import circle
 from shoal.node.modules.search.query.progress import FIRST_BATCH
 from shoal.node.modules.search.ranking import Heats, first_by_number, first_by_value, ranks_of
+from shoal.node.modules.search.row_limits import search_limit
 from shoal.node.modules.search.words import Words, exact, rounded, shown, to_number
 from shoal.plugin import Call, CommandError, Reply
 
@@ -50,7 +50,7 @@ _TOO_LARGE = "The fields of RETURN need more memory than search-max-aggregate-me
 
 
 class SearchOptions(Options):
-    offset, limit = 0, 10
+    offset, limit, has_limit = 0, 10, False
     sort_by: bytes | None = None
     is_descending = False
     returned: list[tuple[bytes, bytes]] | None = None
@@ -60,10 +60,7 @@ class SearchOptions(Options):
 
     def read_limit(self, words: Words) -> None:
         self.offset, self.limit = read_limit(words)
-        if max(self.limit, self.offset) > MAX_RESULTS:
-            raise CommandError(
-                f"{'LIMIT' if self.limit > MAX_RESULTS else 'OFFSET'} exceeds maximum of {MAX_RESULTS}"
-            )
+        self.has_limit = True
 
     def read_sort(self, words: Words) -> None:
         if not words:
@@ -158,6 +155,7 @@ class Search(QueryRequest):
             raise CommandError("No query string provided")
         options = self.options = _options_of(tuple(words[1:]))
         super().__init__(call, name, words[0], options)
+        self.limit = search_limit(call, options.offset, options.limit, is_given=options.has_limit)
         if options.filters:
             self.add_filters(list(options.filters))
         sort_by = options.sort_by
@@ -172,7 +170,7 @@ class Search(QueryRequest):
 
     def part(self, call: Call) -> Part:
         options = self.options
-        wanted = options.offset + options.limit if options.limit else 0
+        wanted = options.offset + self.limit if self.limit else 0
         needs_scores = wanted > 0 and (options.with_scores or options.sort_by is None)
         is_clustered = call.is_clustered
         matches = find_matches(call, self, options, needs_scores)
@@ -257,14 +255,14 @@ class Search(QueryRequest):
         if options.no_content and not options.with_payloads:
             return payloads, contents
         db, is_json, is_whole = call.db, definition.is_json, options.returned is None
-        is_plain = is_whole and not (is_json or distances) and definition.payload_field is None
+        is_plain = is_whole and not (is_json or distances) and not definition.hidden_fields
         if is_plain and len(keys) <= _ROWS_PER_CHECK:  # the usual page
             hashes = map(db.read_hash, keys[skipped:])
             contents[skipped:] = [[] if each is None else list(each.flattened()) for each in hashes]
             return payloads, contents
         returned, as_array = self._returned(distances), self.dialect >= 3
-        hidden = None if is_json else definition.payload_field
-        returned = [each for each in returned if each[1] != hidden]
+        hidden = definition.hidden_fields
+        returned = [each for each in returned if each[1] not in hidden]
         needs_documents = is_whole or bool(returned) or options.with_payloads
         room = MAX_AGGREGATE_MEMORY(call) or inf  # RETURN can name one large field many times
         for number in range(skipped, len(keys)):
@@ -318,7 +316,7 @@ class Search(QueryRequest):
     def merge(self, call: Call, parts: Sequence[Part]) -> Reply:
         options = self.options
         total, rows = parts[0] if len(parts) == 1 else self._merged(parts)
-        page = rows[options.offset : options.offset + options.limit]
+        page = rows[options.offset : options.offset + self.limit]
         if call.protocol == 3:
             return result_map(total, list(map(self._result_map, page)))
         reply: list[Reply] = [total]
@@ -375,11 +373,12 @@ def result_map(total: int, results: Reply) -> dict[bytes, Reply]:
     }
 
 
-def _without(name: bytes | None, content: list[bytes]) -> list[bytes]:
-    """Remove a field from alternating names and values."""
-    if name is not None and name in (names := content[::2]):
-        start = 2 * names.index(name)
-        del content[start : start + 2]
+def _without(hidden: list[bytes], content: list[bytes]) -> list[bytes]:
+    """Remove fields from alternating names and values."""
+    for name in hidden:
+        if name in (names := content[::2]):
+            start = 2 * names.index(name)
+            del content[start : start + 2]
     return content
 
 
