@@ -82,8 +82,8 @@ class Aggregation(QueryRequest):
         self.words, self.call = words, call
         self.page_size = options.cursor[0] if options.cursor else ALL_ROWS
         self._provided = self.distance_names + [SCORE] * options.adds_scores
-        options.resolve(self.definition, self._provided)
         limit_aggregation(call, options)
+        options.resolve(self.definition, self._provided)
         by_row = takewhile(lambda stage: not isinstance(stage, Group | Arrange), options.stages)
         self.leading = [] if self._is_ranked else list(by_row)
         self._others = options.stages[len(self.leading) :]

@@ -18,6 +18,7 @@ _FIXED: dict[bytes, bytes | None] = {
     b"PARTIAL_INDEXED_DOCS": b"false",
     b"UPGRADE_INDEX": None,
     b"RAW_DOCID_ENCODING": b"false",
+    b"MULTI_TEXT_SLOP": b"100",
     b"BG_INDEX_SLEEP_GAP": b"100",
 }
 """Redis takes these only at startup. They have no effect here, and show its defaults."""

@@ -75,7 +75,6 @@ OPTIONS: dict[bytes, Setting[Any]] = {
     b"ON_TIMEOUT": directive("search-on-timeout", _ON_TIMEOUT),
     b"MINSTEMLEN": _unused("search-min-stem-len", 4, minimum=2),
     b"MIN_PHONETIC_TERM_LEN": _unused("search-min-phonetic-term-len", 3, minimum=1),
-    b"MULTI_TEXT_SLOP": _unused("search-multi-text-slop", 100),
     b"WORKERS": _unused("search-workers", 0),
     b"GCSCANSIZE": _unused("search-gc-scan-size", 100, minimum=1),
     b"FORKGC_SLEEP_BEFORE_EXIT": _unused("search-fork-gc-sleep-before-exit", 0),

@@ -9,7 +9,7 @@ from shoal.node.modules.search import special_fields
 from shoal.node.modules.search.aggregation.expressions import parse_expression
 from shoal.node.modules.search.catalog import Catalog, Entry
 from shoal.node.modules.search.cluster.spreading import ft_dropindex
-from shoal.node.modules.search.declarations import MAX_TIMEOUT
+from shoal.node.modules.search.declarations import MAX_AGGREGATE_MEMORY, MAX_TIMEOUT
 from shoal.node.modules.search.definition import LANGUAGES, NUMERIC, Definition
 from shoal.node.modules.search.documents import read_document
 from shoal.node.modules.search.words import MISSING, Words, shown, to_number
@@ -150,8 +150,8 @@ class _StrictRow(dict[bytes, Any]):
 
 
 def _holds(call: Call, condition: bytes, definition: Definition, old: HashValue) -> bool:
-    expression, row, budget = parse_expression(condition), _StrictRow(), Budget()
-    budget.limit_time(call, MAX_TIMEOUT(call) * 1_000_000)
+    expression, row = parse_expression(condition), _StrictRow()
+    budget = Budget.for_read(call, timeout_ms=MAX_TIMEOUT(call), size=MAX_AGGREGATE_MEMORY(call))
     for name in expression.names:
         if (known := definition.by_name.get(name)) is None:
             raise CommandError(f"Property `{shown(name)}` not loaded nor in pipeline")

@@ -16,7 +16,8 @@ CONDITIONS = "@n>2", "@n!=1", '@t=="tea"', "!exists(@n)||@n<3", '@n==1||@t!="x"'
 def make_command(rng):
     index, key = rng.choice("iiiiiiiiix"), rng.choice(["d:1", "d:2", "d:3", "d:4", "d:text", "other"])
     options = {
-        ("REPLACE",): 0.8, ("partial",): 0.5, ("NOCREATE",): 0.1, ("IF", rng.choice(CONDITIONS)): 0.4,
+        ("REPLACE",): 0.8, ("partial",): 0.5, ("NOCREATE",): 0.1,
+        ("IF", rng.choice(CONDITIONS)): 0.4 * (key != "other"),  # there, the oracle gives an empty error
         ("LANGUAGE", rng.choice(["German", "english", "x"])): 0.1, ("PAYLOAD", "p"): 0.1, ("NOSAVE",): 0.03,
         ("FIELDS", "z", 1): 0.95, ("t", rng.choice(["tea", "teas"])): 0.6, ("n", rng.randrange(5)): 0.6,
         ("LANGUAGE",): 0.03,

@@ -180,7 +180,8 @@ def test_a_profile_counts_what_each_part_has_passed(node):
     assert counted(shard[b"Iterators profile"]) == "INTERSECT 3(NUMERIC 4, NOT 3(TAG 1))"
     assert processors(shard) == "Index 3, Sorter 2, Loader 2"
     assert counted(profile(node, "SEARCH", *NEAREST)[b"Iterators profile"]) == "VECTOR 2"
-    shard = profile(node, "AGGREGATE", "tea", *["FILTER", "@n>0", "GROUPBY", "1", "@g", "SORTBY", "1", "@g", "MAX", "2"])
+    stages = "FILTER @n>0 GROUPBY 1 @g SORTBY 1 @g MAX 2"
+    shard = profile(node, "AGGREGATE", "tea", *stages.split())
     assert processors(shard) == "Index 6, Loader 6, Filter 5, Grouper 3, Sorter 2"
 
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from shoal.cluster.slots import key_slot
+from tests.sim.plain.plain_cluster import KEYS, PlainCluster
 from tests.sim.shard_queries.test_queries import error_of
 from tests.sim.shard_queries.test_search import COUNT, CREATE, filled, wait_for
 
@@ -32,3 +33,16 @@ def test_a_document_goes_to_the_shard_of_its_key_and_a_drop_to_all():
     cluster.ask(other, "FT.DROP", "docs")
     wait_for(cluster, {})
     assert [cluster.ask(node, "DBSIZE") for node in cluster.nodes] == [0] * 4
+
+
+def test_the_plain_port_reaches_all_shards():
+    cluster = PlainCluster()
+    client = cluster.plain()
+    client("FT.CREATE", "docs", "SCORE_FIELD", "rank", "SCHEMA", "t", "TEXT")
+    for key in KEYS:
+        assert client("FT.ADD", "docs", key, "0.5", "FIELDS", "t", f"x{key}") == "OK"
+    assert client("FT.MGET", "docs", *KEYS) == [["t", f"x{key}"] for key in KEYS]
+    assert client("FT.CONFIG", "SET", "MINPREFIX", 1) == "OK"
+    assert client("FT.SEARCH", "docs", "x*", "LIMIT", 0, 0) == [3]
+    assert client.info("INFO", "search")["search_minimal_term_prefix"] == "1"
+    assert (client("FT.DROP", "docs"), client("DBSIZE")) == ("OK", 0)

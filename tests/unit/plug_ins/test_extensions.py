@@ -41,6 +41,21 @@ def test_an_observer_hears_its_keys():
     assert heard == [(b"user:1", plugin.Change.WRITTEN)]
 
 
+def test_a_section_of_info_keeps_each_field_on_its_line():
+    plugin.info_sections("toys")(lambda call: {"box": {"a:b": "x\r\nrole:none"}, "shelf": {"n": 1}})
+    client = World().client()
+    assert client("INFO", "toys_box") == "# toys_box\r\ntoys_a_b:x__role:none\r\n"
+    assert client("INFO", "toys").endswith("\r\n\r\n# toys_shelf\r\ntoys_n:1\r\n")
+
+
+def test_a_command_sets_a_directive_only_to_a_valid_value():
+    size = plugin.directive("toys.size", plugin.Integer(1, maximum=5))
+    declare_command("TOY.GROW", Flag.ADMIN)(lambda call: size.set(call, size(call) + 3))
+    client = World().client()
+    assert client("TOY.GROW") is None and "between 0 and 5" in str(client("TOY.GROW"))
+    assert client("CONFIG", "GET", "toys.size") == ["toys.size", "4"]
+
+
 def test_a_package_can_name_itself():
     plugin.describe_plug_in("tests.unit.plug_ins", name="toys", version=20803)
     declare_command("TOY.PROTOCOL", Flag.NONE)(lambda call: call.protocol)
