@@ -44,6 +44,7 @@ class AggregateOptions(Options):
     """The query."""
     adds_scores = loads_all = with_count = with_scores = with_sort_keys = no_content = needs_terms = False
     expands_json = False
+    largest_limit = 0
     cursor: tuple[int, int] | None = None
     """The rows per read, and the milliseconds that it may be idle."""
 
@@ -244,6 +245,7 @@ class AggregateOptions(Options):
         if stage is None:
             self._add(stage := Arrange())
         stage.offset, stage.limit = read_limit(words)
+        self.largest_limit = max(self.largest_limit, stage.limit)
 
     def _open_arrangement(self) -> Arrange | None:
         """Return the last SORTBY or LIMIT, unless a later stage changes the number of rows."""

@@ -33,8 +33,6 @@ def limit_aggregation(call: Call, options: AggregateOptions) -> None:
         options.cursor = options.cursor[0], min(options.cursor[1], CURSOR_MAX_IDLE(call))
     if (most := MAX_AGGREGATE_RESULTS(call)) == UNLIMITED:
         return
-    for stage in options.stages:
-        if isinstance(stage, Arrange):
-            _check("LIMIT", stage.limit or 0, most)
+    _check("LIMIT", options.largest_limit, most)
     if options.cursor is None:
         options.stages.append(Arrange(limit=most))

@@ -49,6 +49,8 @@ def test_generated_settings_agree(oracle):
     def make_command(rng):
         name = rng.choice([*names, b"x"])
         values = rng.choices([0, 1, 2, 5, "x", "true", "FALSE", "fail"], k=rng.choice([0, 1, 1, 1, 2]))
+        if name in (b"DEFAULT_DIALECT", b"MINSTEMLEN", b"_NUMERIC_RANGES_PARENTS", b"VSS_MAX_RESIZE"):
+            values = [rng.randint(1, 5)]  # without a valid number, the oracle uses one that it has not read
         return "FT.CONFIG", rng.choice(["GET", "set", "SET", "x"]), name.lower(), *values
 
     try:

@@ -52,7 +52,8 @@ class MeasuringPlanner(Planner):
     def plan(self, node: nodes.Node) -> Step:
         if len(self._parents) > MAX_LEVELS:
             return super().plan(node)
-        meter, began_ns = Meter(_TYPES[type(node)], _details(node)), self._clock_ns()
+        kind = _TYPES.get(type(node)) or type(node).__name__.upper().encode()
+        meter, began_ns = Meter(kind, _details(node)), self._clock_ns()
         self._parents[-1].children.append(meter)
         self._parents.append(meter)
         step = super().plan(node)
