@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Any
 
-from shoal.node.modules.search.declarations import OPTIONS, UNLIMITED
+from shoal.node.modules.search.declarations import MAX_EXPANSIONS, OPTIONS, UNLIMITED
 from shoal.node.modules.search.words import MISSING, OUT_OF_BOUNDS, WRONG_TYPE, shown, to_count
 from shoal.plugin import OK, Call, Choice, CommandError, Integer, Reply, Status
 
@@ -81,6 +81,7 @@ def _parsed(name: bytes, word: bytes) -> Any:
     if word != b"unlimited" and to_count(word.removeprefix(b"-")) is None:
         raise CommandError(WRONG_TYPE)
     number = UNLIMITED if word == b"unlimited" else int(word)
-    if not declaration.minimum <= number <= declaration.maximum:
+    matches_nothing = number == 0 and OPTIONS[name] is MAX_EXPANSIONS
+    if matches_nothing or not declaration.minimum <= number <= declaration.maximum:
         raise CommandError(_BOUNDS_ERRORS.get(name, OUT_OF_BOUNDS))
     return number

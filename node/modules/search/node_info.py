@@ -49,7 +49,9 @@ def sections(call: Call) -> Mapping[str, Mapping[str, object]]:
 
 
 def _field_counts(fields: Iterable[Field]) -> dict[str, str]:
-    alike = Counter((field.kind, *field.flags, field.vector and field.vector.algorithm) for field in fields)
+    alike = Counter(
+        (each.kind, *each.flags, each.vector.algorithm if each.vector else b"") for each in fields
+    )
     by_kind = defaultdict[str, Counter[str]](Counter)
     for words, count in alike.items():
         kind = words[0].decode().capitalize()

@@ -60,7 +60,7 @@ class Progress:
     def __init__(
         self, clock_ns: Callable[[], int], check: Callable[[], None], min_affix: int, max_terms: int
     ) -> None:
-        self.min_affix, self.max_terms = min_affix, None if max_terms < 0 else max_terms
+        self.min_affix, self.max_terms = min_affix, None if max_terms <= 0 else max_terms
         """The limits of a pattern, which stay the same through all attempts."""
         self._clock_ns, self.check = clock_ns, check
         self._ends_ns: int | None = None
