@@ -26,6 +26,7 @@ _Term = tuple[Postings, bytes, int]
 class MatchedTerms:
     def __init__(self, query: QueryRequest, options: Options) -> None:
         self._index, self._budget, self._options = query.db.index_of(query.entry), query.budget, options
+        self._min_affix = query.progress.min_affix
         self._terms = list(islice(self._terms_of(query.root), MAX_QUERY_TERMS + 1))
         if len(self._terms) > MAX_QUERY_TERMS:
             raise CommandError(f"The query has more than {MAX_QUERY_TERMS} terms for matched_terms")
@@ -75,7 +76,7 @@ class MatchedTerms:
         if isinstance(value, bytes):
             yield postings, value if keeps_case else lowered(value), bits
             return
-        for terms in matching_terms(value, keeps_case, postings.terms):
+        for terms in matching_terms(value, keeps_case, postings.terms, self._min_affix):
             self._budget.check()
             yield from ((postings, term, bits) for term in terms)
 
