@@ -85,6 +85,8 @@ FT.TAGVALS shop brand; FT.INFO shop; FT._LIST; HINCRBY product:1 stock 1
 FT.SEARCH shop shoe RETURN 1 title HIGHLIGHT; FT.SEARCH shop shoe RETURN 1 title SUMMARIZE
 FT.SUGGET typed r; FT.SUGGET typed rod FUZZY; FT.SUGADD typed {new} 1 <= FT.SUGDEL typed {new}
 FT.SUGLEN typed; FT.SPELLCHECK shop shoo; FT.DICTADD names {new} <= FT.DICTDEL names {new}
+FT.GET shop product:1; FT.MGET shop product:1 product:2; FT.DEL shop product:none; FT.CONFIG GET TIMEOUT
+FT.ADD shop product:1 1 REPLACE PARTIAL IF @price<0 FIELDS stock 1
 HSET product:{new} title 'blue hat' brand b2 price {i} <= DEL product:{new}
 """
 

@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
+import sys
 from collections.abc import Container, Sequence
 from itertools import takewhile
 from random import Random
 from typing import cast
 
-from shoal.node.modules.search.aggregation.cursors import DEFAULT_COUNT, MAX_IDLE_MS
+from shoal.node.modules.search.aggregation.cursors import DEFAULT_COUNT
 from shoal.node.modules.search.aggregation.expressions import Expression, parse_expression
 from shoal.node.modules.search.aggregation.functions import MATCHED_TERMS
 from shoal.node.modules.search.aggregation.grouping import Group
@@ -43,6 +44,7 @@ class AggregateOptions(Options):
     """The query."""
     adds_scores = loads_all = with_count = with_scores = with_sort_keys = no_content = needs_terms = False
     expands_json = False
+    largest_limit = 0
     cursor: tuple[int, int] | None = None
     """The rows per read, and the milliseconds that it may be idle."""
 
@@ -243,6 +245,7 @@ class AggregateOptions(Options):
         if stage is None:
             self._add(stage := Arrange())
         stage.offset, stage.limit = read_limit(words)
+        self.largest_limit = max(self.largest_limit, stage.limit)
 
     def _open_arrangement(self) -> Arrange | None:
         """Return the last SORTBY or LIMIT, unless a later stage changes the number of rows."""
@@ -250,12 +253,12 @@ class AggregateOptions(Options):
         return last if isinstance(last, Arrange) else None
 
     def read_cursor(self, words: Words) -> None:
-        count, idle_ms = DEFAULT_COUNT, MAX_IDLE_MS
+        count, idle_ms = DEFAULT_COUNT, sys.maxsize
         while words.peek() in (b"COUNT", b"MAXIDLE"):
             if words.keyword() == b"COUNT":
                 count = words.count("COUNT", 1)
             else:
-                idle_ms = min(words.count("MAXIDLE", 1), MAX_IDLE_MS)
+                idle_ms = words.count("MAXIDLE", 1)
         self.cursor = count, idle_ms
 
     def read_format(self, words: Words) -> None:

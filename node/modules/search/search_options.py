@@ -9,7 +9,6 @@ from shoal.node.modules.search.index.places import METERS
 from shoal.node.modules.search.options import (
     COMMON_READERS,
     COMMON_SWITCHES,
-    MAX_RESULTS,
     Options,
     Readers,
     read_aliased,
@@ -28,23 +27,19 @@ _MAX_CACHED_BYTES = 1024
 
 
 class SearchOptions(Options):
-    offset, limit = 0, 10
+    offset, limit, has_limit = 0, 10, False
     sort_by: bytes | None = None
     is_descending = False
     returned: list[tuple[bytes, bytes]] | None = None
     """Each path and its name, or None for the whole document."""
     filters: tuple[Node, ...] = ()
-    no_content = with_scores = with_payloads = with_sort_keys = with_count = explains_scores = (
-        expands_json
-    ) = False
+    no_content = with_scores = with_payloads = with_sort_keys = with_count = False
+    explains_scores = expands_json = False
     styles: Styles | None = None
 
     def read_limit(self, words: Words) -> None:
         self.offset, self.limit = read_limit(words)
-        if max(self.limit, self.offset) > MAX_RESULTS:
-            raise CommandError(
-                f"{'LIMIT' if self.limit > MAX_RESULTS else 'OFFSET'} exceeds maximum of {MAX_RESULTS}"
-            )
+        self.has_limit = True
 
     def read_sort(self, words: Words) -> None:
         if not words:

@@ -16,6 +16,7 @@ from shoal.node.modules.search.index.search_index import SearchIndex
 from shoal.node.modules.search.matching import Matches, QueryRequest, find_matches
 from shoal.node.modules.search.query.progress import FIRST_BATCH
 from shoal.node.modules.search.ranking import Heats, first_by_number, first_by_value, ranks_of
+from shoal.node.modules.search.row_limits import search_limit
 from shoal.node.modules.search.search_options import options_of
 from shoal.node.modules.search.showing.expanding import check_expandable, expanded
 from shoal.node.modules.search.showing.explaining import as_statuses, explanations
@@ -47,6 +48,7 @@ class Search(QueryRequest):
             raise CommandError("No query string provided")
         options = self.options = options_of(tuple(words[1:]))
         super().__init__(call, name, words[0], options)
+        self.limit = search_limit(call, options.offset, options.limit, is_given=options.has_limit)
         if options.filters:
             self.add_filters(list(options.filters))
         sort_by = options.sort_by
@@ -68,7 +70,7 @@ class Search(QueryRequest):
 
     def part(self, call: Call) -> Part:
         options = self.options
-        wanted = options.offset + options.limit if options.limit else 0
+        wanted = options.offset + self.limit if self.limit else 0
         needs_scores = wanted > 0 and (options.with_scores or options.sort_by is None)
         is_clustered = call.is_clustered
         matches = find_matches(call, self, options, needs_scores)
@@ -159,14 +161,14 @@ class Search(QueryRequest):
         if options.no_content and not options.with_payloads:
             return payloads, contents
         db, is_json, is_whole = call.db, definition.is_json, options.returned is None
-        is_plain = is_whole and not (is_json or distances) and definition.payload_field is None
+        is_plain = is_whole and not (is_json or distances) and not definition.hidden_fields
         if is_plain and len(keys) <= _ROWS_PER_CHECK:  # the usual page
             hashes = map(db.read_hash, keys[skipped:])
             contents[skipped:] = [[] if each is None else list(each.flattened()) for each in hashes]
             return payloads, contents
         returned, as_array = self._returned(distances), self._as_arrays
-        hidden = None if is_json else definition.payload_field
-        returned = [each for each in returned if each[1] != hidden]
+        hidden = definition.hidden_fields
+        returned = [each for each in returned if each[1] not in hidden]
         needs_documents = is_whole or bool(returned) or options.with_payloads
         room = MAX_AGGREGATE_MEMORY(call) or inf  # RETURN can name one large field many times
         for number in range(skipped, len(keys)):
@@ -220,7 +222,7 @@ class Search(QueryRequest):
     def merge(self, call: Call, parts: Sequence[Part]) -> Reply:
         options = self.options
         total, rows = parts[0] if len(parts) == 1 else self._merged(parts)
-        page = rows[options.offset : options.offset + options.limit]
+        page = rows[options.offset : options.offset + self.limit]
         if options.expands_json:
             self.limit_time(call, self.timeout_ms * 1_000_000)  # the wait for the shards does not count
         if call.protocol == 3:
@@ -300,11 +302,12 @@ def _ordered(content: list[bytes], places: dict[bytes, int]) -> list[bytes]:
     return [each for start in starts for each in content[start : start + 2]]
 
 
-def _without(name: bytes | None, content: list[bytes]) -> list[bytes]:
-    """Remove a field from alternating names and values."""
-    if name is not None and name in (names := content[::2]):
-        start = 2 * names.index(name)
-        del content[start : start + 2]
+def _without(hidden: list[bytes], content: list[bytes]) -> list[bytes]:
+    """Remove fields from alternating names and values."""
+    for name in hidden:
+        if name in (names := content[::2]):
+            start = 2 * names.index(name)
+            del content[start : start + 2]
     return content
 
 

@@ -146,7 +146,8 @@ class Planner:
         )
 
     def _matching(self, node: nodes.Pattern, postings: Postings, keeps_case: bool = False) -> list[bytes]:
-        return self._progress.terms(id(node), postings, partial(matching_terms, node, keeps_case))
+        search = partial(matching_terms, node, keeps_case, min_affix=self._progress.min_affix)
+        return self._progress.terms(id(node), postings, search)[: self._progress.max_terms]
 
     def _pattern(self, node: nodes.Pattern) -> Step:
         """As in Redis, a document gets the score of only one of the terms."""
