@@ -39,11 +39,11 @@ class Routes:
         nodes = [node for node in cluster.view.nodes.values() if node.owns_slots]
         own = cluster.view.myself.shard_primary
         nearest = min(nodes, key=lambda node: (node.is_failing, node is not own), default=None)
-        self.nearest_slot = 0 if nearest is None else _first_slot(nearest)
+        nearest_slot = 0 if nearest is None else _first_slot(nearest)
         primaries = [(node, node.slot_bits, node.is_failing) for node in nodes]
-        if primaries == self._primaries:
+        if (primaries, nearest_slot) == (self._primaries, self.nearest_slot):
             return False
-        self._primaries = primaries
+        self._primaries, self.nearest_slot = primaries, nearest_slot
         self.slot_of_each_shard = sorted(map(_first_slot, nodes)) or [0]
         self.owners[:] = [None] * SLOT_COUNT
         for node in nodes:

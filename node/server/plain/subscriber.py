@@ -3,8 +3,8 @@
 How it arises: key events and shard channels exist only on the primary that has the key or the slot.
 Why it matters: a subscriber that silently misses messages cannot catch up. One that reconnects can.
 The rule: a subscription is confirmed once all primaries concerned have it. If one of its links breaks, or
-another primary is concerned now, the client is disconnected. Other messages reach all nodes, so any node will
-do for them.
+another primary is concerned now, the client is disconnected. Other messages are heard where the client's own
+PUBLISH runs. Elsewhere they would depend on the bus, and PUBLISH would not count the client.
 """
 
 from __future__ import annotations
@@ -41,7 +41,8 @@ class _Sources(NamedTuple):
     links: list[Link]
     slot: int | None
     """None if it has to be heard on every shard."""
-    is_anywhere: bool
+    is_nearest: bool
+    """Whether it belongs on the entry's nearest shard, whatever slots that has."""
 
 
 class Subscriber:
@@ -119,7 +120,7 @@ class Subscriber:
         if kind is Kind.SHARD:
             return client.home_slot if client.home_slot >= 0 else key_slot(name), False
         if not classes_heard(kind, name):
-            return client.nearest_slot, True
+            return client.nearest_slot, not client.session.db.index
         database = _OF_ONE_DATABASE.match(name)
         return (home_slot(int(database[1])) if database else None), False
 
@@ -138,10 +139,9 @@ class Subscriber:
 
     def _check_sources(self, sources: Iterable[_Sources]) -> None:
         owners = self._routes.owners
-        for links, slot, is_anywhere in sources:
-            is_right = is_anywhere or {link.node for link in links} >= {
-                owners[at] for at in self._slots(slot)
-            }
+        for links, slot, is_nearest in sources:
+            slots = self._slots(self._routes.nearest_slot if is_nearest else slot)
+            is_right = {link.node for link in links} >= {owners[at] for at in slots}
             if not is_right or any(link.is_closed for link in links):
                 self._client.disconnect("it may have missed messages")
                 return

@@ -2,7 +2,7 @@
 
 import pytest
 
-from shoal.cluster.slots import key_slot
+from shoal.cluster.slots import home_slot, key_slot
 from shoal.node.server.plain.subscriber import Subscriber
 from tests.sim.nodes.node import PORT
 from tests.sim.plain.plain_cluster import KEYS, A, B, PlainCluster
@@ -98,3 +98,19 @@ def test_the_work_for_a_subscription_does_not_grow_with_the_earlier_ones(cluster
     monkeypatch.setattr(Subscriber, "_slots", lambda self, slot: looks.append(slot) or slots(self, slot))
     assert listener.pipeline(*[f"SSUBSCRIBE {number}" for number in range(50)])[-1][-1] == 50
     assert len(looks) <= 2 * 50
+
+
+@pytest.mark.parametrize("database", [0, 1])
+def test_a_subscriber_does_not_stay_on_a_primary_that_has_stepped_down(cluster, database):
+    listener = cluster.plain(database)
+    listener("SUBSCRIBE", "news")
+    cluster.fail_over(cluster.home(database))
+    assert not listener.is_open
+
+
+@pytest.mark.parametrize("database", [0, 1])
+def test_a_moving_slot_ends_only_the_subscriptions_of_its_whole_database(cluster, database):
+    listener = cluster.plain(database)
+    listener("SUBSCRIBE", "news")
+    cluster.move(home_slot(database), cluster.owner(A))
+    assert cluster.plain(database)("PUBLISH", "news", "one") == listener.is_open == (database == 0)
