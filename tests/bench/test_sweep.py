@@ -11,7 +11,7 @@ NOT_MEASURED = {
     *("PFDEBUG", "PFSELFTEST", "BF.DEBUG", "CF.DEBUG"),  # tools for tests
     *("BF.LOADCHUNK", "CF.LOADCHUNK"),  # a chunk would have to be made for each server
     "TIMESERIES.REFRESHCLUSTER",  # it does nothing
-    *("DELIFEQ", "PLAIN-SCAN"),  # Redis lacks them
+    *("DELIFEQ", "PLAIN-SCAN", "PLAIN-XREAD"),  # Redis lacks them
 }
 """Of the search, only the common commands are measured."""
 

@@ -15,12 +15,14 @@ from shoal.node.commands.stream.read_options import (
     key_positions,
     parse_read,
 )
+from shoal.node.dataset.types.stream_ids import format_id
 from shoal.node.dataset.types.streams import Stream
 from shoal.node.resp.replies import NO_REPLY, NULL_ARRAY, ByKey, Reply
 
 _COUNT = Arg("count", "integer", token="COUNT", optional=True)
 _BLOCK = Arg("milliseconds", "integer", token="BLOCK", optional=True)
 _STREAMS = block("streams", key_arg(multiple=True), Arg("id", multiple=True), token="STREAMS")
+_KEYS = (KeySpec(KeyUse.RO | KeyUse.ACCESS, 1, last=-1, limit=2, keyword=b"STREAMS", search=key_positions),)
 
 
 @command(
@@ -31,7 +33,7 @@ _STREAMS = block("streams", key_arg(multiple=True), Arg("id", multiple=True), to
     since="5.0.0",
     complexity="O(log(N)+M) per stream, for N entries and M returned.",
     summary="Returns the entries after the given ids in several streams, optionally blocking.",
-    keys=(KeySpec(KeyUse.RO | KeyUse.ACCESS, 1, last=-1, limit=2, keyword=b"STREAMS", search=key_positions),),
+    keys=_KEYS,
     arguments=(_COUNT, _BLOCK, _STREAMS),
 )
 def xread(call: Call, *args: bytes) -> Reply:
@@ -43,6 +45,26 @@ def xread(call: Call, *args: bytes) -> Reply:
         return NULL_ARRAY
     keys = tuple(request.keys)
     return call.wait_for_keys(KeyWait(keys, Stream, lambda _: _read(call, request), request.block_ms))
+
+
+@command(
+    "PLAIN-XREAD",
+    arity=-4,
+    flags=Flag.READONLY | Flag.BLOCKING | Flag.NOSCRIPT,
+    group="stream",
+    since="7.0.0",
+    complexity="O(log(N)+M) per stream, for N entries and M returned.",
+    summary="Runs XREAD, but returns the ids after which it would wait instead of waiting.",
+    keys=_KEYS,
+    arguments=(_COUNT, _BLOCK, _STREAMS),
+    internal=True,
+    permission_of="xread",
+)
+def plain_xread(call: Call, *args: bytes) -> Reply:
+    """For the plain port. Its timeout only limits how long an outage may hold it."""
+    request = parse_read(args, "XREAD", call.now_ms)
+    found = _read(call, request)
+    return b" ".join(map(format_id, request.ids)) if found is NO_REPLY else found
 
 
 def _read(call: Call, request: ReadRequest) -> Reply:

@@ -59,7 +59,7 @@ def timeout_of(entry: CommandEntry, argv: Arguments, now_ms: int) -> int | None:
     spec = entry.spec
     if Flag.BLOCKING not in spec.flags:
         return None
-    if spec.name in ("XREAD", "XREADGROUP"):
+    if spec.name in ("XREAD", "XREADGROUP", "PLAIN-XREAD"):
         from shoal.node.commands.stream.read_options import parse_read  # streams are loaded on first use
 
         return parse_read(argv[1:], spec.name, now_ms).block_ms

@@ -130,7 +130,7 @@ class PlainClient(ClientPipeline):
 
     def _enqueue(self, errand: Errand) -> None:
         session = self.session
-        errand.is_silent = session.reply_mode is not ReplyMode.ON and not errand.is_pushed
+        errand.is_silent |= session.reply_mode is not ReplyMode.ON and not errand.is_pushed
         if session.reply_mode is ReplyMode.SKIP:
             session.reply_mode = ReplyMode.ON
         for request in errand.requests:
@@ -160,8 +160,13 @@ class PlainClient(ClientPipeline):
         request.errand = None
         if request is not errand.requests[-1]:
             return
+        replies = [cast(bytes, part.reply) for part in errand.requests]
+        if errand.follow_up is not None and (requests := errand.follow_up(replies)):
+            errand.requests = requests
+            self.start(errand)
+            return
         try:
-            reply = errand.merge([cast(bytes, part.reply) for part in errand.requests])
+            reply = errand.merge(replies)
         except PartlyDone as error:
             self.lose_track(str(error))
         else:

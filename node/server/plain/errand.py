@@ -41,3 +41,8 @@ class Errand:
     is_pushed: bool = False
     """Whether CLIENT REPLY does not suppress its reply."""
     is_silent: bool = False
+    follow_up: Callable[[list[bytes]], list[Request]] | None = None
+    """Makes the next round of requests from the replies. `merge` gets those of the last round.
+
+    Only for a command that runs alone, because the requests join the end of the client's queue.
+    """

@@ -210,6 +210,8 @@ class PlainPort:
         ]
         errand = Errand(requests, parts.merge, scripts=self.forwarding.scripts.note(entry.spec.name, argv))
         errand.timeout = waiting.timeout_for(client.session, entry, argv)
+        if entry.spec.name == "XREAD":
+            waiting.fix_stream_ids(errand, client.session, entry, argv)
         if self._is_remembered_pop(entry):  # the end of its link must return the element
             errand.links, errand.merge = client.own, partial(_end_pop, client, requests[0])
             client.receipts.pop_begins()

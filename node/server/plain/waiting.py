@@ -40,6 +40,32 @@ def _with_rest(entry: CommandEntry, argv: Arguments, rest_ms: int) -> bytes:
     return encode_command(argv)
 
 
+def fix_stream_ids(errand: Errand, session: Session, entry: CommandEntry, argv: Arguments) -> None:
+    """Make a blocking XREAD safe to send again.
+
+    How it arises: `$` and `+` stand for the end of a stream at the moment when the command arrives.
+    Why it matters: on the next primary, they would skip what was added in between.
+    The rule: PLAIN-XREAD goes first. Where XREAD would block, it returns the ids, and XREAD waits with those.
+    """
+    if errand.timeout is None:
+        return
+    (first,), ends_ms = errand.requests, errand.timeout.ends_ms
+    count = len(entry.spec.routed_positions(argv))
+    if not any(text in (b"$", b"+") for text in argv[-count:]):
+        return
+
+    def encoded(line: Arguments) -> bytes:
+        errand.timeout = Timeout(ends_ms, partial(_with_rest, entry, line))
+        return _with_rest(entry, line, 0 if ends_ms is None else max(ends_ms - session.steady_ms, 1))
+
+    def wait(replies: list[bytes]) -> list[Request]:
+        if not replies[0].startswith(b"$"):
+            return []
+        return [Request(encoded([*argv[:-count], *replies[0].split()[1:]]), first.slot, False)]
+
+    first.data, errand.follow_up = encoded([b"PLAIN-XREAD", *argv[1:]]), wait
+
+
 def wait_for_copies(client: PlainClient, entry: CommandEntry, argv: Arguments) -> None:
     """WAIT and WAITAOF ask each primary that the client has written to, and report the least.
 

@@ -128,3 +128,36 @@ def test_an_entry_survives_another_program_on_the_address_of_a_primary(answer):
     link.receive(answer)
     cluster.entry.process.runtime.reactor.finish_turn()
     assert client.receive().endswith("runs a server that cannot serve a plain port")
+
+
+@pytest.mark.parametrize(("start", "timeout"), [("$", 0), ("+", 60_000)])
+@pytest.mark.parametrize("fault", ["death", "handover", "migration"])
+def test_an_xread_that_is_sent_again_skips_no_entry(fault, start, timeout):
+    cluster = PlainCluster()
+    reader, (primary, successor), slot = cluster.plain(), cluster.shards[2], key_slot(A.encode())
+    assert reader("XADD", A, "MAXLEN", int(start == "$"), "1-0", "f", "v") == "1-0"
+    reader.send("XREAD", "BLOCK", timeout, "STREAMS", A, start)
+    cluster.run(100)
+    cluster.entry.pause()
+    if fault == "migration":
+        successor = cluster.owner(C)
+        cluster.ask(primary, "CLUSTER", "MIGRATESLOTS", "SLOTSRANGE", slot, slot, "NODE", successor.id)
+    else:
+        if fault == "death":
+            primary.kill()
+        cluster.ask(successor, "CLUSTER", "FAILOVER", "TAKEOVER")
+    cluster.run_until(lambda: successor.view.slot_owner[slot].is_myself, "the slot has a new owner")
+    cluster.run(200)
+    added = [[cluster.ask(successor, "XADD", A, "*", "f", "v"), ["f", "v"]] for _ in range(2)]
+    cluster.entry.resume()
+    assert reader.receive() == [[A, added]]
+
+
+def test_an_xread_from_the_end_is_otherwise_as_on_one_server():
+    cluster = PlainCluster(0)
+    client = cluster.plain(1)
+    client.pipeline("XADD s 1 f v", "SET text 1", "ACL SETUSER reader on nopass ~* +xread", "AUTH reader x")
+    nothing, last, error = client.pipeline(
+        *[f"XREAD BLOCK 50 STREAMS {rest}" for rest in ("s none $ 5", "none s $ +", "text $")]
+    )
+    assert (nothing, last, error[:9]) == (None, [["s", [["1-0", ["f", "v"]]]]], "WRONGTYPE")
