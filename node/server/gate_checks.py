@@ -12,6 +12,7 @@ from shoal.node.resp.parser import Arguments
 from shoal.node.resp.replies import CommandError
 from shoal.node.server.clients.access import AccessControl
 from shoal.node.server.clients.blocked_clients import BlockedClients
+from shoal.node.server.clients.covered_slots import covered_slots
 from shoal.node.server.clients.own_database import check_stays_in
 from shoal.node.server.clients.postponed import PostponedCommands
 from shoal.node.server.clients.pubsub import check_runs_while_subscribed
@@ -100,6 +101,9 @@ class GateChecks:
             slot = parse_cursor(argv[1]) % SLOT_COUNT
             if gates.served[slot] < SERVED_FOR_READS or not gates.cluster_ok:
                 raise CommandError(f"TRYAGAIN Slot {slot} is moving or down")
+
+    def check_covered(self, session: Session, entry: CommandEntry, argv: Arguments, flags: int) -> None:
+        covered_slots(self._context, argv[1])
 
     def hold_for_records(self, session: Session, entry: CommandEntry, argv: Arguments, flags: int) -> bool:
         """The nodes' own login never waits. If all start at once, they need it to catch up."""

@@ -102,6 +102,8 @@ GATES = (
 
     Gate("scan of a link", lambda command: command.spec.name == "PLAIN-SCAN", GateChecks.check_scan,
          when=lambda g: g.served, client=lambda c: c.is_link, script=None),
+    Gate("slots of a link", lambda command: command.spec.name in ("PLAIN-KEYS", "PLAIN-FLUSH"),
+         GateChecks.check_covered, when=lambda g: g.served, client=lambda c: c.is_link, script=None),
 
     Gate("not caught up", uses_keys, "CLUSTERDOWN This node has not caught up with the shared state",
          when=lambda g: g.awaits_records and not g.loading, script=None),

@@ -28,7 +28,7 @@ FLUSH_HISTORY = (("4.0.0", "Accepts `ASYNC`."), ("6.2.0", "Accepts `SYNC`."))
     history=FLUSH_HISTORY,
 )
 def flushdb(call: Call, *mode: bytes) -> Reply:
-    _require_flush_mode(mode)
+    require_flush_mode(mode)
     _count_flushed(call, mode, call.db.flush(lazily=_is_async(call, mode)))
     if call.db.index == 0:
         _tell_plug_ins(call)
@@ -51,7 +51,7 @@ def flushdb(call: Call, *mode: bytes) -> Reply:
 )
 def flushall(call: Call, *mode: bytes) -> Reply:
     """Propagated even if the dataset is empty, because a replica's may not be."""
-    _require_flush_mode(mode)
+    require_flush_mode(mode)
     _count_flushed(call, mode, call.keyspace.flush(lazily=_is_async(call, mode), cause="flushall"))
     _tell_plug_ins(call)
     call.propagate(b"FLUSHALL", *mode)
@@ -73,7 +73,7 @@ def _count_flushed(call: Call, mode: tuple[bytes, ...], keys: int) -> None:
         call.keyspace.lazily_freed += keys
 
 
-def _require_flush_mode(mode: tuple[bytes, ...]) -> None:
+def require_flush_mode(mode: tuple[bytes, ...]) -> None:
     if len(mode) > 1 or (mode and mode[0].upper() not in (b"ASYNC", b"SYNC")):
         raise CommandError(SYNTAX_ERROR)
 

@@ -19,6 +19,10 @@ def elements(array: bytes) -> list[bytes]:
     return split_values(array, array.index(b"\n") + 1)
 
 
+def text(bulk: bytes) -> bytes:
+    return bulk[bulk.index(b"\n") + 1 : -2]
+
+
 def array(values: list[bytes]) -> bytes:
     return b"".join([b"*%d\r\n" % len(values), *values])
 
@@ -51,10 +55,9 @@ def least_of_each(replies: list[bytes]) -> bytes:
 
 
 def union(replies: list[bytes]) -> bytes:
-    """A key that is moving may be in two."""
     if len(replies) == 1:
         return replies[0]
-    return array(list({element: None for reply in replies for element in elements(reply)}))
+    return array([element for reply in replies for element in elements(reply)])
 
 
 def any_value(rng: Random, replies: list[bytes]) -> bytes:

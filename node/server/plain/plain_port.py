@@ -24,6 +24,7 @@ from shoal.node.server.config.directive_types import NO_EFFECT
 from shoal.node.server.dispatch import Dispatcher
 from shoal.node.server.gate_checks import LOGINS, GateChecks
 from shoal.node.server.plain import destinations, merges, transactions, waiting
+from shoal.node.server.plain.all_slots import errand_for_all_slots
 from shoal.node.server.plain.chosen_pipelines import Request
 from shoal.node.server.plain.client import PlainClient
 from shoal.node.server.plain.destinations import FOR_ALL_SHARDS, FOR_THE_DATABASE, FUNCTION_WRITES
@@ -149,6 +150,7 @@ class PlainPort:
             "WAITAOF": waiting.wait_for_copies,
             "CLIENT|UNBLOCK": waiting.unblock,
             "SCAN": _scan,
+            "FLUSHALL": _flush_all,
             "CONFIG|SET": self._set_directives,
             **dict.fromkeys(SUBSCRIPTIONS, self._change_subscriptions),
             **dict.fromkeys(FOR_THE_DATABASE, self._ask_database),
@@ -229,7 +231,10 @@ class PlainPort:
         if merge is not merges.best:
             merge = merges.unless_failed(merge, is_write=entry.is_write)
         self.forwarding.scripts.note(name, argv)
-        _send_to_each(client, client.slot_of_each_shard, entry, argv, merge)
+        if entry.uses_database and not client.session.db.index:
+            client.start(errand_for_all_slots(self.forwarding.routes, argv, merge, is_write=entry.is_write))
+        else:
+            _send_to_each(client, client.slot_of_each_shard, entry, argv, merge)
 
     def _tell_all_shards(self, client: PlainClient, entry: CommandEntry, argv: Arguments) -> None:
         forwarding, slots = self.forwarding, self.forwarding.routes.slot_of_each_shard
@@ -268,6 +273,13 @@ def _send_to_each(
 ) -> None:
     data, links = encode_command(argv), client.own if destinations.needs_own_link(entry) else None
     client.start(Errand([Request(data, slot, _may_write(entry)) for slot in slots], merge, links))
+
+
+def _flush_all(client: PlainClient, entry: CommandEntry, argv: Arguments) -> None:
+    merge = merges.unless_failed(merges.first, is_write=True)
+    errand = errand_for_all_slots(client.forwarding.routes, argv, merge, is_write=True)
+    errand.links = client.own
+    client.start(errand)
 
 
 def _scan(client: PlainClient, entry: CommandEntry, argv: Arguments) -> None:

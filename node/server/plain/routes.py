@@ -9,8 +9,8 @@ from shoal.cluster.state.view import Node
 from shoal.node.server.state.context import ServerContext
 
 
-def _first_slot(node: Node) -> int:
-    return (node.slot_bits & -node.slot_bits).bit_length() - 1
+def first_slot(slots: int) -> int:
+    return (slots & -slots).bit_length() - 1
 
 
 class Routes:
@@ -28,6 +28,11 @@ class Routes:
         """If so, database 0 is whole too."""
         self._primaries: list[tuple[Node, int, bool]] = []
 
+    def by_shard(self, slots: int) -> list[int]:
+        """Divide a slot set among its owners. The slots without one are a part too."""
+        parts = [slots & owned for _, owned, _ in self._primaries]
+        return [part for part in (*parts, slots - sum(parts)) if part]
+
     def update(self) -> bool:
         """Returns whether any route has changed."""
         cluster = self._context.cluster
@@ -39,12 +44,12 @@ class Routes:
         nodes = [node for node in cluster.view.nodes.values() if node.owns_slots]
         own = cluster.view.myself.shard_primary
         nearest = min(nodes, key=lambda node: (node.is_failing, node is not own), default=None)
-        nearest_slot = 0 if nearest is None else _first_slot(nearest)
+        nearest_slot = 0 if nearest is None else first_slot(nearest.slot_bits)
         primaries = [(node, node.slot_bits, node.is_failing) for node in nodes]
         if (primaries, nearest_slot) == (self._primaries, self.nearest_slot):
             return False
         self._primaries, self.nearest_slot = primaries, nearest_slot
-        self.slot_of_each_shard = sorted(map(_first_slot, nodes)) or [0]
+        self.slot_of_each_shard = sorted(first_slot(node.slot_bits) for node in nodes) or [0]
         self.owners[:] = [None] * SLOT_COUNT
         for node in nodes:
             for first, last in () if node.is_failing else ranges_of(node.slot_bits):

@@ -151,15 +151,15 @@ class Subscriber:
     def _pushed(self, link: Link, data: bytes) -> None:
         session = self._client.session
         word, name, *rest = merges.elements(data)
-        kind = _KINDS.get(_text(word))
+        kind = _KINDS.get(merges.text(word))
         if kind is None:
-            if _text(word) == b"sunsubscribe":
-                self._check_shard_channel(link, _text(name))
+            if merges.text(word) == b"sunsubscribe":
+                self._check_shard_channel(link, merges.text(name))
             return
-        sources = self._sources.get((kind, _text(name)))
+        sources = self._sources.get((kind, merges.text(name)))
         if sources is None or link not in sources.links or session.closing:
             return
-        channel = _text(rest[0] if kind is Kind.PATTERN else name)
+        channel = merges.text(rest[0] if kind is Kind.PATTERN else name)
         if link is sources.links[0] or channel.startswith(_KEY_EVENTS):
             session.send_bytes(data if session.resp == 3 else b"*" + data[1:])
 
@@ -168,7 +168,3 @@ class Subscriber:
         sources = self._sources.get((Kind.SHARD, name))
         if sources is not None and link in sources.links and (Kind.SHARD, name) not in self._ending:
             self._client.disconnect("the slot of its shard channel has moved")
-
-
-def _text(bulk: bytes) -> bytes:
-    return bulk[bulk.index(b"\n") + 1 : -2]

@@ -1,0 +1,23 @@
+"""For which slots a primary runs PLAIN-KEYS and PLAIN-FLUSH. See `plain/all_slots.py`."""
+
+from __future__ import annotations
+
+from shoal.cluster.slot_sets import bitmap_to_bits, slots_of, without
+from shoal.cluster.slots import SLOT_BITMAP_BYTES
+from shoal.node.commands.options import SYNTAX_ERROR
+from shoal.node.resp.replies import CommandError
+from shoal.node.server.state.context import ServerContext
+
+
+def covered_slots(context: ServerContext, bitmap: bytes) -> int:
+    """Those of the wanted slots whose keys are all here. Raises CommandError if there is none."""
+    if len(bitmap) != SLOT_BITMAP_BYTES or not (wanted := bitmap_to_bits(bitmap)):
+        raise CommandError(SYNTAX_ERROR)
+    assert context.cluster is not None
+    view = context.cluster.view
+    if covered := without(wanted & view.myself.slot_bits, view.migrating_bits | context.gates.paused_slots):
+        return covered
+    slot = next(slots_of(wanted))
+    if (owner := view.slot_owner[slot]) is None or owner.is_myself:
+        raise CommandError(f"TRYAGAIN Slot {slot} is moving or down")
+    raise CommandError(f"MOVED {slot} {owner.id}")  # an entry needs no address

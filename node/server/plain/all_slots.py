@@ -1,0 +1,39 @@
+"""Runs KEYS, DBSIZE, RANDOMKEY, FLUSHDB or FLUSHALL exactly once for each slot.
+
+How it arises: slots move between the moments at which the shards run it, or the entry's view is outdated.
+Why it matters: one request for each shard would miss a slot, or count or flush it twice.
+The rule: each slot is in one request. A reply says which of its slots it covers, and the others are in the
+next round. `commands/plain_slots.py` is the primary's side.
+Why it ends: a request that would cover no slot is handed back, so each reply covers one or is an error.
+"""
+
+from __future__ import annotations
+
+from shoal.cluster.slot_sets import ALL_SLOTS, bitmap_to_bits, bits_to_bitmap, without
+from shoal.node.resp.parser import Arguments
+from shoal.node.resp.writer import encode_command
+from shoal.node.server.plain import merges
+from shoal.node.server.plain.chosen_pipelines import Request
+from shoal.node.server.plain.errand import Errand, Merge
+from shoal.node.server.plain.routes import Routes, first_slot
+
+
+def errand_for_all_slots(routes: Routes, argv: Arguments, merge: Merge, *, is_write: bool) -> Errand:
+    name, missing = b"PLAIN-FLUSH" if is_write else b"PLAIN-KEYS", ALL_SLOTS
+    results: list[bytes] = []
+
+    def next_round(replies: list[bytes]) -> list[Request]:
+        nonlocal missing
+        for reply in replies:
+            if merges.is_error(reply):
+                missing, result = 0, reply
+            else:
+                covered, result = merges.elements(reply)
+                missing = without(missing, bitmap_to_bits(merges.text(covered)))
+            results.append(result)
+        return [
+            Request(encode_command([name, bits_to_bitmap(slots), *argv]), first_slot(slots), is_write)
+            for slots in routes.by_shard(missing)
+        ]
+
+    return Errand(next_round([]), lambda _: merge(results), follow_up=next_round)
