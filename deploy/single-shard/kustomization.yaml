@@ -4,7 +4,11 @@ apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization
 resources:
   - ../kubernetes
+  - plain.yaml
   - primary.yaml
+configMapGenerator:
+  - name: shoal-primary
+    files: [haproxy.cfg]
 patches:
   - target: {kind: StatefulSet, name: shoal}
     patch: |-

@@ -44,4 +44,14 @@ def test_the_overlay_is_valid_and_its_job_names_every_pod() -> None:
     assert container_of(objects["Job", "shoal-create"])["args"] == [f"{pod}:6379" for pod in pods]
     assert 26379 in [port["port"] for port in objects["Service", "shoal"]["spec"]["ports"]]
     assert {"port": 26379} in objects["NetworkPolicy", "shoal"]["spec"]["ingress"][0]["ports"]
-    assert plain_port_behind(objects, "shoal-primary") == 6380
+    assert plain_port_behind(objects, "shoal-plain") == 6380
+
+
+def test_shoal_primary_leads_to_the_usual_port_as_released() -> None:
+    """Its clients may use commands that the plain port refuses."""
+    objects, config = overlay_resources(SINGLE_SHARD), (SINGLE_SHARD / "haproxy.cfg").read_text()
+    labels = objects["Deployment", "shoal-primary"]["spec"]["template"]["metadata"]["labels"]
+    assert objects["Service", "shoal-primary"]["spec"]["selector"] == labels
+    assert labels != objects["Service", "shoal"]["spec"]["selector"]
+    for number in range(objects["StatefulSet", "shoal"]["spec"]["replicas"]):
+        assert f'"shoal-{number}.shoal-nodes.${{POD_NAMESPACE}}.svc.cluster.local:6379"' in config

@@ -61,7 +61,7 @@ def test_a_witness_is_the_entry_of_its_single_shard() -> None:
 
 @pytest.mark.parametrize("db", [0, 1])
 def test_a_single_shard_takes_any_keys_in_every_database(db: int) -> None:
-    """As the service shoal-primary of deploy/single-shard must. That shard has no whole databases."""
+    """As the service shoal-plain of deploy/single-shard must. That shard has no whole databases."""
     config = {"cluster-whole-databases": False, "cluster-plain-split-transactions": False}
     with shoal.SingleShard(replicas=1, plain=True, config=config) as shard, shard.plain_client(db) as client:
         assert client.pipeline().lpush("jobs", "first").incr("count").execute() == [1, 1]
