@@ -178,7 +178,9 @@ class TrackedKeys:
             receiver = target
         if receiver.closing:
             return
-        if receiver.resp == 3:
+        if receiver.transaction is not None and receiver.is_link:  # its entry reads those replies as one
+            tracker.pending.append(invalidation.keys)
+        elif receiver.resp == 3:
             receiver.send_bytes(invalidation.push())
         elif tracker.redirect and receiver.subscriptions is not None:
             receiver.send_bytes(invalidation.message())

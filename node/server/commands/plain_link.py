@@ -18,8 +18,8 @@ from shoal.node.server.commands.cluster import cluster_of
 from shoal.node.server.server_session import ServerSession
 from shoal.node.server.state.command_entry import NOT_SERVED
 
-_OF_THE_ENTRY = (b"+asking", b"+multi", b"+unwatch", b"+script|load")
-"""The entry sends these by itself, and has checked the client's own. A script gains nothing by them."""
+_OF_THE_ENTRY = (b"+asking", b"+multi", b"+ping", b"+unwatch", b"+script|load")
+"""The entry sends these by itself, and has checked the client's own. A script gains no data by them."""
 
 
 @command(

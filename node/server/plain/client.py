@@ -42,6 +42,7 @@ _NO_OWNER = Refusal(ClusterError.UNBOUND.value.encode())
 _REDIRECTS = (b"MOVED ", b"ASK ")
 _UNSETTLED = b"TRYAGAIN The nodes do not agree which of them serves this slot"
 """A plain client must never see a redirect."""
+_UNTRACKED = "it may miss invalidations"
 
 
 class PlainClient(ClientPipeline):
@@ -52,6 +53,10 @@ class PlainClient(ClientPipeline):
         """Links for commands that would hold up other clients, and those for all other commands."""
         self.watch: tuple[int, Link] | None = None
         """The slot of its watched keys, and the link on which it watches them."""
+        self.tracked: Link | None = None
+        """The link on which CLIENT TRACKING is on. See `tracking.py`."""
+        self.caching: bytes | None = None
+        """The argument of a CLIENT CACHING that applies to the next command."""
         self.on_end: Callable[[], None] = lambda: None
         self.receipts = Receipts(session)
         self.has_received_all = False
@@ -84,7 +89,7 @@ class PlainClient(ClientPipeline):
     def publish_state(self) -> None:
         """Let the compiled loop forward the next commands, unless the client is in a special state."""
         session = self.session
-        is_special = session.must_authenticate or session.transaction or session.subscriptions
+        is_special = session.must_authenticate or session.transaction or session.subscriptions or self.caching
         if not (is_special or session.reply_mode is not ReplyMode.ON or self.new_identity()):
             self.links = cast(dict[object, LinkPipeline], self.usual.by_node)
 
@@ -94,6 +99,24 @@ class PlainClient(ClientPipeline):
         self.own, self.usual = LinkSet(identity), self.forwarding.pool.shared(identity)
         session = self.session
         self.own.on_push = lambda link, data: session.send_bytes(data)
+
+    def track_on(self, link: Link | None) -> None:
+        """There must be no request, as for `adopt`."""
+        self.tracked, self.caching, watchers = link, None, self.forwarding.route_watchers
+        self.session_changed()
+        if link is None:
+            self.usual, self.own.on_close = self.forwarding.pool.shared(self.own.identity), lambda _: None
+            watchers.pop(self._check_tracking, None)
+        else:
+            self.usual, self.own.on_close = self.own, lambda _: self._check_tracking()
+            watchers[self._check_tracking] = None
+            self._check_tracking()
+
+    def _check_tracking(self) -> None:
+        link, routes, database = cast(Link, self.tracked), self.forwarding.routes, self.own.identity.database
+        is_whole = database or routes.is_single_shard
+        if link.is_closed or not is_whole or routes.owners[home_slot(database)] is not link.node:
+            self.disconnect(_UNTRACKED)
 
     @property
     def nearest_slot(self) -> int:
@@ -150,6 +173,8 @@ class PlainClient(ClientPipeline):
     def _send(self, request: Request, link: Link, *, asking: bool = False) -> None:
         if (errand := _errand_of(request)) is not None and errand.scripts:
             self.forwarding.scripts.provide(link, errand.scripts)
+        if self.caching is not None:  # a command of the entry's own may have used it up
+            link.send_aside(b"CLIENT", b"CACHING", self.caching)
         if asking:
             link.send_aside(b"ASKING")
         self._refusals.pop(request, None)
@@ -207,6 +232,9 @@ class PlainClient(ClientPipeline):
 
     def take_back(self, request: Request, refusal: Refusal) -> None:
         """The request has not run, or it only reads."""
+        if request.link is self.tracked:
+            self.disconnect(_UNTRACKED)
+            return
         request.link = None
         self.in_flight -= 1
         errand = _errand_of(request)
@@ -294,6 +322,8 @@ class PlainClient(ClientPipeline):
         """The connection has been closed."""
         in_order = (self.has_received_all or self.session.unreceived_pops is None) and not self.requests
         self._drop_requests()
+        if self.tracked is not None:
+            self.track_on(None)
         self._close_own_links(in_order=in_order)
         self.on_end()
         self.on_end = lambda: None

@@ -11,7 +11,7 @@ _NO_CLUSTER = "ERR This instance has cluster support disabled"
 _NEEDS_THE_CLUSTER = frozenset({"CLUSTER", "ASKING", "READONLY", "READWRITE"})
 _OF_ONE_NODE = frozenset(
     {"PSYNC", "SYNC", "REPLCONF", "REPLICAOF", "SLAVEOF", "FAILOVER", "SENTINEL", "SHUTDOWN", "MONITOR"}
-    | {"CLIENT|TRACKING", "CLIENT|CACHING", "SCRIPT|DEBUG"}
+    | {"SCRIPT|DEBUG"}
 )
 _OF_THE_ENTRY = frozenset(
     {"AUTH", "HELLO", "QUIT", "RESET", "SELECT", "PING", "ECHO", "TIME", "MULTI", "DISCARD", "UNWATCH"}

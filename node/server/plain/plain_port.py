@@ -23,7 +23,7 @@ from shoal.node.server.config.config import DIRECTIVES
 from shoal.node.server.config.directive_types import NO_EFFECT
 from shoal.node.server.dispatch import Dispatcher
 from shoal.node.server.gate_checks import LOGINS, GateChecks
-from shoal.node.server.plain import destinations, merges, transactions, waiting
+from shoal.node.server.plain import destinations, merges, tracking, transactions, waiting
 from shoal.node.server.plain.all_slots import errand_for_all_slots
 from shoal.node.server.plain.chosen_pipelines import Request
 from shoal.node.server.plain.client import PlainClient
@@ -81,8 +81,18 @@ class PlainPort:
             return
         if identity is not None:
             client.adopt(identity)
+            if session.closing:  # it was tracking on the old links
+                return
+        self._start_or_refuse(client, entry, argv)
+        if client.caching is not None:
+            tracking.command_started(client, entry)
+        if is_alone:
+            client.pause()
+        client.publish_state()
+
+    def _start_or_refuse(self, client: PlainClient, entry: CommandEntry | None, argv: Arguments) -> None:
         if entry is None:
-            self._dispatcher.execute_here(session, argv)  # reports the error
+            self._dispatcher.execute_here(client.session, argv)  # reports the error
             return
         try:
             self._dispatcher.table.find(argv)
@@ -93,9 +103,6 @@ class PlainPort:
             self._check_and_start(client, entry, argv)
         except CommandError as error:
             self._refuse(client, entry, argv, error)
-        if is_alone:
-            client.pause()
-        client.publish_state()
 
     def _may_overlap(self, session: Session, entry: CommandEntry, argv: Arguments) -> bool:
         """Whether a command may start before the earlier ones are answered, and later ones before it is."""
@@ -152,6 +159,7 @@ class PlainPort:
             "SCAN": _scan,
             "FLUSHALL": _flush_all,
             "CONFIG|SET": self._set_directives,
+            **dict.fromkeys(tracking.COMMANDS, tracking.forward),
             **dict.fromkeys(SUBSCRIPTIONS, self._change_subscriptions),
             **dict.fromkeys(FOR_THE_DATABASE, self._ask_database),
         }
@@ -171,6 +179,7 @@ class PlainPort:
             transactions.unwatch(client)
         if name == "RESET":
             self._end_subscriptions(client)
+            tracking.reset(client)
         reply = runner.run(session, entry, argv)
         if session.blocked is not None:
             session.blocked.argv = argv

@@ -1,0 +1,67 @@
+"""CLIENT TRACKING for a plain client in a whole database.
+
+How it arises: a primary tracks what one connection reads, and sends the invalidations there.
+Why it matters: after a read on another link, or a lost invalidation, the client's cache stays stale for ever.
+The rule: all its commands take one link of its own. If that breaks, hands a command back or no longer leads
+to the whole database, the client is disconnected. Clients empty their caches then.
+"""
+
+from __future__ import annotations
+
+from typing import cast
+
+from shoal.node.resp.parser import Arguments
+from shoal.node.resp.replies import CommandError
+from shoal.node.resp.writer import encode_command
+from shoal.node.server.plain import merges
+from shoal.node.server.plain.chosen_pipelines import Request
+from shoal.node.server.plain.client import PlainClient
+from shoal.node.server.plain.errand import Errand
+from shoal.node.server.plain.link import Link
+from shoal.node.server.state.command_entry import CommandEntry
+
+COMMANDS = ("CLIENT|TRACKING", "CLIENT|CACHING", "CLIENT|TRACKINGINFO", "CLIENT|GETREDIR")
+
+
+def forward(client: PlainClient, entry: CommandEntry, argv: Arguments) -> None:
+    name, request = entry.spec.name, Request(encode_command(argv), client.nearest_slot, False)
+    if turns_on := name == "CLIENT|TRACKING" and argv[2].upper() == b"ON":
+        _check_possible(client, argv[3:])
+
+    def remember(replies: list[bytes]) -> bytes:
+        if not merges.is_error(replies[0]):
+            if name == "CLIENT|TRACKING":
+                client.track_on(cast(Link, request.link) if turns_on else None)
+            elif name == "CLIENT|CACHING":
+                client.caching = argv[2]
+                client.session_changed()
+        return replies[0]
+
+    client.start(Errand([request], remember, client.own))
+
+
+def _check_possible(client: PlainClient, options: Arguments) -> None:
+    if client.home_slot < 0:
+        raise CommandError(
+            "ERR On the plain port, CLIENT TRACKING needs a database above 0. SELECT one first."
+        )
+    words = (option.upper() for option in options)
+    for word in words:
+        if word == b"PREFIX":
+            next(words, None)
+        elif word == b"REDIRECT":  # the other connection may have another entry
+            raise CommandError("ERR REDIRECT is not available on the plain port. Use RESP3.")
+
+
+def command_started(client: PlainClient, entry: CommandEntry | None) -> None:
+    """End CLIENT CACHING where one server would, even if the primary has not seen the command."""
+    is_over = client.session.transaction is None and not (entry and entry.spec.name.startswith("CLIENT|"))
+    if is_over and client.tracked is not None:
+        client.caching = None
+        client.tracked.send_aside(b"PING")
+
+
+def reset(client: PlainClient) -> None:
+    if client.tracked is not None:
+        client.track_on(None)
+        client.adopt(client.own.identity)  # closes the link

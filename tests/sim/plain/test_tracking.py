@@ -1,0 +1,79 @@
+"""Client-side caching through the plain port."""
+
+import pytest
+
+from shoal.cluster.slots import home_slot
+from tests.sim.plain.plain_cluster import A, PlainCluster
+from tests.sim.single_shard.shard import CLOSED, Connection
+
+
+@pytest.fixture
+def cluster():
+    return PlainCluster()
+
+
+def tracking(cluster, *options):
+    client = cluster.plain(1)
+    client("HELLO", 3)
+    assert client("CLIENT", "TRACKING", "ON", *options) == "OK"
+    return client
+
+
+def invalidated(cluster, client):
+    assert cluster.plain(1)("MSET", "a", 1, "b", 1, "c", 1) == "OK"
+    cluster.run(50)
+    return [key for _, keys in client.drain() for key in keys]
+
+
+@pytest.mark.parametrize(
+    ("options", "lines", "keys"),
+    [
+        ("", "GET a; MULTI; GET c; EXEC", "ac"),
+        ("BCAST PREFIX b PREFIX redirect", "PING", "b"),
+        ("OPTIN", "GET a; CLIENT CACHING YES; GET b; GET c", "b"),
+        ("OPTIN", "CLIENT CACHING YES; MULTI; GET a; GET b; EXEC; GET c", "ab"),
+        ("OPTOUT", "CLIENT CACHING NO; GET a; CLIENT CACHING NO; PING; GET b", "b"),
+        ("", "GET a; CLIENT TRACKING OFF; GET b; SELECT 2; GET c", ""),
+        ("", "GET a; RESET", ""),
+    ],
+)
+def test_the_keys_are_tracked_as_on_one_server(cluster, options, lines, keys):
+    client = tracking(cluster, *options.split())
+    client.pipeline(*lines.split(";"))
+    assert (invalidated(cluster, client), client.is_open) == (list(keys), True)
+
+
+def test_loading_a_script_does_not_use_up_client_caching(cluster):
+    client = tracking(cluster, "OPTIN")
+    digest = client("SCRIPT", "LOAD", "return redis.call('GET', 'a')")
+    client.pipeline("CLIENT CACHING YES", f"EVALSHA {digest} 0")
+    assert invalidated(cluster, client) == ["a"]
+
+
+@pytest.mark.parametrize("change", ["death", "handover", "migration", "database"])
+def test_a_client_that_may_miss_an_invalidation_is_disconnected(cluster, change):
+    client = tracking(cluster)
+    if change == "death":
+        cluster.home(1).kill()
+    elif change == "handover":
+        cluster.fail_over(cluster.home(1))
+    elif change == "migration":
+        cluster.move(home_slot(1), cluster.owner(A))
+    else:
+        assert client.pipeline("SELECT 2", "GET a") == ["OK", CLOSED]
+    cluster.run(100)
+    assert not client.is_open
+    assert not cluster.entry.server.plain_port.forwarding.route_watchers
+
+
+def test_no_invalidation_comes_between_the_replies_of_a_transaction_on_a_link(cluster):
+    link = Connection(cluster, cluster.home(1))
+    link("PLAIN-LINK", cluster.home(1).id, 1, 3, "TOUCH", "default", "~*", "+@all")
+    assert [link("CLIENT", "TRACKING", "ON"), link("GET", "a"), link("MULTI")] == ["OK", None, "OK"]
+    assert invalidated(cluster, link) == []
+    assert [link("GET", "b"), link("EXEC"), link.receive()] == ["QUEUED", ["1"], ["invalidate", ["a"]]]
+
+
+def test_what_cannot_be_tracked_is_refused(cluster):
+    assert "needs a database above 0" in cluster.plain()("CLIENT", "TRACKING", "ON")
+    assert "Use RESP3" in cluster.plain(1)("CLIENT", "TRACKING", "ON", "REDIRECT", 1)
