@@ -6,8 +6,8 @@ from collections import Counter
 from collections.abc import Sequence
 from random import Random
 
-from shoal.cluster.slots import key_slot
 from shoal.lazy_dataclasses import dataclass
+from shoal.node.dataset.database import Database
 from shoal.node.server.monitoring.sampling import THINNING, Sampler, keep_heaviest
 from shoal.node.server.state.context import ServerContext
 
@@ -117,10 +117,10 @@ class KeyProfile:
         self._started_ms, self._cpu_at_start = context.keyspace.steady_ms, context.host.cpu_times()
         self.duration_ms = self.user_ms = self.system_ms = 0
 
-    def add(self, keys: Sequence[bytes], nanoseconds: int, net_bytes: int) -> None:
+    def add(self, database: Database, keys: Sequence[bytes], nanoseconds: int, net_bytes: int) -> None:
         if keys:
             slots = self.options.slots
-            selected = keys if not slots or key_slot(keys[0]) in slots else ()
+            selected = keys if not slots or database.slot_of(keys[0]) in slots else ()
             self.nanoseconds.add(selected, nanoseconds)
             self.net_bytes.add(selected, net_bytes)
 

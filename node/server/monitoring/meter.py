@@ -62,10 +62,10 @@ class Meter:
         if self.profile is not None:
             self.profile.sampler.gap -= count
             for call, weight in self.profile.sampler.pick(calls):
-                _, entry, argv, _, nanoseconds, reply_bytes, is_resumed = call
+                database, entry, argv, _, nanoseconds, reply_bytes, is_resumed = call
                 size = reply_bytes + _part(shared_bytes, calls, call) + _request_bytes(argv, is_resumed)
                 nanoseconds += shared_ns // count
-                self.profile.add(named_keys(entry, argv), weight * nanoseconds, weight * size)
+                self.profile.add(database, named_keys(entry, argv), weight * nanoseconds, weight * size)
         calls.clear()
 
     def _count_slots(

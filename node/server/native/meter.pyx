@@ -96,7 +96,8 @@ cdef class Meter:
                 self._threshold = _threshold(self._rates.probability)
         if self._profile_gap < 0:
             weight, self._profile_gap = self.profile.sampler.take()
-            self.profile.add(keys, weight * usage.nanoseconds, weight * (usage.bytes_in + usage.bytes_out))
+            size = usage.bytes_in + usage.bytes_out
+            self.profile.add(db, keys, weight * usage.nanoseconds, weight * size)
 
 
 cdef inline void _charge_all(Meter meter, const Charge* charges, int count) noexcept:

@@ -4,7 +4,7 @@ from hashlib import sha1
 
 import pytest
 
-from shoal.cluster.slots import key_slot
+from shoal.cluster.slots import home_slot, key_slot
 from shoal.node.server.clients.client_list import UNBLOCKED
 from shoal.node.server.config.config import Renaming
 from shoal.node.server.plain.pipelines import MAX_REQUESTS
@@ -317,3 +317,12 @@ def test_database_0_of_a_single_shard_is_whole_before_the_entry_has_the_shared_s
     shard.network.heal()
     shard.run_until(lambda: client.replies, "the entry has caught up")
     assert client.replies == [1]
+
+
+@pytest.mark.parametrize(("slot", "keys"), [(home_slot(1), [C]), (key_slot(C.encode()), [])])
+def test_hotkeys_selects_a_whole_database_by_its_home_slot(slot, keys):
+    client = PlainCluster(0).plain(1)
+    assert client("HOTKEYS", "START", "METRICS", 1, "NET", "SLOTS", 1, slot) == "OK"
+    client("SET", C, 1)
+    (profile,) = client("HOTKEYS", "GET")
+    assert profile[profile.index("by-net-bytes") + 1][::2] == keys
