@@ -134,10 +134,12 @@ class Server:
             context, self.acl, self.scripts.functions, self.propagation, self.blocked
         )
         self._plain_ports: list[PlainPort] = []
-        """Empty until the first plain client connects."""
+        """Empty until the plain port opens."""
         self.jobs = Schedule(self.gates, self._list_jobs())
         self._queues = self.runnable, self.blocked_on_keys.ready, self.stepping.sessions
         add_subscribers(self.keyspace)
+        config.on_change(["cluster-plain-port", "cluster-plain-tls-port"], self._prepare_plain_port)
+        self._prepare_plain_port()
         register_monitoring_hooks(context, self.command_logs, self.timer)
         register_data_hooks(context, self.replication.stream, self.eviction, self.aof)
         register_client_hooks(
@@ -379,6 +381,11 @@ class Server:
             self.native_input.forward_to(self.acl, port.forwarding.routes.owners, port.is_simple)
         return port
 
+    def _prepare_plain_port(self) -> None:
+        """An import at the first client would stall the node, and fail if it has no descriptor left."""
+        if self.config.cluster_plain_port or self.config.cluster_plain_tls_port:
+            self.plain_port.forwarding.follow_cluster()
+
     @cached_property
     def scan_tickets(self) -> ScanTickets:
         return ScanTickets(self.rng)
@@ -555,3 +562,4 @@ class Server:
         cluster.topology_watchers.append(self._follow_cluster)
         self.shared_state.join(cluster.view, links)
         cluster.take_layout_step = LayoutSteps(context, cluster, self.slot_migrations, self.shared_state).take
+        self._prepare_plain_port()  # its routes must not wait for the first tick

@@ -87,3 +87,11 @@ def test_a_wait_for_replicas_ends_with_its_client():
     assert sum(map(cluster.links_on, cluster.nodes)) == 3
     client.close()
     assert sum(map(cluster.links_on, cluster.nodes)) == 0
+
+
+def test_the_code_is_loaded_when_the_port_opens():
+    assert "plain_port" in vars(PlainCluster(0, cluster_plain_port=6380).entry.server)
+    cluster = PlainCluster(0)
+    assert "plain_port" not in vars(cluster.entry.server)
+    cluster.ask(cluster.entry, "CONFIG", "SET", "cluster-plain-port", 6380)
+    assert "plain_port" in vars(cluster.entry.server)
