@@ -76,7 +76,7 @@ PERSIST key:{half}; SET tmp x => DEL tmp; SET tmp x => UNLINK tmp; EXISTS key:{h
 TYPE list; SET tmp x => RENAME tmp tmp2; SET tmp x => RENAMENX tmp tmp3:{i}; COPY string tmp REPLACE
 SET tmp:{i} x => RANDOMKEY; SET move:{i} x => MOVE move:{i} 1; OBJECT ENCODING list; OBJECT IDLETIME list
 OBJECT REFCOUNT list; DUMP key:0; SCAN 0; DBSIZE; WAIT 0 0; SORT tmp:s ALPHA; SORT_RO tmp:s ALPHA
-PLAIN-SCAN 0
+PLAIN-SCAN 0; PLAIN-XREAD STREAMS stream $
 GEOADD geo 13 38 new:{i}; GEOPOS geo w:{half}; GEOHASH geo w:{half}; GEODIST geo w:{half} w:0
 PFADD hll x:{i}; PFCOUNT hll; PFMERGE tmp hll; XRANGE stream - + COUNT 5; XREVRANGE stream + - COUNT 5
 XCLAIM stream group other 1000000 {half}-1; XAUTOCLAIM stream group other 1000000 0 COUNT 1

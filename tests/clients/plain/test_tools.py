@@ -8,6 +8,7 @@ from collections.abc import Iterator
 import pytest
 import redis
 from redis.backoff import NoBackoff
+from redis.cache import CacheConfig
 from redis.retry import Retry
 
 from shoal.cluster.slots import home_slot, key_slot
@@ -15,6 +16,7 @@ from tests.clients.application_runs import PASSWORD
 from tests.clients.plain.cluster import PlainCluster, plain_cluster
 from tests.patience import DEADLINE_SECONDS
 from tests.peers import REDIS7_BENCHMARK, needs
+from tests.processes.nodes import wait_until
 
 pytestmark = pytest.mark.processes
 
@@ -33,6 +35,16 @@ def connect(plain: PlainCluster, database: int) -> redis.Redis:
     """It repeats no command, so a lost connection fails the test."""
     options = {"socket_timeout": DEADLINE_SECONDS, "retry": Retry(NoBackoff(), 0), "decode_responses": True}
     return plain.entry.client(port=plain.port, db=database, **options)
+
+
+def test_the_cache_of_redis_py_sees_a_change(plain: PlainCluster) -> None:
+    cached = plain.entry.client(port=plain.port, db=1, protocol=3, cache_config=CacheConfig())
+    with cached, connect(plain, 1) as writer:
+        writer.set("price", 1)
+        assert (int(cached.get("price")), cached.get_cache().size) == (1, 1)
+        writer.set("price", 2)
+        wait_until(lambda: int(cached.get("price")) == 2, "the invalidation arrives")
+        writer.delete("price")
 
 
 @needs(REDIS7_BENCHMARK)

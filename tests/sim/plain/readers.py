@@ -31,6 +31,9 @@ class Scanner(Actor):
         self._cursor, self._missing = b"0", set(self._keys)
 
     def work(self) -> Steps:
+        if self.rng.random() < 0.2:
+            yield from self._list_keys()
+            return
         keys = self.rng.sample(self._keys, 3)
         replies = yield [("SCAN", self._cursor, "COUNT", self.rng.choice([3, 10, 100])), ("MGET", *keys)]
         if replies[1:] and not is_error(replies[1]) and replies[1] != keys:
@@ -43,6 +46,13 @@ class Scanner(Actor):
                     raise Violation(f"missed: the SCAN of {self} lacks {sorted(self._missing)}")
                 self._missing = set(self._keys)
                 self.stage.counts["scans"] += 1
+
+    def _list_keys(self) -> Steps:
+        replies = yield [("KEYS", "*constant*")]
+        if replies and not is_error(replies[0]):
+            if wrong := [key for key in self._keys if replies[0].count(key) != 1]:
+                raise Violation(f"missed: the KEYS of {self} lacks or repeats {wrong}")
+            self.stage.counts["lists of keys"] += 1
 
     @property
     def slots(self) -> Sequence[int]:
