@@ -23,7 +23,8 @@ from shoal.node.server.config.config import DIRECTIVES
 from shoal.node.server.config.directive_types import NO_EFFECT
 from shoal.node.server.dispatch import Dispatcher
 from shoal.node.server.gate_checks import LOGINS, GateChecks
-from shoal.node.server.plain import destinations, merges, transactions, waiting
+from shoal.node.server.plain import destinations, merges, tracking, transactions, waiting
+from shoal.node.server.plain.all_slots import errand_for_all_slots
 from shoal.node.server.plain.chosen_pipelines import Request
 from shoal.node.server.plain.client import PlainClient
 from shoal.node.server.plain.destinations import FOR_ALL_SHARDS, FOR_THE_DATABASE, FUNCTION_WRITES
@@ -80,8 +81,18 @@ class PlainPort:
             return
         if identity is not None:
             client.adopt(identity)
+            if session.closing:  # it was tracking on the old links
+                return
+        self._start_or_refuse(client, entry, argv)
+        if client.caching is not None:
+            tracking.command_started(client, entry)
+        if is_alone:
+            client.pause()
+        client.publish_state()
+
+    def _start_or_refuse(self, client: PlainClient, entry: CommandEntry | None, argv: Arguments) -> None:
         if entry is None:
-            self._dispatcher.execute_here(session, argv)  # reports the error
+            self._dispatcher.execute_here(client.session, argv)  # reports the error
             return
         try:
             self._dispatcher.table.find(argv)
@@ -92,9 +103,6 @@ class PlainPort:
             self._check_and_start(client, entry, argv)
         except CommandError as error:
             self._refuse(client, entry, argv, error)
-        if is_alone:
-            client.pause()
-        client.publish_state()
 
     def _may_overlap(self, session: Session, entry: CommandEntry, argv: Arguments) -> bool:
         """Whether a command may start before the earlier ones are answered, and later ones before it is."""
@@ -149,7 +157,9 @@ class PlainPort:
             "WAITAOF": waiting.wait_for_copies,
             "CLIENT|UNBLOCK": waiting.unblock,
             "SCAN": _scan,
+            "FLUSHALL": _flush_all,
             "CONFIG|SET": self._set_directives,
+            **dict.fromkeys(tracking.COMMANDS, tracking.forward),
             **dict.fromkeys(SUBSCRIPTIONS, self._change_subscriptions),
             **dict.fromkeys(FOR_THE_DATABASE, self._ask_database),
         }
@@ -169,6 +179,7 @@ class PlainPort:
             transactions.unwatch(client)
         if name == "RESET":
             self._end_subscriptions(client)
+            tracking.reset(client)
         reply = runner.run(session, entry, argv)
         if session.blocked is not None:
             session.blocked.argv = argv
@@ -210,6 +221,8 @@ class PlainPort:
         ]
         errand = Errand(requests, parts.merge, scripts=self.forwarding.scripts.note(entry.spec.name, argv))
         errand.timeout = waiting.timeout_for(client.session, entry, argv)
+        if entry.spec.name == "XREAD":
+            waiting.fix_stream_ids(errand, client.session, entry, argv)
         if self._is_remembered_pop(entry):  # the end of its link must return the element
             errand.links, errand.merge = client.own, partial(_end_pop, client, requests[0])
             client.receipts.pop_begins()
@@ -227,7 +240,10 @@ class PlainPort:
         if merge is not merges.best:
             merge = merges.unless_failed(merge, is_write=entry.is_write)
         self.forwarding.scripts.note(name, argv)
-        _send_to_each(client, client.slot_of_each_shard, entry, argv, merge)
+        if entry.uses_database and not client.session.db.index:
+            client.start(errand_for_all_slots(self.forwarding.routes, argv, merge, is_write=entry.is_write))
+        else:
+            _send_to_each(client, client.slot_of_each_shard, entry, argv, merge)
 
     def _tell_all_shards(self, client: PlainClient, entry: CommandEntry, argv: Arguments) -> None:
         forwarding, slots = self.forwarding, self.forwarding.routes.slot_of_each_shard
@@ -266,6 +282,13 @@ def _send_to_each(
 ) -> None:
     data, links = encode_command(argv), client.own if destinations.needs_own_link(entry) else None
     client.start(Errand([Request(data, slot, _may_write(entry)) for slot in slots], merge, links))
+
+
+def _flush_all(client: PlainClient, entry: CommandEntry, argv: Arguments) -> None:
+    merge = merges.unless_failed(merges.first, is_write=True)
+    errand = errand_for_all_slots(client.forwarding.routes, argv, merge, is_write=True)
+    errand.links = client.own
+    client.start(errand)
 
 
 def _scan(client: PlainClient, entry: CommandEntry, argv: Arguments) -> None:
