@@ -14,7 +14,7 @@ from struct import Struct
 from shoal.node.dataset.snapshot import LARGE_VALUE_ELEMENTS
 from shoal.node.dataset.types.hashes import ExpiringHash
 from shoal.node.dataset.types.module_values import ModuleValue
-from shoal.node.dataset.types.values import Value, is_empty
+from shoal.node.dataset.types.values import Value, is_empty, type_of
 from shoal.node.implementation import IS_COMPILED
 from shoal.node.persistence import rdb_format as rdb
 from shoal.node.persistence.crc64 import crc64
@@ -49,6 +49,8 @@ def dump(value: Value, *, for_valkey: bool = False, pads_listpacks: bool = False
     `pads_listpacks` selects the form of a stream that Redis up to 8.2 and Valkey 8 read.
     """
     kind, body = encode_value(value, for_valkey=for_valkey, pads_listpacks=pads_listpacks)
+    if type_of(value).needs_redis_8_8(value):
+        return seal(kind + body, rdb.RDB_VERSION_OF_REDIS_8_8)
     if not has_deadlines(value):
         return seal(kind + body)
     later = rdb.VALKEY_VERSION_OF_EXPIRING_FIELDS if for_valkey else rdb.RDB_VERSION_OF_EXPIRING_FIELDS

@@ -18,6 +18,9 @@ RDB_VERSION_OF_EXPIRING_FIELDS = 12
 VALKEY_VERSION_OF_EXPIRING_FIELDS = 80
 """The equivalent for Valkey 9.0 and later."""
 
+RDB_VERSION_OF_REDIS_8_8 = 14
+"""Written only if a value needs it, as an array does. Valkey has no equivalent."""
+
 SIGNATURES = (b"REDIS", b"VALKEY")
 
 CHECKSUM_SINCE_VERSION = 5

@@ -12,6 +12,7 @@ from itertools import islice
 
 from shoal.node.dataset.copies import PART_BYTES
 from shoal.node.dataset.keyspace import Keyspace
+from shoal.node.dataset.newer_keys import NewerKeys
 from shoal.node.dataset.storage.records import NO_ACCESS_INFO, AccessInfo, StringBatch
 from shoal.node.dataset.types.hashes import ExpiringHash
 from shoal.node.dataset.types.module_values import ModuleData
@@ -195,9 +196,17 @@ class RdbWriter:
 
 def lowest_version(keyspace: Keyspace, *, for_valkey: bool = False) -> int:
     """Return the lowest RDB version that can hold the dataset. Older readers reject it up front."""
+    if needs_redis_8_8(keyspace):
+        return rdb.RDB_VERSION_OF_REDIS_8_8
     if not has_expiring_fields(keyspace):
         return rdb.RDB_VERSION
     return rdb.VALKEY_VERSION_OF_EXPIRING_FIELDS if for_valkey else rdb.RDB_VERSION_OF_EXPIRING_FIELDS
+
+
+def needs_redis_8_8(keyspace: Keyspace) -> bool:
+    """Whether any value can be stored only in the format of Redis 8.8."""
+    indexes = (index for database in keyspace.databases for index in database.indexes.by_factory.values())
+    return any(isinstance(index, NewerKeys) and index.has_keys for index in indexes)
 
 
 def has_expiring_fields(keyspace: Keyspace) -> bool:

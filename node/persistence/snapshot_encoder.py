@@ -7,7 +7,7 @@ from collections.abc import Iterable, Iterator, Mapping
 from shoal.node.dataset.keyspace import Keyspace
 from shoal.node.dataset.snapshot import SnapshotIterator
 from shoal.node.persistence.aof_writer import AofWriter
-from shoal.node.persistence.rdb_writer import RdbWriter, lowest_version
+from shoal.node.persistence.rdb_writer import RdbWriter, lowest_version, needs_redis_8_8
 
 
 class SnapshotEncoder:
@@ -57,6 +57,7 @@ class SnapshotEncoder:
         """
         if for_valkey is None:
             for_valkey = keyspace.saves_for_valkey
+        for_valkey = for_valkey and not needs_redis_8_8(keyspace)  # a file has one numbering of types
         if pads_listpacks is None:
             pads_listpacks = keyspace.pads_listpacks
         writer = RdbWriter(

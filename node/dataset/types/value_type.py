@@ -45,6 +45,8 @@ class ValueType(Generic[V]):
     """Returns references to the value's memory, each quick to free. See `storage/discarded_values.py`."""
     stored: Callable[[V, Any, bytes], None] | None = None
     """Gets a value with its database and key, just before it is stored there."""
+    needs_redis_8_8: Callable[[V], bool] = lambda value: False
+    """Whether older RDB versions cannot store the value. See `newer_keys.py`."""
 
 
 VALUE_TYPES: dict[type, ValueType[Any]] = {}

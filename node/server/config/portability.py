@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 
 from shoal.node.dataset.keyspace import Keyspace
-from shoal.node.persistence.rdb_writer import has_expiring_fields
+from shoal.node.persistence.rdb_writer import has_expiring_fields, needs_redis_8_8
 from shoal.node.server.config.config import DIRECTIVES
 from shoal.node.server.config.config_file import LOAD_COMMANDS
 from shoal.node.server.config.directive_types import Directive
@@ -43,6 +43,8 @@ def hints(names: Iterable[str]) -> list[str]:
 
 def data_hint(keyspace: Keyspace, *, as_rdb: bool = True) -> str | None:
     """Return a log message if some servers could not load a file with this dataset."""
+    if needs_redis_8_8(keyspace):
+        return "The file will have values of Redis 8.8: older versions of Redis and Valkey cannot load it."
     if not has_expiring_fields(keyspace):
         return None
     if not as_rdb:
