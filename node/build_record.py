@@ -16,6 +16,8 @@ RECORD = f"compiled{os.path.splitext(SUFFIX)[0]}.txt"
 """Each Python version has its own modules and its own record."""
 FAILED = "the build failed: "
 OTHER_PYTHON_SOURCES = {
+    "commands/native/array_elements": "commands/array/elements.py",
+    "dataset/native/arrays": "dataset/types/arrays.py",
     "dataset/native/expiry_heap": "dataset/structures/expiry_heap.py",
     "dataset/native/field_expiries": "dataset/structures/field_expiries.py",
     "dataset/native/key_access": "dataset/key_access.py",

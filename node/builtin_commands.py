@@ -12,6 +12,8 @@ from shoal.node.modules import BUILT_IN
 
 PACKAGES = ("shoal.node.commands", "shoal.node.server.commands")
 MODULES = tuple(f"shoal.node.modules.{name}" for name in BUILT_IN)
+_DECLARATIONS = "declarations.py"
+"""A package with this file loads its other modules on first use."""
 
 
 @cache
@@ -48,7 +50,8 @@ def _remove(package: str) -> None:
 
 def _import_all(name: str) -> None:
     for directory in getattr(import_module(name), "__path__", []):
-        for file in sorted(os.listdir(directory)):  # much faster than `pkgutil`
+        files = sorted(os.listdir(directory))  # much faster than `pkgutil`
+        for file in [_DECLARATIONS] if _DECLARATIONS in files else files:
             child = file.removesuffix(".py")
             is_module = child != file or os.path.exists(f"{directory}/{file}/__init__.py")
             # `native` declares no commands, and may not be built.

@@ -18,6 +18,7 @@ TITLES = {
     "set": "Sets",
     "sorted-set": "Sorted sets",
     "stream": "Streams",
+    "array": "Arrays",
     "bitmap": "Bitmaps",
     "hyperloglog": "HyperLogLog",
     "geo": "Geospatial indexes",

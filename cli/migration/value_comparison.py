@@ -28,12 +28,15 @@ async def compare_values(first: Client, second: Client, keys: Sequence[bytes]) -
     """Return whether each key has the same value on both nodes. Keys on only one node are left out.
 
     DEBUG DIGEST-VALUE avoids transferring the values, but most servers refuse DEBUG. The digest ignores
-    consumer groups, so streams are always read in full.
+    consumer groups and cursors, so streams and arrays are always read in full. Besides, Redis may never
+    finish the digest of a sparse array.
     """
-    digests = [await _digests(node, keys) for node in (first, second)]
-    alike = {key for key, mine, theirs in zip(keys, *digests, strict=True) if mine and mine == theirs}
-    kinds = await call_asking(first, [("TYPE", key) for key in alike])
-    alike -= {key for key, kind in zip(alike, kinds, strict=True) if kind == b"stream"}
+    kinds = [await call_asking(node, [("TYPE", key) for key in keys]) for node in (first, second)]
+    plain = [
+        key for key, *both in zip(keys, *kinds, strict=True) if b"stream" not in both and b"array" not in both
+    ]
+    digests = [await _digests(node, plain) for node in (first, second)]
+    alike = {key for key, mine, theirs in zip(plain, *digests, strict=True) if mine and mine == theirs}
     doubtful = [key for key in keys if key not in alike]
     outcomes = {key: True for key in keys if key in alike}
     for start in range(0, len(doubtful), _VALUES_AT_ONCE):
@@ -68,9 +71,9 @@ async def _compare(first: Client, second: Client, keys: Sequence[bytes]) -> dict
     contents = await for_each(both, lambda node: _contents(node, alike))
     equal = {key for (key, _), mine, theirs in zip(alike, *contents, strict=True) if mine == theirs}
     for key, kind in alike:
-        if kind == b"hash" and key in equal:
-            expiries = await for_each(both, partial(_field_expiries, key=key))
-            if expiries[0] != expiries[1]:
+        if kind in (b"hash", b"array") and key in equal:
+            details = await for_each(both, partial(_field_expiries if kind == b"hash" else _cursor, key=key))
+            if details[0] != details[1]:
                 equal.remove(key)
     return {key: key in equal for key, _, _ in present}
 
@@ -107,13 +110,17 @@ async def _contents(node: Client, keys: Sequence[tuple[bytes, Reply]]) -> list[o
     return contents
 
 
-async def _field_expiries(node: Client, key: bytes) -> dict[Reply, Reply]:
+async def _field_expiries(node: Client, key: bytes) -> object:
     """Return the expiry of each hash field that has one. A server without HPEXPIRETIME has none."""
     (names,) = await call_asking(node, [("HKEYS", key)])
     fields = [name for name in names if isinstance(name, bytes)] if isinstance(names, list) else []
     (times,) = await call_asking(node, [("HPEXPIRETIME", key, "FIELDS", len(fields), *fields)])
     known = zip(fields, times, strict=False) if isinstance(times, list) else ()
     return {field: time for field, time in known if time != -1}
+
+
+async def _cursor(node: Client, key: bytes) -> object:
+    return await call_asking(node, [("ARNEXT", key)])
 
 
 async def call_asking(node: Client, commands: Sequence[Command]) -> list[Reply]:
@@ -196,6 +203,7 @@ _READINGS = {
     b"zset": _Reading(
         "ZCARD", _LIMITS.elements // 2, lambda key: ("ZRANGE", key, 0, -1, "WITHSCORES"), _scores
     ),
+    b"array": _Reading("ARCOUNT", _LIMITS.elements // 3, lambda key: ("ARSCAN", key, 0, (1 << 64) - 2)),
     b"stream": _Reading(
         "XLEN", _LIMITS.elements // 5, lambda key: ("XINFO", "STREAM", key, "FULL", "COUNT", 0), _stream
     ),

@@ -16,6 +16,7 @@ from shoal.node.resp.inline import quote
 _SIZES = {
     "list": ("LLEN", "items"), "hash": ("HLEN", "fields"), "stream": ("XLEN", "entries"),
     "string": ("STRLEN", "bytes"), "set": ("SCARD", "members"), "zset": ("ZCARD", "members"),
+    "array": ("ARCOUNT", "elements"),
 }  # fmt: skip
 """For each type, the command that gives a value's size, and the unit."""
 _SCANS_PER_PAUSE = 100

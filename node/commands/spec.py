@@ -164,6 +164,7 @@ class Arg:
 
 
 _GROUP_CATEGORIES = {
+    "array": "array",
     "bitmap": "bitmap",
     "connection": "connection",
     "generic": "keyspace",

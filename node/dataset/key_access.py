@@ -15,7 +15,7 @@ DEL. A replica only hides the key and waits for that DEL, so that both hold the 
 from __future__ import annotations
 
 from collections.abc import Iterable, Sequence, Sized
-from typing import TypeVar, cast
+from typing import TYPE_CHECKING, TypeVar, cast
 
 from shoal.cluster.slots import key_slot
 from shoal.node.dataset.expiry.field_expiry import ExpiringHashes, for_changing, live_fields, watch_fields
@@ -33,6 +33,9 @@ from shoal.node.dataset.types.values import SetValue, StringValue, Value, copy_v
 from shoal.node.implementation import IS_COMPILED
 from shoal.node.resp.replies import CommandError
 
+if TYPE_CHECKING:
+    from shoal.node.dataset.types.arrays import ArrayValue
+
 if IS_COMPILED:
     from shoal.node.dataset.native.key_store import KeyStore
 else:
@@ -40,7 +43,7 @@ else:
 
 WRONG_TYPE = "WRONGTYPE Operation against a key holding the wrong kind of value"
 
-K = TypeVar("K", bound=ListValue | SetValue | SortedSet | Stream | ModuleValue)
+K = TypeVar("K", bound="ListValue | SetValue | SortedSet | Stream | ArrayValue | ModuleValue")
 L = TypeVar("L", bound=Value)
 
 _WRITTEN, _BOOKKEEPING = Change.WRITTEN, Change.BOOKKEEPING  # the members of an enum are slow to look up

@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator, Sized
 from itertools import chain, islice
 from struct import pack
-from typing import Any, Generic, NamedTuple, TypeVar
+from typing import TYPE_CHECKING, Any, Generic, NamedTuple, TypeVar
 
 from shoal.lazy_dataclasses import dataclass
 from shoal.node.dataset.types import values
@@ -28,6 +28,9 @@ from shoal.node.persistence.module_encoding import encode_saved, started
 from shoal.node.persistence.rdb_primitives import StringEncoder, encode_length, encode_string, seal_parts
 from shoal.node.persistence.rdb_streams import encode_stream
 from shoal.node.resp.floats import format_float
+
+if TYPE_CHECKING:
+    from shoal.node.dataset.types.arrays import ArrayValue
 
 if IS_COMPILED:
     from shoal.node.persistence.native.rdb_strings import encode_each as _encode_each
@@ -111,6 +114,19 @@ def _sorted_set_commands(key: bytes, value: SortedSet) -> Iterator[Command]:
     return _in_batches(b"ZADD", key, chain.from_iterable(pairs), 2)
 
 
+def _encode_array(value: ArrayValue, dialect: Dialect) -> Encoded:
+    from shoal.node.persistence.rdb_arrays import encode_array
+
+    return rdb.ARRAY, encode_array(value, dialect.string)
+
+
+def _array_commands(key: bytes, value: ArrayValue) -> Iterator[Command]:
+    pairs = ((b"%d" % index, text) for index, text in value.items())
+    yield from _in_batches(b"ARMSET", key, chain.from_iterable(pairs), 2)
+    if value.cursor:
+        yield b"ARSEEK", key, b"%d" % value.cursor
+
+
 def _encode_hash(value: HashValue, dialect: Dialect) -> Encoded:
     if not (isinstance(value, ExpiringHash) and value.expiries.at):
         return _counted(rdb.HASH, value, _encode_each(dialect.string, value.flattened()))
@@ -176,6 +192,7 @@ _MODULE: Codec[Any] = Codec(
 _CODECS: dict[bytes, Codec[Any]] = {
     values.STRING.name: _STRING,
     values.LIST.name: _LIST,
+    b"array": Codec(_encode_array, _array_commands),
     values.SET.name: _SET,
     values.SORTED_SET.name: Codec(_encode_sorted_set, _sorted_set_commands),
     values.HASH.name: Codec(_encode_hash, _hash_commands),

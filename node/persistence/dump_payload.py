@@ -109,13 +109,13 @@ def read_value(body: bytes, version: int = rdb.RDB_VERSION) -> Value:
 
 
 def takes_long(body: bytes) -> bool:
-    """Whether a payload or its body has a large value of a module, which Python code decodes."""
-    return len(body) > _LARGE_BYTES and body[0] == rdb.MODULE
+    """Whether a payload or its body has a large array or value of a module, which Python code decodes."""
+    return len(body) > _LARGE_BYTES and body[0] in (rdb.MODULE, rdb.ARRAY)
 
 
 def read_in_steps(body: bytes) -> Generator[None, None, Value]:
     """`read_value` for a body that `takes_long`. The reader gets it in parts, as from a file."""
-    reader, start, needed = ValueReader(rdb.MODULE), 1, 0
+    reader, start, needed = ValueReader(body[0]), 1, 0
     while True:
         source = RdbSource(body[start : start + max(needed, _STEP_BYTES)])
         try:

@@ -99,11 +99,11 @@ EXPIRING_HASH = 24
 EXPIRING_HASH_LISTPACK = 25
 STREAM_4 = 26
 STREAM_5 = 27
+ARRAY = 28
 VALKEY_EXPIRING_HASH = VALKEY_OFFSET + 22
 
 UNSUPPORTED_TYPES = {
     6: "a module's value",
-    28: "an array (Redis 8.8)",
     29: "a hash made from a template (Redis 8.10)",
     30: "a hash made from a template (Redis 8.10)",
     31: "a hash made from a template (Redis 8.10)",

@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from math import isnan
 from struct import unpack
+from typing import Protocol
 
 from shoal.node.dataset.algorithms.numbers import INT64_MAX, parse_float, parse_integer
 from shoal.node.dataset.types.hashes import HashValue, hash_of
@@ -28,6 +29,10 @@ if IS_COMPILED:
     from shoal.node.persistence.native.rdb_decoding import read_elements
 
 
+class _Reader(Protocol):
+    def read(self, source: RdbSource) -> Value: ...
+
+
 class ValueReader:
     """Reads one value of the given object type. Raises RdbError if the type is unsupported."""
 
@@ -43,9 +48,11 @@ class ValueReader:
         self._earliest: int | None = None
         """The earliest field expiry of a hash, once it has been read."""
         self._items: list[bytes] = []
-        self._reader: StreamReader | SavedReader[ModuleValue] | None = (
-            StreamReader(kind) if kind in _STREAMS else None
-        )
+        self._reader: _Reader | None = StreamReader(kind) if kind in _STREAMS else None
+        if kind == rdb.ARRAY:
+            from shoal.node.persistence.rdb_arrays import ArrayReader
+
+            self._reader = ArrayReader()
 
     def read(self, source: RdbSource) -> Value:
         """Return the value. After NeedMore, call again with the input from the current position.
@@ -294,4 +301,4 @@ _STREAMS = (rdb.STREAM, rdb.STREAM_2, rdb.STREAM_3, rdb.STREAM_4, rdb.STREAM_5)
 _BEGINNING_WITH_EARLIEST = (rdb.EXPIRING_HASH, rdb.EXPIRING_HASH_LISTPACK)
 _EXPIRY_FIRST = (rdb.EARLY_EXPIRING_HASH, rdb.EXPIRING_HASH)
 _EXPIRING_LISTPACKS = (rdb.EARLY_EXPIRING_HASH_LISTPACK, rdb.EXPIRING_HASH_LISTPACK)
-_READABLE = {rdb.STRING, rdb.MODULE, *_ELEMENTS, *_BLOBS, *_STREAMS, *_EXPIRING_LISTPACKS}
+_READABLE = {rdb.STRING, rdb.MODULE, rdb.ARRAY, *_ELEMENTS, *_BLOBS, *_STREAMS, *_EXPIRING_LISTPACKS}

@@ -23,6 +23,8 @@ READS_REDIS_8 = b"rdb12"
 
 Other primaries ignore capabilities that they do not know.
 """
+READS_REDIS_8_8 = b"rdb14"
+"""The same for the values that came with Redis 8.8, such as arrays."""
 EXPECTS_PRIMARY = b"primary-id="
 """The prefix of a capability that names the cluster node which the replica means to follow."""
 EXPECTS_SHARD = b"shard-id="
@@ -223,6 +225,7 @@ def _handshake_commands(introduction: Introduction) -> list[tuple[bytes, ...]]:
     commands.append(
         (b"REPLCONF", b"capa", b"eof", b"capa", b"psync2", b"capa", READS_REDIS_8, b"capa", READS_PADDED)
     )
+    commands[-1] += (b"capa", READS_REDIS_8_8)
     if introduction.version:
         commands.append((b"REPLCONF", b"version", introduction.version.encode()))
     if introduction.primary_id:

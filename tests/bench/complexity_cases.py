@@ -14,6 +14,7 @@ DATASET = (
     "MSET {keys}",
     "RPUSH list {all}",
     "RPUSH numbers {all}",
+    "ARINSERT array {all}",
     "SADD set {members}",
     "SADD set2 {members}",
     "HSET hash {fields}",
@@ -34,6 +35,9 @@ DATASET = (
 )
 
 CONSTANT = """
+ARGET array {half}; ARMGET array 0 {half}; ARSET array {half} 1; ARMSET array {half} 1; ARCOUNT array
+ARLEN array; ARNEXT array; ARINFO array; ARSEEK array {half}; ARINSERT array 1; ARRING ring {half} x
+ARSET array 7 1 => ARDEL array 7; ARSET array 7 1 => ARDELRANGE array 7 8; ARSCAN array 0 {last} LIMIT 5
 GET key:{half}; GETRANGE string {half} {half}; SUBSTR string {half} {half}; APPEND string x; STRLEN string
 SETRANGE string {half} x; INCR counter; DECR counter; INCRBY counter 2; DECRBY counter 2
 INCRBYFLOAT counter 1; MGET key:{half} key:0; SET key:{half} x; SETEX key:{half} 100 x
@@ -90,6 +94,7 @@ XDELEX stream ACKED IDS 1 {last}-1; XACKDEL stream group ACKED IDS 1 {last}-1
 """O(1) or O(log N)."""
 
 LINEAR = """
+ARGETRANGE array 0 {last}; ARLASTITEMS array {half}; AROP array 0 {last} SUM; ARGREP array - + RE ^7+$
 GETRANGE string 0 -1; GET string; BITCOUNT string; BITPOS string 0; BITOP AND tmp string string
 MGET {all}; MSET {keys}; DEL tmp:a => MSETNX {keys}; DUMP list; DUMP set; DUMP zset; DUMP hash
 DUMP string; DEL tmp => RPUSH tmp {all}; DEL tmp => LPUSH tmp {all}

@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections.abc import Callable, Sized
 from operator import methodcaller
 from sys import getsizeof
-from typing import TypeVar, cast
+from typing import TYPE_CHECKING, TypeVar, cast
 
 from shoal.node.dataset.algorithms.digests import add, add_digest, chain, chain_all
 from shoal.node.dataset.algorithms.grisu import grisu_text
@@ -30,7 +30,14 @@ from shoal.node.resp.replies import BulkPairs, SetReply
 from shoal.node.resp.writer import allow_as_reply
 
 StringValue = bytes | bytearray
-Value = bytes | bytearray | ListValue | HashValue | SetValue | SortedSet | Stream | ModuleValue
+_LoadedValue = bytes | bytearray | ListValue | HashValue | SetValue | SortedSet | Stream | ModuleValue
+
+if TYPE_CHECKING:  # a node loads arrays on first use
+    from shoal.node.dataset.types.arrays import ArrayValue
+
+    Value = _LoadedValue | ArrayValue
+else:
+    Value = _LoadedValue
 
 C = TypeVar("C", bound=Sized)
 

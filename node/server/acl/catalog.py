@@ -21,6 +21,7 @@ ACL_CATEGORIES = (
     "list",
     "hash",
     "string",
+    "array",
     "bitmap",
     "hyperloglog",
     "geo",

@@ -36,6 +36,7 @@ _EVENTS_BY_CLASS = {
         "xadd xdel xtrim xsetid xgroup-create xgroup-setid xgroup-destroy xgroup-createconsumer"
         " xgroup-delconsumer"
     ),
+    "a": "arset armset arinsert arring arseek ardel ardelrange",
     "x": "expired",
     "e": "evicted",
     "m": "keymiss",
@@ -54,8 +55,8 @@ _TYPES_BY_CLASS: dict[str, tuple[type, ...]] = {
     "t": (Stream,),
 }
 _CLASSES_BY_CHANGE = {
-    Change.WRITTEN: "g$lshztd",
-    Change.BOOKKEEPING: "g$lshztd",
+    Change.WRITTEN: "g$lshztda",
+    Change.BOOKKEEPING: "g$lshztda",
     Change.EXPIRED: "x",
     Change.FIELDS_EXPIRED: "h",
     Change.DROPPED: "gxed",
@@ -100,7 +101,7 @@ class KeyspaceNotifier(KeyObserver):
         letters = set(classes) if "K" in classes or "E" in classes else set()
         self.changes = [change for change, wanted in _CLASSES_BY_CHANGE.items() if letters & set(wanted)]
         types = tuple(kind for letter in classes for kind in _TYPES_BY_CLASS.get(letter, ()))
-        self.types = None if letters & set("gdmn") else types
+        self.types = None if letters & set("gdmna") else types
         self._context.keyspace.observers.add(self)
 
     def key_changed(self, event: KeyEvent) -> None:

@@ -15,6 +15,7 @@ from shoal.node.replication.psync_client import (
     PROMISED_TERM,
     READS_PADDED,
     READS_REDIS_8,
+    READS_REDIS_8_8,
     TRIES_LOGIN,
 )
 from shoal.node.resp.replies import NO_REPLY, OK, CommandError, Reply, Status
@@ -286,6 +287,7 @@ def _set_replica_option(replica: Replica, name: bytes, value: bytes, option: byt
         replica.knows_end_mark |= value.lower() == b"eof"
         replica.knows_second_id |= value.lower() == b"psync2"
         replica.reads_redis_8 |= value.lower() == READS_REDIS_8
+        replica.reads_redis_8_8 |= value.lower() == READS_REDIS_8_8
         replica.reads_both_listpacks |= value.lower() == READS_PADDED
         replica.has_whole_databases |= value.lower() == HAS_WHOLE_DATABASES
         if value.startswith(EXPECTS_PRIMARY):

@@ -143,7 +143,7 @@ class OomScores(Directive[tuple[int, ...]]):
         return [self.show(value)]
 
 
-ALL_EVENT_CLASSES = "g$lshzxetd"
+ALL_EVENT_CLASSES = "g$lshzxetda"
 """What `A` stands for."""
 
 _OTHER_EVENT_CLASSES = "KEm"

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from shoal.cluster.effects import Level
 from shoal.cluster.state.markers import Term
-from shoal.node.persistence.rdb_writer import has_expiring_fields
+from shoal.node.persistence.rdb_writer import has_expiring_fields, needs_redis_8_8
 from shoal.node.replication.stream import (
     PING,
 )
@@ -101,13 +101,19 @@ class PsyncServer:
 
         After NOMASTERLINK, it retries in a second. After any other error, it would retry at once.
         """
-        if replica.reads_expiring_fields or not replica.wants_data:
+        if not replica.wants_data:
             return
-        if has_expiring_fields(self._context.keyspace):
+        keyspace = self._context.keyspace
+        # Redis announces no version. One that is too old refuses the snapshot by its header.
+        if replica.valkey_version and not replica.reads_redis_8_8 and needs_redis_8_8(keyspace):
+            reason = "there are values of Redis 8.8 here, such as arrays, which the replica cannot read"
+        elif not replica.reads_expiring_fields and has_expiring_fields(keyspace):
             version = ".".join(map(str, replica.valkey_version))
             reason = f"fields of hashes expire here, which Valkey {version} does not know (9.0 does)"
-            self._context.log(Level.WARNING, f"Replica {replica.name} gets no copy: {reason}")
-            raise CommandError(f"NOMASTERLINK Can't SYNC: {reason}")
+        else:
+            return
+        self._context.log(Level.WARNING, f"Replica {replica.name} gets no copy: {reason}")
+        raise CommandError(f"NOMASTERLINK Can't SYNC: {reason}")
 
     def _begin_full_sync(self, replica: Replica) -> None:
         self._check_can_read(replica)

@@ -54,6 +54,7 @@ class Replica:
         """The version that it announced, as Shoal and Valkey 8.0 and later do."""
         self.reads_redis_8 = False
         """Whether it reads Redis 8's RDB format despite announcing a Valkey version."""
+        self.reads_redis_8_8 = False
         self.reads_both_listpacks = False
         self.speaks_psync = True
         self.wants_snapshot_only = False

@@ -278,19 +278,6 @@ def test_a_replica_asks_for_a_snapshot_after_an_option_that_it_does_not_know(
         wait_for_log(replica, "1 commands of appendonly.aof.1.incr.aof failed")
 
 
-def test_an_array_of_redis_8_8_is_refused_with_its_key_and_type(tmp_path: Path) -> None:
-    reason = "it holds an array (Redis 8.8), which is not supported"
-    with two_nodes(tmp_path, "redis 8.8", "shoal") as (redis, ours):
-        run(redis, "ARSET sparse 5 x", "SAVE")
-        with pytest.raises(hiredis.ReplyError, match="Bad data format"):
-            ours.ask("RESTORE", "k", 0, redis.ask("DUMP", "sparse").encode(errors="surrogateescape"))
-        wait_for_log(ours, reason)
-        ours.ask("REPLICAOF", HOST, redis.port)
-        wait_for_log(ours, f"'sparse': {reason}")
-    with pytest.raises(AssertionError, match="'sparse': it holds an array"), running_node(tmp_path / "0"):
-        pass
-
-
 def test_the_log_names_the_servers_that_cannot_load_a_saved_file(tmp_path: Path) -> None:
     with running_node(tmp_path, *OPTIONS) as node:
         run(node, "HSET h f v", "SAVE", "HEXPIRE h 9000 FIELDS 1 f", "SAVE", "DEBUG RELOAD MERGE")

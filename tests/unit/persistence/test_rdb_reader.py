@@ -253,7 +253,7 @@ def test_a_large_value_is_parsed_incrementally():
     [
         (b"\x15\x01s\x01\x01k\x00", "'s': a stream's node has no id for a key"),
         (b"\x07\x01m\x00", "'m': it holds a module's value"),
-        (b"\x1c\x01a\x00", "'a': it holds an array (Redis 8.8), which is not supported"),
+        (b"\x21\x01a\x00", "'a': it holds a compressed bitmap (Redis 8.12), which is not supported"),
         (b"\x23\x01s\x00", "'s': it holds a set whose members expire (Redis 8.12), which is not supported"),
         (b"\xf2\x00", "it holds templates of hashes (Redis 8.10), which are not supported"),
         (b"\xf3\x01" + bytes(4) + b"\x00", "a module notes something about a key"),

@@ -1,0 +1,69 @@
+"""AROP and ARINFO."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from shoal.node.commands.array.elements import index_reply, parse_index, read_array, wrong_arity
+from shoal.node.commands.array.long_reads import budget_for
+from shoal.node.commands.budget import Budget
+from shoal.node.commands.call import Call, Steps
+from shoal.node.commands.options import SYNTAX_ERROR
+from shoal.node.dataset.array_type import MAX_INDEX, SLICE_SIZE, Run
+from shoal.node.resp.replies import CommandError, Reply
+
+_COUNTS, _ARITHMETIC = (b"MATCH", b"USED"), (b"SUM", b"MIN", b"MAX", b"AND", b"OR", b"XOR")
+_COUNTED_PER_UNIT = 32
+
+
+def arop(call: Call, key: bytes, first: bytes, last: bytes, operation: bytes, *operands: bytes) -> Reply:
+    start, end, operation = parse_index(first), parse_index(last), operation.upper()
+    if operation not in _COUNTS + _ARITHMETIC:
+        raise CommandError("ERR unknown operation")
+    if operation == b"MATCH" and len(operands) != 1:
+        raise CommandError("ERR MATCH requires a value argument")
+    if operation != b"MATCH" and operands:
+        raise wrong_arity("arop")
+    runs = read_array(call, key).runs(start, end, is_frozen=True)
+    if operation in _COUNTS:
+        return call.run_in_steps(_count(runs, budget_for(call), *operands))
+    from shoal.node.commands.array.arithmetic import reduce_numbers  # it loads numpy
+
+    return call.run_in_steps(reduce_numbers(operation, runs, budget_for(call)))
+
+
+def _count(runs: Iterator[Run], budget: Budget, wanted: bytes | None = None) -> Steps:
+    count = 0
+    for _, texts in runs:
+        count += len(texts) if wanted is None else texts.count(wanted)
+        if budget.spend(1 + len(texts) // _COUNTED_PER_UNIT, len(wanted or b"") * len(texts)):
+            yield
+    return count
+
+
+def arinfo(call: Call, key: bytes, *options: bytes) -> Reply:
+    if [option.upper() for option in options] not in ([], [b"FULL"]):
+        raise CommandError(SYNTAX_ERROR)
+    value = read_array(call, key)
+    if not value:
+        raise CommandError("ERR no such key")
+    facts: dict[bytes, Reply] = {
+        b"count": len(value),
+        b"len": index_reply(value.span()),
+        b"next-insert-index": 0 if value.cursor > MAX_INDEX else index_reply(value.cursor),
+        b"slices": len(value.slices),
+        b"directory-size": len(value.slices),
+        b"super-dir-entries": 0,
+        b"slice-size": SLICE_SIZE,
+    }
+    if options:
+        dense = [len(part.values) for part in value.slices if part.is_dense()]
+        sparse = len(value.slices) - len(dense)
+        facts |= {
+            b"dense-slices": len(dense),
+            b"sparse-slices": sparse,
+            b"avg-dense-size": sum(dense) / (len(dense) or 1),
+            b"avg-dense-fill": 1.0 if dense else 0.0,
+            b"avg-sparse-size": (len(value) - sum(dense)) / (sparse or 1),
+        }
+    return facts

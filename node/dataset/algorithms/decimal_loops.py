@@ -1,0 +1,30 @@
+# cython: annotation_typing=False
+"""Reads many short decimal numbers exactly."""
+
+_MAX_BYTES = 18
+_ZERO, _MINUS, _POINT = b"0-."
+
+
+def read_decimals(texts: list[bytes], digits: memoryview, scales: memoryview) -> list[int]:
+    """Store each number as an integer and the power of ten that divides it, which carries the sign.
+
+    Returns the positions of the texts that have another form.
+    """
+    others = []
+    for rank, text in enumerate(texts):
+        number, scale, step, is_valid = 0, 1, 1, False
+        for at in range(len(text) if len(text) <= _MAX_BYTES else 0):
+            byte = text[at]
+            if _ZERO <= byte <= _ZERO + 9:
+                number, scale, is_valid = number * 10 + byte - _ZERO, scale * step, True
+            elif byte == _POINT and step == 1:
+                step = 10
+            elif byte == _MINUS and at == 0:
+                scale = -1
+            else:
+                is_valid = False
+                break
+        digits[rank], scales[rank] = number, scale
+        if not is_valid:
+            others.append(rank)
+    return others

@@ -1,0 +1,12 @@
+# The C types of `algorithms/decimal_loops.py`.
+
+cimport cython
+from libc.stdint cimport int64_t
+
+cdef int _MAX_BYTES, _ZERO, _MINUS, _POINT
+
+
+@cython.locals(
+    rank=Py_ssize_t, text=bytes, number=int64_t, scale=int64_t, step=int, is_valid=bint, at=int, byte=int
+)
+cpdef list read_decimals(list texts, int64_t[::1] digits, int64_t[::1] scales)

@@ -1,0 +1,98 @@
+"""Arrays travel between processes, and a server that cannot read them is refused."""
+
+from __future__ import annotations
+
+import subprocess
+import sys
+from pathlib import Path
+
+import hiredis
+import pytest
+
+from shoal.cluster.slots import key_slot
+from tests import peers
+from tests.processes.compatibility.test_interoperability import (
+    catch_up,
+    follow,
+    restart_from_files,
+    rewrite,
+    run,
+    two_nodes,
+    wait_for_log,
+)
+from tests.processes.compatibility.test_round_trips import REAL
+from tests.processes.nodes import HOST, Node, form_cluster, running_nodes, wait_until
+
+pytestmark = [pytest.mark.peers, pytest.mark.processes, peers.needs(*REAL.values())]
+
+LAST = (1 << 64) - 2
+KEYS = ("{b}large", "{b}sparse", "{b}ring")
+
+
+def fill(node: Node) -> list[object]:
+    node.ask("ARINSERT", "{b}large", *(f"element {number}" for number in range(6000)))
+    run(node, f"ARMSET {{b}}sparse 3 1.5 {LAST} -7", f"ARSEEK {{b}}sparse {LAST + 1}")
+    run(node, "ARRING {b}ring 3 a b c d", "EXPIRE {b}large 9000")
+    return contents(node)
+
+
+def contents(node: Node) -> list[object]:
+    return [
+        (node.ask("ARSCAN", key, 0, LAST), node.ask("ARNEXT", key), node.ask("TTL", key) > 0) for key in KEYS
+    ]
+
+
+def shoal(*arguments: object) -> str:
+    command = [sys.executable, "-m", "shoal", *map(str, arguments)]
+    done = subprocess.run(command, capture_output=True, text=True, timeout=60, check=False)
+    assert done.returncode == 0, done.stdout + done.stderr
+    return done.stdout
+
+
+@pytest.mark.parametrize("names", [("shoal", "redis 8.8"), ("redis 8.8", "shoal"), ("shoal", "shoal")])
+def test_replication_and_files_carry_arrays(tmp_path: Path, names: tuple[str, str]) -> None:
+    with two_nodes(tmp_path, *names) as (source, target):
+        run(source, "CONFIG SET repl-diskless-sync-delay 0")
+        fill(source)
+        follow(target, source)
+        run(source, "ARRING {b}ring 5 e", "ARDELRANGE {b}large 100 900")
+        catch_up(target, source)
+        run(target, "REPLICAOF NO ONE", "SAVE")
+        assert contents(target) == contents(source)
+        assert (target.directory / "dump.rdb").read_bytes().startswith(b"REDIS0014")
+        shoal("check-rdb", target.directory / "dump.rdb")
+        for preamble in ("yes", "no"):
+            rewrite(source, preamble)
+            restart_from_files(target, source)
+            assert contents(target) == contents(source)
+
+
+def test_valkey_gets_no_copy_until_the_arrays_are_gone(tmp_path: Path) -> None:
+    with two_nodes(tmp_path, "shoal", "valkey 9.1") as (ours, valkey):
+        run(ours, "CONFIG SET repl-diskless-sync-delay 0", "ARSET a 0 x")
+        with pytest.raises(hiredis.ReplyError, match="payload version"):
+            ours.ask("MIGRATE", HOST, valkey.port, "a", 0, 9000)
+        valkey.ask("REPLICAOF", HOST, ours.port)
+        wait_for_log(ours, "such as arrays, which the replica cannot read")
+        assert ours.ask("DEL", "a") == 1
+        catch_up(valkey, ours)
+
+
+def test_migrations_and_backups_carry_arrays(tmp_path: Path) -> None:
+    with running_nodes(tmp_path, 2, "--cluster-enabled", "yes") as nodes:
+        form_cluster(nodes, 2)
+        (first, second), slot = nodes, key_slot(b"b")
+        ids, expected = [node.ask("CLUSTER", "MYID") for node in nodes], fill(first)
+        shoal("backup", first.address, tmp_path / "backup")
+        run(first, "FLUSHALL")
+        shoal("restore", tmp_path / "backup", first.address)
+        run(first, f"CLUSTER MIGRATESLOTS SLOTSRANGE {slot} {slot} NODE {ids[1]}")
+        wait_until(lambda: not first.ask("CLUSTER", "COUNTKEYSINSLOT", slot), "the slot has moved")
+        assert contents(second) == expected
+        run(second, "SAVE")
+        run(first, f"CLUSTER SETSLOT {slot} IMPORTING {ids[1]}")
+        run(second, f"CLUSTER SETSLOT {slot} MIGRATING {ids[0]}")
+        second.ask("MIGRATE", HOST, first.port, "", 0, 30_000, "KEYS", *KEYS)
+        run(first, f"CLUSTER SETSLOT {slot} NODE {ids[0]}", "SAVE")
+        assert contents(first) == expected
+        assert all((node.directory / "dump.rdb").read_bytes().startswith(b"REDIS0014") for node in nodes)
