@@ -53,11 +53,11 @@ _NAMES_BY_VALUE = {
         hotkeys-window-seconds lfu-decay-time max-new-tls-connections-per-cycle
     """,
     "3": "replica-kept-copies",
-    "5": "maxmemory-samples repl-diskless-sync-delay",
+    "5": "array-sparse-kmin maxmemory-samples repl-diskless-sync-delay",
     "10": """
         active-defrag-threshold-lower cluster-replica-validity-factor hz lfu-log-factor
         max-new-connections-per-cycle maxmemory-eviction-tenacity min-replicas-max-lag
-        repl-ping-replica-period shutdown-timeout
+        repl-ping-replica-period shutdown-timeout array-sparse-kmax
     """,
     "16": "hotkeys-top-k prefetch-batch-max-size",
     "25": "active-defrag-cycle-max",
@@ -74,7 +74,7 @@ _NAMES_BY_VALUE = {
     "1000": "active-defrag-max-scan-fields cluster-slot-migration-log-max-len",
     "3000": "hll-sparse-max-bytes",
     "3600": "repl-backlog-ttl",
-    "4096": "stream-node-max-bytes",
+    "4096": "array-slice-size stream-node-max-bytes",
     "5000": "busy-reply-threshold cluster-manual-failover-timeout",
     "10000": "maxclients slowlog-log-slower-than",
     "15000": "cluster-node-timeout",

@@ -52,13 +52,14 @@ def find_big_keys(
     """Yield the lines of the report. `options` are those of SCAN."""
     yield from _INTRODUCTION
     total = max(sum(client.call("DBSIZE").integer for client in clients), 1)
-    tallies = {kind: _Tally("bytes" if by_memory else unit) for kind, (_, unit) in _SIZES.items()}
+    units = {kind: "bytes" if by_memory else unit for kind, (_, unit) in _SIZES.items()}
+    tallies = {kind: _Tally(unit) for kind, unit in units.items() if kind != "array"}  # few servers have them
     sampled = name_bytes = 0
     steps = ((client, keys) for client in clients for keys in client.scan(*options))
     for number, (client, keys) in enumerate(steps, 1):
         progress = f"[{100 * sampled / total:05.2f}%]"
         for key, kind, size in _measure(client, keys, by_memory=by_memory):
-            tally = tallies.setdefault(kind, _Tally("bytes" if by_memory else "?"))
+            tally = tallies.setdefault(kind, _Tally("bytes" if by_memory else units.get(kind, "?")))
             tally.keys, tally.size = tally.keys + 1, tally.size + size
             sampled, name_bytes = sampled + 1, name_bytes + len(key)
             if size > tally.biggest_size:

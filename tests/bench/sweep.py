@@ -23,7 +23,18 @@ from shoal.node.commands.native.handlers import HANDLERS
 from tests.bench.load import own_cpu_seconds
 from tests.bench.report import Table, argument_parser, exit_status, geometric_means, parse_options
 from tests.bench.servers import Server, all_started, all_started_with_modules, connected, read_reply, send_all
-from tests.bench.sweep_cases import CASES, SIZES, Command, Size, cases_in, command_of, dataset, measured_part
+from tests.bench.sweep_cases import (
+    ARRAYS,
+    CASES,
+    SIZES,
+    Command,
+    Size,
+    arrays,
+    cases_in,
+    command_of,
+    dataset,
+    measured_part,
+)
 from tests.bench.sweep_module_cases import MODULE_CASES, document, vector
 
 IN_FLIGHT = 16
@@ -59,6 +70,7 @@ def first_cases_of_compiled_commands() -> list[str]:
 GROUPS = {
     **{name: Group(cases_in(text)) for name, text in CASES.items()},
     "connection": Group(cases_in(CASES["connection"]), sizes=["small"]),
+    "arrays": Group(cases_in(ARRAYS), arrays),
     "observed": Group(first_cases_of_compiled_commands(), sizes=["small"], is_observed=True),
     "in-multi": Group(first_cases_of_compiled_commands(), sizes=["small"], is_in_multi=True),
     **{name: Group(cases_in(text), data, needs_modules=True) for name, (text, data) in MODULE_CASES.items()},

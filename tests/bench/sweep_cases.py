@@ -70,6 +70,14 @@ RPUSH list {a} => LTRIM list 0 -2; LSET list2 5 {a}; LINSERT list BEFORE {b} {ne
 RPUSH list {new} => LREM list -1 {new}; LPOS list {b}
 """
 
+ARRAYS = """
+ARGET array 5; ARMGET array 1 5 9; ARSET array 5 {a}; ARMSET array 1 {a} 5 {b}; ARCOUNT array; ARLEN array
+ARNEXT array; ARINFO array; ARSEEK array 0; ARINSERT tmp {a}; ARRING tmp 50 {a}; ARLASTITEMS array 100
+ARDEL array 5 <= ARSET array 5 {a}; ARSET tmp:{i} 0 {a} {b} => ARDELRANGE tmp:{i} 1 9; ARGETRANGE array 0 99
+ARSCAN array 0 999; AROP readings 0 999 SUM; AROP readings 0 999 MAX; AROP array 0 999 USED
+ARGREP array - + MATCH 07; ARGREP array - + GLOB *07*; ARGREP array - + RE 0[78]x+; DUMP array
+"""
+
 SETS = """
 SADD set {new} <= SREM set {new}; SADD set {new} => SREM set {new}; SCARD set; SISMEMBER set {a}
 SMISMEMBER set {a} {b} {new}; SMEMBERS set; SADD tmp {new} => SMOVE tmp tmp:0 {new}
@@ -229,3 +237,9 @@ def dataset(size: Size) -> Iterator[Command]:
     yield "SETBIT", "bits", size.string_bytes * 8 - 1, 1
     yield "XGROUP", "CREATE", "stream", "group", 0
     yield "XREADGROUP", "GROUP", "group", "consumer", "STREAMS", "stream", ">"
+
+
+def arrays(size: Size) -> Iterator[Command]:
+    """Apart from `dataset`, because only Redis 8.8 has them."""
+    yield "ARINSERT", "array", *map(size.member, range(size.elements))
+    yield "ARINSERT", "readings", *(number / 10 for number in range(size.elements))

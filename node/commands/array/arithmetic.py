@@ -80,6 +80,8 @@ def _combine(operation: bytes, result: Any, numbers: NDArray[np.longdouble]) -> 
 
 def _format(number: np.longdouble) -> bytes:
     """C's `%.17Lg`."""
+    if float(number) == number:
+        return b"%.17g" % float(number)
     text = np.format_float_scientific(number, _DIGITS - 1, unique=False)
     digits, _, exponent = text.partition("e")
     if exponent and -4 <= int(exponent) < _DIGITS:

@@ -8,7 +8,7 @@ from itertools import compress
 
 from shoal.node.commands.array.elements import index_reply, parse_index, parse_limit, read_array
 from shoal.node.commands.array.expressions import TOO_COMPLEX, compile_expression
-from shoal.node.commands.array.long_reads import budget_for
+from shoal.node.commands.array.long_reads import run_read
 from shoal.node.commands.budget import BYTES_PER_UNIT, CHECK_EVERY, Budget
 from shoal.node.commands.call import Call, Steps
 from shoal.node.commands.options import SYNTAX_ERROR
@@ -119,4 +119,4 @@ def argrep(call: Call, key: bytes, first: bytes, last: bytes, *arguments: bytes)
     if not value:
         return []
     start, end = (value.span() - 1 if bound is None else bound for bound in bounds)
-    return call.run_in_steps(search.run(value.runs(start, end, is_frozen=True), budget_for(call)))
+    return run_read(call, search.run(value.runs(start, end, is_frozen=True), Budget()))

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from shoal.node.commands.array.elements import index_reply, parse_index, read_array, wrong_arity
-from shoal.node.commands.array.long_reads import budget_for
+from shoal.node.commands.array.long_reads import run_read
 from shoal.node.commands.budget import Budget
 from shoal.node.commands.call import Call, Steps
 from shoal.node.commands.options import SYNTAX_ERROR
@@ -26,10 +26,10 @@ def arop(call: Call, key: bytes, first: bytes, last: bytes, operation: bytes, *o
         raise wrong_arity("arop")
     runs = read_array(call, key).runs(start, end, is_frozen=True)
     if operation in _COUNTS:
-        return call.run_in_steps(_count(runs, budget_for(call), *operands))
+        return run_read(call, _count(runs, Budget(), *operands))
     from shoal.node.commands.array.arithmetic import reduce_numbers  # it loads numpy
 
-    return call.run_in_steps(reduce_numbers(operation, runs, budget_for(call)))
+    return run_read(call, reduce_numbers(operation, runs, Budget()))
 
 
 def _count(runs: Iterator[Run], budget: Budget, wanted: bytes | None = None) -> Steps:

@@ -212,6 +212,14 @@ class Integer(Directive[int]):
         return parse_integer(arg.encode("utf-8", "surrogateescape"))
 
 
+class PowerOfTwo(Integer):
+    def parse(self, arg: str) -> int:
+        value = super().parse(arg)
+        if value.bit_count() != 1:
+            raise DirectiveError(f"{self.name} must be a power of two")
+        return value
+
+
 class Octal(Integer):
     """A file mode."""
 

@@ -20,8 +20,8 @@ from tests.processes.compatibility.test_interoperability import (
     two_nodes,
     wait_for_log,
 )
-from tests.processes.compatibility.test_round_trips import REAL
-from tests.processes.nodes import HOST, Node, form_cluster, running_nodes, wait_until
+from tests.processes.compatibility.test_round_trips import PROGRAMS, REAL
+from tests.processes.nodes import HOST, Node, form_cluster, running_node, running_nodes, wait_until
 
 pytestmark = [pytest.mark.peers, pytest.mark.processes, peers.needs(*REAL.values())]
 
@@ -63,6 +63,7 @@ def test_replication_and_files_carry_arrays(tmp_path: Path, names: tuple[str, st
         shoal("check-rdb", target.directory / "dump.rdb")
         for preamble in ("yes", "no"):
             rewrite(source, preamble)
+            shoal("check-aof", source.directory / "appendonlydir/appendonly.aof.manifest")
             restart_from_files(target, source)
             assert contents(target) == contents(source)
 
@@ -85,7 +86,13 @@ def test_migrations_and_backups_carry_arrays(tmp_path: Path) -> None:
         ids, expected = [node.ask("CLUSTER", "MYID") for node in nodes], fill(first)
         shoal("backup", first.address, tmp_path / "backup")
         run(first, "FLUSHALL")
-        shoal("restore", tmp_path / "backup", first.address)
+        shoal("restore", first.address, tmp_path / "backup", "--yes")
+        assert contents(first) == expected
+        assert "has 6000 elements" in shoal("cli", "-p", first.port, "--bigkeys")
+        run(first, "FLUSHALL")
+        with running_node(tmp_path / "redis", command=PROGRAMS["redis 8.8"]) as redis:
+            fill(redis)
+            shoal("import", first.address, "--from", redis.address)
         run(first, f"CLUSTER MIGRATESLOTS SLOTSRANGE {slot} {slot} NODE {ids[1]}")
         wait_until(lambda: not first.ask("CLUSTER", "COUNTKEYSINSLOT", slot), "the slot has moved")
         assert contents(second) == expected

@@ -109,6 +109,7 @@ VALUES = {
         "replica": BufferLimit(1 << 20, 1000, 0),
         "pubsub": BufferLimit(0, 0, 0),
     },
+    "array-slice-size": 1024,
     "cluster-announce-client-ipv4": "127.0.0.1",
     "cluster-announce-client-ipv6": "::1",
     "cluster-layout": Layout(3, 1),

@@ -98,7 +98,6 @@ def test_a_long_read_ignores_later_writes_and_has_a_limit_if_it_cannot_pause() -
 
     class Interrupted(Call):
         def run_in_steps(self, steps: Steps | Preparation) -> Reply:
-            next(steps)
             ask(ours, "ARSET a 49999 7")
             return super().run_in_steps(steps)
 

@@ -11,6 +11,7 @@ from shoal.node.server.config.directive_types import (
     Integer,
     Memory,
     PlainMemory,
+    PowerOfTwo,
     Text,
     YesNo,
 )
@@ -71,7 +72,7 @@ class DatasetDirectives:
     stream_node_max_bytes = Memory(4096, 0, LONG_MAX, shareable=True)
     stream_node_max_entries = Integer(100, 0, LONG_MAX, shareable=True)
 
-    array_slice_size = Integer(4096, 256, 65536, caveat="none: arrays have one layout", origin="newer")
+    array_slice_size = PowerOfTwo(4096, 256, 65536, caveat="none: arrays have one layout", origin="newer")
     array_sparse_kmax = Integer(10, 0, 256, caveat="none: arrays have one layout", origin="newer")
     array_sparse_kmin = Integer(5, 0, 256, caveat="none: arrays have one layout", origin="newer")
     locale_collate = Text(caveat="none: SORT ALPHA compares bytes, in any locale", origin="newer")
