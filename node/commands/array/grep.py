@@ -19,7 +19,7 @@ from shoal.node.resp.replies import CommandError, Reply
 
 MAX_PREDICATES, MAX_EXPRESSION_BYTES = 250, 2048
 MAX_STATES = 100_000
-MAX_ELEMENT_COST = 1 << 26
+MAX_ELEMENT_COST = 1 << 24
 """One element cannot be searched in steps. At worst, it costs its bytes times the states of the patterns."""
 _TOO_LARGE = "ERR an element is too large for these patterns"
 _STEP_COST = CHECK_EVERY * BYTES_PER_UNIT
@@ -61,7 +61,7 @@ class _Search:
     def _compile(self, name: bytes, text: bytes) -> Test:
         if name == b"RE":
             matches, states = compile_expression(text, self._ignores_case)
-            self._add_states(states, TOO_COMPLEX)
+            self._add_states(max(states, len(text)), TOO_COMPLEX)
             return partial(map, matches)
         text = text.lower() if self._ignores_case else text
         self._add_states(len(text) if name == b"GLOB" else 1, "ERR the patterns are too long")
@@ -82,7 +82,7 @@ class _Search:
         if cost > _STEP_COST and (half := len(texts) // 2):
             yield from self._batches(indexes[:half], texts[:half])
             yield from self._batches(indexes[half:], texts[half:])
-        elif cost > MAX_ELEMENT_COST:
+        elif cost > MAX_ELEMENT_COST and self._states > 1:
             raise CommandError(_TOO_LARGE)
         else:
             yield (indexes, texts), cost
