@@ -68,7 +68,7 @@ def _element(source: RdbSource) -> bytes:
     if kind in (_STRING, _SHORT_STRING):
         return source.string()
     if kind == _INTEGER:
-        return b"%d" % unpack("<q", source.take(8))
+        return b"%d" % int.from_bytes(source.take(8), "little", signed=True)
     if kind != _FLOAT:
         raise RdbError(f"unknown kind of array element {kind}")
     (number,) = unpack("<d", source.take(8))

@@ -37,6 +37,7 @@ ATTEMPTS = 3
 CALLS = {"constant": 200, "linear": 5, "quadratic": 3}
 GROUPS = frozenset(
     {"string", "bitmap", "list", "set", "hash", "sorted-set", "stream", "geo", "hyperloglog", "generic"}
+    | {"array"}
 )
 NOT_MEASURED = {
     "lcs": "O(N*M): of short strings only",

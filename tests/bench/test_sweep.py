@@ -3,7 +3,7 @@
 from shoal.node import builtin_commands
 from shoal.node.commands.registry import COMMANDS
 from tests.bench.complexity import GROUPS
-from tests.bench.sweep_cases import CASES, cases_in, command_of
+from tests.bench.sweep_cases import ARRAYS, CASES, cases_in, command_of
 from tests.bench.sweep_module_cases import MODULE_CASES
 
 NOT_MEASURED = {
@@ -18,7 +18,7 @@ NOT_MEASURED = {
 
 def test_every_data_command_has_a_case() -> None:
     builtin_commands.load()
-    texts = [*CASES.values(), *(text for text, _ in MODULE_CASES.values())]
+    texts = [ARRAYS, *CASES.values(), *(text for text, _ in MODULE_CASES.values())]
     measured = {command_of(case) for text in texts for case in cases_in(text)}
     wanted = {
         spec.name

@@ -95,3 +95,7 @@ def test_payloads_keep_the_text_of_every_number_both_ways(redis88: RealServer) -
     for payload in (ours, theirs):
         twin.check([(b"RESTORE", b"k", b"0", payload), (b"ARNEXT", b"k")])
         assert redis88.run("DUMP", "k").value == theirs
+
+
+def test_the_declarations_match_redis(redis88: RealServer) -> None:
+    Twin(redis88).check([(b"COMMAND", b"INFO", name) for name in redis88.run("ACL", "CAT", "array").value])

@@ -15,7 +15,7 @@ SLICE_SIZE = 512
 _ARRAY_BYTES, _SLICE_BYTES, _ELEMENT_BYTES = 280, 320, 58
 
 Run = tuple[Sequence[int], list[bytes]]
-"""The indexes and the values of some neighbouring elements."""
+"""The indexes and the values of some adjacent elements."""
 
 
 class Slice:

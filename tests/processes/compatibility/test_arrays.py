@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import subprocess
 import sys
 from pathlib import Path
@@ -103,3 +104,14 @@ def test_migrations_and_backups_carry_arrays(tmp_path: Path) -> None:
         run(first, f"CLUSTER SETSLOT {slot} NODE {ids[0]}", "SAVE")
         assert contents(first) == expected
         assert all((node.directory / "dump.rdb").read_bytes().startswith(b"REDIS0014") for node in nodes)
+
+
+def test_fix_tells_arrays_apart_by_their_cursors(tmp_path: Path) -> None:
+    with running_nodes(tmp_path, 2, "--cluster-enabled", "yes", "--enable-debug-command", "yes") as nodes:
+        form_cluster(nodes, 2)
+        first, second = nodes
+        run(first, "ARSET {b}same 0 x", "ARSET {b}other 0 x")
+        run(second, f"CLUSTER SETSLOT {key_slot(b'b')} IMPORTING {first.ask('CLUSTER', 'MYID')}")
+        run(second, "ASKING", "ARSET {b}same 0 x", "ASKING", "ARINSERT {b}other x")
+        report = json.loads(shoal("fix", first.address, "--yes", "--json"))
+        assert [conflict["key"] for conflict in report["conflicts"]] == ["{b}other"]

@@ -58,7 +58,7 @@ def test_psync_is_sent_after_all_handshake_replies() -> None:
         [b"AUTH", b"user", b"secret"],
         [b"REPLCONF", b"listening-port", b"7001"],
         [b"REPLCONF", b"ip-address", b"10.0.0.1"],
-        [b"REPLCONF", b"capa", b"eof", b"capa", b"psync2", b"capa", b"rdb12", b"capa", b"padded"],
+        b"REPLCONF capa eof capa psync2 capa rdb12 capa padded capa rdb14".split(),
     )
     assert link.feed(b"-NOAUTH Authentication required.\r\n+OK\r\n+OK\r\n+OK\r\n") == []
     [event] = link.feed(b"+OK\r\n")
