@@ -12,6 +12,7 @@ from shoal.node.server.config.directive_types import (
     Integer,
     Memory,
     PlainMemory,
+    PowerOfTwo,
     Text,
     YesNo,
 )
@@ -75,6 +76,9 @@ class DatasetDirectives:
     stream_idmp_duration = Integer(DEFAULT_DURATION, 1, MAX_DURATION, origin="newer", shareable=True)
     stream_idmp_maxsize = Integer(DEFAULT_SIZE, 1, MAX_SIZE, origin="newer", shareable=True)
 
+    array_slice_size = PowerOfTwo(4096, 256, 65536, caveat="none: arrays have one layout", origin="newer")
+    array_sparse_kmax = Integer(10, 0, 256, caveat="none: arrays have one layout", origin="newer")
+    array_sparse_kmin = Integer(5, 0, 256, caveat="none: arrays have one layout", origin="newer")
     locale_collate = Text(caveat="none: SORT ALPHA compares bytes, in any locale", origin="newer")
     activerehashing = YesNo(True, caveat="none: Python resizes its tables itself")
     activedefrag = YesNo(False, shareable=True)
