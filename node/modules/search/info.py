@@ -44,6 +44,7 @@ def info_part(call: Call, entry: Entry) -> Part:
         b"tags": sum(each.memory - each.postings.memory for each in index.tags.values()),
         b"lengths": index.text.lengths.nbytes + index.text.top_frequencies.nbytes,
         b"vectors": sum(each.memory for each in index.vectors.values()),
+        b"shapes": sum(each.memory for each in index.shapes.values()),
         b"sortables": sum(each.memory for each in index.sort_values.values()),
         b"keys": index.key_bytes,
         b"ids": index.serials.nbytes,

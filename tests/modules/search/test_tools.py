@@ -204,3 +204,12 @@ def test_profiling_changes_no_result():
             node(*command)
     for kind in ("SEARCH", "AGGREGATE") * 50:
         profile(node, kind, make_query(rng, 2, depth=3)[0], "PARAMS", 2, "q", blob(0, 0))
+
+
+def test_shapes_have_a_size_and_an_iterator(node):
+    pytest.importorskip("shapely")
+    node.run("FT.ALTER i SCHEMA ADD s GEOSHAPE FLAT")
+    node("HSET", "d:1", "s", "POINT(1 1)")
+    assert node("FT.INFO", "i")[b"geoshapes_sz_mb"] > 0
+    shard = profile(node, "SEARCH", "@s:[WITHIN $p]", "PARAMS", 2, "p", "POLYGON((0 0,0 5,5 0,0 0))")
+    assert counted(shard[b"Iterators profile"]) == "GEOSHAPE 1"

@@ -19,7 +19,7 @@ _TYPES: dict[type[nodes.Node], bytes] = {
     nodes.Everything: b"WILDCARD", nodes.And: b"INTERSECT", nodes.Or: b"UNION", nodes.Not: b"NOT",
     nodes.Maybe: b"OPTIONAL", nodes.Word: b"TEXT", nodes.Phrase: b"TEXT", nodes.Pattern: b"UNION",
     nodes.Tags: b"TAG", nodes.Range: b"NUMERIC", nodes.Circle: b"GEO", nodes.Missing: b"MISSING",
-    nodes.Similar: b"METRIC - VECTOR DISTANCE",
+    nodes.Similar: b"METRIC - VECTOR DISTANCE", nodes.Region: b"GEOSHAPE",
 }  # fmt: skip
 
 
