@@ -14,6 +14,7 @@ import pytest
 from shoal.node import builtin_commands
 from shoal.node.commands.registry import COMMANDS
 from shoal.node.commands.spec import Arg, CommandSpec, Flag
+from shoal.node.dataset.algorithms.numbers import parse_c_unsigned
 from tests.differential.executor import RealServer
 from tests.differential.generations import Generations, is_newer
 from tests.differential.grammar import ODD_COUNTS, Command, as_bytes
@@ -123,6 +124,8 @@ def may_run(line: Command) -> bool:
     """False if the call could exhaust memory, or if Redis 8.0 and Valkey parse it differently."""
     if line[0] in SCORE_RANGES and not {b" 1", b"0x10", b"1" * 400}.isdisjoint(line):
         return False
+    if line[0] in (b"ARSET", b"ARMSET") and any((parse_c_unsigned(arg) or 0) > 64 for arg in line):
+        return False  # Redis digests every hole. `test_arrays.py` has the high indexes.
     return not any(arg in (b"4294967295", b"4294967296") for arg in line)
 
 

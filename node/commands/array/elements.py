@@ -19,8 +19,6 @@ def parse_index(text: bytes, highest: int = MAX_INDEX) -> int:
     if index is None:
         text = text.partition(b"\0")[0]
         index = parse_c_unsigned(text)
-        if index and b"-" in text:  # Redis lets `-01` wrap around
-            index = None
     if index is None or not 0 <= index <= highest:
         raise CommandError("ERR invalid array index")
     return index
