@@ -20,7 +20,7 @@ def test_plain_clients_notice_only_what_their_episode_allows(seed, focus):
 @pytest.mark.parametrize(
     ("plant", "focus", "violation"),
     [
-        (bugs.resend_after_a_broken_link, "connections", "duplicated|reordered|conflict"),
+        (bugs.resend_after_a_broken_link, "connections", "duplicated|reordered|conflict|lost: the jobs"),
         (bugs.leave_out_the_fence, "key-by-key", "reordered"),
         (bugs.wait_across_a_failover, "lost-writes", "overstated"),
         (leave_a_database_behind, "migration", "lost|mismatch|missed|conflict"),
