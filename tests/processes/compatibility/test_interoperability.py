@@ -13,7 +13,6 @@ from pathlib import Path
 from random import Random
 from typing import Any
 
-import hiredis
 import pytest
 
 from shoal.node.commands.hash.options import LATEST_MS
