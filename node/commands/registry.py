@@ -17,6 +17,8 @@ COMMANDS: dict[bytes, CommandSpec] = {}
 
 _BUILT_IN_MODULES = "shoal.node.modules"
 """A plug-in may take over the names of this package's commands."""
+_LATER_COMMANDS = ("CLIENT|CAPA", "CLUSTER|FLUSHSLOT", "TRIMSLOTS", "XCFGSET", "XIDMPRECORD", "XNACK")
+"""It may also take these and those of arrays, because earlier releases left them free."""
 
 PLUG_INS: dict[str, str] = {}
 """The plug-ins that have registered commands or described themselves: name -> file."""
@@ -107,11 +109,27 @@ def add(spec: CommandSpec) -> None:
         table, key = COMMANDS[parent].subcommands, child
     else:
         raise ValueError(f"{spec.name}: declare the container {parent.decode()!r} first")
-    if key in table and (child or not is_from(table[key], _BUILT_IN_MODULES)):
-        raise ValueError(f"the command {spec.name} is declared twice")
+    if key in table:
+        _give_up(table[key])
     table[key] = spec
     if spec.plug_in is not None and plug_in_name(spec) == spec.plug_in:
         PLUG_INS[spec.plug_in] = _file_of(spec.plug_in)
+
+
+def _give_up(old: CommandSpec) -> None:
+    """Free a name for a plug-in, or raise ValueError.
+
+    The array commands go together. Otherwise an AOF would rebuild an array with the plug-in's ARMSET.
+    """
+    if _is_for_arrays(old):
+        for name in [name for name, spec in COMMANDS.items() if _is_for_arrays(spec)]:
+            del COMMANDS[name]
+    elif not (is_from(old, _BUILT_IN_MODULES) or (old.name in _LATER_COMMANDS and is_from(old, "shoal"))):
+        raise ValueError(f"the command {old.name} is declared twice")
+
+
+def _is_for_arrays(spec: CommandSpec) -> bool:
+    return spec.group == "array" and is_from(spec, "shoal")
 
 
 def describe_plug_in(package: str, *, name: str, version: int) -> None:

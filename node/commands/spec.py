@@ -164,7 +164,6 @@ class Arg:
 
 
 _GROUP_CATEGORIES = {
-    "array": "array",
     "bitmap": "bitmap",
     "connection": "connection",
     "generic": "keyspace",

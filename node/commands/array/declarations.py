@@ -30,6 +30,7 @@ def _declare(
         arity=arity,
         flags=flags,
         group="array",
+        acl={"array"},  # not implied by the group, which would change the permissions of older plug-ins
         since="8.8.0",
         complexity=complexity,
         summary=summary,

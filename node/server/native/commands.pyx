@@ -54,7 +54,8 @@ cdef class Command:
         if self.kind in (HANDLER, CONNECTION, WATCH):  # scripts and EXEC have keys that vary
             self.has_keys = entry.names_keys
             self.is_irregular = spec.channels is not None or (self.has_keys and not _locate_keys(self))
-        if (compiled := HANDLERS.get(spec.name) or publishing.HANDLERS.get(spec.name)) is not None:
+        compiled = HANDLERS.get(spec.name) or publishing.HANDLERS.get(spec.name)
+        if compiled is not None and spec.plug_in is None:
             self.run = (<Handler?>compiled).run
 
 
