@@ -8,15 +8,16 @@ from __future__ import annotations
 
 from collections.abc import Generator
 from io import BytesIO
-from itertools import chain
+from itertools import chain, islice
 from struct import Struct
 
 from shoal.node.dataset.snapshot import LARGE_VALUE_ELEMENTS
 from shoal.node.dataset.types.hashes import ExpiringHash
 from shoal.node.dataset.types.module_values import ModuleValue
-from shoal.node.dataset.types.values import Value, is_empty, type_of
+from shoal.node.dataset.types.values import Value, copy_value, effort_of, is_empty, type_of
 from shoal.node.implementation import IS_COMPILED
 from shoal.node.persistence import rdb_format as rdb
+from shoal.node.persistence.codecs import Dialect, codec_of
 from shoal.node.persistence.crc64 import crc64
 from shoal.node.persistence.errors import NeedMore, RdbError
 from shoal.node.persistence.module_encoding import encode_saved
@@ -49,26 +50,44 @@ def dump(value: Value, *, for_valkey: bool = False, pads_listpacks: bool = False
     `pads_listpacks` selects the form of a stream that Redis up to 8.2 and Valkey 8 read.
     """
     kind, body = encode_value(value, for_valkey=for_valkey, pads_listpacks=pads_listpacks)
+    return seal(kind + body, version_for(value, for_valkey=for_valkey))
+
+
+def version_for(value: Value, *, for_valkey: bool = False) -> int:
+    """The lowest RDB version that can hold the value."""
     if type_of(value).needs_redis_8_8(value):
-        return seal(kind + body, rdb.RDB_VERSION_OF_REDIS_8_8)
+        return rdb.RDB_VERSION_OF_REDIS_8_8
     if not has_deadlines(value):
-        return seal(kind + body)
-    later = rdb.VALKEY_VERSION_OF_EXPIRING_FIELDS if for_valkey else rdb.RDB_VERSION_OF_EXPIRING_FIELDS
-    return seal(kind + body, later)
+        return rdb.RDB_VERSION
+    return rdb.VALKEY_VERSION_OF_EXPIRING_FIELDS if for_valkey else rdb.RDB_VERSION_OF_EXPIRING_FIELDS
 
 
-def dump_in_steps(value: ModuleValue, max_bulk_bytes: int) -> Generator[None, None, bytes]:
+def dumps_in_steps(value: Value) -> bool:
+    """Whether Python code may take long to encode the value, in the same way for every reader."""
+    if isinstance(value, ModuleValue):
+        return True
+    return type_of(value).needs_redis_8_8(value) and effort_of(value) > LARGE_VALUE_ELEMENTS
+
+
+def dump_in_steps(value: Value, max_bulk_bytes: int) -> Generator[None, None, bytes]:
     """Like `dump`, for a value that may have gigabytes. Raises CommandError if RESTORE could not take it."""
     payload = BytesIO()  # it gives its contents away without a copy
-    checksum, may_pause = 0, value.saves_while_changing and value.effort() > LARGE_VALUE_ELEMENTS
-    for piece in chain([bytes((rdb.MODULE,))], encode_saved(value, encode_string)):
+    checksum, version = 0, version_for(value)
+    if isinstance(value, ModuleValue):
+        may_pause = value.saves_while_changing and value.effort() > LARGE_VALUE_ELEMENTS
+        kind, pieces = rdb.MODULE, encode_saved(value, encode_string)
+    else:
+        codec, may_pause = codec_of(value), True
+        kind, parts = codec.encode(copy_value(value), Dialect())
+        pieces = iter(lambda: b"".join(islice(parts, codec.parts_per_piece)), b"")
+    for piece in chain([bytes((kind,))], pieces):
         payload.write(piece)
         checksum = crc64(piece, checksum)
         if payload.tell() + _FOOTER_BYTES > max(max_bulk_bytes, MAX_BYTES):
             raise CommandError(TOO_LARGE)
         if may_pause:
             yield
-    payload.write(footer(checksum))
+    payload.write(footer(checksum, version))
     return payload.getvalue()
 
 
@@ -109,8 +128,8 @@ def read_value(body: bytes, version: int = rdb.RDB_VERSION) -> Value:
 
 
 def takes_long(body: bytes) -> bool:
-    """Whether a payload or its body has a large array or value of a module, which Python code decodes."""
-    return len(body) > _LARGE_BYTES and body[0] in (rdb.MODULE, rdb.ARRAY)
+    """Whether a payload or its body has a large value of a module or of Redis 8.8."""
+    return len(body) > _LARGE_BYTES and body[0] in (rdb.MODULE, rdb.ARRAY, rdb.STREAM_5)
 
 
 def read_in_steps(body: bytes) -> Generator[None, None, Value]:

@@ -12,9 +12,13 @@ from struct import unpack
 
 from shoal.node.dataset.algorithms.grisu import grisu_text
 from shoal.node.dataset.array_type import MAX_INDEX, ArrayValue
+from shoal.node.implementation import IS_COMPILED
 from shoal.node.persistence.errors import DuplicateElementError, NeedMore, RdbError
 from shoal.node.persistence.rdb_primitives import StringEncoder, encode_length
 from shoal.node.persistence.rdb_source import RdbSource
+
+if IS_COMPILED:
+    from shoal.node.persistence.native.rdb_decoding import read_array_elements
 
 _STRING, _INTEGER, _FLOAT, _SHORT_STRING = range(4)
 
@@ -40,6 +44,8 @@ class ArrayReader:
             if self._count is None:
                 self._count, value.cursor = source.length(), _cursor(source)
             while len(value) < self._count:
+                if IS_COMPILED:
+                    read_array_elements(source, value.put, self._count - len(value) - 1)
                 before = source.position
                 if not value.put(_index(source), _element(source)):
                     raise DuplicateElementError("an array holds an index twice")

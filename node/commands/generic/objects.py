@@ -15,7 +15,6 @@ from shoal.node.commands.spec import Arg, Flag, KeyUse, key_arg, key_at, one_key
 from shoal.node.dataset.algorithms.numbers import INT64_MAX, require_integer
 from shoal.node.dataset.eviction.last_access import frequency, idle_seconds, set_frequency, set_idle_seconds
 from shoal.node.dataset.observers import Change
-from shoal.node.dataset.types.module_values import ModuleValue
 from shoal.node.dataset.types.values import Value, encoding_of
 from shoal.node.persistence import dump_payload
 from shoal.node.persistence.aof_writer import restoring
@@ -133,7 +132,7 @@ def dump(call: Call, key: bytes) -> Reply:
     value = call.db.read(key)
     if value is None:
         return None
-    if isinstance(value, ModuleValue):
+    if dump_payload.dumps_in_steps(value):
         return call.run_in_steps(dump_payload.dump_in_steps(value, call.max_bulk_bytes))
     keyspace = call.keyspace
     return dump_payload.dump(

@@ -1,6 +1,9 @@
+from collections.abc import Callable
+
 from shoal.node.dataset.types.values import Value
 from shoal.node.persistence.rdb_batches import decode_batch as decode_batch
 from shoal.node.persistence.rdb_source import RdbSource
 
 def decode_value(body: bytes) -> Value | None: ...
 def read_elements(source: RdbSource, items: list[bytes], limit: int, has_scores: bool) -> int: ...
+def read_array_elements(source: RdbSource, put: Callable[[int, bytes], int], limit: int) -> None: ...

@@ -308,6 +308,21 @@ def read_elements(source, list items not None, limit, bint has_scores):
     return count
 
 
+def read_array_elements(source, put, limit):
+    """Give up to `limit` elements that are stored as strings to `ArrayValue.put`. See `rdb_arrays.py`."""
+    cdef bytes data = <bytes?>source.data
+    cdef Py_ssize_t left = min(limit, MAX_ELEMENTS), position = source.position
+    cdef Source rest = _source_at(data, position)
+    cdef Py_ssize_t stop = position + MAX_RUN_BYTES
+    while left > 0 and position < stop:
+        index = _read_length(&rest)
+        text = _read_string(&rest) if _accept(&rest, STRING) else None
+        if text is None or rest.has_failed or not put(index, text):
+            break
+        position, left = len(data) - rest.rest.size, left - 1
+    source.position = position
+
+
 # --- strings and numbers ---------------------------------------------------------------------------------
 
 

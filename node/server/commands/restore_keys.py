@@ -9,10 +9,18 @@ from shoal.node.commands.call import Preparation
 from shoal.node.commands.registry import COMMANDS, command
 from shoal.node.commands.spec import Arg, Flag, KeyUse, block, key_arg, one_key, one_of, token
 from shoal.node.dataset.algorithms.numbers import INT64_MAX
-from shoal.node.dataset.types.module_values import ModuleValue
 from shoal.node.dataset.types.values import Value
 from shoal.node.persistence.aof_writer import restoring
-from shoal.node.persistence.dump_payload import BUSY_KEY, dump, has_deadlines, read_in_steps, seal, takes_long
+from shoal.node.persistence.dump_payload import (
+    BUSY_KEY,
+    dump,
+    dumps_in_steps,
+    has_deadlines,
+    read_in_steps,
+    seal,
+    takes_long,
+    version_for,
+)
 from shoal.node.persistence.restore_keys_payload import unpack
 from shoal.node.resp.replies import OK, CommandError, Reply
 from shoal.node.server.server_session import ServerSession
@@ -97,5 +105,5 @@ def _propagate(session: ServerSession, values: dict[bytes, Value], bodies: dict[
                 session.propagate(*argv)
             continue
         expiry = session.db.expiry(key) or 0
-        payload = seal(bodies[key]) if isinstance(value, ModuleValue) else dump(value)  # that would take long
+        payload = seal(bodies[key], version_for(value)) if dumps_in_steps(value) else dump(value)
         session.propagate(b"RESTORE", key, b"%d" % expiry, payload, b"REPLACE", b"ABSTTL")
