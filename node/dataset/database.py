@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import sys
 from collections.abc import Iterable, Sequence
 from typing import cast
 
@@ -162,16 +163,26 @@ class Database(StoredKeys):
     @property
     def _needs_dropped_keys(self) -> bool:
         """Whether anything but the store has to learn which keys are dropped."""
+        return bool(self.indexes.filters) or self._reports_dropped_keys
+
+    @property
+    def _reports_dropped_keys(self) -> bool:
         keyspace = self.keyspace
-        is_observed = self.watchers or self.indexes.filters or keyspace.observers.of[Change.DROPPED]
-        return bool(is_observed or keyspace.snapshots)
+        return bool(self.watchers or keyspace.observers.of[Change.DROPPED] or keyspace.snapshots)
+
+    def _may_index_any(self, keys: list[bytes]) -> bool:
+        filters = self.indexes.filters
+        classes = set(map(type, map(self.store.get, keys))) if filters else ()
+        return any(each.has_class(cls) for each in filters for cls in classes)
 
     def drop_from_slot(self, slot: int, limit: int, event: str | None = None) -> list[bytes]:
         """`drop` and return up to `limit` keys of a slot, expired or not."""
         keys = self.store.scan_slot(slot, 0, limit)[1][:limit]
-        if not self.drop_whole_slot(slot, len(keys)):
+        if self._reports_dropped_keys or self._may_index_any(keys):
             for key in keys:
                 self.drop(key, event)
+        elif not self.drop_whole_slot(slot, len(keys)):
+            self.store.remove_some(keys, sys.maxsize)
         return keys
 
     def drop_whole_slot(self, slot: int, limit: int) -> int:

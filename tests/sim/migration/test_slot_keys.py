@@ -5,6 +5,8 @@ from __future__ import annotations
 import pytest
 
 from shoal.cluster.slots import home_slot
+from shoal.node.dataset.database import Database
+from shoal.node.persistence.rdb_writer import needs_redis_8_8
 from shoal.node.server.commands import slot_keys
 from tests.sim.migration.test_features import KEY, STAYING, TAG, Move
 from tests.sim.nodes.cluster import Cluster, tag_of
@@ -66,3 +68,13 @@ def test_a_flush_of_its_home_slot_leaves_a_whole_database():
     link.ask("MSET", "a", 1, tag_of(slot), 2)
     assert cluster.ask(cluster.owner_of(slot), "CLUSTER", "FLUSHSLOT", slot) == "OK"
     assert link.ask("DBSIZE") == 2
+
+
+def test_a_flush_drops_keys_one_by_one_only_where_an_index_may_have_some(monkeypatch):
+    move, dropped, drop = Move(), [], Database.drop
+    move.ask(move.source, "MSET", *(f"{TAG}{number}" for number in range(6000)))
+    move.ask(move.source, "ARSET", f"{TAG}array", 0, "x")
+    monkeypatch.setattr(Database, "drop", lambda *args: dropped.append(drop(*args)))
+    move.ask(move.source, *FLUSH)
+    assert 0 < len(dropped) <= slot_keys.KEYS_PER_DEL
+    assert keys_of(move.source) == [] and not needs_redis_8_8(move.source.server.keyspace)
