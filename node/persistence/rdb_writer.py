@@ -206,8 +206,11 @@ def lowest_version(keyspace: Keyspace, *, for_valkey: bool = False) -> int:
 
 def needs_redis_8_8(keyspace: Keyspace) -> bool:
     """Whether any value can be stored only in the format of Redis 8.8."""
-    if any(map(has_newer_streams, keyspace.databases)):
-        return True
+    return has_newer_types(keyspace) or any(map(has_newer_streams, keyspace.databases))
+
+
+def has_newer_types(keyspace: Keyspace) -> bool:
+    """Whether any value has a type that came with Redis 8.8."""
     indexes = (index for database in keyspace.databases for index in database.indexes.by_factory.values())
     return any(isinstance(index, NewerKeys) and index.has_keys for index in indexes)
 

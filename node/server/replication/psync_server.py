@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from shoal.cluster.effects import Level
 from shoal.cluster.state.markers import Term
-from shoal.node.persistence.rdb_writer import has_expiring_fields, needs_redis_8_8
+from shoal.node.persistence.rdb_writer import has_expiring_fields, has_newer_types, needs_redis_8_8
 from shoal.node.replication.stream import (
     PING,
 )
@@ -120,8 +120,10 @@ class PsyncServer:
         if not replica.wants_data:
             return
         keyspace = self._context.keyspace
+        # An earlier Shoal reads newer streams without their messages, as it follows their commands.
+        is_too_new = has_newer_types if replica.reads_redis_8 else needs_redis_8_8
         # Redis announces no version. One that is too old refuses the snapshot by its header.
-        if replica.valkey_version and not replica.reads_redis_8_8 and needs_redis_8_8(keyspace):
+        if replica.valkey_version and not replica.reads_redis_8_8 and is_too_new(keyspace):
             reason = "there are values of Redis 8.8 here, such as arrays, which the replica cannot read"
         elif not replica.reads_expiring_fields and has_expiring_fields(keyspace):
             version = ".".join(map(str, replica.valkey_version))

@@ -150,3 +150,12 @@ def test_a_restored_hash_reaches_every_kind_of_replica(
     stream = b"".join(replica.out)
     assert (b"RESTORE" in stream) == (replconf == SHOAL)
     assert (b"HPEXPIREAT" in stream) == (replconf != SHOAL)
+
+
+def test_an_earlier_shoal_gets_a_copy_with_a_newer_stream_but_not_with_an_array() -> None:
+    primary = Primary()
+    primary.run(*b"XADD s IDMP p m * f v".split())
+    assert primary.snapshot(primary.attach(*SHOAL)).startswith(b"REDIS0014")
+    assert b"".join(primary.attach(b"version", b"9.1.2").out).startswith(b"-NOMASTERLINK")
+    primary.run(*b"ARSET a 0 x".split())
+    assert b"".join(primary.attach(*SHOAL).out).startswith(b"-NOMASTERLINK")
