@@ -13,7 +13,7 @@ from shoal.node.modules.search.index.synonyms import Synonyms
 from shoal.node.modules.search.newer_forms import read_definitions
 from shoal.node.modules.search.stored_form import NEWER_VERSIONS, VERSION, load_definition, save_definition
 from shoal.node.modules.vector_graph import Backlog
-from shoal.plugin import Call, Execute, Item, Items, Loading, ModuleData, data_type
+from shoal.plugin import Call, CommandError, Execute, Item, Items, Loading, ModuleData, data_type
 
 
 class Entry:
@@ -99,6 +99,13 @@ class Catalog(ModuleData):
             catalog.entries[definition.name].synonyms = synonyms
             catalog.aliases |= dict.fromkeys(aliases, definition.name)
         return catalog
+
+
+def named_entry(call: Call, name: bytes, error: str = "Unknown Index name") -> Entry:
+    """Look up an index or an alias. Redis's commands differ in how they spell the error."""
+    if (entry := call.module_data(Catalog).find(name)) is None:
+        raise CommandError(error)
+    return entry
 
 
 def extend_graphs(call: Call, execute: Execute) -> bool:

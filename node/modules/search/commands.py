@@ -6,7 +6,7 @@ from collections.abc import Callable, Sequence
 from functools import partial
 
 from shoal.node.modules.search.aggregating import Aggregation
-from shoal.node.modules.search.catalog import Catalog
+from shoal.node.modules.search.catalog import Catalog, named_entry
 from shoal.node.modules.search.cluster.parts import PART, answer_at_once, answer_in_steps
 from shoal.node.modules.search.cluster.queries import InSteps, ask_shards, check_caught_up, check_version
 from shoal.node.modules.search.definition import TAG
@@ -59,17 +59,13 @@ def ft_definitions(call: Call) -> Reply:
 
 
 def ft_info(call: Call, name: bytes) -> Reply:
-    entry = call.module_data(Catalog).find(name)
-    if entry is None:
-        raise CommandError("Unknown index name")
+    entry = named_entry(call, name, "Unknown index name")
     part, merge = partial(info_part, call, entry), partial(merge_info, call, entry.definition)
     return ask_shards(call, entry, (b"FT.INFO",), part, merge)
 
 
 def ft_tagvals(call: Call, name: bytes, field: bytes) -> Reply:
-    entry = call.module_data(Catalog).find(name)
-    if entry is None:
-        raise CommandError("Unknown Index name")
+    entry = named_entry(call, name)
     if field not in entry.definition.by_name:
         raise CommandError("No such field")
     if entry.definition.by_name[field].kind != TAG:

@@ -18,7 +18,6 @@ from shoal.plugin import (
     key_at,
     lazy,
     lazy_type,
-    one_key,
     timer,
 )
 
@@ -102,25 +101,20 @@ OPTIONS: dict[bytes, Setting[Any]] = {
 """The directives by their names in FT.CONFIG."""
 
 _READ, _WRITE, _GROW = Flag.READONLY, Flag.WRITE, Flag.WRITE | Flag.DENYOOM
-_CONSTANT = "O(1)"
+_CONSTANT, _BY_FIELDS = "O(1)", "O(N) for N fields."
 _BY_MATCHES = "O(N) for N documents that the most selective part of the query matches."
 
 
 def _declare(
-    name: str, arity: int, flags: Flag, function: str, complexity: str, summary: str, permission_of: str = ""
-) -> None:
+    name: str, arity: int, flags: Flag, function: str, complexity: str, summary: str, permission_of: str = "",
+    *, keys: Any = None,
+) -> None:  # fmt: skip
     module, _, handler = function.rpartition(".")
     command(
-        name, arity=arity, flags=flags, group="module", acl={"search"}, since="8.0.0", complexity=complexity,
-        summary=summary, internal=bool(permission_of), permission_of=permission_of,
+        name, arity=arity, flags=flags, keys=(keys,) if keys else (), group="module", acl={"search"},
+        since="8.0.0", complexity=complexity, summary=summary, internal=bool(permission_of),
+        permission_of=permission_of,
     )(lazy(f"{_PACKAGE}.{module}", handler))  # fmt: skip
-
-
-def _declare_with_key(name: str, arity: int, flags: Flag, use: KeyUse, complexity: str, summary: str) -> None:
-    command(
-        name, arity=arity, flags=flags, keys=one_key(use), group="module", acl={"search"}, since="8.0.0",
-        complexity=complexity, summary=summary,
-    )(lazy(f"{_PACKAGE}.suggesting.commands", name.lower().replace(".", "_")))  # fmt: skip
 
 
 # fmt: off
@@ -154,13 +148,15 @@ _declare("FT.EXPLAIN", -3, _READ, "commands.ft_explain", _CONSTANT, "Returns the
 _declare("FT.EXPLAINCLI", -3, _READ, "commands.ft_explaincli", _CONSTANT, "Returns FT.EXPLAIN's lines.")
 _declare("FT.TAGVALS", 3, _READ, "commands.ft_tagvals", "O(N) for N tags.", "Returns the tags of a field.")
 
-_declare_with_key("FT.SUGADD", -4, _GROW, KeyUse.RW | KeyUse.UPDATE, "O(log N) for N suggestions.",
-                  "Adds a suggestion, or changes its score.")
-_declare_with_key("FT.SUGDEL", 3, _WRITE, KeyUse.RW | KeyUse.DELETE, "O(log N) for N suggestions.",
-                  "Deletes a suggestion.")
-_declare_with_key("FT.SUGGET", -3, _READ, KeyUse.RO | KeyUse.ACCESS,
-                  "O(N) at worst for N suggestions with the prefix.", "Returns the best completions.")
-_declare_with_key("FT.SUGLEN", 2, _READ, KeyUse.RO, _CONSTANT, "Returns the number of suggestions.")
+_declare("FT.SUGADD", -4, _GROW, "suggesting.commands.ft_sugadd", "O(log N) for N suggestions.",
+         "Adds a suggestion, or changes its score.", keys=key_at(1, KeyUse.RW | KeyUse.UPDATE))
+_declare("FT.SUGDEL", 3, _WRITE, "suggesting.commands.ft_sugdel", "O(log N) for N suggestions.",
+         "Deletes a suggestion.", keys=key_at(1, KeyUse.RW | KeyUse.DELETE))
+_declare("FT.SUGGET", -3, _READ, "suggesting.commands.ft_sugget",
+         "O(N) at worst for N suggestions with the prefix.", "Returns the best completions.",
+         keys=key_at(1, KeyUse.RO | KeyUse.ACCESS))
+_declare("FT.SUGLEN", 2, _READ, "suggesting.commands.ft_suglen", _CONSTANT,
+         "Returns the number of suggestions.", keys=key_at(1, KeyUse.RO))
 _declare("FT.DICTADD", -3, _GROW, "spelling.commands.ft_dictadd", "O(N) for N given words.",
          "Adds words to a dictionary.")
 _declare("FT.DICTDEL", -3, _WRITE, "spelling.commands.ft_dictdel", "O(N) for N given words.",
@@ -181,18 +177,16 @@ _declare("FT.DROP", -2, _WRITE, "old_commands.ft_drop", "O(N) for N documents, o
 _declare("FT._DROPIFX", -2, _WRITE, "old_commands.ft_drop_if_present", "As for FT.DROP.",
          "Runs FT.DROP if the index exists.")
 _UPDATED = key_at(2, KeyUse.RW | KeyUse.ACCESS | KeyUse.UPDATE)
-for _name, _arity, _flags, _keys, _handler, _summary in (
-    ("FT.ADD", -4, _GROW, _UPDATED, "ft_add", "Writes a document as a hash."),
-    ("FT.SAFEADD", -4, _GROW, _UPDATED, "ft_add", "Does the same as FT.ADD."),
-    ("FT.DEL", -3, _WRITE, key_at(2, KeyUse.RM | KeyUse.DELETE), "ft_del", "Deletes a document's key."),
-    ("FT.GET", 3, _READ, key_at(2, KeyUse.RO | KeyUse.ACCESS), "ft_get", "Returns an indexed document."),
-    ("FT.MGET", -3, _READ, key_at(2, KeyUse.RO | KeyUse.ACCESS, last=-1), "ft_mget",
-     "Returns indexed documents."),
-):
-    command(
-        _name, arity=_arity, flags=_flags, keys=(_keys,), group="module", acl={"search"}, since="8.0.0",
-        complexity="O(N) for N fields.", summary=_summary,
-    )(lazy(f"{_PACKAGE}.old_commands", _handler))
+_declare("FT.ADD", -4, _GROW, "old_commands.ft_add", _BY_FIELDS, "Writes a document as a hash.",
+         keys=_UPDATED)
+_declare("FT.SAFEADD", -4, _GROW, "old_commands.ft_add", _BY_FIELDS, "Does the same as FT.ADD.",
+         keys=_UPDATED)
+_declare("FT.DEL", -3, _WRITE, "old_commands.ft_del", _BY_FIELDS, "Deletes a document's key.",
+         keys=key_at(2, KeyUse.RM | KeyUse.DELETE))
+_declare("FT.GET", 3, _READ, "old_commands.ft_get", _BY_FIELDS, "Returns an indexed document.",
+         keys=key_at(2, KeyUse.RO | KeyUse.ACCESS))
+_declare("FT.MGET", -3, _READ, "old_commands.ft_mget", _BY_FIELDS, "Returns indexed documents.",
+         keys=key_at(2, KeyUse.RO | KeyUse.ACCESS, last=-1))
 
 # `shoal restore` and `shoal import` send these.
 _declare("FT._DICTLIST", 1, _READ, "spelling.commands.ft_dictlist", "O(N) for N dictionaries.",

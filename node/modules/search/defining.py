@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import replace
 
 from shoal.node.modules.search import dropping
-from shoal.node.modules.search.catalog import Catalog, Entry
+from shoal.node.modules.search.catalog import Catalog, Entry, named_entry
 from shoal.node.modules.search.create_arguments import parse_definition, with_fields
 from shoal.node.modules.search.definition import Definition
 from shoal.node.modules.search.documents import usual_path
@@ -58,9 +58,7 @@ def create_index(call: Call, definition: Definition) -> None:
 
 
 def ft_alter(call: Call, name: bytes, *arguments: bytes) -> Reply:
-    entry, words = call.module_data(Catalog).find(name), Words(arguments)
-    if entry is None:
-        raise CommandError("Unknown index name")
+    entry, words = named_entry(call, name, "Unknown index name"), Words(arguments)
     reads_keys = not words.skip(b"SKIPINITIALSCAN")
     if not words.skip(b"SCHEMA"):
         raise CommandError("ALTER must be followed by SCHEMA")
@@ -90,9 +88,7 @@ def extend_index(call: Call, entry: Entry, definition: Definition, reads_keys: b
 
 def ft_dropindex(call: Call, name: bytes, *options: bytes) -> Reply:
     catalog = call.module_data(Catalog)
-    entry, modes = catalog.find(name), modes_of(options)
-    if entry is None:
-        raise CommandError("Unknown Index name")
+    entry, modes = named_entry(call, name), modes_of(options)
     if modes not in ([], [b"DD"], [b"_FORCEKEEPDOCS"]):
         raise CommandError(f"Unknown argument `{shown(options[-1])}`")
     in_steps = modes == [b"DD"] and dropping.needs_steps(call, entry)

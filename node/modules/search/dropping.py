@@ -39,13 +39,14 @@ def needs_steps(call: Call, entry: Entry) -> bool:
 def delete_documents(call: Call, keys: Iterable[bytes]) -> None:
     """Replicas get each deletion, because their index may be incomplete, and they know no client's rules."""
     for key in filter(call.key_filter(writes=True) or (lambda key: True), keys):
-        _delete(call, call.db, key)
+        delete_document(call, call.db, key)
 
 
-def _delete(call: Call, db: Database, key: bytes) -> None:
-    if db.delete(key):
+def delete_document(call: Call, db: Database, key: bytes) -> bool:
+    if existed := db.delete(key):
         db.changed(key, "del")
         call.propagate(b"DEL", key)
+    return existed
 
 
 def begin(call: Call, entry: Entry, began_ms: int) -> None:
@@ -123,7 +124,7 @@ def ft_dropstep(call: Call) -> Reply:
     for _ in range(min(len(keys), MAX_KEYS_PER_STEP) if db is call.db else 0):
         key, _ = keys.popitem()
         if drop.permits is None or drop.permits(key):
-            _delete(call, db, key)
+            delete_document(call, db, key)
         if not keys or call.clock_ns() > ends_ns:
             break
     return OK

@@ -7,19 +7,14 @@ from typing import Any
 
 from shoal.node.modules.search import special_fields
 from shoal.node.modules.search.aggregation.expressions import parse_expression
-from shoal.node.modules.search.catalog import Catalog, Entry
+from shoal.node.modules.search.catalog import Catalog, Entry, named_entry
 from shoal.node.modules.search.cluster.spreading import ft_dropindex
 from shoal.node.modules.search.declarations import MAX_AGGREGATE_MEMORY, MAX_TIMEOUT
 from shoal.node.modules.search.definition import LANGUAGES, NUMERIC, Definition
 from shoal.node.modules.search.documents import read_document
+from shoal.node.modules.search.dropping import delete_document
 from shoal.node.modules.search.words import MISSING, Words, shown, to_number
 from shoal.plugin import OK, Budget, Call, CommandError, HashValue, Reply, Status, new_hash
-
-
-def _entry(call: Call, name: bytes, error: str = "Unknown Index name") -> Entry:
-    if (entry := call.module_data(Catalog).find(name)) is None:
-        raise CommandError(error)
-    return entry
 
 
 def _only_option(command: str, options: tuple[bytes, ...]) -> bytes:
@@ -43,23 +38,16 @@ def ft_drop_if_present(call: Call, name: bytes, *options: bytes) -> Reply:
 
 def ft_del(call: Call, name: bytes, key: bytes, *options: bytes) -> Reply:
     _only_option("FT.DEL", options)  # DD makes no difference
-    _entry(call, name)
-    return int(_delete(call, key))
-
-
-def _delete(call: Call, key: bytes) -> bool:
-    if existed := call.db.delete(key):
-        call.db.changed(key, "del")
-        call.propagate(b"DEL", key)
-    return existed
+    named_entry(call, name)
+    return int(delete_document(call, call.db, key))
 
 
 def ft_get(call: Call, name: bytes, key: bytes) -> Reply:
-    return _content(call, _entry(call, name), key)
+    return _content(call, named_entry(call, name), key)
 
 
 def ft_mget(call: Call, name: bytes, *keys: bytes) -> Reply:
-    entry = _entry(call, name)
+    entry = named_entry(call, name)
     contents = {key: _content(call, entry, key) for key in dict.fromkeys(keys)}
     reply = [contents[key] for key in keys]  # a key may be repeated, so the data does not bound it
     return reply if call.may_answer_with(sum(map(len, filter(None, reply)))) else None
@@ -116,7 +104,7 @@ def _parse_addition(score: bytes, arguments: tuple[bytes, ...]) -> _Addition:
 
 def ft_add(call: Call, name: bytes, key: bytes, score: bytes, *arguments: bytes) -> Reply:
     addition, db = _parse_addition(score, arguments), call.db
-    entry = _entry(call, name, "Unknown index name")
+    entry = named_entry(call, name, "Unknown index name")
     if entry.definition.is_json:
         raise CommandError("FT.ADD needs an index of hashes")
     if not isinstance(present := db.peek(key), HashValue | None):
@@ -130,7 +118,7 @@ def ft_add(call: Call, name: bytes, key: bytes, score: bytes, *arguments: bytes)
         return Status(b"NOADD")
     pairs = *addition.pairs, *special_fields.pairs_for(call, entry, addition.special)
     if b"PARTIAL" not in addition.switches:
-        _delete(call, key)
+        delete_document(call, call.db, key)
     if pairs:
         if (value := db.change_hash(key, pairs)) is None:
             db.set(key, value := new_hash())

@@ -11,23 +11,24 @@ from __future__ import annotations
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from functools import partial
 
-from shoal.node.modules.search.catalog import Catalog, Entry
-from shoal.node.modules.search.cluster.spreading import COMPARE_EVERY_MS, COMPARE_MS_PER_SHARD, WAIT_MS
+from shoal.node.modules.search.catalog import Catalog, Entry, named_entry
+from shoal.node.modules.search.cluster.spreading import (
+    COMPARE_EVERY_MS,
+    COMPARE_MS_PER_SHARD,
+    WAIT_MS,
+    ask_primaries,
+)
 from shoal.node.modules.search.cluster.versions import INDEX, Versions
 from shoal.node.modules.search.index.synonyms import update_command
 from shoal.node.modules.search.index.tokens import lowered
 from shoal.node.modules.search.words import Words
-from shoal.plugin import OK, Answers, Call, CommandError, Execute, Reply, ShardQuery
+from shoal.plugin import OK, Answers, Call, CommandError, Execute, Reply
 
 MAX_SYNONYMS = 100_000
 MAX_WORD_BYTES = 512
 
 
-def _entry(call: Call, name: bytes) -> Entry:
-    entry = call.module_data(Catalog).find(name)
-    if entry is None:
-        raise CommandError("Unknown index name")
-    return entry
+_entry = partial(named_entry, error="Unknown index name")
 
 
 def ft_synupdate(call: Call, name: bytes, group: bytes, *arguments: bytes) -> Reply:
@@ -70,14 +71,11 @@ def _stamp(call: Call, name: bytes) -> int:
     return call.module_data(Versions).stamps.get((INDEX, name), 0)
 
 
-_for_primaries = partial(ShardQuery, timeout_ms=WAIT_MS, allows_partial=True, by_slot=False)
-
-
 def _send(call: Call, name: bytes, groups: Mapping[bytes, Collection[bytes]]) -> Reply:
     command = [b"FT._SYNMERGE", name, b"%d" % _stamp(call, name)]
     for group, words in groups.items():
         command += group, b"%d" % len(words), *words
-    return call.ask_shards(_for_primaries(command, lambda: OK, lambda answers: OK))
+    return ask_primaries(call, command, lambda: OK, lambda answers: OK)
 
 
 def ft_synmerge(call: Call, name: bytes, *arguments: bytes) -> Reply:
@@ -113,4 +111,4 @@ def compare_with_shards(call: Call, execute: Execute) -> None:
         return None
 
     versions.next_synonyms_ms = now_ms + WAIT_MS
-    call.ask_shards(_for_primaries((b"FT._SYNDIGEST",), partial(ft_syndigest, call), merge))
+    ask_primaries(call, (b"FT._SYNDIGEST",), partial(ft_syndigest, call), merge)

@@ -9,7 +9,7 @@ from typing import Any
 
 from sortedcontainers import SortedList
 
-from shoal.node.modules.search.catalog import Catalog
+from shoal.node.modules.search.catalog import named_entry
 from shoal.node.modules.search.cluster.queries import ask_shards
 from shoal.node.modules.search.index.loops import suggestion_loops as loops
 from shoal.node.modules.search.index.search_index import SearchIndex
@@ -69,8 +69,7 @@ _READERS: Readers = {
 
 
 def ft_spellcheck(call: Call, name: bytes, query: bytes, *words: bytes) -> Reply:
-    if call.module_data(Catalog).find(name) is None:
-        raise CommandError("Unknown Index name")
+    named_entry(call, name)
     request = SpellCheck(call, name, query, SpellingOptions(Words(words)))
     # Each shard must find the same words in the query, whatever its default is.
     command = b"FT.SPELLCHECK", query, *words, b"DIALECT", b"%d" % request.dialect
