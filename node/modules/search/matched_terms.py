@@ -3,43 +3,51 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
-from itertools import islice
+from typing import NamedTuple
 
 from shoal.node.modules.search.aggregation.batches import ROWS_PER_UNIT, column_size
 from shoal.node.modules.search.aggregation.values import Array, Value
 from shoal.node.modules.search.index.parts import Ids
 from shoal.node.modules.search.index.postings import Postings
-from shoal.node.modules.search.index.tokens import STEM_MARK, lowered
+from shoal.node.modules.search.index.tokens import lowered
 from shoal.node.modules.search.matching import QueryRequest
 from shoal.node.modules.search.options import Options
 from shoal.node.modules.search.query import nodes
-from shoal.node.modules.search.query.expansion import expansions
+from shoal.node.modules.search.query.expansion import Expander, term_name
 from shoal.node.modules.search.query.patterns import matching_terms
 from shoal.plugin import CommandError
 
 MAX_QUERY_TERMS = 1000
 
-_Term = tuple[Postings, bytes, int]
-"""With the bits of the fields in which it counts, or 0 for a tag."""
+
+class _Term(NamedTuple):
+    name: bytes
+    postings: Postings
+    spellings: list[bytes]
+    """A group of synonyms has several."""
+    field_bits: int
+    """0 for a tag."""
 
 
 class MatchedTerms:
     def __init__(self, query: QueryRequest, options: Options) -> None:
-        self._index, self._budget, self._options = query.db.index_of(query.entry), query.budget, options
-        self._min_affix = query.progress.min_affix
-        self._terms = list(islice(self._terms_of(query.root), MAX_QUERY_TERMS + 1))
-        if len(self._terms) > MAX_QUERY_TERMS:
-            raise CommandError(f"The query has more than {MAX_QUERY_TERMS} terms for matched_terms")
+        self._index, self._budget = query.db.index_of(query.entry), query.budget
+        self._expander, self._progress = Expander(self._index, options), query.progress
+        self._terms, count = list[_Term](), 0
+        for term in self._terms_of(query.root):
+            self._terms.append(term)
+            if (count := count + max(len(term.spellings), 1)) > MAX_QUERY_TERMS:
+                raise CommandError(f"The query has more than {MAX_QUERY_TERMS} terms for matched_terms")
 
     def column(self, ids: Ids) -> list[Value]:
-        """As in Redis, a stem begins with a plus."""
         rows: list[tuple[bytes, ...]] = [()] * len(ids)
-        for postings, term, bits in self._terms:
-            if term in postings.lists:
-                name = b"+" + term.removeprefix(STEM_MARK) if bits and term.startswith(STEM_MARK) else term
-                for position in (having := _positions(postings, term, bits, ids)):
-                    rows[position] += (name,)
-                self._budget.spend(1 + len(having) + len(ids) // ROWS_PER_UNIT)
+        for name, postings, spellings, bits in self._terms:
+            having: set[int] = set()
+            for term in filter(postings.lists.__contains__, spellings):
+                having.update(found := _positions(postings, term, bits, ids))
+                self._budget.spend(1 + len(found) + len(ids) // ROWS_PER_UNIT)
+            for position in having:
+                rows[position] += (name,)
         arrays = {row: Array(row, column_size(list(row))) for row in set(rows) if row}
         self._budget.hold(8 * len(rows) + column_size(list(arrays.values())))
         return list(map(arrays.get, rows))
@@ -54,31 +62,34 @@ class MatchedTerms:
             yield from self._words_of(node)
         elif isinstance(node, nodes.Tags) and (tags := self._index.tags.get(node.field)) is not None:
             for value in node.values:
-                yield from self._spelled_out(value, tags.postings, 0, tags.keeps_case)
+                for tag in self._spelled_out(value, tags.postings, tags.keeps_case):
+                    yield _Term(tag, tags.postings, [tag], 0)
 
-    def _words_of(self, node: nodes.Word | nodes.Phrase | nodes.Pattern) -> Iterator[_Term]:
-        text, options = self._index.text, self._options
-        names = set(text.fields).intersection(*(each for each in (node.fields, options.in_fields) if each))
-        fields = [text.fields[name] for name in names]
-        values: list[bytes] | list[nodes.Pattern]
-        if not isinstance(node, nodes.Word):
-            values = node.words if isinstance(node, nodes.Phrase) else [node]
-        elif node.text and not options.is_verbatim and any(field.is_stemmed for field in fields):
-            values = expansions(node.text, options.language or self._index.definition.language)
+    def _words_of(self, node: nodes.Word | nodes.Phrase | nodes.Pattern) -> list[_Term]:
+        expander, postings = self._expander, self._index.text.postings
+        fields = expander.fields(node.fields)
+        if not (bits := sum({field.bit for field in fields})):
+            return []
+        if isinstance(node, nodes.Pattern):
+            words = self._spelled_out(node, postings, False)
         else:
-            values = [node.text]
-        for value in values if fields else ():
-            yield from self._spelled_out(value, text.postings, sum({field.bit for field in fields}), False)
+            words = node.words if isinstance(node, nodes.Phrase) else expander.terms(node, fields)
+        terms = [_Term(term_name(word), postings, [word], bits) for word in words]
+        groups = expander.groups(node) if isinstance(node, nodes.Word) else ()
+        terms[1:1] = [_Term(b"~" + group, postings, expander.members(group), bits) for group in groups]
+        self._budget.check()
+        return terms
 
-    def _spelled_out(
-        self, value: bytes | nodes.Pattern, postings: Postings, bits: int, keeps_case: bool
-    ) -> Iterator[_Term]:
+    def _spelled_out(self, value: bytes | nodes.Pattern, postings: Postings, keeps_case: bool) -> list[bytes]:
         if isinstance(value, bytes):
-            yield postings, value if keeps_case else lowered(value), bits
-            return
-        for terms in matching_terms(value, keeps_case, postings.terms, self._min_affix):
+            return [value if keeps_case else lowered(value)]
+        found: list[bytes] = []
+        for terms in matching_terms(value, keeps_case, postings.terms, self._progress.min_affix):
             self._budget.check()
-            yield from ((postings, term, bits) for term in terms)
+            found += terms
+            if len(found) > MAX_QUERY_TERMS:
+                break
+        return found[: self._progress.max_terms]
 
 
 def _positions(postings: Postings, term: bytes, bits: int, ids: Ids) -> list[int]:

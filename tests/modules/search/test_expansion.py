@@ -134,3 +134,23 @@ def test_synonyms_are_limited_counted_and_rewritten(monkeypatch):
         copy(*command)
     assert len(copy.run("FT.SYNDUMP i")) == 999
     assert sum(data.held_bytes() for data in node.keyspace.module_data.values()) > 200_000
+
+
+@pytest.mark.parametrize(
+    ("query", "terms"),
+    [
+        ("@t:kids", b"kids ~young +kid"),
+        ("@t:child", b"~young"),
+        ("@t:kids EXPANDER SYNONYM", b"kids ~young"),
+        ("@p:jon", b"<JN"),
+        ("te*", b"tea"),
+    ],
+)
+def test_matched_terms_are_those_by_which_the_query_finds(query, terms):
+    pytest.importorskip("doublemetaphone")
+    node = Searcher()
+    node.run("FT.CREATE i SCHEMA t TEXT p TEXT PHONETIC dm:en")
+    node.run("FT.CONFIG SET MAXEXPANSIONS 1")
+    node.run("FT.SYNUPDATE i young kids child boy")
+    node.run("HSET d t 'boy kids tea ten' p John")
+    assert node.rows(f"FT.AGGREGATE i {query} APPLY matched_terms() AS m") == [{b"m": terms.split()}]

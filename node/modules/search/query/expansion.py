@@ -7,13 +7,26 @@ from collections.abc import Collection, Sequence
 from shoal.node.modules.search.extras import require_libraries
 from shoal.node.modules.search.index.search_index import SearchIndex
 from shoal.node.modules.search.index.text import TextField
-from shoal.node.modules.search.index.tokens import MIN_STEMMED_LENGTH, STEM_MARK, sound_term, stems_of
+from shoal.node.modules.search.index.tokens import (
+    MIN_STEMMED_LENGTH,
+    SOUND_MARK,
+    STEM_MARK,
+    sound_term,
+    stems_of,
+)
 from shoal.node.modules.search.options import Options
 from shoal.node.modules.search.query.nodes import Fields, Word
 from shoal.plugin import CommandError
 
+_SHOWN_MARKS = bytes.maketrans(STEM_MARK + SOUND_MARK, b"+<")
 
-def expansions(word: bytes, language: bytes) -> list[bytes]:
+
+def term_name(term: bytes) -> bytes:
+    """Spell a stem or a sound as Redis does."""
+    return term.translate(_SHOWN_MARKS)
+
+
+def _with_stems(word: bytes, language: bytes) -> list[bytes]:
     """Return the terms that a word finds: itself, the words with its stem, and that stem as a word."""
     stems = stems_of(language)
     stem = stems.stem(word) if len(word) < MIN_STEMMED_LENGTH else stems[word][len(STEM_MARK) :] or word
@@ -40,13 +53,18 @@ class Expander:
             else ()
         )
 
+    def members(self, group: bytes) -> list[bytes]:
+        """Return the synonyms that some document has."""
+        index = self._index
+        return list(filter(index.text.postings.lists.__contains__, index.synonyms.words_of[group]))
+
     def terms(self, node: Word, fields: Sequence[TextField]) -> list[bytes]:
         """Return the word, and the terms of its sound and its stem."""
         terms, kind = [node.text], self._kind
         if not node.text:
             return terms
         if kind in (b"DEFAULT", b"SBSTEM") and any(field.is_stemmed for field in fields):
-            terms = expansions(node.text, self._options.language or self._index.definition.language)
+            terms = _with_stems(node.text, self._options.language or self._index.definition.language)
         if (node.is_phonetic or self._index.definition.has_phonetics) and kind in (b"DEFAULT", b"PHONETIC"):
             terms[1:1] = _sounds(node, fields)
         return terms

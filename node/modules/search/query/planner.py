@@ -141,9 +141,7 @@ class Planner:
 
     def _members(self, group: bytes) -> list[bytes]:
         self._check()
-        return list(
-            filter(self._index.text.postings.lists.__contains__, self._index.synonyms.words_of[group])
-        )
+        return self._expander.members(group)
 
     def _matching(self, node: nodes.Pattern, postings: Postings, keeps_case: bool = False) -> list[bytes]:
         search = partial(matching_terms, node, keeps_case, min_affix=self._progress.min_affix)

@@ -9,11 +9,10 @@ import numpy as np
 from shoal.node.modules.search.index.parts import Ids
 from shoal.node.modules.search.index.search_index import SearchIndex
 from shoal.node.modules.search.index.text import MAX_FREQUENCY
-from shoal.node.modules.search.index.tokens import SOUND_MARK, STEM_MARK
 from shoal.node.modules.search.matching import QueryRequest
 from shoal.node.modules.search.options import Options
 from shoal.node.modules.search.query import nodes, scoring, steps
-from shoal.node.modules.search.query.expansion import Expander
+from shoal.node.modules.search.query.expansion import Expander, term_name
 from shoal.node.modules.search.query.planner import Planner
 from shoal.node.modules.search.words import shown
 from shoal.plugin import Reply, Status
@@ -21,7 +20,6 @@ from shoal.plugin import Reply, Status
 Explanation: TypeAlias = bytes | list[Any]
 """A line, or a line and the list of its parts."""
 
-_MARKS = bytes.maketrans(STEM_MARK + SOUND_MARK, b"+<")
 _SATURATION = "F {tf} / (F {tf} + k1 1.2 * (1 - b 0.5 + b 0.5 * Average Len {average:.2f})))"
 _BM25_SUM = "(Weight {weight:.2f} * children BM25 {inner:.2f})"
 _BM25_FINAL = "Final BM25 : words BM25 {score:.2f} * document score {factor:.2f}"
@@ -175,7 +173,7 @@ class _Explainer:
 
     def _term(self, step: steps.Terms, scores: dict[int, float], weight: float) -> dict[int, Explanation]:
         (term,), idf = step.terms, self._scorer.rarity(step.estimate)
-        entries, name = step.postings.entries_at(term, self._ids), shown(term.translate(_MARKS))
+        entries, name = step.postings.entries_at(term, self._ids), shown(term_name(term))
         counts = entries & MAX_FREQUENCY if step.postings.shift else np.ones_like(entries)
         return {
             row: self._line("term", row, score, weight, term=name, tf=counts[row], idf=idf)
