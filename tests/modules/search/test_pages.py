@@ -175,3 +175,13 @@ def test_a_refused_addition_changes_nothing(node, monkeypatch):
         with pytest.raises(AssertionError, match="OOM"):
             node.run(line)
     assert node.run("FT.DICTDEL d a b c d") == 2
+
+
+def test_a_group_of_synonyms_is_marked_as_one_term(node):
+    node.run("FT.ALTER i SCHEMA ADD u TEXT")
+    words = [f"w{n}" for n in range(2000)]
+    node.run("FT.SYNUPDATE i g boy kid lad", *words)
+    node.run("HSET found text kid u lad")
+    node("HSET", "other", "u", " ".join(words))
+    node.tick_ns = 1_000_000  # a step for each synonym would time out
+    assert node.rows("FT.SEARCH i @t:boy HIGHLIGHT") == [{b"text": b"<b>kid</b>", b"u": b"<b>lad</b>"}]

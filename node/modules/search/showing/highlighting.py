@@ -20,6 +20,7 @@ from shoal.node.modules.search.index.tokens import SOUND_MARK, STEM_MARK, indexe
 from shoal.node.modules.search.matching import QueryRequest
 from shoal.node.modules.search.options import Options
 from shoal.node.modules.search.query import nodes
+from shoal.node.modules.search.query.expansion import Expander
 from shoal.node.modules.search.query.planner import Planner
 from shoal.node.modules.search.query.scoring import Scorer
 from shoal.node.modules.search.showing.styles import Style, Styles
@@ -33,6 +34,7 @@ Styled = dict[bytes, tuple[Field, Style]]
 MAX_TEXT_BYTES, MAX_ADDED_BYTES = 1 << 20, 64 << 20
 
 _NO_TAGS = b"", b""
+_Reason = tuple[list[bytes], Mask | None]
 
 
 def styled_fields(
@@ -52,27 +54,56 @@ def styled_fields(
     return {name: (field, style) for name, field, style in found if field.kind == TEXT and any(style)}
 
 
-def _reasons(
-    planner: Planner, node: nodes.Node | None, ids: Ids, among: Mask | None
-) -> Iterator[tuple[list[bytes], Mask | None]]:
-    """Yield terms, and the documents for which they count. None stands for all."""
-    if isinstance(node, nodes.Word) and node.fields is not None:
-        for term in planner.terms(node):  # a phrase of one term is not expanded
-            mask = planner.plan(nodes.Phrase([term], node.fields)).test(ids)[0]
-            yield [term], mask if among is None else mask & among
-    elif isinstance(node, nodes.Word | nodes.Pattern):
-        yield planner.terms(node), among
-    elif isinstance(node, nodes.Phrase):
-        yield node.words, among
-    elif isinstance(node, nodes.Similar):
-        yield from _reasons(planner, node.filter, ids, among)
-    elif isinstance(node, nodes.And):
-        for child in node.children:
-            yield from _reasons(planner, child, ids, among)
-    elif isinstance(node, nodes.Or | nodes.Maybe):
-        for child in node.children if isinstance(node, nodes.Or) else [node.child]:
-            if (mask := planner.plan(child).test(ids)[0]).any():
-                yield from _reasons(planner, child, ids, mask if among is None else mask & among)
+class _Reasons:
+    """Finds the terms of a query, and the documents of a page for which they count. None stands for all."""
+
+    def __init__(self, query: QueryRequest, options: Options, index: SearchIndex, ids: Ids) -> None:
+        self._planner = Planner(index, options, Scorer(index), query.progress)
+        self._expander, self._text, self._ids = Expander(index, options), index.text, ids
+        self._check = query.check
+
+    def of(self, node: nodes.Node | None) -> Iterator[_Reason]:
+        if isinstance(node, nodes.Word) and node.fields is not None and not self._is_anywhere(node):
+            yield from self._in_fields(node)
+        elif isinstance(node, nodes.Word | nodes.Pattern):
+            yield self._planner.terms(node), None
+        elif isinstance(node, nodes.Phrase):
+            yield node.words, None
+        elif isinstance(node, nodes.Similar):
+            yield from self.of(node.filter)
+        elif isinstance(node, nodes.And):
+            for child in node.children:
+                yield from self.of(child)
+        elif isinstance(node, nodes.Or | nodes.Maybe):
+            for child in node.children if isinstance(node, nodes.Or) else [node.child]:
+                yield from self.of(child) if self._is_anywhere(child) else self._if_matched(child)
+
+    def _is_anywhere(self, node: nodes.Node) -> bool:
+        """Whether each document with one of the node's terms matches it."""
+        if not isinstance(node, nodes.Word | nodes.Pattern):
+            return False
+        return len(self._expander.fields(node.fields)) == len(self._text.fields)
+
+    def _in_fields(self, node: nodes.Word) -> Iterator[_Reason]:
+        """As in Redis, a group of synonyms is one term."""
+        expander, fields = self._expander, self._expander.fields(node.fields)
+        for term in filter(self._text.postings.lists.__contains__, expander.terms(node, fields)):
+            yield [term], self._matches(nodes.Phrase([term], node.fields))  # a phrase is not expanded
+        for group in expander.groups(node):
+            yield expander.members(group), self._planner.group(group, fields).test(self._ids)[0]
+
+    def _if_matched(self, node: nodes.Node) -> Iterator[_Reason]:
+        """A part without words, such as a shape, does not run again."""
+        matches = None
+        for terms, among in self.of(node):
+            matches = self._matches(node) if matches is None else matches
+            if not matches.any():
+                return
+            yield terms, matches if among is None else among & matches
+
+    def _matches(self, node: nodes.Node) -> Mask:
+        self._check()
+        return self._planner.plan(node).test(self._ids)[0]
 
 
 class Highlighter:
@@ -82,13 +113,12 @@ class Highlighter:
         self, query: QueryRequest, options: Options, index: SearchIndex, ids: Ids, styled: Styled
     ) -> None:
         self._query, self._text, self._styled, self._budget = query, index.text, styled, query.budget
-        planner = Planner(index, options, Scorer(index), query.progress)
         self._stop_words, postings = index.definition.stop_words, index.text.postings
         self._languages = [index.text.languages[id_] if index.text.fields else None for id_ in ids.tolist()]
         numbers: dict[bytes, int] = {}
         self._common: dict[bytes, int] = {}
         self._optional: list[tuple[dict[bytes, int], Mask]] = []
-        for terms, among in _reasons(planner, query.root, ids, None):
+        for terms, among in _Reasons(query, options, index, ids).of(query.root):
             query.check()
             present = {
                 term: numbers.setdefault(term, len(numbers))
