@@ -45,14 +45,15 @@ def _check_limits(entry: Entry, group: bytes, words: Sequence[bytes]) -> None:
     if max(map(len, (group, *words))) > MAX_WORD_BYTES:
         raise CommandError(f"A synonym or its group is longer than {MAX_WORD_BYTES} bytes")
     room = max(MAX_SYNONYMS - entry.synonyms.count, 0)
+    if len(words) <= room:
+        return
     if len(words) > MAX_SYNONYMS or len(entry.synonyms.new_among(group, map(lowered, words))) > room:
         raise CommandError(f"An index is limited to {MAX_SYNONYMS} synonyms")
 
 
 def _add(call: Call, entry: Entry, group: bytes, words: Iterable[bytes]) -> None:
-    if new := entry.synonyms.new_among(group, map(lowered, words)):
-        entry.synonyms.add(group, new)
-        call.module_data_changed()
+    if new := entry.synonyms.add(group, map(lowered, words)):
+        call.module_data_changed(keeps_indexes=True)
         call.propagate(*update_command(entry.definition.name, group, new))
 
 

@@ -22,14 +22,16 @@ class Synonyms:
         self.fingerprint = 0
         """It does not depend on the order in which the pairs came."""
 
-    def add(self, group: bytes, words: Iterable[bytes]) -> None:
-        seed = xxh3_64_intdigest(group)
-        for word in self.new_among(group, words):
+    def add(self, group: bytes, words: Iterable[bytes]) -> list[bytes]:
+        """Returns the new words."""
+        seed, new = xxh3_64_intdigest(group), self.new_among(group, words)
+        for word in new:
             new_names = (word not in self.groups_of) + (group not in self.words_of)
             self.groups_of.setdefault(word, {})[group] = self.words_of.setdefault(group, {})[word] = None
             self.count += 1
             self.memory += _PAIR_BYTES + len(word) + len(group) + new_names * _NAME_BYTES
             self.fingerprint ^= xxh3_64_intdigest(word, seed) >> 1
+        return new
 
     def new_among(self, group: bytes, words: Iterable[bytes]) -> list[bytes]:
         known = self.words_of.get(group, ())
