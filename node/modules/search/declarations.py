@@ -221,7 +221,7 @@ _declare("FT._SYNC", -2, _WRITE, "cluster.spreading.ft_sync", "O(N) for N defini
 _declare("FT._SYNMERGE", -3, _WRITE, "cluster.synonyms.ft_synmerge", "O(N) for N synonyms.",
          "Adds another shard's synonyms.", "psync")
 _declare("FT._SYNDIGEST", 1, _READ, "cluster.synonyms.ft_syndigest", "O(N) for N indexes.",
-         "Returns a hash of each index's synonyms.", "psync")
+         "Returns hashes of each index's synonyms.", "psync")
 _declare("FT._DIGEST", 1, _READ, "cluster.spreading.ft_digest", _CONSTANT,
          "Returns a hash of all definitions.", "psync")
 _declare("FT._FLUSHED", 1, _READ, "cluster.spreading.ft_flushed", "O(N) for N definitions.",

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import pytest
 
+from shoal.node.modules.search.cluster import synonyms
 from tests.sim.nodes.cluster import Cluster
 from tests.sim.shard_queries.test_search import stop
 
@@ -48,3 +49,28 @@ def test_changes_on_both_sides_of_an_outage_are_united_unless_the_index_is_new(f
         node.start()
     cluster.run(8000)
     assert words_on_each(cluster) == [["kid"] if is_created_again else ["boy", "kid", "lad"]] * 3
+
+
+def test_a_shard_that_has_missed_one_synonym_is_not_sent_all(monkeypatch):
+    cluster = Cluster(1, save=((3600, 1),))
+    first, _, absent = cluster.nodes
+    cluster.ask_all(first, [CREATE, ("FT.SYNUPDATE", "i", "g", *range(3000))])
+    stop(cluster, absent)
+    cluster.ask(first, "FT.SYNUPDATE", "i", "g", "kid")
+    received, add = [], synonyms._add
+    monkeypatch.setattr(synonyms, "_add", lambda *given: received.extend(given[-1]) or add(*given))
+    absent.start()
+    cluster.run(6000)
+    assert list(map(len, words_on_each(cluster))) == [3001] * 3
+    assert 0 < len(received) < 1000
+
+
+def test_a_flushed_shard_gets_those_of_many_indexes_within_seconds(monkeypatch):
+    monkeypatch.setattr(synonyms, "PAIRS_PER_ROUND", 20)
+    cluster, names = Cluster(1), [f"i{n}" for n in range(40)]
+    first, _, flushed = cluster.nodes
+    for name in names:
+        cluster.ask_all(first, [("FT.CREATE", name, *CREATE[2:]), ("FT.SYNUPDATE", name, "g", "boy", "kid")])
+    cluster.ask(flushed, "FLUSHALL")
+    cluster.run(8000)
+    assert [sorted(cluster.ask(flushed, "FT.SYNDUMP", name)[::2]) for name in names] == [["boy", "kid"]] * 40

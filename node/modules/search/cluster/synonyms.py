@@ -8,7 +8,7 @@ They travel apart from the definitions. A node of an earlier release refuses the
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable, Mapping, Sequence
+from collections.abc import Iterable, Sequence
 from functools import partial
 
 from shoal.node.modules.search.catalog import Catalog, Entry, named_entry
@@ -26,6 +26,7 @@ from shoal.plugin import OK, Answers, Call, CommandError, Execute, Reply
 
 MAX_SYNONYMS = 100_000
 MAX_WORD_BYTES = 512
+PAIRS_PER_ROUND = 2000
 
 
 _entry = partial(named_entry, error="Unknown index name")
@@ -38,7 +39,8 @@ def ft_synupdate(call: Call, name: bytes, group: bytes, *arguments: bytes) -> Re
     _add(call, entry, group, words)
     if not call.is_clustered or call.is_replaying:
         return OK
-    return _send(call, entry.definition.name, {group: words})
+    name = entry.definition.name
+    return _send(call, [name, b"%d" % _stamp(call, name), group, b"%d" % len(words), *words])
 
 
 def _check_limits(entry: Entry, group: bytes, words: Sequence[bytes]) -> None:
@@ -72,21 +74,20 @@ def _stamp(call: Call, name: bytes) -> int:
     return call.module_data(Versions).stamps.get((INDEX, name), 0)
 
 
-def _send(call: Call, name: bytes, groups: Mapping[bytes, Collection[bytes]]) -> Reply:
-    command = [b"FT._SYNMERGE", name, b"%d" % _stamp(call, name)]
-    for group, words in groups.items():
-        command += group, b"%d" % len(words), *words
-    return ask_primaries(call, command, lambda: OK, lambda answers: OK)
+def _send(call: Call, records: list[bytes]) -> Reply:
+    return ask_primaries(call, (b"FT._SYNMERGE", *records), lambda: OK, lambda answers: OK)
 
 
-def ft_synmerge(call: Call, name: bytes, *arguments: bytes) -> Reply:
-    entry, words, groups = call.module_data(Catalog).entries.get(name), Words(arguments), []
-    stamp = words.count("the stamp")
+def ft_synmerge(call: Call, *arguments: bytes) -> Reply:
+    """Each record has an index, its stamp, a group, and counted words."""
+    entries, words, records = call.module_data(Catalog).entries, Words(arguments), []
     while words:
-        groups.append((words.take("a group"), words.counted("a group")))
-    if entry is not None and stamp == _stamp(call, name):
-        for group, members in groups:
-            _add(call, entry, group, members)
+        name, stamp = words.take("the index"), words.count("the stamp")
+        group, members = words.take("a group"), words.counted("a group")
+        if name in entries and stamp == _stamp(call, name):
+            records.append((entries[name], group, members))
+    for record in records:
+        _add(call, *record)
     return OK
 
 
@@ -96,7 +97,6 @@ def ft_syndigest(call: Call) -> list[list[bytes | int]]:
 
 
 def compare_with_shards(call: Call, execute: Execute) -> None:
-    """Send all synonyms of one index for which a shard has others. The next turn takes the next index."""
     if not (call.is_clustered and call.is_primary):
         return
     versions, entries, now_ms = call.module_data(Versions), call.module_data(Catalog).entries, call.steady_ms
@@ -104,12 +104,26 @@ def compare_with_shards(call: Call, execute: Execute) -> None:
         return
 
     def merge(answers: Answers) -> Reply:
-        versions.next_synonyms_ms = now_ms + max(COMPARE_EVERY_MS, COMPARE_MS_PER_SHARD * len(answers))
-        for name, stamp, fingerprint in (each for answer in answers for each in answer):
-            entry = call.module_data(Catalog).entries.get(name)
-            if entry and stamp == _stamp(call, name) and entry.synonyms.fingerprint not in (0, fingerprint):
-                return _send(call, name, entry.synonyms.words_of)
-        return None
+        buckets, records, count = _differing(call, answers), list[bytes](), 0
+        call.rng.shuffle(buckets)  # so that a shard that takes none does not hold up the others
+        while buckets and count < PAIRS_PER_ROUND:
+            name, bucket = buckets.pop()
+            stamp, count = b"%d" % _stamp(call, name), count + len(bucket) // 2
+            for group, word in zip(bucket[::2], bucket[1::2], strict=True):
+                records += name, stamp, group, b"1", word
+        pause_ms = COMPARE_MS_PER_SHARD * len(answers)
+        versions.next_synonyms_ms = now_ms + (pause_ms if buckets else max(COMPARE_EVERY_MS, pause_ms))
+        return _send(call, records) if records else None
 
     versions.next_synonyms_ms = now_ms + WAIT_MS
     ask_primaries(call, (b"FT._SYNDIGEST",), partial(ft_syndigest, call), merge)
+
+
+def _differing(call: Call, answers: Answers) -> list[tuple[bytes, list[bytes]]]:
+    """Return the buckets in which some shard differs, each with the name of its index."""
+    entries, found = call.module_data(Catalog).entries, {}
+    for name, stamp, fingerprint in dict.fromkeys(tuple(each) for answer in answers for each in answer):
+        if name in entries and stamp == _stamp(call, name):
+            for number, bucket in entries[name].synonyms.differing(fingerprint).items():
+                found[name, number] = name, bucket
+    return list(found.values())

@@ -2,11 +2,15 @@
 
 from __future__ import annotations
 
+from array import array
 from collections.abc import Iterable, Iterator
+from struct import Struct
 
 from xxhash import xxh3_64_intdigest
 
-_PAIR_BYTES, _NAME_BYTES = 90, 250
+_BUCKETS = 64
+_DIGESTS = Struct(f"<{_BUCKETS}Q")
+_PAIR_BYTES, _NAME_BYTES = 110, 250
 
 
 class Synonyms:
@@ -19,8 +23,9 @@ class Synonyms:
         self.groups_of: dict[bytes, dict[bytes, None]] = {}
         self.words_of: dict[bytes, dict[bytes, None]] = {}
         self.count = self.memory = 0
-        self.fingerprint = 0
-        """It does not depend on the order in which the pairs came."""
+        self._buckets: dict[int, list[bytes]] = {}
+        """Alternating groups and words, by the hash of the pair."""
+        self._digests = array("Q", [0] * _BUCKETS)
 
     def add(self, group: bytes, words: Iterable[bytes]) -> list[bytes]:
         """Returns the new words."""
@@ -30,12 +35,24 @@ class Synonyms:
             self.groups_of.setdefault(word, {})[group] = self.words_of.setdefault(group, {})[word] = None
             self.count += 1
             self.memory += _PAIR_BYTES + len(word) + len(group) + new_names * _NAME_BYTES
-            self.fingerprint ^= xxh3_64_intdigest(word, seed) >> 1
+            number = xxh3_64_intdigest(word, seed)
+            self._buckets.setdefault(number % _BUCKETS, []).extend((group, word))
+            self._digests[number % _BUCKETS] ^= number
         return new
 
     def new_among(self, group: bytes, words: Iterable[bytes]) -> list[bytes]:
         known = self.words_of.get(group, ())
         return [word for word in dict.fromkeys(words) if word not in known]
+
+    @property
+    def fingerprint(self) -> bytes:
+        """A digest of each bucket. It does not depend on the order in which the pairs came."""
+        return _DIGESTS.pack(*self._digests) if self.count else b""
+
+    def differing(self, fingerprint: bytes) -> dict[int, list[bytes]]:
+        """Return the buckets in which another copy differs."""
+        other = _DIGESTS.unpack(fingerprint or bytes(_DIGESTS.size))
+        return {n: bucket for n, bucket in self._buckets.items() if other[n] != self._digests[n]}
 
     def commands(self, index: bytes) -> Iterator[tuple[bytes, ...]]:
         return (update_command(index, group, list(words)) for group, words in self.words_of.items())
