@@ -25,7 +25,7 @@ from shoal.node.modules.search.definition import (
     VectorOptions,
 )
 from shoal.node.modules.search.documents import json_path
-from shoal.node.modules.search.extras import require_libraries
+from shoal.node.modules.search.extras import require_libraries, require_library
 from shoal.node.modules.search.index.tokens import lowered
 from shoal.node.modules.search.words import OUT_OF_BOUNDS, Words, bad_arguments, shown, to_number, unsupported
 from shoal.plugin import CommandError
@@ -65,8 +65,8 @@ def parse_definition(arguments: Sequence[bytes], *, is_strict: bool = False) -> 
             words.take("TEMPORARY")
         elif word.upper() != b"ASYNC":  # existing keys are always read in the background
             settings.update([_setting(word, words)])
-    if is_strict and settings.get("language") == b"chinese":
-        raise unsupported(b"LANGUAGE chinese")
+    if is_strict and "language" in settings:
+        require_library(settings["language"])
     if b"NOOFFSETS" in options:
         options.add(b"NOHL")
     if not words:

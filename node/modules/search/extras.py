@@ -1,4 +1,4 @@
-"""The libraries that only some fields need. Without one, an index still loads, and the rest of it works."""
+"""The libraries that only some indexes need. Without one, an index still loads, and the rest of it works."""
 
 from __future__ import annotations
 
@@ -9,12 +9,15 @@ from typing import Any
 from shoal.node.modules.search.definition import Field
 from shoal.plugin import CommandError
 
+CHINESE = b"chinese"
+
 _NEEDS = {
+    CHINESE: ("rjieba", "chinese"),
     b"FLAT": ("shapely", "geoshape"),
     b"SPHERICAL": ("spherely", "geoshape"),
     b"PHONETIC": ("doublemetaphone", "phonetic"),
 }
-"""For a field's flag: the library, and the extra that installs it."""
+"""For a field's flag or a language: the library, and the extra that installs it."""
 
 
 @cache
@@ -31,9 +34,13 @@ def has_libraries(field: Field) -> bool:
 
 
 def require_libraries(field: Field) -> None:
-    for flag in _NEEDS.keys() & field.flags:
-        if library(flag) is None:
-            name, extra = _NEEDS[flag]
-            raise CommandError(
-                f"{extra.upper()} needs {name}: install the extra 'shoal[{extra}]', and restart the node"
-            )
+    for flag in field.flags:
+        require_library(flag)
+
+
+def require_library(feature: bytes) -> None:
+    if feature in _NEEDS and library(feature) is None:
+        name, extra = _NEEDS[feature]
+        raise CommandError(
+            f"{extra.upper()} needs {name}: install the extra 'shoal[{extra}]', and restart the node"
+        )

@@ -6,6 +6,7 @@ from collections.abc import Callable, Mapping, Sequence
 from typing import Any
 
 from shoal.node.modules.search.definition import LANGUAGES
+from shoal.node.modules.search.extras import require_library
 from shoal.node.modules.search.query.scoring import SCORERS, Bm25, Scorer
 from shoal.node.modules.search.words import Words, shown, to_count, unsupported
 from shoal.plugin import CommandError
@@ -92,8 +93,7 @@ class Options:
         self.language = words.take("LANGUAGE").lower()
         if self.language not in LANGUAGES:
             raise CommandError("No such language")
-        if self.language == b"chinese":
-            raise unsupported(b"LANGUAGE chinese")
+        require_library(self.language)
 
     def read_expander(self, words: Words) -> None:
         self.expander = words.take("EXPANDER")

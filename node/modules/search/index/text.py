@@ -12,6 +12,7 @@ import numpy as np
 from shoal.node.modules.search.definition import LANGUAGES, Definition, Field
 from shoal.node.modules.search.documents import Document
 from shoal.node.modules.search.extras import has_libraries
+from shoal.node.modules.search.index.chinese import is_segmented, segmented
 from shoal.node.modules.search.index.loops import word_loops
 from shoal.node.modules.search.index.parts import BYTES_OVERHEAD, grow_list, grown
 from shoal.node.modules.search.index.postings import Postings
@@ -91,18 +92,18 @@ class TextIndex:
 
     def read(self, document: Document) -> Content | None:
         definition = self._definition
-        texts = [
-            word_loops.joined_words(document.strings(field.field), definition.stop_words, field.keeps_empty)
-            for field in self.fields.values()
-        ]
-        if not any(texts):
-            return None
         language = definition.language
         if definition.language_field is not None:
             named = document.first(definition.language_field)
             if isinstance(named, bytes) and named.lower() in LANGUAGES:
                 language = LANGUAGES[LANGUAGES.index(named.lower())]  # shared by all documents
-        return language, texts
+        texts, is_chinese = [], is_segmented(language)
+        for field in self.fields.values():
+            strings = document.strings(field.field)
+            if is_chinese:
+                strings = list(map(segmented, strings))
+            texts.append(word_loops.joined_words(strings, definition.stop_words, field.keeps_empty))
+        return (language, texts) if any(texts) else None
 
     def put(self, id_: int, content: Content | None) -> bool:
         fields, old_language = self.fields.values(), self.languages[id_]

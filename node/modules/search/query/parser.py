@@ -15,8 +15,10 @@ import math
 import re
 from collections.abc import Container, Mapping, Sequence
 from functools import lru_cache
+from itertools import islice
 from typing import Any
 
+from shoal.node.modules.search.index import chinese
 from shoal.node.modules.search.index.places import METERS, is_on_earth
 from shoal.node.modules.search.index.tokens import lowered, split_words, unescaped
 from shoal.node.modules.search.query.nodes import (
@@ -39,7 +41,15 @@ from shoal.node.modules.search.query.nodes import (
     Tags,
     Word,
 )
-from shoal.node.modules.search.query.scanner import AT, COMPARISONS, DOLLAR, END, Scanner, not_a_number
+from shoal.node.modules.search.query.scanner import (
+    AT,
+    COMPARISONS,
+    DOLLAR,
+    END,
+    MAX_TOKENS,
+    Scanner,
+    not_a_number,
+)
 from shoal.node.modules.search.words import shown, to_count, to_number
 from shoal.plugin import CommandError
 
@@ -52,9 +62,15 @@ _VECTOR_SETTINGS = (b"ef_runtime", b"epsilon", b"hybrid_policy", b"batch_size")
 
 
 def parse_query(
-    text: bytes, dialect: int, parameters: Mapping[bytes, bytes], stop_words: frozenset[bytes]
+    text: bytes,
+    dialect: int,
+    parameters: Mapping[bytes, bytes],
+    stop_words: frozenset[bytes],
+    language: bytes = b"english",
 ) -> Query:
     """Several requests may share the result, so only a KNN node may be changed."""
+    if chinese.is_segmented(language):
+        return _ChineseParser(text, dialect, parameters, stop_words).query()
     if len(text) <= _MAX_CACHED_BYTES:
         if _ONLY_WORDS.fullmatch(text):  # as from a search box, so it seldom repeats
             words = [Word(word, None) for word in map(lowered, text.split()) if word not in stop_words]
@@ -192,13 +208,16 @@ class _Parser(Scanner):
         if self.token == b"%":
             return self._fuzzy(fields)
         if (text := self.quoted()) is not None:
-            words_in_order = [word for word in split_words(text) if word not in self._stop_words]
+            words_in_order = [word for word in self._split(text) if word not in self._stop_words]
             return Phrase(words_in_order if text else [b""], fields)
         if pattern := self.pattern(fields):
             return pattern
         raise self.error()
 
-    def _word(self, fields: Fields) -> Word | None:
+    def _split(self, phrase: bytes) -> list[bytes]:
+        return split_words(phrase)
+
+    def _word(self, fields: Fields) -> Node | None:
         is_parameter = self.token[0] == DOLLAR
         text = lowered(self.word())
         return None if text in self._stop_words and not is_parameter else Word(text, fields)
@@ -353,6 +372,29 @@ class _Parser(Scanner):
             if not self.skip(b";"):
                 break
         self.expect(b"}")
+
+
+class _ChineseParser(_Parser):
+    """Text without spaces can have several words. A document needs them all."""
+
+    _piece_count = 0
+
+    def _segmented(self, text: bytes) -> bytes:
+        pieces = list(islice(chinese.pieces(text), MAX_TOKENS + 1))
+        self._piece_count += len(pieces)
+        if self._piece_count > MAX_TOKENS:
+            raise CommandError(f"The query has more than {MAX_TOKENS} tokens")
+        return chinese.BREAK.join(pieces)
+
+    def _split(self, phrase: bytes) -> list[bytes]:
+        return split_words(self._segmented(phrase))
+
+    def _word(self, fields: Fields) -> Node | None:
+        node = super()._word(fields)
+        if not isinstance(node, Word) or node.text.isascii() or chinese.BREAK in node.text:
+            return node
+        words = filter(None, self._segmented(node.text).split(chinese.BREAK))
+        return _combined(And, [Word(word, fields) for word in words if word not in self._stop_words])
 
 
 def _combined(kind: type[And] | type[Or], nodes: Sequence[Node | None]) -> Node | None:
