@@ -47,7 +47,8 @@ class QueryRequest:
         self.definition: Definition = found.definition
         self.dialect = options.dialect or DEFAULT_DIALECT(call)
         stop_words = frozenset[bytes]() if options.keeps_stop_words else self.definition.stop_words
-        query = parse_query(text, self.dialect, options.parameters, stop_words)
+        language = options.language or self.definition.language
+        query = parse_query(text, self.dialect, options.parameters, stop_words, language)
         root = self.root = query.root
         self.nearest = root if isinstance(root, Similar) and root.count is not None else None
         self.distance_names = self._distance_names(query.similar) if query.similar else []

@@ -13,9 +13,11 @@ import msgspec
 
 from shoal.node.modules.search.definition import TEXT, Definition, Field
 from shoal.node.modules.search.documents import stored_document
+from shoal.node.modules.search.index import chinese
 from shoal.node.modules.search.index.loops import marking_loops
 from shoal.node.modules.search.index.parts import Ids, Mask
 from shoal.node.modules.search.index.search_index import SearchIndex
+from shoal.node.modules.search.index.text import TextField
 from shoal.node.modules.search.index.tokens import SOUND_MARK, STEM_MARK, indexed_sound, split_words, stems_of
 from shoal.node.modules.search.matching import QueryRequest
 from shoal.node.modules.search.options import Options
@@ -150,7 +152,10 @@ class Highlighter:
             self._add_bytes(len(marks) * (len(tags[0]) + len(tags[1])))
             return marking_loops.tagged(text, 0, len(text), marks, *tags)
         self._add_bytes(len(marks) * (len(tags[0]) + len(tags[1]) + len(summary.separator)))
-        return summary.separator.join([*fragments(text, marks, self._rarities, summary, tags), b""])
+        has_spaces = not chinese.is_segmented(self._language) or text.isascii()
+        return summary.separator.join(
+            [*fragments(text, marks, self._rarities, summary, tags, has_spaces), b""]
+        )
 
     def _add_bytes(self, size: int) -> None:
         """Long tags can make a reply far larger than its documents."""
@@ -165,7 +170,12 @@ class Highlighter:
             return []
         if len(text) > MAX_TEXT_BYTES:
             raise CommandError(f"HIGHLIGHT and SUMMARIZE take a text of at most {MAX_TEXT_BYTES} bytes")
-        words = split_words(text)
+        if chinese.is_segmented(language):
+            return chinese.marks_in(text, lambda segmented: self._find(segmented, indexed, language))
+        return self._find(text, indexed, language)
+
+    def _find(self, text: bytes, indexed: TextField, language: bytes) -> list[marking_loops.Mark]:
+        words, terms = split_words(text), self._terms
         stems = stems_of(language) if indexed.is_stemmed and STEM_MARK in self._initials else None
         if indexed.has_sounds and SOUND_MARK in self._initials:
             terms = {

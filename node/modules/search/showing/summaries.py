@@ -23,12 +23,17 @@ def opening(text: bytes, summary: Summary) -> bytes:
     """Return the start of a text without marks. It lacks the last word, unless that is the only one."""
     size = WORD_BYTES * (summary.length * summary.fragments + 1)
     head = _single_spaced(text[:size])
-    whole_letters = head if len(text) <= size else head.decode(errors="ignore").encode()
+    whole_letters = head if len(text) <= size else _whole_letters(head)
     return (head.rstrip(_OTHERS) or whole_letters).rstrip()
 
 
 def fragments(
-    text: bytes, marks: list[marking_loops.Mark], rarities: Sequence[int], summary: Summary, tags: Tags
+    text: bytes,
+    marks: list[marking_loops.Mark],
+    rarities: Sequence[int],
+    summary: Summary,
+    tags: Tags,
+    has_spaces: bool,
 ) -> Iterator[bytes]:
     """Yield those with the most and rarest terms, in the order of the text."""
     groups, last = list[list[marking_loops.Mark]](), -MAX_GAP
@@ -46,11 +51,18 @@ def fragments(
         if (spare := summary.length - (last - first + 1 - len(group))) > 0:
             reach = spare // 2 * WORD_BYTES
             highest = groups[number][0][0] if number < len(groups) else len(text)
-            # The outermost word on each side may be cut, so it is left out.
-            start -= len(text[max(start - reach, lowest) : start].lstrip(_OTHERS).lstrip(_SEPARATORS))
-            end += len(text[end : min(end + reach, highest) + 1].rstrip(_OTHERS).rstrip(_SEPARATORS)) or 1
+            before, beyond = text[max(start - reach, lowest) : start], min(end + reach, highest)
+            if has_spaces:  # the outermost word on each side may be cut, so it is left out
+                start -= len(before.lstrip(_OTHERS).lstrip(_SEPARATORS))
+                end += len(text[end : beyond + 1].rstrip(_OTHERS).rstrip(_SEPARATORS)) or 1
+            else:
+                start, end = start - len(_whole_letters(before)), end + len(_whole_letters(text[end:beyond]))
         lowest = group[-1][1]
         yield _single_spaced(marking_loops.tagged(text, start, end, group, *tags))
+
+
+def _whole_letters(text: bytes) -> bytes:
+    return text.decode(errors="ignore").encode()
 
 
 def _single_spaced(text: bytes) -> bytes:
