@@ -10,11 +10,9 @@ from typing import Any
 from shoal.node.modules.search.aggregation.expressions import parse_expression
 from shoal.node.modules.search.definition import (
     COMMON_FLAGS,
-    ELEMENT_BYTES,
     GEOSHAPE,
     INDEX_OPTIONS,
     LANGUAGES,
-    METRICS,
     NUMERIC,
     TAG,
     TEXT,
@@ -22,26 +20,19 @@ from shoal.node.modules.search.definition import (
     VECTOR,
     Definition,
     Field,
-    VectorOptions,
 )
 from shoal.node.modules.search.documents import json_path
 from shoal.node.modules.search.extras import require_libraries, require_library
 from shoal.node.modules.search.index.tokens import lowered
+from shoal.node.modules.search.vector_arguments import SVS, vector_options
 from shoal.node.modules.search.words import OUT_OF_BOUNDS, Words, bad_arguments, shown, to_number, unsupported
 from shoal.plugin import CommandError
 
 MAX_FIELDS = 1024
 MAX_TEXT_FIELDS = 128
-MAX_DIMENSIONS = 32_768
-MAX_LINKS = 512
-MAX_EF = 4096
 
 _NAMED_FIELDS = (b"FILTER", b"LANGUAGE_FIELD", b"SCORE_FIELD", b"PAYLOAD_FIELD")
-_GRAPH_OPTIONS = {
-    b"M": ("links", "m", MAX_LINKS),
-    b"EF_CONSTRUCTION": ("ef_construction", "efConstruction", MAX_EF),
-    b"EF_RUNTIME": ("ef_runtime", "efRuntime", 2**31),
-}
+_NEWER_WORDS = frozenset((b"ASYNC", b"NOSCOREIDX", b"INDEXALL", SVS))
 
 
 def parse_definition(arguments: Sequence[bytes], *, is_strict: bool = False) -> Definition:
@@ -63,7 +54,9 @@ def parse_definition(arguments: Sequence[bytes], *, is_strict: bool = False) -> 
             if is_strict:
                 raise unsupported(b"TEMPORARY")
             words.take("TEMPORARY")
-        elif word.upper() != b"ASYNC":  # existing keys are always read in the background
+        elif word.upper() == b"INDEXALL":  # an index always knows all its documents
+            words.choice("INDEXALL", (b"ENABLE", b"DISABLE"))
+        elif word.upper() not in (b"ASYNC", b"NOSCOREIDX"):  # these change nothing in Redis either
             settings.update([_setting(word, words)])
     if is_strict and "language" in settings:
         require_library(settings["language"])
@@ -74,13 +67,18 @@ def parse_definition(arguments: Sequence[bytes], *, is_strict: bool = False) -> 
     return with_fields(Definition(name, (), options=frozenset(options), **settings), words, is_strict)
 
 
+def has_newer_words(arguments: Sequence[bytes]) -> bool:
+    """Whether an earlier release may refuse these. It takes those of the resulting definition."""
+    return not _NEWER_WORDS.isdisjoint(map(bytes.upper, arguments))
+
+
 def with_fields(definition: Definition, words: Words, is_strict: bool) -> Definition:
     """Return the definition with the fields that the remaining words describe."""
     fields = dict(definition.by_name)
     while words:
         field = _field(words, definition.is_json)
         if is_strict:
-            _require_supported(field, definition.is_json)
+            _require_supported(field, definition)
         if field.name in fields:
             raise CommandError(f"Duplicate field in schema - {shown(field.name)}")
         fields[field.name] = field
@@ -91,10 +89,13 @@ def with_fields(definition: Definition, words: Words, is_strict: bool) -> Defini
     return replace(definition, fields=tuple(fields.values()))
 
 
-def _require_supported(field: Field, is_json: bool) -> None:
+def _require_supported(field: Field, definition: Definition) -> None:
     require_libraries(field)
-    if is_json and json_path(field.path) is None:
-        raise CommandError(f"Invalid JSONPath '{shown(field.path)}' in attribute '{shown(field.name)}'")
+    if definition.is_json and json_path(field.path) is None:
+        raise CommandError(
+            f"Invalid JSONPath '{shown(field.path)}' in attribute '{shown(field.name)}' "
+            f"in index '{shown(definition.name)}'"
+        )
 
 
 def _setting(word: bytes, words: Words) -> tuple[str, object]:
@@ -138,7 +139,7 @@ def _field(words: Words, is_json: bool) -> Field:
     kind = words.take("a field").upper()
     if kind not in TYPE_FLAGS:
         raise CommandError(f"Invalid field type for field `{shown(name)}`")
-    vector = _vector_options(words) if kind == VECTOR else None
+    vector = vector_options(words) if kind == VECTOR else None
     flags, weight, separator = set(), 1.0, b"," if kind == TAG and not is_json else b""
     known = TYPE_FLAGS[kind] + (() if vector else COMMON_FLAGS)
     while True:
@@ -175,51 +176,3 @@ def _read_matcher(words: Words) -> None:
             "Matcher Format: <2 chars algorithm>:<2 chars language>. Support algorithms: double metaphone "
             "(dm). Supported languages: English (en), French (fr), Portuguese (pt) and Spanish (es)"
         )
-
-
-def _vector_options(words: Words) -> VectorOptions:
-    if words.peek() == b"SVS-VAMANA":
-        raise unsupported(words.peek())
-    algorithm = words.choice("vector similarity algorithm", (b"FLAT", b"HNSW"))
-    count = words.count("vector similarity number of parameters")
-    if count % 2:
-        raise CommandError(
-            f"Bad number of arguments for vector similarity index: got {count} but expected even number as "
-            "algorithm parameters (should be submitted as named arguments)"
-        )
-    settings: dict[str, Any] = {}
-    for done in range(0, count, 2):
-        if not words:
-            raise CommandError(f"Expected {count} parameters but got {done}")
-        _vector_setting(algorithm, words, settings)
-    for attribute, keyword in (("element", "TYPE"), ("dimensions", "DIM"), ("metric", "DISTANCE_METRIC")):
-        if attribute not in settings:
-            raise CommandError(
-                f"Missing mandatory parameter: cannot create {algorithm.decode()} index without specifying "
-                f"{keyword} argument"
-            )
-    return VectorOptions(algorithm, **settings)
-
-
-def _vector_setting(algorithm: bytes, words: Words, settings: dict[str, Any]) -> None:
-    """Hints for Redis's own structures are checked, and not kept."""
-    word = words.take("a vector")
-    keyword, subject = word.upper(), f"vector similarity {algorithm.decode()} index"
-    if keyword == b"TYPE":
-        settings["element"] = words.choice(f"{subject} type", tuple(ELEMENT_BYTES))
-    elif keyword == b"DIM":
-        settings["dimensions"] = words.count(f"{subject} dim", 1, MAX_DIMENSIONS)
-    elif keyword == b"DISTANCE_METRIC":
-        settings["metric"] = words.choice(f"{subject} metric", METRICS)
-    elif keyword == b"INITIAL_CAP":
-        words.count(f"{subject} initial cap")
-    elif keyword == b"BLOCK_SIZE":
-        words.count(f"{subject} blocksize", 1)
-    elif algorithm == b"HNSW" and keyword in _GRAPH_OPTIONS:
-        attribute, name, maximum = _GRAPH_OPTIONS[keyword]
-        settings[attribute] = words.count(f"{subject} {name}", 1, maximum)
-    elif algorithm == b"HNSW" and keyword == b"EPSILON":
-        if words.number(f"{subject} epsilon") < 0:
-            raise bad_arguments(f"{subject} epsilon", OUT_OF_BOUNDS)
-    else:
-        raise bad_arguments(f"algorithm {algorithm.decode()}", shown(word))

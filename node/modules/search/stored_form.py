@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from typing import Protocol, TypeVar
 
-from shoal.node.modules.search.create_arguments import MAX_EF, MAX_LINKS, parse_definition
+from shoal.node.modules.search.create_arguments import parse_definition
 from shoal.node.modules.search.definition import (
     ELEMENT_BYTES,
     GEO,
@@ -26,6 +26,7 @@ from shoal.node.modules.search.definition import (
 from shoal.node.modules.search.documents import json_path
 from shoal.node.modules.search.index.synonyms import Synonyms
 from shoal.node.modules.search.index.tokens import lowered
+from shoal.node.modules.search.vector_arguments import MAX_EF, links_for
 from shoal.plugin import CommandError, Item, Loading
 
 T = TypeVar("T")
@@ -205,7 +206,7 @@ def _load_field(items: Source) -> Loading[Field]:
 
 
 def _load_vector(items: Source) -> Loading[VectorOptions]:
-    """A graph of SVS-VAMANA becomes one of HNSW, whose lowest layer has twice M links."""
+    """A graph of SVS-VAMANA becomes one of HNSW."""
     _, algorithm = yield from _load_numbers(items, 2)
     if algorithm == _TIERED:
         algorithm, _ = yield from _load_numbers(items, 2)
@@ -219,7 +220,7 @@ def _load_vector(items: Source) -> Loading[VectorOptions]:
         return VectorOptions(b"FLAT", element, dimensions, metric)
     if algorithm == _SVS:
         _, _, degree, ef_construction, _, ef_runtime = yield from _load_numbers(items, 6)
-        links = min(max(degree // 2, 2), MAX_LINKS)
+        links = links_for(degree)
     else:
         *_, links, ef_construction, ef_runtime = yield from _load_numbers(items, 4 + has_capacity)
     if not has_capacity:

@@ -110,6 +110,10 @@ class Maybe(Node):
     child: Node
 
 
+SVS_SETTINGS = (b"search_window_size", b"use_search_history", b"search_buffer_capacity")
+"""HNSW serves SVS-VAMANA, so it takes these too. In KNN, the first means EF_RUNTIME."""
+
+
 @dataclass
 class Similar(Node):
     """KNN, which is always the root, or VECTOR_RANGE."""

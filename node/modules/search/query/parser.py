@@ -23,6 +23,7 @@ from shoal.node.modules.search.index.places import METERS, is_on_earth
 from shoal.node.modules.search.index.tokens import lowered, split_words, unescaped
 from shoal.node.modules.search.query.nodes import (
     RELATIONS,
+    SVS_SETTINGS,
     And,
     Circle,
     Everything,
@@ -58,7 +59,7 @@ MAX_DEPTH = 128
 _ONLY_WORDS = re.compile(rb"[\w\x80-\xff ]*")
 _MAX_CACHED_BYTES = 256
 _CLOSERS = frozenset((END, b")", b"|"))
-_VECTOR_SETTINGS = (b"ef_runtime", b"epsilon", b"hybrid_policy", b"batch_size")
+_VECTOR_SETTINGS = (b"ef_runtime", b"epsilon", b"hybrid_policy", b"batch_size", *SVS_SETTINGS)
 
 
 def parse_query(
@@ -352,10 +353,10 @@ class _Parser(Scanner):
         node = Similar(self.field(), *self.parameter(), count=count, filter=among)
         while not self.skip(b"]"):
             name, value = self.word(), self.word()
-            if (key := name.lower()) == b"as":
+            if name.lower() == b"as":
                 node.alias = value
             else:
-                node.settings[key], node.spellings[key] = value, name
+                _tune(node, name, value)
         if self.token == b"=>":
             self._attributes(node)
         node.alias = node.alias or b"__%s_score" % node.field
@@ -404,6 +405,13 @@ def _combined(kind: type[And] | type[Or], nodes: Sequence[Node | None]) -> Node 
     return kind(children) if len(children) > 1 else children[0] if children else None
 
 
+def _tune(node: Similar, name: bytes, text: bytes) -> None:
+    key = name.lower()
+    if key == b"search_window_size" and node.count is not None:
+        key = b"ef_runtime"
+    node.settings[key], node.spellings[key] = text, name
+
+
 def _set_attribute(node: Node, name: bytes, text: bytes) -> None:
     key, number = name.lower(), to_number(text)
     switch = {b"true": True, b"1": True, b"false": False, b"0": False}.get(text.lower())
@@ -420,6 +428,6 @@ def _set_attribute(node: Node, name: bytes, text: bytes) -> None:
     elif key == b"yield_distance_as" and isinstance(node, Similar):
         node.alias = text
     elif key in _VECTOR_SETTINGS and isinstance(node, Similar):
-        node.settings[key], node.spellings[key] = text, name
+        _tune(node, name, text)
     else:
         raise CommandError(f"Invalid attribute {shown(name)}")
