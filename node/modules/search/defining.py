@@ -6,7 +6,7 @@ from dataclasses import replace
 
 from shoal.node.modules.search import dropping
 from shoal.node.modules.search.catalog import Catalog, Entry
-from shoal.node.modules.search.create_arguments import parse_definition, with_fields
+from shoal.node.modules.search.create_arguments import has_newer_words, parse_definition, with_fields
 from shoal.node.modules.search.definition import Definition
 from shoal.node.modules.search.documents import usual_path
 from shoal.node.modules.search.words import Words, shown
@@ -25,7 +25,7 @@ def ft_create(call: Call, *arguments: bytes) -> Reply:
     typed = parse_definition(arguments, is_strict=not call.is_replaying)
     definition = with_usual_paths(call, typed, 0)
     create_index(call, definition)
-    if definition != typed or b"ASYNC" in map(bytes.upper, arguments):  # an earlier release refuses that
+    if definition != typed or has_newer_words(arguments):
         call.propagate(b"FT.CREATE", *definition.arguments())
     return OK
 
@@ -71,7 +71,7 @@ def ft_alter(call: Call, name: bytes, *arguments: bytes) -> Reply:
     typed, kept = with_fields(entry.definition, words, not call.is_replaying), len(entry.definition.fields)
     definition = with_usual_paths(call, typed, kept)
     extend_index(call, entry, definition, reads_keys)
-    if definition != typed:
+    if definition != typed or has_newer_words(arguments):
         head = arguments[: 2 if reads_keys else 3]
         added = (word for field in definition.fields[kept:] for word in field.arguments())
         call.propagate(b"FT.ALTER", name, *head, *added)

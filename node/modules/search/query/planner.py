@@ -58,6 +58,11 @@ def _check_setting(node: nodes.Similar, algorithm: bytes, name: bytes, text: byt
         reason = "hybrid query attributes were sent for a non-hybrid query"
     elif name == b"epsilon" and algorithm == b"HNSW" and not is_range:
         reason = "range query attributes were sent for a non-range query"
+    elif name in nodes.SVS_SETTINGS and algorithm == b"HNSW":
+        is_valid = (
+            text.lower() in (b"on", b"off", b"auto") if name == b"use_search_history" else to_count(text)
+        )
+        reason = "" if is_valid else "Invalid value was given"
     elif not is_hybrid and (algorithm != b"HNSW" or name != (b"epsilon" if is_range else b"ef_runtime")):
         reason = "Invalid option"
     elif name == b"hybrid_policy":
