@@ -237,7 +237,8 @@ class AggregateOptions(Options):
         self._add(stage)
         stage.keys = keys
         if words.skip(b"MAX"):
-            stage.limit = words.count("MAX") or None
+            most = words.count("MAX") or None
+            stage.limit = 0 if stage.limit == 0 else most  # LIMIT 0 0 asks only for the count
 
     def read_limit(self, words: Words) -> None:
         self._size.spend(3)

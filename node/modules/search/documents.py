@@ -6,7 +6,7 @@ from collections.abc import Sequence
 from typing import Any, Protocol, TypeAlias
 
 from shoal.node.modules.json import api as json
-from shoal.node.modules.search.definition import NUMERIC, Definition, Field
+from shoal.node.modules.search.definition import GEOSHAPE, NUMERIC, Definition, Field
 from shoal.node.modules.search.words import exact, shown, to_number
 from shoal.plugin import CommandError, Database, HashValue
 
@@ -145,7 +145,8 @@ class JsonDocument:
             if type(match) is not list:
                 raise _wrong_type(field, match)
             if not {int, float}.issuperset(map(type, match)):
-                raise IndexingError(field, "Invalid vector element: it is not a number")
+                wrong = next(at for at, each in enumerate(match) if type(each) not in (int, float))
+                raise IndexingError(field, f"Invalid vector element at index {wrong}")
         return matches
 
     def first(self, path: bytes) -> Scalar:
@@ -194,6 +195,8 @@ def _wrong_type(field: Field, element: object) -> IndexingError:
         reason = "Boolean type can be represent only TAG field"
     elif isinstance(element, int | float):
         reason = "Numeric type can represent only NUMERIC field"
+    elif isinstance(element, dict) and field.kind != GEOSHAPE:
+        reason = "Object type can represent only GEOMETRY fields"
     else:
         reason = f"An array or object cannot represent a {field.kind.decode()} field"
     return IndexingError(field, f"Invalid JSON type: {reason}")

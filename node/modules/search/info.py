@@ -10,6 +10,8 @@ from typing import Any, TypeAlias
 from shoal.node.modules.search.aggregation.cursors import MAX_CURSORS
 from shoal.node.modules.search.catalog import Catalog, Entry
 from shoal.node.modules.search.definition import GEOSHAPE, INDEX_OPTIONS, TAG, TEXT, Definition, Field
+from shoal.node.modules.search.index.numbers import NumericIndex
+from shoal.node.modules.search.index.places import PlaceIndex
 from shoal.node.modules.search.options import MAX_DIALECT
 from shoal.plugin import Call, Reply
 
@@ -32,13 +34,16 @@ _NO_COLLECTIONS: Reply = {
 def info_part(call: Call, entry: Entry) -> Part:
     index, allows = call.db.index_of(entry), call.key_filter()
     postings = [index.text.postings, *(tags.postings for tags in index.tags.values())]
+    ranges: list[NumericIndex | PlaceIndex] = [*index.numbers.values(), *index.places.values()]
+    values = sum(sum(map(len, each.pairs.id_chunks)) for each in ranges)
+    values += sum(each.count for each in index.vectors.values())
     counts = {
         b"documents": len(index.ids) if allows is None else sum(map(allows, index.ids)),
         b"writes": index.writes,
         b"terms": len(index.text.postings.lists),
-        b"records": sum(each.entry_count for each in postings),
+        b"records": sum(each.entry_count for each in postings) + values,
         b"positions": index.text.total_length,
-        b"postings": sum(each.memory for each in postings),
+        b"postings": sum(each.memory for each in postings) + sum(each.memory for each in ranges),
         b"words": index.text.memory - index.text.postings.memory,
         b"lists": sum(len(each.lists) for each in postings),
         b"tags": sum(each.memory - each.postings.memory for each in index.tags.values()),
@@ -79,7 +84,7 @@ def merge_info(call: Call, definition: Definition, parts: Sequence[Part]) -> Rep
         b"index_name": definition.name,
         b"index_options": [option for option in INDEX_OPTIONS[:-1] if option in definition.options],
         b"index_definition": _definition(definition),
-        b"attributes": [_attribute(field, call.protocol) for field in definition.fields],
+        b"attributes": [_attribute(field, definition.is_json, call.protocol) for field in definition.fields],
         **_sizes(counts),
         b"hash_indexing_failures": errors[0][b"indexing failures"],
         b"total_indexing_time": 0.0,  # an index has no clock: its time is part of the write's
@@ -151,7 +156,7 @@ def _definition(definition: Definition) -> Reply:
     return {name: value for name, value in settings.items() if value is not None}
 
 
-def _attribute(field: Field, protocol: int) -> Reply:
+def _attribute(field: Field, is_json: bool, protocol: int) -> Reply:
     details: dict[bytes, Reply] = {b"identifier": field.path, b"attribute": field.name, b"type": field.kind}
     if field.kind == TEXT:
         details[b"WEIGHT"] = field.weight
@@ -164,7 +169,8 @@ def _attribute(field: Field, protocol: int) -> Reply:
         details[b"distance_metric"] = vector.metric
         if vector.algorithm == b"HNSW":
             details |= {b"M": vector.links, b"ef_construction": vector.ef_construction}
-    flags = [flag for flag in _FLAGS if flag in field.flags]
+    present = field.flags | {b"UNF"} if is_json and b"SORTABLE" in field.flags else field.flags
+    flags = [flag for flag in _FLAGS if flag in present]
     if protocol == 3:
         return {**details, b"flags": flags}
     return [*(each for pair in details.items() for each in pair), *flags]

@@ -143,14 +143,17 @@ def read_limit(words: Words) -> tuple[int, int]:
 
 
 def read_aliased(words: Words, option: str) -> list[tuple[bytes, bytes]]:
-    """Read a counted list of `path [AS name]`. Returns each path and name."""
+    """Read a counted list of `path [AS name]`. Returns each path and name. The first of a name wins."""
     paths, result = words.counted(option), list[tuple[bytes, bytes]]()
     remaining = iter(paths)
     for path in remaining:
-        if not result or path not in (b"AS", b"as"):
+        if not result or path not in (b"AS", b"as", b"As", b"aS"):
             result.append((path, path))
         elif (name := next(remaining, None)) is None:
             raise CommandError(f"{option} path AS name - must be accompanied with NAME")
         else:
             result[-1] = result[-1][0], name
-    return result
+    firsts: dict[bytes, tuple[bytes, bytes]] = {}
+    for pair in result:
+        firsts.setdefault(pair[1], pair)
+    return list(firsts.values())

@@ -89,6 +89,10 @@ class VectorIndex:
         """Whether any document has ever had more than one vector."""
 
     @property
+    def count(self) -> int:
+        return len(self._matrix)
+
+    @property
     def memory(self) -> int:
         rows = len(self._matrix) * (_ROW_BYTES + self._matrix.row_bytes)
         return rows if self.graph is None else rows + self.graph.memory

@@ -305,6 +305,8 @@ class _Parser(Scanner):
             return self._similar[-1]
         if self.dialect > 1 and keyword[:1].isalpha() and to_number(keyword) is None:
             raise self._unknown_operation()
+        if self.dialect > 1 and self.ahead(1) == b"]":
+            return Range(field, number := self.number(), number)
         is_circle = self._is_at_circle()
         excludes_low, low = self._skip_exclusion(), self.number("" if is_circle else "Bad lower range")
         if self.token == b"]" and self.dialect > 1 and not excludes_low:
@@ -348,9 +350,10 @@ class _Parser(Scanner):
         if self.token[0] != DOLLAR and to_count(self.token) is None:
             raise self.error()
         token, text = self.token, self.word()
+        field, parameter = self.field(), self.parameter()
         if (count := to_count(text)) is None:
             raise not_a_number(token, text)
-        node = Similar(self.field(), *self.parameter(), count=count, filter=among)
+        node = Similar(field, *parameter, count=count, filter=among)
         while not self.skip(b"]"):
             name, value = self.word(), self.word()
             if name.lower() == b"as":

@@ -103,6 +103,8 @@ class Scanner:
                 near = match[0].lstrip(b"@$").strip(b"*\"'")
         if self.token == b"=>" and not near:  # KNN in dialect 1. Many guides quote this error.
             near = self._source[offset + 1 : offset + 3]
+        elif self.token == b"=>" and self.dialect > 1 and self._source.startswith(b"=>[", offset):
+            offset, near = offset + 2, b">["  # the filter of KNN lacks its parentheses
         return CommandError(f"{reason} at offset {offset} near {shown(near)}")
 
     def is_at_word(self) -> bool:
@@ -111,7 +113,7 @@ class Scanner:
         return token not in SYMBOLS and token[0] not in b"@*\"'" and not _is_marked(token)
 
     def word(self) -> bytes:
-        if not self.is_at_word():
+        if not self.is_at_word() or (self.dialect == 1 and self.token[0] == DOLLAR):
             raise self.error()
         return self._value(self.take())
 
