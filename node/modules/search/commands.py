@@ -41,7 +41,14 @@ def ft_aggregate(call: Call, name: bytes, *words: bytes) -> Reply:
 
 
 def ft_explaincli(call: Call, name: bytes, *words: bytes) -> list[bytes]:
-    search = Search(call, name, words)
+    search: Search | Aggregation
+    try:
+        search = Search(call, name, words)
+    except CommandError as error:
+        try:
+            search = Aggregation(call, name, words)
+        except CommandError:
+            raise error from None
     explainer = Explainer(call.db.index_of(search.entry), search.options, search.dialect, search.check)
     return [*explainer.lines(search.root), b""]
 

@@ -93,6 +93,8 @@ def ft_dropindex(call: Call, name: bytes, *options: bytes) -> Reply:
     entry, modes = catalog.find(name), modes_of(options)
     if entry is None:
         raise CommandError("Unknown Index name")
+    if len(modes) > 1:
+        raise CommandError("ERR wrong number of arguments for 'FT.DROPINDEX' command")
     if modes not in ([], [b"DD"], [b"_FORCEKEEPDOCS"]):
         raise CommandError(f"Unknown argument `{shown(options[-1])}`")
     in_steps = modes == [b"DD"] and dropping.needs_steps(call, entry)

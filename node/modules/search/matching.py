@@ -61,11 +61,13 @@ class QueryRequest:
 
     def _distance_names(self, searches: list[Similar]) -> list[bytes]:
         names = [search.alias for search in searches if search.alias is not None]
+        seen = set()
         for name in names:
             if name in self.definition.by_name:
                 raise CommandError(f"Property `{shown(name)}` already exists in schema")
-        if len(set(names)) < len(names):
-            raise CommandError("The name of a distance was specified more than once")
+            if name in seen:
+                raise CommandError(f"Property `{shown(name)}` specified more than once")
+            seen.add(name)
         return names
 
     def add_filters(self, filters: list[Node]) -> None:

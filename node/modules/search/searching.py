@@ -10,7 +10,7 @@ import numpy as np
 
 from shoal.node.modules.search.declarations import MAX_AGGREGATE_MEMORY
 from shoal.node.modules.search.definition import NUMERIC
-from shoal.node.modules.search.documents import read_document, source_of, stored_document
+from shoal.node.modules.search.documents import JsonDocument, read_document, source_of, stored_document
 from shoal.node.modules.search.index.parts import Ids, Mask
 from shoal.node.modules.search.index.search_index import SearchIndex
 from shoal.node.modules.search.matching import Matches, QueryRequest, find_matches
@@ -100,6 +100,9 @@ class Search(QueryRequest):
         payloads, contents = self._contents(call, keys, distances, skipped)
         if highlighter is not None:
             highlighter.apply(keys, contents, self._as_arrays)
+        if options.sort_by in self.definition.by_name and options.returned is None:
+            for content in filter(None, contents):
+                _move_forward(content, options.sort_by, 2 * len(distances))
         if options.styles is not None and options.styles.named:
             contents = [content and _ordered(content, options.styles.named) for content in contents]
         return [total, list(zip(*columns, payloads, contents, *explained, strict=True))]
@@ -147,7 +150,11 @@ class Search(QueryRequest):
         for number, key in enumerate(map(index.keys.__getitem__, ids.tolist())):
             if number % _ROWS_PER_CHECK == 0:
                 self.check()
-            text = stored_document(call.db, key).text(field.path, False)
+            document = stored_document(call.db, key)
+            text = document.text(field.path, False)
+            if self._as_arrays and isinstance(document, JsonDocument) and text and text.startswith(b"["):
+                first, _ = document.head(field.path)
+                text = exact(first) if isinstance(first, float) else first
             values.append(to_number(text) if text is not None and field.kind == NUMERIC else text)
         return values
 
@@ -300,6 +307,13 @@ def _ordered(content: list[bytes], places: dict[bytes, int]) -> list[bytes]:
     """Move the fields that have a place to the front of alternating names and values."""
     starts = sorted(range(0, len(content), 2), key=lambda start: places.get(content[start], inf))
     return [each for start in starts for each in content[start : start + 2]]
+
+
+def _move_forward(content: list[bytes], name: bytes | None, place: int) -> None:
+    names = content[place::2]
+    if name is not None and name in names:
+        start = place + 2 * names.index(name)
+        content[place : start + 2] = content[start : start + 2] + content[place:start]
 
 
 def _without(hidden: list[bytes], content: list[bytes]) -> list[bytes]:

@@ -36,9 +36,14 @@ Point = tuple[float, float]
 
 
 def parse_point(text: bytes) -> Point | None:
+    point = _coordinates(text)
+    return point if point and is_on_earth(*point) else None
+
+
+def _coordinates(text: bytes) -> Point | None:
     longitude, _, latitude = text.partition(b"," if b"," in text else b" ")
     x, y = to_number(longitude.strip()), to_number(latitude.strip())
-    return (x, y) if x is not None and y is not None and is_on_earth(x, y) else None
+    return (x, y) if x is not None and y is not None else None
 
 
 def is_on_earth(longitude: float, latitude: float) -> bool:
@@ -72,9 +77,11 @@ class PlaceIndex:
     def read(self, document: Document) -> bytes | None:
         numbers = array("d")
         for text in document.strings(self._field):
-            point = parse_point(text)
+            point = _coordinates(text)
             if point is None:
                 raise IndexingError(self._field, "Invalid geo string")
+            if not is_on_earth(*point):
+                raise IndexingError(self._field, f"Invalid geo coordinates: {point[0]:f}, {point[1]:f}")
             numbers.extend(point)
         return numbers.tobytes() or None
 
