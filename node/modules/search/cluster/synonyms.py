@@ -8,7 +8,7 @@ They travel apart from the definitions. A node of an earlier release refuses the
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable, Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from functools import partial
 
 from shoal.node.modules.search.catalog import Catalog, Entry
@@ -22,6 +22,8 @@ from shoal.plugin import OK, Answers, Call, CommandError, Execute, Reply, ShardQ
 MAX_SYNONYMS = 100_000
 MAX_WORD_BYTES = 512
 
+_SKIP = b"SKIPINITIALSCAN"
+
 
 def _entry(call: Call, name: bytes) -> Entry:
     entry = call.module_data(Catalog).find(name)
@@ -31,13 +33,14 @@ def _entry(call: Call, name: bytes) -> Entry:
 
 
 def ft_synupdate(call: Call, name: bytes, group: bytes, *arguments: bytes) -> Reply:
-    entry, words = _entry(call, name), arguments[arguments[0].upper() == b"SKIPINITIALSCAN" :]
+    skips = arguments[0].upper() == _SKIP
+    entry, words = _entry(call, name), arguments[skips:]
     if not call.is_replaying:
         _check_limits(entry, group, words)
-    _add(call, entry, group, words)
+    _add(call, entry, group, words, skips)
     if not call.is_clustered or call.is_replaying:
         return OK
-    return _send(call, entry.definition.name, {group: words})
+    return _send(call, entry.definition.name, {group: words}, skips)
 
 
 def _check_limits(entry: Entry, group: bytes, words: Sequence[bytes]) -> None:
@@ -48,11 +51,18 @@ def _check_limits(entry: Entry, group: bytes, words: Sequence[bytes]) -> None:
         raise CommandError(f"An index is limited to {MAX_SYNONYMS} synonyms")
 
 
-def _add(call: Call, entry: Entry, group: bytes, words: Iterable[bytes]) -> None:
-    if new := entry.synonyms.new_among(group, map(lowered, words)):
-        entry.synonyms.add(group, new)
-        call.module_data_changed()
-        call.propagate(*update_command(entry.definition.name, group, new))
+def _add(call: Call, entry: Entry, group: bytes, words: Sequence[bytes], skips: bool) -> None:
+    index, new = call.db.index_of(entry), entry.synonyms.new_among(group, map(lowered, words))
+    if not new and (skips or not words or not index.late_synonyms):
+        return
+    if not skips:
+        index.late_synonyms.clear()
+    elif present := [word for word in new if word in index.text.postings.lists]:
+        index.late_synonyms.setdefault(group, {}).update(dict.fromkeys(present, index.writes))
+    entry.synonyms.add(group, new)
+    call.module_data_changed()
+    name, listed = entry.definition.name, new or [lowered(words[0])]
+    call.propagate(*update_command(name, group, [_SKIP, *listed] if skips else listed))
 
 
 def ft_syndump(call: Call, name: bytes) -> Reply:
@@ -73,8 +83,8 @@ def _stamp(call: Call, name: bytes) -> int:
 _for_primaries = partial(ShardQuery, timeout_ms=WAIT_MS, allows_partial=True, by_slot=False)
 
 
-def _send(call: Call, name: bytes, groups: Mapping[bytes, Collection[bytes]]) -> Reply:
-    command = [b"FT._SYNMERGE", name, b"%d" % _stamp(call, name)]
+def _send(call: Call, name: bytes, groups: Mapping[bytes, Collection[bytes]], skips: bool = False) -> Reply:
+    command = [b"FT._SYNMERGE", name, *[_SKIP] * skips, b"%d" % _stamp(call, name)]
     for group, words in groups.items():
         command += group, b"%d" % len(words), *words
     return call.ask_shards(_for_primaries(command, lambda: OK, lambda answers: OK))
@@ -82,12 +92,12 @@ def _send(call: Call, name: bytes, groups: Mapping[bytes, Collection[bytes]]) ->
 
 def ft_synmerge(call: Call, name: bytes, *arguments: bytes) -> Reply:
     entry, words, groups = call.module_data(Catalog).entries.get(name), Words(arguments), []
-    stamp = words.count("the stamp")
+    skips, stamp = words.skip(_SKIP), words.count("the stamp")
     while words:
         groups.append((words.take("a group"), words.counted("a group")))
     if entry is not None and stamp == _stamp(call, name):
         for group, members in groups:
-            _add(call, entry, group, members)
+            _add(call, entry, group, members, skips)
     return OK
 
 

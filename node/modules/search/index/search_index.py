@@ -98,6 +98,8 @@ class SearchIndex(KeyIndex):
         """By id: the hash slot."""
         self._free_ids = array("q")
         self.key_bytes = 0
+        self.late_synonyms: dict[bytes, dict[bytes, int]] = {}
+        """By group and word, for SKIPINITIALSCAN: the last serial for which the word is not in the group."""
         self.text = TextIndex(definition)
         self.tags: dict[bytes, TagIndex] = {}
         self.numbers: dict[bytes, NumericIndex] = {}

@@ -166,12 +166,29 @@ class Planner:
         return self._any_of([step, *(self.group(group, fields) for group in groups)]) if groups else step
 
     def group(self, group: bytes, fields: Sequence[TextField]) -> Step:
-        words, text = self._members(group), self._index.text
-        if not self._scorer.counts_terms:
-            return self._in_fields(words, fields, self._scorer.add)
-        frequencies = self._any_term(text.postings, words, 0, DisMax(self._index), np.add)
-        in_fields = None if len(fields) == len(text.fields) else self._in_fields(words, fields, None)
+        text, in_fields = self._index.text, None
+        if not self._scorer.counts_terms or len(fields) != len(text.fields):
+            in_fields = self._any_member(group, lambda words: self._in_fields(words, fields, None))
+            if not self._scorer.counts_terms:
+                return in_fields
+        frequencies = self._any_member(
+            group, lambda words: self._any_term(text.postings, words, 0, DisMax(self._index), np.add)
+        )
         return steps.Group(frequencies, in_fields, self._scorer)
+
+    def _any_member(self, group: bytes, plan: Callable[[list[bytes]], Step]) -> Step:
+        index, words = self._index, self._members(group)
+        if not words or not (late := index.late_synonyms.get(group)):
+            return plan(words)
+        by_serial: dict[int, list[bytes]] = {}
+        for word in words:
+            by_serial.setdefault(late.get(word, 0), []).append(word)
+
+        def written_after(serial: int) -> Step:
+            self._check()
+            return steps.Verified(plan(by_serial[serial]), lambda ids: index.serials[ids] > serial)
+
+        return steps.Union(list(map(written_after, by_serial)), np.add, self._check)
 
     def _in_fields(self, terms: list[bytes], fields: Sequence[TextField], add: Add) -> Step:
         text = self._index.text
