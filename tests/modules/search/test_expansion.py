@@ -134,3 +134,15 @@ def test_synonyms_are_limited_counted_and_rewritten(monkeypatch):
         copy(*command)
     assert len(copy.run("FT.SYNDUMP i")) == 999
     assert sum(data.held_bytes() for data in node.keyspace.module_data.values()) > 200_000
+
+
+def test_a_replica_skips_the_same_documents_until_an_update_scans_them():
+    primary, replica = Searcher(), Searcher(2)
+    catch_up = replica.follow(primary)
+    catch_up()
+    primary.run("FT.CREATE i SCHEMA t TEXT")
+    primary.run("HSET a t mug")
+    for option, keys in ("SKIPINITIALSCAN", []), ("", ["a"]):
+        primary.run(f"FT.SYNUPDATE i cups {option} cup mug")
+        catch_up()
+        assert primary.keys("cup") == replica.keys("cup") == keys

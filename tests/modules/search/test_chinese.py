@@ -1,0 +1,64 @@
+"""LANGUAGE chinese."""
+
+from __future__ import annotations
+
+from random import Random
+
+import pytest
+
+from shoal.node.modules.search import extras
+from tests.modules.harness import check_files_and_replica
+from tests.modules.search.support import Searcher
+from tests.modules.search.test_differential import commands, same_values
+
+CREATE = "FT.CREATE i LANGUAGE chinese SCHEMA t TEXT"
+
+
+@pytest.mark.peers
+@pytest.mark.processes
+def test_common_words_are_found_and_marked_as_in_redis(tmp_path):
+    later = commands("HSET a t 我们喜欢绿茶。朋友喜欢咖啡")
+    reads = [("FT.SEARCH", "i", text, "HIGHLIGHT") for text in ("绿茶", "喜欢", "朋友 咖啡", "红茶")]
+    check_files_and_replica(tmp_path, commands(CREATE), later, reads, agrees=same_values)
+
+
+def test_a_query_is_segmented_like_the_documents_of_its_language():
+    node = Searcher()
+    node.run("FT.CREATE i LANGUAGE_FIELD l SCHEMA t TEXT")
+    node.run("HSET a t 朋友喜欢绿茶 l Chinese")
+    node.run("HSET b t 朋友喜欢绿茶")
+    for query, keys in ("绿茶。朋友", ["a"]), ('"喜欢绿茶"', ["a"]), ('"绿茶朋友"', []), ("。", []):
+        assert node.keys(query, "LANGUAGE", "chinese") == keys
+    assert node.keys("朋友喜欢绿茶") == ["b"]
+    with pytest.raises(AssertionError, match="more than 50000 tokens"):
+        node.keys("绿茶" * 60_000, "LANGUAGE", "chinese")
+
+
+def test_marks_and_summaries_keep_the_text_whole():
+    node, rng = Searcher(), Random(1)
+    node.run(CREATE)
+    for _ in range(200):
+        text = "".join(rng.choices(["咖啡", "朋友", "。", " ", "İa", "\\", "x\\-y", "🍵"], k=30)) + "咖啡朋友"
+        node("HSET", "a", "t", text)
+        assert node.rows("FT.SEARCH i 咖啡 HIGHLIGHT")[0][b"t"].decode() == text.replace(
+            "咖啡", "<b>咖啡</b>"
+        )
+        summary = node.rows("FT.SEARCH i 咖啡 SUMMARIZE LEN 4")[0][b"t"].decode()
+        assert "咖啡" in summary
+    node("HSET", "a", "t", "朋友" * 9 + "咖啡" + "朋友" * 9)
+    assert node.rows("FT.SEARCH i 咖啡 SUMMARIZE LEN 2")[0][b"t"].decode() == "朋友咖啡朋友... "
+    node("HSET", "a", "t", b"\xff" + "咖啡".encode())
+    assert node.keys("咖啡") == ["a"]
+    node.check()
+
+
+def test_without_the_library_an_index_is_restored_and_errors_name_the_extra(monkeypatch, request):
+    monkeypatch.setitem(extras._NEEDS, extras.CHINESE, ("absent", "chinese"))
+    extras.library.cache_clear()
+    request.addfinalizer(extras.library.cache_clear)
+    node = Searcher()
+    with pytest.raises(AssertionError, match=r"shoal\[chinese\]"):
+        node.run(CREATE)
+    node.run(CREATE.replace("CREATE", "_RESTORE"))
+    node.run("HSET a t 喜欢绿茶")
+    assert node.keys("喜欢绿茶") == ["a"]
