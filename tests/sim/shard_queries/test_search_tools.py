@@ -46,3 +46,15 @@ def test_the_plain_port_reaches_all_shards():
     assert client("FT.SEARCH", "docs", "x*", "LIMIT", 0, 0) == [3]
     assert client.info("INFO", "search")["search_minimal_term_prefix"] == "1"
     assert (client("FT.DROP", "docs"), client("DBSIZE")) == ("OK", 0)
+
+
+def test_chinese_svs_and_skipped_synonyms_hold_on_all_shards():
+    client = PlainCluster().plain()
+    vector = "VECTOR SVS-VAMANA 6 TYPE FLOAT32 DIM 1 DISTANCE_METRIC L2"
+    client(*f"FT.CREATE docs LANGUAGE chinese SCHEMA t TEXT v {vector}".split())
+    for key in KEYS:
+        client("HSET", key, "t", "喜欢咖啡", "v", "1234")
+    query = "coffee=>[KNN 5 @v $q]", "PARAMS", 2, "q", "1234", "DIALECT", 2, "LIMIT", 0, 0
+    for options, count in (["SKIPINITIALSCAN"], 0), ([], 3):
+        client("FT.SYNUPDATE", "docs", "drinks", *options, "coffee", "咖啡")
+        assert client("FT.SEARCH", "docs", *query) == [count]
