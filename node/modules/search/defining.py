@@ -6,7 +6,7 @@ from dataclasses import replace
 
 from shoal.node.modules.search import dropping
 from shoal.node.modules.search.catalog import Catalog, Entry, named_entry
-from shoal.node.modules.search.create_arguments import parse_definition, with_fields
+from shoal.node.modules.search.create_arguments import has_newer_words, parse_definition, with_fields
 from shoal.node.modules.search.definition import Definition
 from shoal.node.modules.search.documents import usual_path
 from shoal.node.modules.search.words import Words, shown
@@ -25,7 +25,7 @@ def ft_create(call: Call, *arguments: bytes) -> Reply:
     typed = parse_definition(arguments, is_strict=not call.is_replaying)
     definition = with_usual_paths(call, typed, 0)
     create_index(call, definition)
-    if definition != typed or b"ASYNC" in map(bytes.upper, arguments):  # an earlier release refuses that
+    if definition != typed or has_newer_words(arguments):
         call.propagate(b"FT.CREATE", *definition.arguments())
     return OK
 
@@ -69,7 +69,7 @@ def ft_alter(call: Call, name: bytes, *arguments: bytes) -> Reply:
     typed, kept = with_fields(entry.definition, words, not call.is_replaying), len(entry.definition.fields)
     definition = with_usual_paths(call, typed, kept)
     extend_index(call, entry, definition, reads_keys)
-    if definition != typed:
+    if definition != typed or has_newer_words(arguments):
         head = arguments[: 2 if reads_keys else 3]
         added = (word for field in definition.fields[kept:] for word in field.arguments())
         call.propagate(b"FT.ALTER", name, *head, *added)
@@ -89,6 +89,8 @@ def extend_index(call: Call, entry: Entry, definition: Definition, reads_keys: b
 def ft_dropindex(call: Call, name: bytes, *options: bytes) -> Reply:
     catalog = call.module_data(Catalog)
     entry, modes = named_entry(call, name), modes_of(options)
+    if len(modes) > 1:
+        raise CommandError("ERR wrong number of arguments for 'FT.DROPINDEX' command")
     if modes not in ([], [b"DD"], [b"_FORCEKEEPDOCS"]):
         raise CommandError(f"Unknown argument `{shown(options[-1])}`")
     in_steps = modes == [b"DD"] and dropping.needs_steps(call, entry)

@@ -47,7 +47,8 @@ class QueryRequest:
         self.definition: Definition = found.definition
         self.dialect = options.dialect or DEFAULT_DIALECT(call)
         stop_words = frozenset[bytes]() if options.keeps_stop_words else self.definition.stop_words
-        query = parse_query(text, self.dialect, options.parameters, stop_words)
+        language = options.language or self.definition.language
+        query = parse_query(text, self.dialect, options.parameters, stop_words, language)
         root = self.root = query.root
         self.nearest = root if isinstance(root, Similar) and root.count is not None else None
         self.distance_names = self._distance_names(query.similar) if query.similar else []
@@ -60,11 +61,13 @@ class QueryRequest:
 
     def _distance_names(self, searches: list[Similar]) -> list[bytes]:
         names = [search.alias for search in searches if search.alias is not None]
+        seen = set()
         for name in names:
             if name in self.definition.by_name:
                 raise CommandError(f"Property `{shown(name)}` already exists in schema")
-        if len(set(names)) < len(names):
-            raise CommandError("The name of a distance was specified more than once")
+            if name in seen:
+                raise CommandError(f"Property `{shown(name)}` specified more than once")
+            seen.add(name)
         return names
 
     def add_filters(self, filters: list[Node]) -> None:

@@ -6,6 +6,7 @@ from collections.abc import Callable, Mapping, Sequence
 from typing import Any
 
 from shoal.node.modules.search.definition import LANGUAGES
+from shoal.node.modules.search.extras import require_library
 from shoal.node.modules.search.query.scoring import SCORERS, Bm25, Scorer
 from shoal.node.modules.search.words import Words, shown, to_count, unsupported
 from shoal.plugin import CommandError
@@ -92,8 +93,7 @@ class Options:
         self.language = words.take("LANGUAGE").lower()
         if self.language not in LANGUAGES:
             raise CommandError("No such language")
-        if self.language == b"chinese":
-            raise unsupported(b"LANGUAGE chinese")
+        require_library(self.language)
 
     def read_expander(self, words: Words) -> None:
         self.expander = words.take("EXPANDER")
@@ -143,14 +143,17 @@ def read_limit(words: Words) -> tuple[int, int]:
 
 
 def read_aliased(words: Words, option: str) -> list[tuple[bytes, bytes]]:
-    """Read a counted list of `path [AS name]`. Returns each path and name."""
+    """Read a counted list of `path [AS name]`. Returns each path and name. The first of a name wins."""
     paths, result = words.counted(option), list[tuple[bytes, bytes]]()
     remaining = iter(paths)
     for path in remaining:
-        if not result or path not in (b"AS", b"as"):
+        if not result or path not in (b"AS", b"as", b"As", b"aS"):
             result.append((path, path))
         elif (name := next(remaining, None)) is None:
             raise CommandError(f"{option} path AS name - must be accompanied with NAME")
         else:
             result[-1] = result[-1][0], name
-    return result
+    firsts: dict[bytes, tuple[bytes, bytes]] = {}
+    for pair in result:
+        firsts.setdefault(pair[1], pair)
+    return list(firsts.values())

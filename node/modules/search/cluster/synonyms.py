@@ -8,7 +8,7 @@ They travel apart from the definitions. A node of an earlier release refuses the
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Sequence
 from functools import partial
 
 from shoal.node.modules.search.catalog import Catalog, Entry, named_entry
@@ -28,19 +28,24 @@ MAX_SYNONYMS = 100_000
 MAX_WORD_BYTES = 512
 PAIRS_PER_ROUND = 2000
 
+_SKIP = b"SKIPINITIALSCAN"
+
 
 _entry = partial(named_entry, error="Unknown index name")
 
 
 def ft_synupdate(call: Call, name: bytes, group: bytes, *arguments: bytes) -> Reply:
-    entry, words = _entry(call, name), arguments[arguments[0].upper() == b"SKIPINITIALSCAN" :]
+    skips = arguments[0].upper() == _SKIP
+    entry, words = _entry(call, name), arguments[skips:]
     if not call.is_replaying:
         _check_limits(entry, group, words)
-    _add(call, entry, group, words)
+    _add(call, entry, group, words, skips)
     if not call.is_clustered or call.is_replaying:
         return OK
     name = entry.definition.name
-    return _send(call, [name, b"%d" % _stamp(call, name), group, b"%d" % len(words), *words])
+    return _send(
+        call, [name, *[_SKIP] * skips, b"%d" % _stamp(call, name), group, b"%d" % len(words), *words]
+    )
 
 
 def _check_limits(entry: Entry, group: bytes, words: Sequence[bytes]) -> None:
@@ -53,10 +58,17 @@ def _check_limits(entry: Entry, group: bytes, words: Sequence[bytes]) -> None:
         raise CommandError(f"An index is limited to {MAX_SYNONYMS} synonyms")
 
 
-def _add(call: Call, entry: Entry, group: bytes, words: Iterable[bytes]) -> None:
-    if new := entry.synonyms.add(group, map(lowered, words)):
-        call.module_data_changed(keeps_indexes=True)
-        call.propagate(*update_command(entry.definition.name, group, new))
+def _add(call: Call, entry: Entry, group: bytes, words: Sequence[bytes], skips: bool) -> None:
+    index, new = call.db.index_of(entry), entry.synonyms.add(group, map(lowered, words))
+    if not new and (skips or not words or not index.late_synonyms):
+        return
+    if not skips:
+        index.late_synonyms.clear()
+    elif present := [word for word in new if word in index.text.postings.lists]:
+        index.late_synonyms.setdefault(group, {}).update(dict.fromkeys(present, index.writes))
+    call.module_data_changed(keeps_indexes=True)
+    name, listed = entry.definition.name, new or [lowered(words[0])]
+    call.propagate(*update_command(name, group, [_SKIP, *listed] if skips else listed))
 
 
 def ft_syndump(call: Call, name: bytes) -> Reply:
@@ -79,13 +91,13 @@ def _send(call: Call, records: list[bytes]) -> Reply:
 
 
 def ft_synmerge(call: Call, *arguments: bytes) -> Reply:
-    """Each record has an index, its stamp, a group, and counted words."""
+    """Each record has an index, perhaps SKIPINITIALSCAN, its stamp, a group, and counted words."""
     entries, words, records = call.module_data(Catalog).entries, Words(arguments), []
     while words:
-        name, stamp = words.take("the index"), words.count("the stamp")
+        name, skips, stamp = words.take("the index"), words.skip(_SKIP), words.count("the stamp")
         group, members = words.take("a group"), words.counted("a group")
         if name in entries and stamp == _stamp(call, name):
-            records.append((entries[name], group, members))
+            records.append((entries[name], group, members, skips))
     for record in records:
         _add(call, *record)
     return OK

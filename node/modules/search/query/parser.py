@@ -15,12 +15,15 @@ import math
 import re
 from collections.abc import Container, Mapping, Sequence
 from functools import lru_cache
+from itertools import islice
 from typing import Any
 
+from shoal.node.modules.search.index import chinese
 from shoal.node.modules.search.index.places import METERS, is_on_earth
 from shoal.node.modules.search.index.tokens import lowered, split_words, unescaped
 from shoal.node.modules.search.query.nodes import (
     RELATIONS,
+    SVS_SETTINGS,
     And,
     Circle,
     Everything,
@@ -39,7 +42,15 @@ from shoal.node.modules.search.query.nodes import (
     Tags,
     Word,
 )
-from shoal.node.modules.search.query.scanner import AT, COMPARISONS, DOLLAR, END, Scanner, not_a_number
+from shoal.node.modules.search.query.scanner import (
+    AT,
+    COMPARISONS,
+    DOLLAR,
+    END,
+    MAX_TOKENS,
+    Scanner,
+    not_a_number,
+)
 from shoal.node.modules.search.words import shown, to_count, to_number
 from shoal.plugin import CommandError
 
@@ -48,13 +59,19 @@ MAX_DEPTH = 128
 _ONLY_WORDS = re.compile(rb"[\w\x80-\xff ]*")
 _MAX_CACHED_BYTES = 256
 _CLOSERS = frozenset((END, b")", b"|"))
-_VECTOR_SETTINGS = (b"ef_runtime", b"epsilon", b"hybrid_policy", b"batch_size")
+_VECTOR_SETTINGS = (b"ef_runtime", b"epsilon", b"hybrid_policy", b"batch_size", *SVS_SETTINGS)
 
 
 def parse_query(
-    text: bytes, dialect: int, parameters: Mapping[bytes, bytes], stop_words: frozenset[bytes]
+    text: bytes,
+    dialect: int,
+    parameters: Mapping[bytes, bytes],
+    stop_words: frozenset[bytes],
+    language: bytes = b"english",
 ) -> Query:
     """Several requests may share the result, so only a KNN node may be changed."""
+    if chinese.is_segmented(language):
+        return _ChineseParser(text, dialect, parameters, stop_words).query()
     if len(text) <= _MAX_CACHED_BYTES:
         if _ONLY_WORDS.fullmatch(text):  # as from a search box, so it seldom repeats
             words = [Word(word, None) for word in map(lowered, text.split()) if word not in stop_words]
@@ -192,13 +209,16 @@ class _Parser(Scanner):
         if self.token == b"%":
             return self._fuzzy(fields)
         if (text := self.quoted()) is not None:
-            words_in_order = [word for word in split_words(text) if word not in self._stop_words]
+            words_in_order = [word for word in self._split(text) if word not in self._stop_words]
             return Phrase(words_in_order if text else [b""], fields)
         if pattern := self.pattern(fields):
             return pattern
         raise self.error()
 
-    def _word(self, fields: Fields) -> Word | None:
+    def _split(self, phrase: bytes) -> list[bytes]:
+        return split_words(phrase)
+
+    def _word(self, fields: Fields) -> Node | None:
         is_parameter = self.token[0] == DOLLAR
         text = lowered(self.word())
         return None if text in self._stop_words and not is_parameter else Word(text, fields)
@@ -285,6 +305,8 @@ class _Parser(Scanner):
             return self._similar[-1]
         if self.dialect > 1 and keyword[:1].isalpha() and to_number(keyword) is None:
             raise self._unknown_operation()
+        if self.dialect > 1 and self.ahead(1) == b"]":
+            return Range(field, number := self.number(), number)
         is_circle = self._is_at_circle()
         excludes_low, low = self._skip_exclusion(), self.number("" if is_circle else "Bad lower range")
         if self.token == b"]" and self.dialect > 1 and not excludes_low:
@@ -328,15 +350,16 @@ class _Parser(Scanner):
         if self.token[0] != DOLLAR and to_count(self.token) is None:
             raise self.error()
         token, text = self.token, self.word()
+        field, parameter = self.field(), self.parameter()
         if (count := to_count(text)) is None:
             raise not_a_number(token, text)
-        node = Similar(self.field(), *self.parameter(), count=count, filter=among)
+        node = Similar(field, *parameter, count=count, filter=among)
         while not self.skip(b"]"):
             name, value = self.word(), self.word()
-            if (key := name.lower()) == b"as":
+            if name.lower() == b"as":
                 node.alias = value
             else:
-                node.settings[key], node.spellings[key] = value, name
+                _tune(node, name, value)
         if self.token == b"=>":
             self._attributes(node)
         node.alias = node.alias or b"__%s_score" % node.field
@@ -355,11 +378,41 @@ class _Parser(Scanner):
         self.expect(b"}")
 
 
+class _ChineseParser(_Parser):
+    """Text without spaces can have several words. A document needs them all."""
+
+    _piece_count = 0
+
+    def _segmented(self, text: bytes) -> bytes:
+        pieces = list(islice(chinese.pieces(text), MAX_TOKENS + 1))
+        self._piece_count += len(pieces)
+        if self._piece_count > MAX_TOKENS:
+            raise CommandError(f"The query has more than {MAX_TOKENS} tokens")
+        return chinese.BREAK.join(pieces)
+
+    def _split(self, phrase: bytes) -> list[bytes]:
+        return split_words(self._segmented(phrase))
+
+    def _word(self, fields: Fields) -> Node | None:
+        node = super()._word(fields)
+        if not isinstance(node, Word) or node.text.isascii() or chinese.BREAK in node.text:
+            return node
+        words = filter(None, self._segmented(node.text).split(chinese.BREAK))
+        return _combined(And, [Word(word, fields) for word in words if word not in self._stop_words])
+
+
 def _combined(kind: type[And] | type[Or], nodes: Sequence[Node | None]) -> Node | None:
     if len(nodes) == 1:
         return nodes[0]
     children: list[Node] = [node for node in nodes if node is not None]
     return kind(children) if len(children) > 1 else children[0] if children else None
+
+
+def _tune(node: Similar, name: bytes, text: bytes) -> None:
+    key = name.lower()
+    if key == b"search_window_size" and node.count is not None:
+        key = b"ef_runtime"
+    node.settings[key], node.spellings[key] = text, name
 
 
 def _set_attribute(node: Node, name: bytes, text: bytes) -> None:
@@ -378,6 +431,6 @@ def _set_attribute(node: Node, name: bytes, text: bytes) -> None:
     elif key == b"yield_distance_as" and isinstance(node, Similar):
         node.alias = text
     elif key in _VECTOR_SETTINGS and isinstance(node, Similar):
-        node.settings[key], node.spellings[key] = text, name
+        _tune(node, name, text)
     else:
         raise CommandError(f"Invalid attribute {shown(name)}")
