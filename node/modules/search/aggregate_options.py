@@ -265,9 +265,6 @@ class AggregateOptions(Options):
     def read_format(self, words: Words) -> None:
         self.expands_json = read_format(words)
 
-    def refuse(self, words: Words) -> None:
-        raise CommandError(f"{shown(words.previous().upper())} is not supported on FT.AGGREGATE")
-
 
 STAGE_READERS: Readers = {
     b"LOAD": AggregateOptions.read_load,
@@ -279,11 +276,7 @@ STAGE_READERS: Readers = {
     b"FORMAT": AggregateOptions.read_format,
     b"WITHCURSOR": AggregateOptions.read_cursor,
 }
-_READERS: Readers = {
-    **COMMON_READERS,
-    **STAGE_READERS,
-    **dict.fromkeys((b"RETURN", b"HIGHLIGHT", b"SUMMARIZE"), AggregateOptions.refuse),
-}
+_READERS: Readers = {**COMMON_READERS, **STAGE_READERS}
 _SWITCHES = {
     **COMMON_SWITCHES,
     b"ADDSCORES": "adds_scores",

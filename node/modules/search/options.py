@@ -16,8 +16,10 @@ MAX_DIALECT = 4
 Readers = Mapping[bytes, Callable[[Any, Words], None]]
 """For each keyword, the method that reads its arguments."""
 
-_UNSUPPORTED = (b"EXPLAINSCORE", b"FORMAT")
-_REFUSED_BY = {b"SUMMARIZE": "FT.AGGREGATE", b"HIGHLIGHT": "FT.AGGREGATE", b"ADDSCORES": "FT.SEARCH"}
+_REFUSED_BY = {
+    **dict.fromkeys((b"RETURN", b"HIGHLIGHT", b"SUMMARIZE"), "FT.AGGREGATE"),
+    b"ADDSCORES": "FT.SEARCH",
+}
 
 
 class Options:
@@ -48,7 +50,7 @@ class Options:
                 reader(self, words)
             elif keyword in switches:
                 setattr(self, switches[keyword], True)
-            elif keyword in _UNSUPPORTED:
+            elif keyword == b"EXPLAINSCORE":
                 raise unsupported(keyword)
             elif keyword in _REFUSED_BY:
                 raise CommandError(f"{keyword.decode()} is not supported on {_REFUSED_BY[keyword]}")

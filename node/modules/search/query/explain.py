@@ -6,14 +6,13 @@ from collections.abc import Callable, Iterable
 from itertools import chain, groupby
 
 from shoal.node.modules.search.index.search_index import SearchIndex
-from shoal.node.modules.search.index.tokens import SOUND_MARK, STEM_MARK, lowered
+from shoal.node.modules.search.index.tokens import lowered
 from shoal.node.modules.search.options import Options
 from shoal.node.modules.search.query import nodes
-from shoal.node.modules.search.query.expansion import Expander
+from shoal.node.modules.search.query.expansion import Expander, term_name
 from shoal.node.modules.search.query.scanner import DOLLAR, QUOTES
 from shoal.node.modules.search.words import to_number
 
-_MARKS = bytes.maketrans(STEM_MARK + SOUND_MARK, b"+<")
 _PATTERNS = {
     "PREFIX": b"PREFIX{%s*}",
     "SUFFIX": b"SUFFIX{*%s}",
@@ -25,12 +24,8 @@ _PATTERNS = {
 
 class Explainer:
     def __init__(self, index: SearchIndex, options: Options, dialect: int, check: Callable[[], None]) -> None:
-        self._check = check
-        self._text_fields, self._expander, self._dialect = (
-            index.text.fields,
-            Expander(index, options),
-            dialect,
-        )
+        self._text_fields, self._expander = index.text.fields, Expander(index, options)
+        self._dialect, self._check = dialect, check
 
     def lines(self, node: nodes.Node | None, scope: nodes.Fields = None) -> list[bytes]:
         if node is None:
@@ -87,9 +82,7 @@ class Explainer:
         expander = self._expander
         terms = [b"~" + group for group in expander.groups(node)]
         if self._dialect == 1 or to_number(node.text) is None:
-            terms += [
-                term.translate(_MARKS) for term in expander.terms(node, expander.fields(node.fields))[1:]
-            ]
+            terms += [term_name(term) for term in expander.terms(node, expander.fields(node.fields))[1:]]
         lines = [prefix + (node.text or b'""'), *(prefix + term + b"(expanded)" for term in terms)]
         return _block(prefix + b"UNION {", lines) if terms else lines
 
