@@ -39,12 +39,11 @@ from tests.architecture.source_index import DIRECTORIES, ROOT, SourceIndex, file
 
 _ABBREVIATIONS = "AMD API BSD CPU CSV TCP URL DNS HTTP EPYC JSON LFU MIT PGO README RESP SMB TLS UTF WSL"
 _PLACEHOLDERS = "HOST IMAGE OLD PID PORT PWD REDIS SECRET SHOAL"
-_OTHER_PROGRAMS = "--cluster BASE CONT EXIT PYTHONPATH STOP docker down pip pytest redis-cli"
+_OTHER_PROGRAMS = "--cluster BASE CONT EXIT EXTRAS PYTHONPATH STOP docker down pip pytest redis-cli"
 _EXAMPLES = "GREET TAG ADD FIND"
-_MISSING_COMMANDS = "HYBRID"
 _ERROR_CODES = "DENIED NOGROUP"  # the index of the source misses those in bytes
 FOREIGN = {
-    *f"{_ABBREVIATIONS} {_PLACEHOLDERS} {_OTHER_PROGRAMS} {_EXAMPLES} {_MISSING_COMMANDS}".split(),
+    *f"{_ABBREVIATIONS} {_PLACEHOLDERS} {_OTHER_PROGRAMS} {_EXAMPLES}".split(),
     *_ERROR_CODES.split(),
     *(
         "kubectl",
