@@ -178,8 +178,8 @@ class TrackedKeys:
             receiver = target
         if receiver.closing:
             return
-        if receiver.transaction is not None and receiver.is_link:  # its entry reads those replies as one
-            tracker.pending.append(invalidation.keys)
+        if (receiver.transaction is not None or receiver.in_exec) and receiver.is_link:
+            tracker.pending.append(invalidation.keys)  # its entry reads a transaction's replies as one
         elif receiver.resp == 3:
             receiver.send_bytes(invalidation.push())
         elif tracker.redirect and receiver.subscriptions is not None:

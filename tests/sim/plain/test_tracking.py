@@ -1,5 +1,7 @@
 """Client-side caching through the plain port."""
 
+from itertools import count
+
 import pytest
 
 from shoal.cluster.slots import home_slot
@@ -72,6 +74,15 @@ def test_no_invalidation_comes_between_the_replies_of_a_transaction_on_a_link(cl
     assert [link("CLIENT", "TRACKING", "ON"), link("GET", "a"), link("MULTI")] == ["OK", None, "OK"]
     assert invalidated(cluster, link) == []
     assert [link("GET", "b"), link("EXEC"), link.receive()] == ["QUEUED", ["1"], ["invalidate", ["a"]]]
+
+
+def test_an_invalidation_during_a_slow_script_is_not_taken_for_the_reply_of_exec():
+    cluster = PlainCluster(busy_reply_threshold=1)
+    client = tracking(cluster, "BCAST")
+    cluster.home(1).clock_ns = count(step=1_000_000).__next__
+    client.pipeline("MULTI", "SET a 1")
+    assert client("EVAL", "for i = 1, 2e6 do end return 7", 0) == "QUEUED"
+    assert [client("EXEC"), client.receive(), client("GET", "a")] == [["OK", 7], ["invalidate", ["a"]], "1"]
 
 
 def test_what_cannot_be_tracked_is_refused(cluster):
