@@ -5,8 +5,10 @@ from itertools import count
 import pytest
 
 from shoal.cluster.slots import home_slot
-from tests.sim.plain.plain_cluster import A, PlainCluster
-from tests.sim.single_shard.shard import CLOSED, Connection
+from tests.sim.nodes.client import Client
+from tests.sim.nodes.node import PLAIN_PORT
+from tests.sim.plain.plain_cluster import A, PlainCluster, PlainConnection
+from tests.sim.single_shard.shard import CLOSED, Connection, Shard
 
 
 @pytest.fixture
@@ -88,3 +90,13 @@ def test_an_invalidation_during_a_slow_script_is_not_taken_for_the_reply_of_exec
 def test_what_cannot_be_tracked_is_refused(cluster):
     assert "needs a database above 0" in cluster.plain()("CLIENT", "TRACKING", "ON")
     assert "Use RESP3" in cluster.plain(1)("CLIENT", "TRACKING", "ON", "REDIRECT", 1)
+
+
+def test_tracking_database_0_of_a_single_shard_ends_when_a_slot_opens():
+    shard = Shard(spare=True)
+    client = PlainConnection(shard, shard.replica, Client(shard.network, (shard.replica.host, PLAIN_PORT)))
+    client("HELLO", 3)
+    assert client("CLIENT", "TRACKING", "ON") == "OK"
+    shard.ask(shard.primary, "CLUSTER", "SETSLOT", 0, "MIGRATING", shard.shards[1][0].id)
+    shard.run(100)
+    assert not client.is_open

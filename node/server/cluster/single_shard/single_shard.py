@@ -68,6 +68,7 @@ class SingleShard:
         gates.has_databases = is_alone or bool(_other_databases_in_use(self._context))
         if served_any_slot and not gates.serves_any_slot:
             self._end_waits_across_slots()
+            self._disconnect_tracking_links()
         if had_databases and not gates.has_databases:
             self._disconnect_from_other_databases()
         self._outage.update()
@@ -84,6 +85,13 @@ class SingleShard:
             keys = wait.keys if wait.destination is None else (*wait.keys, wait.destination)
             if session.home_slot is None and spans_slots(keys):
                 self._blocked.end_wait_soon(session, CommandError(Refusal.CROSS_SLOT.value))
+
+    def _disconnect_tracking_links(self) -> None:
+        """Their plain clients would not hear of a key that is created on the target of a moving slot."""
+        for session in self._context.sessions.values():
+            if session.is_link and session.tracker is not None and not session.db.index:
+                self._blocked.forget(session)
+                session.close_after_reply()
 
     def _disconnect_from_other_databases(self) -> None:
         are_whole = self._context.config.cluster_whole_databases
