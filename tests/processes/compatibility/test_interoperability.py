@@ -267,17 +267,11 @@ def test_redis_8_8_stream_state_arrives_by_sync_restore_and_aof(tmp_path: Path, 
             assert counts == [1, 2, (1 << 63) - 1, 8, 1]
 
 
-@pytest.mark.parametrize(
-    ("name", "lines"),
-    [
-        ("redis 8.8", ["ZUNIONSTORE result 1 places AGGREGATE COUNT"]),
-        ("valkey 9.1", ["MULTI", "INCR n", "GEOSEARCHSTORE result places BYPOLYGON 3 0 0 0 5 5 0", "EXEC"]),
-    ],
-)
-def test_a_replica_asks_for_a_snapshot_after_an_option_that_it_does_not_know(
-    tmp_path: Path, name: str, lines: list[str]
-) -> None:
-    with two_nodes(tmp_path, name, "shoal") as (primary, replica):
+@pytest.mark.parametrize("is_transaction", [False, True])
+def test_a_replica_asks_for_a_snapshot_after_an_option_that_it_does_not_know(tmp_path, is_transaction):
+    unknown = "GEOSEARCHSTORE result places BYPOLYGON 3 0 0 0 5 5 0"
+    lines = ["MULTI", "INCR n", unknown, "EXEC"] if is_transaction else [unknown]
+    with two_nodes(tmp_path, "valkey 9.1", "shoal") as (primary, replica):
         follow(replica, primary)
         run(primary, "GEOADD places 1 1 here", *lines)
         catch_up(replica, primary)

@@ -88,7 +88,7 @@ BROKEN: dict[str, tuple[Callable[[Any], object], str]] = {
     "stream": (skip_an_entry, "the length is the number of entries"),
     "stream ": (
         lambda value: value.groups[b"group"].consumers.clear(),
-        "each pending entry is one consumer's",
+        "each entry is one consumer's",
     ),
     "small set": (lambda value: value.clear(), "only strings and streams may be empty"),
     "expiring": (

@@ -154,7 +154,8 @@ def test_writes_are_refused_when_nothing_can_be_evicted(world: World, client: Cl
     assert client("SET", "k", 1) == REFUSED
     assert client("GET", "key:1") == VALUE
     client("MULTI")
-    assert client("GET", "k") == REFUSED
+    assert client("GET", "k") == "QUEUED"
+    assert client("SET", "k", 1) == REFUSED
     assert client("DISCARD") == "OK"
     assert client("DEL", "key:1") == 1
     assert client("SET", "k", 1) == "OK"
