@@ -101,6 +101,7 @@ def test_keys_with_one_hash_tag_must_fit_on_their_primary(source, shards, policy
 def test_a_forced_import_into_a_small_cache_counts_what_is_held_and_keeps_the_source(source, target):
     fill(source)
     limit(target, "1mb")
+    target.ask("CONFIG", "SET", "maxmemory-eviction-tenacity", 100)  # or eviction may go on after the count
     done = move(source, target, "--force")
     assert (done.status, "[OK]" in done.out, sizes(source)) == (1, False, [KEYS])
     assert done.lines[-1] == f"Imported {target.ask('DBSIZE')} keys."

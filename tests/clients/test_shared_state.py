@@ -102,6 +102,7 @@ def glide(seed: Node) -> None:
             [package.NodeAddress(HOST, seed.port)],
             credentials=package.ServerCredentials("secret", "app"),
             request_timeout=300_000,
+            advanced_config=package.AdvancedGlideClusterClientConfiguration(connection_timeout=300_000),
         )
         client = await package.GlideClusterClient.create(configuration)
         try:
