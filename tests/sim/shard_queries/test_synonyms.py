@@ -58,7 +58,12 @@ def test_a_shard_that_has_missed_one_synonym_is_not_sent_all(monkeypatch):
     stop(cluster, absent)
     cluster.ask(first, "FT.SYNUPDATE", "i", "g", "kid")
     received, add = [], synonyms._add
-    monkeypatch.setattr(synonyms, "_add", lambda *given: received.extend(given[-1]) or add(*given))
+
+    def counting(call, entry, group, words, skips):
+        received.extend(words)
+        add(call, entry, group, words, skips)
+
+    monkeypatch.setattr(synonyms, "_add", counting)
     absent.start()
     cluster.run(6000)
     assert list(map(len, words_on_each(cluster))) == [3001] * 3

@@ -196,8 +196,11 @@ def test_a_timer_that_writes_directly_stops_the_node():
 def test_a_compiled_command_may_have_any_name_and_a_later_key(monkeypatch):
     from shoal.node.commands.native.handlers import HANDLERS
 
-    keys = (plugin.key_at(2, KeyUse.RO),)
-    declare_command("TOY_A.B", Flag.READONLY, arity=3, keys=keys)(lambda call, first, key: b"Python")
+    def handler(call, first, key):
+        return b"Python"
+
+    handler.__module__ = "shoal.toys"  # a plug-in's command never gets a compiled handler
+    declare_command("TOY_A.B", Flag.READONLY, arity=3, keys=(plugin.key_at(2, KeyUse.RO),))(handler)
     monkeypatch.setitem(HANDLERS, "TOY_A.B", HANDLERS["GET"])  # reads argument 1, in the slot of the key
     client = World().client()
     client("SET", "{a}", "compiled")
