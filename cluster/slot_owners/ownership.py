@@ -329,7 +329,13 @@ def follow_grandparent(context: Context) -> None:
 
 
 def follow_successor(context: Context) -> None:
-    """Step down if we were replaced during our first import. We have no slots whose loss would show it."""
+    """Step down if we were replaced during our first import. We have no slots whose loss would show it.
+
+    In durable mode, the term decides that instead (see terms.py). One node may have the greater epoch and
+    another the greater term. If both counted, the two would follow each other for ever.
+    """
+    if context.terms is not None:
+        return
     me = context.myself
     if me.is_primary and not me.slot_count and not open_slots.holds_keys_of_others(context, 0):
         successor = handoffs.own_shard(context.view).primary

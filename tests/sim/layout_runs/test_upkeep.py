@@ -340,7 +340,7 @@ def test_leave_can_be_cancelled_and_needs_a_layout():
 # Random runs
 
 
-@pytest.mark.parametrize("seed", [3, 24, 135, 313, 355, 460, 993])
+@pytest.mark.parametrize("seed", [3, 24, 135, 247, 313, 355, 460, 993])
 def test_the_layout_is_kept_among_faults(seed):
     UpkeepTrial(seed).run()
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from functools import cache
+from random import Random
 
 import pytest
 
@@ -29,6 +30,20 @@ def steps_from(seed: int, message: bytes, host: str) -> list[int]:
 def test_a_fault_right_after_the_grant_loses_nothing(fault, host):
     seed = list(FAULTS).index(fault) % len(LAYOUTS)
     Trial(seed, fault, steps_from(seed, b"GRANTED", host)[2]).run()
+
+
+@pytest.mark.parametrize("fault", FAULTS)
+def test_a_fault_in_durable_mode_loses_no_write(fault):
+    seed = list(FAULTS).index(fault)
+    step = Random(seed).randrange(len(record_steps(seed, is_durable=True)))
+    Trial(seed, fault, step, is_durable=True).run()
+
+
+@pytest.mark.parametrize(
+    ("seed", "fault", "step"), [(38, "restart", 32), (56, "crash", 77), (74, "crash", 41)]
+)
+def test_two_primaries_of_a_new_durable_shard_do_not_follow_each_other(seed, fault, step):
+    Trial(seed, fault, step, is_durable=True).run()
 
 
 def test_a_seed_determines_the_run():

@@ -58,13 +58,15 @@ LAYOUTS = (
 class Trial:
     """The seed selects the layout. `fault` is a name in FAULTS, and strikes the node that takes the step."""
 
-    def __init__(self, seed: int, fault: str = "", at_step: int = -1) -> None:
-        layout = LAYOUTS[seed % len(LAYOUTS)]
+    def __init__(self, seed: int, fault: str = "", at_step: int = -1, *, is_durable: bool = False) -> None:
+        layout, self._is_durable = LAYOUTS[seed % len(LAYOUTS)], is_durable
+        source, target, *others = layout.replicas
         self.cluster = Cluster(
             seed,
-            layout.replicas,
+            (max(source, is_durable), max(target, is_durable), *others),
             layout.slot_counts,
             appendonly=True,
+            cluster_durable_replicas=int(is_durable),
             cluster_migration_barrier=9,
             repl_timeout=20,  # ends a sync whose primary lost power before `run_until` gives up
             **(FULL_DIRECTIVES if layout.is_full else {}),
@@ -165,7 +167,9 @@ class Trial:
             raise Violation("both shards serve the slots")
 
     def _must_survive(self, write: Write) -> bool:
-        """As always, a write survives a failover only after WAIT, and may not survive a power cut."""
+        """By default, a write survives a failover only after WAIT, and may not survive a power cut."""
+        if self._is_durable:
+            return True
         if write.node in self._without_power:
             return False
         is_planned = self._fault == "manual-failover"
@@ -298,7 +302,7 @@ FAULTS = {
 }
 
 
-def record_steps(seed: int) -> list[tuple[Node, object]]:
-    trial = Trial(seed)
+def record_steps(seed: int, *, is_durable: bool = False) -> list[tuple[Node, object]]:
+    trial = Trial(seed, is_durable=is_durable)
     trial.run()
     return trial.steps
