@@ -331,8 +331,8 @@ class ClusterMachine:
             if context.terms is None:
                 empty_restart.start_silence_if_empty(context)  # it restarted without the directive
         empty_restart.advance(context)
+        ownership.follow_successor(context)
         if context.view.handoffs:
-            ownership.follow_successor(context)
             handoffs.advance(context)
         if context.settings.single_shard:
             requested_failover.advance(context)

@@ -329,17 +329,17 @@ def follow_grandparent(context: Context) -> None:
 
 
 def follow_successor(context: Context) -> None:
-    """Step down if we were replaced during our first import. We have no slots whose loss would show it.
+    """Follow the winner of a failover during our shard's first import. No loss of slots shows that one.
 
-    In durable mode, the term decides that instead (see terms.py). One node may have the greater epoch and
-    another the greater term. If both counted, the two would follow each other for ever.
+    A replica leaves the decision to its primary, unless that has failed. A durable primary goes by the term
+    instead (see terms.py). One node may have the greater epoch and another the greater term, and if both
+    counted, the two would follow each other for ever.
     """
-    if context.terms is not None:
-        return
-    me = context.myself
-    if me.is_primary and not me.slot_count and not open_slots.holds_keys_of_others(context, 0):
+    former = context.myself.shard_primary
+    may_be_replaced = former.fail or (former.is_myself and context.view.handoffs and context.terms is None)
+    if may_be_replaced and not former.slot_count and not open_slots.holds_keys_of_others(context, 0):
         successor = handoffs.own_shard(context.view).primary
-        if successor is not None and successor.config_epoch > me.config_epoch:
+        if successor is not None and successor.is_primary and successor.config_epoch > former.config_epoch:
             become_replica(context, successor)
 
 

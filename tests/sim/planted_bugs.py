@@ -429,18 +429,18 @@ def forget_abandoned_pops(patch: MonkeyPatch) -> None:
 @bug("could serve", story="late_news")
 def believe_late_packets(patch: MonkeyPatch) -> None:
     """A packet counts once the link of the claim has closed, and the error is never corrected."""
-    doubt, recognize = ownership._doubt, ownership.recognize_successor
+    doubt = ownership._doubt
 
-    def recognize_successor(context, *claim):
-        if context.myself.shard_primary.is_primary:
-            recognize(context, *claim)
+    def unless_demoted(rule):
+        return lambda context, *claim: context.myself.shard_primary.is_primary and rule(context, *claim)
 
     patch.setattr(
         ownership,
         "_doubt",
         lambda context, owner, link: owner.claimed_on in context.view.links and doubt(context, owner, link),
     )
-    patch.setattr(ownership, "recognize_successor", recognize_successor)
+    for name in "recognize_successor", "follow_successor":
+        patch.setattr(ownership, name, unless_demoted(getattr(ownership, name)))
 
 
 @bug("could serve", story="blackout", cluster_replica_validity_factor=10, appendonly=True)
