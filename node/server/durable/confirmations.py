@@ -6,6 +6,7 @@ from typing import TYPE_CHECKING
 
 from shoal.cluster.durable.terms import nodes_in_shard
 from shoal.cluster.effects import Level
+from shoal.cluster.state.handoff_records import Stage
 from shoal.cluster.state.markers import Members, Term
 from shoal.cluster.state.term_state import TermState
 from shoal.cluster.state.view import ClusterView
@@ -111,9 +112,13 @@ class Confirmations(Tally):
         """A lone node without slots or keys confirms its own markers. Returns whether this is one.
 
         Tools send FUNCTION RESTORE to a new primary before it has a replica, and SETSLOT to all primaries.
+        The leftovers of a migration do not count: deleting them needs a confirmed marker.
         """
         view, marker = self._view, self._marker
-        if view.myself.slot_count or view.importing or view.handoffs or len(self._context.keyspace):
+        if view.myself.slot_count or view.importing:
+            return False
+        stages = {handoff.stage for handoff in view.handoffs.values()}
+        if stages - {Stage.TRIMMING, Stage.DISCARDING} or (not stages and len(self._context.keyspace)):
             return False
         if marker is None or state.nodes.union(*(each.ids for each in marker.members)) != {view.myself.id}:
             return False
