@@ -73,6 +73,7 @@ from shoal.cluster.sentinel import quorums, reports, requested_failover
 from shoal.cluster.settings import ClusterSettings, Dataset
 from shoal.cluster.slot_owners import handoffs, open_slots, ownership, releases, setslot
 from shoal.cluster.state.context import Context
+from shoal.cluster.state.handoff_records import Handoff
 from shoal.cluster.state.history import History
 from shoal.cluster.state.names import safe_zone
 from shoal.cluster.state.restoring import restore_view
@@ -209,6 +210,10 @@ class ClusterMachine:
     def must_wait(self, request: SetSlot, now_ms: int) -> bool:
         """Whether it is too early for this request. The caller asks again later."""
         return setslot.must_wait(self._context, request, now_ms)
+
+    def may_claim(self, handoff: Handoff) -> bool:
+        """Whether this node may take the slots of an accepted handoff now."""
+        return handoffs.may_take_epoch(self._context, handoff)
 
     @property
     def is_calm(self) -> bool:

@@ -67,6 +67,8 @@ class MessageFlag(IntFlag):
     PAUSED = 1
     FORCE_ACK = 2
     EXT_DATA = 4
+    NO_HANDOFF = 16
+    """Shoal's own, in pings: the sender is handing no slots to the receiver's shard (see handoffs.py)."""
     RECENT = 32
     """Shoal's own: the sender's primary link is up. In a request for votes: its data needs no check."""
     COUNTS_ABSENCE = 64

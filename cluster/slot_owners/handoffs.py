@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from dataclasses import replace
 
-from shoal.cluster.bus.messages import Header, Update
+from shoal.cluster.bus.messages import Header, MessageFlag, Update
 from shoal.cluster.events import ClaimSlots, DropHandoff, HandoffEvent, HandoffsCopied, RecordHandoff
 from shoal.cluster.membership import gossip
 from shoal.cluster.slot_owners import epochs, open_slots
@@ -118,8 +118,6 @@ def adjust_claim(context: Context, claimant: Node, config_epoch: int, contested:
         if handoff.stage in YIELDING:
             won = won | disputed if config_epoch > handoff.epoch else won & ~disputed
         elif handoff.stage is Stage.ACCEPTED:
-            if won & disputed & view.myself.slot_bits:
-                epochs.bump_without_consensus(context)
             won &= ~disputed
     return won
 
@@ -186,13 +184,23 @@ def _advance_source(context: Context, handoff: Handoff) -> None:
 
 def _advance_target(context: Context, handoff: Handoff) -> None:
     view = context.view
-    if _exclude_reassigned(context, handoff):
+    if _exclude_reassigned(context, handoff) or _exclude_returned(context, handoff):
         return
-    if _has_moved(view, handoff) and not _uninformed(context, handoff):
-        source = peer_shard(view, handoff).primary
-        if source is not None and source.config_epoch > view.myself.config_epoch:
-            epochs.bump_without_consensus(context)  # its old claim may still be in transit
+    if not _has_moved(view, handoff):
+        return
+    is_known = not _uninformed(context, handoff)
+    # Even if the source has yielded, its old claim may still be in transit.
+    if _is_outranked(view, handoff) and (is_known or _claimed_by_source(context, handoff)):
+        if not may_take_epoch(context, handoff):
+            return
+        epochs.bump_without_consensus(context)
+    if is_known:
         _drop(context, handoff.name)
+
+
+def _is_outranked(view: ClusterView, handoff: Handoff) -> bool:
+    source = peer_shard(view, handoff).primary
+    return source is not None and source.config_epoch > view.myself.config_epoch
 
 
 def _exclude_reassigned(context: Context, handoff: Handoff) -> bool:
@@ -202,15 +210,18 @@ def _exclude_reassigned(context: Context, handoff: Handoff) -> bool:
     """
     view = context.view
     taken = handoff.slots & view.assigned_bits & ~own_shard(view).slots & ~peer_shard(view, handoff).slots
-    if not taken:
-        return False
-    if taken == handoff.slots:
+    if taken:
+        _exclude(context, handoff, taken)
+    return bool(taken)
+
+
+def _exclude(context: Context, handoff: Handoff, slots: int) -> None:
+    if slots == handoff.slots:
         _drop(context, handoff.name)
     else:
-        _record(context, replace(handoff, slots=handoff.slots & ~taken))
-    for owner in view.nodes.values():
-        open_slots.keep_lost_keys(context, owner, taken & owner.slot_bits)
-    return True
+        _record(context, replace(handoff, slots=handoff.slots & ~slots))
+    for owner in context.view.others():
+        open_slots.keep_lost_keys(context, owner, slots & owner.slot_bits)
 
 
 def _has_moved(view: ClusterView, handoff: Handoff) -> bool:
@@ -246,8 +257,68 @@ def _uninformed(context: Context, handoff: Handoff) -> list[Node]:
 
 def ping_uninformed(context: Context) -> None:
     """Ask for the headers that a handoff waits for. The next routine ping may be seconds away."""
-    for handoff in context.view.handoffs.values():
-        if context.myself.is_primary and _has_moved(context.view, handoff):
-            for node in _uninformed(context, handoff):
-                if not node.ping_sent_ms:
-                    gossip.send_ping(context, node)
+    view = context.view
+    for handoff in view.handoffs.values() if view.myself.is_primary else ():
+        has_moved = _has_moved(view, handoff)
+        nodes = _uninformed(context, handoff) if has_moved else []
+        if handoff.stage is Stage.ACCEPTED and (not has_moved or _is_outranked(view, handoff)):
+            nodes += _unheard(context, handoff)
+        for node in nodes:
+            if not node.ping_sent_ms:
+                gossip.send_ping(context, node)
+
+
+# Outdated records
+
+
+def may_take_epoch(context: Context, handoff: Handoff) -> bool:
+    """Whether the target may claim or defend the slots with a new epoch.
+
+    How it arises: the target's primary fails with an ACCEPTED record. Its successor finishes the handoff, and
+    later the slots move on, or back to the source. Then the old primary returns.
+    Why it matters: its new epoch would win the slots, with the keys as they were when it failed.
+    The rule: if any epoch has begun since the grant, the target first hears from the source in the current
+    one. If the source has stopped claiming the slots, it hears from all working nodes, and so from any new
+    owner. A source that claims them without a record of its own has got them back.
+    Why it ends: a ping tells a node our epoch, so its reply counts.
+    """
+    return own_shard(context.view).primary is context.myself and not _unheard(context, handoff)
+
+
+def _unheard(context: Context, handoff: Handoff) -> list[Node]:
+    view, headers = context.view, context.last_headers
+    if view.current_epoch <= handoff.epoch:
+        return []
+    source = peer_shard(view, handoff).primary
+    if source is not None and _claimed_by_source(context, handoff) == handoff.slots:
+        nodes = [source]
+    else:
+        nodes = [node for node in view.others() if not (node.is_failing or node.handshake or node.noaddr)]
+    heard = {node_id for node_id, header in headers.items() if header.current_epoch >= view.current_epoch}
+    return [node for node in nodes if node.id not in heard]
+
+
+def _claimed_by_source(context: Context, handoff: Handoff) -> int:
+    """Until we hear from the source, it may claim all of the slots."""
+    source = peer_shard(context.view, handoff).primary
+    if source is None or source.is_myself:
+        return 0
+    header = context.last_headers.get(source.id)
+    return handoff.slots if header is None else handoff.slots & bitmap_to_bits(header.slots)
+
+
+def _exclude_returned(context: Context, handoff: Handoff) -> bool:
+    """Leave out the slots that the source serves again. Returns whether there were any."""
+    source = peer_shard(context.view, handoff).primary
+    if source is None or (header := context.last_headers.get(source.id)) is None:
+        return False
+    is_after_grant = header.current_epoch > handoff.epoch
+    is_over = is_after_grant and source.is_primary and MessageFlag.NO_HANDOFF in header.message_flags
+    if not (is_over and (returned := _claimed_by_source(context, handoff))):
+        return False
+    if returned & ~own_shard(context.view).slots == handoff.slots:
+        _record(context, replace(handoff, stage=Stage.DISCARDING))
+    else:
+        _exclude(context, handoff, returned)
+        gossip.send_ping(context, source)  # its next claim counts
+    return True

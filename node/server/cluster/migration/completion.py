@@ -9,7 +9,7 @@ from dataclasses import replace
 import hiredis
 
 from shoal.cluster.effects import Level
-from shoal.cluster.slot_owners.handoffs import hidden_slots, own_shard, peer_shard
+from shoal.cluster.slot_owners.handoffs import hidden_slots, peer_shard
 from shoal.cluster.slot_sets import slots_of
 from shoal.cluster.state.handoff_records import Handoff, Stage
 from shoal.node.dataset.database import Database
@@ -79,7 +79,7 @@ class Completion:
     def _claim(self, record: Handoff) -> Steps:
         if record.slots & ~self._view.myself.slot_bits:
             yield from self._journal.confirm_records()
-            if own_shard(self._view).primary is self._view.myself:
+            if self._journal.may_claim(record):
                 self._journal.claim(record.slots)
         yield WAIT if self._journal.records.get(record.name) is record else AT_ONCE
 

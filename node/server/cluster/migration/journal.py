@@ -51,6 +51,9 @@ class Journal:
     def drop(self, name: str) -> None:
         self._step(DropHandoff(name))
 
+    def may_claim(self, handoff: Handoff) -> bool:
+        return self._cluster.machine.may_claim(handoff)
+
     def claim(self, slots: int) -> None:
         self._step(ClaimSlots(slots))
 
