@@ -59,6 +59,17 @@ CASES = {
         FT.SEARCH i @t:cup
         FT.SEARCH i mug SORTBY n
     """,
+    "late synonyms from another database": """
+        SELECT 1
+        FT.SYNUPDATE i cups SKIPINITIALSCAN cup mug
+        SELECT 0
+        FT.SEARCH i cup NOCONTENT
+    """,
+    "late synonyms after the same write": """
+        FT.SYNUPDATE i cups SKIPINITIALSCAN cup mug
+        HSET b t mug
+        FT.SEARCH i cup NOCONTENT
+    """,
 }
 
 

@@ -59,13 +59,14 @@ def _check_limits(entry: Entry, group: bytes, words: Sequence[bytes]) -> None:
 
 
 def _add(call: Call, entry: Entry, group: bytes, words: Sequence[bytes], skips: bool) -> None:
-    index, new = call.db.index_of(entry), entry.synonyms.add(group, map(lowered, words))
+    index = call.keyspace.databases[0].index_of(entry)  # whichever database the client has selected
+    new = entry.synonyms.add(group, map(lowered, words))
     if not new and (skips or not words or not index.late_synonyms):
         return
     if not skips:
         index.late_synonyms.clear()
     elif present := [word for word in new if word in index.text.postings.lists]:
-        index.late_synonyms.setdefault(group, {}).update(dict.fromkeys(present, index.writes))
+        index.skip_documents(group, present)
     call.module_data_changed(keeps_indexes=True)
     name, listed = entry.definition.name, new or [lowered(words[0])]
     call.propagate(*update_command(name, group, [_SKIP, *listed] if skips else listed))

@@ -100,6 +100,7 @@ class SearchIndex(KeyIndex):
         self.key_bytes = 0
         self.late_synonyms: dict[bytes, dict[bytes, int]] = {}
         """By group and word, for SKIPINITIALSCAN: the last serial for which the word is not in the group."""
+        self._last_skipped = 0
         self.text = TextIndex(definition)
         self.tags: dict[bytes, TagIndex] = {}
         self.numbers: dict[bytes, NumericIndex] = {}
@@ -153,6 +154,11 @@ class SearchIndex(KeyIndex):
         if self.keys:
             self._grow(len(self.keys))
 
+    def skip_documents(self, group: bytes, words: list[bytes]) -> None:
+        """Keep new synonyms from each present document until it is put again, even with the same values."""
+        self.late_synonyms.setdefault(group, {}).update(dict.fromkeys(words, self.writes))
+        self._last_skipped = self.writes
+
     def put(self, key: bytes, value: Value) -> None:
         document = as_document(value)
         if self._filter is not None and not self._passes_filter(key, document):
@@ -168,7 +174,7 @@ class SearchIndex(KeyIndex):
             id_ = self._new_id(key)
         for number, part in enumerate(self._parts):
             has_changed |= part.put(id_, contents[number])
-        if has_changed:
+        if has_changed or (self.late_synonyms and self.serials[id_] <= self._last_skipped):
             self.writes += 1
             self.serials[id_] = self.writes
             for reader in self.readers:
