@@ -16,6 +16,7 @@ from shoal.node.modules.search.declarations import (
     TIMEOUT,
 )
 from shoal.node.modules.search.definition import Definition
+from shoal.node.modules.search.index.chinese import is_segmented
 from shoal.node.modules.search.index.matrix import Neighbors, Vector
 from shoal.node.modules.search.index.parts import NO_IDS, Ids, Mask
 from shoal.node.modules.search.index.search_index import SearchIndex
@@ -23,7 +24,7 @@ from shoal.node.modules.search.options import Options
 from shoal.node.modules.search.payloads import hamming_scores
 from shoal.node.modules.search.query import steps
 from shoal.node.modules.search.query.nodes import And, Node, Similar
-from shoal.node.modules.search.query.parser import parse_query
+from shoal.node.modules.search.query.parser import ChineseParser, parse_query
 from shoal.node.modules.search.query.planner import Planner, query_vector
 from shoal.node.modules.search.query.progress import Progress
 from shoal.node.modules.search.query.scoring import Hamming, Scorer, Scores
@@ -47,8 +48,11 @@ class QueryRequest:
         self.definition: Definition = found.definition
         self.dialect = options.dialect or DEFAULT_DIALECT(call)
         stop_words = frozenset[bytes]() if options.keeps_stop_words else self.definition.stop_words
-        language = options.language or self.definition.language
-        query = parse_query(text, self.dialect, options.parameters, stop_words, language)
+        if is_segmented(options.language or self.definition.language) and not options.is_verbatim:
+            synonyms = found.synonyms.groups_of
+            query = ChineseParser(text, self.dialect, options.parameters, stop_words, synonyms).query()
+        else:
+            query = parse_query(text, self.dialect, options.parameters, stop_words)
         root = self.root = query.root
         self.nearest = root if isinstance(root, Similar) and root.count is not None else None
         self.distance_names = self._distance_names(query.similar) if query.similar else []

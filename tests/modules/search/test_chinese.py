@@ -10,6 +10,7 @@ from shoal.node.modules.search import extras
 from tests.modules.harness import check_files_and_replica
 from tests.modules.search.support import Searcher
 from tests.modules.search.test_differential import commands, same_values
+from tests.modules.search.test_expansion import check
 
 CREATE = "FT.CREATE i LANGUAGE chinese SCHEMA t TEXT"
 
@@ -62,3 +63,26 @@ def test_without_the_library_an_index_is_restored_and_errors_name_the_extra(monk
     node.run(CREATE.replace("CREATE", "_RESTORE"))
     node.run("HSET a t 喜欢绿茶")
     assert node.keys("喜欢绿茶") == ["a"]
+
+
+@pytest.mark.peers
+@pytest.mark.parametrize(
+    "line",
+    [
+        "FT.SEARCH i $q PARAMS 2 q '学生 喜欢,Tea' DIALECT 2",
+        r"FT.SEARCH i '学生\ 喜欢'",
+        "FT.SEARCH i '学生 $q' PARAMS 2 q 。 DIALECT 2",
+        "FT.SEARCH i 100",
+        "FT.SEARCH i 学生喜欢 VERBATIM",
+        "FT.SPELLCHECK i 笔记本电恼",
+        "FT.SEARCH i 红茶咖啡 NOCONTENT",
+    ],
+    ids=["parameter", "escape", "no words", "price", "verbatim", "spelling", "synonym"],
+)
+def test_queries_are_split_as_in_redis(oracle, line):
+    setup = f"""
+        {CREATE}
+        FT.SYNUPDATE i drinks SKIPINITIALSCAN 红茶咖啡 tea
+        HSET a t "学生喜欢笔记本电脑 tea \uffe5100"
+    """
+    check(oracle, 2, commands(setup) + commands(line))

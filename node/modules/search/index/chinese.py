@@ -16,6 +16,7 @@ BREAK = b"\0"
 _HAN = r"\u3007\u3400-\u9fff\uf900-\ufaff\U00020000-\U000323af"
 _PUNCTUATION = (
     r"\xb7\u2010-\u2027\u3000-\u3003\u3008-\u301f\uff01-\uff0f\uff1a-\uff20\uff3b-\uff40\uff5b-\uff65"
+    r"\xa5\uffe0-\uffe6"  # signs of currencies
 )
 _RUNS = rf"([{_HAN}]{{1,4096}})|([{_PUNCTUATION}]+)|([^{_HAN}{_PUNCTUATION}]+)"
 """The limit bounds jieba's memory. It is compiled on first use, which takes several milliseconds."""

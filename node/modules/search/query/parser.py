@@ -63,15 +63,9 @@ _VECTOR_SETTINGS = (b"ef_runtime", b"epsilon", b"hybrid_policy", b"batch_size", 
 
 
 def parse_query(
-    text: bytes,
-    dialect: int,
-    parameters: Mapping[bytes, bytes],
-    stop_words: frozenset[bytes],
-    language: bytes = b"english",
+    text: bytes, dialect: int, parameters: Mapping[bytes, bytes], stop_words: frozenset[bytes]
 ) -> Query:
     """Several requests may share the result, so only a KNN node may be changed."""
-    if chinese.is_segmented(language):
-        return _ChineseParser(text, dialect, parameters, stop_words).query()
     if len(text) <= _MAX_CACHED_BYTES:
         if _ONLY_WORDS.fullmatch(text):  # as from a search box, so it seldom repeats
             words = [Word(word, None) for word in map(lowered, text.split()) if word not in stop_words]
@@ -378,10 +372,19 @@ class _Parser(Scanner):
         self.expect(b"}")
 
 
-class _ChineseParser(_Parser):
+class ChineseParser(_Parser):
     """Text without spaces can have several words. A document needs them all."""
 
-    _piece_count = 0
+    def __init__(
+        self,
+        text: bytes,
+        dialect: int,
+        parameters: Mapping[bytes, bytes],
+        stop_words: Container[bytes],
+        synonyms: Container[bytes],
+    ) -> None:
+        super().__init__(text, dialect, parameters, stop_words)
+        self._synonyms, self._piece_count = synonyms, 0
 
     def _segmented(self, text: bytes) -> bytes:
         pieces = list(islice(chinese.pieces(text), MAX_TOKENS + 1))
@@ -394,11 +397,13 @@ class _ChineseParser(_Parser):
         return split_words(self._segmented(phrase))
 
     def _word(self, fields: Fields) -> Node | None:
-        node = super()._word(fields)
-        if not isinstance(node, Word) or node.text.isascii() or chinese.BREAK in node.text:
-            return node
-        words = filter(None, self._segmented(node.text).split(chinese.BREAK))
-        return _combined(And, [Word(word, fields) for word in words if word not in self._stop_words])
+        is_parameter, whole = self.token[0] == DOLLAR, super()._word(fields)
+        if not isinstance(whole, Word) or (segmented := self._segmented(whole.text)) == whole.text:
+            return whole
+        words = [Word(word, fields) for word in split_words(segmented) if word not in self._stop_words]
+        if whole.text in self._synonyms or (is_parameter and not words):  # a parameter is never left out
+            return _combined(Or, [whole, _combined(And, words)])
+        return _combined(And, words)
 
 
 def _combined(kind: type[And] | type[Or], nodes: Sequence[Node | None]) -> Node | None:
