@@ -69,7 +69,7 @@ def parse_definition(arguments: Sequence[bytes], *, is_strict: bool = False) -> 
 
 def has_newer_words(arguments: Sequence[bytes]) -> bool:
     """Whether an earlier release may refuse these. It takes those of the resulting definition."""
-    return not _NEWER_WORDS.isdisjoint(map(bytes.upper, arguments))
+    return any(word.upper() in _NEWER_WORDS or word.endswith(b".0") for word in arguments)
 
 
 def with_fields(definition: Definition, words: Words, is_strict: bool) -> Definition:

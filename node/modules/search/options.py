@@ -8,7 +8,7 @@ from typing import Any
 from shoal.node.modules.search.definition import LANGUAGES
 from shoal.node.modules.search.extras import require_library
 from shoal.node.modules.search.query.scoring import SCORERS, Bm25, Scorer
-from shoal.node.modules.search.words import Words, shown, to_count, unsupported
+from shoal.node.modules.search.words import Words, shown, to_whole, unsupported
 from shoal.plugin import CommandError
 
 MAX_DIALECT = 4
@@ -61,14 +61,14 @@ class Options:
     def read_dialect(self, words: Words) -> None:
         if not words:
             raise CommandError("Need an argument for DIALECT")
-        self.dialect = to_count(words.take("DIALECT"))
+        self.dialect = to_whole(words.take("DIALECT"))
         if not self.dialect or self.dialect > MAX_DIALECT:
             raise CommandError(f"DIALECT requires a non negative integer >=1 and <= {MAX_DIALECT}")
 
     def read_timeout(self, words: Words) -> None:
         if not words:
             raise CommandError("Need argument for TIMEOUT")
-        self.timeout_ms = to_count(words.take("TIMEOUT"))
+        self.timeout_ms = to_whole(words.take("TIMEOUT"))
         if self.timeout_ms is None:
             raise CommandError("TIMEOUT requires a non negative integer")
 
@@ -138,7 +138,7 @@ def read_limit(words: Words) -> tuple[int, int]:
     """Return the offset and the count."""
     if len(words) < 2:
         raise CommandError("LIMIT requires two arguments")
-    offset, count = to_count(words.take("LIMIT")), to_count(words.take("LIMIT"))
+    offset, count = to_whole(words.take("LIMIT")), to_whole(words.take("LIMIT"))
     if offset is None or count is None:
         raise CommandError("LIMIT needs two numeric arguments")
     return offset, count

@@ -151,7 +151,10 @@ def ft_cursor(call: Call, action: bytes, name: bytes, number: bytes, *options: b
 
 
 def _page_size(options: Sequence[bytes]) -> int:
-    if not (words := Words(options)):
+    words = Words(options)
+    if words.skip(b"MAXIDLE"):  # redis-py can send it. As in Redis, the cursor keeps its idle time.
+        words.number("MAXIDLE")
+    if not words:
         return 0
     words.choice("FT.CURSOR READ", (b"COUNT",))
     if (size := to_count(words.take("COUNT"))) is None:

@@ -34,6 +34,11 @@ def to_count(word: bytes) -> int | None:
     return int(word) if word.isdigit() and len(word) <= _MAX_DIGITS else None
 
 
+def to_whole(word: bytes) -> int | None:
+    """Like `to_count`, for an option. A client may have computed it as a float, as redis-py does MAXIDLE."""
+    return to_count(word.removesuffix(b".0"))
+
+
 def to_number(word: bytes) -> float | None:
     """Return the number, which may be infinite, or None. Python alone would also take `1_0` and `nan`."""
     try:
@@ -100,7 +105,7 @@ class Words:
 
     def count(self, option: str, minimum: int = 0, maximum: int = 2**63) -> int:
         word = self.take(option)
-        count = to_count(word)
+        count = to_whole(word)
         if count is None:
             raise bad_arguments(option, OUT_OF_BOUNDS if to_count(word.removeprefix(b"-")) else WRONG_TYPE)
         if not minimum <= count <= maximum:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import pytest
 
 from tests.modules.harness import Pair
+from tests.modules.search.support import Searcher
 from tests.modules.search.test_differential import VECTOR, commands, plain
 
 pytestmark = pytest.mark.peers
@@ -70,6 +71,11 @@ CASES = {
         HSET b t mug
         FT.SEARCH i cup NOCONTENT
     """,
+    "whole numbers with a point": """
+        FT.SEARCH i mug NOCONTENT LIMIT 0.0 10.0 TIMEOUT 500.0 SLOP 1.0 DIALECT 2.0
+        FT.SEARCH i mug LIMIT 0 1.5
+        FT.AGGREGATE i mug WITHCURSOR COUNT 10.0 MAXIDLE 1500.0
+    """,
 }
 
 
@@ -87,3 +93,12 @@ def test_replies_agree(oracle, case):
     pair.reset(2)
     found = pair.first_difference(batch)
     assert found is None, f"{batch[found[0]]}\n{found[1]}"
+
+
+def test_a_cursor_is_read_with_the_idle_time_that_redis_py_adds():
+    node = Searcher()
+    for command in commands(SETUP):
+        node(*command)
+    _, cursor = node.run("FT.AGGREGATE i * LOAD 1 t WITHCURSOR COUNT 1")
+    page, _ = node.run(f"FT.CURSOR READ i {cursor} MAXIDLE 5000 COUNT 1")
+    assert [row[b"extra_attributes"] for row in page[b"results"]] == [{b"t": b"mug"}]
