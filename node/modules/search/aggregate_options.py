@@ -164,7 +164,7 @@ class AggregateOptions(Options):
         if words.skip(b"*"):
             self.loads_all = True
             self._size.spend(2 + len(self._unresolved))
-            for name in [name for name in self._unresolved if name not in self.loads]:
+            for name in self._unresolved:
                 self._load(name, name)
             return
         paths = self._counted(words, "LOAD")
@@ -172,12 +172,14 @@ class AggregateOptions(Options):
             self._load(name.removeprefix(b"@"), path.removeprefix(b"@"))
 
     def _load(self, name: bytes, path: bytes) -> None:
+        if name in self.loads:  # the first wins
+            return
         self._mention(name)
-        if name in self.implied and name not in self.loads and name not in self.computed and name == path:
+        if name in self.implied and name not in self.computed and name == path:
             if not self.stages or type(self.stages[-1]) is not Reveal:
                 self._add(Reveal())
             cast(Reveal, self.stages[-1]).names.append(name)
-        elif name != path or name not in self.loads:
+        else:
             self.implied.discard(name)
         self.loads[name] = path
 

@@ -100,12 +100,28 @@ class Search(QueryRequest):
         payloads, contents = self._contents(call, keys, distances, skipped)
         if highlighter is not None:
             highlighter.apply(keys, contents, self._as_arrays)
-        if options.sort_by in self.definition.by_name and options.returned is None:
-            for content in filter(None, contents):
-                _move_forward(content, options.sort_by, 2 * len(distances))
+        if options.sort_by is not None and options.returned is None:
+            self._lead_with(options.sort_by, sort_values, contents)
         if options.styles is not None and options.styles.named:
             contents = [content and _ordered(content, options.styles.named) for content in contents]
         return [total, list(zip(*columns, payloads, contents, *explained, strict=True))]
+
+    def _lead_with(self, name: bytes, values: list[Any], contents: list[list[bytes] | None]) -> None:
+        """Put the field of SORTBY right after each row's distances. A hash also gets it by its AS name."""
+        field = self.definition.by_name.get(name)
+        if field is None or self.definition.is_json:
+            return
+        for value, content in zip(values, contents, strict=True):
+            if not content:
+                continue
+            names, place = content[::2], 0
+            while place < len(content) and content[place] in self.distance_names:
+                place += 2
+            if name in names:
+                start = 2 * names.index(name)
+                content[place : start + 2] = content[start : start + 2] + content[place:start]
+            elif value is not None and field.path in names:
+                content[place:place] = name, value if isinstance(value, bytes) else exact(value)
 
     def _first(self, call: Call, matches: Matches, serials: Ids, count: int) -> tuple[Ids, list[Any]]:
         """Return the positions of the best matches, and the values by which they are sorted."""
@@ -307,13 +323,6 @@ def _ordered(content: list[bytes], places: dict[bytes, int]) -> list[bytes]:
     """Move the fields that have a place to the front of alternating names and values."""
     starts = sorted(range(0, len(content), 2), key=lambda start: places.get(content[start], inf))
     return [each for start in starts for each in content[start : start + 2]]
-
-
-def _move_forward(content: list[bytes], name: bytes | None, place: int) -> None:
-    names = content[place::2]
-    if name is not None and name in names:
-        start = place + 2 * names.index(name)
-        content[place : start + 2] = content[start : start + 2] + content[place:start]
 
 
 def _without(hidden: list[bytes], content: list[bytes]) -> list[bytes]:

@@ -76,6 +76,20 @@ CASES = {
         FT.SEARCH i mug LIMIT 0 1.5
         FT.AGGREGATE i mug WITHCURSOR COUNT 10.0 MAXIDLE 1500.0
     """,
+    "sorted by another name": """
+        FT.CREATE k SKIPINITIALSCAN SCHEMA w AS word TEXT SORTABLE x AS number NUMERIC
+        HSET c w Tea x 1.50
+        FT.SEARCH k tea SORTBY word
+        FT.SEARCH k tea SORTBY number
+    """,
+    "sorted without a distance": f"""
+        HSET b v v:9,9
+        FT.SEARCH i "mug | @v:[VECTOR_RANGE 1 $q]=>{{$yield_distance_as: d}}" SORTBY u {PARAMS}
+    """,
+    "loaded twice": """
+        FT.AGGREGATE i mug LOAD 4 @u AS t @t
+        FT.AGGREGATE i mug LOAD 3 @u AS x LOAD 3 @t AS x
+    """,
 }
 
 
