@@ -22,6 +22,9 @@ from shoal.node.modules.search.visibility import Visibility
 from shoal.node.modules.search.words import Words
 from shoal.plugin import Answers, Budget, Call, CommandError, Reply, SetReply
 
+_STAGES = frozenset((b"LOAD", b"APPLY", b"GROUPBY"))
+"""With one of these, FT.EXPLAIN reports the errors of an aggregation."""
+
 
 def ft_search(call: Call, name: bytes, *words: bytes) -> Reply:
     return _search(call, words, partial(Search, call, name, words))
@@ -48,7 +51,9 @@ def ft_explaincli(call: Call, name: bytes, *words: bytes) -> list[bytes]:
         try:
             search = Aggregation(call, name, words)
         except CommandError:
-            raise error from None
+            if _STAGES.isdisjoint(map(bytes.upper, words[1:])):
+                raise error from None
+            raise
     explainer = Explainer(call.db.index_of(search.entry), search.options, search.dialect, search.check)
     return [*explainer.lines(search.root), b""]
 

@@ -90,6 +90,14 @@ CASES = {
         FT.AGGREGATE i mug LOAD 4 @u AS t @t
         FT.AGGREGATE i mug LOAD 3 @u AS x LOAD 3 @t AS x
     """,
+    "times before 1970": """
+        FT.AGGREGATE i mug APPLY timefmt(-1.5) AS a APPLY timefmt(-1e10) AS b APPLY year(-1) AS c
+    """,
+    "wrong aggregation to explain": """
+        FT.EXPLAIN i tea GROUPBY 1 @none
+        FT.EXPLAIN i 'tea|' GROUPBY 1 @n
+        FT.EXPLAIN i tea RETURN 1 t NONE
+    """,
 }
 
 

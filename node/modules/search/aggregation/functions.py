@@ -25,6 +25,7 @@ MATCHED_TERMS = b"\0terms"
 _MISCOUNT = "Invalid number of arguments for %s"
 _ALL_BYTES = range(256)
 _DAY = 86_400
+_FIRST_SECOND = -62_135_596_800  # of the year 1
 _LAST_SECOND = 253_402_300_799  # of the year 9999
 _PLACEHOLDER = re.compile(rb"%(.?)", re.DOTALL)
 _PADDED = re.compile(rb"%[-_0^#]*\d")
@@ -53,10 +54,10 @@ def _of_number(compute: Callable[[Any], Any]) -> Function:
     return Function(run, of_column=compute, miscount=_MISCOUNT)
 
 
-def _moment(value: Value) -> Any:
+def _moment(value: Value, earliest: int = 0) -> Any:
     """Return a `datetime` in UTC, or None."""
     seconds = as_number(value)
-    if seconds is None or not 0 <= seconds <= _LAST_SECOND:
+    if seconds is None or not earliest <= seconds <= _LAST_SECOND:
         return None
     return np.datetime64(int(seconds), "s").item()
 
@@ -85,7 +86,7 @@ def _parse_time(text: Value, layout: Value) -> Value:
 
 def _format_time(value: Value, layout: Value = b"%FT%TZ") -> Value:
     _refuse_number(layout, 1, "timefmt")
-    moment = _moment(value)
+    moment = _moment(value, _FIRST_SECOND)  # as in Redis, only this function goes back beyond 1970
     if (
         moment is None
         or not isinstance(layout, bytes)
