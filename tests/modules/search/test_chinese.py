@@ -33,6 +33,8 @@ def test_a_query_is_segmented_like_the_documents_of_its_language():
     assert node.keys("朋友喜欢绿茶") == ["b"]
     with pytest.raises(AssertionError, match="more than 50000 tokens"):
         node.keys("绿茶" * 60_000, "LANGUAGE", "chinese")
+    with pytest.raises(AssertionError, match="more than 50000 tokens"):
+        node.keys("$q", "PARAMS", 2, "q", "绿茶" + " x" * 60_000, "LANGUAGE", "chinese")
 
 
 def test_marks_and_summaries_keep_the_text_whole():

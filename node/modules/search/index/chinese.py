@@ -26,6 +26,10 @@ def is_segmented(language: bytes | None) -> bool:
     return language == CHINESE and library(CHINESE) is not None
 
 
+def occurs_in(text: bytes) -> bool:
+    return re.search(f"[{_HAN}{_PUNCTUATION}]", text.decode(errors="surrogateescape")) is not None
+
+
 def pieces(text: bytes) -> Iterator[bytes]:
     """Cut a text around each Chinese word. Chinese punctuation becomes as many breaks as it has bytes."""
     for run in re.finditer(_RUNS, text.decode(errors="surrogateescape")):

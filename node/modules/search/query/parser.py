@@ -386,21 +386,21 @@ class ChineseParser(_Parser):
         super().__init__(text, dialect, parameters, stop_words)
         self._synonyms, self._piece_count = synonyms, 0
 
-    def _segmented(self, text: bytes) -> bytes:
-        pieces = list(islice(chinese.pieces(text), MAX_TOKENS + 1))
-        self._piece_count += len(pieces)
+    def _split(self, phrase: bytes) -> list[bytes]:
+        pieces = list(islice(chinese.pieces(phrase), MAX_TOKENS + 1))
+        words = split_words(chinese.BREAK.join(pieces))
+        self._piece_count += max(len(pieces), len(words))
         if self._piece_count > MAX_TOKENS:
             raise CommandError(f"The query has more than {MAX_TOKENS} tokens")
-        return chinese.BREAK.join(pieces)
-
-    def _split(self, phrase: bytes) -> list[bytes]:
-        return split_words(self._segmented(phrase))
+        return words
 
     def _word(self, fields: Fields) -> Node | None:
         is_parameter, whole = self.token[0] == DOLLAR, super()._word(fields)
-        if not isinstance(whole, Word) or (segmented := self._segmented(whole.text)) == whole.text:
+        if not isinstance(whole, Word) or not chinese.occurs_in(whole.text):
             return whole
-        words = [Word(word, fields) for word in split_words(segmented) if word not in self._stop_words]
+        if (parts := self._split(whole.text)) == [whole.text]:
+            return whole
+        words = [Word(part, fields) for part in parts if part not in self._stop_words]
         if whole.text in self._synonyms or (is_parameter and not words):  # a parameter is never left out
             return _combined(Or, [whole, _combined(And, words)])
         return _combined(And, words)
