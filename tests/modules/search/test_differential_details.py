@@ -5,6 +5,7 @@ from __future__ import annotations
 import pytest
 
 from tests.modules.harness import Pair
+from tests.modules.search.support import Searcher
 from tests.modules.search.test_differential import VECTOR, commands, plain
 
 pytestmark = pytest.mark.peers
@@ -59,6 +60,44 @@ CASES = {
         FT.SEARCH i @t:cup
         FT.SEARCH i mug SORTBY n
     """,
+    "late synonyms from another database": """
+        SELECT 1
+        FT.SYNUPDATE i cups SKIPINITIALSCAN cup mug
+        SELECT 0
+        FT.SEARCH i cup NOCONTENT
+    """,
+    "late synonyms after the same write": """
+        FT.SYNUPDATE i cups SKIPINITIALSCAN cup mug
+        HSET b t mug
+        FT.SEARCH i cup NOCONTENT
+    """,
+    "whole numbers with a point": """
+        FT.SEARCH i mug NOCONTENT LIMIT 0.0 10.0 TIMEOUT 500.0 SLOP 1.0 DIALECT 2.0
+        FT.SEARCH i mug LIMIT 0 1.5
+        FT.AGGREGATE i mug WITHCURSOR COUNT 10.0 MAXIDLE 1500.0
+    """,
+    "sorted by another name": """
+        FT.CREATE k SKIPINITIALSCAN SCHEMA w AS word TEXT SORTABLE x AS number NUMERIC
+        HSET c w Tea x 1.50
+        FT.SEARCH k tea SORTBY word
+        FT.SEARCH k tea SORTBY number
+    """,
+    "sorted without a distance": f"""
+        HSET b v v:9,9
+        FT.SEARCH i "mug | @v:[VECTOR_RANGE 1 $q]=>{{$yield_distance_as: d}}" SORTBY u {PARAMS}
+    """,
+    "loaded twice": """
+        FT.AGGREGATE i mug LOAD 4 @u AS t @t
+        FT.AGGREGATE i mug LOAD 3 @u AS x LOAD 3 @t AS x
+    """,
+    "times before 1970": """
+        FT.AGGREGATE i mug APPLY timefmt(-1.5) AS a APPLY timefmt(-1e10) AS b APPLY year(-1) AS c
+    """,
+    "wrong aggregation to explain": """
+        FT.EXPLAIN i tea GROUPBY 1 @none
+        FT.EXPLAIN i 'tea|' GROUPBY 1 @n
+        FT.EXPLAIN i tea RETURN 1 t NONE
+    """,
 }
 
 
@@ -76,3 +115,12 @@ def test_replies_agree(oracle, case):
     pair.reset(2)
     found = pair.first_difference(batch)
     assert found is None, f"{batch[found[0]]}\n{found[1]}"
+
+
+def test_a_cursor_is_read_with_the_idle_time_that_redis_py_adds():
+    node = Searcher()
+    for command in commands(SETUP):
+        node(*command)
+    _, cursor = node.run("FT.AGGREGATE i * LOAD 1 t WITHCURSOR COUNT 1")
+    page, _ = node.run(f"FT.CURSOR READ i {cursor} MAXIDLE 5000 COUNT 1")
+    assert [row[b"extra_attributes"] for row in page[b"results"]] == [{b"t": b"mug"}]
