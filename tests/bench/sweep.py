@@ -12,7 +12,7 @@ import sys
 from argparse import Namespace
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import ExitStack
-from functools import lru_cache
+from functools import lru_cache, partial
 from random import Random
 from statistics import median
 from typing import Any, NamedTuple
@@ -35,7 +35,7 @@ from tests.bench.sweep_cases import (
     dataset,
     measured_part,
 )
-from tests.bench.sweep_module_cases import MODULE_CASES, document, vector
+from tests.bench.sweep_module_cases import MODULE_CASES, SHAPES, areas, document, polygon, vector
 
 IN_FLIGHT = 16
 REFERENCE = "redis88"
@@ -57,6 +57,8 @@ class Group(NamedTuple):
     needs_modules: bool = False
     is_observed: bool = False
     is_in_multi: bool = False
+    reference: str = REFERENCE
+    """The server whose figures fill the column of Redis 8.8."""
 
 
 def first_cases_of_compiled_commands() -> list[str]:
@@ -74,6 +76,11 @@ GROUPS = {
     "observed": Group(first_cases_of_compiled_commands(), sizes=["small"], is_observed=True),
     "in-multi": Group(first_cases_of_compiled_commands(), sizes=["small"], is_in_multi=True),
     **{name: Group(cases_in(text), data, needs_modules=True) for name, (text, data) in MODULE_CASES.items()},
+    # The tests' build of Redis 8.8 fails to read these shapes, with `std::bad_cast`.
+    "flat-shapes": Group(cases_in(SHAPES), partial(areas, "FLAT"), needs_modules=True, reference="stack74"),
+    "spherical-shapes": Group(
+        cases_in(SHAPES), partial(areas, "SPHERICAL"), needs_modules=True, reference="stack74"
+    ),
 }
 
 
@@ -147,6 +154,7 @@ class Client:
             "id": "2-0",
             "last": f"{size.elements}-0",
             "document": document(size),
+            "polygon": polygon(10.5, 50.5, 0.3, max(size.elements // 10, 4)),
         }
         for number in range(size.calls):
             values = fixed | {"i": number, "new": size.member(number, "n")}
@@ -177,11 +185,15 @@ def main() -> int:
 def measure_group(group: Group, options: Namespace) -> Iterator[tuple[str, Row]]:
     cases = [case for case in group.cases if not options.only or command_of(case) in options.only]
     start = all_started_with_modules if group.needs_modules else all_started
+    programs = {name: group.reference if name == REFERENCE else name for name in options.servers}
+    note = "" if group.reference == REFERENCE else f", against {group.reference}"
     for size in (size for size in group.sizes if cases and size in options.sizes):
-        with start(options.servers) as servers, ExitStack() as stack:
+        with start(dict.fromkeys(programs.values())) as servers, ExitStack() as stack:
             clients = {name: Client(server, group, SIZES[size], stack) for name, server in servers.items()}
             for case in cases:
-                yield f"{measured_part(case)}, {size}", measure(clients, case, options.rounds)
+                figures = measure(clients, case, options.rounds)
+                row = {name: figures[program] for name, program in programs.items() if program in figures}
+                yield f"{measured_part(case)}, {size}{note}", row
 
 
 def measure(clients: Mapping[str, Client], case: str, rounds: int) -> Row:

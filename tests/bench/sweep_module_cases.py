@@ -1,14 +1,17 @@
 """The commands of the modules for `sweep.py`, and their data. `sweep_cases.py` explains the notation.
 
 `{document}` is a JSON document like the one at the key `doc`, and `{vector}` is a vector in binary form.
+`{polygon}` has a tenth as many corners as there are elements, but at least four.
 """
 
 from __future__ import annotations
 
 import json
+import math
 from array import array
 from collections.abc import Iterator
 from random import Random
+from string import ascii_lowercase
 
 from tests.bench.sweep_cases import Command, Size
 
@@ -88,6 +91,26 @@ FT.SUGLEN typed; FT.SPELLCHECK shop shoo; FT.DICTADD names {new} <= FT.DICTDEL n
 FT.GET shop product:1; FT.MGET shop product:1 product:2; FT.DEL shop product:none; FT.CONFIG GET TIMEOUT
 FT.ADD shop product:1 1 REPLACE PARTIAL IF @price<0 FIELDS stock 1
 HSET product:{new} title 'blue hat' brand b2 price {i} <= DEL product:{new}
+FT.ADD shop product:{new} 1 FIELDS title 'blue hat' brand b2 price {i} <= DEL product:{new}
+HSET product:{new} title 'blue hat' brand b2 price {i} => FT.DEL shop product:{new}
+FT.CREATE {new} SKIPINITIALSCAN SCHEMA t TEXT => FT.SYNUPDATE {new} feet boot sandal <= FT.DROPINDEX {new}
+FT.SYNUPDATE shop feet SKIPINITIALSCAN boot sandal
+"""
+
+TEXTS = """
+FT.SEARCH news shoe; FT.SEARCH news shoe HIGHLIGHT; FT.SEARCH news 'walk sho*' HIGHLIGHT FIELDS 1 body
+FT.SEARCH news shoe SUMMARIZE; FT.SEARCH news 'walk shoe' SUMMARIZE HIGHLIGHT
+FT.SPELLCHECK news 'walkng shoo'; FT.SPELLCHECK news shoo DISTANCE 2
+"""
+
+_AREA = "PARAMS 2 s {polygon} NOCONTENT DIALECT 3"
+SHAPES = f"""
+HSET area:{{new}} shape 'POINT(10.{{i}} 50.5)' <= DEL area:{{new}}
+HSET area:{{new}} shape {{polygon}} <= DEL area:{{new}}
+HSET area:{{new}} shape {{polygon}} => DEL area:{{new}}
+FT.SEARCH map '@shape:[WITHIN $s]' {_AREA}; FT.SEARCH map '@shape:[INTERSECTS $s]' {_AREA}
+FT.SEARCH map '@shape:[DISJOINT $s]' {_AREA}
+FT.SEARCH map '@shape:[CONTAINS $s]' PARAMS 2 s 'POINT(10.{{i}} 50.5)' NOCONTENT DIALECT 3
 """
 
 
@@ -103,6 +126,12 @@ def document(size: Size) -> str:
 
 def vector(rng: Random) -> bytes:
     return array("f", (rng.gauss(0, 1) for _ in range(DIMENSIONS))).tobytes()
+
+
+def polygon(x: float, y: float, radius: float, corners: int) -> str:
+    angles = [-math.tau * number / corners for number in (*range(corners), 0)]
+    points = [f"{x + radius * math.cos(angle):.6f} {y + radius * math.sin(angle):.6f}" for angle in angles]
+    return f"POLYGON(({', '.join(points)}))"
 
 
 def documents(size: Size) -> Iterator[Command]:
@@ -153,6 +182,24 @@ def products(size: Size) -> Iterator[Command]:
         yield "FT.SUGADD", "typed", f"red shoe {number}", 1 + number % 500
 
 
+def articles(size: Size) -> Iterator[Command]:
+    """One page of results. Each text has a word for each element, and some more that the queries find."""
+    rng = Random(1)
+    vocabulary = ["".join(rng.choices(ascii_lowercase, k=rng.randint(2, 9))) for _ in range(2000)]
+    yield "FT.CREATE", "news", "PREFIX", 1, "article:", "SCHEMA", "body", "TEXT"
+    for number in range(10):
+        words = rng.choices(vocabulary, k=size.elements) + ["Walking", "shoes,"] * (1 + size.elements // 200)
+        rng.shuffle(words)
+        yield "HSET", f"article:{number}", "body", " ".join(words)
+
+
+def areas(system: str, size: Size) -> Iterator[Command]:
+    rng = Random(1)
+    yield "FT.CREATE", "map", "PREFIX", 1, "area:", "SCHEMA", "shape", "GEOSHAPE", system
+    for number in range(size.elements):
+        yield "HSET", f"area:{number}", "shape", polygon(rng.uniform(10, 11), rng.uniform(50, 51), 0.03, 6)
+
+
 MODULE_CASES = {
     "json": (JSON, documents),
     "filters": (FILTERS, filters),
@@ -160,4 +207,5 @@ MODULE_CASES = {
     "time-series": (TIME_SERIES, series),
     "vector-sets": (VECTOR_SETS, vectors),
     "search": (SEARCH, products),
+    "texts": (TEXTS, articles),
 }
