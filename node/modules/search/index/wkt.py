@@ -5,7 +5,6 @@ Unlike the libraries' readers, Redis takes a ring that is not closed, and needs 
 
 from __future__ import annotations
 
-import re
 from typing import TypeAlias
 
 from shoal.node.modules.search.words import shown, to_number
@@ -18,7 +17,6 @@ MAX_COORDINATE = 1e100
 Ring: TypeAlias = list[tuple[float, float]]
 """No point equals the one before it, and the last does not repeat the first."""
 
-_TOKEN = re.compile(rb"[(),]|[^\s(),]+")
 _TOO_FEW_POINTS = "invalid geometry: Geometry has too few points"
 
 
@@ -50,7 +48,8 @@ def read_rings(text: bytes) -> list[Ring]:
 class _Reader:
     def __init__(self, text: bytes) -> None:
         self._text, self._points = text, 0
-        self._tokens: list[bytes] = [b"", *reversed(_TOKEN.findall(text))]
+        spaced = text.replace(b"(", b" ( ").replace(b")", b" ) ").replace(b",", b" , ")
+        self._tokens = [b"", *reversed(spaced.split())]
         """The next one is last. An empty one marks the end."""
 
     def error(self, reason: str) -> ShapeError:
