@@ -82,6 +82,13 @@ def test_a_border_intersects_but_is_not_within(system):
     assert find(node, "DISJOINT", SQUARE) == ["far"]
 
 
+@pytest.mark.parametrize("size", [1e-7, 1e-3, 40])
+def test_shapes_that_share_only_their_outermost_corner_intersect(system, size):
+    west, east = (f"POLYGON((0 0, {x} {x / 2}, {2 * x} 0, {x} {-x / 2}))" for x in (-size, size))
+    node = indexed(system, west=west, corner="POINT(0 0)")
+    assert find(node, "INTERSECTS", east) == ["west", "corner"]
+
+
 @pytest.mark.parametrize("system", ["SPHERICAL"], indirect=True)
 def test_edges_follow_great_circles_over_the_date_line_and_around_a_pole(system):
     node = indexed(

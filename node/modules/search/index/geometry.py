@@ -7,6 +7,9 @@ from itertools import chain
 from struct import pack
 from typing import Any, NamedTuple
 
+import numpy as np
+from numpy.typing import NDArray
+
 from shoal.node.modules.search.extras import library
 from shoal.node.modules.search.index.parts import Mask
 from shoal.node.modules.search.index.wkt import Ring, ShapeError
@@ -26,6 +29,19 @@ class Shape(NamedTuple):
     points: int
     memory: int
     """What the library takes, with the lookup tables that queries add."""
+
+
+def rectangles_meet(boxes: NDArray[np.float64], box: tuple[float, ...]) -> Mask:
+    left, bottom, _, right, top, _ = box
+    return (boxes[:, 0] <= right) & (boxes[:, 1] <= top) & (boxes[:, 3] >= left) & (boxes[:, 4] >= bottom)
+
+
+def balls_meet(cubes: NDArray[np.float64], cube: tuple[float, ...]) -> Mask:
+    """A spherical shape lies in the ball that its box encloses. The box covers far more of the sphere."""
+    x, y, z = (cubes[:, n] + cubes[:, n + 3] - (cube[n] + cube[n + 3]) for n in range(3))
+    diameters = cubes[:, 3] - cubes[:, 0] + (cube[3] - cube[0])
+    mask: Mask = x * x + y * y + z * z <= diameters * diameters  # x, y and z are twice the centers' offsets
+    return mask
 
 
 def have_relation(system: bytes, geometries: Any, relation: bytes, query: Shape) -> Mask:

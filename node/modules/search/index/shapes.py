@@ -1,7 +1,7 @@
 """The index of a GEOSHAPE field.
 
 Each shape has a box. Boxes of a similar width form a layer, which is sorted by their left sides. So those
-that can meet another box are one run in each layer. Their other sides are compared with numpy, and only the
+that can meet another box are one run in each layer. Numpy drops those that are too far away, and only the
 shapes that remain go to the library.
 """
 
@@ -17,7 +17,14 @@ from xxhash import xxh3_64_intdigest
 from shoal.node.modules.search.definition import Field
 from shoal.node.modules.search.documents import Document, IndexingError
 from shoal.node.modules.search.extras import library
-from shoal.node.modules.search.index.geometry import Shape, flat_shape, have_relation, spherical_shape
+from shoal.node.modules.search.index.geometry import (
+    Shape,
+    balls_meet,
+    flat_shape,
+    have_relation,
+    rectangles_meet,
+    spherical_shape,
+)
 from shoal.node.modules.search.index.numbers import SortedPairs, Span
 from shoal.node.modules.search.index.parts import NO_IDS, Ids, Mask, grow_list, grown
 from shoal.node.modules.search.index.wkt import ShapeError, read_rings
@@ -39,6 +46,7 @@ class ShapeIndex:
         self._field, is_flat = field, b"FLAT" in field.flags
         self._system = b"FLAT" if is_flat else b"SPHERICAL"
         self._shape = flat_shape if is_flat else spherical_shape
+        self._may_meet = rectangles_meet if is_flat else balls_meet
         self._layers: dict[float, SortedPairs] = {}
         self._layer_sizes: Counter[float] = Counter()
         self._geometries: list[object] = []
@@ -119,11 +127,7 @@ class ShapeIndex:
         return np.concatenate([NO_IDS, *(pairs.ids(span) for pairs, span in self._runs(shape))])
 
     def are_near(self, shape: Shape, ids: Ids) -> Mask:
-        """Whether the boxes meet."""
-        boxes = self._boxes.take(ids, axis=0)
-        meet = (boxes[:, :3] <= shape.box[3:]) & (boxes[:, 3:] >= shape.box[:3])
-        mask: Mask = meet[:, 0] & meet[:, 1] & meet[:, 2]
-        return mask
+        return self._may_meet(self._boxes.take(ids, axis=0), shape.box)
 
     def relate(self, relation: bytes, shape: Shape, check: Callable[[], None], ids: list[int]) -> Mask:
         """Each of the documents must have a shape."""
