@@ -87,6 +87,13 @@ def _former_shards(view: ClusterView, layout: Layout) -> tuple[str, ...] | None:
     return None if len(shards) == layout.shards and view.assigned_bits == ALL_SLOTS else tuple(shards)
 
 
+def count_as_new(context: Context, shard_id: str) -> None:
+    charter = context.view.charter
+    if charter is not None and charter.former_shards and shard_id in charter.former_shards:
+        rest = tuple(each for each in charter.former_shards if each != shard_id)
+        _adopt(context, charter._replace(former_shards=rest))
+
+
 def finish_resizing(context: Context) -> None:
     if context.view.charter is not None:
         _adopt(context, context.view.charter._replace(former_shards=None))

@@ -4,7 +4,8 @@ How it arises: an operator changes the layout. But operators also move slots by 
 Why it matters: a planner that always wanted an even cluster would undo that work.
 The rule: slots move only to carry out a change of the layout, and only into a new shard or out of one that
 goes. A new shard gets an even share, from the largest shards. The slots of a drained one go to the smallest.
-The charter lists the shards from before the change, so any node can tell which are new.
+The charter lists the shards from before the change, so any node can tell which are new. A shard also counts
+as new once its drain has begun, or it was empty. So it gets an even share if the layout keeps it after all.
 """
 
 from __future__ import annotations
@@ -52,7 +53,8 @@ def steps(picture: Picture, draining: Sequence[Group], newcomer: Group | None) -
         source, target = groups[move.source], groups[move.target]
         if source.primary.status.failure:
             yield f"the last migration from {move.source} has failed: {source.primary.status.failure}"
-        step = Step(Action.MIGRATE, move.source, move.target, bits_of(move.slots[:BATCH_SLOTS]))
+        new_shard = source.shard_id if source in draining else target.shard_id if target is newcomer else ""
+        step = Step(Action.MIGRATE, move.source, move.target, bits_of(move.slots[:BATCH_SLOTS]), new_shard)
         yield _why_unready(picture, source) or _why_unready(picture, target) or _why_unsafe(target) or step
 
 

@@ -108,6 +108,7 @@ def _take(context: Context, step: Step) -> None:
         case Action.FORGET:
             gossip.forget_node(context, other, context.settings.blacklist_ttl_s)
         case Action.MIGRATE:
+            charters.count_as_new(context, step.new_shard)
             state.is_exporting = True
             context.emit(ExportSlots(step.slots, other.id))
         case Action.FINISH:

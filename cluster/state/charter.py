@@ -21,12 +21,16 @@ class Charter(NamedTuple):
     cluster_id: str
     layout: Layout
     former_shards: tuple[str, ...] | None = None
-    """While the number of shards has yet to follow the layout: the ids of those from before the change."""
+    """While the number of shards has yet to follow the layout: the ids of those from before the change.
+
+    A shard leaves this list when its drain begins (see layout/resizing.py).
+    """
 
     @property
-    def rank(self) -> tuple[Term, str, Layout, bool]:
-        """A change ends within its version, so that its end cannot override the next change."""
-        return self.version, self.cluster_id, self.layout, self.former_shards is None
+    def rank(self) -> tuple[Term, str, Layout, bool, int, tuple[str, ...]]:
+        """A change advances and ends within its version, so that it cannot override the next change."""
+        former = self.former_shards or ()
+        return self.version, self.cluster_id, self.layout, self.former_shards is None, -len(former), former
 
     def __str__(self) -> str:
         text = f"{self.version}/{self.cluster_id}/{format_layout(self.layout)}"

@@ -75,6 +75,8 @@ class Step(NamedTuple):
     actor: str = ""
     other: str = ""
     slots: int = 0
+    new_shard: str = ""
+    """The id of a shard that counts as new from this migration on (see layout/resizing.py)."""
 
     def __str__(self) -> str:
         return self.action.value.format(actor=self.actor, other=self.other)

@@ -1,0 +1,52 @@
+"""Which slots and nodes a change of the layout moves."""
+
+from __future__ import annotations
+
+import pytest
+
+from shoal.cluster.settings import Layout
+from tests.sim.layout_runs.fleet import Fleet
+from tests.sim.layout_runs.test_upkeep import LONG_MS
+
+
+def with_shard_of_operator() -> Fleet:
+    fleet = Fleet(0, 3, Layout(2, 0), appendonly=True).settle()
+    (spare,) = [node for node in fleet.nodes if not node.view.myself.slot_count]
+    fleet.ask(fleet.owner_of(0), "CLUSTER", "MIGRATESLOTS", "SLOTSRANGE", 0, 9, "NODE", spare.id)
+    fleet.run(LONG_MS)
+    return fleet
+
+
+@pytest.mark.parametrize("restarts", [False, True])
+@pytest.mark.parametrize("shards_left", [4, 3])
+def test_a_drain_that_is_called_off_gives_the_slots_back(shards_left, restarts):
+    def is_under_way() -> bool:
+        counts = fleet.slot_counts()
+        return len(counts) == shards_left and counts[0] < 3000
+
+    fleet = Fleet(0, 4, Layout(4, 0), appendonly=True).settle()
+    fleet.set_layout(Layout(2, 0))
+    fleet.run_until(is_under_way, "slots have moved")
+    fleet.set_layout(Layout(4, 0))
+    if restarts:
+        for node in fleet.nodes:
+            fleet.restart(node)
+    assert fleet.settle().slot_counts() == [4096] * 4
+
+
+def test_a_drain_that_is_called_off_before_it_begins_moves_nothing():
+    fleet = with_shard_of_operator()
+    fleet.ask(fleet.nodes[0], "CONFIG", "SET", "cluster-layout-paused", "yes", "cluster-layout", "1 0")
+    fleet.run(LONG_MS)
+    fleet.ask(fleet.nodes[0], "CONFIG", "SET", "cluster-layout-paused", "no", "cluster-layout", "3 0")
+    assert fleet.settle().slot_counts() == [10, 8182, 8192]
+
+
+def test_a_shard_that_an_operator_empties_during_a_change_is_new_when_it_is_used_again():
+    fleet = with_shard_of_operator()
+    fleet.set_layout(Layout(4, 0))
+    target = fleet.owner_of(10).id
+    fleet.ask(fleet.owner_of(0), "CLUSTER", "MIGRATESLOTS", "SLOTSRANGE", 0, 9, "NODE", target)
+    fleet.run(LONG_MS)
+    fleet.add()
+    assert fleet.settle().slot_counts() == [4096] * 4
