@@ -80,8 +80,11 @@ def _put_in_force(context: Context, layout: Layout) -> None:
 
 
 def _former_shards(view: ClusterView, layout: Layout) -> tuple[str, ...] | None:
-    """None if no slot has to move. A change that is under way goes on, towards the new layout."""
-    if view.charter is not None and view.charter.former_shards is not None:
+    """None if no slot has to move. A change that is under way goes on, towards the new layout.
+
+    To repeat the layout in force is no change, so the shards that an operator has added stay.
+    """
+    if view.charter is not None and (view.charter.former_shards is not None or view.charter.layout == layout):
         return view.charter.former_shards
     shards = sorted(node.shard_id for node in view.nodes.values() if node.owns_slots and node.shard_id)
     return None if len(shards) == layout.shards and view.assigned_bits == ALL_SLOTS else tuple(shards)

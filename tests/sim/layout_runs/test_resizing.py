@@ -50,3 +50,12 @@ def test_a_shard_that_an_operator_empties_during_a_change_is_new_when_it_is_used
     fleet.run(LONG_MS)
     fleet.add()
     assert fleet.settle().slot_counts() == [4096] * 4
+
+
+def test_setting_the_layout_in_force_again_moves_nothing():
+    fleet = with_shard_of_operator()
+    fleet.set_layout(Layout(2, 0))
+    assert fleet.settle().slot_counts() == [10, 8182, 8192]
+    fleet.set_layout(Layout(3, 0))
+    fleet.set_layout(Layout(2, 0))
+    assert fleet.settle().slot_counts() == [8192, 8192]
