@@ -101,6 +101,8 @@ class Trial:
                 raise Violation("the migration failed without a fault")
             self._migrate()
         workload.stop()
+        if self._is_durable and self._fault:
+            workload.errors.discard("NOREPLICAS")
         workload.check([write for write in workload.acknowledged if self._must_survive(write)])
         if not self._has_moved():
             raise Violation("stuck: the second attempt failed too")

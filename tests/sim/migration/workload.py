@@ -15,7 +15,7 @@ from tests.sim.nodes.cluster import Cluster, tag_of
 from tests.sim.nodes.links import Link
 from tests.sim.nodes.node import Node
 
-RETRYABLE = ("MOVED", "CLUSTERDOWN", "TRYAGAIN", "NOREPLICAS")
+RETRYABLE = ("MOVED", "CLUSTERDOWN", "TRYAGAIN")
 BUSY_MS = 250
 """The clients write without a break for this long, which covers an undisturbed migration."""
 
