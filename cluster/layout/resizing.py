@@ -23,14 +23,18 @@ BATCH_SLOTS = 512
 
 
 def shards_to_drain(picture: Picture) -> list[Group]:
-    """Those with the most leaving nodes, then the new ones, then the smallest, which so stays the choice."""
+    """Those with the most leaving nodes, then the new ones, then the smallest, which so stays the choice.
+
+    A shard that has lost all its replicas comes before smaller ones, because it could not take their slots.
+    """
     former = picture.former_shards
     if former is None:
         return []
 
-    def rank(shard: Group) -> tuple[int, bool, int, str]:
+    def rank(shard: Group) -> tuple[int, bool, bool, int, str]:
         leaving = sum(member.status.is_leaving for member in shard.members)
-        return -leaving, shard.shard_id in former, shard.slots.bit_count(), shard.shard_id
+        can_take_slots = bool(shard.replicas) or not shard.others
+        return -leaving, shard.shard_id in former, can_take_slots, shard.slots.bit_count(), shard.shard_id
 
     return sorted(picture.shards, key=rank)[: max(len(picture.shards) - picture.layout.shards, 0)]
 

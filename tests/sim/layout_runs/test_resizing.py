@@ -6,7 +6,8 @@ import pytest
 
 from shoal.cluster.settings import Layout
 from tests.sim.layout_runs.fleet import Fleet
-from tests.sim.layout_runs.test_upkeep import LONG_MS
+from tests.sim.layout_runs.test_upkeep import LONG_MS, replica_of, three_shards
+from tests.sim.layout_runs.writers import Writers
 
 
 def with_shard_of_operator() -> Fleet:
@@ -59,3 +60,14 @@ def test_setting_the_layout_in_force_again_moves_nothing():
     fleet.set_layout(Layout(3, 0))
     fleet.set_layout(Layout(2, 0))
     assert fleet.settle().slot_counts() == [8192, 8192]
+
+
+@pytest.mark.parametrize("slot", [0, 8000, 16000])
+def test_a_cluster_that_has_lost_a_replica_shrinks_without_a_spare(slot):
+    fleet = three_shards()
+    writers = Writers(fleet)
+    replica_of(fleet, fleet.owner_of(slot)).kill()
+    fleet.run(LONG_MS)
+    fleet.set_layout(Layout(2, 1))
+    assert fleet.settle().shape() == [2, 2]
+    writers.check(is_durable=True)  # no primary has failed
