@@ -50,12 +50,23 @@ def _fill_seat(picture: Picture, group: Group) -> Step | str | None:
         return f"{group.primary.id} {group.primary.status.why_unfit}"
     if group.primary.status.working_replicas > len(group.others):
         return f"{group.primary.id} has a replica that this node has yet to hear from"
-    zones = Counter(member.status.zone for member in group.seated)
     for action, nodes in ((Action.REPLICATE, _spares(picture)), (Action.RELEASE, _extras(picture))):
         if candidates := [node for node in nodes if node not in group.members]:
-            chosen = min(candidates, key=lambda node: zones[node.status.zone])
-            return Step(action, chosen.id, group.primary.id)
+            return Step(action, _choose(picture, group, candidates).id, group.primary.id)
     return None
+
+
+def _choose(picture: Picture, group: Group, candidates: Sequence[Member]) -> Member:
+    """The zone that the group has least comes first, then the one that is hardest to place elsewhere.
+
+    That is the zone with the most nodes among the candidates and in the shards that have an empty seat.
+    """
+    own = Counter(member.status.zone for member in group.seated)
+    crowd = Counter(node.status.zone for node in candidates)
+    for shard in picture.shards:
+        if len(shard.seated) <= picture.layout.replicas:
+            crowd.update(member.status.zone for member in shard.seated)
+    return min(candidates, key=lambda node: (own[node.status.zone], -crowd[node.status.zone]))
 
 
 def _free_groups(picture: Picture) -> list[Group]:

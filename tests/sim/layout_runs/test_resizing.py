@@ -71,3 +71,12 @@ def test_a_cluster_that_has_lost_a_replica_shrinks_without_a_spare(slot):
     fleet.set_layout(Layout(2, 1))
     assert fleet.settle().shape() == [2, 2]
     writers.check(is_durable=True)  # no primary has failed
+
+
+@pytest.mark.parametrize("seed", range(8))
+def test_the_last_shard_is_not_left_with_the_spare_of_its_own_zone(seed):
+    fleet = Fleet(seed, 0, Layout(3, 0))
+    zones = {fleet.add(availability_zone=zone): zone for zone in "abcabc"}
+    fleet.settle().set_layout(Layout(3, 1))
+    for primary in map(fleet.settle().owner_of, (0, 8000, 16000)):
+        assert zones[primary] != zones[replica_of(fleet, primary)]
