@@ -88,6 +88,7 @@ class Picture(NamedTuple):
     """In the order of their primaries' ids, as are their other members."""
     former_shards: tuple[str, ...] | None = None
     """See `Charter`."""
+    durable_replicas: int = 0
 
     @property
     def shards(self) -> list[Group]:
@@ -134,8 +135,9 @@ def take(context: Context, charter: Charter, own: Status) -> Picture | None:
         for node in nodes
         if node in others
     ]
-    replicas = max(charter.layout.replicas, context.settings.durable_replicas)
-    return Picture(Layout(charter.layout.shards, replicas), tuple(groups), charter.former_shards)
+    durable_replicas = context.settings.durable_replicas
+    layout = Layout(charter.layout.shards, max(charter.layout.replicas, durable_replicas))
+    return Picture(layout, tuple(groups), charter.former_shards, durable_replicas)
 
 
 def _member(view: ClusterView, node: Node, known: dict[Node, Status]) -> Member:

@@ -92,4 +92,7 @@ def _why_unready(picture: Picture, group: Group) -> str:
         return f"{late[0].id} is not in sync yet"
     if not group.slots and len(group.copies) < picture.layout.replicas:
         return f"the shard of {primary.id} needs another node"
+    misses_member = any(node.is_lost and group.relies_on(node) for node in group.others)
+    if misses_member or len(group.in_sync) < picture.durable_replicas:
+        return f"{primary.id} has too few replicas to confirm a migration"
     return ""

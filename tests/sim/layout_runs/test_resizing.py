@@ -8,6 +8,7 @@ from shoal.cluster.settings import Layout
 from tests.sim.layout_runs.fleet import Fleet
 from tests.sim.layout_runs.test_upkeep import LONG_MS, replica_of, three_shards
 from tests.sim.layout_runs.writers import Writers
+from tests.sim.nodes.cluster import tag_of
 
 
 def with_shard_of_operator() -> Fleet:
@@ -80,3 +81,24 @@ def test_the_last_shard_is_not_left_with_the_spare_of_its_own_zone(seed):
     fleet.settle().set_layout(Layout(3, 1))
     for primary in map(fleet.settle().owner_of, (0, 8000, 16000)):
         assert zones[primary] != zones[replica_of(fleet, primary)]
+
+
+@pytest.mark.parametrize(("spares", "is_forgotten"), [(0, False), (0, True), (1, False)])
+def test_a_durable_shard_begins_no_migration_that_it_cannot_confirm(spares, is_forgotten):
+    fleet = Fleet(0, 6 + spares, Layout(3, 1), appendonly=True, cluster_durable_replicas=1).settle()
+    primary = fleet.owner_of(0)
+    lost = replica_of(fleet, primary)
+    fleet.ask(primary, "SET", tag_of(0), "value")
+    lost.kill()
+    if is_forgotten:
+        fleet.ask(primary, "CLUSTER", "FORGET", lost.id)
+    fleet.run(LONG_MS)
+    fleet.set_layout(Layout(2, 1))
+    fleet.run(LONG_MS)
+    assert fleet.ask(primary, "CLUSTER", "GETSLOTMIGRATIONS") == []
+    if is_forgotten:
+        fleet.add()
+    else:
+        fleet.restart(lost)
+    assert fleet.settle().slot_counts() == [8192, 8192]
+    assert fleet.ask(fleet.owner_of(0), "GET", tag_of(0)) == "value"
