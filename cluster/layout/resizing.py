@@ -23,14 +23,18 @@ BATCH_SLOTS = 512
 
 
 def shards_to_drain(picture: Picture) -> list[Group]:
-    """Those with the most leaving nodes, then the new ones, then the smallest, which so stays the choice."""
+    """Those with the most leaving nodes, then the new ones, then the smallest, which so stays the choice.
+
+    A shard that has lost all its replicas comes before smaller ones, because it could not take their slots.
+    """
     former = picture.former_shards
     if former is None:
         return []
 
-    def rank(shard: Group) -> tuple[int, bool, int, str]:
+    def rank(shard: Group) -> tuple[int, bool, bool, int, str]:
         leaving = sum(member.status.is_leaving for member in shard.members)
-        return -leaving, shard.shard_id in former, shard.slots.bit_count(), shard.shard_id
+        can_take_slots = bool(shard.replicas) or not shard.others
+        return -leaving, shard.shard_id in former, can_take_slots, shard.slots.bit_count(), shard.shard_id
 
     return sorted(picture.shards, key=rank)[: max(len(picture.shards) - picture.layout.shards, 0)]
 
@@ -88,4 +92,7 @@ def _why_unready(picture: Picture, group: Group) -> str:
         return f"{late[0].id} is not in sync yet"
     if not group.slots and len(group.copies) < picture.layout.replicas:
         return f"the shard of {primary.id} needs another node"
+    misses_member = any(node.is_lost and group.relies_on(node) for node in group.others)
+    if misses_member or len(group.in_sync) < picture.durable_replicas:
+        return f"{primary.id} has too few replicas to confirm a migration"
     return ""
