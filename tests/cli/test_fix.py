@@ -48,8 +48,7 @@ def test_fix_lets_two_owners_resolve_their_conflict_by_gossip(twin: Twin) -> Non
     """The same happens when a primary returns after its replica has taken over."""
     slot = 16383
     twin.put(2, slot, range(3))
-    twin.node(0, "CLUSTER DELSLOTS", slot)
-    twin.node(0, "CLUSTER ADDSLOTS", slot)
+    twin.claim(0, slot)
     fixed = shoal("fix", twin.addresses[0], "--yes", "--json")
     assert (fixed.status, fixed.document["repairs"]) == (0, [])
     assert twin.state().owners[slot] == [2]

@@ -163,7 +163,7 @@ def test_a_home_slot_moves_atomically_or_not_at_all(cluster):
 
 
 def test_fix_gives_a_home_slot_back_to_the_node_with_the_database(cluster):
-    for node in cluster.nodes:
+    for node in reversed(cluster.nodes):  # the owner first, or its packets would assign the slot again
         node.client().execute_command("CLUSTER", "DELSLOTS", home_slot(3))
     succeeds("fix", cluster.port, "--yes")
     assert cluster.primary_of_database(3) is cluster.nodes[2] and contents(cluster) == FILLED

@@ -14,7 +14,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.cli.conftest import Outcome, client, shoal
+from tests.cli.conftest import Outcome, shoal
 from tests.cli.twins import FIRST_SLOT, State, Twin, running_twins
 from tests.patience import DEADLINE_SECONDS
 from tests.peers import REDIS7_CLI, REDIS7_SERVER, needs
@@ -112,11 +112,7 @@ def many_stray_keys(twin: Twin) -> None:
 
 
 def two_claimants(twin: Twin) -> None:
-    """One transaction, because a packet from the owner would assign the slot again in between."""
-    with client(twin.addresses[1]) as node, node.pipeline(transaction=True) as steps:
-        steps.execute_command("CLUSTER DELSLOTS", SLOT)
-        steps.execute_command("CLUSTER ADDSLOTS", SLOT)
-        steps.execute()
+    twin.claim(1, SLOT)
 
 
 def conflict(twin: Twin) -> None:

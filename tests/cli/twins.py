@@ -53,6 +53,13 @@ class Twin:
     def unmark(self, number: int, slot: int) -> None:
         self.node(number, "CLUSTER SETSLOT", slot, "STABLE")
 
+    def claim(self, number: int, slot: int) -> None:
+        """One transaction, because a packet from the owner would assign the slot again in between."""
+        with client(self.addresses[number]) as node, node.pipeline(transaction=True) as steps:
+            steps.execute_command("CLUSTER DELSLOTS", slot)
+            steps.execute_command("CLUSTER ADDSLOTS", slot)
+            steps.execute()
+
     def put(self, number: int, slot: int, keys: Sequence[int], value: str = "value") -> None:
         """Write keys to any node, even one that does not own the slot. Its marks end up unchanged."""
         with client(self.addresses[number]) as node:

@@ -140,8 +140,9 @@ def test_fix_resolves_an_equal_copy_and_covers_an_unassigned_slot(tool: Tool) ->
     tool.on("fix")
     wait_until(tool.passes_check, "the cluster is sound")
     assert sum(node.ask("DBSIZE") for node in tool.nodes) == 1
-    tool.owner().ask("DEL", KEY)
-    for node in tool.nodes:
+    owner = tool.owner()
+    owner.ask("DEL", KEY)
+    for node in sorted(tool.nodes, key=lambda node: node is not owner):  # its packets would assign it again
         node.ask("CLUSTER", "DELSLOTS", SLOT)
     assert f"Covering slot {SLOT}" in tool.on("fix")
     wait_until(tool.passes_check, "the cluster is sound")
