@@ -170,7 +170,7 @@ class AofAppender:
             self._recovered()
 
     def write_postponed(self) -> None:
-        """Before a sudden exit, write what a late fsync has held back. It is acknowledged already."""
+        """Write what a late fsync has held back, as before a sudden exit. It is acknowledged already."""
         if self._postponed_since is not None:
             self.flush(force=True)
 
@@ -258,6 +258,9 @@ class AofAppender:
         restores the AOF from memory.
         """
         state = self.server.aof
+        if increment is self.increment and not increment.is_syncing:
+            self._synced_at = self._clock()
+            self.write_postponed()  # or a migration's fsyncs, one after another, would never cover it
         state.pending_fsyncs += 1
         position = (state.appended, self.server.replication.history.offset)
         covers_all = not self._unwritten and not self._retiring and increment is self.increment

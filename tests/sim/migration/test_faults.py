@@ -46,6 +46,14 @@ def test_two_primaries_of_a_new_durable_shard_do_not_follow_each_other(seed, fau
     Trial(seed, fault, step, is_durable=True).run()
 
 
+def test_the_fsyncs_of_an_idle_target_do_not_hold_back_its_writes():
+    Trial(4, "power-cut", 26).run()
+
+
+def test_an_import_that_is_cancelled_before_the_source_hears_of_it_can_be_repeated():
+    Trial(11, "cancel", 8).run()
+
+
 def test_a_seed_determines_the_run():
     first, second = Trial(0, "crash", 40), Trial(0, "crash", 40)
     first.run()

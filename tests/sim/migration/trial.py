@@ -264,6 +264,7 @@ class Trial:
 
     def cancel(self, node: Node) -> None:
         self.cluster.connect(self._shard_of(node)[0]).send(("CLUSTER", "MIGRATION", "CANCEL", "ALL"))
+        self._later(0, lambda: None)  # the target's request may still be on its way to the source
 
     def break_nodes_conf(self, node: Node) -> None:
         """Saves fail for a while, and then the node restarts from the last one that succeeded."""

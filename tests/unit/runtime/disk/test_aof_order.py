@@ -196,3 +196,25 @@ async def test_a_failed_fsync_stops_writes_and_recovery_triggers_a_rewrite(
         assert node.server.aof.rewrites == 1
         await node.rewrite_done()
     assert loaded(tmp_path).run("DBSIZE") == 2
+
+
+async def test_a_requested_fsync_is_not_late_because_the_node_was_idle(tmp_path: Path) -> None:
+    disk = SlowDisk()
+    disk.may_finish.set()
+    node = AofNode(tmp_path, disk, appendfsync="everysec")
+    node.start()
+    appender = node.append_only.appender
+    async with trio.open_nursery() as nursery:
+        node.now += 60
+        disk.may_finish.clear()
+        nursery.start_soon(appender.sync_in_background, appender.increment)
+        await trio.testing.wait_all_tasks_blocked()
+        node.run("SET", "a", "1")
+        at_first = node.server.aof.unwritten_bytes
+        node.now += 1.5
+        node.run("SET", "b", "1")
+        when_late = node.server.aof.unwritten_bytes
+        disk.may_finish.set()
+    assert 0 == at_first < when_late
+    await appender.sync_in_background(appender.increment)
+    assert node.server.aof.synced == node.server.aof.appended
