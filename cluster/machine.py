@@ -71,7 +71,7 @@ from shoal.cluster.layout import calls, charters, joining, upkeep
 from shoal.cluster.membership import gossip, hostnames, links, newcomer, vacancies
 from shoal.cluster.sentinel import quorums, reports, requested_failover
 from shoal.cluster.settings import ClusterSettings, Dataset
-from shoal.cluster.slot_owners import handoffs, open_slots, ownership, releases, setslot
+from shoal.cluster.slot_owners import handoffs, open_slots, outdated_handoffs, ownership, releases, setslot
 from shoal.cluster.state.context import Context
 from shoal.cluster.state.handoff_records import Handoff
 from shoal.cluster.state.history import History
@@ -213,7 +213,7 @@ class ClusterMachine:
 
     def may_claim(self, handoff: Handoff) -> bool:
         """Whether this node may take the slots of an accepted handoff now."""
-        return handoffs.may_take_epoch(self._context, handoff)
+        return outdated_handoffs.may_take_epoch(self._context, handoff)
 
     @property
     def is_calm(self) -> bool:

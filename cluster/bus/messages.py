@@ -61,20 +61,24 @@ def node_flags(bits: int) -> NodeFlag:
 
 
 class MessageFlag(IntFlag):
-    """The first `mflags` byte of a header."""
+    """The `mflags` of a header. The low byte is the first, and other servers use only that."""
 
     NONE = 0
     PAUSED = 1
     FORCE_ACK = 2
     EXT_DATA = 4
-    NO_HANDOFF = 16
-    """Shoal's own, in pings: the sender is handing no slots to the receiver's shard (see handoffs.py)."""
     RECENT = 32
     """Shoal's own: the sender's primary link is up. In a request for votes: its data needs no check."""
     COUNTS_ABSENCE = 64
     """Shoal's own: the sender knows which replicas are outdated (see data_age.py)."""
     REPLACE_EARLY = 128
     """Shoal's own: if the sender exits as a primary, nothing is gained by waiting for its restart."""
+    EXPORTING = 256
+    """Shoal's own, in pings: the sender is handing slots to the receiver (see outdated_handoffs.py)."""
+    NOT_EXPORTING = 512
+    """Shoal's own, in pings: the sender is handing no slots to the receiver's shard."""
+    IMPORTING = 1024
+    """Shoal's own, in pings: the sender is taking slots from the receiver's shard."""
 
 
 class Header(NamedTuple):

@@ -117,6 +117,7 @@ def encode(message: Message) -> bytes:
 
 def _pack(kind: int, header: Header, body: bytes = b"", gossip_count: int = 0, extensions: int = 0) -> bytes:
     replica_of = header.replica_of
+    message_flags = int(header.message_flags)
     head = _HEADER.pack(
         SIGNATURE,
         HEADER_BYTES + len(body),
@@ -137,8 +138,8 @@ def _pack(kind: int, header: Header, body: bytes = b"", gossip_count: int = 0, e
         header.bus_port,
         header.flags,
         0 if header.cluster_ok else 1,
-        header.message_flags,
-        0,
+        message_flags & 0xFF,
+        message_flags >> 8,
     )
     return head + body
 
@@ -217,7 +218,7 @@ def _decode_header(packet: bytes) -> tuple[Header, int]:
         flags,
         state,
         message_flags,
-        _more_flags,
+        more_flags,
     ) = _HEADER.unpack_from(packet)
     header = Header(
         node_id(sender),
@@ -232,7 +233,7 @@ def _decode_header(packet: bytes) -> tuple[Header, int]:
         secondary_port,
         node_flags(flags & _KNOWN_NODE_FLAGS),
         state == 0,
-        _message_flags(message_flags & _KNOWN_MESSAGE_FLAGS),
+        _message_flags((message_flags | more_flags << 8) & _KNOWN_MESSAGE_FLAGS),
     )
     return header, extensions if message_flags & _EXT_DATA else 0
 

@@ -20,11 +20,10 @@ from shoal.cluster.bus.messages import (
 )
 from shoal.cluster.effects import Level
 from shoal.cluster.membership import links, probes
+from shoal.cluster.slot_owners import outdated_handoffs
 from shoal.cluster.state.context import Context
-from shoal.cluster.state.handoff_records import YIELDING
 from shoal.cluster.state.names import safe_human_name
-from shoal.cluster.state.shards import Shard
-from shoal.cluster.state.view import ClusterView, Node
+from shoal.cluster.state.view import Node
 
 RANDOM_PING_EVERY_MS = 1000
 RANDOM_PING_SAMPLE = 5
@@ -175,18 +174,10 @@ def build_ping(context: Context, receiver: Node | None, kind: MessageType) -> Pi
     """Build a PING, PONG or MEET. `receiver` is None in a reply to an unknown node."""
     return Ping(
         kind,
-        context.header(_handoff_flag(context.view, receiver)),
+        context.header(outdated_handoffs.flags_for(context.view, receiver)),
         tuple(_entry(context, node) for node in _select_nodes(context, receiver)),
         _extensions_for(context, receiver),
     )
-
-
-def _handoff_flag(view: ClusterView, receiver: Node | None) -> MessageFlag:
-    for handoff in view.handoffs.values():
-        target = Shard(view, handoff.peer, handoff.peer_shard)
-        if handoff.stage in YIELDING and (receiver is None or receiver in target):
-            return MessageFlag.NONE
-    return MessageFlag.NO_HANDOFF
 
 
 def _select_nodes(context: Context, receiver: Node | None) -> list[Node]:

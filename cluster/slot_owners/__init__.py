@@ -1,5 +1,5 @@
 """Which node owns a slot. Start with ownership.py, then epochs.py.
 
 - Moving a slot key by key: setslot, releases, open_slots.
-- Atomic slot migration: handoffs.
+- Atomic slot migration: handoffs, outdated_handoffs.
 """

@@ -9,23 +9,15 @@ from __future__ import annotations
 
 from dataclasses import replace
 
-from shoal.cluster.bus.messages import Header, MessageFlag, Update
+from shoal.cluster.bus.messages import Header, Update
 from shoal.cluster.events import ClaimSlots, DropHandoff, HandoffEvent, HandoffsCopied, RecordHandoff
 from shoal.cluster.membership import gossip
-from shoal.cluster.slot_owners import epochs, open_slots
+from shoal.cluster.slot_owners import epochs, open_slots, outdated_handoffs
 from shoal.cluster.slot_sets import bitmap_to_bits, slots_of
 from shoal.cluster.state.context import AdminError, Context
 from shoal.cluster.state.handoff_records import YIELDING, Handoff, Stage
-from shoal.cluster.state.shards import Shard
+from shoal.cluster.state.shards import own_shard, peer_shard
 from shoal.cluster.state.view import ClusterView, Link, Node
-
-
-def own_shard(view: ClusterView) -> Shard:
-    return Shard.of(view, view.myself)
-
-
-def peer_shard(view: ClusterView, handoff: Handoff) -> Shard:
-    return Shard(view, handoff.peer, handoff.peer_shard)
 
 
 def recorded_slots(view: ClusterView, *stages: Stage) -> int:
@@ -190,17 +182,18 @@ def _advance_target(context: Context, handoff: Handoff) -> None:
         return
     is_known = not _uninformed(context, handoff)
     # Even if the source has yielded, its old claim may still be in transit.
-    if _is_outranked(view, handoff) and (is_known or _claimed_by_source(context, handoff)):
-        if not may_take_epoch(context, handoff):
+    if _must_defend(context, handoff) and (is_known or outdated_handoffs.claimed_by_source(context, handoff)):
+        if not outdated_handoffs.may_take_epoch(context, handoff):
             return
         epochs.bump_without_consensus(context)
     if is_known:
         _drop(context, handoff.name)
 
 
-def _is_outranked(view: ClusterView, handoff: Handoff) -> bool:
-    source = peer_shard(view, handoff).primary
-    return source is not None and source.config_epoch > view.myself.config_epoch
+def _must_defend(context: Context, handoff: Handoff) -> bool:
+    source = peer_shard(context.view, handoff).primary
+    is_outranked = source is not None and source.config_epoch > context.myself.config_epoch
+    return is_outranked and not outdated_handoffs.is_closed(context, handoff)
 
 
 def _exclude_reassigned(context: Context, handoff: Handoff) -> bool:
@@ -213,6 +206,20 @@ def _exclude_reassigned(context: Context, handoff: Handoff) -> bool:
     if taken:
         _exclude(context, handoff, taken)
     return bool(taken)
+
+
+def _exclude_returned(context: Context, handoff: Handoff) -> bool:
+    """Leave out the slots that the source serves again. Returns whether there were any."""
+    source = peer_shard(context.view, handoff).primary
+    returned = outdated_handoffs.claimed_by_source(context, handoff)
+    if source is None or not returned or not outdated_handoffs.is_closed(context, handoff):
+        return False
+    if returned & ~own_shard(context.view).slots == handoff.slots:
+        _record(context, replace(handoff, stage=Stage.DISCARDING))
+    else:
+        _exclude(context, handoff, returned)
+        gossip.send_ping(context, source)  # its next claim counts
+    return True
 
 
 def _exclude(context: Context, handoff: Handoff, slots: int) -> None:
@@ -250,6 +257,8 @@ def _uninformed(context: Context, handoff: Handoff) -> list[Node]:
         header = context.last_headers.get(node.id)
         if header is None or header.current_epoch < epoch:
             return False
+        if handoff.is_export and node is peer and outdated_handoffs.needs_our_word(view, header):
+            return False
         return bitmap_to_bits(header.slots) & moved == (moved if node in target else 0)
 
     return [node for node in nodes if not node.is_myself and not is_informed(node)]
@@ -261,64 +270,8 @@ def ping_uninformed(context: Context) -> None:
     for handoff in view.handoffs.values() if view.myself.is_primary else ():
         has_moved = _has_moved(view, handoff)
         nodes = _uninformed(context, handoff) if has_moved else []
-        if handoff.stage is Stage.ACCEPTED and (not has_moved or _is_outranked(view, handoff)):
-            nodes += _unheard(context, handoff)
+        if handoff.stage is Stage.ACCEPTED and (not has_moved or _must_defend(context, handoff)):
+            nodes += outdated_handoffs.unheard(context, handoff)
         for node in nodes:
             if not node.ping_sent_ms:
                 gossip.send_ping(context, node)
-
-
-# Outdated records
-
-
-def may_take_epoch(context: Context, handoff: Handoff) -> bool:
-    """Whether the target may claim or defend the slots with a new epoch.
-
-    How it arises: the target's primary fails with an ACCEPTED record. Its successor finishes the handoff, and
-    later the slots move on, or back to the source. Then the old primary returns.
-    Why it matters: its new epoch would win the slots, with the keys as they were when it failed.
-    The rule: if any epoch has begun since the grant, the target first hears from the source in the current
-    one. If the source has stopped claiming the slots, it hears from all working nodes, and so from any new
-    owner. A source that claims them without a record of its own has got them back.
-    Why it ends: a ping tells a node our epoch, so its reply counts.
-    """
-    return own_shard(context.view).primary is context.myself and not _unheard(context, handoff)
-
-
-def _unheard(context: Context, handoff: Handoff) -> list[Node]:
-    view, headers = context.view, context.last_headers
-    if view.current_epoch <= handoff.epoch:
-        return []
-    source = peer_shard(view, handoff).primary
-    if source is not None and _claimed_by_source(context, handoff) == handoff.slots:
-        nodes = [source]
-    else:
-        nodes = [node for node in view.others() if not (node.is_failing or node.handshake or node.noaddr)]
-    heard = {node_id for node_id, header in headers.items() if header.current_epoch >= view.current_epoch}
-    return [node for node in nodes if node.id not in heard]
-
-
-def _claimed_by_source(context: Context, handoff: Handoff) -> int:
-    """Until we hear from the source, it may claim all of the slots."""
-    source = peer_shard(context.view, handoff).primary
-    if source is None or source.is_myself:
-        return 0
-    header = context.last_headers.get(source.id)
-    return handoff.slots if header is None else handoff.slots & bitmap_to_bits(header.slots)
-
-
-def _exclude_returned(context: Context, handoff: Handoff) -> bool:
-    """Leave out the slots that the source serves again. Returns whether there were any."""
-    source = peer_shard(context.view, handoff).primary
-    if source is None or (header := context.last_headers.get(source.id)) is None:
-        return False
-    is_after_grant = header.current_epoch > handoff.epoch
-    is_over = is_after_grant and source.is_primary and MessageFlag.NO_HANDOFF in header.message_flags
-    if not (is_over and (returned := _claimed_by_source(context, handoff))):
-        return False
-    if returned & ~own_shard(context.view).slots == handoff.slots:
-        _record(context, replace(handoff, stage=Stage.DISCARDING))
-    else:
-        _exclude(context, handoff, returned)
-        gossip.send_ping(context, source)  # its next claim counts
-    return True

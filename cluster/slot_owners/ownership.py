@@ -16,6 +16,7 @@ from shoal.cluster.slot_owners import epochs, handoffs, open_slots
 from shoal.cluster.slot_sets import bitmap_to_bits
 from shoal.cluster.state.context import Context, Election
 from shoal.cluster.state.handoff_records import YIELDING, Stage
+from shoal.cluster.state.shards import own_shard
 from shoal.cluster.state.view import Link, Node
 
 
@@ -338,7 +339,7 @@ def follow_successor(context: Context) -> None:
     former = context.myself.shard_primary
     may_be_replaced = former.fail or (former.is_myself and context.view.handoffs and context.terms is None)
     if may_be_replaced and not former.slot_count and not open_slots.holds_keys_of_others(context, 0):
-        successor = handoffs.own_shard(context.view).primary
+        successor = own_shard(context.view).primary
         if successor is not None and successor.is_primary and successor.config_epoch > former.config_epoch:
             become_replica(context, successor)
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from shoal.cluster.state.handoff_records import Handoff
 from shoal.cluster.state.view import ClusterView, Node
 from shoal.lazy_dataclasses import dataclass
 
@@ -46,3 +47,11 @@ class Shard:
     def working_replicas(self) -> list[Node]:
         """The replicas that may take over. One that is only suspected (PFAIL) may reach the majority."""
         return [node for node in self.nodes if node.is_replica and not (node.fail or node.noaddr)]
+
+
+def own_shard(view: ClusterView) -> Shard:
+    return Shard.of(view, view.myself)
+
+
+def peer_shard(view: ClusterView, handoff: Handoff) -> Shard:
+    return Shard(view, handoff.peer, handoff.peer_shard)

@@ -9,9 +9,10 @@ from dataclasses import replace
 import hiredis
 
 from shoal.cluster.effects import Level
-from shoal.cluster.slot_owners.handoffs import hidden_slots, peer_shard
+from shoal.cluster.slot_owners.handoffs import hidden_slots
 from shoal.cluster.slot_sets import slots_of
 from shoal.cluster.state.handoff_records import Handoff, Stage
+from shoal.cluster.state.shards import peer_shard
 from shoal.node.dataset.database import Database
 from shoal.node.server.cluster.migration import protocol, valkey_outcome
 from shoal.node.server.cluster.migration.job import AT_ONCE, WAIT, Job, MigrationError, State, Steps

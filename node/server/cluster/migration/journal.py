@@ -6,8 +6,8 @@ from collections.abc import Callable
 
 from shoal.cluster.effects import Level
 from shoal.cluster.events import ClaimSlots, DropHandoff, HandoffEvent, HandoffsCopied, RecordHandoff
-from shoal.cluster.slot_owners.handoffs import own_shard
 from shoal.cluster.state.handoff_records import Handoff, format_handoffs, parse_handoffs
+from shoal.cluster.state.shards import own_shard
 from shoal.node.replication.stream import GETACK
 from shoal.node.resp.writer import encode_command
 from shoal.node.server.cluster.cluster_mode import ClusterMode

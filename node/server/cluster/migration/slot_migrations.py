@@ -46,6 +46,8 @@ RETRY_MS = 10
 REPLICA_TIMEOUTS = 2
 """How many reply timeouts a silent replica gets. One that is down is marked FAIL sooner."""
 
+_REASSIGNED = "The slots were assigned to another node"
+
 
 class SlotMigrations:
     """The migrations of one node, in progress and finished."""
@@ -200,6 +202,8 @@ class SlotMigrations:
             if self._view.myself.is_primary:
                 delays.append(WAIT)  # the promotion waits for nodes.conf
         elif self.is_suspended:
+            for job in [job for job in self.running if self._has_lost_slots(job)]:
+                self._finish(job, _REASSIGNED)  # a durable node whose replicas have left stays suspended
             delays.append(WAIT)
         else:
             self.journal.publish()
@@ -207,11 +211,15 @@ class SlotMigrations:
             self._watch_replicas()
             for job, steps in list(self.running.items()):
                 if (delay_ms := next(steps, None)) is None:
-                    self._finish(job, "The slots were assigned to another node")
+                    self._finish(job, _REASSIGNED)
                 else:
                     delays.append(delay_ms)
         self._track_pauses()
         return min(delays, default=None)
+
+    def _has_lost_slots(self, job: Job) -> bool:
+        is_handed_over = job.state is State.GRANTED and job.name not in self.journal.records
+        return is_handed_over and not job.slots & self._view.myself.slot_bits
 
     @property
     def _is_primary(self) -> bool:

@@ -1,0 +1,100 @@
+"""Keeps a target from taking slots with a record that its shard has finished without it.
+
+How it arises: the target's primary fails with an ACCEPTED record. Its successor finishes the handoff, and
+later the slots move on, or back to the source. Then the old primary returns.
+Why it matters: its new epoch would win the slots, with the keys as they were when it failed. Their owner
+cannot always object, because it may be down, or have joined since.
+The rule: once any epoch has begun since the grant, the target needs the source's word, given in the current
+epoch, that the handoff is still open. The source keeps it open until the target outranks it.
+Why it ends: a ping tells a node our epoch, so its reply counts.
+
+A source cannot give its word if it is forgotten, or if it has yielded and lacks these flags. Nor can it to a
+replica that was down at the end and is elected later. The target then hears from all nodes that are not
+marked FAIL.
+"""
+
+from __future__ import annotations
+
+from shoal.cluster.bus.messages import Header, MessageFlag
+from shoal.cluster.slot_sets import bitmap_to_bits
+from shoal.cluster.state.context import Context
+from shoal.cluster.state.handoff_records import YIELDING, Handoff, Stage
+from shoal.cluster.state.shards import own_shard, peer_shard
+from shoal.cluster.state.view import ClusterView, Node
+
+
+def flags_for(view: ClusterView, receiver: Node | None) -> MessageFlag:
+    """What a ping says about our handoffs with the receiver."""
+    flags = MessageFlag.NOT_EXPORTING
+    for handoff in view.handoffs.values():
+        peers = peer_shard(view, handoff)
+        if receiver is not None and receiver not in peers:
+            continue
+        if handoff.stage is Stage.ACCEPTED:
+            flags |= MessageFlag.IMPORTING
+        elif handoff.stage in YIELDING:
+            flags &= ~MessageFlag.NOT_EXPORTING
+            if receiver is not None and receiver is peers.primary:
+                flags |= MessageFlag.EXPORTING
+    return flags
+
+
+def needs_our_word(view: ClusterView, target: Header) -> bool:
+    """On the source: whether the target has yet to take an epoch above ours."""
+    return MessageFlag.IMPORTING in target.message_flags and target.config_epoch < view.myself.config_epoch
+
+
+def may_take_epoch(context: Context, handoff: Handoff) -> bool:
+    """Whether the target may claim or defend the slots with a new epoch."""
+    view = context.view
+    if own_shard(view).primary is not view.myself or unheard(context, handoff):
+        return False
+    if view.current_epoch <= handoff.epoch or _source(view, handoff) is None or _is_open(context, handoff):
+        return True
+    # The source has yielded. Unless we have claimed or were elected since the grant, that was to a successor.
+    return view.myself.config_epoch > handoff.epoch
+
+
+def unheard(context: Context, handoff: Handoff) -> list[Node]:
+    """The nodes whose header the target still needs."""
+    view, headers = context.view, context.last_headers
+    if view.current_epoch <= handoff.epoch:
+        return []
+    if (source := _source(view, handoff)) is not None and _is_open(context, handoff):
+        nodes = [source]
+    else:
+        nodes = [node for node in view.others() if not (node.fail or node.handshake or node.noaddr)]
+    heard = {node_id for node_id, header in headers.items() if header.current_epoch >= view.current_epoch}
+    return [node for node in nodes if node.id not in heard]
+
+
+def is_closed(context: Context, handoff: Handoff) -> bool:
+    """Whether the source has said that it has no record. Any slots that it claims, it serves."""
+    header = _header_of_source(context, handoff)
+    if header is None or header.current_epoch <= handoff.epoch or header.replica_of is not None:
+        return False
+    return MessageFlag.NOT_EXPORTING in header.message_flags
+
+
+def claimed_by_source(context: Context, handoff: Handoff) -> int:
+    """Until we hear from the source, it may claim all of the slots."""
+    if (header := _header_of_source(context, handoff)) is not None:
+        return handoff.slots & bitmap_to_bits(header.slots)
+    return 0 if _source(context.view, handoff) is None else handoff.slots
+
+
+def _is_open(context: Context, handoff: Handoff) -> bool:
+    header = _header_of_source(context, handoff)
+    is_exporting = header is not None and MessageFlag.EXPORTING in header.message_flags
+    return is_exporting or claimed_by_source(context, handoff) == handoff.slots
+
+
+def _source(view: ClusterView, handoff: Handoff) -> Node | None:
+    """None if it was forgotten, or has become our replica."""
+    source = peer_shard(view, handoff).primary
+    return None if source is view.myself else source
+
+
+def _header_of_source(context: Context, handoff: Handoff) -> Header | None:
+    source = _source(context.view, handoff)
+    return None if source is None else context.last_headers.get(source.id)

@@ -1,0 +1,1 @@
+"""Nodes that return with an outdated record of a migration."""
