@@ -51,11 +51,11 @@ class Stems(dict[bytes, bytes]):
             return word
 
     def __missing__(self, word: bytes) -> bytes:
-        if not MIN_STEMMED_LENGTH <= len(word) <= _MAX_STEMMED_LENGTH:
+        if len(word) > _MAX_STEMMED_LENGTH:
             return b""
         if len(self) >= _CACHED_STEMS:
             self.clear()
-        stem = self.stem(word)
+        stem = self.stem(word) if len(word) >= MIN_STEMMED_LENGTH else word
         term = self[word] = b"" if stem == word else STEM_MARK + stem
         return term
 
