@@ -6,6 +6,10 @@ old marker may say that it is a takeover quorum alone, and as a primary it claim
 The rule: a member answers the notice of a node that it does not know with UNKNOWN, and with an UPDATE if the
 claim is outdated. A node without slots that hears this from all working owners of slots stops vouching for
 its data. Then it asks to return. The members add it once their ban has ended.
+
+A primary whose slots have all gone to other shards still has their keys, in open slots. Those would stop
+every change of the layout, and `shoal fix` would bring deleted keys back. If a replica has taken over, the
+node follows that. Without such proof the keys may be the only copies, so it keeps them and stays out.
 """
 
 from __future__ import annotations
@@ -17,6 +21,7 @@ from shoal.cluster.slot_owners import ownership
 from shoal.cluster.slot_sets import bitmap_to_bits
 from shoal.cluster.state.charter import RETURNING, UNKNOWN
 from shoal.cluster.state.context import Context
+from shoal.cluster.state.health import Health
 from shoal.cluster.state.view import Link, Node
 
 NEWS_MS = 3 * charters.ASK_EVERY_MS
@@ -51,6 +56,28 @@ def advance(context: Context) -> None:
     state = context.upkeep
     was_returning = state.is_returning
     state.is_returning = is_forgotten(context) and not context.myself.slot_count
+    if state.is_returning and has_lost_slots_open(context):
+        state.is_returning = _close_lost_slots(context)
     if state.is_returning and not was_returning and context.terms is not None:
         context.terms.complete_at = context.terms.won = None
     state.unknown_to = {node: at for node, at in state.unknown_to.items() if has_forgotten_us(context, node)}
+
+
+def has_lost_slots_open(context: Context) -> bool:
+    return context.myself.is_primary and bool(context.view.importing)
+
+
+def _close_lost_slots(context: Context) -> bool:
+    """Returns False if their keys must be kept."""
+    me = context.myself
+    if context.health is not Health.OK:
+        return False  # it may not have loaded them yet
+    rivals = (node for node in context.view.others() if node.is_primary and node.is_in_shard_of(me))
+    successor = next((node for node in rivals if node.config_epoch > me.config_epoch), None)
+    if successor is None and not context.dataset.is_empty():
+        return False
+    context.view.close_all_slots()
+    context.persist()
+    if successor is not None:
+        ownership.become_replica(context, successor)
+    return True

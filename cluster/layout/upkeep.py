@@ -66,6 +66,8 @@ def _look(context: Context, charter: Charter, own: Status) -> Outlook:
         why = "has no contact with a majority of the voters, or their slots keep changing"
     elif context.myself.slot_count:
         why = "was forgotten, and stays out while it claims slots"
+    elif returning.has_lost_slots_open(context):
+        why = "was forgotten, and stays out while it has keys. If they are outdated, send it FLUSHALL"
     else:
         why = "was forgotten, and returns after cluster-blacklist-ttl"
     return Outlook(obstacle=f"{context.myself.id} {why}")

@@ -1,0 +1,61 @@
+"""A primary returns with its keys, after its successor has given all slots away."""
+
+from __future__ import annotations
+
+from shoal.cluster.settings import Layout
+from tests.sim.layout_runs.fleet import Fleet
+from tests.sim.layout_runs.test_upkeep import LONG_MS, replica_of, three_shards
+from tests.sim.nodes.cluster import tag_of
+from tests.sim.nodes.node import Node
+
+
+def drain_without_primary(fleet: Fleet) -> tuple[Node, Node]:
+    """Returns the primary, which is down and forgotten, and its successor."""
+    primary = fleet.owner_of(0)
+    successor = replica_of(fleet, primary)
+    fleet.ask(primary, "SET", tag_of(0), "value")
+    fleet.run(LONG_MS)
+    primary.kill()
+    fleet.run(LONG_MS)
+    fleet.ask(successor, "CONFIG", "SET", "cluster-layout", "2 1")
+    fleet.run_until(lambda: primary.id not in successor.view.nodes, "it is forgotten")
+    fleet.run(LONG_MS)
+    assert not successor.view.myself.slot_count
+    return primary, successor
+
+
+def without_successor(fleet: Fleet) -> Node:
+    primary, successor = drain_without_primary(fleet)
+    successor.kill()
+    fleet.restart(primary)
+    fleet.run(2 * LONG_MS)
+    return primary
+
+
+def test_it_follows_its_successor_and_so_drops_its_keys():
+    fleet = three_shards()
+    primary, _ = drain_without_primary(fleet)
+    fleet.restart(primary)
+    assert fleet.settle().ask(primary, "DBSIZE") == 0
+    fleet.set_layout(Layout(3, 1))
+    assert fleet.settle().shape() == [2, 2, 2]
+
+
+def test_without_a_successor_it_stays_out_until_it_is_flushed():
+    fleet = three_shards()
+    primary = without_successor(fleet)
+    assert primary.id not in fleet.owner_of(0).view.nodes
+    assert "FLUSHALL" in fleet.info(primary)["cluster_layout_obstacle"]
+    assert fleet.ask(primary, "DBSIZE") == 1
+    fleet.ask(primary, "FLUSHALL")
+    fleet.add()
+    fleet.settle().set_layout(Layout(3, 1))
+    assert fleet.settle().shape() == [2, 2, 2]
+
+
+def test_an_operator_can_bring_it_back_with_its_keys():
+    fleet = three_shards()
+    primary = without_successor(fleet)
+    fleet.ask(fleet.owner_of(0), "CLUSTER", "MEET", *primary.address)
+    fleet.run_until(fleet.have_met, "it is a member")
+    assert (fleet.ask(primary, "DBSIZE"), list(primary.view.importing)) == (1, [0])
