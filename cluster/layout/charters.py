@@ -6,7 +6,7 @@ Why it matters: nodes that kept different layouts would add and drain the same s
 The rule: the layout is part of the charter, which has a version. Every node adopts and saves the greatest one
 that it sees. Only an operator's *change* writes a new version: CONFIG SET on a member, or a member's restart
 with a directive that it has not had before. A restarted member first hears from a majority, so that its
-version is the greatest.
+version is the greatest. A member's first directive is no change: it may date from the cluster's conversion.
 """
 
 from __future__ import annotations
@@ -53,6 +53,8 @@ def advance(context: Context) -> None:
     if view.charter is None:
         if layout is not None and (new or context.myself.owns_slots):
             _write_first(context, layout)
+    elif new and not view.started_with:
+        _remember_new_directive(context)
     elif new and view.is_majority_where(lambda node: node.is_myself or node.charter):
         _put_in_force(context, new)
     elif context.now_ms >= context.seeking.charter_asked_ms + ASK_EVERY_MS:
@@ -74,6 +76,10 @@ def _put_in_force(context: Context, layout: Layout) -> None:
     if view.charter is not None:
         version = Term(view.charter.version.number + 1, context.myself.id)
         _adopt(context, Charter(version, view.charter.cluster_id, layout, _former_shards(view, layout)))
+    _remember_new_directive(context)
+
+
+def _remember_new_directive(context: Context) -> None:
     if context.seeking.new_directive is not None:
         _remember(context, (context.seeking.new_directive,))
         context.seeking.new_directive = None

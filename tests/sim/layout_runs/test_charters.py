@@ -80,3 +80,17 @@ def test_a_cluster_that_was_created_by_hand_takes_the_directives_node_by_node():
         cluster.ask(node, "CONFIG", "SET", "cluster-seeds", f"{NAME}:6379", "cluster-layout", str(OLD))
     cluster.run_until(lambda: len({node.view.charter for node in cluster.nodes}) == 1, "all have one charter")
     assert cluster.nodes[0].view.charter.layout == OLD
+
+
+def test_the_first_start_of_a_converted_member_with_the_directive_undoes_no_change():
+    cluster = Cluster(0, (0, 0, 0), cluster_secret=(SECRET,))
+    for node in cluster.nodes:
+        cluster.ask(node, "CONFIG", "SET", "cluster-layout", str(OLD))
+    cluster.run(3000)
+    cluster.ask(cluster.nodes[0], "CONFIG", "SET", "cluster-layout", str(NEW))
+    for directive, in_force in ((OLD, NEW), (OLD, NEW), (Layout(3, 2), Layout(3, 2))):
+        node.kill()
+        node._directives["cluster_layout"] = directive
+        node.start()
+        cluster.run(6000)
+        assert {each.view.charter.layout for each in cluster.nodes} == {in_force}
