@@ -6,14 +6,15 @@ from collections import Counter
 from collections.abc import Iterator
 
 from shoal.cli.diagnosis.finding import Finding
-from shoal.cli.observe.survey import Survey
+from shoal.cli.observe.survey import Member, Survey
+from shoal.cluster.state.upkeep import IS_BUSY
 
 _FIELDS = "cluster_layout", "cluster_layout_state", "cluster_layout_step", "cluster_layout_obstacle"
 _STATES = {
     "changing": ("The cluster is on its way to cluster-layout {}.", "Nothing. It goes on by itself."),
     "waiting": (
         "The cluster cannot reach cluster-layout {} yet.",
-        "If this lasts, remove what it waits for. It then goes on by itself.",
+        "If this lasts, start the missing nodes or correct the cause. It then goes on by itself.",
     ),
     "paused": (
         "No step is taken towards cluster-layout {}.",
@@ -24,18 +25,39 @@ _STATES = {
 
 def unmet_layout(survey: Survey) -> Iterator[Finding]:
     """Each node has its own outlook. The most common one is not that of a node that is cut off."""
-    outlooks = Counter(tuple(each.fields.get(name, "") for name in _FIELDS) for each in survey.live.values())
+    reports = [each.fields for each in survey.live.values() if each.fields.get("cluster_layout")]
+    outlooks = Counter(tuple(fields.get(name, "") for name in _FIELDS) for fields in reports)
     for (layout, state, step, obstacle), _ in outlooks.most_common(1):
-        if state in _STATES:
-            summary, advice = _STATES["waiting" if state == "changing" and obstacle else state]
-            yield Finding(
-                "layout",
-                summary.format(layout),
-                [step and f"Next step: {step}", obstacle and f"Waiting: {obstacle}"],
-                advice,
-                list(survey.members),
-                is_warning=True,
-            )
+        if state not in _STATES:
+            continue
+        evidence = [step and f"Next step: {step}", obstacle and f"Waiting: {obstacle}"]
+        summary, advice = _STATES["waiting" if state == "changing" and obstacle else state]
+        if outsiders := _outsiders(survey):
+            evidence = [f"{member} takes no part in the layout" for member in outsiders] + evidence
+            advice = "Run this version of Shoal on all nodes. Until then, the others count these as silent."
+        elif obstacle.endswith(IS_BUSY) and _is_migrating(survey):
+            summary, advice = _STATES["changing"]
+            evidence = [f"{job.source} migrates slots to {job.target}" for job in survey.migrations]
+        elif "(OOM)" in obstacle:
+            advice = "Raise maxmemory on the target, or set the former layout. It retries within a minute."
+        yield Finding(
+            "layout", summary.format(layout), evidence, advice, list(survey.members), is_warning=True
+        )
+
+
+def _outsiders(survey: Survey) -> list[Member]:
+    """A member of this version reports the layout even if it lacks the directive."""
+    return [
+        member
+        for member, reading in survey.live.items()
+        if "cluster_state" in reading.fields and "cluster_layout" not in reading.fields
+    ]
+
+
+def _is_migrating(survey: Survey) -> bool:
+    """Whether slots move, and nothing is known to hold them up."""
+    live, jobs = {member.id for member in survey.live}, survey.migrations
+    return bool(jobs) and all({job.source, job.target} <= live and not job.message for job in jobs)
 
 
 def unfounded(survey: Survey) -> Iterator[Finding]:

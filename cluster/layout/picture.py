@@ -9,7 +9,7 @@ from shoal.cluster.settings import Layout
 from shoal.cluster.slot_sets import ALL_SLOTS
 from shoal.cluster.state.charter import Charter
 from shoal.cluster.state.context import Context
-from shoal.cluster.state.upkeep import Status
+from shoal.cluster.state.upkeep import IS_BUSY, Status
 from shoal.cluster.state.view import ClusterView, Node
 from shoal.cluster.voters.selection import FEWEST_VOTERS
 
@@ -105,7 +105,7 @@ class Picture(NamedTuple):
             if group.slots and group.primary.status is SILENT:
                 return f"{group.primary.id} does not answer, or its slots keep changing"
             if group.primary.status.is_busy:
-                return f"{group.primary.id} is in a migration or a failover"
+                return f"{group.primary.id} {IS_BUSY}"
         return "" if self.covers_all_slots else NO_OWNER
 
 

@@ -89,7 +89,7 @@ def _why_unready(picture: Picture, group: Group) -> str:
     if not primary.is_fit:
         return f"{primary.id} {primary.status.why_unfit}"
     if late := [replica for replica in group.replicas if not replica.status.has_copy]:
-        return f"{late[0].id} is not in sync yet"
+        return f"{late[0].id} {late[0].status.why_unfit or 'is not in sync yet'}"
     if not group.slots and len(group.copies) < picture.layout.replicas:
         return f"the shard of {primary.id} needs another node"
     misses_member = any(node.is_lost and group.relies_on(node) for node in group.others)

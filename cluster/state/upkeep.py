@@ -13,6 +13,8 @@ from shoal.lazy_dataclasses import dataclass
 MODULE_ID = int.from_bytes(b"ShoalUpk")
 """A status travels as a MODULE message, which other servers ignore."""
 MAX_TEXT_LENGTH = 300
+IS_BUSY = "is in a migration or a failover"
+"""The end of an obstacle that the tool recognizes."""
 
 
 class Status(NamedTuple):

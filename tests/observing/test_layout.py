@@ -1,0 +1,41 @@
+"""What the diagnosis says about a layout that is not reached."""
+
+from __future__ import annotations
+
+import pytest
+
+from shoal.cli.diagnosis.layout import unmet_layout
+from shoal.cli.observe.survey import Survey
+from shoal.cli.topology.migrations import Migration
+from shoal.cluster.state.upkeep import IS_BUSY
+from tests.observing.staged import Stage
+
+
+def waiting_for(obstacle: str, upgraded: int = 4) -> Survey:
+    survey = Stage(shards=2).survey
+    for reading in list(survey.live.values())[:upgraded]:
+        reading.fields.update(
+            cluster_layout="1 1", cluster_layout_state="waiting", cluster_layout_obstacle=obstacle
+        )
+    return survey
+
+
+@pytest.mark.parametrize("upgraded", [1, 3])
+def test_the_nodes_of_an_earlier_version_are_named(upgraded):
+    (finding,) = unmet_layout(waiting_for("a node does not answer", upgraded))
+    assert sum("takes no part" in line for line in finding.evidence) == 4 - upgraded
+    assert "this version" in finding.advice
+
+
+@pytest.mark.parametrize(("message", "summary"), [("", "on its way"), ("It cannot save", "cannot reach")])
+def test_a_migration_is_progress_unless_something_holds_it_up(message, summary):
+    survey = waiting_for(f"a node {IS_BUSY}")
+    source, target = survey.owners
+    source.reading.migrations = [Migration("name", 1, source.id, target.id, "sending", message, 0, 0)]
+    (finding,) = unmet_layout(survey)
+    assert summary in finding.summary
+
+
+def test_a_full_target_needs_more_memory():
+    (finding,) = unmet_layout(waiting_for("Ran out of memory (OOM) during slot import"))
+    assert "Raise maxmemory" in finding.advice
