@@ -13,6 +13,11 @@ continues in the next.
 
 from __future__ import annotations
 
+from collections.abc import Iterable
+
+from shoal.cluster.effects import Level
+from shoal.cluster.state.handoff_records import Handoff, Stage
+from shoal.cluster.state.history import Kind
 from shoal.node.dataset.eviction.victims import victims
 from shoal.node.dataset.keyspace_state import NO_LIMIT
 from shoal.node.dataset.structures.lfu import LfuSettings
@@ -45,6 +50,7 @@ class Eviction:
         self.is_evicting = False
         """Whether eviction ran out of time and continues in the next turn."""
         self.lfu_settings = LfuSettings(context.rng)
+        self._reported_imports: set[str] = set()
 
     def apply_config(self) -> None:
         """Apply the limit and the policy. Eviction starts with the next command or turn."""
@@ -110,7 +116,17 @@ class Eviction:
             if keyspace.data_bytes <= wanted_bytes:
                 break
         keyspace.evicted += evicted
+        if evicted and (cluster := self._context.cluster) is not None and cluster.view.handoffs:
+            self._report_imports(cluster.view.handoffs.values())
         return evicted > 0
+
+    def _report_imports(self, handoffs: Iterable[Handoff]) -> None:
+        """Once for each import. No tool has warned of one that `cluster-layout` starts."""
+        arriving = {each.name: each.slots for each in handoffs if each.stage is Stage.ARRIVING}
+        for name in sorted(arriving.keys() - self._reported_imports):
+            self._context.log(Level.WARNING, f"Evicting keys to make room for slot migration {name}.")
+            self._context.record(Kind.MIGRATION, "evicts keys to make room for slots", arriving[name])
+        self._reported_imports = set(arriving)
 
     def _time_limit_ns(self) -> float:
         tenacity = self._context.config.maxmemory_eviction_tenacity

@@ -5,6 +5,7 @@ from __future__ import annotations
 import pytest
 
 from shoal.cluster.settings import Layout
+from shoal.node.server.jobs.memory_usage import EMPTY_SERVER_BYTES
 from tests.sim.layout_runs.fleet import Fleet
 from tests.sim.layout_runs.test_upkeep import LONG_MS, replica_of, three_shards
 from tests.sim.layout_runs.writers import Writers
@@ -102,3 +103,15 @@ def test_a_durable_shard_begins_no_migration_that_it_cannot_confirm(spares, is_f
         fleet.restart(lost)
     assert fleet.settle().slot_counts() == [8192, 8192]
     assert fleet.ask(fleet.owner_of(0), "GET", tag_of(0)) == "value"
+
+
+def test_a_drain_that_evicts_keys_says_so_once_for_each_migration():
+    fleet = Fleet(0, 2, Layout(2, 0), appendonly=True, maxmemory_policy="allkeys-lru").settle()
+    for slot in (0, 16383):
+        node = fleet.owner_of(slot)
+        fleet.ask_all(node, [("SET", f"{tag_of(slot)}{n}", "x" * 10_000) for n in range(100)])
+        fleet.ask(node, "CONFIG", "SET", "maxmemory", EMPTY_SERVER_BYTES + 1_500_000)
+    fleet.set_layout(Layout(1, 0))
+    target = fleet.settle().owner_of(0)
+    assert fleet.ask(target, "DBSIZE") < 200
+    assert str(fleet.ask(target, "CLUSTER", "EVENTS")).count("evicts keys") == 1
