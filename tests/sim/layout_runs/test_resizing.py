@@ -115,3 +115,15 @@ def test_a_drain_that_evicts_keys_says_so_once_for_each_migration():
     target = fleet.settle().owner_of(0)
     assert fleet.ask(target, "DBSIZE") < 200
     assert str(fleet.ask(target, "CLUSTER", "EVENTS")).count("evicts keys") == 1
+
+
+def test_a_drain_goes_on_when_the_lost_replica_of_a_target_is_forgotten():
+    fleet = three_shards()
+    fleet.set_layout(Layout(2, 1))
+    fleet.run_until(lambda: fleet.slot_counts()[0] < 5000, "slots have moved")
+    target = max(fleet.nodes, key=lambda node: node.view.myself.slot_count)
+    (lost := replica_of(fleet, target)).kill()
+    fleet.run(2 * LONG_MS)
+    assert len(fleet.slot_counts()) == 3
+    fleet.ask(target, "CLUSTER", "FORGET", lost.id)
+    assert fleet.settle().shape() == [2, 2]
