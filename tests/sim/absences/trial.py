@@ -86,6 +86,7 @@ class Absence:
         """Run the first migration, which ends without the absent node."""
         source, target = self.cluster.shards[:2]
         self.cluster.ask(source[0], "SET", KEY, "old")
+        self.cluster.run(self.durable * NODE_TIMEOUT_MS)  # until both replicas are members
         self.absent.after_turn = self._leave_in_time
         self._move_to(target[0])
 
@@ -97,7 +98,8 @@ class Absence:
         stages = [record.stage.value for record in node.view.handoffs.values()]
         if stages == ["accepted"] and node.view.myself.slot_bits & 1:
             stages = ["claimed"]
-        if stages == [self.stage]:
+        has_skipped_stage = any(job.ended_ms > 0 for job in node.server.slot_migrations.jobs.values())
+        if stages == [self.stage] or has_skipped_stage:
             node.after_turn = lambda node: None
             faults = {"kill": node.kill, "pause": node.pause, "cut": self._isolate}
             self.cluster.scheduler.after(0, faults[self.fault])
