@@ -9,7 +9,8 @@ its data. Then it asks to return. The members add it once their ban has ended.
 
 A primary whose slots have all gone to other shards still has their keys, in open slots. Those would stop
 every change of the layout, and `shoal fix` would bring deleted keys back. If a replica has taken over, the
-node follows that. Without such proof the keys may be the only copies, so it keeps them and stays out.
+node follows that, also before it is forgotten. Without such proof the keys may be the only copies, so it
+keeps them and stays out.
 """
 
 from __future__ import annotations
@@ -55,29 +56,28 @@ def advance(context: Context) -> None:
     """Runs in each tick. The node is complete again when it has caught up with its primary (see terms.py)."""
     state = context.upkeep
     was_returning = state.is_returning
-    state.is_returning = is_forgotten(context) and not context.myself.slot_count
-    if state.is_returning and has_lost_slots_open(context):
-        state.is_returning = _close_lost_slots(context)
+    if has_lost_slots_open(context):
+        _close_lost_slots(context)
+    has_slots = context.myself.slot_count or has_lost_slots_open(context)
+    state.is_returning = is_forgotten(context) and not has_slots
     if state.is_returning and not was_returning and context.terms is not None:
         context.terms.complete_at = context.terms.won = None
     state.unknown_to = {node: at for node, at in state.unknown_to.items() if has_forgotten_us(context, node)}
 
 
 def has_lost_slots_open(context: Context) -> bool:
-    return context.myself.is_primary and bool(context.view.importing)
+    return context.myself.is_primary and not context.myself.slot_count and bool(context.view.importing)
 
 
-def _close_lost_slots(context: Context) -> bool:
-    """Returns False if their keys must be kept."""
+def _close_lost_slots(context: Context) -> None:
+    """A node that is still a member may have opened its slots for a tool, so being empty is no reason."""
     me = context.myself
     if context.health is not Health.OK:
-        return False  # it may not have loaded them yet
+        return  # it may not have loaded their keys yet
     rivals = (node for node in context.view.others() if node.is_primary and node.is_in_shard_of(me))
     successor = next((node for node in rivals if node.config_epoch > me.config_epoch), None)
-    if successor is None and not context.dataset.is_empty():
-        return False
-    context.view.close_all_slots()
-    context.persist()
+    if successor is not None or (context.dataset.is_empty() and is_forgotten(context)):
+        context.view.close_all_slots()
+        context.persist()
     if successor is not None:
         ownership.become_replica(context, successor)
-    return True

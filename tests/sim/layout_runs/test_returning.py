@@ -59,3 +59,19 @@ def test_an_operator_can_bring_it_back_with_its_keys():
     fleet.ask(fleet.owner_of(0), "CLUSTER", "MEET", *primary.address)
     fleet.run_until(fleet.have_met, "it is a member")
     assert (fleet.ask(primary, "DBSIZE"), list(primary.view.importing)) == (1, [0])
+
+
+def test_it_follows_its_successor_before_it_is_forgotten():
+    fleet = three_shards()
+    primary = fleet.owner_of(0)
+    successor = replica_of(fleet, primary)
+    fleet.ask_all(primary, [("SET", tag_of(0), "value"), ("WAIT", 1, 0)])
+    primary.kill()
+    fleet.run(LONG_MS)
+    fleet.ask(successor, "CONFIG", "SET", "cluster-layout", "2 1")
+    fleet.run_until(lambda: not successor.view.myself.slot_count, "the shard is drained", every_ms=20)
+    fleet.ask(successor, "CONFIG", "SET", "cluster-layout-paused", "yes")
+    fleet.restart(primary)
+    fleet.run(LONG_MS)
+    assert primary.id in successor.view.nodes
+    assert (fleet.ask(primary, "DBSIZE"), primary.view.importing) == (0, {})
