@@ -132,6 +132,8 @@ def receive_header(context: Context, sender: Node, header: Header, link: Link) -
     If the target failed right after its claim, that replica would get no votes with the old epoch.
     """
     context.last_headers[sender.id] = header
+    if paused_slots(context.view) & ~context.myself.slot_bits:
+        context.changed()  # wakes the server, whose claim may be waiting for this header
     target = sender.primary
     if target is not None and header.config_epoch < target.config_epoch and given_to(context.view, target):
         context.send(link, Update(context.header(), target.config_epoch, target.id, target.bitmap))
@@ -160,6 +162,10 @@ def advance(context: Context) -> None:
                 _advance_source(context, handoff)
             elif handoff.stage is Stage.ACCEPTED:
                 _advance_target(context, handoff)
+        if context.asked_epoch != context.view.current_epoch:  # replies to earlier pings may not count
+            context.asked_epoch = context.view.current_epoch
+            for node in _awaited(context):
+                gossip.send_ping(context, node)
 
 
 def _advance_source(context: Context, handoff: Handoff) -> None:
@@ -266,12 +272,17 @@ def _uninformed(context: Context, handoff: Handoff) -> list[Node]:
 
 def ping_uninformed(context: Context) -> None:
     """Ask for the headers that a handoff waits for. The next routine ping may be seconds away."""
+    for node in _awaited(context):
+        if not node.ping_sent_ms:
+            gossip.send_ping(context, node)
+
+
+def _awaited(context: Context) -> list[Node]:
     view = context.view
+    nodes: list[Node] = []
     for handoff in view.handoffs.values() if view.myself.is_primary else ():
-        has_moved = _has_moved(view, handoff)
-        nodes = _uninformed(context, handoff) if has_moved else []
+        if has_moved := _has_moved(view, handoff):
+            nodes += _uninformed(context, handoff)
         if handoff.stage is Stage.ACCEPTED and (not has_moved or _must_defend(context, handoff)):
             nodes += outdated_handoffs.unheard(context, handoff)
-        for node in nodes:
-            if not node.ping_sent_ms:
-                gossip.send_ping(context, node)
+    return list(dict.fromkeys(nodes))

@@ -150,6 +150,8 @@ class Context:
         """Until then we let the claim of our own promoted replica spread, and take no epoch to beat it."""
         self.imported_bits: dict[Node, int] = {}
         """Slots that we imported and that their source may still claim, by source."""
+        self.asked_epoch = 0
+        """The latest epoch in which we have asked for the headers that handoffs wait for."""
         self.last_headers: dict[str, Header] = {}
         """During a handoff: the header of each node's latest ping."""
         self.announced_slots = 0
