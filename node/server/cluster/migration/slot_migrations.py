@@ -146,7 +146,11 @@ class SlotMigrations:
         return is_transferring and job.state is not State.GRANTED and job.outcome is None
 
     def refuse(self, name: str, slots: int, source: Node) -> bool:
-        """Answer a source that is in doubt. Returns True if this shard will never take the slots."""
+        """Answer a source that is in doubt. Returns True if this shard will never take the slots.
+
+        A replaced source gets no refusal, because it would take the slots from its successor.
+        """
+        owners = [node for node in self._view.nodes.values() if node.slot_bits & slots]
         job, record = self.jobs.get(name), self.journal.records.get(name)
         if job is not None and job in self._importers:
             job.decide(State.FAILED, "Connection lost to the source")
@@ -156,6 +160,7 @@ class SlotMigrations:
             and not self._view.awaiting_failover
             and (record is None or record.stage is not Stage.ACCEPTED)
             and not slots & ~Shard.of(self._view, source).slots
+            and all(owner.config_epoch <= source.config_epoch for owner in owners)
             and self.journal.is_confirmed()
         )
 
