@@ -246,6 +246,7 @@ class ClusterMachine:
         context.begin(now_ms)
         if not self._started:
             self._start()
+        cluster_state.notice_suspension(context, self._last_cron_ms or now_ms)
         match event:
             case SetSlotMigrating() | SetSlotImporting() | SetSlotNode() if context.myself.is_primary:
                 return self._set_slot(event)

@@ -79,6 +79,8 @@ class MessageFlag(IntFlag):
     """Shoal's own, in pings: the sender is handing no slots to the receiver's shard."""
     IMPORTING = 1024
     """Shoal's own, in pings: the sender is taking slots from the receiver's shard."""
+    EXPORT_IN_DOUBT = 2048
+    """Shoal's own, in pings: replaces EXPORTING while the sender or the receiver may have a successor."""
 
 
 class Header(NamedTuple):

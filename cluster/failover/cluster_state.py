@@ -53,7 +53,15 @@ def may_be_replaced(context: Context, now_ms: int) -> bool:
     if now_ms < context.yields_until_ms:
         return context.myself.is_primary
     is_waiting = context.awaits_majority or now_ms < writable_at_ms(context)
-    return is_waiting and not context.view.state_ok and bool(context.myself.replicas)
+    # A handoff's record may outlive the replicas: they leave the shard if our successor is drained.
+    had_replicas = context.myself.replicas or (context.myself.is_primary and context.view.handoffs)
+    return is_waiting and not context.view.state_ok and bool(had_replicas)
+
+
+def notice_suspension(context: Context, last_tick_ms: int) -> None:
+    """After a long pause during a handoff, the first packets that we read are as old as our record."""
+    if context.view.handoffs and context.now_ms - last_tick_ms > context.settings.node_timeout_ms:
+        context.yields_until_ms = max(context.yields_until_ms, context.now_ms + MINIMUM_REJOIN_MS)
 
 
 def _is_ok(context: Context) -> bool:

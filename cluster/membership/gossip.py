@@ -174,7 +174,7 @@ def build_ping(context: Context, receiver: Node | None, kind: MessageType) -> Pi
     """Build a PING, PONG or MEET. `receiver` is None in a reply to an unknown node."""
     return Ping(
         kind,
-        context.header(outdated_handoffs.flags_for(context.view, receiver)),
+        context.header(outdated_handoffs.flags_for(context, receiver)),
         tuple(_entry(context, node) for node in _select_nodes(context, receiver)),
         _extensions_for(context, receiver),
     )

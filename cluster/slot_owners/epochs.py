@@ -9,6 +9,7 @@ from __future__ import annotations
 from shoal.cluster.bus.messages import Header
 from shoal.cluster.effects import Level
 from shoal.cluster.failover import cluster_state
+from shoal.cluster.slot_owners import outdated_handoffs
 from shoal.cluster.state.context import Context
 from shoal.cluster.state.history import Kind
 from shoal.cluster.state.view import Node
@@ -89,6 +90,8 @@ def resolve_collision(context: Context, sender: Node, config_epoch: int) -> None
         config_epoch,
     )
     if (sender.id <= me.id and not has_replaced) or cluster_state.may_be_replaced(context, context.now_ms):
+        return
+    if not outdated_handoffs.may_resolve_collision(context):
         return
     context.record_own(Kind.EPOCH, f"had the same config epoch as {sender.id}, and takes a new one")
     set_own(context, next_epoch(context))

@@ -11,6 +11,7 @@ from dataclasses import replace
 
 from shoal.cluster.bus.messages import Header, Update
 from shoal.cluster.events import ClaimSlots, DropHandoff, HandoffEvent, HandoffsCopied, RecordHandoff
+from shoal.cluster.failover import cluster_state
 from shoal.cluster.membership import gossip
 from shoal.cluster.slot_owners import epochs, open_slots, outdated_handoffs
 from shoal.cluster.slot_sets import bitmap_to_bits, slots_of
@@ -99,7 +100,8 @@ def adjust_claim(context: Context, claimant: Node, config_epoch: int, contested:
     or for an import of its own.
     Why it matters: the slots would return to the source, which lacks the writes that the target accepted.
     The rule: the source yields to any claim that the target made after the grant, and to no earlier one. The
-    target does not yield to the source, and raises its epoch to convince the other nodes.
+    target does not yield to the source, and raises its epoch to convince the other nodes. Only one that
+    may have been replaced does yield. Its record then pauses the slots until it may claim them again.
     Why it ends: the source stops claiming the slots once it receives the target's claim.
     """
     view = context.view
@@ -109,7 +111,7 @@ def adjust_claim(context: Context, claimant: Node, config_epoch: int, contested:
         disputed = handoff.slots & contested & own_shard(view).slots
         if handoff.stage in YIELDING:
             won = won | disputed if config_epoch > handoff.epoch else won & ~disputed
-        elif handoff.stage is Stage.ACCEPTED:
+        elif handoff.stage is Stage.ACCEPTED and not cluster_state.may_be_replaced(context, context.now_ms):
             won &= ~disputed
     return won
 
@@ -188,18 +190,29 @@ def _advance_target(context: Context, handoff: Handoff) -> None:
         return
     is_known = not _uninformed(context, handoff)
     # Even if the source has yielded, its old claim may still be in transit.
-    if _must_defend(context, handoff) and (is_known or outdated_handoffs.claimed_by_source(context, handoff)):
+    if _must_defend(context, handoff) and (is_known or _is_disputed(context, handoff)):
         if not outdated_handoffs.may_take_epoch(context, handoff):
             return
-        epochs.bump_without_consensus(context)
+        epochs.set_own(context, epochs.next_epoch(context))
     if is_known:
         _drop(context, handoff.name)
 
 
 def _must_defend(context: Context, handoff: Handoff) -> bool:
-    source = peer_shard(context.view, handoff).primary
-    is_outranked = source is not None and source.config_epoch > context.myself.config_epoch
-    return is_outranked and not outdated_handoffs.is_closed(context, handoff)
+    source = outdated_handoffs.source_of(context.view, handoff)
+    if source is None or outdated_handoffs.is_closed(context, handoff):
+        return False
+    return source.config_epoch >= context.myself.config_epoch
+
+
+def _is_disputed(context: Context, handoff: Handoff) -> bool:
+    """Whether the source still claims the slots, or one of our replicas has seen our claim lose."""
+    me = context.myself
+    return bool(outdated_handoffs.claimed_by_source(context, handoff)) or any(
+        handoff.slots & ~bitmap_to_bits(header.slots)
+        for header in context.last_headers.values()
+        if (header.replica_of, header.config_epoch) == (me.id, me.config_epoch)
+    )
 
 
 def _exclude_reassigned(context: Context, handoff: Handoff) -> bool:
@@ -216,11 +229,11 @@ def _exclude_reassigned(context: Context, handoff: Handoff) -> bool:
 
 def _exclude_returned(context: Context, handoff: Handoff) -> bool:
     """Leave out the slots that the source serves again. Returns whether there were any."""
-    source = peer_shard(context.view, handoff).primary
+    source = outdated_handoffs.source_of(context.view, handoff)
     returned = outdated_handoffs.claimed_by_source(context, handoff)
     if source is None or not returned or not outdated_handoffs.is_closed(context, handoff):
         return False
-    if returned & ~own_shard(context.view).slots == handoff.slots:
+    if returned & ~own_shard(context.view).slots & ~context.view.importing_bits == handoff.slots:
         _record(context, replace(handoff, stage=Stage.DISCARDING))
     else:
         _exclude(context, handoff, returned)

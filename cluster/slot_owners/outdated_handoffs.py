@@ -5,7 +5,8 @@ later the slots move on, or back to the source. Then the old primary returns.
 Why it matters: its new epoch would win the slots, with the keys as they were when it failed. Their owner
 cannot always object, because it may be down, or have joined since.
 The rule: once any epoch has begun since the grant, the target needs the source's word, given in the current
-epoch, that the handoff is still open. The source keeps it open until the target outranks it.
+epoch, that the handoff is still open. The source keeps it open until the target outranks it. A
+node that may have been replaced neither gives that word nor acts on it.
 Why it ends: a ping tells a node our epoch, so its reply counts.
 
 A source cannot give its word if it is forgotten, or if it has yielded and lacks these flags. Nor can it to a
@@ -16,6 +17,7 @@ marked FAIL.
 from __future__ import annotations
 
 from shoal.cluster.bus.messages import Header, MessageFlag
+from shoal.cluster.failover import cluster_state
 from shoal.cluster.slot_sets import bitmap_to_bits
 from shoal.cluster.state.context import Context
 from shoal.cluster.state.handoff_records import YIELDING, Handoff, Stage
@@ -23,36 +25,52 @@ from shoal.cluster.state.shards import own_shard, peer_shard
 from shoal.cluster.state.view import ClusterView, Node
 
 
-def flags_for(view: ClusterView, receiver: Node | None) -> MessageFlag:
+def flags_for(context: Context, receiver: Node | None) -> MessageFlag:
     """What a ping says about our handoffs with the receiver."""
     flags = MessageFlag.NOT_EXPORTING
-    for handoff in view.handoffs.values():
-        peers = peer_shard(view, handoff)
+    for handoff in context.view.handoffs.values():
+        peers = peer_shard(context.view, handoff)
         if receiver is not None and receiver not in peers:
             continue
         if handoff.stage is Stage.ACCEPTED:
             flags |= MessageFlag.IMPORTING
         elif handoff.stage in YIELDING:
-            flags &= ~MessageFlag.NOT_EXPORTING
-            if receiver is not None and receiver is peers.primary:
-                flags |= MessageFlag.EXPORTING
+            flags = flags & ~MessageFlag.NOT_EXPORTING | _word_for(context, receiver, peers.primary)
     return flags
+
+
+def _word_for(context: Context, receiver: Node | None, target: Node | None) -> MessageFlag:
+    """Our record may be for a later handoff with the receiver's successor, or be outdated itself."""
+    if receiver is None or target is None or receiver.config_epoch < target.config_epoch:
+        return MessageFlag.EXPORT_IN_DOUBT
+    is_in_doubt = cluster_state.may_be_replaced(context, context.now_ms)
+    return MessageFlag.EXPORT_IN_DOUBT if is_in_doubt else MessageFlag.EXPORTING
 
 
 def needs_our_word(view: ClusterView, target: Header) -> bool:
     """On the source: whether the target has yet to take an epoch above ours."""
-    return MessageFlag.IMPORTING in target.message_flags and target.config_epoch < view.myself.config_epoch
+    return MessageFlag.IMPORTING in target.message_flags and target.config_epoch <= view.myself.config_epoch
 
 
 def may_take_epoch(context: Context, handoff: Handoff) -> bool:
     """Whether the target may claim or defend the slots with a new epoch."""
     view = context.view
-    if own_shard(view).primary is not view.myself or unheard(context, handoff):
+    if own_shard(view).acting_primary is not view.myself or unheard(context, handoff):
         return False
-    if view.current_epoch <= handoff.epoch or _source(view, handoff) is None or _is_open(context, handoff):
+    if view.current_epoch <= handoff.epoch:
+        return True
+    if cluster_state.may_be_replaced(context, context.now_ms):
+        return False
+    if source_of(view, handoff) is None or _is_open(context, handoff):
         return True
     # The source has yielded. Unless we have claimed or were elected since the grant, that was to a successor.
     return view.myself.config_epoch > handoff.epoch
+
+
+def may_resolve_collision(context: Context) -> bool:
+    """The epoch that ends a collision counts for the slots of our records too."""
+    records = context.view.handoffs.values()
+    return all(may_take_epoch(context, each) for each in records if each.stage is Stage.ACCEPTED)
 
 
 def unheard(context: Context, handoff: Handoff) -> list[Node]:
@@ -60,7 +78,10 @@ def unheard(context: Context, handoff: Handoff) -> list[Node]:
     view, headers = context.view, context.last_headers
     if view.current_epoch <= handoff.epoch:
         return []
-    if (source := _source(view, handoff)) is not None and _is_open(context, handoff):
+    source = source_of(view, handoff)
+    if source is not None and _source_says(context, handoff, MessageFlag.EXPORT_IN_DOUBT):
+        return [source]
+    if source is not None and _is_open(context, handoff):
         nodes = [source]
     else:
         nodes = [node for node in view.others() if not (node.fail or node.handshake or node.noaddr)]
@@ -80,21 +101,25 @@ def claimed_by_source(context: Context, handoff: Handoff) -> int:
     """Until we hear from the source, it may claim all of the slots."""
     if (header := _header_of_source(context, handoff)) is not None:
         return handoff.slots & bitmap_to_bits(header.slots)
-    return 0 if _source(context.view, handoff) is None else handoff.slots
+    return 0 if source_of(context.view, handoff) is None else handoff.slots
 
 
 def _is_open(context: Context, handoff: Handoff) -> bool:
-    header = _header_of_source(context, handoff)
-    is_exporting = header is not None and MessageFlag.EXPORTING in header.message_flags
+    is_exporting = _source_says(context, handoff, MessageFlag.EXPORTING)
     return is_exporting or claimed_by_source(context, handoff) == handoff.slots
 
 
-def _source(view: ClusterView, handoff: Handoff) -> Node | None:
-    """None if it was forgotten, or has become our replica."""
-    source = peer_shard(view, handoff).primary
-    return None if source is view.myself else source
+def _source_says(context: Context, handoff: Handoff, flag: MessageFlag) -> bool:
+    header = _header_of_source(context, handoff)
+    return header is not None and flag in header.message_flags
+
+
+def source_of(view: ClusterView, handoff: Handoff) -> Node | None:
+    """None if it was forgotten, or has joined our shard."""
+    source = peer_shard(view, handoff).acting_primary
+    return None if source is None or source in own_shard(view) else source
 
 
 def _header_of_source(context: Context, handoff: Handoff) -> Header | None:
-    source = _source(context.view, handoff)
+    source = source_of(context.view, handoff)
     return None if source is None else context.last_headers.get(source.id)

@@ -10,7 +10,7 @@ from collections.abc import Iterable
 
 from shoal.cluster.bus.messages import Header, Update
 from shoal.cluster.effects import BecomePrimary, Level, ResetDataset
-from shoal.cluster.failover import data_age, failure_detection, manual_failover
+from shoal.cluster.failover import cluster_state, data_age, failure_detection, manual_failover
 from shoal.cluster.membership import gossip, links
 from shoal.cluster.slot_owners import epochs, handoffs, open_slots
 from shoal.cluster.slot_sets import bitmap_to_bits
@@ -144,6 +144,9 @@ def reassign_slots(context: Context, claimant: Node, won: int) -> None:
     If another node of our shard has slots, we follow that node, even if a third node took the last slot. This
     happens when the source of a migration is failed over: its successor and the target share its slots, and
     either claim may arrive first.
+
+    In a handoff, only the source's current primary decides to follow the target. A replica may have to finish
+    the handoff, and a replaced primary might copy a target that is just as outdated.
     """
     me = context.myself
     shard_primary = me.shard_primary
@@ -166,6 +169,8 @@ def reassign_slots(context: Context, claimant: Node, won: int) -> None:
         open_slots.keep_lost_keys(context, claimant, not_copied)
         is_importing = handoffs.recorded_slots(context.view, Stage.ARRIVING, Stage.ACCEPTED)
         if is_importing or open_slots.holds_keys_of_others(context, not_copied):
+            return
+        if lost != not_copied and (me.is_replica or cluster_state.may_be_replaced(context, context.now_ms)):
             return
         # With a layout, the nodes of a drained shard stay empty, as spares.
         may_migrate = context.settings.allow_replica_migration and not context.settings.keeps_layout
@@ -335,11 +340,14 @@ def follow_successor(context: Context) -> None:
     A replica leaves the decision to its primary, unless that has failed. A durable primary goes by the term
     instead (see terms.py). One node may have the greater epoch and another the greater term, and if both
     counted, the two would follow each other for ever.
+
+    A drained source may have seen a claim that the winner has missed. It follows too, because it has no copy.
     """
     former = context.myself.shard_primary
     may_be_replaced = former.fail or (former.is_myself and context.view.handoffs and context.terms is None)
-    if may_be_replaced and not former.slot_count and not open_slots.holds_keys_of_others(context, 0):
-        successor = own_shard(context.view).primary
+    has_nothing = not former.slot_count or context.view.awaits_copy
+    if may_be_replaced and has_nothing and not open_slots.holds_keys_of_others(context, 0):
+        successor = own_shard(context.view).acting_primary
         if successor is not None and successor.is_primary and successor.config_epoch > former.config_epoch:
             become_replica(context, successor)
 

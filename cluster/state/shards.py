@@ -44,6 +44,15 @@ class Shard:
         )
 
     @property
+    def acting_primary(self) -> Node | None:
+        """Like `primary`, but one that has failed gives way to a successor that has no slots."""
+        primary = self.primary
+        if primary is None or not primary.fail:
+            return primary
+        primaries = [node for node in self.nodes if node.is_primary]
+        return max([primary, *primaries], key=lambda node: node.config_epoch)
+
+    @property
     def working_replicas(self) -> list[Node]:
         """The replicas that may take over. One that is only suspected (PFAIL) may reach the majority."""
         return [node for node in self.nodes if node.is_replica and not (node.fail or node.noaddr)]

@@ -20,6 +20,9 @@ def with_record(node, stage, peer, *, owner):
     slots[owner] = ((0, 0), *slots[owner])
     members = replace(member(B, epoch=2), slots=slots[B]), replace(member(C, epoch=3), slots=slots[C])
     scene = Stage(node, members, epoch=3)
+    while not scene.view.state_ok:
+        scene.wait(100)
+        scene.pongs(peer)
     scene.step(ev.RecordHandoff(records.Handoff(NAME, stage, 1, peer, "", epoch=1)))
     return scene
 
@@ -28,6 +31,7 @@ def with_record(node, stage, peer, *, owner):
     ("flags", "epoch", "expected"),
     [
         (MessageFlag.IMPORTING, 2, records.Stage.GIVEN),
+        (MessageFlag.IMPORTING, 3, records.Stage.GIVEN),
         (MessageFlag.IMPORTING, 4, records.Stage.TRIMMING),
         (MessageFlag.NONE, 2, records.Stage.TRIMMING),
     ],
@@ -47,3 +51,16 @@ def test_the_target_takes_an_epoch_unless_the_source_has_finished(flags, epoch):
     target.receive(C, target.ping(C, message_flags=flags))
     assert MessageFlag.IMPORTING in target.sent(Ping, to=C)[0].header.message_flags
     assert (target.view.myself.config_epoch, target.view.handoffs) == (epoch, {})
+
+
+def test_a_target_that_was_suspended_takes_no_epoch_for_a_queued_packet():
+    target = with_record(B, records.Stage.ACCEPTED, C, owner=B)
+    target.now_ms += 60_000
+    target.receive(C, target.ping(C, message_flags=MessageFlag.EXPORTING))
+    assert target.view.myself.config_epoch == 2
+
+
+def test_a_collision_gives_no_epoch_to_a_target_in_doubt():
+    target = with_record(B, records.Stage.ACCEPTED, C, owner=B)
+    target.receive(C, target.ping(C, config_epoch=2, message_flags=MessageFlag.EXPORT_IN_DOUBT))
+    assert target.view.myself.config_epoch == 2
