@@ -151,9 +151,8 @@ class Context:
         self.imported_bits: dict[Node, int] = {}
         """Slots that we imported and that their source may still claim, by source."""
         self.asked_epoch = 0
-        """The latest epoch in which we have asked for the headers that handoffs wait for."""
         self.last_headers: dict[str, Header] = {}
-        """During a handoff: the header of each node's latest ping."""
+        """During a handoff: the header of each node's latest ping, and the epoch in which we last asked."""
         self.announced_slots = 0
         """During a handoff: the slots of our shard when we last announced them."""
         self.primary_link_up = False
