@@ -5,8 +5,8 @@ later the slots move on, or back to the source. Then the old primary returns.
 Why it matters: its new epoch would win the slots, with the keys as they were when it failed. Their owner
 cannot always object, because it may be down, or have joined since.
 The rule: once any epoch has begun since the grant, the target needs the source's word, given in the current
-epoch, that the handoff is still open. The source keeps it open until the target outranks it. A
-node that may have been replaced neither gives that word nor acts on it.
+epoch, that the handoff is still open. The source keeps it open until the target outranks it. A node that
+may have been replaced neither gives that word nor acts on it.
 Why it ends: a ping tells a node our epoch, so its reply counts.
 
 A source cannot give its word if it is forgotten, or if it has yielded and lacks these flags. Nor can it to a
