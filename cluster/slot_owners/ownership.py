@@ -91,7 +91,8 @@ def _doubt(context: Context, owner: Node, link: Link) -> bool:
         return False
     if link.is_outbound and link.pinged_ms > owner.claimed_ms and link.pongs >= link.pings:
         return False
-    if not owner.ping_sent_ms:
+    # With two pings under way, a new ping for each reply would leave every reply in doubt.
+    if not owner.ping_sent_ms and owner.link is not None and owner.link.pongs >= owner.link.pings:
         gossip.send_ping(context, owner)
     return True
 

@@ -40,6 +40,10 @@ def test_the_new_owner_need_not_be_known():
     Absence(161, "claimed", "cut", replicas=1, next_owner="new", bumps=True).run()
 
 
+def test_two_pings_under_way_do_not_keep_a_dropped_claim_in_doubt():
+    Absence(460, "accepted", "cut", is_owner_down=True, bumps=True).run()
+
+
 def test_the_import_ends_on_a_durable_node_whose_replicas_have_left():
     Absence(34, "claimed", "cut", next_owner="peer", durable=1).run()
 
