@@ -7,17 +7,13 @@ import sys
 from collections import Counter
 
 from tests.sim.shared_state.trial import Trial
-from tests.sim.trials import finds_violation
+from tests.sim.trials import finds_violation, parse_with_seeds
 
 
 def main() -> int:
     parser = argparse.ArgumentParser(prog="python -m tests.sim.shared_state", description=__doc__)
-    parser.add_argument("--seeds", type=int, default=1000)
-    parser.add_argument("--start", type=int, default=0, help="the first seed")
-    parser.add_argument("--seed", type=int, help="replay one run and print the nodes' logs")
-    options = parser.parse_args()
+    options, seeds = parse_with_seeds(parser)
     is_replay = options.seed is not None
-    seeds = [options.seed] if is_replay else range(options.start, options.start + options.seeds)
     outcomes, failures = Counter[str](), 0
     for seed in seeds:
         trial = Trial(seed)
