@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import subprocess
-from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
@@ -49,7 +48,7 @@ TYPES = {"string": 2 + SHORT_STRINGS, "list": 1, "set": 1, "hash": 1, "zset": 1,
 
 
 @pytest.fixture(scope="module", params=PROGRAMS)
-def directory(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Path]:
+def directory(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> Path:
     """A server's directory with a snapshot, and an AOF with a base and an incremental file."""
     folder = tmp_path_factory.mktemp("server")
     with running_node(folder, "--appendonly", "yes", command=PROGRAMS[request.param]) as node:
@@ -57,10 +56,10 @@ def directory(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathF
         node.ask("SAVE")
         node.ask("BGREWRITEAOF")
         wait_until(lambda: node.info("persistence")["aof_rewrite_in_progress"] == "0", "it is rewritten")
-        node.ask("MULTI")
         node.ask("SET", "later", "1")
         node.ask("EVAL", "redis.call('set', 'a', 1); redis.call('set', 'b', 2)", 0)
-        yield node.directory
+        node.stop()  # while an fsync runs, Redis replies before it writes to the file
+    return node.directory
 
 
 def manifest(directory: Path) -> Path:
