@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Collection, Mapping, Sequence
 
+from shoal.cli.console.output import text_of
 from shoal.cli.errors import CliError, ReplyError, UnavailableError
 from shoal.cli.migration.atomic_mover import AtomicMover, NotAtomicError, common_dialect
 from shoal.cli.migration.batches import group_slots
@@ -16,7 +17,9 @@ from shoal.cli.network.replies import Reply
 from shoal.cli.tasks import for_each
 from shoal.cli.topology.databases import homes_among, name_databases
 from shoal.cli.topology.discovery import Cluster, expect_ok
+from shoal.cli.topology.durability import needed_replicas
 from shoal.cli.topology.health import find_open_slots
+from shoal.cli.topology.info_fields import parse_info
 from shoal.cli.topology.key_counts import count_keys, keys_to_move
 from shoal.cluster.plans import Move
 from shoal.cluster.slots import SLOT_COUNT
@@ -156,7 +159,7 @@ class SlotMover:
     async def _move_group(self, route: Route, slots: Sequence[int]) -> None:
         ours = await self.guard.filter_ours(route, slots, opened=False)
         await self._mark_target(route, ours)
-        opened = await self.guard.change_source(route, ours, "MIGRATING")
+        opened = await self._mark_source(route, ours)
         await self._abandon(route, set(ours).difference(opened))
         drained = await self._key_mover.drain(route, opened)
         self.keys_moved += drained.keys
@@ -191,6 +194,17 @@ class SlotMover:
         for command, reply in zip(commands, await route.target.call_many(commands), strict=True):
             if not (isinstance(reply, ReplyError) and "already the owner" in str(reply)):
                 _expect_done(reply, f"opening slot {command[2]!r} on {route.target.address}")
+
+    async def _mark_source(self, route: Route, slots: Sequence[int]) -> list[int]:
+        """Mark the slots as migrating, and return those that are ours.
+
+        A durable source fsyncs each mark, and serves nobody until the transaction ends.
+        """
+        transactions = [[slot] for slot in slots] if await _is_durable(route.source) else [slots]
+        opened: list[int] = []
+        for together in transactions:
+            opened += await self.guard.change_source(route, together, "MIGRATING")
+        return opened
 
     async def _assign(self, route: Route, slots: Sequence[int]) -> Sequence[int]:
         """Assign the slots to the target: on the target, then on the source, then on the other primaries.
@@ -244,6 +258,12 @@ class SlotMover:
                 if not keys
             ]
         )
+
+
+async def _is_durable(node: Client) -> bool:
+    """False if the user may not run INFO."""
+    (reply,) = await node.call_many([("INFO", "replication")])
+    return isinstance(reply, bytes) and needed_replicas(parse_info(text_of(reply))) > 0
 
 
 def _expect_done(reply: Reply, doing: str) -> None:

@@ -67,6 +67,18 @@ def test_a_shard_is_added_and_removed(tmp_path, method):
             assert client.set("b", "later")
 
 
+def test_a_source_saves_nodes_conf_only_once_per_transaction(tmp_path):
+    """On a slow disk, one transaction for a hundred slots outlasts the tool's timeout in every attempt."""
+    with running_nodes(tmp_path, 4, *CLUSTER, *DURABLE) as nodes:
+        source, _, target, replica = nodes
+        target_id = target.ask("CLUSTER", "MYID")
+        create(nodes[:2])
+        succeeds("add-node", target.address, source.address)
+        succeeds("add-node", replica.address, source.address, "--primary-id", target_id)
+        succeeds("reshard", source.address, "--to", target_id, "--ranges", "0-9", "--yes", "--key-by-key")
+        assert source.calls("exec") == 10
+
+
 def test_check_and_why_explain_a_shard_that_waits(tmp_path):
     def check():
         outcome = shoal("check", primary.address, "--json")
