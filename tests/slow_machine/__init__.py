@@ -1,0 +1,1 @@
+"""Runs tests with a slow disk and with processes that stall."""
