@@ -148,11 +148,10 @@ SITUATIONS = (
 )
 
 
-@pytest.fixture(scope="module")
-def twins(server_program: Path, tmp_path_factory: pytest.TempPathFactory) -> Iterator[tuple[Twin, Twin]]:
-    with running_twins(
-        server_program, tmp_path_factory.mktemp("twins"), "--enable-debug-command", "yes"
-    ) as pair:
+@pytest.fixture
+def twins(server_program: Path, tmp_path: Path) -> Iterator[tuple[Twin, Twin]]:
+    """New for each test. After slots were moved back by force, Redis 7.0 may let a late claim win them."""
+    with running_twins(server_program, tmp_path, "--enable-debug-command", "yes") as pair:
         yield pair
 
 
@@ -176,8 +175,6 @@ def verdicts(outcome: Outcome, twin: Twin) -> list[str]:
 @pytest.mark.parametrize("situation", SITUATIONS, ids=lambda situation: situation.name)
 def test_check_and_fix_match_redis_cli(twins: tuple[Twin, Twin], situation: Situation) -> None:
     theirs, ours = twins
-    for twin in twins:
-        twin.tidy()
     for twin in twins:
         situation.arrange(twin)
     before = ours.state().all_keys
@@ -223,8 +220,6 @@ def compare(result: State, reference: State, *, anyone_may_own: bool) -> None:
 def test_rebalance_leaves_each_node_as_many_slots_as_redis_cli_does(twins: tuple[Twin, Twin]) -> None:
     """The slots left over by rounding depend on the order of node ids, which differs."""
     theirs, ours = twins
-    for twin in twins:
-        twin.tidy()
     weights = ("1.1", "1", "0.95")  # redis-cli takes ten milliseconds for each slot that moves
     given = [
         ["--weight", *(f"{name}={weight}" for name, weight in zip(twin.ids, weights, strict=True))]

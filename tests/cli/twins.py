@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import contextlib
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Iterator, Sequence
 from contextlib import ExitStack
 from dataclasses import dataclass
 from functools import cache
@@ -13,9 +13,9 @@ from typing import Any
 
 import redis
 
-from shoal.cli.topology.views import NodeEntry, parse_cluster_nodes, slots_in
+from shoal.cli.topology.views import parse_cluster_nodes, slots_in
 from shoal.cluster.slots import SLOT_COUNT, key_slot
-from tests.cli.conftest import Nodes, ask, client, eventually, node_id, nodes_text, shoal
+from tests.cli.conftest import Nodes, ask, client, node_id, nodes_text, shoal
 
 PRIMARIES = 3
 FIRST_SLOT = 100
@@ -103,37 +103,10 @@ class Twin:
             keys[number] = _read_keys(address)
         return State(owners, marks, keys)
 
-    def tidy(self) -> None:
-        """Restore the original slot map and delete all keys.
-
-        The owner goes last and takes the greatest epoch, so that no late claim beats its own.
-        """
-        for number, address in reversed(list(enumerate(self.addresses))):
-            with client(address) as node, node.pipeline(transaction=True) as steps:
-                steps.execute_command("FLUSHALL")
-                for slot in TOUCHED:
-                    steps.execute_command("CLUSTER SETSLOT", slot, "STABLE")
-                    steps.execute_command("CLUSTER DELSLOTS", slot)
-                    if number == 0:
-                        steps.execute_command("CLUSTER ADDSLOTS", slot)
-                    else:
-                        steps.execute_command("CLUSTER SETSLOT", slot, "NODE", self.ids[0])
-                if number == 0:
-                    steps.execute_command("CLUSTER BUMPEPOCH")
-                steps.execute(raise_on_error=False)
-        eventually(self.has_settled, "all nodes agree")
-
     def agrees(self) -> bool:
         """Whether all nodes report the same owners."""
-        return self._agree_on(lambda line: (line.id, line.ranges))
-
-    def has_settled(self) -> bool:
-        """Whether all nodes also report the same epochs, so that no claim is in transit."""
-        return self._agree_on(lambda line: (line.id, line.ranges, line.config_epoch))
-
-    def _agree_on(self, facts: Callable[[NodeEntry], tuple[Any, ...]]) -> bool:
         views = {
-            tuple(sorted(facts(line) for line in parse_cluster_nodes(text) if line.ranges))
+            tuple(sorted((line.id, line.ranges) for line in parse_cluster_nodes(text) if line.ranges))
             for text in map(nodes_text, self.addresses)
         }
         return len(views) == 1
