@@ -47,7 +47,8 @@ def torture(directory, arguments):
 
 @pytest.mark.parametrize("server", ["", REDIS], ids=["shoal", "redis"])
 def test_a_round_with_every_fault_passes_and_leaves_no_files(tmp_path, server):
-    status, output = torture(tmp_path, f"{server} {SHORT} --seconds 5 --wait --json")
+    # With everysec, a slow fsync postpones writes to the AOF, and a kill would lose them.
+    status, output = torture(tmp_path, f"{server} {SHORT} --seconds 5 --wait --json -- --appendfsync no")
     report = json.loads(output)
     assert (status, report["errors"]) == (0, []), output
     assert report["counts"]["confirmed_writes"] > 0

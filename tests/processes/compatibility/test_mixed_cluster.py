@@ -214,7 +214,8 @@ def test_a_dead_primary_is_replaced_by_its_replica_of_the_other_kind(mixed: Mixe
     shard.primary.kill()
     with quick_failovers(mixed.nodes):
         wait_until(partial(accepts, shard.replica, shard.key, "after"), "the replica takes over")
-    assert [votes_granted(voter) for voter in voters] == [votes + 1 for votes in granted]
+    for voter, before in zip(voters, granted, strict=True):
+        assert votes_granted(voter) > before  # on a slow disk, the first election may expire
     if mixed.has_extensions:
         for voter in voters:
             wait_until(partial(lists_as_one_shard, voter, members), "the dead primary stays in its shard")
