@@ -8,7 +8,6 @@ from typing import NamedTuple
 from shoal.cli.console.output import Printer
 from shoal.cli.errors import ReplyError
 from shoal.cli.network.client import Client
-from shoal.cli.tasks import for_each
 from shoal.cli.topology.discovery import Cluster, expect_text
 from shoal.cli.topology.info_fields import parse_info
 from shoal.cli.topology.key_counts import bytes_to_move
@@ -23,11 +22,13 @@ class Memory(NamedTuple):
 
 
 async def warn_if_too_large(cluster: Cluster, moves: Sequence[Move], printer: Printer) -> None:
-    """The sizes are estimates, and a cache may be meant to evict. So this never refuses a plan."""
+    """The sizes are estimates, and a cache may be meant to evict. So this never refuses a plan.
+
+    It asks one node at a time. A refusal would cancel concurrent calls, and break connections that we need.
+    """
     node_ids = sorted({node_id for move in moves for node_id in (move.source, move.target)})
     try:
-        readings = await for_each(node_ids, lambda node_id: read_memory(cluster.connection(node_id)))
-        memories = dict(zip(node_ids, readings, strict=True))
+        memories = {node_id: await read_memory(cluster.connection(node_id)) for node_id in node_ids}
         for target, memory in memories.items():
             arriving = [move for move in moves if move.target == target]
             at_most = sum(memories[source].used for source in {move.source for move in arriving})
@@ -52,7 +53,7 @@ async def read_memory(node: Client) -> Memory:
 
 
 async def _size_of(cluster: Cluster, moves: Sequence[Move]) -> int:
-    sizes = await for_each(moves, lambda move: bytes_to_move(cluster, move.source, move.slots))
+    sizes = [await bytes_to_move(cluster, move.source, move.slots) for move in moves]
     return sum(map(sum, sizes))
 
 

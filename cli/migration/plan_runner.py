@@ -15,10 +15,9 @@ from shoal.cli.errors import ReplyError, UnavailableError
 from shoal.cli.migration.key_mover import MigrateOptions
 from shoal.cli.migration.progress import progress_for
 from shoal.cli.migration.slot_mover import SlotMover
-from shoal.cli.tasks import for_each
 from shoal.cli.topology.discovery import Cluster
 from shoal.cli.topology.migrations import running_migrations
-from shoal.cli.topology.readiness import read_state, sees_whole_cluster
+from shoal.cli.topology.readiness import sees_whole_cluster
 from shoal.cli.topology.reports import format_ranges
 from shoal.cli.topology.views import Topology
 from shoal.cluster.plans import Move
@@ -127,7 +126,8 @@ class PlanRunner:
                     moves = moves_left(before, view, left)
                     for move in moves or ():
                         await self._introduce_source(view, move)
-                    if moves is not None and not running and await self._all_serve(view):
+                    all_serve = all(sees_whole_cluster(node.state) for node in view.primaries)
+                    if moves is not None and not running and all_serve:
                         await self._close_moved(view, {slot for slots in left.values() for slot in slots})
                         # The nodes may have finished a migration while we could not watch it.
                         self.slots_moved += sum(map(len, left.values())) - sum(
@@ -160,10 +160,6 @@ class PlanRunner:
             await self._cluster.connection(node.id).call_many(
                 [("CLUSTER", "SETSLOT", slot, "NODE", owners[slot][0]) for slot in moved]
             )
-
-    async def _all_serve(self, view: Topology) -> bool:
-        links = [self._cluster.connection(node.id) for node in view.primaries]
-        return all(sees_whole_cluster(state) for state in await for_each(links, read_state))
 
     def taken_by_others(self, moves: Sequence[Move]) -> set[int]:
         """Return the slots that another tool took and that did not end up on their planned target."""

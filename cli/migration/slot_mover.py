@@ -200,7 +200,7 @@ class SlotMover:
 
         A durable source fsyncs each mark, and serves nobody until the transaction ends.
         """
-        transactions = [[slot] for slot in slots] if await _is_durable(route.source) else [slots]
+        transactions = [[slot] for slot in slots] if await _may_be_durable(route.source) else [slots]
         opened: list[int] = []
         for together in transactions:
             opened += await self.guard.change_source(route, together, "MIGRATING")
@@ -260,10 +260,10 @@ class SlotMover:
         )
 
 
-async def _is_durable(node: Client) -> bool:
-    """False if the user may not run INFO."""
+async def _may_be_durable(node: Client) -> bool:
+    """Also true if the user may not run INFO."""
     (reply,) = await node.call_many([("INFO", "replication")])
-    return isinstance(reply, bytes) and needed_replicas(parse_info(text_of(reply))) > 0
+    return not isinstance(reply, bytes) or needed_replicas(parse_info(text_of(reply))) > 0
 
 
 def _expect_done(reply: Reply, doing: str) -> None:

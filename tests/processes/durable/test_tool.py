@@ -67,7 +67,8 @@ def test_a_shard_is_added_and_removed(tmp_path, method):
             assert client.set("b", "later")
 
 
-def test_a_source_saves_nodes_conf_only_once_per_transaction(tmp_path):
+@pytest.mark.parametrize("permission", ["+info", "-info"])
+def test_a_source_saves_nodes_conf_only_once_per_transaction(tmp_path, permission):
     """On a slow disk, one transaction for a hundred slots outlasts the tool's timeout in every attempt."""
     with running_nodes(tmp_path, 4, *CLUSTER, *DURABLE) as nodes:
         source, _, target, replica = nodes
@@ -75,7 +76,10 @@ def test_a_source_saves_nodes_conf_only_once_per_transaction(tmp_path):
         create(nodes[:2])
         succeeds("add-node", target.address, source.address)
         succeeds("add-node", replica.address, source.address, "--primary-id", target_id)
-        succeeds("reshard", source.address, "--to", target_id, "--ranges", "0-9", "--yes", "--key-by-key")
+        for node in nodes:
+            node.ask("ACL", "SETUSER", "mover", "on", ">secret", "~*", "+@all", permission)
+        options = ("--ranges", "0-9", "--yes", "--key-by-key", "--user", "mover", "-a", "secret")
+        succeeds("reshard", source.address, "--to", target_id, *options)
         assert source.calls("exec") == 10
 
 
