@@ -200,10 +200,12 @@ class FlushSlots:
 
 @dataclass(frozen=True, slots=True)
 class SetSlotMigrating:
-    """CLUSTER SETSLOT slot MIGRATING node."""
+    """CLUSTER SETSLOT slot MIGRATING node [NX]."""
 
     slot: int
     node: str
+    may_replace: bool = True
+    """Whether the slot may be migrating to another node."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -3,6 +3,9 @@
 The source's MIGRATING mark acts as a lock, and the tool that sets it moves the slot. We skip a slot that is
 marked for another target or already reassigned. Other tools may overwrite our mark, so we check it again
 before assigning the slot to the target.
+
+We must not overwrite theirs, even for a moment: ASK would send clients to our target, and their writes would
+stay behind there. NX prevents that. On a source that lacks NX, we can only restore the mark at once.
 """
 
 from __future__ import annotations
@@ -28,6 +31,7 @@ class SlotGuard:
         self._marks_before = {
             (node.id, slot): peer for node in view.primaries for slot, peer in node.line.migrating
         }
+        self._nx_by_node: dict[str, bool] = {}
         self.taken: set[int] = set()
         self.refused: dict[int, ReplyError] = {}
         self.other_tool_active = False
@@ -47,18 +51,35 @@ class SlotGuard:
         if not slots:
             return []
         changes: list[Command] = [("CLUSTER", "SETSLOT", slot, state, route.target_id) for slot in slots]
+        if state == "MIGRATING" and await self._has_nx(route):
+            changes = [
+                change if (route.source_id, slot) in self._marks_before else (*change, "NX")
+                for slot, change in zip(slots, changes, strict=True)
+            ]
         replies = await route.source.call_many([("MULTI",), ("CLUSTER", "NODES"), *changes, ("EXEC",)])
         outcome = replies[-1]
         if not isinstance(outcome, list) or len(outcome) != len(changes) + 1:
             raise ReplyError(f"{route.source.address} refused a transaction: {outcome!r:.200}")
         before = parse_cluster_nodes(expect_text(outcome[0]))
         ours = set(self._select_ours(route, before, slots, opened=state == "NODE"))
+        changed = set()
         for slot, reply in zip(slots, outcome[1:], strict=True):
-            if slot in ours and isinstance(reply, ReplyError):
+            if not isinstance(reply, ReplyError):
+                changed.add(slot)
+            elif slot in ours:
                 where = f"slot {slot}, {route.source.address} to {route.target.address}"
                 self.refused[slot] = ReplyError(f"{where}: {reply}")
-        await route.source.call_many(_undo(before, set(slots) - ours))
+        await route.source.call_many(_undo(before, changed - ours))
         return [slot for slot in slots if slot in ours and slot not in self.refused]
+
+    async def _has_nx(self, route: Route) -> bool:
+        """Trying would not tell, because Valkey ignores an unknown option."""
+        if route.source_id not in self._nx_by_node:
+            (lines,) = await route.source.call_many([("CLUSTER", "HELP")])
+            self._nx_by_node[route.source_id] = isinstance(lines, list) and any(
+                line.startswith("SETSLOT ") and "[NX]" in line for line in map(expect_text, lines)
+            )
+        return self._nx_by_node[route.source_id]
 
     def _select_ours(
         self, route: Route, view: Sequence[NodeEntry], slots: Sequence[int], *, opened: bool

@@ -25,6 +25,8 @@ def set_slot(context: Context, request: SetSlot) -> None:
     if _changes_nothing(context, request):
         return
     handoffs.refuse_if_recorded(context, 1 << request.slot)
+    if isinstance(request, SetSlotMigrating) and not request.may_replace:
+        _refuse_other_target(context, request)
     context.view.releases.pop(request.slot, None)
     match request:
         case SetSlotMigrating(slot, node_id):
@@ -65,6 +67,12 @@ def _changes_nothing(context: Context, request: SetSlot) -> bool:
     if not isinstance(request, SetSlotNode) or owner is None or owner.is_myself:
         return False
     return owner.id == request.node and not context.view.unclaimed_bits
+
+
+def _refuse_other_target(context: Context, request: SetSlotMigrating) -> None:
+    target = context.view.migrating.get(request.slot)
+    if target is not None and target.id != request.node:
+        raise AdminError(f"Slot {request.slot} is already migrating to {target.id}")
 
 
 def _set_migrating(context: Context, slot: int, node_id: str) -> None:

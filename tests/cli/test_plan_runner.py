@@ -17,7 +17,7 @@ from shoal.cli.migration.other_tools import SlotGuard
 from shoal.cli.migration.plan_runner import moves_left
 from shoal.cli.migration.slot_mover import SlotMover
 from shoal.cli.network.addresses import Address
-from shoal.cli.network.client import Credentials, connected
+from shoal.cli.network.client import Client, Credentials, connected
 from shoal.cli.topology.views import LiveNode, Topology, parse_cluster_nodes
 from shoal.cluster.plans import Move
 from tests.cli.conftest import Nodes, Outcome, ask, client, eventually, node_id, shoal
@@ -26,7 +26,7 @@ from tests.cli.test_hostile_server import mock_server, nodes_reply
 from tests.cli.test_reshard import fill, keys_in_slots, read
 from tests.cli.twins import nodes_text, own_line
 from tests.peers import REDIS7_CLI, REDIS7_SERVER, needs
-from tests.processes.nodes import wait_for_replica
+from tests.processes.nodes import running_cluster, wait_for_replica
 
 pytestmark = [pytest.mark.peers, pytest.mark.processes, needs(REDIS7_SERVER, REDIS7_CLI)]
 
@@ -91,6 +91,28 @@ def test_slots_taken_by_another_tool_are_skipped_and_reported(cluster: list[str]
     assert sum(ask(address, "DBSIZE") for address in cluster) == len(keys)
 
 
+def test_a_mark_set_at_the_last_moment_is_never_overwritten(tmp_path, monkeypatch) -> None:
+    """Until the mark was restored, clients would write to the wrong target."""
+    call_many, targets = Client.call_many, []
+
+    async def interfere(link, commands, **options):
+        if ("EXEC",) not in commands or not any("MIGRATING" in command for command in commands):
+            return await call_many(link, commands, **options)
+        source.ask("CLUSTER", "SETSLOT", 2, "MIGRATING", other_id)
+        replies = await call_many(link, commands, **options)
+        targets.append(dict(parse_cluster_nodes(own_line(source.address))[0].migrating)[2])
+        return replies
+
+    with running_cluster(tmp_path) as (source, target, other):
+        other_id = node_id(other.address)
+        monkeypatch.setattr(Client, "call_many", interfere)
+        done = shoal(*reshard(source.address, target.address))
+        assert targets == [other_id]
+        assert "these were left to them: [2]" in done.out
+        assert done.lines[-1].startswith("[OK] Moved 5 slots")
+        assert source.ask("CLUSTER", "SETSLOT", 2, "MIGRATING", other_id, "NX") == "OK"
+
+
 def test_a_reassigned_slot_is_never_marked_on_the_target(cluster: list[str]) -> None:
     """Valkey 8 finishes the import of a slot that its source has given away."""
     source, target, other = cluster
@@ -127,7 +149,10 @@ def test_a_reshard_resumes_from_the_successor_of_its_source(shards: list[str], n
     keys = keys_in_slots(range(6), 600)
     fill(source, keys)
     wait_for_replica(port(source))
-    done = shoal_while({"Moved slot": lambda: fail_over(nodes, shards)}, *reshard(source, target))
+    for address in shards:
+        ask(address, "ACL SETUSER", "mover", "on", ">secret", "~*", "+@all", "-info")
+    login = ("--user", "mover", "-a", "secret")
+    done = shoal_while({"Moved slot": lambda: fail_over(nodes, shards)}, *reshard(source, target), *login)
     assert done.status == 0, done
     assert "Going on as soon as all slots are served again." in done.out
     assert read(target, keys)

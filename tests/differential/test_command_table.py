@@ -53,6 +53,8 @@ AS_IN_VALKEY_9 = frozenset({"bgsave", "cluster|syncslots"})
 """Redis lacks BGSAVE CANCEL, and uses the other name for a different protocol."""
 AS_IN_VALKEY_92 = frozenset({"exec"})
 """No reference server has these options. See tests/unit/server/commands/test_conditional_exec.py."""
+OWN_OPTIONS = {"cluster|setslot": "NX"}
+"""A last argument that only Shoal has."""
 DEPRECATION = frozenset({"deprecated_since", "replaced_by", "doc_flags"})
 REAL_VERSION = "7.0.15"
 
@@ -185,6 +187,8 @@ def test_a_command_is_described_as_redis_describes_it(name: str, real_table: Tab
     assert {child: mine[child] for child in known} == {child: real[child] for child in known}
     docs = flattened_docs(name, real_docs)
     mine_docs = flattened_docs(name, pairs(parsed(encode(command_docs(spec), 2))))
+    for child in mine_docs.keys() & OWN_OPTIONS.keys():
+        assert mine_docs[child]["arguments"].pop()["token"] == OWN_OPTIONS[child]
     assert {child: mine_docs[child] for child in known} == {child: docs[child] for child in known}
 
 

@@ -118,6 +118,7 @@ def cluster_flushslots(session: ServerSession) -> Reply:
             Arg("node-id", token="NODE"),
             token("STABLE"),
         ),
+        token("NX", optional=True),
     ),
 )
 def cluster_setslot(session: ServerSession, slot: bytes, action: bytes, *rest: bytes) -> Reply:
@@ -148,6 +149,8 @@ def _request(slot: int, action: bytes, rest: Sequence[bytes]) -> SetSlot:
         rest = rest[:-2]
     if action == b"stable" and not rest:
         return SetSlotStable(slot)
+    if action == b"migrating" and len(rest) == 2 and rest[1].lower() == b"nx":
+        return SetSlotMigrating(slot, rest[0].decode("latin-1"), may_replace=False)
     if len(rest) == 1:
         node_id = rest[0].decode("latin-1")
         if action == b"migrating":
