@@ -205,7 +205,7 @@ class SetSlotMigrating:
     slot: int
     node: str
     may_replace: bool = True
-    """Whether the slot may be migrating to another node."""
+    """Whether to replace a mark for another target."""
 
 
 @dataclass(frozen=True, slots=True)

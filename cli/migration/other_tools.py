@@ -10,7 +10,7 @@ stay behind there. NX prevents that. On a source that lacks NX, we can only rest
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Container, Sequence
 
 from shoal.cli.errors import ReplyError, UnavailableError
 from shoal.cli.migration.key_mover import Route
@@ -36,6 +36,14 @@ class SlotGuard:
         self.refused: dict[int, ReplyError] = {}
         self.other_tool_active = False
 
+    def replace_only(self, marks: Container[tuple[int, str]]) -> None:
+        """Leave each earlier mark to another tool, unless its slot and target are among these."""
+        self._marks_before = {
+            (source, slot): peer
+            for (source, slot), peer in self._marks_before.items()
+            if (slot, peer) in marks
+        }
+
     async def filter_ours(self, route: Route, slots: Sequence[int], *, opened: bool) -> list[int]:
         """Return the slots that are still ours to move. `opened` says whether we have marked them."""
         if not slots:
@@ -53,7 +61,7 @@ class SlotGuard:
         changes: list[Command] = [("CLUSTER", "SETSLOT", slot, state, route.target_id) for slot in slots]
         if state == "MIGRATING" and await self._has_nx(route):
             changes = [
-                change if (route.source_id, slot) in self._marks_before else (*change, "NX")
+                change if self._changes_target(route, slot) else (*change, "NX")
                 for slot, change in zip(slots, changes, strict=True)
             ]
         replies = await route.source.call_many([("MULTI",), ("CLUSTER", "NODES"), *changes, ("EXEC",)])
@@ -71,6 +79,9 @@ class SlotGuard:
                 self.refused[slot] = ReplyError(f"{where}: {reply}")
         await route.source.call_many(_undo(before, changed - ours))
         return [slot for slot in slots if slot in ours and slot not in self.refused]
+
+    def _changes_target(self, route: Route, slot: int) -> bool:
+        return self._marks_before.get((route.source_id, slot)) not in (None, route.target_id)
 
     async def _has_nx(self, route: Route) -> bool:
         """Trying would not tell, because Valkey ignores an unknown option."""

@@ -79,6 +79,8 @@ class PlanRunner:
         self._options = options
         self._remaining: Mapping[str, set[int]] = {}
         self._taken: set[int] = set()
+        self._known_marks = {mark for node in cluster.view.primaries for mark in node.line.migrating}
+        """Those that the plan has seen, and our own. After a failover, ours may name the former target."""
         self.slots_moved = 0
         self.keys_moved = 0
         self.bytes_moved = 0
@@ -100,6 +102,8 @@ class PlanRunner:
     async def _move(self, moves: Sequence[Move]) -> None:
         with progress_for(self._printer) as progress:
             mover = SlotMover(self._cluster, self._options, progress)
+            self._known_marks |= {(slot, move.target) for move in moves for slot in move.slots}
+            mover.guard.replace_only(self._known_marks)
             self._remaining = mover.remaining
             try:
                 await mover.execute(moves)

@@ -91,6 +91,24 @@ def test_slots_taken_by_another_tool_are_skipped_and_reported(cluster: list[str]
     assert sum(ask(address, "DBSIZE") for address in cluster) == len(keys)
 
 
+def test_a_resumed_reshard_leaves_a_slot_that_another_tool_has_opened_meanwhile(cluster: list[str]) -> None:
+    source, target, other = cluster
+    keys = keys_in_slots(range(6), 5)
+    fill(source, keys)
+
+    def interfere() -> None:
+        ask(other, "CLUSTER SETSLOT", 2, "IMPORTING", node_id(source))
+        ask(source, "CLUSTER SETSLOT", 2, "MIGRATING", node_id(other))
+        ask(source, "MIGRATE", "127.0.0.1", port(other), "", 0, 5000, "KEYS", *keys[10:13])
+
+    triggers = {"Moving 6": lambda: ask(target, "CLIENT KILL", "TYPE", "normal"), "[WARNING]": interfere}
+    done = shoal_while(triggers, *reshard(source, target))
+    assert "Going on as soon as" in done.out
+    assert "these were left to them: [2]" in done.out
+    assert f"[2->-{node_id(other)}]" in own_line(source)
+    assert [ask(address, "DBSIZE") for address in cluster] == [2, 25, 3]
+
+
 def test_a_mark_set_at_the_last_moment_is_never_overwritten(tmp_path, monkeypatch) -> None:
     """Until the mark was restored, clients would write to the wrong target."""
     call_many, targets = Client.call_many, []

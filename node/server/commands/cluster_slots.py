@@ -108,7 +108,7 @@ def cluster_flushslots(session: ServerSession) -> Reply:
     group="cluster",
     since="3.0.0",
     complexity="O(1)",
-    summary="Opens a slot for migration, closes it, or assigns it to a node.",
+    summary="Opens a slot for migration, closes it, or assigns it to a node; NX is only for MIGRATING.",
     arguments=(
         Arg("slot", "integer"),
         one_of(
