@@ -11,7 +11,7 @@ from shoal.node.resp.writer import encode_command
 from tests.cli.conftest import shoal
 from tests.patience import DEADLINE_SECONDS
 from tests.peers import REDIS7_CHECK_RDB, REDIS7_SERVER, REDIS8_SERVER, VALKEY8_SERVER, needs
-from tests.processes.nodes import SHOAL, Node, running_node, wait_until
+from tests.processes.nodes import SHOAL, Node, check_dataset, running_node, wait_until
 
 CHECK_AOF = REDIS7_SERVER.with_name("redis-check-aof")
 CHECK_NEWER_AOF = REDIS8_SERVER.with_name("redis-check-aof")
@@ -58,6 +58,8 @@ def directory(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathF
         wait_until(lambda: node.info("persistence")["aof_rewrite_in_progress"] == "0", "it is rewritten")
         node.ask("SET", "later", "1")
         node.ask("EVAL", "redis.call('set', 'a', 1); redis.call('set', 'b', 2)", 0)
+        if node.command == SHOAL:
+            check_dataset(node.port, node.pid)
         node.stop()  # while an fsync runs, Redis replies before it writes to the file
     return node.directory
 

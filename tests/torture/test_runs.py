@@ -45,10 +45,10 @@ def torture(directory, arguments):
     return tool.returncode, output
 
 
-@pytest.mark.parametrize("server", ["", REDIS], ids=["shoal", "redis"])
+@pytest.mark.parametrize("server", ["", f"{REDIS} -- --appendfsync no"], ids=["shoal", "redis"])
 def test_a_round_with_every_fault_passes_and_leaves_no_files(tmp_path, server):
-    # With everysec, a slow fsync postpones writes to the AOF, and a kill would lose them.
-    status, output = torture(tmp_path, f"{server} {SHORT} --seconds 5 --wait --json -- --appendfsync no")
+    """With everysec, Redis postpones writes to the AOF during an fsync, and a kill would lose them."""
+    status, output = torture(tmp_path, f"{SHORT} --seconds 5 --wait --json {server}")
     report = json.loads(output)
     assert (status, report["errors"]) == (0, []), output
     assert report["counts"]["confirmed_writes"] > 0
