@@ -33,7 +33,7 @@ if TYPE_CHECKING:
     from shoal.node.dataset.types.arrays import ArrayValue
 
 if IS_COMPILED:
-    from shoal.node.persistence.native.rdb_strings import encode_each as _encode_each
+    from shoal.node.persistence.native.rdb_batches import encode_each as _encode_each
 else:
     _encode_each = map
 

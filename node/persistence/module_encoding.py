@@ -17,12 +17,13 @@ from typing import Generic, TypeVar
 from shoal.node.dataset.types.module_values import MAX_VERSION, Float32, Item, Loading, Pages, Saved
 from shoal.node.persistence.errors import NeedMore, RdbError
 from shoal.node.persistence.lzf import (
-    CAN_COMPRESS,
+    COMPRESSED_ZEROS,
     MAX_INSTRUCTION_BYTES,
+    WRONG_SIZE,
     ZEROS,
     Decompressor,
     compress_part,
-    compressed_zeros,
+    decompress_in_steps,
 )
 from shoal.node.persistence.rdb_primitives import StringEncoder, compressed_head, encode_length
 from shoal.node.persistence.rdb_source import MAX_STRING_BYTES, RdbSource
@@ -81,10 +82,10 @@ def _pieces(head: bytes, items: Iterable[Item], string: StringEncoder) -> Iterat
             piece += pack("<Bf", FLOAT, item) if isinstance(item, Float32) else pack("<Bd", DOUBLE, item)
         elif isinstance(item, bytes | bytearray) and len(item) <= PIECE_BYTES:
             piece += b"\x05" + string(item)
-        elif isinstance(item, Pages) and (yield from _is_sparse(item)):
+        elif isinstance(item, Pages) and (size := (yield from _compressed_size(item))):
             yield bytes(piece)
             piece.clear()
-            yield from _compressed(item)
+            yield from _compressed(item, size)
         else:
             views = [memoryview(part).cast("B") for part in _parts_of_string(item)]
             piece += b"\x05" + encode_length(sum(map(len, views)))
@@ -104,7 +105,7 @@ def _pieces(head: bytes, items: Iterable[Item], string: StringEncoder) -> Iterat
 def _is_sparse(pages: Pages) -> Generator[bytes, None, bool]:
     """Whether three quarters of the bytes are zeros. Compressing other pages takes long, and gains little."""
     size = sum(map(len, pages))
-    if not CAN_COMPRESS or size > MAX_STRING_BYTES:
+    if size > MAX_STRING_BYTES:
         return False
     used = 0
     for at, page in enumerate(pages):
@@ -117,20 +118,27 @@ def _is_sparse(pages: Pages) -> Generator[bytes, None, bool]:
     return True
 
 
-def _compressed(pages: Pages) -> Iterator[bytes]:
-    """The size comes first. Each page is compressed twice, so that the result need not be held."""
-    zeros, size = compressed_zeros(), 0
+def _compressed_size(pages: Pages) -> Generator[bytes, None, int | None]:
+    """Return None if the pages are better left as they are."""
+    if not (yield from _is_sparse(pages)):
+        return None
+    size = 0
     for at, page in enumerate(pages):
         is_used = page != ZEROS
-        size += len(compress_part(bytes(page)) if is_used else zeros)
+        size += len(compress_part(page) if is_used else COMPRESSED_ZEROS)
         if is_used or not at % _ZEROS_PER_PAUSE:
             yield b""
+    return size if size < sum(map(len, pages)) else None
+
+
+def _compressed(pages: Pages, size: int) -> Iterator[bytes]:
+    """The size comes first. Each page is compressed twice, so that the result need not be held."""
     yield b"\x05" + compressed_head(size, sum(map(len, pages)))
     for page in pages:
         if page == ZEROS:
-            yield zeros
+            yield COMPRESSED_ZEROS
         else:
-            yield compress_part(bytes(page))
+            yield compress_part(page)
             yield b""  # a short piece does not tell how long it took
 
 
@@ -248,7 +256,7 @@ class ItemReader:
             missing -= len(output)
             parts.add(output)
         if missing:
-            raise RdbError("a compressed string does not have the size that it announces")
+            raise RdbError(WRONG_SIZE)
 
     def _await(self, size: int) -> Loading[None]:
         while self.source.position + size > len(self.source.data):
@@ -301,6 +309,31 @@ def _load(cls: type[S], items: ItemReader) -> Loading[S]:
         raise TypeError(f"`load` returned a {type(loaded).__qualname__}")
     yield from items.end()
     return loaded
+
+
+def uncompressed(source: RdbSource) -> Iterator[bytes]:
+    """Read the id and the items, and yield them in pieces as they would be without compression."""
+    yield encode_length(source.length())
+    while True:
+        start = source.position
+        if (kind := source.length()) == STRING:
+            yield from _uncompressed_string(source)
+            continue
+        source.position = start
+        skip_item(source)
+        yield source.data[start : source.position]
+        if kind == END:
+            return
+
+
+def _uncompressed_string(source: RdbSource) -> Iterator[bytes]:
+    head = source.start_string()
+    size, compressed_size = (len(head), None) if isinstance(head, bytes) else head
+    yield b"\x05" + encode_length(size)
+    if compressed_size is not None:
+        yield from decompress_in_steps(source.take(compressed_size), size)
+    else:
+        yield head if isinstance(head, bytes) else source.take(size)
 
 
 def skip_item(source: RdbSource) -> bool:

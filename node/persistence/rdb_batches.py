@@ -11,7 +11,7 @@ from collections.abc import Sequence
 from shoal.node.dataset.storage.records import StringBatch
 from shoal.node.dataset.types.values import Value
 from shoal.node.persistence import rdb_format as rdb
-from shoal.node.persistence.rdb_primitives import MIN_COMPRESSED_BYTES, encode_compressed, encode_string
+from shoal.node.persistence.rdb_primitives import encode_compressed, encode_string
 
 _ONE_BYTE_LENGTHS = 64
 _MAX_ENTRY_BYTES = 1 + 2 * _ONE_BYTE_LENGTHS
@@ -22,12 +22,10 @@ _HEADS = [_STRING + length for length in _LENGTHS]
 
 def encode_batch(strings: StringBatch, *, compress: bool) -> bytes:
     """Return the RDB entries of a batch."""
-    encode, limit = (
-        (encode_compressed, MIN_COMPRESSED_BYTES) if compress else (encode_string, _ONE_BYTE_LENGTHS)
-    )
+    encode = encode_compressed if compress else encode_string
     entries = [
         _HEADS[len(key)] + key + _LENGTHS[len(value)] + value
-        if len(value) < limit and len(key) < _ONE_BYTE_LENGTHS
+        if len(value) < _ONE_BYTE_LENGTHS and len(key) < _ONE_BYTE_LENGTHS
         else _STRING + encode_string(key) + encode(value)
         for key, value in strings.pairs
     ]

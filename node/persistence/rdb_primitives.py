@@ -6,14 +6,11 @@ from collections.abc import Callable, Sequence
 from typing import TypeAlias
 
 from shoal.node.persistence.crc64 import crc64
-from shoal.node.persistence.lzf import compress
+from shoal.node.persistence.lzf import MIN_COMPRESSED_BYTES, compress
 from shoal.node.persistence.rdb_format import RDB_VERSION
 
 StringEncoder: TypeAlias = Callable[[bytes | bytearray], bytes]
 """`encode_string` or `encode_compressed`."""
-
-MIN_COMPRESSED_BYTES = 21
-"""Shorter strings are never compressed."""
 
 MIN_SAVED_BYTES = 4
 _COMPRESSED = b"\xc3"
@@ -30,10 +27,10 @@ def encode_compressed(text: bytes | bytearray) -> bytes:
     """Encode a string, compressed if that saves at least four bytes."""
     size = len(text)
     if size >= MIN_COMPRESSED_BYTES:
-        packed = compress(bytes(text), size - MIN_SAVED_BYTES)
+        packed = compress(text, size - MIN_SAVED_BYTES)
         if packed is not None:
             return compressed_head(len(packed), size) + packed
-    return encode_string(text)
+    return (_ONE_BYTE[size] if size < 64 else encode_length(size)) + text  # `encode_string`, without the call
 
 
 def compressed_head(compressed_size: int, size: int) -> bytes:

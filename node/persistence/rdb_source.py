@@ -6,7 +6,7 @@ If the buffer ends inside a primitive, NeedMore reports the required size and th
 from __future__ import annotations
 
 from shoal.node.persistence.errors import NeedMore, RdbError
-from shoal.node.persistence.lzf import CAN_COMPRESS, decompress
+from shoal.node.persistence.lzf import decompress
 
 MAX_STRING_BYTES = (1 << 32) - 1
 _INTEGER_BYTES = {0: 1, 1: 2, 2: 4}
@@ -69,7 +69,7 @@ class RdbSource:
         size, is_encoding = self._length_or_encoding()
         if not is_encoding:
             return size, None
-        if size == _COMPRESSED and CAN_COMPRESS:
+        if size == _COMPRESSED:
             compressed_size = _checked_size(self.length())
             return _checked_size(self.length()), compressed_size
         self.position = before

@@ -22,7 +22,6 @@ from shoal.node.implementation import IS_COMPILED
 from shoal.node.persistence import rdb_format as rdb
 from shoal.node.persistence.codecs import Dialect, codec_of
 from shoal.node.persistence.crc64 import crc64
-from shoal.node.persistence.lzf import CAN_COMPRESS
 from shoal.node.persistence.module_encoding import AFTER_KEYS, BEFORE_KEYS, encode_saved
 from shoal.node.persistence.rdb_primitives import (
     StringEncoder,
@@ -45,7 +44,7 @@ class RdbWriter:
 
     Call `header`, then `function`, `module_data` and `add` as needed, then `end`. Without `checksum`, the
     data ends in zeros, which readers treat as "not computed". That suits a transport with its own checks.
-    `compress` uses LZF if it is available. `for_valkey` selects Valkey's encoding of expiring fields, and
+    `compress` uses LZF for strings. `for_valkey` selects Valkey's encoding of expiring fields, and
     `pads_listpacks` the older form of listpacks.
     """
 
@@ -58,8 +57,8 @@ class RdbWriter:
         pads_listpacks: bool = False,
     ) -> None:
         self._with_checksum = checksum
-        self._compress = compress and CAN_COMPRESS
-        string = encode_compressed if self._compress else encode_string
+        self._compress = compress
+        string = encode_compressed if compress else encode_string
         self._dialect = Dialect(string, for_valkey, pads_listpacks)
         self._after_keys: list[bytes] = []
         self._checksum = 0

@@ -37,7 +37,7 @@ from shoal.node.server.config.config import DIRECTIVES
 from shoal.node.server.config.portability import own_names
 from tests.architecture.source_index import DIRECTORIES, ROOT, SourceIndex, files, product_index
 
-_ABBREVIATIONS = "AMD API BSD CPU CSV TCP URL DNS HTTP EPYC JSON LFU MIT PGO README RESP SMB TLS UTF WSL"
+_ABBREVIATIONS = "AMD API BSD CPU CSV TCP URL DNS HTTP EPYC JSON LFU LZF MIT PGO README RESP SMB TLS UTF WSL"
 _PLACEHOLDERS = "HOST IMAGE OLD PID PORT PWD REDIS SECRET SHOAL"
 _OTHER_PROGRAMS = "--cluster BASE CONT EXIT EXTRAS PYTHONPATH STOP docker down pip pytest redis-cli"
 _EXAMPLES = "GREET TAG ADD FIND"

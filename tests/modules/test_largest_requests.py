@@ -8,10 +8,8 @@ import pytest
 
 from shoal.node.implementation import IS_COMPILED
 from shoal.node.persistence.dump_payload import seal
-from shoal.node.persistence.lzf import CAN_COMPRESS
 from shoal.node.persistence.rdb_primitives import compressed_head
 from tests.modules.largest_requests import FAMILIES, capped_node
-from tests.optional import only_with
 
 pytestmark = [
     pytest.mark.processes,
@@ -40,7 +38,6 @@ def test_each_request_gets_a_reply_or_a_clear_error(tmp_path, name):
         assert "Out of memory" not in node.log
 
 
-@only_with("python-lzf", CAN_COMPRESS)
 def test_a_payload_that_expands_beyond_the_memory_is_refused(tmp_path):
     copies = 5_000_000
     packed = b"\x00x" + b"\xe0\xff\x00" * copies

@@ -19,6 +19,7 @@ from shoal.node.dataset.native.sorted_sets cimport SortedSet
 from shoal.node.dataset.native.string_batch cimport UNKNOWN, StringBatch, StringRecord
 from shoal.node.dataset.native.table_mapping cimport TableMapping
 from shoal.node.dataset.native.table_values cimport HashValue, SetValue
+from shoal.node.persistence.native.lzf_codec cimport MAX_EXPANSION, decompress_into
 from shoal.node.resp.native.buffer cimport (
     MAX_INTEGER_BYTES, Buffer, Slice, format_integer, parse_integer, release, reserve, slice_of, to_bytes,
 )
@@ -51,7 +52,6 @@ cdef enum:
 
 cdef enum:
     SCORE_BYTES = 8
-    MAX_EXPANSION = 88  # see `lzf.py`
 
 
 cdef struct Source:
@@ -336,7 +336,7 @@ cdef bytes _read_string(Source* source):
     if source.has_failed:
         return b""
     text = PyBytes_FromStringAndSize(NULL, size)
-    source.has_failed = not _decompress(packed, PyBytes_AS_STRING(text), size)
+    source.has_failed = not decompress_into(packed, PyBytes_AS_STRING(text), size)
     return text
 
 
@@ -347,7 +347,7 @@ cdef inline Slice _read_short_string(Source* source, char* space) noexcept:
     if _accept(source, COMPRESSED):
         packed_size = _read_length(source)
         text = Slice(space, _read_length(source))
-        if text.size >= SHORT_BYTES or not _decompress(_take(source, packed_size), space, text.size):
+        if text.size >= SHORT_BYTES or not decompress_into(_take(source, packed_size), space, text.size):
             source.has_failed = True
     else:
         text = _read_uncompressed(source, space)
@@ -363,37 +363,6 @@ cdef inline Slice _read_uncompressed(Source* source, char* space) noexcept:
     if _accept(source, INTEGER_32_BITS):
         return format_integer(space, <int32_t>_read_little_endian(source, 4))
     return _take(source, _read_length(source))
-
-
-cdef bint _decompress(Slice packed, char* space, Py_ssize_t wanted) noexcept:
-    """Expand LZF data (see `lzf.py`). Returns False unless it is valid and has the wanted size."""
-    cdef Source source = Source(packed, False)
-    cdef Py_ssize_t control, length, distance, index, size = 0
-    cdef Slice literal
-    while source.rest.size and not source.has_failed:
-        control = _read_byte(&source)
-        if control < 32:
-            literal = _take(&source, control + 1)
-            if size + literal.size > wanted:
-                return False
-            if source.rest.size >= 32 and size + 32 <= wanted:  # a fixed size is faster
-                memcpy(space + size, literal.data, 32)
-            else:
-                memcpy(space + size, literal.data, literal.size)
-            size += literal.size
-            continue
-        length = 2 + (control >> 5) + (_read_byte(&source) if control >> 5 == 7 else 0)
-        distance = 1 + ((control & 31) << 8) + _read_byte(&source)
-        if distance > size or size + length > wanted:
-            return False
-        if distance >= 16 and size + length + 16 <= wanted:
-            for index in range(size, size + length, 16):
-                memcpy(space + index, space + index - distance, 16)
-        else:
-            for index in range(size, size + length):
-                space[index] = space[index - distance]
-        size += length
-    return size == wanted and not source.has_failed
 
 
 cdef inline int64_t _read_length(Source* source) noexcept:

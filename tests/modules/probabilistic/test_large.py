@@ -9,14 +9,11 @@ import pytest
 
 from shoal.node.persistence import dump_payload
 from shoal.node.persistence.errors import RdbError
-from shoal.node.persistence.lzf import CAN_COMPRESS, ZEROS, compress_part, compressed_zeros, decompress
+from shoal.node.persistence.lzf import COMPRESSED_ZEROS, ZEROS, compress_part, decompress
 from shoal.node.persistence.module_encoding import ItemReader
 from shoal.node.persistence.rdb_primitives import compressed_head
 from shoal.node.persistence.rdb_source import RdbSource
 from shoal.type_kit.nodes import Node, rest_of
-from tests.optional import only_with
-
-pytestmark = only_with("python-lzf", CAN_COMPRESS)
 
 
 @pytest.mark.parametrize("create", [("BF.RESERVE", "a", 0.001, 5_000_000), ("CF.RESERVE", "a", 8_000_000)])
@@ -32,6 +29,13 @@ def test_a_sparse_filter_is_small_in_a_file_and_in_a_payload(create):
     copy(f"{family}.INSERT", "b", "ITEMS", *range(100, 200))
     assert all(copy(f"{family}.MEXISTS", "b", *range(200)))
     assert copy("DUMP", "a") == payload
+
+
+def test_a_filter_without_long_runs_of_zeros_does_not_grow():
+    node, contents = Node(1), b"\1\0\0\0\0\0\0\0" * (1 << 14)
+    node("CF.RESERVE", "a", len(contents))
+    node("CF.LOADCHUNK", "a", 1 + len(contents), contents)
+    assert len(node("DUMP", "a")) < len(contents) + 100
 
 
 def test_the_empty_pages_of_a_filter_take_no_memory_in_dump_and_restore():
@@ -79,7 +83,7 @@ def test_any_compressed_string_is_read_as_it_arrives(arriving):
 
 @pytest.mark.parametrize("arriving", [1, 1 << 20])
 def test_empty_pages_are_recognized_only_between_instructions(arriving):
-    zeros = compressed_zeros()
+    zeros = COMPRESSED_ZEROS
     hidden = b"%cx%b" % (zeros[0] + 2, zeros)  # a longer literal swallows its first instruction
     packed = b"\x01ab" + zeros + zeros + b"\x20\x05" + hidden + zeros
     text = decompress(packed, size := 2 + 4 * len(ZEROS) + 3 + 2)

@@ -47,7 +47,8 @@ def sample(rng, with_containers=True):
     writer = RdbWriter(compress=True)
     writer.header({})
     for number in range(30):
-        value = (rng.randbytes(5) * 300)[: rng.choice([0, 3, 3, 20, 21, 63, 64, 1023, 1024])]
+        pattern = rng.randbytes(5) + bytes(number % 2 * 200)  # pure Python compresses only zeros
+        value = (pattern * 300)[: rng.choice([0, 3, 3, 20, 21, 63, 64, 1023, 1024])]
         expiry_ms = rng.choice([None, None, None, -1, NOW_MS, NOW_MS + 1])
         access = rng.choice(
             [NO_ACCESS_INFO] * 3 + [AccessInfo(1 << rng.randrange(40)), AccessInfo(None, 200)]

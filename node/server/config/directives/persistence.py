@@ -42,7 +42,7 @@ class PersistenceDirectives:
     dbfilename = Text("dump.rdb", _dbfilename, protected=True)
     save = SavePoints(((3600, 1), (300, 100), (60, 10000)), shareable=True)
     rdbchecksum = YesNo(True, mutable=False)
-    rdbcompression = YesNo(True, caveat="for files, and where python-lzf is installed")
+    rdbcompression = YesNo(True, caveat="for files; pure Python compresses only long runs of zeros")
     rdb_version_check = Choice(
         "strict",
         ("strict", "relaxed"),

@@ -7,13 +7,12 @@ from pathlib import Path
 
 import trio
 
-from shoal.node.persistence.lzf import CAN_COMPRESS
+from shoal.node.implementation import IS_COMPILED
 from shoal.node.runtime.disk.disk import Disk
 from shoal.node.runtime.disk.rdb_saver import GIVEN_UP, RdbSaver
 from shoal.node.runtime.disk.slices import SLICE_BYTES
 from shoal.node.runtime.process.log import Log
 from shoal.node.server.state.client_state import Blocked, BlockReason
-from tests.optional import only_with
 from tests.unit.server.client import World
 
 
@@ -54,12 +53,12 @@ async def test_a_save_can_be_aborted_before_its_task_starts(tmp_path: Path) -> N
     assert "rdb_last_bgsave_status:ok" in client("INFO", "persistence"), "nothing has failed"
 
 
-@only_with("python-lzf", CAN_COMPRESS)
 def test_rdbcompression_controls_compression(tmp_path: Path) -> None:
     world = World(dir=str(tmp_path))
     client = world.client()
-    client("SET", "text", "what is said again and again, " * 100)
-    client("RPUSH", "list", *["what is said again and again, " * 10] * 10)
+    text = "what is said again and again, " if IS_COMPILED else "sparse" + "\0" * 200
+    client("SET", "text", text * 100)
+    client("RPUSH", "list", *[text * 10] * 10)
     sizes = {}
     for word in ("yes", "no"):
         client("CONFIG", "SET", "rdbcompression", word)
