@@ -14,7 +14,9 @@ from shoal.node.modules.probabilistic.loops import block_loops
 from shoal.node.modules.probabilistic.sketch import Sketch
 from shoal.plugin import Call, CommandError
 
-DUMP_CHUNK_BYTES, COMMAND_CHUNK_BYTES = 16 << 20, 64 << 10
+DUMP_CHUNK_BYTES = 16 << 20
+MIN_GAP_BYTES = 1024
+"""A shorter run of zeros is cheaper to send than another command."""
 PROBED_BYTES = 64 << 20
 FEW_WRITES = PROBED_BYTES // block_loops.PAGE_BYTES
 """Up to this number, writes need no check of the memory, and are never too much work."""
@@ -52,14 +54,22 @@ class Filter(Sketch):
 
     def commands(self, key: bytes) -> Iterator[tuple[bytes, ...]]:
         yield self.load_command, key, b"1", self.header()
-        cursor = 1
+        cursor, gap = 1, bytes(MIN_GAP_BYTES + len(key))
         for block in self.blocks():
-            end = 0
-            while (start := block.next_used(end)) < block.size:
-                chunk = block.read(start, COMMAND_CHUNK_BYTES)
-                end = start + len(chunk)
-                yield self.load_command, key, b"%d" % (cursor + end), chunk
-            cursor += block.size
+            for page in block.pages():
+                if page is not block_loops.ZEROS and page != block_loops.ZEROS:
+                    for end, chunk in _used_chunks(bytes(page), gap):
+                        yield self.load_command, key, b"%d" % (cursor + end), chunk
+                cursor += len(page)
+
+
+def _used_chunks(page: bytes, gap: bytes) -> Iterator[tuple[int, bytes]]:
+    """Yield the end and the contents of each range between long runs of zeros."""
+    start = 0
+    for part in page.split(gap):
+        if used := part.rstrip(b"\0"):
+            yield start + len(used), used.lstrip(b"\0")
+        start += len(part) + len(gap)
 
 
 def lacks_memory(call: Call, block: block_loops.Block, writes: int) -> CommandError | None:

@@ -8,6 +8,7 @@ from random import Random
 import pytest
 
 from shoal.node.persistence import dump_payload
+from shoal.node.persistence.aof_writer import commands_for
 from shoal.node.persistence.errors import RdbError
 from shoal.node.persistence.lzf import COMPRESSED_ZEROS, ZEROS, compress_part, decompress
 from shoal.node.persistence.module_encoding import ItemReader
@@ -29,6 +30,18 @@ def test_a_sparse_filter_is_small_in_a_file_and_in_a_payload(create):
     copy(f"{family}.INSERT", "b", "ITEMS", *range(100, 200))
     assert all(copy(f"{family}.MEXISTS", "b", *range(200)))
     assert copy("DUMP", "a") == payload
+
+
+@pytest.mark.parametrize("create", [("BF.RESERVE", "a", 0.001, 5_000_000), ("CF.RESERVE", "a", 8_000_000)])
+def test_a_sparse_filter_is_small_as_commands(create):
+    node, copy = Node(1), Node(2)
+    node(*create)
+    node(f"{create[0][:2]}.INSERT", "a", "ITEMS", *range(100))
+    commands = list(commands_for(b"a", node.keyspace.databases[0].stored(b"a"), None))
+    assert sum(len(word) for command in commands for word in command) < 200_000
+    for command in commands:
+        copy(*command)
+    assert copy("DEBUG", "DIGEST") == node("DEBUG", "DIGEST")
 
 
 def test_a_filter_without_long_runs_of_zeros_does_not_grow():
