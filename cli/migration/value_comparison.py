@@ -185,6 +185,14 @@ def _items(reply: Reply) -> list[Reply]:
     return reply
 
 
+def _payload(reply: Reply) -> object:
+    from shoal.cli.file_checks import module_digest  # it loads slowly, and is rarely needed
+
+    if not isinstance(reply, bytes):
+        raise TypeError("no payload")
+    return module_digest(reply) or reply
+
+
 class _Reading(NamedTuple):
     """How to read a whole value of one type."""
 
@@ -208,7 +216,7 @@ _READINGS = {
         "XLEN", _LIMITS.elements // 5, lambda key: ("XINFO", "STREAM", key, "FULL", "COUNT", 0), _stream
     ),
 }
-_ANY_TYPE = _Reading("EXISTS", 1, lambda key: ("DUMP", key))
+_ANY_TYPE = _Reading("EXISTS", 1, lambda key: ("DUMP", key), _payload)
 """For the other types, such as a module's."""
 
 

@@ -21,6 +21,11 @@ def import_graph(*, with_type_checking: bool) -> grimp.ImportGraph:
         exclude_type_checking_imports=not with_type_checking,
         cache_dir=None,
     )
+    # grimp records the import of a compiled module as one of `shoal`. The loop after this adds the real one.
+    for importer in graph.find_modules_that_directly_import("shoal"):
+        details = graph.get_import_details(importer=importer, imported="shoal")
+        if all(".native." in each["line_contents"] for each in details):
+            graph.remove_import(importer=importer, imported="shoal")
     compiled = set(map(module_name, cython_files()))
     modules = graph.modules | compiled
     for path in (*cython_files(), *files("*.py", PRODUCT)):
