@@ -210,6 +210,27 @@ def test_a_shard_that_got_an_index_late_answers_only_once_it_has_built_it(monkey
     assert cluster.ask(first, *COUNT) == [300]
 
 
+def test_a_node_that_stalls_in_a_command_still_waits_for_the_other_shards():
+    """A real node stalls while it imports the module."""
+    cluster = filled((0, 0), cluster_allow_reads_when_down=True)
+    other, slow = cluster.nodes
+
+    def ask_with_a_stall(command):
+        replies, client = [], cluster.connect(slow)
+        client.exchange([command], replies.extend)
+        sessions = slow.server.context.sessions.values()
+        cluster.run_until(lambda: any(each.blocked for each in sessions), "it asks the shards", every_ms=1)
+        slow.pause()
+        cluster.run(5000)
+        slow.resume()
+        cluster.run_until(lambda: replies, "it replies", every_ms=1)
+        return replies[0]
+
+    ask_with_a_stall(CREATE)
+    assert definitions(other) == {"docs": 3}
+    assert ask_with_a_stall(COUNT) == [30]
+
+
 def test_an_index_is_complete_after_a_restart(monkeypatch):
     monkeypatch.setattr(index_filling, "MAX_KEYS_PER_SLICE", 1)
     cluster = filled((0,), size=300, appendonly=True)

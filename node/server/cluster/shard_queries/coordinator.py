@@ -66,8 +66,8 @@ class ShardQueries:
             answers = Answers([query.part()])
             answers.is_complete = False
             return query.merge(answers)
-        deadline_ms = context.keyspace.steady_ms + (query.timeout_ms or reply_timeout_ms(context))
-        gathering = Gathering(query, readable, writable, deadline_ms)
+        timeout_ms = query.timeout_ms or reply_timeout_ms(context)
+        gathering = Gathering(query, readable, writable, context.keyspace.steady_ms, timeout_ms)
         if session is not None and blocked is None:
             self._blocked.block(session, blocked := Blocked(BlockReason.SHARDS))
         self._waiting[gathering] = _Waiting(session, blocked, self._table.find(list(query.command)).is_write)
@@ -95,6 +95,7 @@ class ShardQueries:
             if waiting.session is not None and waiting.session.blocked is not waiting.blocked:
                 self._forget(gathering)  # the client has left
                 continue
+            gathering.excuse_stall(now_ms)
             if gathering.query.is_patient and gathering.is_worked_on(now_ms):
                 gathering.deadline_ms = now_ms + reply_timeout_ms(self._context)
             if now_ms < gathering.deadline_ms:

@@ -37,9 +37,14 @@ class Gathering:
     """Decides whom to ask, and collects the answers. The caller moves the requests."""
 
     def __init__(
-        self, query: ShardQuery, readable: Sequence[bytes], writable: Sequence[bytes], deadline_ms: int
+        self,
+        query: ShardQuery,
+        readable: Sequence[bytes],
+        writable: Sequence[bytes],
+        now_ms: int,
+        timeout_ms: int,
     ) -> None:
-        self.query, self.deadline_ms = query, deadline_ms
+        self.query, self.deadline_ms, self._attended_ms = query, now_ms + timeout_ms, now_ms
         self._patterns = readable, writable
         self.answers = Answers()
         self.error: CommandError | None = None
@@ -72,6 +77,15 @@ class Gathering:
         """Whether it waits only for healthy shards, which would have refused it by now."""
         is_accepted = now_ms - self._asked_ms >= REFUSAL_MS
         return is_accepted and not self.must_retry and not any(node.pfail for node in self._asked)
+
+    def excuse_stall(self, now_ms: int) -> None:
+        """Move the deadline by the time for which this node stood still. A call is due every MAX_RETRY_MS.
+
+        The shards are not late while this node can neither send nor read. For example, the first search
+        command imports its module, which takes seconds on a busy machine.
+        """
+        self.deadline_ms += max(now_ms - self._attended_ms - MAX_RETRY_MS, 0)
+        self._attended_ms = now_ms
 
     # --- asking ------------------------------------------------------------------------------------
 
