@@ -103,16 +103,27 @@ class IndexCopier:
             else:
                 self._failures |= dict.fromkeys(definitions, str(error))
             return
+        shards = [present, *await self._read_other_shards()]
         for name, words in definitions.items():
-            if present.get(name) == words:
+            differs = any(shard.get(name, words) != words for shard in shards)
+            if name in present and not differs:
                 continue
-            if name in present and (self._dry_run or not self._replace):
+            if differs and (self._dry_run or not self._replace):
                 self._conflicts.add(name)
             elif not self._dry_run:
                 try:
                     await target.call(_OVERWRITING[name.command], name.name, *words)
                 except ReplyError as error:
                     self._failures[name] = str(error)
+
+    async def _read_other_shards(self) -> list[Definitions]:
+        """The first primary may still lack an index, because it was slow, down or flushed."""
+        shards = []
+        for node in self._cluster.view.primaries[1:]:
+            if node.line.slot_bits:  # one without slots keeps its indexes for a while after a flush
+                with suppress(ReplyError):  # another kind of server, which gets no definitions
+                    shards.append(await read_definitions(self._cluster.connection(node.id)))
+        return shards
 
     async def _copy_to_redis(self, definitions: Definitions, target: Client) -> None:
         """No index is overwritten, because FT.DROPINDEX deletes the keys of a temporary one."""

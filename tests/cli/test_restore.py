@@ -9,15 +9,17 @@ import pytest
 
 from shoal.cli.embedded import Cluster, Server
 from tests.cli.conftest import shoal
+from tests.processes.nodes import PATIENT_MS
 
 pytestmark = pytest.mark.processes
 
 DATA = {"a": b"in the second shard", "b": b"in the first shard"}
+PATIENT = {"cluster-node-timeout": PATIENT_MS}
 
 
 @pytest.fixture(scope="module")
 def shared() -> Iterator[Cluster]:
-    with Cluster(primaries=2, replicas=0) as cluster:
+    with Cluster(primaries=2, replicas=0, config=PATIENT) as cluster:
         yield cluster
 
 
@@ -115,3 +117,20 @@ def test_search_indexes_are_imported_and_restored_and_others_of_their_name_are_k
     assert ask("FT.SEARCH drinks @kind:{green} LIMIT 0 0") == [2]
     assert len(ask("FT.SYNDUMP teas")[1]) == 2
     assert [len(ask("FT.DICTDUMP names", node)) for node in (0, 1)] == [1, 1]
+
+
+def test_an_index_that_has_not_reached_the_first_shard_is_kept():
+    with (
+        Cluster(primaries=2, replicas=0, config=PATIENT) as cluster,
+        Server() as source,
+        source.client() as client,
+        cluster.nodes[0].client() as first,
+        cluster.nodes[1].client() as second,
+    ):
+        client.execute_command("FT.CREATE", "teas", "SCHEMA", "kind", "TAG")
+        first.execute_command("ACL", "SETUSER", "default", "-psync")  # so it takes no definitions
+        second.execute_command("FT.CREATE", "teas", "SCHEMA", "price", "NUMERIC")
+        assert first.execute_command("FT._DEFINITIONS") == []
+        kept = shoal("import", cluster.url, "--from", source.url)
+        assert b"price" in second.execute_command("FT._DEFINITIONS")[0]
+        assert (kept.status, "search indexes: teas. They were kept" in kept.out) == (1, True)
