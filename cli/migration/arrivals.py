@@ -10,21 +10,28 @@ import marshal
 import time
 from collections import Counter
 from collections.abc import Iterator, Sequence
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from dataclasses import dataclass
+from math import inf
 from tempfile import TemporaryFile
 from typing import IO, NamedTuple
 
+import trio
+
 from shoal.cli.console.output import Json, Printer, text_of
 from shoal.cli.console.wording import count
+from shoal.cli.errors import ReplyError
+from shoal.cli.migration.capacity import read_memory
 from shoal.cli.network.client import Client
-from shoal.cli.tasks import for_each
+from shoal.cli.tasks import POLL_SECONDS, for_each
 from shoal.cli.topology.discovery import Cluster
 from shoal.cli.topology.info_fields import parse_info
 
 _CLOCK_SLACK_MS = 1000
 """A key that is gone this long before its expiry has expired: the clocks of two machines differ."""
 _COUNTS = 3
+_IDLE_POLLS = 60
+"""A node that frees nothing during so many polls has no key that it may evict, or others keep filling it."""
 
 
 class Sent(NamedTuple):
@@ -107,7 +114,8 @@ class Arrivals:
         return now - before if now >= before else now  # its statistics were reset
 
     async def count(self) -> Tally:
-        """Evictions may go on for a while after the last key, so count again if they did."""
+        """Count when the primaries have made room, and again if they have evicted keys meanwhile."""
+        await for_each([self._cluster.connection(owner) for owner in self._receivers], _wait_for_room)
         evictions = await self._all_evictions()
         for _ in range(_COUNTS):
             found = await self._look_up_all()
@@ -148,6 +156,19 @@ def open_arrivals(cluster: Cluster) -> Iterator[Arrivals]:
 def print_result(printer: Printer, text: str) -> None:
     """The last line has [OK] only if nothing was left out."""
     (printer.line if printer.errors else printer.ok)(text)
+
+
+async def _wait_for_room(node: Client) -> None:
+    """The last write may leave a node above its limit. It then evicts in the background, a little later."""
+    least, idle_polls = inf, 0
+    with suppress(ReplyError):  # it refuses INFO
+        while idle_polls < _IDLE_POLLS:
+            memory = await read_memory(node)
+            if not memory.evicts or memory.used <= memory.limit:
+                return
+            idle_polls = 0 if memory.used < least else idle_polls + 1
+            least = min(least, memory.used)
+            await trio.sleep(POLL_SECONDS)
 
 
 async def _evicted_keys(node: Client) -> int | None:

@@ -20,6 +20,10 @@ class Memory(NamedTuple):
     limit: int
     policy: str
 
+    @property
+    def evicts(self) -> bool:
+        return self.limit > 0 and self.policy != "noeviction"
+
 
 async def warn_if_too_large(cluster: Cluster, moves: Sequence[Move], printer: Printer) -> None:
     """The sizes are estimates, and a cache may be meant to evict. So this never refuses a plan.

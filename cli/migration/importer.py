@@ -73,7 +73,7 @@ class Importer:
         if not self._copy:
             memories = [await self._memory(node.id) for node in self._cluster.view.primaries]
             has_policy = any(memory.policy != "noeviction" for memory in memories)
-            self._copy = self.deletes_later = any(map(_evicts, memories)) or (
+            self._copy = self.deletes_later = any(memory.evicts for memory in memories) or (
                 has_policy and await can_delete(self._source)
             )
 
@@ -86,7 +86,7 @@ class Importer:
             known = len(self.conflicts)
             # SCAN may return a key twice. A moved key is gone by then, but a conflicting one is not.
             for owner, names in by_owner((key for key in keys if key not in conflicts), owners).items():
-                if not self._copy and _evicts(await self._memory(owner)):
+                if not self._copy and (await self._memory(owner)).evicts:
                     raise CliError(
                         f"{self._cluster.connection(owner).address} has become a cache that evicts, so "
                         "the import has stopped; run this again for the rest"
@@ -237,10 +237,6 @@ class Importer:
             return await read_memory(self._cluster.connection(owner))
         except ReplyError:
             return _UNKNOWN
-
-
-def _evicts(memory: Memory) -> bool:
-    return memory.limit > 0 and memory.policy != "noeviction"
 
 
 async def _deliveries(target: Client) -> list[str] | None:

@@ -6,6 +6,7 @@ from collections.abc import Callable, Iterator
 from types import SimpleNamespace
 
 import pytest
+import trio
 
 from shoal.cli.migration import importer, source_keys
 from shoal.cli.migration.arrivals import Arrivals
@@ -72,7 +73,7 @@ def move(source: Node, target: Node, *options: str) -> Outcome:
     return shoal("import", target.address, "--from", source.address, *options)
 
 
-def before(monkeypatch: pytest.MonkeyPatch, owner: type, name: str, step: Callable[[], object]) -> None:
+def before(monkeypatch: pytest.MonkeyPatch, owner: object, name: str, step: Callable[[], object]) -> None:
     """Run `step` before the first call of a method."""
     original, steps = getattr(owner, name), [step]
 
@@ -101,12 +102,32 @@ def test_keys_with_one_hash_tag_must_fit_on_their_primary(source, shards, policy
 def test_a_forced_import_into_a_small_cache_counts_what_is_held_and_keeps_the_source(source, target):
     fill(source)
     limit(target, "1mb")
-    target.ask("CONFIG", "SET", "maxmemory-eviction-tenacity", 100)  # or eviction may go on after the count
     done = move(source, target, "--force")
     assert (done.status, "[OK]" in done.out, sizes(source)) == (1, False, [KEYS])
     assert done.lines[-1] == f"Imported {target.ask('DBSIZE')} keys."
     limit(target, "10mb")
     assert (move(source, target).status, sizes(source, target)) == (0, [0, KEYS])
+
+
+def test_keys_are_counted_only_after_the_evictions_that_are_due(source, target, monkeypatch):
+    """A pause holds the evictions back until the tool waits."""
+
+    def overfill():
+        target.ask("CLIENT", "PAUSE", 300_000, "WRITE")
+        limit(target, "1mb")
+        before(monkeypatch, trio, "sleep", lambda: target.ask("CLIENT", "UNPAUSE"))
+
+    fill(source)
+    before(monkeypatch, Arrivals, "count", overfill)
+    done = move(source, target, "--copy")
+    target.ask("CLIENT", "UNPAUSE")
+    assert (done.status, done.lines[-1]) == (1, f"Imported {target.ask('DBSIZE')} keys.")
+
+
+def test_the_count_does_not_wait_for_ever_for_a_target_with_nothing_to_evict(source, target, monkeypatch):
+    fill(source)
+    before(monkeypatch, Arrivals, "count", lambda: limit(target, "1mb", "volatile-lru"))
+    assert move(source, target, "--copy").lines[-1] == f"[OK] Imported {KEYS} keys."
 
 
 def test_refused_keys_stay_on_the_source(source, target):
