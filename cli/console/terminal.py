@@ -17,7 +17,12 @@ def prepare_streams() -> None:
 
     Python sets a closed stream to None, so /dev/null replaces it. Characters that the encoding lacks are
     written as escape sequences.
+
+    With PYTHONUNBUFFERED, Python drops the rest of a write that a signal interrupts, such as that of Ctrl-Z.
+    So standard output always gets a buffer, which completes the write.
     """
+    if (out := sys.__stdout__) and out is sys.stdout and isinstance(out.buffer, io.FileIO):
+        sys.stdout = open(out.fileno(), "w", buffering=1, encoding=out.encoding, closefd=False)  # noqa: SIM115
     for name, mode in (("stdin", "r"), ("stdout", "w"), ("stderr", "w")):
         if getattr(sys, name) is None:
             setattr(sys, name, open(os.devnull, mode))  # noqa: SIM115 - open until the process ends

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import os
+import signal
 import subprocess
 
 import pytest
@@ -53,6 +55,18 @@ def test_a_character_that_the_terminal_lacks_is_escaped(encoding: str) -> None:
     with mock_server(nodes_reply(f"{'a' * 40} €:1@1 myself,master - 0 0 1 connected 0-16383")) as address:
         tried = shoal_process("call", address, "ECHO", "€", env={"PYTHONIOENCODING": encoding})
     assert "\\u20ac" in tried.out
+
+
+def test_ctrl_z_costs_no_output_although_python_is_unbuffered() -> None:
+    value, environment = b"x" * 2_000_000, {**os.environ, "PYTHONUNBUFFERED": "1"}
+    with mock_server(b"$%d\r\n%b\r\n" % (len(value), value)) as address:
+        command = shoal_command("cli", "-u", f"redis://{address}", "GET", "key")
+        with subprocess.Popen(command, env=environment, stdout=subprocess.PIPE) as tool:
+            tool.stdout.peek()  # the write has begun, and the pipe cannot hold it
+            tool.send_signal(signal.SIGSTOP)
+            os.waitpid(tool.pid, os.WUNTRACED)
+            tool.send_signal(signal.SIGCONT)
+            assert len(tool.stdout.read()) == len(value) + 1
 
 
 def test_no_password_typed_is_an_error_of_one_line() -> None:
