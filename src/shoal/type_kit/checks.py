@@ -134,10 +134,13 @@ def _copy(subject: Subject, source: Node) -> None:
 
 
 def _write_during_snapshot(subject: Subject, source: Node) -> None:
-    """Three jobs run at once. The keys change before their first step, and again after each."""
+    """Three jobs run at once. The keys change before their first step, and again after each.
+
+    The snapshot is not compressed, or a large value might fit into one step.
+    """
     expected = subject.contents(source)
     jobs: dict[str, tuple[Job, Callable[[Node, bytes], None]]] = {
-        "a snapshot": (source.start_snapshot(), Node.load_snapshot),
+        "a snapshot": (source.start_snapshot(compress=False), Node.load_snapshot),
         "an AOF rewrite": (source.start_snapshot(as_commands=True), Node.load_aof),
         "a migration": (source.start_export(), Node.load_export),
     }
@@ -149,7 +152,10 @@ def _write_during_snapshot(subject: Subject, source: Node) -> None:
     source("FLUSHDB")
     for name, (snapshot, load) in jobs.items():
         target = subject.node()
-        load(target, written[name] + rest_of(snapshot))
+        try:
+            load(target, written[name] + rest_of(snapshot))
+        except Exception as error:
+            raise AssertionError(f"after writes during {name}, {type(error).__name__}: {error}") from error
         subject.expect_contents(target, expected, f"after writes during {name}")
 
 

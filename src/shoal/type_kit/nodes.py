@@ -79,10 +79,10 @@ class Node:
 
     # --- files -------------------------------------------------------------------------------------
 
-    def start_snapshot(self, *, as_commands: bool = False) -> SnapshotEncoder:
+    def start_snapshot(self, *, as_commands: bool = False, compress: bool = True) -> SnapshotEncoder:
         if as_commands:
             return SnapshotEncoder(self.keyspace, AofWriter())
-        return SnapshotEncoder.rdb(self.keyspace, {}, compress=True)
+        return SnapshotEncoder.rdb(self.keyspace, {}, compress=compress)
 
     def load_snapshot(self, data: bytes) -> None:
         loader = RdbLoader(self.keyspace)

@@ -169,7 +169,7 @@ def random_entry(call, text):
         ("migration", {"cls": ReversesItsCommands}, "after a migration"),
         ("copy", {"cls": SharesItsCopy}, "after changing and deleting the originals|count"),
         ("write during snapshot", {"find": "read_as"}, "during a snapshot"),
-        ("write during snapshot", {"cls": ClaimsToSaveWhileChanging}, "expected its end"),
+        ("write during snapshot", {"cls": ClaimsToSaveWhileChanging}, "during a snapshot.*expected its end"),
         ("empty value", {"cls": CannotSaveNothing}, "Bad data format"),
         ("memory", {"cls": CountsNoEntries}, "bytes are counted"),
         ("memory", {"reports": False}, "count"),
