@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import shutil
 import ssl
 import subprocess
 from collections.abc import Iterator, Sequence
@@ -11,6 +12,7 @@ from typing import Any
 
 import trustme
 
+from tests.optional import require
 from tests.ports import HOST
 from tests.processes.launcher import SHOAL
 from tests.processes.nodes import PATIENT_MS, Node
@@ -20,6 +22,7 @@ TLS_CLUSTER = (*CLUSTER, "--tls-cluster", "yes", "--tls-replication", "yes")
 
 
 def openssl(*arguments: object) -> None:
+    require("openssl", shutil.which("openssl"))
     subprocess.run(["openssl", *map(str, arguments)], check=True, capture_output=True)
 
 

@@ -17,7 +17,7 @@ from shoal.cli.network.addresses import Address
 from tests.cli.conftest import shoal, shoal_command, shoal_process
 from tests.cli.test_local import read_document
 from tests.patience import DEADLINE_SECONDS
-from tests.processes.nodes import wait_until
+from tests.processes.nodes import PATIENT_MS, wait_until
 
 ONE, TWO = Address("127.0.0.1", 1), Address("h", 2)
 LIBRARY = "#!lua name=numbers\nredis.register_function('one', function() return 1 end)"
@@ -100,7 +100,11 @@ def test_single_nodes_of_a_local_cluster_fail_and_return(foreground: subprocess.
 
 @pytest.mark.processes
 def test_a_backup_is_restored_into_a_cluster_of_another_shape(tmp_path: Path) -> None:
-    with Cluster(primaries=2, replicas=0, password="secret") as cluster, cluster.client() as client:
+    patient = {"cluster-node-timeout": PATIENT_MS}
+    with (
+        Cluster(primaries=2, replicas=0, password="secret", config=patient) as cluster,
+        cluster.client() as client,
+    ):
         first, second = (f"localhost:{node.port}" for node in cluster.nodes)
         client.mset_nonatomic({f"key:{number}": number for number in range(500)})
         client.hset(b"\xff", "field", "value")

@@ -4,10 +4,14 @@
 
 Only Shoal's own imports change, because trio and the standard library must still run on Linux. The tests
 see the platform darwin too, so those that need Linux are skipped.
+
+macOS always has `ps`, which Shoal uses instead of /proc. Where that is missing, bin/ps stands in.
 """
 
 import builtins
 import ctypes
+import os
+import shutil
 import sys
 from pathlib import Path
 from types import ModuleType
@@ -63,6 +67,8 @@ def look_up_symbol(library, name):
     return real_lookup(library, name)
 
 
+if not shutil.which("ps"):
+    os.environ["PATH"] = os.pathsep.join([*os.get_exec_path(), str(Path(__file__).with_name("bin"))])
 builtins.__import__, ctypes.CDLL.__getitem__ = import_for_shoal, look_up_symbol
 for method in (Path.exists, Path.read_bytes, Path.read_text, Path.write_text):
     setattr(Path, method.__name__, without_proc(method))
