@@ -34,7 +34,7 @@ def unmet_layout(survey: Survey) -> Iterator[Finding]:
         summary, advice = _STATES["waiting" if state == "changing" and obstacle else state]
         if outsiders := _outsiders(survey):
             evidence = [f"{member} takes no part in the layout" for member in outsiders] + evidence
-            advice = "Run this version of Shoal on all nodes. Until then, the others count these as silent."
+            advice = "Run Shoal 0.3 or later on all nodes. Until then, the others count these as silent."
         elif obstacle.endswith(IS_BUSY) and _is_migrating(survey):
             summary, advice = _STATES["changing"]
             evidence = [f"{job.source} migrates slots to {job.target}" for job in survey.migrations]
@@ -46,7 +46,7 @@ def unmet_layout(survey: Survey) -> Iterator[Finding]:
 
 
 def _outsiders(survey: Survey) -> list[Member]:
-    """A member of this version reports the layout even if it lacks the directive."""
+    """From version 0.3 on, a member reports the layout even if it lacks the directive."""
     return [
         member
         for member, reading in survey.live.items()

@@ -33,7 +33,7 @@ from shoal.cli.tasks import POLL_SECONDS, first_of
 
 def require_restartable(cluster: LocalCluster) -> None:
     if not cluster.program:
-        raise CliError("an older version started this cluster; run shoal down and shoal up once")
+        raise CliError("Shoal 0.1 started this cluster; run shoal down and shoal up once")
     if shutil.which(cluster.program[0]) is None:
         raise CliError(
             f"the program of this {cluster.kind}, {cluster.program[0]}, is gone, so no node can start; "

@@ -33,7 +33,7 @@ _REMEDIES = {
     ),
     "sharing": (
         f"Only nodes with {SHARING} yes get the shared users, functions and directives. Turn it on where the"
-        " server has it. Redis, Valkey and earlier versions of Shoal need each change themselves."
+        " server has it. Redis, Valkey and Shoal before 0.3 need each change themselves."
     ),
 }
 _SHARED_REMEDIES = {

@@ -32,7 +32,7 @@ from shoal.cluster.state.view import ClusterView, Link, Node
 
 REPEAT_MS = 200
 MAX_REASON_BYTES = 400
-NO_ANSWER = "it ignores invitations, as Redis, Valkey and earlier versions of Shoal do"
+NO_ANSWER = "it ignores invitations, as Redis, Valkey and Shoal before 0.3 do"
 
 
 def advance(context: Context) -> None:

@@ -154,7 +154,7 @@ def _log_start(config: Config, log: Log) -> None:
             " data grows. Use a regular build."
         )
     if sys.version_info >= (3, 15):
-        log.warning("This version of Shoal has not been tested with Python 3.15 or later.")
+        log.warning(f"Shoal {__version__} has not been tested with Python 3.15 or later.")
     if config.always_show_logo:
         mode = "cluster" if config.cluster_enabled else "standalone"
         log.notice(f"Running in {mode} mode, Port: {config.port or config.tls_port}, PID: {os.getpid()}")

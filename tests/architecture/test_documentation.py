@@ -9,7 +9,9 @@ import sys
 from pathlib import Path
 
 import pytest
+from packaging.version import Version
 
+from shoal import __version__
 from shoal.node.server.config.portability import own_names
 from tests.architecture.documentation import unknown_names, untested_promises
 from tests.architecture.source_index import PRODUCT, ROOT, cython_files, files, missing_files
@@ -138,3 +140,13 @@ def test_a_wrong_file_name_in_a_comment_is_found() -> None:
 def test_every_package_has_a_docstring() -> None:
     inits = sorted({path.with_name("__init__.py") for path in files("*.py", PRODUCT)})
     assert [relative(path) for path in inits if not ast.get_docstring(ast.parse(path.read_text()))] == []
+
+
+def test_the_changelog_starts_with_the_version_that_shoal_reports() -> None:
+    first, *others = re.findall(r"^## ([^:\n]+)", (ROOT / "CHANGELOG.md").read_text(), re.MULTILINE)
+    assert first == __version__ and Version(first) > max(map(Version, others))
+
+
+def test_no_page_says_this_version_instead_of_a_number() -> None:
+    vague = re.compile(r"\bthis\s+(version|release)\b|\b(earlier|older)\s+Shoal\b", re.IGNORECASE)
+    assert [relative(page) for page in PAGES if vague.search(page.read_text())] == []
