@@ -14,14 +14,16 @@ from __future__ import annotations
 
 from array import array
 from collections.abc import Callable
+from functools import cache
 from typing import Any, NamedTuple, TypeAlias
 from weakref import WeakKeyDictionary
 
 import numpy as np
+import usearch
 from numpy.typing import NDArray
 from usearch.index import Index
 
-from shoal.plugin import KeyIndex
+from shoal.plugin import CommandError, KeyIndex
 
 Rows: TypeAlias = NDArray[Any]
 
@@ -29,6 +31,8 @@ MIN_ROWS = 1000
 """Up to this size, a scan is about as quick as a graph, which reserves 16 MB of address space."""
 MAX_LINKS = 64
 """An insertion can take time in proportion to the cube of this number."""
+MIN_USEARCH = "2.26.1"
+"""Older versions corrupt the heap if an index has no key lookups. With them, no graph is built."""
 
 _MAX_CANDIDATES, _MAX_COMPARED_BYTES = 10_000, 128 << 20
 """They bound one call of usearch, which cannot be interrupted."""
@@ -103,13 +107,26 @@ def _view(numbers: array[int]) -> Rows:
     return np.frombuffer(numbers, np.intc)
 
 
-def _has_room() -> bool:
-    """The array is never touched, so it takes no memory."""
+@cache
+def _is_safe(version: str) -> bool:
+    return [*map(int, version.split("."))] >= [*map(int, MIN_USEARCH.split("."))]
+
+
+def require_graphs() -> None:
+    """Refuse a client's request for a graph. Data from a file or another node must still load."""
+    if not _is_safe(usearch.__version__):
+        raise CommandError(
+            f"ERR usearch {usearch.__version__} would crash the node:"
+            f" install 'usearch>={MIN_USEARCH}', and restart the node"
+        )
+
+
+def _can_build() -> bool:
     try:
-        np.empty(_SPARE_BYTES, np.uint8)
+        np.empty(_SPARE_BYTES, np.uint8)  # never touched, so it takes no memory
     except MemoryError:
         return False
-    return True
+    return _is_safe(usearch.__version__)
 
 
 class Graph:
@@ -161,7 +178,7 @@ class Graph:
     def link(self, row: int, effort: int) -> None:
         """Add a row that the graph lacks."""
         generations = self._generations
-        if len(generations) == 1 and 2 * len(generations[0].rows) > 3 * generations[0].live and _has_room():
+        if len(generations) == 1 and 2 * len(generations[0].rows) > 3 * generations[0].live and _can_build():
             generations.append(_Generation(self._shape, self.size))
         if self.is_incomplete:
             self._add(row, effort)
@@ -172,7 +189,7 @@ class Graph:
         self._add(row, self._shape.effort)
 
     def _add(self, row: int, effort: int) -> None:
-        if not self._generations and _has_room():
+        if not self._generations and _can_build():
             self._generations.append(_Generation(self._shape, self.size))
         if self._generations:
             self._generations[-1].add(row, self._vector_at(row), min(effort, self.max_candidates))

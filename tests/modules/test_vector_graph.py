@@ -6,9 +6,13 @@ import weakref
 
 import numpy as np
 import pytest
+import usearch
 
+from shoal.node.modules import vector_graph
 from shoal.node.modules.vector_graph import MIN_ROWS, Backlog, Graph, Shape
-from tests.modules.search.support import Searcher
+from shoal.node.resp.writer import encode_command
+from shoal.type_kit.nodes import rest_of
+from tests.modules.search.support import Searcher, blob
 
 
 class Owner:
@@ -121,3 +125,52 @@ def test_the_node_counts_a_successor_and_then_only_that(write):
     fresh = counted_after(1010, 12)
     assert fresh < counted_after(520, 0) < counted_after(0, 2)
     assert counted_after(0, 12) == fresh
+
+
+# --- with a usearch that corrupts memory -----------------------------------------------------------
+
+HNSW_FIELD = "VECTOR HNSW 6 TYPE FLOAT32 DIM 2 DISTANCE_METRIC L2"
+
+
+@pytest.mark.parametrize("version", ["2.9.2", "2.26.0"])
+def test_an_outdated_usearch_is_refused(monkeypatch, version):
+    monkeypatch.setattr(usearch, "__version__", version)
+    node = Searcher()
+    node.run(f"FT.CREATE i SCHEMA flat {HNSW_FIELD.replace('HNSW', 'FLAT')}")
+    fields = f"v {HNSW_FIELD}"
+    for line in (
+        "VADD set VALUES 2 1 2 a",
+        f"FT.CREATE j SCHEMA {fields}",
+        f"FT.ALTER i SCHEMA ADD {fields}",
+    ):
+        with pytest.raises(AssertionError, match=f"usearch {version} .* install"):
+            node.run(line)
+    assert node("DBSIZE") == 0
+
+
+def test_with_an_outdated_usearch_all_data_arrives_and_is_scanned(monkeypatch):
+    source, replica, from_aof, from_snapshot, target = map(Searcher, range(1, 6))
+    catch_up, size = replica.follow(source), MIN_ROWS + 50
+    catch_up()
+    source.start_aof()
+    source.run(f"FT.CREATE i SCHEMA v {HNSW_FIELD}")
+    target.run(f"FT.CREATE i SCHEMA v {HNSW_FIELD}")
+    for number in range(size):
+        source("VADD", "set", "FP32", blob(number, 1), number)
+        source("HSET", number, "v", blob(number, 1))
+
+    monkeypatch.setattr(usearch, "__version__", "2.26.0")
+    monkeypatch.delattr(vector_graph, "Index")
+    from_aof.load_aof(source.take_aof())
+    from_snapshot.load_snapshot(rest_of(source.start_snapshot()))
+    target.load_export(rest_of(source.start_export()) + encode_command(b"VADD late VALUES 2 1 2 a".split()))
+    catch_up()
+    assert target("VCARD", "late") == 1
+    for node in (replica, from_aof, from_snapshot, target):
+        for _ in range(20):
+            node.turn()
+        assert not node.keyspace.databases[0].stored(b"set").graph.is_incomplete
+        assert node("DUMP", "set") and node("VCARD", "set") == size
+        assert node("VSIM", "set", "FP32", blob(0, 1), "COUNT", 1) == [b"0"]
+        assert node.keys("*=>[KNN 1 @v $v]", "PARAMS", 2, "v", blob(size, 1)) == [str(size - 1)]
+        node.check()

@@ -26,6 +26,7 @@ from shoal.node.modules.search.extras import require_libraries, require_library
 from shoal.node.modules.search.index.tokens import lowered
 from shoal.node.modules.search.vector_arguments import SVS, vector_options
 from shoal.node.modules.search.words import OUT_OF_BOUNDS, Words, bad_arguments, shown, to_number, unsupported
+from shoal.node.modules.vector_graph import require_graphs
 from shoal.plugin import CommandError
 
 MAX_FIELDS = 1024
@@ -91,6 +92,8 @@ def with_fields(definition: Definition, words: Words, is_strict: bool) -> Defini
 
 def _require_supported(field: Field, definition: Definition) -> None:
     require_libraries(field)
+    if field.vector and field.vector.algorithm == b"HNSW":
+        require_graphs()
     if definition.is_json and json_path(field.path) is None:
         raise CommandError(
             f"Invalid JSONPath '{shown(field.path)}' in attribute '{shown(field.name)}' "

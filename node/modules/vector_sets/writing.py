@@ -6,6 +6,7 @@ import math
 from collections.abc import Sequence
 from dataclasses import dataclass, field
 
+from shoal.node.modules.vector_graph import require_graphs
 from shoal.node.modules.vector_sets.arguments import (
     INVALID_VECTOR,
     MAX_EFFORT,
@@ -36,6 +37,8 @@ class _Options:
 
 
 def add(call: Call, key: bytes, *args: bytes) -> Reply:
+    if not call.is_replaying:
+        require_graphs()
     reduced = bounded(args[1], INVALID_VECTOR) if args[0].upper() == b"REDUCE" else 0
     vector, rest = parse_vector(args[2:] if reduced else args)
     if reduced > len(vector):
