@@ -7,6 +7,7 @@ from typing import Self
 
 from shoal.node.modules.search.aggregation.cursors import Cursors
 from shoal.node.modules.search.definition import Definition
+from shoal.node.modules.search.extras import missing_extras
 from shoal.node.modules.search.index.doomed import Drop
 from shoal.node.modules.search.index.search_index import SearchIndex
 from shoal.node.modules.search.index.synonyms import Synonyms
@@ -51,6 +52,9 @@ class Catalog(ModuleData):
 
     def aliases_of(self, name: bytes) -> list[bytes]:
         return [alias for alias, target in self.aliases.items() if target == name]
+
+    def missing_extras(self) -> list[str]:
+        return sorted({name for entry in self.entries.values() for name in missing_extras(entry.definition)})
 
     def drop(self, name: bytes) -> None:
         del self.entries[name]

@@ -6,7 +6,7 @@ from functools import cache
 from importlib import import_module
 from typing import Any
 
-from shoal.node.modules.search.definition import Field
+from shoal.node.modules.search.definition import Definition, Field
 from shoal.plugin import CommandError
 
 CHINESE = b"chinese"
@@ -31,6 +31,11 @@ def library(flag: bytes) -> Any:
 
 def has_libraries(field: Field) -> bool:
     return all(map(library, _NEEDS.keys() & field.flags))
+
+
+def missing_extras(definition: Definition) -> set[str]:
+    features = {definition.language, *(flag for field in definition.fields for flag in field.flags)}
+    return {extra for flag, (_, extra) in _NEEDS.items() if flag in features and library(flag) is None}
 
 
 def require_libraries(field: Field) -> None:

@@ -36,9 +36,10 @@ def sections(call: Call) -> Mapping[str, Mapping[str, object]]:
     memory = sum(index.memory_bytes() for index in indexes)
     cursors = len(catalog.cursors.by_id) if catalog else 0
     dialects, version = {dialect for index in indexes for dialect in index.uses}, declarations.VERSION
+    missing = ",".join(catalog.missing_extras()) if catalog else ""
     return {
         "version": {"version": f"{version // 10_000}.{version // 100 % 100}.{version % 100}"},
-        "index": {"number_of_indexes": len(entries)},
+        "index": {"number_of_indexes": len(entries), **({"missing_extras": missing} if missing else {})},
         "fields_statistics": _field_counts(field for entry in entries for field in entry.definition.fields),
         "memory": {"used_memory_indexes": memory, "used_memory_indexes_human": f"{memory / (1 << 20):f}"},
         "cursors": {"global_idle": cursors, "global_total": cursors},

@@ -35,6 +35,7 @@ IMPORTED_LATE = (
     *("h11", "numpy", "psutil", "re2", "setproctitle", "Stemmer"),
     *("msgspec", "typing_extensions"),
     *("usearch", "numkong", "simsimd", "tqdm"),
+    *("doublemetaphone", "rjieba", "shapely", "spherely"),
 )
 """The packages that a node imports on first use, and those that they import. Some may not be installed."""
 NEVER_IMPORTED = frozenset({"shoal.cli", "shoal.type_kit", "numpy.distutils", "numpy.f2py", "numpy.testing"})
@@ -61,6 +62,8 @@ class Installation:
             if spec.has_location and spec.origin:
                 self._versions[name] = spec.origin, identity(spec.origin)
                 self._hold_module(name, spec.origin)
+                if spec.submodule_search_locations is None:  # a single file
+                    self._libraries[name] += _bundled_libraries(f"{os.path.dirname(spec.origin)}/{name}")
             for folder in spec.submodule_search_locations or ():
                 self._hold_package(name, folder)
                 self._libraries[name] += _bundled_libraries(folder)

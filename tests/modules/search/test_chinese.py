@@ -62,7 +62,9 @@ def test_without_the_library_an_index_is_restored_and_errors_name_the_extra(monk
     node = Searcher()
     with pytest.raises(AssertionError, match=r"shoal\[chinese\]"):
         node.run(CREATE)
+    assert b"missing_extras" not in node("INFO", "search")
     node.run(CREATE.replace("CREATE", "_RESTORE"))
+    assert b"search_missing_extras:chinese\r" in node("INFO", "search")
     node.run("HSET a t 喜欢绿茶")
     assert node.keys("喜欢绿茶") == ["a"]
 

@@ -139,6 +139,7 @@ def test_without_the_libraries_an_index_is_restored_and_errors_name_the_extra(mo
     node.run("FT._RESTORE i SCHEMA s GEOSHAPE t TEXT p TEXT PHONETIC dm:en")
     node("HSET", "d", "s", SQUARE, "t", "tea", "p", "john")
     assert node.keys("tea john") == ["d"]
+    assert b"search_missing_extras:geoshape,phonetic\r" in node("INFO", "search")
     with pytest.raises(AssertionError, match=r"shoal\[geoshape\]"):
         find(node, "WITHIN", SQUARE)
     with pytest.raises(AssertionError, match=r"shoal\[phonetic\]"):

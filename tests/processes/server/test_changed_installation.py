@@ -125,6 +125,27 @@ def test_a_node_runs_its_first_commands_and_saves(tmp_path: Path, project: Proje
         assert node.stop() == 0
 
 
+@pytest.mark.parametrize(
+    ("package", "definition"),
+    [
+        ("doublemetaphone", "SCHEMA f TEXT PHONETIC dm:en"),
+        ("rjieba", "LANGUAGE chinese SCHEMA f TEXT"),
+        ("shapely", "SCHEMA f GEOSHAPE FLAT"),
+        ("spherely", "SCHEMA f GEOSHAPE SPHERICAL"),
+    ],
+)
+def test_a_node_keeps_its_extras(tmp_path: Path, project: Project, package: str, definition: str) -> None:
+    pytest.importorskip(package, reason="it has no wheel for some systems")
+    for file in metadata.files(package) or ():
+        if not (copy := project.site / file).exists() and file.suffix != ".pyc":
+            copy.parent.mkdir(parents=True, exist_ok=True)
+            shutil.copy2(file.locate(), copy)
+    with project.node(tmp_path / "data") as node:
+        project.delete()
+        assert node.ask("FT.CREATE", "index", *definition.split()) == "OK"
+        assert node.ask("HSET", "shape", "f", "POINT(1 2)") == node.ask("HSET", "text", "f", "喜欢绿茶") == 1
+
+
 def test_the_folder_with_the_environment_and_the_data_is_renamed(tmp_path: Path, project: Project) -> None:
     log = project.root / "data/0/server.log"
     directives = (
