@@ -7,14 +7,26 @@ import runpy
 import shutil
 import sys
 import tomllib
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
+from importlib.metadata import packages_distributions
+from itertools import chain
 from pathlib import Path
 
 import pytest
 import setuptools
+from packaging.requirements import Requirement
+from packaging.utils import canonicalize_name
+
+from shoal.node.modules.vector_graph import MIN_USEARCH
+from tests import check_wheel, installed
+from tests.architecture.source_index import PRODUCT, cython_files, files
+from tests.architecture.test_late_imports import IMPORT
 
 ROOT = Path(__file__).resolve().parents[2]
 FOLDERS = ("cli", "cluster", "node")
+SETTINGS = tomllib.loads((ROOT / "pyproject.toml").read_text())
+REQUIRED = SETTINGS["tool"]["shoal"]["dependencies"]
+EXTRAS = SETTINGS["project"]["optional-dependencies"]
 
 
 @pytest.fixture
@@ -64,7 +76,7 @@ def test_a_build_needs_no_symbolic_links(unpacked: Path, monkeypatch: pytest.Mon
 
 
 def test_every_file_that_is_no_module_is_package_data() -> None:
-    patterns = tomllib.loads((ROOT / "pyproject.toml").read_text())["tool"]["setuptools"]["package-data"]
+    patterns = SETTINGS["tool"]["setuptools"]["package-data"]
     for folder in FOLDERS:
         files = {path for path in (ROOT / folder).rglob("*.*") if "__pycache__" not in path.parts}
         for marker in (ROOT / folder).rglob("__init__.py"):
@@ -82,3 +94,35 @@ def test_re2_is_required_only_where_it_has_a_wheel(
     monkeypatch.setattr(platform, "libc_ver", lambda: (library, ""))
     required = str(build_options(ROOT, monkeypatch)["install_requires"])
     assert "trio" in required and ("google-re2" in required) == has_re2
+
+
+def names(*lists: Iterable[str]) -> set[str]:
+    return {canonicalize_name(Requirement(requirement).name) for requirement in chain(*lists)}
+
+
+def test_the_check_of_a_wheel_uses_every_dependency() -> None:
+    assert names(*check_wheel.CHECKS.values()) == names(REQUIRED)
+    assert names(*check_wheel.CHECKS_OF_EXTRAS.values()) == names(*map(EXTRAS.get, installed.EXTRAS))
+    assert EXTRAS.keys() - installed.EXTRAS == {"compression", "phonetic", "test", "lint", "dev", "all"}
+
+
+def test_every_dependency_has_a_lowest_version() -> None:
+    declared = [*chain(REQUIRED, *map(EXTRAS.get, installed.EXTRAS))]
+    pins = installed.lowest_versions(declared)
+    assert names(declared) - names(pins) == {"cryptography"}  # trustme chooses it
+    assert f"usearch=={MIN_USEARCH}" in pins
+
+
+def test_the_extras_for_development_raise_no_lowest_version() -> None:
+    declared = ["a>=1,<3", "b>=2; os_name == 'nt'", "c>=5; extra == 'pytest'", "c>=8; extra == 'test'"]
+    assert installed.lowest_versions(declared) == ["a==1", "b==2", "c==5"]
+
+
+def test_shoal_imports_only_what_it_declares() -> None:
+    providers, undeclared = packages_distributions(), set()
+    required, for_tests = names(REQUIRED, ["shoal"]), names(EXTRAS["pytest"])
+    for path in (*files("*.py", PRODUCT), *cython_files(PRODUCT), Path(check_wheel.__file__)):
+        allowed = required | for_tests if path.parent.name in ("embedded", "pytest_plugin") else required
+        for module in set(map("".join, IMPORT.findall(path.read_text()))) & providers.keys():
+            undeclared |= {(path.name, name) for name in names(providers[module]) - allowed}
+    assert undeclared == set()
