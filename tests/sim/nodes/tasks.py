@@ -34,8 +34,12 @@ class Task:
         for scope in scopes:
             scope.tasks.append(self)
 
-    @staticmethod
-    def _run(start: Callable[[], Coroutine[Any, Any, Any]]) -> Iterator[None]:
+    def _run(self, start: Callable[[], Coroutine[Any, Any, Any]]) -> Iterator[None]:
+        """This frame holds `self`, so that only the collector can free an unfinished task.
+
+        Otherwise a coroutine that is being closed could drop the last reference to its task. That would close
+        it again while it runs, which crashes Python 3.11.
+        """
         try:
             yield from start().__await__()
         except Cancelled:
