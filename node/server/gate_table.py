@@ -22,11 +22,11 @@ from shoal.node.server.state.gates import READ_ONLY_REPLICA, SAME, SHARED_IN_TRA
 
 
 def having(flags: Flag) -> Callable[[CommandEntry], object]:
-    return lambda command: command.flag_bits & flags.value
+    return lambda command: command.flag_bits & int(flags)
 
 
 def lacking(flags: Flag) -> Callable[[CommandEntry], object]:
-    return lambda command: not command.flag_bits & flags.value
+    return lambda command: not command.flag_bits & int(flags)
 
 
 def all_but(*names: str) -> Callable[[CommandEntry], object]:

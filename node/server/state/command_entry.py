@@ -33,6 +33,10 @@ SUBSCRIPTIONS = frozenset(
     {"SUBSCRIBE", "PSUBSCRIBE", "SSUBSCRIBE", "UNSUBSCRIBE", "PUNSUBSCRIBE", "SUNSUBSCRIBE"}
 )
 
+_READONLY, _WRITE, _MAY_REPLICATE = int(Flag.READONLY), int(Flag.WRITE), int(Flag.MAY_REPLICATE)
+_DENYOOM, _NOSCRIPT, _NO_MULTI = int(Flag.DENYOOM), int(Flag.NOSCRIPT), int(Flag.NO_MULTI)
+_WRITES_OTHER_KEYS, _INCOMPLETE = int(Flag.WRITES_OTHER_KEYS), int(KeyUse.INCOMPLETE)
+
 _FOR_THE_NODE = frozenset({"FLUSHALL", "SWAPDB", "LOLWUT", "TRIMSLOTS", "CLUSTER|FLUSHSLOT", "PLAIN-FLUSH"})
 _ALSO_DIRECT = frozenset(
     {"PING", "ECHO", "TIME", "PUBLISH", "SPUBLISH", "SCRIPT|EXISTS", "ACL|WHOAMI", "WAIT", "WAITAOF"}
@@ -88,13 +92,15 @@ class CommandEntry:
         self.skip = 2 if "|" in spec.name else 1
         self.min_args = spec.min_args
         self.max_args = spec.max_args
-        self.is_direct = _is_direct(spec)
+        self.flag_bits = flags = int(spec.flags)
+        """The flags as an int, which is faster to test than an enum."""
+        self.is_direct = _is_direct(spec, flags)
         """Whether it changes nothing but keys, so that the compiled dispatcher can call its handler."""
         self.changes_client = spec.name in _CHANGE_THEIR_CLIENT
         """Whether it changes nothing but its client. The compiled dispatcher then reads that again."""
         self.is_metered = False
         """Whether calls count for their slot and keys. See `monitoring/traffic.py`."""
-        self.is_write = Flag.WRITE in spec.flags or Flag.MAY_REPLICATE in spec.flags
+        self.is_write = bool(flags & (_WRITE | _MAY_REPLICATE))
         self.key_position = _single_key_position(spec)
         """The position of the only key or shard channel, 0 if there is none, or NO_SINGLE_KEY."""
         self.count_position = _count_position(spec)
@@ -102,21 +108,19 @@ class CommandEntry:
         self.key_slice = _key_slice(spec)
         """The positions of the keys, if they depend only on the number of arguments."""
         self.names_keys = bool(spec.keys)
-        self.flag_bits = int(spec.flags)
-        """The flags as an int, which is faster to test than an enum."""
-        self.changes_data = Flag.WRITE in spec.flags
-        self.runs_in_scripts = Flag.NOSCRIPT not in spec.flags
+        self.changes_data = bool(flags & _WRITE)
+        self.runs_in_scripts = not flags & _NOSCRIPT
         self.script_at = 1 if spec.group == "scripting" and spec.keys else 0
         """The position of the script or function that the command runs, or 0."""
         self.writes_any_key = (
-            Flag.WRITES_OTHER_KEYS in spec.flags
+            bool(flags & _WRITES_OTHER_KEYS)
             or (self.changes_data and not self.names_keys)
             or (self.is_write and bool(self.script_at or spec.plug_in))
         )
         """Whether it may write keys that it does not name. A plug-in may be older than the flag for that."""
-        self.uses_database = _uses_database(spec)
+        self.uses_database = _uses_database(spec, flags)
         """Whether it is about the selected database or shard channels, so that a home slot routes it."""
-        self.may_grow = Flag.DENYOOM in spec.flags or bool(self.script_at) or spec.name == "EXEC"
+        self.may_grow = bool(flags & _DENYOOM) or bool(self.script_at) or spec.name == "EXEC"
         """Whether it may add data, so that it must wait for eviction."""
         self.reset_statistics()
 
@@ -179,19 +183,19 @@ class CommandEntry:
         return sum(self.histogram_ns)
 
 
-def _is_direct(spec: CommandSpec) -> bool:
+def _is_direct(spec: CommandSpec, flags: int) -> bool:
     if spec.name in _ALSO_DIRECT:
         return True
-    if spec.name == "MIGRATE" or spec.group == "scripting" or Flag.NO_MULTI in spec.flags:
+    if spec.name == "MIGRATE" or spec.group == "scripting" or flags & _NO_MULTI:
         return False
     if spec.keys:
-        return Flag.READONLY in spec.flags or Flag.WRITE in spec.flags
-    return Flag.READONLY in spec.flags and "|" not in spec.name
+        return bool(flags & (_READONLY | _WRITE))
+    return bool(flags & _READONLY) and "|" not in spec.name
 
 
-def _uses_database(spec: CommandSpec) -> bool:
+def _uses_database(spec: CommandSpec, flags: int) -> bool:
     is_for_node = spec.group == "scripting" or spec.name in _FOR_THE_NODE
-    return bool(spec.keys or (spec.flags & (Flag.READONLY | Flag.WRITE) and not is_for_node))
+    return bool(spec.keys or (flags & (_READONLY | _WRITE) and not is_for_node))
 
 
 def _count_position(spec: CommandSpec) -> int:
@@ -220,7 +224,7 @@ def _single_key_position(spec: CommandSpec) -> int:
         and first.last == 0
         and first.keyword is None
         and first.count_at is None
-        and KeyUse.INCOMPLETE not in first.use
+        and not int(first.use) & _INCOMPLETE
     )
     return first.begin if is_single else NO_SINGLE_KEY
 

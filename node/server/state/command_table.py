@@ -37,7 +37,7 @@ class CommandTable:
         """Containers that also run without a subcommand, such as COMMAND."""
         self.all_entries: list[CommandEntry] = []
         self._fixed_replies: dict[Callable[[], Reply], Encodable] = {}
-        self._add(COMMANDS.values())
+        self._add(COMMANDS)
         for renaming in renamings:
             self._rename(renaming)
 
@@ -110,9 +110,8 @@ class CommandTable:
             raise CommandError(_wrong_arity(entry.spec.full_name))
         return entry
 
-    def _add(self, specs: Iterable[CommandSpec]) -> None:
-        for spec in specs:
-            name = spec.name.lower().encode()
+    def _add(self, specs: dict[bytes, CommandSpec]) -> None:
+        for name, spec in specs.items():
             if spec.subcommands:
                 self.subcommands[name] = {
                     child: self._entry(sub, sub.handler)
