@@ -158,7 +158,7 @@ def _reset(context: Context, *, hard: bool) -> None:
         me.shard_id = context.random_id()
     ownership.leave_shard(context)
     view.unassign(ALL_SLOTS)
-    for node in list(view.others()):
+    for node in view.others():
         links.forget(context, node)
     agreement.reset(context)
     newcomer.reset(context)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from enum import Enum
+from typing import NamedTuple
 
 from shoal.cluster.bus.messages import Message
 from shoal.cluster.settings import Layout
@@ -65,13 +66,14 @@ class LoginTried:
     problem: str
 
 
-@dataclass(frozen=True, slots=True)
-class ReplicationProgress:
+class ReplicationProgress(NamedTuple):
     """The state of replication. If it has changed, step this before the next tick or message.
 
     `offset` counts the bytes that a primary has produced or a replica has applied. `primary_last_seen_ms` is
     when this replica was last connected to its primary and synced, or None if never. `primary` is the node in
     the last `FollowPrimary` that was performed; the machine may have chosen another since.
+
+    This is a named tuple, because the server builds and compares one before every event.
     """
 
     offset: int

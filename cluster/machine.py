@@ -231,8 +231,7 @@ class ClusterMachine:
         for node in context.view.nodes.values():
             if node.ping_sent_ms and (suspect_ms := failure_detection.suspect_at_ms(context, node)):
                 due = min(due, suspect_ms)
-        due = min(due, election.deadline_ms(context))
-        due = min(due, context.manual.until_ms or inf)
+        due = min(due, election.deadline_ms(context), context.manual.until_ms or inf)
         if context.announcement_pending:
             due = min(due, gossip.announcement_due_ms(context))
         return int(due)
@@ -248,12 +247,14 @@ class ClusterMachine:
             self._start()
         cluster_state.notice_suspension(context, self._last_cron_ms or now_ms)
         match event:
-            case SetSlotMigrating() | SetSlotImporting() | SetSlotNode() if context.myself.is_primary:
-                return self._set_slot(event)
             case Tick():
                 self._on_tick()
             case MessageReceived():
                 packets.receive(context, event)
+            case ReplicationProgress():
+                _record_progress(context, event)
+            case SetSlotMigrating() | SetSlotImporting() | SetSlotNode() if context.myself.is_primary:
+                return self._set_slot(event)
             case LinkConnected(link):
                 charters.on_connected(context, link)
                 gossip.on_connected(context, link)
@@ -270,8 +271,6 @@ class ClusterMachine:
                 ownership.reconcile_with_dataset(context, slots)
             case DatasetCopied():
                 shard_data.on_copied(context, event)
-            case ReplicationProgress():
-                _record_progress(context, event)
             case HealthChanged():
                 resignation.record_health(context, event)
             case WritesPaused(offset):

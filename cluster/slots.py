@@ -40,7 +40,9 @@ def home_slot(database: int) -> int:
 def bitmap_to_slots(bitmap: bytes) -> Iterator[int]:
     """The slots of a 2,048-byte bitmap, ascending."""
     for index, byte in enumerate(bitmap):
-        if byte:
+        if byte == 0xFF:
+            yield from range(8 * index, 8 * index + 8)
+        elif byte:
             base = index << 3
             for bit in range(8):
                 if byte & (1 << bit):

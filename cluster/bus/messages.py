@@ -117,6 +117,10 @@ class GossipEntry(NamedTuple):
     flags: NodeFlag
     secondary_port: int = 0
 
+    @property
+    def is_failing(self) -> bool:
+        return bool(int(self.flags) & int(FAILING))  # `&` on the enum itself is three Python calls
+
 
 @dataclass(frozen=True, slots=True)
 class ForgottenNode:

@@ -75,13 +75,16 @@ def _is_ok(context: Context) -> bool:
         return False
     if not context.settings.require_full_coverage:
         return True
-    return view.assigned_bits == ALL_SLOTS and not any(node.fail and node.owns_slots for node in lost)
+    if lost and any(node.fail and node.owns_slots for node in lost):
+        return False
+    return view.assigned_bits == ALL_SLOTS
 
 
 def _reaches_majority(view: ClusterView, lost: list[Node]) -> bool:
     """This runs after every event, so a large cluster counts only the few nodes that it has lost."""
     if view.voters.is_primaries:
-        return view.size - sum(node.owns_slots for node in lost) >= view.quorum
+        missing = sum(node.owns_slots for node in lost) if lost else 0
+        return view.size - missing >= view.quorum
     return view.size > 0 and view.is_majority(view.nodes.keys() - {node.id for node in lost})
 
 

@@ -65,7 +65,7 @@ def count(context: Context, elapsed_ms: int) -> None:
             if node.missed_ms > _limit_ms(context):
                 _set_outdated(context, node, True)
     save(context)
-    if any(node.primary is context.myself.primary for node in absent):
+    if absent and any(node.primary is context.myself.primary for node in absent):
         _refresh_offset(context)
 
 

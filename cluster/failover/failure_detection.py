@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
-from shoal.cluster.bus.messages import FAILING, Fail, GossipEntry
+from shoal.cluster.bus.messages import Fail, GossipEntry
 from shoal.cluster.effects import Level
 from shoal.cluster.membership import gossip
 from shoal.cluster.state import changes
@@ -55,7 +55,7 @@ def detect(context: Context) -> None:
             context.persist()
         elif not node.pfail:
             suspect(context, node)
-    if any(node.pfail for node in suspects):
+    if suspects and any(node.pfail for node in suspects):
         for node in suspects:
             fail_if_quorum(context, node)
         _notify_voters(context)
@@ -87,14 +87,14 @@ def receive_reports(context: Context, sender: Node, entries: Iterable[GossipEntr
     """Record a voter's failure reports and check them for a quorum, or a replica's report on its primary."""
     if sender.primary is not None:
         primary_id = sender.primary.id
-        sender.has_lost_primary = any(entry.node == primary_id and entry.flags & FAILING for entry in entries)
+        sender.has_lost_primary = any(entry.node == primary_id and entry.is_failing for entry in entries)
     if not context.view.votes(sender):
         return
     for entry in entries:
         node = context.view.nodes.get(entry.node)
         if node is None or node.is_myself:
             continue
-        if entry.flags & FAILING:
+        if entry.is_failing:
             node.fail_reports[sender.id] = context.now_ms
             if not node.is_early:
                 fail_if_quorum(context, node)

@@ -66,7 +66,8 @@ def advance(context: Context) -> None:
 
 
 def _shard_of(node: Node) -> list[Node]:
-    return [node.shard_primary, *node.shard_primary.replicas]
+    primary = node.shard_primary
+    return [primary, *primary.replicas]
 
 
 def _has_exited(context: Context, node: Node) -> bool:

@@ -50,7 +50,8 @@ def steps(picture: Picture, draining: Sequence[Group], newcomer: Group | None) -
     if newcomer is not None and min(surplus.values()) >= 0:  # the last new shard is full
         groups[newcomer.primary.id] = newcomer
         surplus[newcomer.primary.id] = -(SLOT_COUNT // picture.layout.shards)
-    moves = plan_moves({node: list(slots_of(group.slots)) for node, group in groups.items()}, surplus)
+    sources = {node: list(slots_of(group.slots)) for node, group in groups.items() if surplus[node] > 0}
+    moves = plan_moves(sources, surplus)
     if not moves and len(picture.shards) == picture.layout.shards:
         yield Step(Action.FINISH)
     for move in moves:  # one that waits for a node must not hold up those that would free one

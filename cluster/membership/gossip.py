@@ -8,7 +8,6 @@ other node's opinion of any third. PFAIL nodes are always included.
 from __future__ import annotations
 
 from shoal.cluster.bus.messages import (
-    FAILING,
     Extensions,
     ForgottenNode,
     GossipEntry,
@@ -31,6 +30,7 @@ FRESH_MS = 2000
 FRESH_ENTRIES = 10
 ANNOUNCE_INTERVAL_MS = 50
 CLOCK_SKEW_MS = 500
+_NO_EXTENSIONS = Extensions()
 
 
 # Sending pings
@@ -124,11 +124,10 @@ def repeat_meet(context: Context) -> None:
 
 def record_inbound(context: Context, node: Node, kind: MessageType) -> None:
     """Handle a packet on `node`'s own link. A PONG, or a PING after the handshake, proves it knows us."""
-    is_past_handshake = context.now_ms - max(node.created_ms, node.meet_sent_ms) > links.handshake_timeout_ms(
-        context
-    )
-    if kind is MessageType.PONG or (kind is MessageType.PING and is_past_handshake):
-        node.knows_us = True
+    if not node.knows_us:
+        age_ms = context.now_ms - max(node.created_ms, node.meet_sent_ms)
+        is_past_handshake = age_ms > links.handshake_timeout_ms(context)
+        node.knows_us = kind is MessageType.PONG or (kind is MessageType.PING and is_past_handshake)
 
 
 def _last_pong(node: Node) -> int:
@@ -175,7 +174,7 @@ def build_ping(context: Context, receiver: Node | None, kind: MessageType) -> Pi
     return Ping(
         kind,
         context.header(outdated_handoffs.flags_for(context, receiver)),
-        tuple(_entry(context, node) for node in _select_nodes(context, receiver)),
+        tuple([_entry(context, node) for node in _select_nodes(context, receiver)]),
         _extensions_for(context, receiver),
     )
 
@@ -187,11 +186,8 @@ def _select_nodes(context: Context, receiver: Node | None) -> list[Node]:
     if len(nodes) <= wanted:
         return nodes
     fresh = [node for node in nodes if context.now_ms - node.created_ms < FRESH_MS][-FRESH_ENTRIES:]
-    chosen = {node.id: node for node in context.rng.sample(nodes, wanted)}
-    primary = context.myself.primary
-    chosen.update((node.id, node) for node in nodes if node.pfail or (node.fail and node is primary))
-    chosen.update((node.id, node) for node in fresh)
-    return list(chosen.values())
+    failing = [node for node in nodes if node.pfail or (node.fail and node is context.myself.primary)]
+    return list(dict.fromkeys(context.rng.sample(nodes, wanted) + failing + fresh))
 
 
 def _is_gossip_candidate(node: Node) -> bool:
@@ -222,7 +218,7 @@ def _entry(context: Context, node: Node) -> GossipEntry:
 def _extensions_for(context: Context, receiver: Node | None) -> Extensions:
     """Build our extensions, if the receiver has advertised support for them."""
     if receiver is None or not receiver.extensions_supported:
-        return Extensions()
+        return _NO_EXTENSIONS
     me = context.myself
     receiver.has_our_extensions = True
     return Extensions(
@@ -281,7 +277,7 @@ def _may_need_our_vote(context: Context, entry: GossipEntry, header: Header) -> 
     such voters are half of all, the shard never fails over.
     The rule: we add that primary although it has no address. It then times out like any other node.
     """
-    return context.takes_part_in_voting and entry.node == header.replica_of and bool(entry.flags & FAILING)
+    return context.takes_part_in_voting and entry.node == header.replica_of and entry.is_failing
 
 
 def _add_node(context: Context, entry: GossipEntry, sender: Node) -> None:
@@ -307,7 +303,7 @@ def _update_node(context: Context, node: Node, entry: GossipEntry) -> None:
     A reported PONG saves us a ping, unless we have a pending ping or failure reports for the node. A reported
     address is accepted only if the sender can reach the node and we cannot.
     """
-    if entry.flags & FAILING:
+    if entry.is_failing:
         return
     if node.is_failing:
         moved = (entry.ip, entry.bus_port) != (node.ip, node.bus_port)
@@ -323,7 +319,7 @@ def _update_node(context: Context, node: Node, entry: GossipEntry) -> None:
 def _receive_names(context: Context, sender: Node, message: Ping) -> None:
     """A restarted node omits all extensions until it knows that we support them. It keeps its names."""
     extensions = message.extensions
-    if MessageFlag.EXT_DATA in message.header.message_flags and extensions == Extensions():
+    if MessageFlag.EXT_DATA in message.header.message_flags and extensions == _NO_EXTENSIONS:
         return
     sender.zone = extensions.zone or ""
     hostname, human_name = extensions.hostname or "", safe_human_name(extensions.human_name or "")

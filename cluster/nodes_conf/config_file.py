@@ -173,10 +173,10 @@ def format_config(saved: SavedConfig, *, tls_cluster: bool = False) -> bytes:
     lines = []
     by_id = {node.id: node for node in saved.nodes}
     for node in saved.nodes:
-        if saved.handoffs and node.flags & NodeFlag.MYSELF:
+        if saved.handoffs and NodeFlag.MYSELF in node.flags:
             node = replace(node, human_name=_HANDOFFS + format_handoffs(saved.handoffs).translate(_TO_NAME))
         words = [format_node(_portable(node, by_id), tls_cluster=tls_cluster)]
-        if node.flags & NodeFlag.MYSELF:
+        if NodeFlag.MYSELF in node.flags:
             words += format_open_slots(saved)
         lines.append(" ".join(words))
     variables = f"vars currentEpoch {saved.current_epoch} lastVoteEpoch {saved.last_vote_epoch}"

@@ -8,6 +8,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, Mapping
 from typing import NamedTuple
 
+from shoal.cluster.slot_sets import without
 from shoal.cluster.state.history import Kind, Note
 
 REPORTERS_NAMED = 10
@@ -49,8 +50,8 @@ def differences(before: Mapping[str, Outline], after: Mapping[str, Outline]) -> 
         if new != before.get(node):
             yield from _node_changes(node, new, before)
     for node, old in before.items():
-        if old.slots & ~owned:
-            yield Note(Kind.SLOTS, node, f"Former slots of {node} have no owner", old.slots & ~owned)
+        if unowned := without(old.slots, owned):
+            yield Note(Kind.SLOTS, node, f"Former slots of {node} have no owner", unowned)
         if node not in after:
             yield Note(Kind.MEMBER, node, f"{node} was removed from the cluster")
 
@@ -62,7 +63,7 @@ def _node_changes(node: str, new: Outline, before: Mapping[str, Outline]) -> Ite
         old = Outline(new.address, "", new.config_epoch, 0)
     if old.address and new.address and old.address != new.address:
         yield Note(Kind.MEMBER, node, f"{node} changed its address from {old.address} to {new.address}")
-    gained = new.slots & ~old.slots
+    gained = without(new.slots, old.slots)
     if old.primary and not new.primary and gained:
         yield Note(Kind.FAILOVER, node, f"{node} took over from {old.primary}", gained)
         gained = 0

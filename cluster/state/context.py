@@ -132,7 +132,7 @@ class Context:
     """The cluster state of one node, with the methods that rules use to emit effects."""
 
     def __init__(self, view: ClusterView, settings: ClusterSettings, rng: Random, dataset: Dataset) -> None:
-        self.view = view
+        self.view, self.myself = view, view.myself
         self.settings = settings
         self.rng = rng
         self.dataset = dataset
@@ -201,10 +201,6 @@ class Context:
 
         self.announcement_pending = False
         self.begin(0)
-
-    @property
-    def myself(self) -> Node:
-        return self.view.myself
 
     @property
     def takes_part_in_voting(self) -> bool:

@@ -10,8 +10,10 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Callable, Collection, Iterator
 from dataclasses import field
+from functools import cache
+from typing import Final
 
-from shoal.cluster.bus.messages import MessageType, NodeFlag, node_flags
+from shoal.cluster.bus.messages import MessageType, NodeFlag
 from shoal.cluster.settings import Layout
 from shoal.cluster.slot_sets import (
     FEW_SLOTS,
@@ -159,19 +161,19 @@ class Node:
     @property
     def flags(self) -> NodeFlag:
         """The flags as the wire and `CLUSTER NODES` carry them."""
-        return node_flags(
-            self.is_primary
-            | self.is_replica << 1
-            | self.pfail << 2
-            | self.fail << 3
-            | self.is_myself << 4
-            | self.handshake << 5
-            | self.noaddr << 6
-            | self.meet << 7
-            | self.migrate_to << 8
-            | self.nofailover << 9
-            | self.extensions_supported << 10
-            | self.light_header_publish << 11
+        return _to_flags(
+            self.is_primary,
+            self.is_replica,
+            self.pfail,
+            self.fail,
+            self.is_myself,
+            self.handshake,
+            self.noaddr,
+            self.meet,
+            self.migrate_to,
+            self.nofailover,
+            self.extensions_supported,
+            self.light_header_publish,
         )
 
     @property
@@ -223,6 +225,12 @@ class Node:
         return ranges_of(self.slot_bits)
 
 
+@cache
+def _to_flags(*bits: bool) -> NodeFlag:
+    """The lowest bit comes first. Cached, because each header and each gossip entry has flags."""
+    return NodeFlag(sum(bit << position for position, bit in enumerate(bits)))
+
+
 @dataclass(slots=True)
 class Release:
     """A slot that waits for the answer to ping number `ping` on `link` (see releases.py)."""
@@ -241,7 +249,7 @@ class ClusterView:
     Change them only through the methods.
     """
 
-    myself: Node
+    myself: Final[Node]
     nodes: dict[str, Node] = field(default_factory=dict)
     slot_owner: list[Node | None] = field(default_factory=lambda: [None] * SLOT_COUNT)
     assigned_bits: int = 0
@@ -305,6 +313,8 @@ class ClusterView:
 
     def votes(self, node: Node) -> bool:
         """Whether `node` counts in failure detection and elections."""
+        if self.voters.is_primaries:
+            return node.owns_slots
         return any(node.id in group if group else node.owns_slots for group in self.voters.groups)
 
     @property
@@ -327,6 +337,8 @@ class ClusterView:
     @property
     def quorum(self) -> int:
         """How many voters are a majority. While the voters change, this is only a lower bound."""
+        if self.voters.is_primaries:
+            return self.size // 2 + 1
         return max(len(group) or self.size for group in self.voters.groups) // 2 + 1
 
     def is_majority(self, voters: Collection[str]) -> bool:
@@ -353,9 +365,9 @@ class ClusterView:
         """Recompute `size`."""
         self.size = sum(node.owns_slots for node in self.nodes.values())
 
-    def others(self) -> Iterator[Node]:
+    def others(self) -> list[Node]:
         """Every node but myself."""
-        return (node for node in self.nodes.values() if not node.is_myself)
+        return [node for node in self.nodes.values() if not node.is_myself]
 
     # Slots
 

@@ -47,7 +47,7 @@ class Keyspace(KeyspaceState):
         """The clients whose RESTORE of a key has begun, oldest first."""
 
     def __len__(self) -> int:
-        return sum(len(database) for database in self.databases)
+        return sum(map(len, self.databases))
 
     def moving_with(self, slots: int) -> list[Database]:
         """The databases that a migration of these slots concerns: database 0, and whole ones."""

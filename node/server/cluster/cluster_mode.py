@@ -8,7 +8,6 @@ does.
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
-from dataclasses import replace
 
 from shoal.cluster.effects import (
     AnswerAdmin,
@@ -79,6 +78,7 @@ from shoal.node.server.writes.propagation import Propagation
 NOT_SAVED = "ERR Nothing was changed: nodes.conf cannot be saved"
 NEED_A_SAVE = (BumpEpoch, Failover, Leave, Replicate, Reset, SetConfigEpoch, SetSlotNode)
 """Requests that would have no effect, or only half of one, while nodes.conf cannot be saved."""
+_VIEW_CHANGES = frozenset({TopologyChanged, ClusterStateChanged})
 
 
 class KeyCounts:
@@ -200,15 +200,15 @@ class ClusterMode:
         self.has_stepped = self._is_topology_stale = True
         keyspace, was_durable = self._context.keyspace, self.machine.terms is not None
         effects = self.machine.step(event, keyspace.steady_ms, keyspace.now_ms)
-        if isinstance(event, Tick | Reset) and ResetDataset() in effects:
+        if effects and isinstance(event, (Tick, Reset)) and ResetDataset() in effects:
             effects.remove(ResetDataset())
             self._replication.discard_dataset()
             self.has_obsolete_files = True
         if was_durable != (self.machine.terms is not None):
             self.on_durable_mode_changed()
-        if isinstance(event, Tick | MessageReceived):
+        if isinstance(event, (Tick, MessageReceived)):
             self._show_layout_in_force()
-        has_changed = any(isinstance(effect, (TopologyChanged, ClusterStateChanged)) for effect in effects)
+        has_changed = not _VIEW_CHANGES.isdisjoint(map(type, effects))
         if has_changed and self._single_shard is not None:
             self._single_shard.update()
         if has_changed and self.view.myself.is_replica:
@@ -225,9 +225,7 @@ class ClusterMode:
 
     def report_progress(self) -> None:
         """Give the machine the current replication progress before its next event."""
-        progress = self._replication.progress()
-        if self._followed is not None:
-            progress = replace(progress, primary=self._followed)
+        progress = self._replication.progress(self._followed)
         if progress != self._progress:
             self._progress = progress
             self._context.effects += self._step(progress)

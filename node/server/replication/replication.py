@@ -117,12 +117,13 @@ class Replication:
         self.on_acknowledged()
         blocked_on_replicas.end_waits(self._blocked)
 
-    def progress(self) -> ReplicationProgress:
-        """Report the offset and the state of the primary link to the cluster."""
+    def progress(self, primary: str | None = None) -> ReplicationProgress:
+        """Report the offset and the state of the primary link to the cluster. `primary` is a node id."""
         link, keeping = self.primary_link, self.markers.report_keeping()
         if link is None:
             return ReplicationProgress(
                 self.history.offset,
+                primary=primary,
                 marker=self.stream.marker,
                 keeping=keeping,
                 noted_marker=self.markers.noted,
@@ -133,6 +134,7 @@ class Replication:
             self.history.offset,
             link.is_connected,
             link.last_seen_ms,
+            primary,
             marker=self.stream.marker,
             keeping=keeping,
             may_take_over_early=not (link.has_discarded_input or self._context.gates.pause.shutdown_until_ms),
