@@ -52,7 +52,7 @@ from shoal.node.server.state.write_guard import WriteGuard
 from shoal.node.server.writes.propagation import Propagation
 from shoal.node.server.writes.replication_stream import ReplicationStream
 from tests.sim.filler import MAXMEMORY
-from tests.sim.nodes.process import Process
+from tests.sim.nodes.process import running
 from tests.sim.options import STORIES, Options
 
 if TYPE_CHECKING:
@@ -318,7 +318,7 @@ def hold_a_script_only_for_its_declared_keys(patch: MonkeyPatch) -> None:
 
 
 def _delete_slot(slot: int) -> None:
-    server = Process.running.server
+    server = running.process.server
     if keys := server.keyspace.databases[0].drop_from_slot(slot, 1000):
         server.propagation.record_deletion(0, *sorted(keys))
 
@@ -566,7 +566,7 @@ def evict_to_make_room_for_replication(patch: MonkeyPatch) -> None:
     genuine = Eviction.make_room
 
     def make_room(eviction):
-        server = Process.running.server
+        server = running.process.server
         server.keyspace.max_data_bytes = MAXMEMORY // 2 if server.replication.stream.attached else MAXMEMORY
         genuine(eviction)
 

@@ -15,11 +15,11 @@ class Scheduler:
         self._sequence = 0
 
     def at(self, when: int, action: Callable[[], None]) -> None:
-        self._sequence += 1
-        heappush(self._queue, (max(when, self.now), self._sequence, action))
+        self.after(when - self.now, action)
 
     def after(self, delay: int, action: Callable[[], None]) -> None:
-        self.at(self.now + delay, action)
+        self._sequence += 1
+        heappush(self._queue, (self.now + delay if delay > 0 else self.now, self._sequence, action))
 
     def run_until(self, end: int, stop: Callable[[], bool] | None = None) -> None:
         while self._queue and self._queue[0][0] <= end:

@@ -45,7 +45,7 @@ from tests.sim.layout import write_nodes_conf
 from tests.sim.loss_budget import LossBudget
 from tests.sim.nodes.cluster import Cluster
 from tests.sim.nodes.node import Ending, Node
-from tests.sim.nodes.process import Process
+from tests.sim.nodes.process import running
 from tests.sim.operator import Operator
 from tests.sim.options import Options
 from tests.sim.shortcuts import shortcuts
@@ -229,7 +229,7 @@ class World(Cluster):
         install, connected = FullSyncReceiver.install, primary_link.PrimaryLink._connected
 
         def observe_install(receiver: FullSyncReceiver) -> int:
-            node = Process.running.node
+            node = running.process.node
             for checker in self._checkers:
                 checker.replacing_dataset(node, self.by_host[node.server.replication.primary_link.host])
             return install(receiver)
@@ -237,7 +237,7 @@ class World(Cluster):
         def observe_connected(link: primary_link.PrimaryLink) -> None:
             connected(link)
             for checker in reversed(self._checkers):  # `lineages` forgets the past last
-                checker.synced(Process.running.node, self.by_host[link.host])
+                checker.synced(running.process.node, self.by_host[link.host])
 
         return [
             (FullSyncReceiver, "install", observe_install),
@@ -258,11 +258,11 @@ class World(Cluster):
             before = stream.confirmed_sequence
             acknowledge(confirmations, *acknowledgment)
             if stream.confirmed_sequence > before:
-                checker.confirmed(Process.running.node, confirmations._marker, stream.confirmed_sequence)
+                checker.confirmed(running.process.node, confirmations._marker, stream.confirmed_sequence)
 
         def observe_disconnect(held: HeldReplies) -> int:
             if held.clients:
-                self.jobs.dropping_clients(Process.running.node)
+                self.jobs.dropping_clients(running.process.node)
             return disconnect(held)
 
         return [

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import argparse
+import gc
 import sys
 
 from tests.sim.absences.trial import Absence
@@ -12,6 +13,7 @@ from tests.sim.trials import finds_violation, parse_with_seeds
 def main() -> int:
     parser = argparse.ArgumentParser(prog="python -m tests.sim.absences", description=__doc__)
     options, seeds = parse_with_seeds(parser)
+    gc.set_threshold(50_000)  # as in a node
     is_replay = options.seed is not None
     failures = sum(
         finds_violation(trial.run, trial.cluster, str(trial), prints_log=is_replay)

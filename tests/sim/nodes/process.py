@@ -39,6 +39,12 @@ if TYPE_CHECKING:
 
 _NO_TLS = SimpleNamespace(for_cluster=None, for_replication=None, for_slot_migration=None)
 
+running = SimpleNamespace(process=None)
+"""The process whose code runs now, for checkers and planted bugs.
+
+As an attribute of `Process`, each change would discard the interpreter's caches for that class.
+"""
+
 
 class Killed(BaseException):
     """Ends the turn of a process that was killed in the middle of it."""
@@ -48,8 +54,6 @@ class Process:
     """All code of the node runs inside `run`."""
 
     runtime: _Runtime
-    running: Process | None = None
-    """The process whose code runs now. Checkers and planted bugs read it."""
 
     def __init__(self, node: Node, config: Config, rng: Random) -> None:
         builtin_commands.load()
@@ -88,7 +92,7 @@ class Process:
         if self.is_paused:
             self._postponed.append(action)
             return
-        previous, Process.running = Process.running, self
+        previous, running.process = running.process, self
         try:
             action()
         except Killed:
@@ -96,7 +100,7 @@ class Process:
         except CannotPersist:
             self.node.exit()
         finally:
-            Process.running = previous
+            running.process = previous
 
     def later(self, delay_ms: int, action: Callable[[], object]) -> None:
         self.scheduler.after(delay_ms, partial(self.run, action))
@@ -123,8 +127,7 @@ class Process:
             self.runtime.reactor.turn(ready)
 
     def end_turn(self) -> None:
-        has_work = self.server.wants_turn or self.poller.poll()
-        if has_work and not self._is_turn_scheduled:
+        if not self._is_turn_scheduled and (self.server.wants_turn or self.poller.poll()):
             self._is_turn_scheduled = True
             self.later(1, self._serve)
         self.node.after_turn(self.node)

@@ -38,6 +38,8 @@ class Poller:
         self.awaiting_room.pop(fd, None)
 
     def poll(self) -> list[tuple[int, int]]:
+        if not (self.readable or self.awaiting_room):
+            return []
         ready = {fd: READABLE for fd in self.readable if self.masks.get(fd, 0) & READABLE}
         for fd in self.awaiting_room:
             if fd not in self.full:

@@ -8,6 +8,7 @@ from __future__ import annotations
 from collections.abc import Callable, Coroutine, Generator, Iterator
 from contextlib import contextmanager
 from math import inf
+from operator import attrgetter
 from types import coroutine
 from typing import Any
 
@@ -15,6 +16,8 @@ import trio
 
 Later = Callable[[int, Callable[[], None]], None]
 """Runs an action in a process after some milliseconds."""
+
+_cancel_called = attrgetter("cancel_called")
 
 
 class Cancelled(BaseException):
@@ -47,7 +50,7 @@ class Task:
 
     @property
     def is_cancelled(self) -> bool:
-        return any(scope.cancel_called for scope in self.scopes)
+        return True in map(_cancel_called, self.scopes)
 
     def resume(self) -> None:
         Task.current = self
@@ -173,8 +176,8 @@ async def sleep(seconds: float) -> None:
         await suspend()
 
 
-async def checkpoint() -> None:
-    await sleep(0)
+def checkpoint() -> Coroutine[Any, Any, None]:
+    return sleep(0)
 
 
 def _milliseconds(seconds: float) -> int:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import argparse
+import gc
 import sys
 from collections import Counter
 
@@ -13,6 +14,7 @@ from tests.sim.trials import finds_violation, parse_with_seeds
 def main() -> int:
     parser = argparse.ArgumentParser(prog="python -m tests.sim.shared_state", description=__doc__)
     options, seeds = parse_with_seeds(parser)
+    gc.set_threshold(50_000)  # as in a node
     is_replay = options.seed is not None
     outcomes, failures = Counter[str](), 0
     for seed in seeds:
