@@ -12,6 +12,7 @@ Why it ends: a removal takes constant time, and building a successor costs two i
 
 from __future__ import annotations
 
+import re
 from array import array
 from collections.abc import Callable
 from functools import cache
@@ -109,7 +110,7 @@ def _view(numbers: array[int]) -> Rows:
 
 @cache
 def _is_safe(version: str) -> bool:
-    return [*map(int, version.split("."))] >= [*map(int, MIN_USEARCH.split("."))]
+    return [*map(int, re.findall(r"\d+", version))] >= [*map(int, MIN_USEARCH.split("."))]
 
 
 def require_graphs() -> None:

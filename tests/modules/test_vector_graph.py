@@ -132,7 +132,7 @@ def test_the_node_counts_a_successor_and_then_only_that(write):
 HNSW_FIELD = "VECTOR HNSW 6 TYPE FLOAT32 DIM 2 DISTANCE_METRIC L2"
 
 
-@pytest.mark.parametrize("version", ["2.9.2", "2.26.0"])
+@pytest.mark.parametrize("version", ["2.9.2", "2.26.0", "2.26.0rc1"])
 def test_an_outdated_usearch_is_refused(monkeypatch, version):
     monkeypatch.setattr(usearch, "__version__", version)
     node = Searcher()
