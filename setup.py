@@ -2,28 +2,32 @@
 
     SHOAL_PURE=1              builds no compiled modules
     SHOAL_REQUIRE_COMPILED=1  fails if they cannot be built
-    CYTHON_CACHE_DIR=...      shares the generated C between checkouts
+    CYTHON_CACHE_DIR=...      shares the cache between checkouts
 
 `src/shoal` has a symbolic link to each top-level package. A ZIP archive may turn these links into text files.
 In that case, the build maps each package to its directory explicitly.
 
-Each source is an extension of its own, so that an edit rebuilds in seconds. A few large extensions would
-shorten the first build by about a quarter, but each edit would then take most of a minute. The generated C is
-cached by `fingerprint`, because a plain `cythonize` can keep a module whose header has changed.
+Each source is an extension of its own, so that an edit rebuilds in seconds. The generated C and the finished
+modules are cached by their inputs, because pip builds an editable install in a new folder each time.
+docs/internals/compiled.md says what keeps the first build short.
 """
 
+import gc
 import os
 import platform
 import re
 import runpy
 import shlex
 import shutil
+import subprocess
 import sys
 import sysconfig
 import tomllib
 from concurrent.futures import ProcessPoolExecutor
+from functools import cache
 from hashlib import sha256
 from pathlib import Path
+from tempfile import TemporaryDirectory
 from types import SimpleNamespace
 
 from setuptools import Extension, find_packages, setup
@@ -33,16 +37,55 @@ from setuptools.errors import CCompilerError, CompileError
 DIRECTORIES = ("cli", "cluster", "node")
 HAS_LINKS = all(Path("src", "shoal", directory).is_dir() for directory in DIRECTORIES)
 NODE = "src/shoal/node" if HAS_LINKS else "node"
-DIRECTIVES = {"language_level": 3, "cdivision": True, "binding": False, "auto_pickle": False}
-# Fused multiply-add would round differently from the pure Python version.
-C_FLAGS = ["-O2", "-fwrapv", "-fno-strict-aliasing", "-ffp-contract=off", "-Wno-unused-function"]
+CACHE = Path(os.environ.get("CYTHON_CACHE_DIR", "build/cython"))
+DIRECTIVES = {
+    "language_level": 3,
+    "cdivision": True,
+    "binding": False,
+    "auto_pickle": False,
+    "emit_code_comments": False,
+}
+C_FLAGS = [
+    *("-O2", "-fwrapv", "-fno-strict-aliasing"),
+    "-ffp-contract=off",  # fused multiply-add would round differently from the pure Python version
+    *("-g0", "-Wno-all", "-pipe"),  # Python's own flags ask for debug information and costly warnings
+    # These shortcuts add much code to every module, and gain little.
+    *("-DCYTHON_UNPACK_METHODS=0", "-DCYTHON_VECTORCALL_TPNEW=0"),
+    *("-DCYTHON_FAST_THREAD_STATE=0", "-DCYTHON_COMPRESS_STRINGS=0"),
+]
+# They take two fifths of GCC's time, and find little in Cython's code. `-O1` would lose much more speed.
+COSTLY_PASSES = """
+    code-hoisting cprop-registers dce dse expensive-optimizations forward-propagate gcse if-conversion2
+    ipa-icf ipa-modref ree rerun-cse-after-loop schedule-insns2 thread-jumps tree-pre tree-pta
+    tree-slp-vectorize tree-vrp
+"""
+GCC_FLAGS = [
+    '-DCYTHON_SMALL_CODE=__attribute__((optimize("O0")))',  # marks the code that runs only on import
+    "-fno-plt",
+]
+GCC_EFFORTS = {"hot": [], "usual": [f"-fno-{name}" for name in COSTLY_PASSES.split()], "cold": ["-Og"]}
+# Every command passes through these, or they have tight loops.
+HOT_MODULES = """
+    call client_input commands dispatch hash_index hll_loops indexed_table key_table lzf_codec
+    timer_heap timing
+"""
+# These run rarely, or spend their time in calls to Python.
+COLD_MODULES = """
+    acceptor array_elements arrays block_timeouts blocked_clients class_attributes expiry_heap field_expiries
+    keyspace_state library lua marking_loops meter script_run stream_node_loops stream_producer_loops
+    stream_radix_tree table_values
+"""
+PRELUDE = "#define PY_SSIZE_T_CLEAN\n#include <Python.h>\n"
 CIMPORT = re.compile(r"(?:from +\S+ +)?cimport +(?:\([^)]*\)|.*)")
+INCLUDE = re.compile(r'^include "(.+)"', re.MULTILINE)
 WARNING = """
 WARNING: Shoal's compiled modules could not be built: {reason}
 Shoal will run in pure Python, which has the same features but is slower and needs more memory.
 """
 
 build_record = SimpleNamespace(**runpy.run_path(f"{NODE}/build_record.py"))
+UTILITIES = build_record.module_name(build_record.UTILITIES)
+HEADERS = [Path(NODE, name) for name in build_record.sources(NODE) if name.endswith(".pxd")]
 
 
 def is_set(variable: str) -> bool:
@@ -57,8 +100,7 @@ class BuildAllOrNone(build_ext):
         target = Path(NODE) if self.inplace else Path(self.build_lib, "shoal", "node")
         target.mkdir(parents=True, exist_ok=True)
         (target / build_record.RECORD).unlink(missing_ok=True)
-        # The build directory keeps current modules, which makes the next build incremental.
-        remove_modules(target, keep=[] if self.inplace else self.get_outputs())
+        remove_modules(target)
         record = build_record.checksums(NODE)
         try:
             super().run()
@@ -68,52 +110,98 @@ class BuildAllOrNone(build_ext):
             reason = " ".join(str(error).split())
             print(WARNING.format(reason=reason), file=sys.stderr)
             record = build_record.FAILED + reason
-            remove_modules(target, keep=[])
+            remove_modules(target)
             self.extensions = []
         (target / build_record.RECORD).write_text(record, encoding="utf-8")
 
     def build_extensions(self) -> None:
         self.check_compiler()
-        self.generate_c()
+        self.preludes = {effort: Path(self.build_temp, f"{effort}.h") for effort in GCC_EFFORTS}
+        # Other compilers refuse GCC's flags.
+        self.is_gcc = all(map(self.precompile_prelude, GCC_EFFORTS))
+        CACHE.mkdir(parents=True, exist_ok=True)
+        self.c_files = {ext.name: CACHE / f"{ext.name}.{fingerprint(ext)}.c" for ext in self.extensions}
+        if missing := {name: path for name, path in self.c_files.items() if self.force or not path.exists()}:
+            translate(missing, self.parallel)
         super().build_extensions()
 
     def check_compiler(self) -> None:
-        """Fail before Cython spends a minute on code that nothing can compile."""
+        """Fail before Cython spends its time on code that nothing can compile."""
         probe = Path(self.build_temp, "probe.c")
         probe.parent.mkdir(parents=True, exist_ok=True)
-        probe.write_text("#include <Python.h>\n")
+        probe.write_text(PRELUDE)
         try:
             self.compiler.compile([str(probe)], output_dir=self.build_temp)
         except (CCompilerError, OSError) as error:
             raise CompileError("a C compiler or Python's header files are missing") from error
 
-    def generate_c(self) -> None:
-        """Replace the source of each extension with C, which keeps its timestamp unless it changes."""
-        cache = Path(os.environ.get("CYTHON_CACHE_DIR", "build/cython"))
-        cache.mkdir(parents=True, exist_ok=True)
-        cached = {ext.name: cache / f"{ext.name}.{fingerprint(ext.sources[0])}.c" for ext in self.extensions}
-        if missing := {name: path for name, path in cached.items() if self.force or not path.exists()}:
-            translate(missing, self.parallel)
-        for extension in self.extensions:
-            source, code = Path(self.build_temp, f"{extension.name}.c"), cached[extension.name].read_bytes()
-            if not source.exists() or source.read_bytes() != code:
-                source.write_bytes(code)
-            extension.sources = [str(source)]
+    def precompile_prelude(self, effort: str) -> bool:
+        """Parse Python.h once for many modules. GCC may crash if they then use other flags."""
+        header = self.preludes[effort]
+        header.write_text(PRELUDE)
+        flags = [*c_flags(effort, is_gcc=True), *(f"-I{folder}" for folder in self.compiler.include_dirs)]
+        command = [*self.compiler.compiler_so, *flags, "-c", header, "-o", f"{header}.gch"]
+        return subprocess.run(command, capture_output=True, check=False).returncode == 0
+
+    def build_extension(self, extension: Extension) -> None:
+        effort = effort_for(extension.name)
+        flags = c_flags(effort, is_gcc=self.is_gcc)
+        code, module = self.c_files[extension.name], Path(self.get_ext_fullpath(extension.name))
+        tools = self.compiler.compiler_so, self.compiler.linker_so, self.debug, self.define, self.undef
+        system = sys.version, build_record.SUFFIX, sysconfig.get_platform(), platform.libc_ver()
+        cached = code.with_suffix(f".{digest(flags, tools, system)}.module")
+        module.parent.mkdir(parents=True, exist_ok=True)
+        module.unlink(missing_ok=True)
+        if cached.exists() and not self.force:
+            shutil.copy(cached, module)
+            return
+        extension.sources = [shutil.copy(code, f"{self.build_temp}/{extension.name}.c")]
+        extension.extra_compile_args = [*flags, f"-include{self.preludes[effort]}"] if self.is_gcc else flags
+        super().build_extension(extension)
+        store(module, cached)
 
 
-def fingerprint(source: str) -> str:
-    """A hash of all that affects the generated C. Cython's own check misses `from package cimport module`."""
+def effort_for(module: str) -> str:
+    name = module.rpartition(".")[2]
+    return "hot" if name in HOT_MODULES.split() else "cold" if name in COLD_MODULES.split() else "usual"
+
+
+def c_flags(effort: str, *, is_gcc: bool) -> list[str]:
+    """The user's flags come last, and win."""
+    for_gcc = [*GCC_FLAGS, *GCC_EFFORTS[effort]] if is_gcc else []
+    return [*C_FLAGS, *for_gcc, *shlex.split(os.environ.get("CFLAGS", ""))]
+
+
+def digest(*inputs: object) -> str:
+    return sha256(repr(inputs).encode()).hexdigest()[:16]
+
+
+def store(file: Path | str, cached: Path) -> None:
+    """An interrupted or concurrent build must never find half a file."""
+    os.replace(shutil.copy(file, f"{cached}.{os.getpid()}"), cached)
+
+
+def fingerprint(extension: Extension) -> str:
+    """A hash of all that affects the generated C."""
     from Cython import __version__
 
-    headers = [Path(NODE, name) for name in build_record.sources(NODE) if name.endswith(".pxd")]
-    digest = sha256(f"{__version__} {DIRECTIVES}".encode())
-    inputs = [Path(source)]
-    for path in inputs:  # grows until it has every header that a cimport names
-        text = path.read_text(encoding="utf-8")
-        digest.update(text.encode())
-        names = {path.stem, *re.findall(r"\w+", " ".join(CIMPORT.findall(text.replace("\\\n", " "))))}
-        inputs += [header for header in headers if header.stem in names and header not in inputs]
-    return digest.hexdigest()[:16]
+    texts = [path.read_bytes() for path in inputs_of(extension.name, extension.sources)]
+    return digest(__version__, DIRECTIVES, UTILITIES, texts)
+
+
+def inputs_of(name: str, sources: list[str]) -> list[Path]:
+    """A module's source and all its headers. Cython's own list misses `from package cimport module`."""
+    inputs = [*map(Path, sources), *(header for header in HEADERS if name.endswith(f".{header.stem}"))]
+    for path in inputs:  # grows until it has every file that a cimport or an include names
+        inputs += [file for file in files_named_in(path) if file not in inputs]
+    return inputs
+
+
+@cache
+def files_named_in(path: Path) -> list[Path]:
+    text = path.read_text(encoding="utf-8").replace("\\\n", " ")
+    names = set(re.findall(r"\w+", " ".join(CIMPORT.findall(text))))
+    return [*map(path.with_name, INCLUDE.findall(text)), *(file for file in HEADERS if file.stem in names)]
 
 
 def translate(targets: dict[str, Path], processes: int) -> None:
@@ -121,23 +209,31 @@ def translate(targets: dict[str, Path], processes: int) -> None:
     from Cython.Build import cythonize
 
     root = "src" if HAS_LINKS else assemble_package()
-    options = {"build_dir": "build/c", "include_path": [root], "compiler_directives": DIRECTIVES}
-    jobs = {}
-    sources = module_sources()
-    with ProcessPoolExecutor(processes) as pool:
-        for name in targets:
-            extension = Extension(name, [f"{root}/shoal/node/{sources[name]}"])
-            jobs[name] = pool.submit(cythonize, extension, **options, force=True, quiet=True)
-    for name, job in jobs.items():
-        if not job.exception():
-            (result,) = job.result()
-            os.replace(shutil.move(result.sources[0], f"{targets[name]}.{os.getpid()}"), targets[name])
+    options = {
+        "include_path": [root],
+        "compiler_directives": DIRECTIVES,
+        "shared_utility_qualified_name": UTILITIES,
+        "force": True,
+        "quiet": True,
+    }
+    sources = module_sources(f"{root}/shoal/node")
+    # At the usual threshold, Cython spends two fifths of its time in the garbage collector.
+    pool = ProcessPoolExecutor(processes, initializer=gc.set_threshold, initargs=(1_000_000, 2))
+    with TemporaryDirectory() as folder, pool:
+        jobs = {
+            name: pool.submit(cythonize, Extension(name, sources[name]), build_dir=folder, **options)
+            for name in targets
+        }
+        for name, job in jobs.items():
+            if not job.exception():
+                (result,) = job.result()
+                store(result.sources[0], targets[name])
     if errors := [str(job.exception()) for job in jobs.values() if job.exception()]:
         raise CompileError(f"Cython reported errors: {', '.join(errors)}")
 
 
-def remove_modules(directory: Path, keep: list[str]) -> None:
-    for path in set(directory.rglob(f"*{build_record.SUFFIX}")) - set(map(Path, keep)):
+def remove_modules(directory: Path) -> None:
+    for path in list(directory.rglob(f"*{build_record.SUFFIX}")):
         path.unlink()
 
 
@@ -153,14 +249,13 @@ def assemble_package() -> str:
 def extensions() -> list[Extension]:
     if is_set("SHOAL_PURE"):
         return []
-    # Python's own flags include debug information, which makes the build slower and much larger.
-    flags = [*C_FLAGS, "-g0", *shlex.split(os.environ.get("CFLAGS", ""))]  # the user's flags win
-    sources = module_sources()
-    return [Extension(name, [f"{NODE}/{path}"], extra_compile_args=flags) for name, path in sources.items()]
+    return [Extension(name, sources) for name, sources in module_sources(NODE).items()]
 
 
-def module_sources() -> dict[str, str]:
-    return {build_record.module_name(stem): path for stem, path in build_record.module_sources(NODE).items()}
+def module_sources(root: str) -> dict[str, list[str]]:
+    """By the module's name. Cython generates its utilities from no source."""
+    paths = build_record.module_sources(NODE)
+    return {UTILITIES: []} | {build_record.module_name(stem): [f"{root}/{paths[stem]}"] for stem in paths}
 
 
 def dependencies() -> list[str]:

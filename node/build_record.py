@@ -15,6 +15,8 @@ SUFFIX = EXTENSION_SUFFIXES[0]
 RECORD = f"compiled{os.path.splitext(SUFFIX)[0]}.txt"
 """Each Python version has its own modules and its own record."""
 FAILED = "the build failed: "
+UTILITIES = "cython_utilities"
+"""The module with the support code that Cython would otherwise put into each of the others."""
 OTHER_PYTHON_SOURCES = {
     "commands/native/array_elements": "commands/array/elements.py",
     "dataset/native/arrays": "dataset/types/arrays.py",
@@ -54,7 +56,7 @@ def _cython_files(root: str) -> list[str]:
         f"{package}/{name}"
         for package in packages
         for name in os.listdir(f"{root}/{package}")
-        if name.endswith((".pyx", ".pxd")) and not name.startswith(".")
+        if name.endswith((".pyx", ".pxd", ".pxi")) and not name.startswith(".")
     )
 
 
@@ -102,7 +104,7 @@ def why_unusable(root: str = os.path.dirname(__file__)) -> str | None:
             return record
         if record != checksums(root):
             return "the source has changed since the compiled modules were built"
-        for stem in module_sources(root):
+        for stem in (UTILITIES, *module_sources(root)):
             # This links the library without running the module, whose imports depend on our answer.
             loader = ExtensionFileLoader(module_name(stem), f"{root}/{stem}{SUFFIX}")
             loader.create_module(ModuleSpec(loader.name, loader, origin=loader.path))

@@ -39,6 +39,15 @@ def definitions(source: str) -> Iterator[Definition]:
         yield Definition(match["type"] or match["function"], bool(match["function"]), text)
 
 
+def global_names(source: str) -> set[str]:
+    """The types, functions, variables and members of enums that a file defines."""
+    code = code_only(source)
+    variables = re.findall(r"^(?:cdef \S+ )?(\w[\w, ]*) = ", code, re.MULTILINE)
+    members = re.findall(r"^    ([A-Z_\d]+)(?: = | *$)", code, re.MULTILINE)
+    outermost = (found.name for found in definitions(source) if not found.text.startswith(" "))
+    return {*", ".join(variables + members).replace(",", " ").split(), *outermost}
+
+
 def imports(source: str) -> Iterator[str]:
     """The full name of everything that is imported or cimported."""
     for module, names in _IMPORT.findall(code_only(source)):

@@ -37,9 +37,11 @@ from shoal.node.server.config.config import DIRECTIVES
 from shoal.node.server.config.portability import own_names
 from tests.architecture.source_index import DIRECTORIES, ROOT, SourceIndex, files, product_index
 
-_ABBREVIATIONS = "AMD API BSD CPU CSV TCP URL DNS HTTP EPYC JSON LFU LZF MIT PGO README RESP SMB TLS UTF WSL"
+_ABBREVIATIONS = (
+    "AMD API BSD CPU CSV TCP URL DNS HTTP EPYC GCC JSON LFU LZF MIT PGO README RESP SMB TLS UTF WSL"
+)
 _PLACEHOLDERS = "HOST IMAGE OLD PID PORT PWD REDIS SECRET SHOAL"
-_OTHER_PROGRAMS = "--cluster BASE CONT EXIT EXTRAS PYTHONPATH STOP docker down pip pytest redis-cli"
+_OTHER_PROGRAMS = "--cluster BASE CONT EXIT EXTRAS PYTHONPATH STOP docker down pip pipx pytest redis-cli uv"
 _EXAMPLES = "GREET TAG ADD FIND"
 _ERROR_CODES = "DENIED NOGROUP"  # the index of the source misses those in bytes
 FOREIGN = {
@@ -68,7 +70,7 @@ _BENCHMARK_OPTIONS = (ROOT / "tests/bench/report.py", ROOT / "tests/bench/compar
 _BLOCK = re.compile(r"^ *```(\w*)\n(.*?)^ *```$", re.MULTILINE | re.DOTALL)
 _LINK = re.compile(r"(?:\]\(|^\[[^\]]+\]: )([^)\s]+)", re.MULTILINE)
 _PATH = re.compile(
-    rf"(?:{'|'.join(DIRECTORIES)}|src|\.ci)/[\w./*-]*|[\w./*-]+\.(?:py|pyx|pxd|pyi|lua|md|toml|txt)|\w+/"
+    rf"(?:{'|'.join(DIRECTORIES)}|src|\.ci)/[\w./*-]*|[\w./*-]+\.(?:py|pyx|pxd|pxi|pyi|lua|md|toml|txt)|\w+/"
 )
 _OPTION = re.compile(r"(?<![\w-])--[a-z][a-z-]*")
 
@@ -113,7 +115,7 @@ def _anchors(page: Path) -> set[str]:
 
 
 def _misplaced_definitions(prose: str, page: Path) -> Iterator[str]:
-    for name, target in re.findall(r"\[`([\w.]+)`\]\((\S+\.(?:py|pyx|pxd))\)", prose):
+    for name, target in re.findall(r"\[`([\w.]+)`\]\((\S+\.(?:py|pyx|pxd|pxi))\)", prose):
         if (path := page.parent / target).exists():
             module = SourceIndex()
             module.add(path)

@@ -22,7 +22,7 @@ def files(pattern: str, directories: tuple[str, ...] = DIRECTORIES) -> list[Path
 
 
 def cython_files(directories: tuple[str, ...] = PRODUCT) -> list[Path]:
-    return [*files("*.pyx", directories), *files("*.pxd", directories)]
+    return [path for suffix in ("pyx", "pxd", "pxi") for path in files(f"*.{suffix}", directories)]
 
 
 class SourceIndex:
@@ -95,7 +95,7 @@ def _path_suffixes() -> set[str]:
 
 def missing_files(source: str) -> Iterator[str]:
     """The file names in a source text that match no file. Leading directories may be omitted."""
-    for name in re.findall(r"\w[\w/-]*\.(?:py|pyx|pxd|pyi|lua|md|toml)\b(?![.(]\w| c?import )", source):
+    for name in re.findall(r"\w[\w/-]*\.(?:py|pyx|pxd|pxi|pyi|lua|md|toml)\b(?![.(]\w| c?import )", source):
         if name not in _path_suffixes():
             yield name
 

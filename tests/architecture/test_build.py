@@ -12,7 +12,7 @@ from pathlib import Path
 
 import pytest
 
-from shoal.node.build_record import RECORD, SUFFIX
+from shoal.node.build_record import RECORD, SUFFIX, UTILITIES
 from tests.__main__ import can_compile
 from tests.architecture.source_index import PRODUCT, ROOT
 from tests.optional import only_with
@@ -167,6 +167,22 @@ def test_a_changed_header_rebuilds_exactly_the_modules_that_use_it(built: Path) 
     assert outcome(built / "src") == "43"
 
 
+def test_a_build_in_another_folder_reuses_the_modules_unless_the_flags_differ(built: Path) -> None:
+    elsewhere = ("setup.py", "build_ext", "--inplace", "--build-lib=lib", "--build-temp=temp")
+    assert "' extension" not in python(built, *elsewhere)
+    assert outcome(built / "src") == "42"
+    assert "first' extension" in python(built, *elsewhere, CFLAGS="-O0 -DOTHER")
+
+
+def test_a_compiler_that_refuses_the_flags_for_gcc_builds_without_them(built: Path) -> None:
+    (compiler := built / "other-cc").write_text(
+        '#!/bin/sh\ncase "$*" in *-fno-tree-*) exit 1; esac\ncc "$@"\n'
+    )
+    compiler.chmod(0o755)
+    assert "first' extension" in python(built, *IN_PLACE, CC=str(compiler))
+    assert outcome(built / "src") == "42"
+
+
 def overwrite(path: Path) -> None:
     path.write_text("# something else\n")
 
@@ -180,6 +196,7 @@ def overwrite(path: Path) -> None:
         (overwrite, f"{NATIVE}/third.pyx", "has changed"),
         (overwrite, f"{NATIVE}/second{SUFFIX}", "cannot be loaded"),
         (Path.unlink, f"{NATIVE}/second{SUFFIX}", "cannot be loaded"),
+        (Path.unlink, f"node/{UTILITIES}{SUFFIX}", "cannot be loaded"),
         (Path.unlink, f"node/{RECORD}", "not built"),
     ],
 )

@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import re
 import tomllib
+from collections import defaultdict
 from copy import deepcopy
 
 import pytest
@@ -13,7 +15,7 @@ from importlinter.contracts.layers import LayersContract
 from importlinter.contracts.protected import ProtectedContract
 
 from shoal.node import build_record
-from tests.architecture.cython_source import definitions, imports
+from tests.architecture.cython_source import definitions, global_names, imports
 from tests.architecture.import_graph import import_graph
 from tests.architecture.source_index import PRODUCT, ROOT, cython_files, files
 
@@ -74,10 +76,25 @@ def test_the_build_tracks_every_source_of_compiled_code() -> None:
         *files("*_loops.py", PRODUCT),
         *(ROOT / "node" / name for name in build_record.OTHER_PYTHON_SOURCES.values()),
     )
-    assert {*cython_files(), *files("*.pxi", PRODUCT), *files("*.h", PRODUCT), *loops} == tracked
+    assert {*cython_files(), *files("*.h", PRODUCT), *loops} == tracked
+
+
+def test_each_included_file_is_in_one_module_and_redefines_none_of_its_names() -> None:
+    """Cython would let a variable or an import replace that of another file."""
+    included, origins = [], defaultdict(set)
+    for module in files("*.pyx", PRODUCT):
+        for file in re.findall(r'^include "(.+)"', module.read_text(), re.MULTILINE):
+            included.append(module.with_name(file))
+            source = included[-1].read_text()
+            for name in (*imports(source), *(f"{file}.{own}" for own in global_names(source))):
+                origins[module.name, name.rpartition(".")[2]].add(name)
+    assert sorted(included) == sorted(files("*.pxi", PRODUCT))
+    assert [names for names in origins.values() if len(names) > 1] == []
 
 
 def test_imports_and_definitions_are_read() -> None:
     assert list(imports(EXAMPLE)) == ["a.b.c", "a.b.e", "f", "g.h"]
     lengths = {found.name: len(found.text.splitlines()) for found in definitions(EXAMPLE)}
     assert lengths == {"Table": 12, "find": 9, "last": 1}
+    more = "A, B = 1, 2\ncdef object _c = None\ncdef enum:\n    D = 3\n    E\n"
+    assert global_names(EXAMPLE + more) == {"Table", "last", "A", "B", "_c", "D", "E"}

@@ -96,6 +96,28 @@ def test_re2_is_required_only_where_it_has_a_wheel(
     assert "trio" in required and ("google-re2" in required) == has_re2
 
 
+@pytest.mark.parametrize(
+    ("module", "some_inputs"),
+    [
+        ("array_elements", {"elements.py", "array_elements.pxd"}),
+        ("stream_handlers", {"stream_claims.pxi", "stream_ids.pxd", "buffer.pxd"}),
+    ],
+)
+def test_a_module_depends_on_its_own_header_and_on_what_it_includes(monkeypatch, module, some_inputs) -> None:
+    monkeypatch.chdir(ROOT)
+    setup, name = runpy.run_path("setup.py"), f"shoal.node.commands.native.{module}"
+    inputs = setup["inputs_of"](name, setup["module_sources"](setup["NODE"])[name])
+    assert some_inputs <= {path.name for path in inputs}
+
+
+def test_each_hot_or_cold_module_exists_once(monkeypatch) -> None:
+    monkeypatch.chdir(ROOT)
+    setup = runpy.run_path("setup.py")
+    found = [name for name in setup["module_sources"]("") if setup["effort_for"](name) != "usual"]
+    listed = (setup["HOT_MODULES"] + setup["COLD_MODULES"]).split()
+    assert sorted(name.rpartition(".")[2] for name in found) == sorted(listed)
+
+
 def names(*lists: Iterable[str]) -> set[str]:
     return {canonicalize_name(Requirement(requirement).name) for requirement in chain(*lists)}
 

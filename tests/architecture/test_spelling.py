@@ -16,7 +16,7 @@ RELEASED = re.compile(r'cannot serialise|amortised\."|\.colour\b|colour: int')
 def test_there_is_no_british_spelling() -> None:
     paths = [
         *ROOT.glob("*.md"),
-        *(path for kind in ("md", "py", "pyx", "pxd") for path in files(f"*.{kind}")),
+        *(path for kind in ("md", "py", "pyx", "pxd", "pxi") for path in files(f"*.{kind}")),
     ]
     texts = {
         path: RELEASED.sub("", path.read_text().lower()) for path in paths if path.name != "test_spelling.py"

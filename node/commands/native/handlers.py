@@ -1,49 +1,9 @@
-"""All compiled handlers, by command name."""
+"""All compiled handlers, by command name.
 
-from shoal.node.commands.native import (
-    bit_ranges,
-    bitmaps,
-    blocking_pops,
-    connection,
-    counters,
-    geo,
-    hash_expiries,
-    hashes,
-    keys,
-    lists,
-    scan,
-    sets,
-    sort,
-    sorted_ranges,
-    sorted_sets,
-    stream_claims,
-    stream_groups,
-    stream_reads,
-    streams,
-    string_ranges,
-    strings,
-)
+Each of the three modules includes several files, which share its names. As modules of their own, they would
+take twice as long to build, because each would translate the same headers again.
+"""
 
-HANDLERS = {
-    **bit_ranges.HANDLERS,
-    **bitmaps.HANDLERS,
-    **blocking_pops.HANDLERS,
-    **connection.HANDLERS,
-    **counters.HANDLERS,
-    **geo.HANDLERS,
-    **hash_expiries.HANDLERS,
-    **hashes.HANDLERS,
-    **keys.HANDLERS,
-    **lists.HANDLERS,
-    **scan.HANDLERS,
-    **sets.HANDLERS,
-    **sorted_ranges.HANDLERS,
-    **sort.HANDLERS,
-    **sorted_sets.HANDLERS,
-    **stream_claims.HANDLERS,
-    **stream_groups.HANDLERS,
-    **stream_reads.HANDLERS,
-    **streams.HANDLERS,
-    **string_ranges.HANDLERS,
-    **strings.HANDLERS,
-}
+from shoal.node.commands.native import collection_handlers, key_handlers, stream_handlers
+
+HANDLERS = collection_handlers.HANDLERS | key_handlers.HANDLERS | stream_handlers.HANDLERS

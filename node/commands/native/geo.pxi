@@ -253,7 +253,7 @@ cdef Outcome _search(NativeCall call, Layout layout) except FAILED:
     cdef Search search
     memset(&search, 0, sizeof(search))
     cdef Buffer matches = Buffer(NULL, 0, 0)
-    if not (_parse_options(call, &layout, &search) and _parse_size(call, layout.size_at, &search)):
+    if not (_parse_search_options(call, &layout, &search) and _parse_size(call, layout.size_at, &search)):
         return DECLINED
     if layout.destination_at and (_part_count(&search) or not call.look_up_for_change(layout.destination_at)):
         return DECLINED
@@ -290,7 +290,7 @@ cdef bint _parse_size(NativeCall call, int position, Search* search) except -1:
     return search.unit and 0 < width <= MAX_LENGTH and 0 < height <= MAX_LENGTH
 
 
-cdef bint _parse_options(NativeCall call, Layout* layout, Search* search) noexcept:
+cdef bint _parse_search_options(NativeCall call, Layout* layout, Search* search) noexcept:
     cdef int position = layout.options_at
     cdef Slice word
     while position < call.argc:
@@ -423,7 +423,7 @@ cdef int _write_matches(
             _write_point(call, _point_of(item.key))
 
 
-HANDLERS = {
+HANDLERS |= {
     "GEOADD": handler(geoadd),
     "GEODIST": handler(geodist),
     "GEOHASH": handler(geohash_),

@@ -19,7 +19,6 @@ from shoal.node.resp.native.writer cimport write_array, write_bulk, write_bulk_i
 from shoal.node.commands.hash import field_expiry, options
 from shoal.node.dataset.expiry.field_expiry import watch_fields
 
-cdef TableData EMPTY  # stands in for a missing key
 cdef int64_t LATEST_MS = options.LATEST_MS
 cdef int NO_FIELD = field_expiry.NO_FIELD, NO_EXPIRY = field_expiry.NO_EXPIRY
 
@@ -286,7 +285,7 @@ cdef int _propagate_hsetex(NativeCall call, HashValue value, int64_t at_ms, int 
         _propagate_rest(call, first, 0)
 
 
-HANDLERS = {
+HANDLERS |= {
     "HEXPIRE": handler(hexpire),
     "HEXPIREAT": handler(hexpireat),
     "HEXPIRETIME": handler(hexpiretime),

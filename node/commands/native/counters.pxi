@@ -4,7 +4,6 @@ from libc.stdint cimport INT64_MAX, INT64_MIN, int64_t
 
 from shoal.node.commands.native.call cimport DECLINED, DONE, FAILED, NativeCall, Outcome, handler
 from shoal.node.commands.native.float_sums cimport MAX_SUM_BYTES, add_floats
-from shoal.node.commands.native.strings cimport parse_expiration, propagate_set
 from shoal.node.dataset.native.key_entry cimport NO_EXPIRY, Entry, expiry_of, is_due, payload_of
 from shoal.node.resp.native.buffer cimport (
     MAX_INTEGER_BYTES, Slice, format_integer, is_keyword, literal, parse_integer
@@ -144,7 +143,7 @@ cdef Outcome increx(NativeCall call) except FAILED:
     return DONE
 
 
-HANDLERS = {
+HANDLERS |= {
     "INCR": handler(incr),
     "DECR": handler(decr),
     "INCRBY": handler(incrby),

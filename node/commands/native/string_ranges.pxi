@@ -39,7 +39,7 @@ cdef Outcome getrange(NativeCall call) except FAILED:
     return DONE
 
 
-cdef Outcome append(NativeCall call) except FAILED:
+cdef Outcome append_(NativeCall call) except FAILED:
     cdef Slice text
     if not call.look_up_for_change(1) or not view_string(call.place.entry, &text):
         return DECLINED
@@ -143,10 +143,10 @@ cdef Slice _common_subsequence(Slice first, Slice second, char* end) noexcept:
     return Slice(end - size, size)
 
 
-HANDLERS = {
+HANDLERS |= {
     "GETRANGE": handler(getrange),
     "SUBSTR": handler(getrange),
-    "APPEND": handler(append),
+    "APPEND": handler(append_),
     "SETRANGE": handler(setrange),
     "LCS": handler(lcs),
 }

@@ -227,7 +227,7 @@ cdef int _store(NativeCall call, int position, list elements) except -1:
         call.changed("del", 1)
 
 
-HANDLERS = {
+HANDLERS |= {
     "SORT": handler(sort),
     "SORT_RO": handler(sort_ro),
 }

@@ -259,16 +259,16 @@ cdef Outcome lrange(NativeCall call) except FAILED:
     return DONE
 
 
-cdef struct Search:
+cdef struct PositionQuery:
     # The options of LPOS
     int64_t rank, count, max_length
     bint has_count
 
 
-cdef bint _parse_search(NativeCall call, Search* search) noexcept:
+cdef bint _parse_position_query(NativeCall call, PositionQuery* search) noexcept:
     cdef int64_t number = 0
     cdef int position
-    search[0] = Search(1, 1, 0, False)
+    search[0] = PositionQuery(1, 1, 0, False)
     for position in range(3, call.argc, 2):
         if position + 1 == call.argc or not parse_integer(call.argv[position + 1], &number):
             return False
@@ -285,8 +285,8 @@ cdef bint _parse_search(NativeCall call, Search* search) noexcept:
 
 cdef Outcome lpos(NativeCall call) except FAILED:
     cdef ListValue value = _as_list(call.find())
-    cdef Search search
-    if value is None or not _parse_search(call, &search):
+    cdef PositionQuery search
+    if value is None or not _parse_position_query(call, &search):
         return DECLINED
     cdef Ranks rest = outermost(&value.elements, search.max_length or value.elements.size, search.rank < 0)
     cdef Py_ssize_t[MAX_ELEMENTS] places
@@ -311,7 +311,7 @@ cdef Outcome lpos(NativeCall call) except FAILED:
     return DONE
 
 
-HANDLERS = {
+HANDLERS |= {
     "LPUSH": handler(lpush),
     "RPUSH": handler(rpush),
     "LPUSHX": handler(lpushx),

@@ -3,7 +3,6 @@
 from shoal.node.commands.native.call cimport (
     DECLINED, DONE, FAILED, MAX_COPIED_BYTES, MAX_REPLY_BYTES, Outcome, handler
 )
-from shoal.node.commands.native.keys cimport may_change_all, parse_expiry, propagate_for_key, set_expiry
 from shoal.node.commands.native.string_views cimport view_string
 from shoal.node.dataset.native.key_entry cimport NO_EXPIRY, Entry, expiry_of, value_of
 from shoal.node.resp.native.buffer cimport equals, is_keyword, literal
@@ -311,7 +310,7 @@ cdef Outcome _delete(NativeCall call) except FAILED:
     return DONE
 
 
-HANDLERS = {
+HANDLERS |= {
     "GET": handler(get),
     "MGET": handler(mget),
     "STRLEN": handler(string_length),

@@ -139,7 +139,7 @@ cdef inline uint64_t _reverse_bits(uint64_t position) noexcept:
     return result
 
 
-HANDLERS = {
+HANDLERS |= {
     "SCAN": handler(scan),
     "KEYS": handler(keys),
 }

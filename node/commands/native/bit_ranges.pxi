@@ -327,7 +327,7 @@ cdef bint _run_field(NativeCall call, char* data, const Field* field) except -1:
     return new != old
 
 
-HANDLERS = {
+HANDLERS |= {
     "BITCOUNT": handler(bitcount),
     "BITFIELD": handler(bitfield),
     "BITFIELD_RO": handler(bitfield_ro),

@@ -119,7 +119,7 @@ cdef Outcome pfcount(NativeCall call) except FAILED:
     return DONE
 
 
-HANDLERS = {
+HANDLERS |= {
     "SETBIT": handler(setbit),
     "GETBIT": handler(getbit),
     "PFADD": handler(pfadd),

@@ -49,7 +49,7 @@ cdef Outcome dbsize(NativeCall call) except FAILED:
     return DONE
 
 
-HANDLERS = {
+HANDLERS |= {
     "PING": handler(ping),
     "ECHO": handler(echo),
     "SELECT": handler(select),

@@ -1,4 +1,4 @@
-"""Adds, removes, pops and reads the members of a sorted set. `sorted_ranges.pyx` has the ranges."""
+"""Adds, removes, pops and reads the members of a sorted set. `sorted_ranges.pxi` has the ranges."""
 
 from libc.math cimport isnan, signbit
 from libc.stdint cimport int64_t
@@ -104,14 +104,14 @@ cdef Outcome zrem(NativeCall call) except FAILED:
 
 
 cdef Outcome zpopmin(NativeCall call) except FAILED:
-    return _pop(call, highest=False)
+    return _pop_members(call, highest=False)
 
 
 cdef Outcome zpopmax(NativeCall call) except FAILED:
-    return _pop(call, highest=True)
+    return _pop_members(call, highest=True)
 
 
-cdef Outcome _pop(NativeCall call, bint highest) except FAILED:
+cdef Outcome _pop_members(NativeCall call, bint highest) except FAILED:
     cdef SortedSet value = as_sorted_set(call.find_for_change())
     cdef bint has_count = call.argc == 3
     cdef int64_t count = 1
@@ -187,7 +187,7 @@ cdef Outcome _rank(NativeCall call, bint from_top) except FAILED:
     return DONE
 
 
-HANDLERS = {
+HANDLERS |= {
     "ZADD": handler(zadd),
     "ZINCRBY": handler(zincrby),
     "ZREM": handler(zrem),

@@ -175,7 +175,7 @@ cdef inline Ranks _limited(Ranks ranks, int64_t offset, int64_t limit) noexcept:
     return Ranks(ranks.first + skipped * ranks.step, left if limit < 0 else min(left, limit), ranks.step)
 
 
-HANDLERS = {
+HANDLERS |= {
     "ZCOUNT": handler(zcount),
     "ZLEXCOUNT": handler(zlexcount),
     "ZRANGE": handler(zrange),

@@ -1,4 +1,4 @@
-"""The pops from the first of several lists or sorted sets. BLMOVE and BRPOPLPUSH are in `lists.pyx`."""
+"""The pops from the first of several lists or sorted sets. BLMOVE and BRPOPLPUSH are in `lists.pxi`."""
 
 from libc.stdint cimport int64_t
 
@@ -111,7 +111,7 @@ cdef Outcome _take_elements(NativeCall call, ListValue value, Pop pop) except FA
         write_array(&call.reply, ranks.count)
     if not write_items(call, &value.elements, ranks, TEXTS):
         return DECLINED
-    _propagate(call, b"RPOP" if pop.from_end else b"LPOP", pop, ranks.count)
+    _propagate_pop(call, b"RPOP" if pop.from_end else b"LPOP", pop, ranks.count)
     value.drop(ranks)
     return finish_removal(call, "rpop" if pop.from_end else "lpop", ranks.count, value.elements.size)
 
@@ -125,12 +125,12 @@ cdef Outcome _take_members(NativeCall call, SortedSet value, Pop pop) except FAI
             return DECLINED
     elif not write_range(call, &value.ordered, ranks, NESTED_PAIRS):
         return DECLINED
-    _propagate(call, b"ZPOPMAX" if pop.from_end else b"ZPOPMIN", pop, ranks.count)
+    _propagate_pop(call, b"ZPOPMAX" if pop.from_end else b"ZPOPMIN", pop, ranks.count)
     value.drop(ranks)
     return finish_removal(call, "zpopmax" if pop.from_end else "zpopmin", ranks.count, value.ordered.size)
 
 
-cdef int _propagate(NativeCall call, const char* name, Pop pop, Py_ssize_t taken) except -1:
+cdef int _propagate_pop(NativeCall call, const char* name, Pop pop, Py_ssize_t taken) except -1:
     """Propagate the pop that does not block."""
     if call.is_propagating:
         write_array(&call.propagated, 2 if pop.count == NO_COUNT else 3)
@@ -140,7 +140,7 @@ cdef int _propagate(NativeCall call, const char* name, Pop pop, Py_ssize_t taken
             write_bulk_integer(&call.propagated, taken)
 
 
-HANDLERS = {
+HANDLERS |= {
     "BLMPOP": handler(blmpop),
     "BLPOP": handler(blpop),
     "BRPOP": handler(brpop),

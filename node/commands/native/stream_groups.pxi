@@ -198,7 +198,7 @@ cdef Outcome xgroup_setid(NativeCall call) except FAILED:
     return DONE
 
 
-HANDLERS = {
+HANDLERS |= {
     "XACK": handler(xack),
     "XACKDEL": handler(xackdel),
     "XGROUP|SETID": handler(xgroup_setid),

@@ -24,8 +24,6 @@ cdef enum:
     MAX_SETS = 32
     LOOKUPS_PER_STEP = 16 * MAX_ELEMENTS  # other threads run between steps
 
-cdef TableData EMPTY  # stands in for a missing key
-
 
 cdef inline TableData* _members_in(found) noexcept:
     """Return the table in a result of `find`, or NULL to decline. The keyspace keeps it alive."""
@@ -241,7 +239,7 @@ cdef int _visit_if_common(Text member, Text value, void* context) except -1:
     return 0 if common.members is NULL else write_bulk(common.members, member.slice)
 
 
-HANDLERS = {
+HANDLERS |= {
     "SADD": handler(sadd),
     "SCARD": handler(scard),
     "SINTER": handler(sinter),

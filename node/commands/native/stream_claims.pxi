@@ -173,4 +173,4 @@ cdef Outcome xautoclaim(NativeCall call) except FAILED:
     return DONE
 
 
-HANDLERS = {"XAUTOCLAIM": handler(xautoclaim), "XCLAIM": handler(xclaim)}
+HANDLERS |= {"XAUTOCLAIM": handler(xautoclaim), "XCLAIM": handler(xclaim)}

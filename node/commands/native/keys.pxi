@@ -5,7 +5,7 @@ from libc.stdint cimport INT64_MAX, uint64_t
 from shoal.node.commands.native.call cimport DECLINED, DONE, FAILED, Outcome, handler
 from shoal.node.dataset.native.key_entry cimport NO_EXPIRY, expiry_of, object_of, value_of
 from shoal.node.dataset.native.key_table cimport write_expiry
-from shoal.node.resp.native.buffer cimport append, equals, is_keyword, literal, parse_integer, slice_of
+from shoal.node.resp.native.buffer cimport Slice, append, equals, is_keyword, literal, parse_integer, slice_of
 from shoal.node.resp.native.writer cimport (
     write_array, write_bulk, write_bulk_integer, write_integer, write_ok
 )
@@ -35,14 +35,14 @@ cdef int propagate_for_key(NativeCall call, const char* name) except -1:
 
 
 cdef Outcome delete(NativeCall call) except FAILED:
-    return _delete(call, is_lazy=False)
+    return _delete_keys(call, is_lazy=False)
 
 
 cdef Outcome unlink(NativeCall call) except FAILED:
-    return _delete(call, is_lazy=True)
+    return _delete_keys(call, is_lazy=True)
 
 
-cdef Outcome _delete(NativeCall call, bint is_lazy) except FAILED:
+cdef Outcome _delete_keys(NativeCall call, bint is_lazy) except FAILED:
     cdef int64_t before = call.changes
     cdef int position
     if not may_change_all(call, 1):
@@ -137,7 +137,7 @@ cdef int64_t parse_expiry(NativeCall call, Slice amount, int64_t scale, int64_t 
     return base_ms + number * scale
 
 
-cdef bint _evaluate(Slice condition, int64_t old_ms, int64_t at_ms, bint* is_allowed) noexcept:
+cdef bint _evaluate_expiry(Slice condition, int64_t old_ms, int64_t at_ms, bint* is_allowed) noexcept:
     """Returns False for an unknown condition. A key without an expiry has an infinite TTL."""
     if is_keyword(condition, b"nx"):
         is_allowed[0] = old_ms == NO_EXPIRY
@@ -160,7 +160,7 @@ cdef Outcome _expire(NativeCall call, int64_t scale, int64_t base_ms) except FAI
         return DECLINED
     cdef int64_t old_ms = NO_EXPIRY if call.place.entry is NULL else expiry_of(call.place.entry)
     cdef bint is_allowed = True
-    if call.argc == 4 and not _evaluate(call.argv[3], old_ms, at_ms, &is_allowed):
+    if call.argc == 4 and not _evaluate_expiry(call.argv[3], old_ms, at_ms, &is_allowed):
         return DECLINED
     if call.place.entry is NULL or not is_allowed:
         write_integer(&call.reply, 0)
@@ -244,7 +244,7 @@ cdef Outcome pexpiretime(NativeCall call) except FAILED:
     return _time_left(call, 1, 0)
 
 
-HANDLERS = {
+HANDLERS |= {
     "DEL": handler(delete),
     "UNLINK": handler(unlink),
     "EXISTS": handler(exists),

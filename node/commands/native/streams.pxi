@@ -289,7 +289,7 @@ cdef int _propagate_record(NativeCall call, bytes name, bytes message, entry_id)
     return write_id(&call.propagated, entry_id)
 
 
-HANDLERS = {
+HANDLERS |= {
     "XADD": handler(xadd),
     "XDEL": handler(xdel),
     "XIDMPRECORD": handler(xidmprecord),

@@ -17,9 +17,7 @@ from shoal.node.dataset.native.stream_loops cimport StreamEntries
 from shoal.node.resp.native.buffer cimport Buffer, equals, is_keyword, literal, parse_integer, to_bytes
 from shoal.node.resp.native.writer cimport write_array, write_bulk, write_integer, write_null_array
 
-from shoal.node.dataset.types import stream_ids, streams
-
-cdef object Stream = streams.Stream
+from shoal.node.dataset.types import stream_ids
 
 cdef enum:
     MAX_BLOCK_MS = 1 << 30
@@ -272,7 +270,7 @@ cdef int _deliver_again(NativeCall call, PendingLists group, Consumer consumer, 
     call.changed_unpropagated()  # as in Redis
 
 
-HANDLERS = {
+HANDLERS |= {
     "XLEN": handler(xlen),
     "XRANGE": handler(xrange),
     "XREAD": handler(xread),

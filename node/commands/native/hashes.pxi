@@ -21,8 +21,6 @@ from shoal.node.resp.native.writer cimport (
     write_array, write_bulk, write_integer, write_map, write_null, write_ok
 )
 
-cdef TableData EMPTY  # stands in for a missing key
-
 
 cdef Outcome hset(NativeCall call) except FAILED:
     cdef Py_ssize_t added = 0
@@ -187,7 +185,7 @@ cdef inline Outcome _finish_write(NativeCall call, str event, found, value, int 
     return finish_write(call, event, found, value, changes)
 
 
-HANDLERS = {
+HANDLERS |= {
     "HDEL": handler(hdel),
     "HEXISTS": handler(hexists),
     "HGET": handler(hget),

@@ -1,0 +1,8 @@
+"""The handlers for streams."""
+
+HANDLERS = {}
+
+include "streams.pxi"
+include "stream_reads.pxi"
+include "stream_groups.pxi"
+include "stream_claims.pxi"

@@ -1,1 +1,0 @@
-HANDLERS: dict[str, object]
