@@ -1,22 +1,21 @@
-"""Runs the checks that must pass before a change lands.
+"""Runs the checks and the tests.
 
-    python -m tests              style, types, import contracts, the tests and the simulator
-    python -m tests rest         the slowest tests, the planted bugs, more generated inputs and more seeds
-    python -m tests long         everything: both of the above
-    python -m tests quick        style, types, import contracts and the tests that start no server
+    python -m tests              style, types, import contracts and the quick tests
+    python -m tests rest         all other tests, more simulations, and passes in other modes
+    python -m tests long         both of the above
     python -m tests -k routing   style, types, import contracts, and pytest with these arguments
     python -m tests only pure    the stages with these names
 
-The compiled modules are rebuilt first if they are out of date. The full run also repeats the unit
-tests in pure Python, and some process tests without Linux's features.
-Without a C compiler, everything runs in pure Python. With CI=true, that is an error instead.
+tests/selection.py says which tests are quick. With your own arguments, pytest uses one process unless you
+add `-n`.
 
-`quick` also leaves out the tests that search many generated inputs. With your own arguments, pytest uses one
-process unless you add `-n`.
+The compiled modules are rebuilt first if they are out of date. Without a C compiler, everything runs in pure
+Python. With CI=true, that is an error instead.
 
-No test is retried: a test that fails occasionally has found a bug, in the product or in itself. To repeat a
-run, set `SHOAL_TEST_SEED` to the seed on its first line. The seed determines hypothesis's examples and, as
-PYTHONHASHSEED, the order of sets and large tables. The seeds of the stage `new-seeds` follow from the commit.
+No test is retried: a test that fails occasionally has found a bug, in the product or in itself. The seed on a
+run's first line determines hypothesis's examples and, as PYTHONHASHSEED, the order of sets and large tables.
+It is fixed, but `rest` and `long` draw a new one. To repeat a run, set `SHOAL_TEST_SEED`. The seeds of the
+stage `new-seeds` follow from the commit.
 """
 
 from __future__ import annotations
@@ -36,30 +35,22 @@ from dataclasses import dataclass, field
 from pathlib import Path
 
 from shoal.node import implementation
+from tests import selection
 
 ROOT = Path(__file__).resolve().parent.parent
 LINT_IMPORTS = "from importlinter.cli import lint_imports_command; lint_imports_command()"
 LINT_CYTHON = "from cython_lint.cython_lint import main; raise SystemExit(main())"
-CYTHON_FILES = [str(path) for suffix in ("pyx", "pxd") for path in ROOT.glob(f"node/**/*.{suffix}")]
+CYTHON_FILES = [str(path) for suffix in ("pyx", "pxd", "pxi") for path in ROOT.glob(f"node/**/*.{suffix}")]
 BUILD = ("setup.py", "--quiet", "build_ext", "--inplace")
-SEEDS, MORE_SEEDS, NEW_SEEDS = 40, 110, 50
+SEEDS, MORE_SEEDS, NEW_SEEDS = 6, 144, 50
 """For the simulator. The first two are counted from 0, and the new ones differ with each commit."""
 PLAIN_SEEDS = 60
 BY_FILE = ("--dist", "loadfile", "--no-loadscope-reorder")
-"""Keeps the order of tests/conftest.py. By default xdist ends with the smallest files, which may be slow."""
-ALL_TESTS = ("-n", "6", *BY_FILE, "--durations=20")
-"""Many tests mostly wait for the timeouts of real nodes, so it takes six workers to keep two cores busy."""
-PLANTED_BUGS = "tests/sim/test_sim.py::test_a_planted_bug_is_found"
-ONLY_IN_THE_LONG_RUN = (
-    "tests/architecture/test_build.py::test_a_wheel_from_a_zip_archive_without_links_is_compiled",
-    "tests/architecture/test_build.py::test_a_changed_header_rebuilds_exactly_the_modules_that_use_it",
-    "tests/cli/test_side_by_side.py",
-    "tests/processes/compatibility/test_rolling_move.py",
-    PLANTED_BUGS,
-    "tests/sim/plain/test_trials.py::test_a_planted_bug_is_found",
-    "tests/torture/test_planted_bugs.py",
+"""By default xdist ends with the files that have the fewest tests, which may be slow."""
+WAITING = tuple(
+    f"tests/{name}" for name in ("cli", "clients", "embedded", "observing", "processes", "torture")
 )
-"""Slow tests of the checkers and the build, and the longest comparisons with real clusters."""
+"""These mostly wait for real nodes, so they get many workers. The others compute in the gaps."""
 SAME_IN_PURE_PYTHON = (
     "tests/differential/test_bad_input.py",
     "tests/differential/test_command_keys.py",
@@ -73,16 +64,14 @@ SAME_IN_PURE_PYTHON = (
 )
 """Slow tests of code that mostly has no compiled version."""
 PURE_TESTS = (
-    *("-n", "3", *BY_FILE, "--hypothesis-profile=half", "tests/differential", "tests/unit"),
+    *("-n", "2", *BY_FILE, "--hypothesis-profile=half", "tests/differential", "tests/unit"),
     "tests/architecture/test_plug_in_interface.py",
     "tests/modules/json/test_documents.py::test_no_path_breaks_a_write",
     "tests/modules/time_series/test_against_oracle.py::test_doubles_of_every_size_are_printed_alike",
     *(f"--ignore={path}" for path in SAME_IN_PURE_PYTHON),
 )
-SEARCHES = "hypothesis or exhaustive or peers"
-"""Their pure pass is in the long run. `tests/unit/implementations` compares both versions in every run."""
 WITHOUT_LINUX_TESTS = (
-    *("-n", "4", *BY_FILE, "-m", "not peers", "tests/embedded/test_server.py"),
+    *("-n", "4", *BY_FILE, "tests/embedded/test_server.py"),
     "tests/processes/cluster/test_fast_failover.py",
     "tests/processes/migration/test_migrate.py",
     "tests/processes/server/test_hostile_clients.py",
@@ -100,10 +89,6 @@ PLAIN_MODE_TESTS = (
 """The differential tests in which a plain port does more than pass bytes on."""
 BACKGROUND = ("nice", "-n", "5")
 """Checks that only compute fill the gaps in which the tests wait, and give way to the tests' nodes."""
-QUICK_TESTS = (
-    *("-n", "2", *BY_FILE, "-m", "not (processes or peers or hypothesis or exhaustive)"),
-    *("tests/architecture", "tests/cli", "tests/cluster", "tests/unit"),
-)
 
 
 @dataclass(frozen=True)
@@ -147,36 +132,31 @@ def runs_pure() -> bool:
     return implementation.WANTS_PURE or (may_fall_back and lacks_modules)
 
 
-def usual_stages(pytest: Sequence[str]) -> Stages:
+def quick_stages(pytest: Sequence[str]) -> Stages:
     """What `python -m tests` runs."""
-    left_out = [f"--deselect={test}" for test in ONLY_IN_THE_LONG_RUN]
-    stages = STATIC_CHECKS | {
+    return STATIC_CHECKS | {
         "cython-lint": Stage(("-c", LINT_CYTHON, *CYTHON_FILES), in_background=True),
         "simulator": _simulator(0, SEEDS),
-        "pytest": Stage((*pytest, *ALL_TESTS, *left_out)),
+        "pytest": Stage((*pytest, "-n", "3", *BY_FILE, "--durations=10", "-m", selection.QUICK)),
     }
-    if not runs_pure():
-        arguments = (*pytest, *PURE_TESTS, "-m", f"not ({SEARCHES})")
-        stages["pure"] = Stage(arguments, {"SHOAL_PURE": "1"}, in_background=True)
-    if sys.platform == "linux":
-        stand_in = str(ROOT / "tests/without_linux")
-        stages["without-linux"] = Stage((*pytest, *WITHOUT_LINUX_TESTS), {"PYTHONPATH": stand_in})
-    return stages
 
 
 def remaining_stages(pytest: Sequence[str]) -> Stages:
-    """What the long run adds. It repeats nothing of `usual_stages`."""
-    slow = [test for test in ONLY_IN_THE_LONG_RUN if test != PLANTED_BUGS]
+    """What the long run adds. `processes` and `slow` have each test that is not quick, once."""
+    rest = (*pytest, *BY_FILE, "--durations=10", "-m", selection.REST)
     stages = {
+        "processes": Stage((*rest, "-n", "5", *WAITING)),
+        "slow": Stage((*rest, "-n", "2", *(f"--ignore={path}" for path in WAITING)), in_background=True),
         "new-seeds": _simulator(first_new_seed(ROOT), NEW_SEEDS),
         "more-seeds": _simulator(SEEDS, MORE_SEEDS),
         "plain-seeds": Stage(("-m", "tests.sim.plain", "--seeds", str(PLAIN_SEEDS)), in_background=True),
-        "slow": Stage((*pytest, "-n", "3", *BY_FILE, *slow)),
-        "planted-bugs": Stage((*pytest, "-n", "2", PLANTED_BUGS)),
         "plain-mode": Stage((*pytest, *PLAIN_MODE_TESTS), {"SHOAL_PLAIN_MODE": "1"}),
     }
+    if sys.platform == "linux":
+        stand_in = str(ROOT / "tests/without_linux")
+        stages["without-linux"] = Stage((*pytest, *WITHOUT_LINUX_TESTS), {"PYTHONPATH": stand_in})
     if not runs_pure():
-        stages["pure-searches"] = Stage((*pytest, *PURE_TESTS, "-m", SEARCHES), {"SHOAL_PURE": "1"})
+        stages["pure"] = Stage((*pytest, *PURE_TESTS), {"SHOAL_PURE": "1"})
     return stages
 
 
@@ -207,20 +187,26 @@ def chosen_stages(arguments: list[str], seed: str) -> Stages:
     """The stages that a command line asks for."""
     pytest = ("-m", "pytest", f"--hypothesis-seed={seed}")
     match arguments:
-        case []:
-            return usual_stages(pytest)
+        case [] | ["quick"]:
+            return quick_stages(pytest)
         case ["rest"]:
             return remaining_stages(pytest)
         case ["long"]:
-            return usual_stages(pytest) | remaining_stages(pytest)
+            return quick_stages(pytest) | remaining_stages(pytest)
         case ["only", *names]:
             stages = chosen_stages(["long"], seed)
             if not names or not stages.keys() >= set(names):
                 raise SystemExit(f"Name some of these stages: {' '.join(stages)}")
             return {name: stages[name] for name in names}
         case ["quick", *more]:
-            arguments = [*QUICK_TESTS, *more]
+            arguments = ["-m", selection.QUICK, *more]
     return STATIC_CHECKS | {"pytest": Stage((*pytest, *arguments))}
+
+
+def chosen_seed(arguments: list[str]) -> str:
+    explores = arguments in (["rest"], ["long"])
+    default = str(random.randrange(2, 1 << 32)) if explores else selection.SEED
+    return os.environ.get("SHOAL_TEST_SEED") or default
 
 
 def main(arguments: list[str]) -> int:
@@ -228,7 +214,7 @@ def main(arguments: list[str]) -> int:
     if {"-h", "--help"} & set(arguments):
         print(__doc__)
         return 0
-    seed = os.environ.get("SHOAL_TEST_SEED") or str(random.randrange(1, 1 << 32))
+    seed = chosen_seed(arguments)
     stages = chosen_stages(arguments, seed)
     print(f"== SHOAL_TEST_SEED={seed}", flush=True)
     os.environ |= {"PYTHONHASHSEED": seed, "SHOAL_REQUIRE_COMPILED": "1"}

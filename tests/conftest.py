@@ -11,7 +11,6 @@ import os
 import signal
 import sys
 from collections.abc import Iterator
-from itertools import chain, zip_longest
 from pathlib import Path
 
 import pytest
@@ -19,6 +18,7 @@ from hypothesis import HealthCheck, settings
 from hypothesis.internal.conjecture import providers
 
 from shoal.node import implementation
+from tests import peers, selection
 from tests.processes.launcher import forking, spawn_forked
 
 # Under CI, hypothesis would otherwise derive its examples from the test names and ignore the seed.
@@ -82,13 +82,23 @@ def _freeze_earlier_objects() -> None:
     gc.freeze()
 
 
+@pytest.hookimpl(tryfirst=True)  # before hypothesis reads its seed
 def pytest_configure(config: pytest.Config) -> None:
-    config.addinivalue_line("markers", "exhaustive: tries many inputs or seeds; not part of the quick run")
+    names_tests = any(config.getoption(name, None) for name in ("file_or_dir", "keyword", "markexpr", "lf"))
+    if not names_tests:
+        config.option.markexpr = selection.QUICK
+        config.option.hypothesis_seed = config.option.hypothesis_seed or selection.SEED
     if implementation.FALLBACK_REASON and not implementation.MAY_FALL_BACK:
         raise pytest.UsageError(f"SHOAL_REQUIRE_COMPILED is set, but {implementation.FALLBACK_REASON}")
 
 
+def pytest_itemcollected(item: pytest.Item) -> None:
+    peers.skip_without_programs(item)
+
+
 def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter) -> None:
+    if terminalreporter.config.option.markexpr == selection.QUICK:
+        terminalreporter.write_line("These were the quick tests. `python -m tests rest` runs the others.")
     if reason := implementation.FALLBACK_REASON:
         terminalreporter.write_line(f"These tests ran in pure Python, because {reason}.", yellow=True)
 
@@ -100,21 +110,3 @@ def pytest_collection_finish() -> None:
     """
     gc.freeze()
     os.environ.pop("PYTHONHASHSEED", None)
-
-
-def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
-    """Under xdist, alternate files that wait for nodes with files that compute, to keep the load even.
-
-    The short files of `unit` come last, so that all workers finish at about the same time.
-    """
-    if "PYTEST_XDIST_WORKER" not in os.environ:
-        return
-    files: dict[Path, list[pytest.Item]] = {}
-    for item in items:
-        files.setdefault(item.path, []).append(item)
-    waiting, computing = [], []
-    for tests in files.values():
-        starts_nodes = any(test.get_closest_marker("processes") for test in tests)
-        (waiting if starts_nodes else computing).append(tests)
-    alternating = zip_longest(waiting, computing, fillvalue=[])
-    items[:] = chain.from_iterable(chain.from_iterable(alternating))

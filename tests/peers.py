@@ -42,6 +42,11 @@ VALKEY9_FILE = ROOT / "valkey9" / "root" / "etc" / "valkey" / "valkey.conf"
 
 
 def needs(*programs: Path) -> pytest.MarkDecorator:
-    """Return a mark that skips a test unless every program is installed, except in CI."""
-    missing = [str(program) for program in programs if not program.exists()]
-    return only_with(", ".join(missing), not missing)
+    """The marker `peers`, which also skips the test unless every program is installed, except in CI."""
+    return pytest.mark.peers(*programs)
+
+
+def skip_without_programs(test: pytest.Item) -> None:
+    programs = [program for marker in test.iter_markers("peers") for program in marker.args]
+    if missing := [str(program) for program in programs if not program.exists()]:
+        test.add_marker(only_with(", ".join(missing), False))

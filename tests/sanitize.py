@@ -14,6 +14,8 @@ import subprocess
 import sys
 from pathlib import Path
 
+from tests import selection
+
 ROOT = Path(__file__).resolve().parent.parent
 BUILD = Path("build", "sanitize")
 PACKAGES = ROOT / BUILD / "lib"
@@ -61,13 +63,14 @@ def main(arguments: list[str]) -> int:
         "UBSAN_OPTIONS": "print_stacktrace=1:abort_on_error=1",
     }
     # The default capture mode would lose the report of a process that aborts.
-    command = [sys.executable, "-m", "pytest", "--capture=sys", "-o", "testpaths=tests/unit", *arguments]
+    defaults = ("--capture=sys", "-o", "testpaths=tests/unit", "-m", selection.ALL)
+    command = [sys.executable, "-m", "pytest", *defaults, *arguments]
     return subprocess.run(command, cwd=ROOT, env=os.environ | COMPILED | variables).returncode
 
 
 def build() -> None:
     for path in PACKAGES.rglob("*"):
-        if path.suffix in (".py", ".pyx", ".pxd"):
+        if path.suffix in (".py", ".pyx", ".pxd", ".pxi"):
             path.unlink()  # setuptools would keep the copies of deleted sources
     flags = {"CFLAGS": f"{SANITIZERS} -fno-sanitize-recover=all -fno-omit-frame-pointer -O0 -g1"}
     command = [sys.executable, "setup.py", "-q", "build", f"--build-base={BUILD}", f"--build-lib={PACKAGES}"]

@@ -3,6 +3,9 @@
 from __future__ import annotations
 
 import subprocess
+import sys
+from functools import cache
+from pathlib import Path
 
 import pytest
 
@@ -10,12 +13,55 @@ from tests import __main__ as runner
 from tests.optional import needs_program
 
 
-def test_the_long_run_is_the_usual_one_and_the_rest():
-    usual, rest, long = (runner.chosen_stages(arguments, "1") for arguments in ([], ["rest"], ["long"]))
-    assert long == usual | rest and not usual.keys() & rest.keys()
-    for test in runner.ONLY_IN_THE_LONG_RUN:
-        assert f"--deselect={test}" in usual["pytest"].arguments
-        assert sum(test in stage.arguments for stage in rest.values()) == 1
+def test_the_long_run_is_the_quick_one_and_the_rest():
+    quick, rest, long = (runner.chosen_stages(arguments, "1") for arguments in ([], ["rest"], ["long"]))
+    assert long == quick | rest and not quick.keys() & rest.keys()
+
+
+@cache
+def collected(*arguments):
+    command = [sys.executable, *arguments, "--collect-only", "-p", "no:cacheprovider"]
+    output = subprocess.check_output(command, cwd=runner.ROOT, text=True)
+    return sorted(line for line in output.splitlines() if line.startswith("tests/") and "::" in line)
+
+
+def selected_by(stage):
+    return collected(*runner.chosen_stages(["only", stage], "1")[stage].arguments)
+
+
+@pytest.mark.processes
+def test_each_test_is_either_in_the_quick_run_or_in_the_rest():
+    quick, rest = selected_by("pytest"), selected_by("processes") + selected_by("slow")
+    assert quick and rest and sorted(quick + rest) == collected("-m", "pytest", "tests")
+
+
+@pytest.mark.processes
+def test_plain_pytest_runs_the_quick_tests():
+    assert collected("-m", "pytest") == selected_by("pytest")
+
+
+@pytest.mark.processes
+def test_a_test_that_is_named_runs_although_it_is_not_quick(request):
+    by_keyword = ("-o", f"testpaths={__file__}", "-k", request.node.name)
+    assert request.node.nodeid not in selected_by("pytest")
+    for arguments in ((request.node.nodeid,), by_keyword):
+        assert collected("-m", "pytest", *arguments) == [request.node.nodeid]
+
+
+@pytest.mark.processes
+def test_the_quick_run_touches_every_folder_that_has_tests_without_other_servers():
+    def folders(tests):
+        return {Path(test.partition("::")[0]).parent for test in tests}
+
+    assert folders(collected("-m", "pytest", "-m", "not peers")) == folders(selected_by("pytest"))
+
+
+def test_only_the_long_runs_draw_a_new_seed(monkeypatch):
+    monkeypatch.delenv("SHOAL_TEST_SEED", raising=False)
+    assert runner.chosen_seed([]) == runner.chosen_seed(["-k", "routing"]) == "1"
+    assert "1" not in (runner.chosen_seed(["rest"]), runner.chosen_seed(["long"]))
+    monkeypatch.setenv("SHOAL_TEST_SEED", "7")
+    assert runner.chosen_seed([]) == runner.chosen_seed(["rest"]) == "7"
 
 
 def test_the_long_run_has_200_different_seeds():
@@ -60,4 +106,4 @@ def test_without_a_compiler_only_ci_insists_on_the_compiled_modules(monkeypatch,
     monkeypatch.setenv("CC", "no-such-compiler")
     monkeypatch.setenv("CI", in_ci)
     assert runner.runs_pure() == is_pure
-    assert ("pure" in runner.chosen_stages([], "1")) != is_pure
+    assert ("pure" in runner.chosen_stages(["rest"], "1")) != is_pure

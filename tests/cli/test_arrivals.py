@@ -99,6 +99,7 @@ def test_keys_with_one_hash_tag_must_fit_on_their_primary(source, shards, policy
     assert (sizes(source), sum(sizes(*shards))) == ([0], KEYS)
 
 
+@pytest.mark.smoke
 def test_a_forced_import_into_a_small_cache_counts_what_is_held_and_keeps_the_source(source, target):
     fill(source)
     limit(target, "1mb")
@@ -279,7 +280,6 @@ def test_restore_checks_the_room_and_counts_what_is_held(source, target, tmp_pat
     assert shoal("restore", source.address, tmp_path, "--replace").lines[-1] == f"[OK] Restored {KEYS} keys."
 
 
-@pytest.mark.peers
 @needs(REDIS7_SERVER)
 def test_another_kind_of_server_measures_the_keys_itself(target, tmp_path):
     """Redis 7.0 needs over 4 KB for the smallest stream, about twice as much as Shoal."""
@@ -294,7 +294,6 @@ def test_another_kind_of_server_measures_the_keys_itself(target, tmp_path):
         assert (move(redis, target).status, sizes(redis, target)) == (0, [0, 1000])
 
 
-@pytest.mark.peers
 @needs(REDIS7_SERVER)
 def test_a_sample_is_measured_with_its_expiry(target, tmp_path):
     def needed() -> float:
@@ -309,7 +308,6 @@ def test_a_sample_is_measured_with_its_expiry(target, tmp_path):
         assert needed() > lasting
 
 
-@pytest.mark.peers
 @needs(REDIS7_SERVER)
 def test_a_list_is_not_judged_by_its_first_elements(target, tmp_path):
     with running_node(tmp_path, command=(str(REDIS7_SERVER),)) as redis:
@@ -319,7 +317,6 @@ def test_a_list_is_not_judged_by_its_first_elements(target, tmp_path):
         assert (move(redis, target).status, sizes(redis, target)) == (0, [0, 1])
 
 
-@pytest.mark.peers
 @needs(REDIS7_SERVER)
 def test_a_table_that_was_only_read_meanwhile_leaves_the_source(target, tmp_path, monkeypatch):
     """A table of Redis begins to grow at 1024 elements, and each read then reorders it."""

@@ -17,7 +17,7 @@ from tests.processes.migration.test_atomic_peers import REDIS88, VALKEY, cluster
 from tests.processes.nodes import DEADLINE_SECONDS, SHOAL, running_cluster
 from tests.sizes import REAL_REPAIRS
 
-pytestmark = pytest.mark.processes
+pytestmark = [pytest.mark.processes, pytest.mark.smoke]
 
 
 @needs(REDIS88_SERVER, VALKEY9_SERVER)

@@ -233,7 +233,7 @@ def test_a_slot_that_moves_after_the_pause_makes_the_backup_start_again(shards, 
 
 @pytest.mark.parametrize(
     "command",
-    [SHOAL, pytest.param((str(REDIS7_SERVER),), marks=[pytest.mark.peers, needs(REDIS7_SERVER)])],
+    [SHOAL, pytest.param((str(REDIS7_SERVER),), marks=needs(REDIS7_SERVER))],
     ids=["shoal", "redis7"],
 )
 def test_a_snapshot_that_began_before_the_pause_is_not_used(command, reader, tmp_path, monkeypatch):

@@ -8,7 +8,7 @@ from shoal.cluster.bus.messages import MessageType
 from tests.cli.conftest import shoal_process
 from tests.processes.nodes import running_nodes, wait_until
 
-pytestmark = pytest.mark.processes
+pytestmark = [pytest.mark.processes, pytest.mark.smoke]
 
 
 @pytest.mark.parametrize("deaf", [0, 1])

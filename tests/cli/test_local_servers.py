@@ -36,7 +36,7 @@ from tests.cli.test_local_safety import local as local
 from tests.patience import DEADLINE_SECONDS
 from tests.ports import free_ports
 
-pytestmark = pytest.mark.processes
+pytestmark = [pytest.mark.processes, pytest.mark.smoke]
 
 STANDALONE = ("--standalone", "--detach")
 

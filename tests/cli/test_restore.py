@@ -39,6 +39,7 @@ def contents(cluster: Cluster) -> dict[str, bytes]:
         return {key: value for key in DATA if (value := client.get(key))}
 
 
+@pytest.mark.smoke
 def test_a_backup_is_replaced_only_on_request_and_by_a_whole_one(emptied, tmp_path):
     files = {path: path.read_bytes() for path in tmp_path.iterdir()}
     assert "holds a backup" in shoal("backup", emptied.url, tmp_path).err
@@ -88,6 +89,7 @@ def test_one_snapshot_is_restored_and_its_other_databases_are_named(shared, tmp_
     assert (done.status, "has keys in db1" in done.out, contents(shared)) == (1, True, DATA)
 
 
+@pytest.mark.smoke
 def test_search_indexes_are_imported_and_restored_and_others_of_their_name_are_kept(shared, tmp_path):
     def ask(command, node=1):
         with shared.nodes[node].client(protocol=2) as client:

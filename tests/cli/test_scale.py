@@ -64,6 +64,7 @@ def test_a_secured_durable_cluster_grows_and_shrinks_despite_interruptions(local
     assert len(require_state(local.directory).alive) == len(list(local.directory.glob("[0-9]*"))) == 2
 
 
+@pytest.mark.smoke
 def test_a_new_shard_gets_what_was_changed_in_memory_and_all_keep_it(local):
     def on_all(*command: object) -> list[object]:
         done = shoal("call", "--json", *admin, local.port, *command)

@@ -20,7 +20,7 @@ from tests.patience import DEADLINE_SECONDS
 from tests.peers import REDIS7_CLI, needs
 from tests.ports import free_port
 
-pytestmark = pytest.mark.processes
+pytestmark = [pytest.mark.processes, pytest.mark.smoke]
 
 Cli = Callable[..., tuple[int, bytes, bytes]]
 SCRIPT = rb"""
@@ -63,7 +63,6 @@ def cli(capsysbinary: pytest.CaptureFixture[bytes], monkeypatch: pytest.MonkeyPa
     return run
 
 
-@pytest.mark.peers
 @needs(REDIS7_CLI)
 @pytest.mark.parametrize(
     "line",

@@ -17,7 +17,7 @@ from tests.patience import DEADLINE_SECONDS
 from tests.peers import REDIS8_CLI, needs
 from tests.ports import HOST
 
-pytestmark = pytest.mark.processes
+pytestmark = [pytest.mark.processes, pytest.mark.smoke]
 
 KEYS = {f"key:{number}" for number in range(200)}
 
@@ -87,7 +87,6 @@ def test_call_flushes_although_replicas_refuse(cli):
     assert cli("DBSIZE") == ["0"]
 
 
-@pytest.mark.peers
 @needs(REDIS8_CLI)
 @pytest.mark.parametrize("mode", ["--bigkeys", "--memkeys"])
 def test_the_summary_of_big_keys_is_that_of_redis_cli(cli, nodes, mode):

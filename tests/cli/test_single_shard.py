@@ -18,6 +18,8 @@ from tests.ports import HOST, free_ports
 from tests.processes.metrics import get
 from tests.processes.nodes import ask, running_node
 
+pytestmark = pytest.mark.smoke
+
 SINGLE = tuple(word for name, value in DIRECTIVES.items() for word in (f"--{name}", value))
 USE_THE_SETTINGS = """
 import celery, django.conf, django.core.cache

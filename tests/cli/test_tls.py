@@ -19,7 +19,7 @@ from tests.peers import REDIS7_CLI, needs
 from tests.ports import HOST, free_ports
 from tests.processes.local_cluster import shoal
 
-pytestmark = pytest.mark.processes
+pytestmark = [pytest.mark.processes, pytest.mark.smoke]
 
 
 def output(*arguments: object) -> str:

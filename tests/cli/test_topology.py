@@ -63,6 +63,7 @@ def test_nonsense_is_refused_with_a_topology_error(broken: str) -> None:
         parse_cluster_nodes(broken)
 
 
+@pytest.mark.slow
 @given(st.text(max_size=300) | st.text(alphabet=SAMPLE, max_size=600))
 def test_arbitrary_text_raises_only_topology_error(text: str) -> None:
     try:

@@ -12,7 +12,7 @@ from tests.clients.packages import python_client
 from tests.processes.nodes import HOST, Node, wait_until
 
 redis = python_client("redis")
-pytestmark = pytest.mark.processes
+pytestmark = [pytest.mark.processes, pytest.mark.smoke]
 
 
 @pytest.fixture

@@ -13,7 +13,7 @@ from tests.clients.slots import EVERY_NODE_KEYS, elsewhere, failed_over, halfway
 from tests.processes.nodes import HOST, Node
 
 redis = python_client("redis")
-pytestmark = pytest.mark.processes
+pytestmark = [pytest.mark.processes, pytest.mark.smoke]
 
 
 @pytest.fixture

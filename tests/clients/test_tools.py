@@ -59,7 +59,6 @@ def test_the_cache_of_django(node: Node, tmp_path: Path) -> None:
     assert printed == "False 2 True {'user': {'name': 'Ada'}}\nTrue True None\n"
 
 
-@pytest.mark.peers
 @needs(REDIS8_SERVER, VALKEY9_SERVER)
 @pytest.mark.parametrize("program", [REDIS8_SERVER, VALKEY9_SERVER], ids=["redis8", "valkey9"])
 def test_sentinel_promotes_the_replica_and_reattaches_the_old_primary(program: Path, tmp_path: Path) -> None:

@@ -240,7 +240,6 @@ def flat(value: Value) -> object:
     return [flat(item) for item in value] if isinstance(value, list) else value
 
 
-@pytest.mark.peers
 @needs(REDIS7_SERVER)
 def test_nodes_read_like_those_of_a_real_node(real: RealNode) -> None:
     def without_times(text: str) -> list[list[str]]:
@@ -252,7 +251,6 @@ def test_nodes_read_like_those_of_a_real_node(real: RealNode) -> None:
     )
 
 
-@pytest.mark.peers
 @needs(REDIS7_SERVER)
 @pytest.mark.parametrize("endpoint_type", ["ip", "hostname", "unknown-endpoint"])
 def test_slots_and_shards_read_like_those_of_a_real_node(real: RealNode, endpoint_type: str) -> None:
@@ -269,7 +267,6 @@ def test_slots_and_shards_read_like_those_of_a_real_node(real: RealNode, endpoin
     assert comparable(flat(cluster_shards(view, endpoint_type))) == comparable(real.run("CLUSTER", "SHARDS"))
 
 
-@pytest.mark.peers
 @needs(REDIS7_SERVER)
 def test_info_has_the_fields_of_a_real_node_in_their_order(real: RealNode) -> None:
     view = view_of(real)
@@ -285,7 +282,6 @@ def test_info_has_the_fields_of_a_real_node_in_their_order(real: RealNode) -> No
     assert list(ours) == list(theirs)
 
 
-@pytest.mark.peers
 @needs(REDIS7_SERVER)
 def test_links_have_the_fields_of_a_real_node_in_their_order(real: RealNode) -> None:
     view = three_nodes()

@@ -18,7 +18,7 @@ from tests.differential.several_clients import check_same, parse
 from tests.peers import REDIS8_SERVER, needs
 from tests.unit.server.client import World
 
-pytestmark = [pytest.mark.peers, needs(REDIS8_SERVER)]
+pytestmark = needs(REDIS8_SERVER)
 
 DIGEST = "34344e4d60c2b6d639b7bd22e18f2b0b91bc34bf0ac5f9952744435093cfb4e6"
 COMMAND_NAMES = (

@@ -12,7 +12,7 @@ import pytest
 from tests.differential.twin import Twin, encoded
 from tests.peers import REDIS8_SERVER, VALKEY8_SERVER, needs
 
-pytestmark = [pytest.mark.peers, needs(REDIS8_SERVER, VALKEY8_SERVER)]
+pytestmark = needs(REDIS8_SERVER, VALKEY8_SERVER)
 
 MANY_MEMBERS = " ".join(f"{number} m{number}" for number in range(1, 200))
 CASES = {

@@ -22,7 +22,7 @@ from tests.differential.test_strings import STRING_COMMANDS
 from tests.differential.twin import Twin, run_any
 from tests.peers import REDIS8_SERVER, needs
 
-pytestmark = [pytest.mark.peers, needs(REDIS8_SERVER)]
+pytestmark = needs(REDIS8_SERVER)
 
 TRANSACTIONS: list[Part] = [
     concat(any_case("MULTI")),

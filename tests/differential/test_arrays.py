@@ -4,14 +4,12 @@ from __future__ import annotations
 
 from random import Random
 
-import pytest
-
 from tests.differential.executor import RealServer
 from tests.differential.grammar import KEYS, Part, any_case, concat, integers, one_of, pick, several
 from tests.differential.twin import Twin, encoded, run_any
 from tests.peers import REDIS88_SERVER, needs
 
-pytestmark = [pytest.mark.peers, needs(REDIS88_SERVER)]
+pytestmark = needs(REDIS88_SERVER)
 
 LAST = (1 << 64) - 2
 NEAR = one_of(*[integers(0, 12)] * 9, pick(-1, "x", "", "+3", "04", "-0", b" 2", 1.5, 1 << 64))

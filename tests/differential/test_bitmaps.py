@@ -9,7 +9,7 @@ from tests.differential.grammar import INTEGERS, KEYS, Part, any_case, concat, i
 from tests.differential.twin import Twin, run_any
 from tests.peers import REDIS8_SERVER, REDIS82_SERVER, needs
 
-pytestmark = [pytest.mark.peers, needs(REDIS8_SERVER)]
+pytestmark = needs(REDIS8_SERVER)
 
 OFFSETS = one_of(integers(0, 40), pick(-1, "x", 1 << 32, (1 << 63) - 1))
 BITS = pick(0, 1, 0, 1, 2, -1, "x")

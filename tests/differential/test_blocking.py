@@ -22,7 +22,7 @@ from tests.differential.grammar import Command, Part, any_case, concat, drawn, p
 from tests.peers import REDIS8_SERVER, REDIS88_SERVER, needs
 from tests.unit.server.client import World
 
-pytestmark = [pytest.mark.peers, needs(REDIS8_SERVER)]
+pytestmark = needs(REDIS8_SERVER)
 
 WAITERS = 4
 WRITER = WAITERS

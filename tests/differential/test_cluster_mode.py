@@ -31,7 +31,7 @@ from tests.peers import REDIS8_SERVER, needs
 from tests.ports import free_port
 from tests.processes.nodes import wait_until
 
-pytestmark = [pytest.mark.peers, needs(REDIS8_SERVER), plain_mode.differs("there is no cluster mode")]
+pytestmark = [needs(REDIS8_SERVER), plain_mode.differs("there is no cluster mode")]
 
 ALL_SLOTS = b"CLUSTER ADDSLOTSRANGE 0 16383\r\n"
 PATTERNS = pick(

@@ -2,15 +2,13 @@
 
 from __future__ import annotations
 
-import pytest
-
 from tests.differential.executor import RealServer
 from tests.differential.grammar import Command
 from tests.differential.twin import Twin, encoded
 from tests.differential.typed_replies import Reply, parse_all
 from tests.peers import REDIS8_SERVER, needs
 
-pytestmark = [pytest.mark.peers, needs(REDIS8_SERVER)]
+pytestmark = needs(REDIS8_SERVER)
 
 PATTERNS = (
     "*",

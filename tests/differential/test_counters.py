@@ -15,7 +15,7 @@ from tests.differential.twin import BATCH_BYTES, Client, Theirs, Twin, encoded, 
 from tests.patience import DEADLINE_SECONDS
 from tests.peers import REDIS8_SERVER, VALKEY8_SERVER, needs
 
-pytestmark = [pytest.mark.peers, needs(REDIS8_SERVER, VALKEY8_SERVER)]
+pytestmark = needs(REDIS8_SERVER, VALKEY8_SERVER)
 
 FRESH = b"RESET\r\nFLUSHALL SYNC\r\nCONFIG RESETSTAT\r\n"
 DELIVERIES = (b"XREADGROUP", b"XCLAIM", b"XAUTOCLAIM")

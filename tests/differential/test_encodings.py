@@ -8,7 +8,7 @@ from tests.differential.comparison import Command
 from tests.differential.executor import LocalServer, RealServer
 from tests.peers import REDIS8_SERVER, needs
 
-pytestmark = [pytest.mark.peers, needs(REDIS8_SERVER)]
+pytestmark = needs(REDIS8_SERVER)
 
 NUMBERS = [str(number) for number in range(1026)]
 VALUES: list[Command] = [

@@ -8,7 +8,7 @@ from tests.differential.executor import RealServer
 from tests.differential.test_scripts import Both
 from tests.peers import REDIS7_SERVER, REDIS8_SERVER, needs
 
-pytestmark = [pytest.mark.peers, needs(REDIS8_SERVER)]
+pytestmark = needs(REDIS8_SERVER)
 
 LIBRARY = """#!lua name=mine
 redis.register_function('fails', function() error('x') end)

@@ -25,7 +25,7 @@ from tests.differential.grammar import (
 from tests.differential.twin import Twin, run_any
 from tests.peers import VALKEY8_SERVER, needs
 
-pytestmark = [pytest.mark.peers, needs(VALKEY8_SERVER)]
+pytestmark = needs(VALKEY8_SERVER)
 
 KEYS = pick("a", "b", "", "text")
 MEMBERS = pick("m1", "m2", "m3", "m4", "", b"\xff\r\n")

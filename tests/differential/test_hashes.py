@@ -18,7 +18,7 @@ from tests.differential.grammar import (
 from tests.differential.twin import Twin, run_any
 from tests.peers import REDIS8_SERVER, needs
 
-pytestmark = [pytest.mark.peers, needs(REDIS8_SERVER)]
+pytestmark = needs(REDIS8_SERVER)
 
 FIELDS = pick("f", "g", "h", "", b"\x00\xff\r\n")
 RANDOM_COUNTS = pick(0, 0, 100, *ODD_COUNTS)

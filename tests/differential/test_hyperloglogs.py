@@ -4,8 +4,6 @@ from __future__ import annotations
 
 from random import Random
 
-import pytest
-
 from shoal.node.dataset.types import hyperloglog
 from tests.differential.executor import LocalServer, RealServer
 from tests.differential.grammar import (
@@ -22,7 +20,7 @@ from tests.differential.grammar import (
 from tests.differential.twin import Twin, run_any
 from tests.peers import REDIS8_SERVER, needs
 
-pytestmark = [pytest.mark.peers, needs(REDIS8_SERVER)]
+pytestmark = needs(REDIS8_SERVER)
 
 SKETCHES = pick("h1", "h2", "h3", "text")
 ELEMENTS = one_of(integers(0, 300), integers(0, 1 << 60), texts(5), pick(*ODD_NUMBERS))

@@ -22,7 +22,7 @@ from tests.differential.grammar import (
 from tests.differential.twin import Twin, run_any
 from tests.peers import REDIS8_SERVER, needs
 
-pytestmark = [pytest.mark.peers, needs(REDIS8_SERVER)]
+pytestmark = needs(REDIS8_SERVER)
 
 CONDITIONS = several(any_case("NX", "XX", "GT", "LT", "BOGUS"), 2)
 FUTURE_SECONDS = pick(4_000_000_000, 4_000_000_001, 5_000_000_000)

@@ -7,7 +7,7 @@ import pytest
 from tests.differential.twin import Twin, encoded
 from tests.peers import REDIS88_SERVER, needs
 
-pytestmark = [pytest.mark.peers, needs(REDIS88_SERVER)]
+pytestmark = needs(REDIS88_SERVER)
 
 
 def write(rng: Random) -> tuple[bytes, ...]:

@@ -20,7 +20,7 @@ from tests.differential.test_streams import ENTRIES, GROUP_COMMANDS
 from tests.peers import REDIS8_SERVER, VALKEY9_SERVER, needs
 from tests.unit.dataset.observing import observe
 
-pytestmark = [pytest.mark.peers, needs(REDIS8_SERVER, VALKEY9_SERVER)]
+pytestmark = needs(REDIS8_SERVER, VALKEY9_SERVER)
 
 Event = tuple[bytes, bytes]
 """The event's name and the key."""

@@ -17,7 +17,7 @@ from tests.differential.twin import BATCH_BYTES, Client, Theirs, encoded, our_cl
 from tests.differential.typed_replies import parse_all
 from tests.peers import REDIS88_SERVER, VALKEY9_SERVER, needs
 
-pytestmark = [pytest.mark.peers, needs(VALKEY9_SERVER, REDIS88_SERVER)]
+pytestmark = needs(VALKEY9_SERVER, REDIS88_SERVER)
 
 COUNTING = (
     b"RESET\r\nFLUSHALL\r\nCONFIG SET maxmemory-policy allkeys-lfu lfu-log-factor 0 lfu-decay-time 0\r\n"

@@ -2,13 +2,11 @@
 
 from __future__ import annotations
 
-import pytest
-
 from tests.differential.grammar import INTEGERS, KEYS, Part, any_case, concat, integers, one_of, pick, several
 from tests.differential.twin import Twin, run_any
 from tests.peers import REDIS8_SERVER, needs
 
-pytestmark = [pytest.mark.peers, needs(REDIS8_SERVER)]
+pytestmark = needs(REDIS8_SERVER)
 
 ELEMENTS = pick("a", "b", "c", "", b"\x00\xff\r\n")
 SIDES = any_case("LEFT", "RIGHT")

@@ -13,7 +13,7 @@ from tests.peers import REDIS8_SERVER, needs
 from tests.unit.server.client import World
 from tests.unit.server.scripting.test_script_cache import evict
 
-pytestmark = [pytest.mark.peers, needs(REDIS8_SERVER)]
+pytestmark = needs(REDIS8_SERVER)
 
 LINES = """
     ZADD z 1 a 2.5 b 2.5 c inf d

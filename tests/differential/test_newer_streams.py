@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-import pytest
-
 from tests.differential.grammar import (
     INTEGERS,
     Command,
@@ -18,7 +16,7 @@ from tests.differential.grammar import (
 from tests.differential.test_streams import CONSUMERS, COUNT, GROUPS, IDS, compare_streams
 from tests.peers import REDIS82_SERVER, REDIS88_SERVER, needs
 
-pytestmark = [pytest.mark.peers, needs(REDIS82_SERVER, REDIS88_SERVER)]
+pytestmark = needs(REDIS82_SERVER, REDIS88_SERVER)
 
 KEYS = pick("a", "a", "a", "b")
 ANY_KEYS = pick("a", "none", "text")

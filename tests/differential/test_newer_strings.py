@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-import pytest
-
 from shoal.node.commands.conditions import string_digest
 from tests.differential.executor import RealServer
 from tests.differential.grammar import (
@@ -22,7 +20,7 @@ from tests.differential.grammar import (
 from tests.differential.twin import Twin, run_any
 from tests.peers import REDIS88_SERVER, VALKEY9_SERVER, needs
 
-pytestmark = [pytest.mark.peers, needs(REDIS88_SERVER, VALKEY9_SERVER)]
+pytestmark = needs(REDIS88_SERVER, VALKEY9_SERVER)
 
 FEW_TEXTS = pick("x", "1", "", "01", b"\x00\xff\r\n")
 """A small pool, so that comparisons often match."""

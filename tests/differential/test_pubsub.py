@@ -15,7 +15,7 @@ from tests.differential.executor import RealServer
 from tests.differential.several_clients import Line, check_same, parse
 from tests.peers import REDIS8_SERVER, needs
 
-pytestmark = [pytest.mark.peers, needs(REDIS8_SERVER)]
+pytestmark = needs(REDIS8_SERVER)
 
 SCRIPTS = {
     "messages to oneself follow the reply": """

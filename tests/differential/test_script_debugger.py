@@ -12,7 +12,7 @@ from tests.differential.executor import RealServer
 from tests.peers import REDIS8_SERVER, needs
 from tests.unit.server.client import World
 
-pytestmark = [pytest.mark.peers, needs(REDIS8_SERVER), plain_mode.differs("SCRIPT DEBUG is refused")]
+pytestmark = [needs(REDIS8_SERVER), plain_mode.differs("SCRIPT DEBUG is refused")]
 
 SCRIPT = """local list = {1, 'x', {b = 2, 7}, 1.5, true}
 redis.call('set', KEYS[1], ARGV[1])

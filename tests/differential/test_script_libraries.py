@@ -13,7 +13,7 @@ from tests.differential.lua_values import LuaValue, literal, numbers, strings, v
 from tests.differential.test_scripts import Both
 from tests.peers import REDIS8_SERVER, needs
 
-pytestmark = [pytest.mark.peers, needs(REDIS8_SERVER)]
+pytestmark = needs(REDIS8_SERVER)
 
 EXAMPLES = 150
 generated = settings(

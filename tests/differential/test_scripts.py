@@ -14,7 +14,7 @@ from tests.differential.twin import END, Theirs, our_client
 from tests.peers import REDIS8_SERVER, VALKEY8_SERVER, needs
 from tests.unit.server.client import Client
 
-pytestmark = [pytest.mark.peers, needs(REDIS8_SERVER)]
+pytestmark = needs(REDIS8_SERVER)
 
 TABLES = {
     name: scripts.lines(getattr(scripts, name))

@@ -19,7 +19,7 @@ from tests.differential.grammar import (
 from tests.differential.twin import Twin, run_any
 from tests.peers import REDIS8_SERVER, needs
 
-pytestmark = [pytest.mark.peers, needs(REDIS8_SERVER)]
+pytestmark = needs(REDIS8_SERVER)
 
 MEMBERS = pick("a", "b", "c", "1", "02", "", b"\x00\xff\r\n", *ODD_NUMBERS)
 LIMIT = one_of(concat(any_case("LIMIT"), INTEGERS), pick("LIMIT"), pick("BOGUS"))

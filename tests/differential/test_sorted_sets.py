@@ -21,7 +21,7 @@ from tests.differential.grammar import (
 from tests.differential.twin import Twin, run_any
 from tests.peers import REDIS8_SERVER, REDIS88_SERVER, needs
 
-pytestmark = [pytest.mark.peers, needs(REDIS8_SERVER)]
+pytestmark = needs(REDIS8_SERVER)
 
 MEMBERS = pick("a", "b", "c", "d", "aa", "", b"\xff\r\n")
 GOOD_SCORES = pick("0", "1", "2", "-1", "2.5", "-0.25", "3e2", "inf", "-inf", "+inf", "1e20")

@@ -5,8 +5,6 @@ Redis 8.0 refuses weights that are hexadecimal or begin with a space.
 
 from __future__ import annotations
 
-import pytest
-
 from tests.differential.executor import RealServer
 from tests.differential.grammar import (
     INTEGERS,
@@ -22,7 +20,7 @@ from tests.differential.grammar import (
 from tests.differential.twin import Twin, run_any
 from tests.peers import VALKEY8_SERVER, needs
 
-pytestmark = [pytest.mark.peers, needs(VALKEY8_SERVER)]
+pytestmark = needs(VALKEY8_SERVER)
 
 SOURCES = pick("list", "set", "zset")
 NUMBERS = pick("1", "2", "10", "-3", "0.5", "1e3", "007")

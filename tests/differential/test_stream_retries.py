@@ -11,7 +11,7 @@ from tests.differential.test_newer_streams import ANY_KEYS, KEYS, commands
 from tests.differential.test_streams import CONSUMERS, GROUPS, IDS, compare_streams
 from tests.peers import REDIS88_SERVER, needs
 
-pytestmark = [pytest.mark.peers, needs(REDIS88_SERVER)]
+pytestmark = needs(REDIS88_SERVER)
 
 ID = pick(*(f"1-{number}" for number in range(10)))
 SOME_IDS = one_of(*(concat(any_case("IDS"), count, several(ID, count, count)) for count in (1, 3)))

@@ -6,8 +6,6 @@ delivery times depend on each server's clock, so other tests cover them.
 
 from __future__ import annotations
 
-import pytest
-
 from tests.differential.executor import RealServer
 from tests.differential.grammar import (
     INTEGERS,
@@ -25,7 +23,7 @@ from tests.differential.grammar import (
 from tests.differential.twin import Twin, run_any
 from tests.peers import REDIS8_SERVER, needs
 
-pytestmark = [pytest.mark.peers, needs(REDIS8_SERVER)]
+pytestmark = needs(REDIS8_SERVER)
 
 NODE_ENTRIES = 3
 LONG_AGO_MS = 1_000_000_000_000

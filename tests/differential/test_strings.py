@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-import pytest
-
 from tests.differential.grammar import (
     FUTURE_MS,
     INTEGERS,
@@ -21,7 +19,7 @@ from tests.differential.grammar import (
 from tests.differential.twin import Twin, run_any
 from tests.peers import REDIS8_SERVER, needs
 
-pytestmark = [pytest.mark.peers, needs(REDIS8_SERVER)]
+pytestmark = needs(REDIS8_SERVER)
 
 ABSOLUTE = one_of(
     concat("PXAT", FUTURE_MS), concat("EXAT", pick(4_000_000_000, 0, -1, "x", 9223372036854776))

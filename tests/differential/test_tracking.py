@@ -19,7 +19,7 @@ from tests.differential.executor import RealServer
 from tests.differential.several_clients import WAIT_MS, Line, check_same
 from tests.peers import REDIS8_SERVER, needs
 
-pytestmark = [pytest.mark.peers, needs(REDIS8_SERVER), plain_mode.differs("CLIENT TRACKING is refused")]
+pytestmark = [needs(REDIS8_SERVER), plain_mode.differs("CLIENT TRACKING is refused")]
 
 SCRIPTS = {
     "a key that was read": """

@@ -74,6 +74,7 @@ def test_a_failed_primary_returns_as_a_replica(
     assert abs(ask(primary, "TIME")[0] - ask(replica, "TIME")[0]) < 3600
 
 
+@pytest.mark.smoke
 async def test_a_client_follows_a_failover_and_a_reshard(cluster: shoal.Cluster) -> None:
     """This runs under trio, because resharding needs an event loop of its own."""
     primary, replica = shard_of(cluster, "a")

@@ -30,6 +30,7 @@ def test_the_failover_in_five_lines_and_the_recipes_pass(tmp_path: Path) -> None
     assert "11 passed" in run_pytest(tmp_path)
 
 
+@pytest.mark.smoke
 def test_the_failover_of_the_readme_passes(tmp_path: Path) -> None:
     """Its reader is in the repository, whose settings apply, and has not installed pytest-trio."""
     extract("../README.md", tmp_path)

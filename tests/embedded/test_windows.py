@@ -9,7 +9,7 @@ import pytest
 import shoal
 from tests.embedded.projects import run_pytest, run_python
 
-pytestmark = pytest.mark.processes
+pytestmark = [pytest.mark.processes, pytest.mark.smoke]
 
 WITHOUT_POSIX = """
 import os, subprocess, sys, trio  # these choose their own code for Windows

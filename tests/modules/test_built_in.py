@@ -18,6 +18,8 @@ from tests.differential.twin import Ours
 from tests.modules.harness import ask
 from tests.processes.nodes import running_node
 
+pytestmark = pytest.mark.smoke
+
 OWN_JSON = """
 from shoal import plugin
 

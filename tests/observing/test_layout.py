@@ -24,7 +24,7 @@ def waiting_for(obstacle: str, upgraded: int = 4) -> Survey:
 def test_the_nodes_of_an_earlier_version_are_named(upgraded):
     (finding,) = unmet_layout(waiting_for("a node does not answer", upgraded))
     assert sum("takes no part" in line for line in finding.evidence) == 4 - upgraded
-    assert "this version" in finding.advice
+    assert "0.3 or later" in finding.advice
 
 
 @pytest.mark.parametrize(("message", "summary"), [("", "on its way"), ("It cannot save", "cannot reach")])

@@ -20,7 +20,7 @@ from tests.observing.tools import PATIENT, running, skewed_load
 from tests.patience import DEADLINE_SECONDS, attempts
 from tests.processes.nodes import form_cluster
 
-pytestmark = pytest.mark.processes
+pytestmark = [pytest.mark.processes, pytest.mark.smoke]
 
 
 class Terminal:

@@ -9,7 +9,7 @@ import pytest
 
 from tests.processes.nodes import Node, running_node, running_nodes
 
-pytestmark = pytest.mark.processes
+pytestmark = [pytest.mark.processes, pytest.mark.smoke]
 
 
 def test_a_node_answers_and_ends_cleanly(tmp_path: Path) -> None:

@@ -6,6 +6,8 @@ from hiredis import ReplyError
 from shoal.node.server.commands.info_sections import info_text
 from tests.sim.test_durable import KEY, cut_replication, durable_cluster, send
 
+pytestmark = pytest.mark.smoke
+
 IDLE_WRITES = [
     [("DEL", KEY)],
     [("SREM", KEY, "x"), ("GET", KEY)],

@@ -8,6 +8,8 @@ import pytest
 from tests.sim.nodes.cluster import Cluster, tag_of
 from tests.sim.nodes.node import Node
 
+pytestmark = pytest.mark.smoke
+
 KEY = tag_of(0)
 NEVER_MS = 3_600_000
 

@@ -7,6 +7,8 @@ import pytest
 from tests.sim.nodes.cluster import Cluster, tag_of
 from tests.sim.nodes.node import BUS_PORT, PORT
 
+pytestmark = pytest.mark.smoke
+
 KEY = f"{tag_of(0)}key"
 TIMEOUT_MS = 5000
 

@@ -10,6 +10,8 @@ import pytest
 
 from tests.sim.nodes.cluster import Cluster, tag_of
 
+pytestmark = pytest.mark.smoke
+
 COUNTERS = [f"{tag_of(0)}{number}" for number in range(6)]
 
 

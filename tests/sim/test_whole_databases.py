@@ -9,6 +9,8 @@ from shoal.cluster.slots import home_slot, key_slot
 from tests.sim.nodes.cluster import Cluster
 from tests.sim.nodes.links import WHOLE, HandedBack, Link
 
+pytestmark = pytest.mark.smoke
+
 HOME = home_slot(1)
 READ_ANY = "return redis.call('GET',ARGV[1])"
 

@@ -64,6 +64,7 @@ def test_redis_benchmark_runs_in_database_0(plain: PlainCluster, pipeline: int) 
             assert direct.dbsize() > 0
 
 
+@pytest.mark.smoke
 @pytest.mark.parametrize("database", [0, 1])
 def test_a_scan_misses_no_key_when_its_slot_fails_over_or_moves(plain: PlainCluster, database: int) -> None:
     """Each fault comes in the middle of a large slot, whose keys have another order on the next node."""

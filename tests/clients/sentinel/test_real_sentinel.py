@@ -14,7 +14,7 @@ import shoal
 from tests.peers import REDIS88_SERVER, needs
 from tests.processes.nodes import HOST, ask, running_node, running_nodes, wait_until
 
-pytestmark = [pytest.mark.processes, pytest.mark.peers, needs(REDIS88_SERVER)]
+pytestmark = [pytest.mark.processes, needs(REDIS88_SERVER)]
 REDIS = (str(REDIS88_SERVER),)
 
 

@@ -18,7 +18,7 @@ from tests.peers import REDIS88_SERVER, needs
 from tests.ports import HOST, free_port
 from tests.processes.nodes import ask, connect, running_node, wait_until
 
-pytestmark = pytest.mark.processes
+pytestmark = [pytest.mark.processes, pytest.mark.smoke]
 
 SINGLE = ("--cluster-enabled", "yes", "--cluster-single-shard", "yes")
 PASSWORD = "secret"
@@ -99,7 +99,6 @@ def outline(port: int, command: tuple[str, ...]) -> object:
     return int if isinstance(reply, int) else reply
 
 
-@pytest.mark.peers
 @needs(REDIS88_SERVER)
 def test_handshakes_get_the_replies_of_sentinel(tmp_path) -> None:
     port, file = free_port(), tmp_path / "sentinel.conf"

@@ -60,6 +60,7 @@ def resized(packet: bytes, tail: bytes) -> bytes:
     return bytes(longer)
 
 
+@pytest.mark.slow
 @given(messages)
 def test_messages_round_trip(message: Message) -> None:
     assert decode(encode(message)) == message

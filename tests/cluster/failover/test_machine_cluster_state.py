@@ -139,7 +139,7 @@ def _promotion() -> tuple[SavedConfig, list[tuple[fx.Effect, SavedConfig]]]:
     return before, trail
 
 
-@pytest.mark.exhaustive
+@pytest.mark.slow
 def test_the_cluster_converges_after_random_crashes() -> None:
     for seed in range(3):
         world = ClusterWorld(seed=seed)

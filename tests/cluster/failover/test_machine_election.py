@@ -341,7 +341,7 @@ def test_of_two_replicas_the_one_with_more_data_is_promoted() -> None:
     assert behind.view.myself.primary is not None and behind.view.myself.primary.id == ahead.id
 
 
-@pytest.mark.exhaustive
+@pytest.mark.slow
 def test_two_primaries_that_fail_together_are_replaced_without_a_retry() -> None:
     for seed in range(5):
         world = ClusterWorld(seed=seed)

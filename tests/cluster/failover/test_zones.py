@@ -8,6 +8,7 @@ from shoal.cluster import events as ev
 from tests.cluster.world import ClusterWorld
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("replica_zones", "orphan_zone", "moves"),
     [

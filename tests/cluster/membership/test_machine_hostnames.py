@@ -51,6 +51,7 @@ def assert_whole(hosts: list[Host]) -> None:
         assert host.view.state_ok and knows_all(host) and has_converged(host, hosts)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(3))
 @pytest.mark.parametrize("pool", [6, 9, 200], ids=["swapped", "overlapping", "new"])
 def test_a_cluster_heals_once_the_names_are_up_to_date(pool: int, seed: int) -> None:

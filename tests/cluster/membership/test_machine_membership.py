@@ -233,7 +233,7 @@ def test_six_fresh_nodes_are_a_cluster_in_a_fraction_of_a_second() -> None:
     assert world.now_ms - START_MS < 300
 
 
-@pytest.mark.exhaustive
+@pytest.mark.slow
 def test_twenty_fresh_nodes_find_each_other_quickly_and_quietly() -> None:
     world = ClusterWorld()
     hosts = [world.host() for _ in range(20)]

@@ -297,7 +297,6 @@ def test_a_human_name_with_spaces_loads(after: str) -> None:
     assert loaded(f"{LINE_1}\n{peer}\n{VARS}\n")[0].nodes[1].human_name == "Jo_s_master_2"
 
 
-@pytest.mark.peers
 @needs(REDIS7_SERVER, REDIS8_SERVER, VALKEY8_SERVER)
 @pytest.mark.parametrize(
     "program", [REDIS7_SERVER, REDIS8_SERVER, VALKEY8_SERVER], ids=lambda p: p.parent.parent.name

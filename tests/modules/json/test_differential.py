@@ -13,7 +13,7 @@ from tests.modules.harness import Pair, check_files_and_replica
 from tests.modules.json import generators
 from tests.peers import STACK74_SERVER, needs
 
-pytestmark = [pytest.mark.peers, needs(STACK74_SERVER)]
+pytestmark = needs(STACK74_SERVER)
 
 START = [
     ("SET", "string", "x"),

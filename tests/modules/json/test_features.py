@@ -17,6 +17,8 @@ from tests.processes.durable.shards import CLUSTER, DURABLE, create, wait_until_
 from tests.processes.migration import atomic
 from tests.processes.nodes import running_cluster, running_nodes, wait_for_replica, wait_until
 
+pytestmark = pytest.mark.smoke
+
 DOCUMENT = '{"a":[1,2],"b":true,"n":1,"s":"x"}'
 WRITES = {
     "SET": ("$.n", 2), "MSET": ("$.n", 3), "MERGE": ("$", '{"m":1}'), "NUMINCRBY": ("$.n", 1),

@@ -31,6 +31,7 @@ return redis.call(unpack(ARGV, last))
 """
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", SAMPLES)
 def test_the_kit(name):
     sample = SAMPLES[name]

@@ -70,6 +70,7 @@ def check_query(rng, node, documents):
         assert [squares[key] for key in nearest] == sorted(squares.values())[:5], text
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_json", [False, True])
 def test_a_query_finds_what_a_scan_finds(is_json):
     rng, node, documents = Random(is_json), Searcher(), {}

@@ -122,6 +122,7 @@ def test_rows_come_oldest_first(any_shop):
     assert [row["__key"] for row in any_shop.rows(f"{KEYS} LIMIT 40 30")] == list(any_shop.documents)[40:70]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("page", [(0, 3), (20, 30), (90, 40), (0, 1000)])
 @pytest.mark.parametrize("order", ["n DESC", "city ASC", "city DESC n ASC", "n ASC city DESC"])
 def test_sortby_puts_null_last_and_breaks_ties_by_age(any_shop, order, page):

@@ -20,6 +20,7 @@ def pair(oracle):
     return Pair(oracle, agrees)
 
 
+@pytest.mark.slow
 def test_20_000_generated_commands_get_the_same_replies(pair):
     for seed in range(100):
         pair.check(Script(Random(seed)).grow_to(200), protocol=2 + seed % 2)

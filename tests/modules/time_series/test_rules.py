@@ -223,6 +223,7 @@ def test_a_destination_that_returns_keeps_what_has_left_the_retention_period(nod
     assert samples(node, "sums") == {0: 2, 10: 1}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", AGGREGATORS)
 def test_late_samples_in_one_command_give_the_same_as_one_by_one(name):
     rng, together, apart, replica = Random(name), Node(1), Node(2), Node(3)

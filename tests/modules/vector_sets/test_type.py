@@ -36,6 +36,7 @@ def test_the_example_of_the_manual():
     run_example("vector-sets.md")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("quantization", ["Q8", "NOQUANT", "BIN"])
 def test_elements_find_themselves_while_a_graph_is_built_and_changed(quantization):
     node, rng, vectors = Node(1), Random(1), {}

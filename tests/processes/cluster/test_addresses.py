@@ -54,7 +54,6 @@ def test_a_name_that_the_bus_cannot_carry_is_logged_and_does_no_harm(tmp_path: P
         assert nodes[0].log.count("# cluster-announce-ip") == 2
 
 
-@pytest.mark.peers
 @needs(*REAL)
 @pytest.mark.parametrize("kind", REAL, ids=lambda path: path.parts[-3])
 def test_an_empty_primary_finds_its_replicas_at_new_addresses(kind: Path, tmp_path: Path) -> None:

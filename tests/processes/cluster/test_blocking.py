@@ -14,7 +14,7 @@ from shoal.cluster.slots import key_slot
 from shoal.node.resp.writer import encode_command
 from tests.processes.nodes import DEADLINE_SECONDS, HOST, Node, running_cluster, wait_until
 
-pytestmark = pytest.mark.processes
+pytestmark = [pytest.mark.processes, pytest.mark.smoke]
 
 
 @pytest.fixture(scope="module")

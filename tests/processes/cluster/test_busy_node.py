@@ -73,8 +73,8 @@ with_each_judge = pytest.mark.parametrize(
     "nodes",
     [
         SHOAL,
-        pytest.param((str(REDIS7_SERVER),), marks=[pytest.mark.peers, needs(REDIS7_SERVER)]),
-        pytest.param((str(VALKEY8_SERVER),), marks=[pytest.mark.peers, needs(VALKEY8_SERVER)]),
+        pytest.param((str(REDIS7_SERVER),), marks=needs(REDIS7_SERVER)),
+        pytest.param((str(VALKEY8_SERVER),), marks=needs(VALKEY8_SERVER)),
     ],
     ids=["shoal", "redis7", "valkey8"],
     indirect=True,

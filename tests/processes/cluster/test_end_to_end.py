@@ -27,7 +27,7 @@ from tests.processes.history import History
 from tests.processes.local_cluster import LocalCluster, local_cluster, shoal
 from tests.processes.nodes import HOST, ask, wait_until
 
-pytestmark = [pytest.mark.processes, pytest.mark.peers, needs(REDIS7_CLI)]
+pytestmark = [pytest.mark.processes, needs(REDIS7_CLI)]
 
 KEYS = 50_000
 MOVED_SLOTS = 2000

@@ -100,7 +100,6 @@ def test_a_change_of_listeners_or_links_causes_no_suspicion(nodes: list[Node]) -
     wait_until(lambda: role(nodes[3]) == "master", "the replica takes over")
 
 
-@pytest.mark.peers
 @needs(REDIS7_SERVER, VALKEY9_SERVER)
 @pytest.mark.parametrize("kind", [REDIS7_SERVER, VALKEY9_SERVER], ids=["redis7", "valkey9"])
 def test_a_majority_of_shoal_primaries_is_enough(tmp_path: Path, kind: Path) -> None:

@@ -12,7 +12,7 @@ from tests.processes.fleet import is_formed, running_fleet
 from tests.processes.mixed_cluster import id_of
 from tests.processes.nodes import Node, wait_until
 
-pytestmark = pytest.mark.processes
+pytestmark = [pytest.mark.processes, pytest.mark.smoke]
 
 
 def test_nodes_found_a_cluster_and_one_without_its_files_joins_it_again(tmp_path: Path) -> None:

@@ -27,7 +27,7 @@ from tests.processes.mixed_cluster import (
 )
 from tests.processes.nodes import HOST, SHOAL, Node, wait_until
 
-pytestmark = [pytest.mark.processes, pytest.mark.peers, needs(REDIS7_SERVER)]
+pytestmark = [pytest.mark.processes, needs(REDIS7_SERVER)]
 
 REDIS7 = (str(REDIS7_SERVER),)
 SHEBANG = "#!lua\n"

@@ -92,7 +92,6 @@ def test_definitions_follow_a_cluster_that_changes(tmp_path, shares):
         assert [node.ask(*SEARCH) for node in nodes] == [FOUND] * 4
 
 
-@pytest.mark.peers
 @needs(REDIS88_SERVER)
 def test_a_shard_of_redis_gives_an_error_that_names_it_and_can_load_the_snapshot(tmp_path):
     with started(tmp_path, [SHOAL, (str(REDIS88_SERVER),)]) as nodes:

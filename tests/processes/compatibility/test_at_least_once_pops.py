@@ -14,7 +14,7 @@ from tests import peers
 from tests.processes.compatibility.test_round_trips import PROGRAMS, REAL
 from tests.processes.nodes import HOST, Node, running_node, wait_until
 
-pytestmark = pytest.mark.processes
+pytestmark = [pytest.mark.processes, pytest.mark.smoke]
 ON = ("--at-least-once-pops", "yes")
 AOF = ("--appendonly", "yes")
 

@@ -49,7 +49,7 @@ from tests.processes.mixed_cluster import (
 )
 from tests.processes.nodes import HOST, SHOAL, Node, quick_failovers, wait_until
 
-pytestmark = [pytest.mark.processes, pytest.mark.peers, needs(REDIS7_CLI)]
+pytestmark = [pytest.mark.processes, needs(REDIS7_CLI)]
 KINDS = [
     pytest.param(REDIS7_SERVER, id="redis7", marks=needs(REDIS7_SERVER)),
     pytest.param(REDIS8_SERVER, id="redis8", marks=needs(REDIS8_SERVER)),

@@ -33,7 +33,7 @@ from tests.processes.nodes import SHOAL, Node, running_node
 
 SERVERS = [REDIS7_SERVER, REDIS8_SERVER, REDIS82_SERVER, VALKEY8_SERVER, VALKEY9_SERVER]
 
-pytestmark = [pytest.mark.processes, pytest.mark.peers, needs(*SERVERS)]
+pytestmark = [pytest.mark.processes, needs(*SERVERS)]
 
 USERS = {
     "celery": "on >secret ~* resetchannels &celery* +@all -@dangerous +keys +info",

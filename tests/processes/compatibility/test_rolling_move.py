@@ -31,7 +31,7 @@ from tests.processes.mixed_cluster import (
 )
 from tests.processes.nodes import HOST, SHOAL, Node, wait_until
 
-pytestmark = [pytest.mark.processes, pytest.mark.peers, needs(REDIS7_SERVER, REDIS7_CLI)]
+pytestmark = [pytest.mark.processes, needs(REDIS7_SERVER, REDIS7_CLI)]
 
 REDIS = (str(REDIS7_SERVER),)
 KEYS = 3000

@@ -12,7 +12,7 @@ from tests.patience import DEADLINE_SECONDS
 from tests.peers import REDIS88_SERVER, VALKEY9_SERVER, needs
 from tests.processes.nodes import SHOAL, running_node, wait_until
 
-pytestmark = [pytest.mark.processes, pytest.mark.peers, needs(REDIS88_SERVER, VALKEY9_SERVER)]
+pytestmark = [pytest.mark.processes, needs(REDIS88_SERVER, VALKEY9_SERVER)]
 
 OPTIONS = ("--cluster-enabled", "yes", "--appendonly", "yes", "--cluster-require-full-coverage", "no")
 SLOT_OF_A = "15495"

@@ -12,7 +12,7 @@ from tests.certificates import TLS_CLUSTER, Authority, tls_nodes
 from tests.processes.durable.shards import CLUSTER, DURABLE, wait_until_ok
 from tests.processes.nodes import SHOAL, connect, form_cluster, running_nodes, wait_until
 
-pytestmark = pytest.mark.processes
+pytestmark = [pytest.mark.processes, pytest.mark.smoke]
 
 
 @pytest.fixture(scope="module", params=["plain", "tls"])

@@ -13,7 +13,6 @@ pytestmark = pytest.mark.processes
 PEERS = (REDIS7_SERVER, VALKEY8_SERVER, VALKEY9_SERVER)
 
 
-@pytest.mark.peers
 @needs(*PEERS)
 @pytest.mark.parametrize(("appendonly", "preamble"), [("no", "yes"), ("yes", "yes"), ("yes", "no")])
 def test_other_servers_load_the_files(tmp_path, appendonly, preamble):

@@ -13,7 +13,7 @@ from tests.peers import REDIS7_SERVER, needs
 from tests.processes.migration.lossy_relay import LossyRelay
 from tests.processes.nodes import HOST, SHOAL, Node, form_cluster, running_cluster, running_nodes, wait_until
 
-pytestmark = pytest.mark.processes
+pytestmark = [pytest.mark.processes, pytest.mark.smoke]
 
 SLOT = key_slot(b"t")
 KEYS = [f"{{t}}{number}" for number in range(100)]
@@ -183,7 +183,6 @@ def test_a_moved_key_gets_an_ask_redirect(ends: tuple[Node, Node]) -> None:
         assert other.execute_command("GET", KEYS[42]) == "x" * 42
 
 
-@pytest.mark.peers
 @needs(REDIS7_SERVER)
 def test_a_redis_target_gets_only_the_named_keys(tmp_path: Path) -> None:
     (tmp_path / "ours").mkdir()

@@ -30,13 +30,11 @@ VALKEY = (str(VALKEY9_SERVER),)
 REDIS = (str(REDIS82_SERVER),)
 DIRECTIVES = ("--cluster-replica-validity-factor", "0", "--appendonly", "yes")
 KINDS = [
-    pytest.param(
-        (SHOAL, SHOAL, VALKEY, VALKEY), id="valkey-replicas", marks=[pytest.mark.peers, needs(VALKEY9_SERVER)]
-    ),
+    pytest.param((SHOAL, SHOAL, VALKEY, VALKEY), id="valkey-replicas", marks=needs(VALKEY9_SERVER)),
     pytest.param(
         (VALKEY, VALKEY, SHOAL, SHOAL),
         id="valkey-primaries",
-        marks=[pytest.mark.peers, needs(VALKEY9_SERVER)],
+        marks=needs(VALKEY9_SERVER),
     ),
 ]
 """The source, the target, and a replica of each."""
@@ -153,7 +151,6 @@ def test_no_key_is_lost_when_the_target_fails_over_and_restarts(half_moved: Half
     assert half_moved.increments() == 6 * [101]
 
 
-@pytest.mark.peers
 @needs(REDIS82_SERVER, VALKEY9_SERVER, VALKEY9_CLI)
 @pytest.mark.parametrize(
     ("half_moved", "ends"),

@@ -14,7 +14,7 @@ from tests.processes.cluster_load import Connection
 from tests.processes.metrics import get
 from tests.processes.nodes import SHOAL, form_cluster, running_node, wait_until
 
-pytestmark = pytest.mark.processes
+pytestmark = [pytest.mark.processes, pytest.mark.smoke]
 
 
 def wait_for(port: int, answer: str) -> None:

@@ -15,6 +15,7 @@ from tests.processes.nodes import Node, connect, running_node
 pytestmark = [
     pytest.mark.processes,
     pytest.mark.skipif(not (IS_COMPILED and HAS_EPOLL), reason="needs the compiled event loop"),
+    pytest.mark.smoke,
 ]
 
 INCR = encode_command((b"INCR", b"n"))

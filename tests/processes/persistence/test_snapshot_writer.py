@@ -15,7 +15,7 @@ import pytest
 
 from tests.processes.nodes import Node, running_node, wait_until
 
-pytestmark = pytest.mark.processes
+pytestmark = [pytest.mark.processes, pytest.mark.smoke]
 
 KEYS = 500
 DIRECTIVES = ("--save", "3600", "1000000", "--rdbcompression", "no", "--enable-debug-command", "yes")

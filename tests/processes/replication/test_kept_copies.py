@@ -13,7 +13,7 @@ from tests.processes.nodes import running_cluster, running_node, wait_until
 pytestmark = pytest.mark.processes
 
 KEYS = [f"key:{number}" for number in range(10)]
-REDIS = pytest.param((str(REDIS88_SERVER),), marks=[pytest.mark.peers, needs(REDIS88_SERVER)], id="redis")
+REDIS = pytest.param((str(REDIS88_SERVER),), marks=needs(REDIS88_SERVER), id="redis")
 PEERS = (REDIS7_SERVER, REDIS88_SERVER, VALKEY9_SERVER)
 
 
@@ -95,7 +95,6 @@ def test_shoal_why_names_the_copy_and_takes_it_for_no_disk_error(tmp_path):
         assert f"has kept its 2 keys in {kept(replica)[0]}" in report and "cannot write" not in report
 
 
-@pytest.mark.peers
 @needs(*PEERS)
 @pytest.mark.parametrize(("appendonly", "preamble"), [("no", "yes"), ("yes", "yes"), ("yes", "no")])
 def test_other_servers_ignore_the_shard_and_the_initial_id_in_the_files(tmp_path, appendonly, preamble):

@@ -24,7 +24,7 @@ from tests.processes.replication.pairs import (
     until_linked,
 )
 
-pytestmark = pytest.mark.processes
+pytestmark = [pytest.mark.processes, pytest.mark.smoke]
 REDIS7 = (str(REDIS7_SERVER),)
 REAL = [
     pytest.param(REDIS7, id="redis7", marks=[needs(REDIS7_SERVER), pytest.mark.peers]),
@@ -207,7 +207,6 @@ def test_a_replica_can_refuse_to_serve_stale_data(tmp_path: Path) -> None:
 
 
 @needs(REDIS7_CLI, REDIS7_SERVER)
-@pytest.mark.peers
 def test_redis_cli_fetches_a_snapshot_that_redis_loads(tmp_path: Path) -> None:
     target = tmp_path / "dump.rdb"
     with server(OURS, tmp_path / "primary") as primary:

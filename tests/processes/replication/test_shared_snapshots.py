@@ -23,7 +23,7 @@ from tests.processes.replication.pairs import (
     until_linked,
 )
 
-pytestmark = [pytest.mark.processes, pytest.mark.peers, needs(REDIS7_SERVER)]
+pytestmark = [pytest.mark.processes, needs(REDIS7_SERVER)]
 REDIS = (str(REDIS7_SERVER),)
 SHARED = ("--repl-diskless-sync-delay", "60", "--repl-diskless-sync-max-replicas", "2")
 """The delay never elapses here. The snapshot starts when both replicas are waiting."""

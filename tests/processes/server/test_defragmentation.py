@@ -8,6 +8,8 @@ import redis
 from shoal.node.implementation import IS_COMPILED
 from tests.processes.nodes import HOST, running_node, wait_until
 
+pytestmark = pytest.mark.processes
+
 MEGABYTE = 1 << 20
 KEYS = [f"{{tag}}{number}" for number in range(100_000)]
 

@@ -15,6 +15,8 @@ from shoal.cluster.slots import key_slot
 from shoal.node.resp.writer import encode_command
 from tests.processes.nodes import HOST, running_node, wait_for_replica, wait_until
 
+pytestmark = pytest.mark.processes
+
 MEGABYTE = 1 << 20
 VALUE = Random(1).randbytes(8000)
 CACHE = ("--save", "", "--maxmemory-policy", "allkeys-lru", "--repl-backlog-size", "64kb")

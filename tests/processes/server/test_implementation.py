@@ -12,7 +12,7 @@ from shoal.node import implementation
 from tests.processes.launcher import run
 from tests.processes.nodes import ask, running_node
 
-pytestmark = pytest.mark.processes
+pytestmark = [pytest.mark.processes, pytest.mark.smoke]
 
 SLOW_IMPORTS = {
     *("argparse", "asyncio", "cryptography", "Cython", "email", "h11", "http", "importlib.metadata"),

@@ -18,7 +18,7 @@ from tests.patience import DEADLINE_SECONDS
 from tests.processes.namespaces import ISOLATED, require_namespaces
 from tests.processes.nodes import HOST, SHOAL, Node, running_node, wait_until
 
-pytestmark = pytest.mark.processes
+pytestmark = [pytest.mark.processes, pytest.mark.smoke]
 
 SAVING = ("--save", "3600 1", "--enable-debug-command", "yes")
 KEYS = 20

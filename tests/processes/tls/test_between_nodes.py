@@ -18,7 +18,7 @@ from tests.processes.nodes import Node, ask, form_cluster, running_nodes, wait_u
 pytestmark = pytest.mark.processes
 
 PARTNERS = [
-    pytest.param((str(path),), id=path.parts[-3], marks=[pytest.mark.peers, needs(path)])
+    pytest.param((str(path),), id=path.parts[-3], marks=needs(path))
     for path in (REDIS7_SERVER, REDIS88_SERVER, VALKEY9_SERVER)
 ]
 KEY = "b"

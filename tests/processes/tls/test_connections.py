@@ -17,7 +17,7 @@ from shoal.node.runtime.process.file_limit import allow_clients
 from tests.processes.nodes import connect, wait_until
 from tests.processes.server.test_hostile_clients import read_to_end
 
-pytestmark = pytest.mark.processes
+pytestmark = [pytest.mark.processes, pytest.mark.smoke]
 
 
 def test_commands_end_anywhere_in_a_record(node):

@@ -16,7 +16,7 @@ from tests.bench.servers import CLUSTER_MODE, SHOAL, connected, started
 from tests.peers import REDIS88_SERVER, VALKEY9_SERVER, needs
 from tests.processes.nodes import ask, wait_until
 
-pytestmark = [pytest.mark.processes, pytest.mark.peers, needs(REDIS88_SERVER, VALKEY9_SERVER)]
+pytestmark = [pytest.mark.processes, needs(REDIS88_SERVER, VALKEY9_SERVER)]
 
 DATA = """
     FLUSHALL; SET text hello; HSET hash f v; RPUSH list a b; SADD set a; ZADD zset 1 a; XADD stream 1-1 f v;

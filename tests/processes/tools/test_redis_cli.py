@@ -12,7 +12,7 @@ from tests.patience import DEADLINE_SECONDS
 from tests.peers import REDIS7_CLI, needs
 from tests.processes.nodes import Node, running_nodes, wait_until
 
-pytestmark = [pytest.mark.processes, pytest.mark.peers, needs(REDIS7_CLI)]
+pytestmark = [pytest.mark.processes, needs(REDIS7_CLI)]
 
 OPTIONS = ("--cluster-enabled", "yes", "--cluster-node-timeout", "5000", "--repl-diskless-sync-delay", "0")
 KEYS = 300

@@ -21,7 +21,7 @@ import pytest
 from tests.peers import REDIS7_BENCHMARK, REDIS7_CHECK_RDB, REDIS7_CLI, VALKEY8_CLI, needs
 from tests.processes.nodes import DEADLINE_SECONDS, Node, running_cluster, running_node
 
-pytestmark = [pytest.mark.processes, pytest.mark.peers, needs(REDIS7_CLI, VALKEY8_CLI, REDIS7_BENCHMARK)]
+pytestmark = [pytest.mark.processes, needs(REDIS7_CLI, VALKEY8_CLI, REDIS7_BENCHMARK)]
 
 CLIENTS = (REDIS7_CLI, VALKEY8_CLI)
 BENCHMARK_DEFAULTS = 20

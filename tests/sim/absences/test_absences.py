@@ -36,6 +36,7 @@ def test_the_new_owner_need_not_be_up(stage):
     Absence(7, stage, replicas=1, is_owner_down=True, bumps=True).run()
 
 
+@pytest.mark.smoke
 def test_the_new_owner_need_not_be_known():
     Absence(161, "claimed", "cut", replicas=1, next_owner="new", bumps=True).run()
 

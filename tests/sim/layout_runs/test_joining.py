@@ -8,6 +8,8 @@ from shoal.cluster.settings import Layout
 from tests.sim.layout_runs.fleet import Fleet
 from tests.sim.nodes.cluster import tag_of
 
+pytestmark = pytest.mark.smoke
+
 LONG_MS = 8000
 
 

@@ -13,6 +13,8 @@ from tests.sim.nodes.cluster import NODE_TIMEOUT_MS, Cluster, tag_of
 from tests.sim.nodes.links import WHOLE, HandedBack, Link
 from tests.sim.nodes.node import Node
 
+pytestmark = pytest.mark.smoke
+
 MOVING, STAYING = 2, 4
 HOME = home_slot(MOVING)
 IN_HOME = f"{tag_of(HOME)}key"

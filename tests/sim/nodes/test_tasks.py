@@ -8,6 +8,8 @@ from pathlib import Path
 
 import pytest
 
+pytestmark = pytest.mark.smoke
+
 ABANDON_A_TASK = """
 import gc
 from contextlib import nullcontext

@@ -6,6 +6,8 @@ from shoal.cluster.slots import key_slot
 from tests.sim.plain.plain_cluster import A, B, C, PlainCluster
 from tests.sim.single_shard.shard import CLOSED
 
+pytestmark = pytest.mark.smoke
+
 
 @pytest.fixture
 def cluster():

@@ -20,7 +20,7 @@ from tests.sim.test_shard_data import FILES, fill, lose_data_files, restarts_wit
 DEFAULT = [f"{commit}-default" for commit in ("37a3518", "569ee32", "254432aa")]
 DURABLE = [f"{commit}-{mode}" for commit in ("569ee32", "254432aa") for mode in ("durable", "durable-killed")]
 
-pytestmark = pytest.mark.parametrize("files", ["snapshot", "aof"])
+pytestmark = [pytest.mark.parametrize("files", ["snapshot", "aof"]), pytest.mark.smoke]
 
 
 class Upgraded(Cluster):

@@ -1,6 +1,10 @@
 """A small run of `python -m tests.sim.scale`."""
 
+import pytest
+
 from tests.sim.scale.measurement import HEADER_BYTES, TARGET_MS, measure, redis_formula
+
+pytestmark = pytest.mark.smoke
 
 NODES, NODE_TIMEOUT_MS = 60, 15_000
 EXTRA_PACKETS_PER_NODE = 15

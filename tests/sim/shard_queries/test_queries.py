@@ -13,6 +13,8 @@ from tests.sim.nodes.cluster import Cluster, tag_of
 from tests.sim.nodes.node import PORT
 from tests.sim.test_durable import cut_replication, durable_cluster, send
 
+pytestmark = pytest.mark.smoke
+
 SLOTS = (0, 1, 6000, 16000)
 KEYS = sorted(f"{tag_of(slot)}{name}" for slot in SLOTS for name in "abc")
 FIRST = [f"{tag_of(0)}{name}" for name in "abc"]

@@ -9,6 +9,8 @@ from shoal.node.server.metrics.readiness import why_not_ready
 from tests.sim.nodes.node import PORT
 from tests.sim.shared_state.sharing import APP, FILE, Sharing, key_of, libraries_of, library, users_of
 
+pytestmark = pytest.mark.smoke
+
 LOAD = ("FUNCTION", "LOAD", library("lib"))
 POLICY = ("CLUSTER", "CONFIG-SET", "maxmemory-policy", "allkeys-lfu")
 

@@ -6,6 +6,8 @@ import pytest
 
 from tests.sim.single_shard.shard import Shard
 
+pytestmark = pytest.mark.smoke
+
 
 @pytest.fixture
 def shard() -> Shard:

@@ -213,7 +213,6 @@ def test_restore_propagates_an_absolute_expiry() -> None:
     assert dump(replica) == dump(primary)
 
 
-@pytest.mark.peers
 @needs(REDIS8_SERVER)
 def test_redis_sends_the_same(tmp_path: Path) -> None:
     options = ("--appendonly", "yes", "--appendfsync", "always", "--dir", str(tmp_path))
@@ -232,7 +231,6 @@ def test_redis_sends_the_same(tmp_path: Path) -> None:
             assert [without_time(line) for line in sent] == [without_time(line) for line in expected], command
 
 
-@pytest.mark.peers
 @needs(REDIS7_SERVER)
 def test_redis_7_understands_what_newer_commands_send() -> None:
     with real_redis(REDIS7_SERVER) as redis:

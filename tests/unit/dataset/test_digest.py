@@ -37,7 +37,6 @@ def test_a_string_that_was_appended_to_digests_as_its_bytes():
     assert value_digest(database, b"one") == value_digest(database, b"other")
 
 
-@pytest.mark.peers
 @needs(REDIS8_SERVER)
 @pytest.mark.parametrize("size", [10, 1000])
 def test_scores_digest_in_the_digits_of_redis_at_every_size(tmp_path, size):

@@ -175,6 +175,7 @@ def append(database: Database, key: bytes) -> None:
     database.changed(key, "xadd")
 
 
+@pytest.mark.slow
 @settings(max_examples=300, deadline=None)
 @given(setups, programs, st.sampled_from([None, frozenset({key_slot(b"{same}")})]))
 def test_a_snapshot_holds_the_dataset_as_of_its_start(before, during, slots):
@@ -356,6 +357,7 @@ def alter(value: Value) -> None:
             value.delete(1 << 64)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("pieces_before", [0, 2])
 @pytest.mark.parametrize("value", large_values(), ids=lambda value: type(value).__name__)
 @pytest.mark.parametrize("change", ["alter", "delete", "replace", "rename and alter"])

@@ -30,6 +30,7 @@ def test_bitop_one(keys):
     assert client.session.db.stored(b"a") == int(expected, 2).to_bytes(size)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("field", ["i1", "u1", "i62", "u62", "i63", "u63", "i64"])
 def test_fields_at_their_limits(field):
     client = World().client()

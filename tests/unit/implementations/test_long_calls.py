@@ -56,6 +56,7 @@ def client():
     return client
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "line",
     [

@@ -19,6 +19,7 @@ from tests.unit.server.client import World
 pytestmark = pytest.mark.skipif(not IS_COMPILED, reason="needs the compiled implementation")
 
 
+@pytest.mark.slow
 @settings(phases=[Phase.explicit, Phase.generate])
 @given(seed=st.integers(0, 1 << 32))
 @example(seed=46)
@@ -32,17 +33,21 @@ def test_replies_data_propagation_and_statistics_are_the_same(pure, seed):
     pure.compare(scenario.outcomes, seed)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(30))
 def test_they_are_the_same_when_scripts_run_the_commands(pure, seed):
     pure.compare(scenario.outcomes, seed, True)
 
 
+@pytest.mark.smoke
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(36))
 def test_they_are_the_same_with_acl_users_readonly_and_transactions(pure, seed):
     with_scripts = seed % 3 == 0
     pure.compare(scenario.outcomes, seed, with_scripts, True)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", situations.SITUATIONS)
 def test_whole_nodes_send_and_store_the_same(pure, name):
     """Any change of the grammar changes what a seed does. So seeds are added until all evidence is seen."""
@@ -62,6 +67,7 @@ def test_the_grammar_has_every_command_with_a_compiled_handler():
     assert compiled - {pattern.split()[0] for patterns in BY_TYPE.values() for pattern in patterns} == set()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", BY_TYPE)
 def test_a_compiled_handler_tells_watchers_and_observers_the_same_as_the_python_one(kind):
     rng, keys = Random(kind), [key.encode() for names in KEYS.values() for key in names]

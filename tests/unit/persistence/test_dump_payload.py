@@ -116,7 +116,6 @@ def real_payloads(tmp_path_factory):
         return [client.dump(key)[:-10] for key in sorted(client.keys())]
 
 
-@pytest.mark.peers
 @needs(REDIS7_SERVER)
 @settings(max_examples=1500, deadline=None)
 @given(data=st.data())

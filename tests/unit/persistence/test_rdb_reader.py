@@ -81,7 +81,6 @@ def test_a_real_servers_file_loads_as_the_same_data(program, options, tmp_path):
         assert plain_keyspace(load(data, chunk=chunk)) == plain_keyspace(keyspace)
 
 
-@pytest.mark.peers
 @needs(REDIS7_SERVER)
 def test_functions_auxiliary_fields_and_idle_times_are_read(tmp_path):
     code = b"#!lua name=mine\nredis.register_function('f', function() return 1 end)"
@@ -116,7 +115,6 @@ def test_files_of_old_servers_load(asset, key, expected):
     assert plain_keyspace(load(data))[0, key] == (expected, None)
 
 
-@pytest.mark.peers
 @needs(REDIS7_SERVER)
 def test_the_damaged_files_of_redis_own_tests_are_refused_or_skipped():
     empty = events_of((ASSETS / "corrupt_empty_keys.rdb").read_bytes())
@@ -320,7 +318,6 @@ def real_files(tmp_path_factory):
     return files
 
 
-@pytest.mark.peers
 @needs(REDIS7_SERVER)
 @settings(max_examples=1000, deadline=None)
 @given(data=st.data())

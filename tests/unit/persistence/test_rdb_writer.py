@@ -41,6 +41,7 @@ def keyspace_of(content) -> Keyspace:
     return keyspace
 
 
+@pytest.mark.slow
 @settings(deadline=None)
 @given(keyspaces, st.booleans(), st.booleans(), st.integers(1, 100))
 def test_a_keyspace_round_trips(content, checksum, compress, chunk):

@@ -22,6 +22,7 @@ def sealed(*arguments: bytes) -> list[bytes]:
     return [*arguments, crc64(b"".join(arguments)).to_bytes(8, "little")]
 
 
+@pytest.mark.slow
 @settings(deadline=None)
 @given(keys, st.booleans())
 def test_keys_round_trip(sent, replace):

@@ -49,6 +49,7 @@ BUILT_IN = {
 }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", BUILT_IN)
 def test_a_built_in_type_passes(name, monkeypatch):
     for module in (snapshot, checks):  # saves time, and still makes two pieces
@@ -112,6 +113,7 @@ class BreaksItsCycles(HasCycles):
         self.ring.clear()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("cls", [Toy, WithCommands, SavesWhileChanging, BreaksItsCycles])
 def test_a_correct_type_passes(cls):
     toys.declare(cls)

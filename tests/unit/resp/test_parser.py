@@ -54,6 +54,7 @@ def test_the_limit_of_commands_per_feed_does_not_change_the_result(parts):
         assert parsed(parts) == whole
 
 
+@pytest.mark.slow
 @given(st.lists(cut_streams(), min_size=2, max_size=4), st.randoms(use_true_random=False))
 def test_input_never_leaks_between_clients(clients, rng):
     """All clients share one `FastParser`, so this interleaves their reads."""
@@ -69,6 +70,7 @@ def test_input_never_leaks_between_clients(clients, rng):
         assert (found, error) == parsed(parts)
 
 
+@pytest.mark.slow
 @given(stream=streams)
 @example(stream=PING + b"*1\r\n+PING\r\n")
 @example(stream=PING + b"*1\r\n=8\r\ntxt:PING\r\n")
@@ -196,14 +198,12 @@ def guarded_redis_server(tmp_path_factory):
         yield server
 
 
-@pytest.mark.peers
 @needs(REDIS8_SERVER)
 @pytest.mark.parametrize("stream", [*WITHOUT_NUL, *TOO_LONG_LINES], ids=lambda stream: repr(stream[:40]))
 def test_a_real_server_finds_the_same_error(stream, redis_server):
     assert redis_server.protocol_error(stream) == as_one_line(parsed_by_reference(stream)[1])
 
 
-@pytest.mark.peers
 @needs(REDIS8_SERVER)
 @pytest.mark.parametrize("stream", [*WITHOUT_NUL, *LATE_LIMITS], ids=lambda stream: repr(stream[:40]))
 def test_a_real_server_finds_the_same_error_before_authentication(stream, guarded_redis_server):

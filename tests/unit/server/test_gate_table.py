@@ -107,6 +107,7 @@ def test_every_condition_of_a_client_is_watched():
     assert set(ClientConditions.__annotations__) == {"must_authenticate", "restricted"}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("gate", [gate for gate in GATES if not gate.is_compiled], ids=lambda gate: gate.name)
 def test_a_closed_gate_stops_exactly_the_commands_that_it_names(client_of, gate):
     """The second gate keeps Python from running anything. Compiled code ignores it."""

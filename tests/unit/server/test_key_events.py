@@ -63,6 +63,7 @@ def disturb(pair: Pair, rng: Random) -> None:
     pair.deliver()
 
 
+@pytest.mark.slow
 def test_an_index_always_equals_one_rebuilt_from_the_data() -> None:
     """`tests/sim/migration/test_key_events.py` does the same during migrations."""
     seen: set[object] = set()

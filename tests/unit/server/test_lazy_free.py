@@ -110,6 +110,7 @@ def free_all(world):
     return sizes
 
 
+@pytest.mark.slow
 @compiled_only
 @pytest.mark.parametrize(
     ("kind", "command"),

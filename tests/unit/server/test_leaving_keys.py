@@ -255,6 +255,7 @@ def test_the_guard_costs_nothing_once_the_keys_have_left(source):
     assert not source.server.keyspace.databases[0].is_observed
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(10))
 def test_generated_commands_leave_keys_in_flight_as_they_are(source, seed):
     rng, database = Random(seed), source.server.keyspace.databases[0]

@@ -59,6 +59,7 @@ def taken(client: Client) -> bytes:
     return answer
 
 
+@pytest.mark.slow
 @given(
     parts=PARTS,
     sizes=st.lists(st.integers(1, 70_000), min_size=1, max_size=12),

@@ -75,6 +75,7 @@ def propagated(turns: Sequence[Sequence[Step]], *, one_by_one: bool) -> tuple[by
     return stream, aof, [b"".join(session.out) for session in sessions]
 
 
+@pytest.mark.slow
 @settings(max_examples=300, deadline=None)
 @given(st.lists(st.lists(st.tuples(st.integers(0, 2), st.sampled_from(LINES)), max_size=12), max_size=4))
 def test_a_batch_propagates_the_same_as_its_commands_one_by_one(turns: list[list[Step]]) -> None:

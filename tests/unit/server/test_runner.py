@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import pytest
 from hypothesis import example, given, settings
 from hypothesis import strategies as st
 
@@ -48,6 +49,7 @@ def outcome(reads, *, slowlog_us, is_fast):
     }
 
 
+@pytest.mark.slow
 @settings(max_examples=100, deadline=None)
 @given(st.lists(READS, max_size=8), st.sampled_from([0, 10_000]))
 @example([(0, ["BLMOVE la lb LEFT RIGHT 0"]), (1, ["SET a v", "RPUSH la x y", "LPOP lb", "INCR la"])], 0)

@@ -130,7 +130,6 @@ def redis() -> Iterator[RealServer]:
         yield server
 
 
-@pytest.mark.peers
 @needs(REDIS8_SERVER)
 @settings(max_examples=300, deadline=None)
 @given(patterns=st.lists(PATTERNS, min_size=1, max_size=20), texts=st.sets(TEXTS, min_size=1, max_size=5))
@@ -154,7 +153,6 @@ LONG_TEXTS = st.lists(
 ).map(b"".join)
 
 
-@pytest.mark.peers
 @needs(REDIS8_SERVER)
 @settings(max_examples=60, deadline=None)
 @given(

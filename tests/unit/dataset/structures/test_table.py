@@ -143,6 +143,7 @@ def test_a_bucket_is_joined_with_the_last_one_while_a_copy_shares_both() -> None
     assert sorted(chain(*copied.buckets)) == sorted([gone, *stay])
 
 
+@pytest.mark.slow
 @given(st.sampled_from(KINDS), st.integers(0, 1 << 30), st.integers(1, 300), st.sampled_from([0, 20, 200]))
 def test_a_scan_returns_each_remaining_key_once_despite_changes(
     kind: type[Table[int]], seed: int, count: int, changes: int

@@ -99,5 +99,5 @@ class TableChanges(RuleBasedStateMachine):
             assert sorted(key for key in KEYS if key in table) == sorted(model)
 
 
-TestTableChanges = TableChanges.TestCase
+TestTableChanges = pytest.mark.slow(TableChanges.TestCase)
 TestTableChanges.settings = settings(stateful_step_count=20)

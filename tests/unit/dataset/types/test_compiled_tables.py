@@ -71,6 +71,7 @@ def change_at_random(table: Any, model: dict[bytes, Any], keys: list[bytes], rng
             assert table.discard(key) is (model.pop(key, None) is not None)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", [SetValue, HashValue])
 @pytest.mark.parametrize("size", [40, MAX_DICT_SIZE, MAX_DICT_SIZE + 1, 1100, 4200])
 def test_a_table_and_its_copies_match_dicts(kind: type, size: int) -> None:
@@ -181,6 +182,7 @@ def test_a_table_may_change_during_iteration(size: int) -> None:
 
 
 @pytest.mark.parametrize(("kind", "size"), list(product(KINDS, [0, 3, MAX_DICT_SIZE + 1])))
+@pytest.mark.usefixtures("recwarn")  # once a plug-in was loaded, the types have deprecated methods too
 def test_wrong_arguments_leave_a_table_valid(kind: type, size: int) -> None:
     original, model = filled(kind, size)
     wrong = [None, -1, 1 << 70, "text", bytearray(b"1"), [None, None], SimpleNamespace(random=lambda: 1.0)]

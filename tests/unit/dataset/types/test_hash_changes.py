@@ -133,5 +133,5 @@ class HashChanges(RuleBasedStateMachine):
             assert expiry_times == model.expiry_times
 
 
-TestHashChanges = HashChanges.TestCase
+TestHashChanges = pytest.mark.slow(HashChanges.TestCase)
 TestHashChanges.settings = settings(stateful_step_count=20)

@@ -79,7 +79,7 @@ class ListChanges(RuleBasedStateMachine):
             check(value, model, self.rng)
 
 
-TestListChanges = ListChanges.TestCase
+TestListChanges = pytest.mark.slow(ListChanges.TestCase)
 TestListChanges.settings = settings(stateful_step_count=15)
 
 

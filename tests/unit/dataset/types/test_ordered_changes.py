@@ -62,6 +62,7 @@ def test_a_list_and_its_copies_match_their_models(text) -> None:
         check(copy, elements, rng)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("score", SCORES.values(), ids=SCORES)
 @pytest.mark.parametrize("text", TEXTS.values(), ids=TEXTS)
 def test_a_sorted_set_and_its_copies_match_their_models(text, score) -> None:

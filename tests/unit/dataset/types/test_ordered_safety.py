@@ -52,6 +52,7 @@ def call_everything(target: object) -> None:
 
 @pytest.mark.parametrize("size", [0, 300])
 @pytest.mark.parametrize("build", [a_list, a_sorted_set])
+@pytest.mark.usefixtures("recwarn")  # once a plug-in was loaded, the types have deprecated methods too
 def test_wrong_arguments_leave_a_value_valid(build, size: int) -> None:
     value = build(size)
     call_everything(value)

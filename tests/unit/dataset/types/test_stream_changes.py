@@ -5,6 +5,7 @@ from __future__ import annotations
 from bisect import bisect_left
 from itertools import chain
 
+import pytest
 from hypothesis import settings
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, precondition, rule
@@ -175,5 +176,5 @@ def radix_nodes(stream: Stream) -> int:
     return count
 
 
-TestStreamChanges = StreamChanges.TestCase
+TestStreamChanges = pytest.mark.slow(StreamChanges.TestCase)
 TestStreamChanges.settings = settings(stateful_step_count=25)

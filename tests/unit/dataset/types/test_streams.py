@@ -189,6 +189,7 @@ def _after(step, stream: Stream, limits: NodeLimits) -> Stream:
     return stream
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("names", [(b"a",), (b"a", b"b")])
 @pytest.mark.parametrize("text", [b"x", b"7", b"-9223372036854775808"])
 @pytest.mark.parametrize("max_bytes", range(100, 600, 20))

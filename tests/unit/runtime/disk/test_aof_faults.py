@@ -107,7 +107,7 @@ def calls_of(tmp_path: Path, policy: str) -> list[str]:
     return disk.calls
 
 
-@pytest.mark.exhaustive
+@pytest.mark.slow
 def test_a_crash_at_any_call_loses_no_acknowledged_write(tmp_path: Path) -> None:
     for at, call in enumerate(calls_of(tmp_path, "always")):
         folder = tmp_path / str(at)
@@ -118,7 +118,7 @@ def test_a_crash_at_any_call_loses_no_acknowledged_write(tmp_path: Path) -> None
 
 
 @pytest.mark.parametrize(("policy", "fault"), [("always", "EIO"), ("everysec", "ENOSPC"), ("no", "short")])
-@pytest.mark.exhaustive
+@pytest.mark.slow
 def test_an_error_at_any_call_loses_no_acknowledged_write(tmp_path: Path, policy: str, fault: str) -> None:
     for at, call in enumerate(calls_of(tmp_path, policy)):
         if fault == "short" and call != "write":

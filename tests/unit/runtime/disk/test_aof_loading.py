@@ -43,7 +43,7 @@ def written(folder: Path, **directives: object) -> tuple[Path, list[tuple[int, s
 
 
 @pytest.mark.parametrize("annotated", [False, True])
-@pytest.mark.exhaustive
+@pytest.mark.slow
 def test_an_aof_truncated_at_any_byte_loads_its_complete_commands(tmp_path: Path, annotated: bool) -> None:
     increment, states = written(tmp_path, aof_timestamp_enabled=annotated)
     data = increment.read_bytes()

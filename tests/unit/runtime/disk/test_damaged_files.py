@@ -24,7 +24,7 @@ from tests.unit.real_server import fill, real_server
 from tests.unit.runtime.disk.aof_node import AofNode
 from tests.unit.samples import plain
 
-pytestmark = pytest.mark.exhaustive
+pytestmark = pytest.mark.slow
 
 TEXT = b"0123456789" * 12
 AOF_BYTES = 2500
@@ -120,7 +120,6 @@ def test_an_aof_with_a_flipped_bit_loads_or_is_rejected_cleanly(tmp_path: Path) 
     assert 0 < refused < FLIPS // 2
 
 
-@pytest.mark.peers
 @needs(REDIS7_SERVER)
 def test_a_flipped_bit_in_a_snapshot_is_always_refused(small_snapshot: bytes) -> None:
     rng = Random(2)
@@ -191,7 +190,6 @@ def bounded_memory(size: int, *, watched: bool) -> Iterator[None]:
         tracemalloc.stop()
 
 
-@pytest.mark.peers
 @needs(REDIS7_SERVER, REDIS8_SERVER, VALKEY8_SERVER)
 def test_restore_rejects_a_mutant_or_yields_a_valid_value(payloads: list[bytes]) -> None:
     rng, restored = Random(3), 0
@@ -209,7 +207,6 @@ def test_restore_rejects_a_mutant_or_yields_a_valid_value(payloads: list[bytes])
     assert 0 < restored < MUTANTS // 2
 
 
-@pytest.mark.peers
 @needs(REDIS7_SERVER)
 def test_a_mutated_snapshot_is_rejected_or_yields_valid_values(small_snapshot: bytes) -> None:
     rng, sound, body = Random(4), 0, small_snapshot[9:-9]

@@ -26,6 +26,7 @@ def measured_sizes() -> dict[str, int]:
     return sizes | {"left": measure() - before}
 
 
+@pytest.mark.slow
 @pytest.mark.skipif(heap_meter() is None, reason="needs the allocators' reports")
 def test_large_and_small_objects_are_counted_until_they_are_freed() -> None:
     sizes = in_fresh_process(measured_sizes)

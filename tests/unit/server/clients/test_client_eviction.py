@@ -190,6 +190,7 @@ def estimated_and_allocated_output() -> dict[int, tuple[int, int]]:
     return found
 
 
+@pytest.mark.slow
 @pytest.mark.skipif(heap_meter() is None, reason="needs the allocators' reports")
 def test_the_output_estimate_matches_the_allocator() -> None:
     for size, (estimate, used) in in_fresh_process(estimated_and_allocated_output).items():

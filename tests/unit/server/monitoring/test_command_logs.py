@@ -84,7 +84,6 @@ LINES = (
 )
 
 
-@pytest.mark.peers
 @needs(VALKEY9_SERVER)
 def test_logged_sizes_match_valkey() -> None:
     def entries(ask: Any) -> list[Any]:

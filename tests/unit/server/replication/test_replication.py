@@ -141,6 +141,7 @@ steps = st.one_of(
 )
 
 
+@pytest.mark.slow
 @settings(max_examples=150, deadline=None)
 @given(st.lists(steps, max_size=60))
 def test_a_replica_converges_after_any_sequence_of_events(
@@ -181,6 +182,7 @@ def test_a_replica_converges_after_any_sequence_of_events(
     )
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("missing", range(1, 60))
 def test_an_incomplete_transaction_has_no_effect(missing: int) -> None:
     """A node promoted in the middle of one has neither its writes nor its bytes in the offset."""

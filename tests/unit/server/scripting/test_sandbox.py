@@ -308,6 +308,7 @@ def test_a_script_reaches_what_is_listed_and_nothing_else(client: Client) -> Non
     assert reached == {table: set(names.split()) for table, names in REACHABLE.items()}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("script", ESCAPES)
 def test_an_escape_attempt_fails_and_leaves_the_node_intact(
     script: str, world: World, client: Client
