@@ -1,4 +1,4 @@
-# Runs the tests on every supported Python, and the long run and the sanitizers on one.
+# Runs the long run on every supported Python, and the sanitizers on one.
 # Those that need real Redis or Valkey servers are left to .ci/run.
 name: Tests
 
@@ -28,8 +28,12 @@ jobs:
       - run: pip install -e '.[all]'
       # With CI set, a test that lacks a server or a program would fail instead of being skipped.
       - run: env -u CI python -m tests
-      - if: ${{ !cancelled() && matrix.python == '3.11' }}
+      - if: ${{ !cancelled() }}
         run: env -u CI python -m tests rest
+      - if: ${{ !cancelled() }}
+        run: |
+          pip wheel --no-deps --wheel-dir dist .
+          python -m tests.installed dist/*.whl ${{ matrix.python == '3.11' && 'lowest' || 'newest' }}
 
   sanitizers:
     runs-on: ubuntu-24.04

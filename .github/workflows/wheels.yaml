@@ -42,7 +42,7 @@ jobs:
         with:
           python-version: "3.14"
       - run: pipx run build --sdist
-      - run: pip install redis dist/*.tar.gz && python -P tests/check_wheel.py
+      - run: pip install dist/*.tar.gz && python -P tests/check_wheel.py
       - uses: actions/upload-artifact@v4
         with:
           name: source
