@@ -231,6 +231,22 @@ def test_a_node_that_stalls_in_a_command_still_waits_for_the_other_shards():
     assert ask_with_a_stall(COUNT) == [30]
 
 
+def test_a_node_that_stalls_again_and_again_still_gives_up_on_a_silent_shard():
+    cluster = filled((0, 0), cluster_allow_reads_when_down=True, cluster_node_timeout=15_000)
+    silent, busy = cluster.nodes
+    cluster.ask(busy, *CREATE)
+    replies, client = [], cluster.connect(busy)
+    silent.pause()
+    client.exchange([(*COUNT, "TIMEOUT", 1000)], replies.extend)
+    for _ in range(4):
+        cluster.run(20)
+        busy.pause()
+        cluster.run(600)
+        busy.resume()
+    cluster.run(20)
+    assert "TRYAGAIN" in str(replies)
+
+
 def test_an_index_is_complete_after_a_restart(monkeypatch):
     monkeypatch.setattr(index_filling, "MAX_KEYS_PER_SLICE", 1)
     cluster = filled((0,), size=300, appendonly=True)

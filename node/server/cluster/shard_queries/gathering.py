@@ -45,6 +45,7 @@ class Gathering:
         timeout_ms: int,
     ) -> None:
         self.query, self.deadline_ms, self._attended_ms = query, now_ms + timeout_ms, now_ms
+        self._excused_ms = 0
         self._patterns = readable, writable
         self.answers = Answers()
         self.error: CommandError | None = None
@@ -79,13 +80,15 @@ class Gathering:
         return is_accepted and not self.must_retry and not any(node.pfail for node in self._asked)
 
     def excuse_stall(self, now_ms: int) -> None:
-        """Move the deadline by the time for which this node stood still. A call is due every MAX_RETRY_MS.
+        """Move the deadline by this node's longest stall. A call is due every MAX_RETRY_MS.
 
         The shards are not late while this node can neither send nor read. For example, the first search
-        command imports its module, which takes seconds on a busy machine.
+        command imports its module, which takes seconds on a busy machine. Other stalls count, or a node
+        that is always busy would wait many times the timeout.
         """
-        self.deadline_ms += max(now_ms - self._attended_ms - MAX_RETRY_MS, 0)
-        self._attended_ms = now_ms
+        longest_ms = max(now_ms - self._attended_ms - MAX_RETRY_MS, self._excused_ms)
+        self.deadline_ms += longest_ms - self._excused_ms
+        self._attended_ms, self._excused_ms = now_ms, longest_ms
 
     # --- asking ------------------------------------------------------------------------------------
 
