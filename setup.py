@@ -32,6 +32,7 @@ from types import SimpleNamespace
 
 from setuptools import Extension, find_packages, setup
 from setuptools.command.build_ext import build_ext
+from setuptools.command.build_py import build_py
 from setuptools.errors import CCompilerError, CompileError
 
 DIRECTORIES = ("cli", "cluster", "node")
@@ -90,6 +91,15 @@ HEADERS = [Path(NODE, name) for name in build_record.sources(NODE) if name.endsw
 
 def is_set(variable: str) -> bool:
     return os.environ.get(variable, "") not in ("", "0")
+
+
+class CopyCurrentSources(build_py):
+    """setuptools keeps its copies of deleted sources. In a wheel, they would not match the build's record."""
+
+    def run(self) -> None:
+        if Path(self.build_lib).resolve() != Path("src").resolve():
+            shutil.rmtree(Path(self.build_lib, "shoal"), ignore_errors=True)
+        super().run()
 
 
 class BuildAllOrNone(build_ext):
@@ -282,5 +292,5 @@ if __name__ == "__main__":
         **layout(),
         install_requires=dependencies(),
         ext_modules=extensions(),
-        cmdclass={"build_ext": BuildAllOrNone},
+        cmdclass={"build_py": CopyCurrentSources, "build_ext": BuildAllOrNone},
     )

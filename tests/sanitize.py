@@ -69,9 +69,6 @@ def main(arguments: list[str]) -> int:
 
 
 def build() -> None:
-    for path in PACKAGES.rglob("*"):
-        if path.suffix in (".py", ".pyx", ".pxd", ".pxi"):
-            path.unlink()  # setuptools would keep the copies of deleted sources
     flags = {"CFLAGS": f"{SANITIZERS} -fno-sanitize-recover=all -fno-omit-frame-pointer -O0 -g1"}
     command = [sys.executable, "setup.py", "-q", "build", f"--build-base={BUILD}", f"--build-lib={PACKAGES}"]
     subprocess.run(command, cwd=ROOT, env=os.environ | COMPILED | flags, check=True)

@@ -137,6 +137,13 @@ def test_a_wheel_from_a_zip_archive_without_links_is_compiled(project: Path) -> 
     assert outcome(install(build(project, "wheel"))) == "42"
 
 
+def test_a_wheel_is_compiled_although_a_source_was_deleted_since_the_last_build(built: Path) -> None:
+    python(built, "setup.py", "build_py")
+    (built / NATIVE / "second.pyx").unlink()
+    shutil.rmtree(built / "dist")
+    assert outcome(install(build(built, "wheel"))) == "42"
+
+
 def test_a_pure_wheel_suits_every_platform(project: Path) -> None:
     wheel = build(project, "wheel", SHOAL_PURE="1")
     assert wheel.name == "shoal-1-py3-none-any.whl"

@@ -14,7 +14,7 @@ READ = re.compile(r"(?:config|limits)\.(\w+)\b(?! = )")
 
 
 def readers() -> list[Path]:
-    paths = [*(ROOT / "node").rglob("*.py"), *(ROOT / "node").rglob("*.pyx")]
+    paths = [*(ROOT / "node").rglob("*.py"), *(ROOT / "node").rglob("*.pyx"), *(ROOT / "node").rglob("*.pxi")]
     return [path for path in paths if path.parent.name != "directives"]
 
 
