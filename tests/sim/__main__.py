@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import argparse
-import gc
 import os
 import signal
 import sys
@@ -12,10 +11,9 @@ from collections.abc import Iterable
 from concurrent.futures import BrokenExecutor, Executor, ProcessPoolExecutor
 from dataclasses import replace
 
-from shoal.node import builtin_commands
 from tests.sim.options import DEFAULT_SECONDS, STORIES
 from tests.sim.planted_bugs import BUGS, MAX_SEEDS
-from tests.sim.runs import Result, Settings, find_bug
+from tests.sim.runs import Result, Settings, find_bug, prepare_worker
 
 PROGRESS_EVERY = 250
 FIRST_ROWS = ("seeds", "violations", "simulated seconds", "acknowledged writes", "lost writes")
@@ -44,15 +42,6 @@ def parse_arguments() -> argparse.Namespace:
     if min(arguments.seeds, arguments.seconds, arguments.jobs) < 1:
         parser.error("--seeds, --seconds and --jobs must be positive")
     return arguments
-
-
-def prepare_worker() -> None:
-    """A signal ends a worker at once. A run makes few cycles before its end, so collect rarely."""
-    for number in (signal.SIGINT, signal.SIGTERM):
-        signal.signal(number, signal.SIG_DFL)
-    builtin_commands.load()
-    gc.freeze()
-    gc.set_threshold(200_000, 1, 1)
 
 
 def summarize(results: Iterable[Result]) -> int:

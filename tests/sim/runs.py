@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import gc
 import re
 import signal
 import time
@@ -11,6 +12,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager, nullcontext
 from dataclasses import dataclass, replace
 
+from shoal.node import builtin_commands
 from shoal.node.server.state.context import NodeStopped
 from tests.sim.checkers import Violation
 from tests.sim.options import DEFAULT_SECONDS, Options, draw_options, with_story
@@ -117,3 +119,15 @@ def find_bug(settings: Settings) -> str:
             if re.search(bug.violation, problem.partition("#")[2]):
                 return problem
     return ""
+
+
+def prepare_worker() -> None:
+    """A signal ends a worker at once. A run makes few cycles before its end, so collect rarely.
+
+    A worker that is not forked, as on macOS and from Python 3.14 on, could not import this from `__main__`.
+    """
+    for number in (signal.SIGINT, signal.SIGTERM):
+        signal.signal(number, signal.SIG_DFL)
+    builtin_commands.load()
+    gc.freeze()
+    gc.set_threshold(200_000, 1, 1)

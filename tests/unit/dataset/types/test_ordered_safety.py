@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import gc
 import tracemalloc
 from contextlib import suppress
 from itertools import count, islice, product
@@ -122,8 +123,10 @@ def test_the_size_is_close_to_what_is_allocated_and_all_of_it_is_freed(build, ch
         del copy
         size, used = getsizeof(value), tracemalloc.get_traced_memory()[0]
         del value
+        freed = used - tracemalloc.get_traced_memory()[0]
+        gc.collect()  # this empties Python's free lists
         left = tracemalloc.get_traced_memory()[0]
-    assert used - left == pytest.approx(size, rel=0.1, abs=200)
+    assert freed == pytest.approx(size, rel=0.1, abs=200)
     assert left < 1000
 
 
