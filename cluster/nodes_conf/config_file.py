@@ -1,6 +1,6 @@
 """Parsing and formatting of nodes.conf, which holds a node's cluster state across restarts.
 
-One line per node, then a `vars` line with the epochs:
+One line per node, then a `vars` line with the epochs and the variables of state/variables.py:
 
     <id> <ip:port@bus_port[,hostname[,key=value...]]> <flags> <primary|-> <ping_sent> <pong_received>
     <config_epoch> <connected|disconnected> [<slot>|<first>-<last>|[<slot>->-<id>]|[<slot>-<-<id>]]...
@@ -32,23 +32,14 @@ from shoal.cluster.nodes_conf.config_checks import (
 )
 from shoal.cluster.slot_sets import ALL_SLOTS, CACHED_SETS, ranges_to_bits
 from shoal.cluster.slots import SLOT_COUNT
-from shoal.cluster.state.charter import format_layout, parse_charter, parse_layouts
-from shoal.cluster.state.founding_plans import NO_PROMISES, parse_promises
 from shoal.cluster.state.handoff_records import Handoff, format_handoffs, parse_handoffs
 from shoal.cluster.state.markers import (
-    NO_TERM,
     Keeping,
     SavedPosition,
-    format_ids,
-    parse_ids,
-    parse_number,
     parse_position,
-    parse_term,
 )
 from shoal.cluster.state.names import MAX_ADDRESS_LENGTH, bus_address, is_address, safe_human_name
-from shoal.cluster.state.replacements import format_addresses, parse_addresses
 from shoal.cluster.state.saved import SavedConfig, SavedNode
-from shoal.cluster.state.voter_list import FIRST_LIST, parse_voter_list
 
 __all__ = [
     "NodesConfError",
@@ -64,23 +55,8 @@ T = TypeVar("T")
 
 MAX_EPOCH = (1 << 63) - 1
 _EPOCHS = ("currentEpoch", "lastVoteEpoch")
-_TERM = "durableTerm"
-"""A variable that is written only in durable mode. Redis and Valkey skip it."""
 _POSITIONS = {Keeping.AOF: "durableAof", Keeping.SHUTDOWN: "durableShutdown"}
-"""One of these may follow it. See completeness.py."""
-_AWAITS_COPY = "awaitsCopy"
-"""Written from a change of shard until the first full sync."""
-_RECENT, _SNAPSHOT, _OUTDATED = "recentOffset", "recentSnapshot", "outdatedReplicas"
-"""See data_age.py."""
-_RETIRED = "durableRetired"
-_FORMER_SHARDS = "formerShards"
-"""Written only if the data has had another shard id. See shard_data.py."""
-_VOTERS, _BALLOT, _FORGOTTEN = "voters", "votersBallot", "votersForgotten"
-"""Written only in a cluster that has used `cluster-replicas-vote`. See agreement.py."""
-_FORMER, _REPLACES, _WAS_RESET = "formerAddresses", "replaces", "wasReset"
-"""Written only with `cluster-single-shard`. See vacancies.py and newcomer.py."""
-_CHARTER, _STARTED_WITH, _PROMISES, _LEAVING = "charter", "startedWith", "foundingPromises", "leaving"
-"""Written only in a cluster that has used `cluster-layout`. See cluster/layout/."""
+"""In durable mode, one of these may follow the other variables. See completeness.py."""
 
 _HANDOFFS = "shoal-handoffs/"
 """During an atomic slot migration, its records take the place of this node's own name, after this prefix.
@@ -135,32 +111,15 @@ def parse_config(data: bytes, *, tls_cluster: bool = False, warn: Warn = lambda 
         epochs = _assume_epochs(lines, warn)
     mine = check_nodes(lines)
     resolve_duplicate_slots(lines, warn)
-    former = _variable(text, _FORMER, parse_addresses) or {}
-    listed = (replace(line.node, former_address=former.get(line.node.id)) for line in lines)
-    nodes = (*listed, *missing_nodes(lines, warn))
+    values = {key: _variable(text, row.name, row.parse) for key, row in SavedConfig.table().items()}
     return SavedConfig(
-        nodes,
+        (*(line.node for line in lines), *missing_nodes(lines, warn)),
         *epochs,
         migrating=mine.migrating,
         importing=mine.importing,
         handoffs=_handoffs(data),
-        promised_term=_variable(text, _TERM, parse_term) or NO_TERM,
         saved_position=_saved_position(text),
-        voters=_variable(text, _VOTERS, parse_voter_list) or FIRST_LIST,
-        ballot=_variable(text, _BALLOT, parse_term) or NO_TERM,
-        forgotten_voters=_variable(text, _FORGOTTEN, parse_ids) or frozenset(),
-        replaces=_variable(text, _REPLACES, parse_ids) or frozenset(),
-        was_reset=bool(_variable(text, _WAS_RESET, int)),
-        awaits_copy=bool(_variable(text, _AWAITS_COPY, int)),
-        recent_offset=_variable(text, _RECENT, parse_number),
-        recent_is_snapshot=bool(_variable(text, _SNAPSHOT, int)),
-        outdated=_variable(text, _OUTDATED, parse_ids) or frozenset(),
-        retired=_variable(text, _RETIRED, parse_ids) or frozenset(),
-        former_shards=_variable(text, _FORMER_SHARDS, parse_ids) or frozenset(),
-        charter=_variable(text, _CHARTER, parse_charter),
-        started_with=_variable(text, _STARTED_WITH, parse_layouts) or (),
-        promises=_variable(text, _PROMISES, parse_promises) or NO_PROMISES,
-        is_leaving=bool(_variable(text, _LEAVING, int)),
+        **{key: value for key, value in values.items() if value is not None},
     )
 
 
@@ -180,37 +139,10 @@ def format_config(saved: SavedConfig, *, tls_cluster: bool = False) -> bytes:
             words += format_open_slots(saved)
         lines.append(" ".join(words))
     variables = f"vars currentEpoch {saved.current_epoch} lastVoteEpoch {saved.last_vote_epoch}"
-    if saved.charter is not None:
-        variables += f" {_CHARTER} {saved.charter}"
-    if saved.started_with:
-        variables += f" {_STARTED_WITH} {'+'.join(map(format_layout, saved.started_with))}"
-    if saved.promises != NO_PROMISES:
-        variables += f" {_PROMISES} {saved.promises}"
-    if saved.is_leaving:
-        variables += f" {_LEAVING} 1"
-    if saved.awaits_copy:
-        variables += f" {_AWAITS_COPY} 1"
-    if former := {node.id: node.former_address for node in saved.nodes if node.former_address}:
-        variables += f" {_FORMER} {format_addresses(former)}"
-    if saved.replaces:
-        variables += f" {_REPLACES} {format_ids(saved.replaces)}"
-    if saved.was_reset:
-        variables += f" {_WAS_RESET} 1"
-    if saved.outdated:
-        variables += f" {_OUTDATED} {format_ids(saved.outdated)}"
-    if saved.recent_offset is not None:
-        variables += f" {_RECENT} {saved.recent_offset}"
-        variables += f" {_SNAPSHOT} 1" if saved.recent_is_snapshot else ""
-    if saved.retired:
-        variables += f" {_RETIRED} {format_ids(saved.retired)}"
-    if saved.former_shards:
-        variables += f" {_FORMER_SHARDS} {format_ids(saved.former_shards)}"
-    if saved.forgotten_voters:
-        variables += f" {_FORGOTTEN} {format_ids(saved.forgotten_voters)}"
-    if saved.ballot != NO_TERM:
-        variables += f" {_VOTERS} {saved.voters} {_BALLOT} {saved.ballot}"
-    if saved.promised_term != NO_TERM:
-        variables += f" {_TERM} {saved.promised_term}"
+    defaults = SavedConfig(())
+    for key, row in SavedConfig.table().items():
+        if getattr(saved, row.written_with or key) != getattr(defaults, row.written_with or key):
+            variables += f" {row.name} {row.format(getattr(saved, key))}"
     if saved.saved_position is not None:
         keeping, (term, sequence) = saved.saved_position
         variables += f" {_POSITIONS[keeping]} {term}/{sequence}"
@@ -325,8 +257,8 @@ def _parse_vars(line: str, may_be_truncated: bool) -> tuple[int, int]:
     if len(names) != len(values) or any(names.count(name) != 1 for name in _EPOCHS):
         raise ValueError("the vars line does not name currentEpoch and lastVoteEpoch once each")
     current, last_vote = (_number(values[names.index(name)], name, MAX_EPOCH) for name in _EPOCHS)
-    if _VOTERS in names and _BALLOT not in names:
-        raise ValueError(f"{_VOTERS} is not followed by {_BALLOT}, so voters may be missing")
+    if "voters" in names and "votersBallot" not in names:
+        raise ValueError("voters is not followed by votersBallot, so voters may be missing")
     if may_be_truncated and 0 < 10 * last_vote <= current:
         last_vote = current  # digits may be missing, and no vote was later than this
     return current, last_vote

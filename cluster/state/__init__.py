@@ -4,7 +4,7 @@ Start with view.py, then context.py.
 
 - The view: view, shards, names, invariants.
 - Whether a node can serve: health.
-- A step and its save: context, saved, restoring, unsaved.
+- A step and its save: context, variables, saved, restoring, unsaved.
 - Values that outlive a restart: handoff_records (slot migrations); markers and term_state (durable mode).
 - Events for operators: history, changes.
 """

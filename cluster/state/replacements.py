@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Iterable
 from dataclasses import field
 from enum import StrEnum
 from typing import NamedTuple
@@ -26,11 +26,11 @@ class FormerAddress(NamedTuple):
     bus_port: int
 
 
-def format_addresses(addresses: Mapping[str, FormerAddress]) -> str:
-    return "+".join("/".join(map(str, (node_id, *address))) for node_id, address in sorted(addresses.items()))
+def format_addresses(addresses: Iterable[tuple[str, FormerAddress]]) -> str:
+    return "+".join("/".join(map(str, (node_id, *address))) for node_id, address in addresses)
 
 
-def parse_addresses(text: str) -> dict[str, FormerAddress]:
+def parse_addresses(text: str) -> tuple[tuple[str, FormerAddress], ...]:
     """Raises ValueError."""
     addresses = {}
     for entry in text.split("+"):
@@ -39,7 +39,7 @@ def parse_addresses(text: str) -> dict[str, FormerAddress]:
         if not (ip and is_address(ip)) or max(address[1:]) > 65535:
             raise ValueError(f"{entry[:120]!r} is not a node's address")
         addresses[node_id] = address
-    return addresses
+    return tuple(addresses.items())
 
 
 class Standing(StrEnum):

@@ -14,29 +14,11 @@ def restore_view(saved: SavedConfig, now_ms: int) -> ClusterView:
     mine = [node for node in loaded.values() if node.is_myself]
     if len(mine) != 1:
         raise ValueError(f"{len(mine)} nodes are marked as myself")
-    view = ClusterView(
-        mine[0],
-        loaded,
-        current_epoch=saved.current_epoch,
-        last_vote_epoch=saved.last_vote_epoch,
-        promised_term=saved.promised_term,
-        saved_position=saved.saved_position,
-        voters=saved.voters,
-        ballot=max(saved.ballot, saved.voters.ballot),
-        forgotten_voters=saved.forgotten_voters,
-        replaces=saved.replaces,
-        was_reset=saved.was_reset,
-        awaits_copy=saved.awaits_copy,
-        recent_offset=saved.recent_offset,
-        recent_is_snapshot=saved.recent_is_snapshot,
-        retired=saved.retired,
-        former_shards=saved.former_shards,
-        charter=saved.charter,
-        started_with=saved.started_with,
-        promises=saved.promises,
-        is_leaving=saved.is_leaving,
-    )
+    view = ClusterView(mine[0], loaded, last_vote_epoch=saved.last_vote_epoch, **saved.variables())
+    view.ballot = max(saved.ballot, saved.voters.ballot)
+    former_addresses = dict(saved.former_addresses)
     for node in loaded.values():
+        node.former_address = former_addresses.get(node.id) if node.noaddr else None
         node.is_outdated = saved.recent_offset is None if node.is_myself else node.id in saved.outdated
     for entry in saved.nodes:
         if entry.primary is not None:
@@ -53,7 +35,7 @@ def restore_view(saved: SavedConfig, now_ms: int) -> ClusterView:
     view.changed_marks.clear()
     view.handoffs = {handoff.name: handoff for handoff in saved.handoffs}
     # In a file written by hand or by an old server, the current epoch may be below a config epoch.
-    view.current_epoch = max(view.current_epoch, *(node.config_epoch for node in loaded.values()))
+    view.current_epoch = max(saved.current_epoch, *(node.config_epoch for node in loaded.values()))
     view.count_voters()
     return view
 
@@ -76,7 +58,6 @@ def _restore_node(entry: SavedNode, now_ms: int) -> Node:
         pfail=bool(flags & NodeFlag.PFAIL),
         fail=bool(flags & NodeFlag.FAIL),
         noaddr=bool(flags & NodeFlag.NOADDR),
-        former_address=entry.former_address if flags & NodeFlag.NOADDR else None,
         migrate_to=bool(flags & NodeFlag.MIGRATE_TO),
         nofailover=bool(flags & NodeFlag.NOFAILOVER),
         config_epoch=entry.config_epoch,

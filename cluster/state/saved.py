@@ -2,17 +2,11 @@
 
 from __future__ import annotations
 
-from dataclasses import replace
-
 from shoal.cluster.bus.messages import FAILING, NodeFlag
-from shoal.cluster.settings import Layout
-from shoal.cluster.state.charter import Charter
-from shoal.cluster.state.founding_plans import NO_PROMISES, Promises
 from shoal.cluster.state.handoff_records import Handoff
-from shoal.cluster.state.markers import NO_TERM, SavedPosition, Term
-from shoal.cluster.state.replacements import FormerAddress
+from shoal.cluster.state.replacements import FormerAddress, format_addresses, parse_addresses
+from shoal.cluster.state.variables import Variables, ids, variable
 from shoal.cluster.state.view import ClusterView, Node
-from shoal.cluster.state.voter_list import FIRST_LIST, Ballot, VoterList
 from shoal.lazy_dataclasses import dataclass
 
 
@@ -35,14 +29,14 @@ class SavedNode:
     config_epoch: int = 0
     connected: bool = False
     slots: tuple[tuple[int, int], ...] = ()
-    former_address: FormerAddress | None = None
 
 
-@dataclass(frozen=True, slots=True)
-class SavedConfig:
+@dataclass(slots=True)
+class SavedConfig(Variables):
     """The content of nodes.conf. Exactly one node has the MYSELF flag.
 
-    `migrating` and `importing` are (slot, id of the other node) pairs.
+    `migrating` and `importing` are (slot, id of the other node) pairs. A view keeps the last two variables in
+    its nodes.
     """
 
     nodes: tuple[SavedNode, ...]
@@ -51,62 +45,33 @@ class SavedConfig:
     migrating: tuple[tuple[int, str], ...] = ()
     importing: tuple[tuple[int, str], ...] = ()
     handoffs: tuple[Handoff, ...] = ()
-    promised_term: Term = NO_TERM
-    saved_position: SavedPosition | None = None
-    voters: VoterList = FIRST_LIST
-    ballot: Ballot = NO_TERM
-    forgotten_voters: frozenset[str] = frozenset()
-    replaces: frozenset[str] = frozenset()
-    was_reset: bool = False
-    awaits_copy: bool = False
-    recent_offset: int | None = None
-    recent_is_snapshot: bool = False
-    outdated: frozenset[str] = frozenset()
-    retired: frozenset[str] = frozenset()
-    former_shards: frozenset[str] = frozenset()
-    charter: Charter | None = None
-    started_with: tuple[Layout, ...] = ()
-    promises: Promises = NO_PROMISES
-    is_leaving: bool = False
+    former_addresses: tuple[tuple[str, FormerAddress], ...] = variable(
+        "formerAddresses", (), parse_addresses, format_addresses, before="replaces"
+    )
+    outdated: frozenset[str] = ids("outdatedReplicas", before="recent_offset")
 
 
 def saved_config(view: ClusterView) -> SavedConfig:
     """Return the state to save. Nodes in handshake are left out, because their ids are temporary."""
-    return SavedConfig(
-        nodes=tuple(_to_save(view, node) for node in view.nodes.values() if not node.handshake),
+    nodes = [node for node in view.nodes.values() if not node.handshake]
+    saved = SavedConfig(
+        nodes=tuple(_saved_node(view, node) for node in nodes),
         current_epoch=view.current_epoch,
         last_vote_epoch=view.last_vote_epoch,
-        migrating=tuple((slot, node.id) for slot, node in sorted(view.migrating.items(), key=_slot_of)),
-        importing=tuple((slot, node.id) for slot, node in sorted(view.importing.items(), key=_slot_of)),
+        migrating=tuple((slot, node.id) for slot, node in sorted(view.migrating.items())),
+        importing=tuple((slot, node.id) for slot, node in sorted(view.importing.items())),
         handoffs=tuple(view.handoffs.values()),
-        promised_term=view.promised_term,
-        saved_position=view.saved_position,
-        voters=view.voters,
-        ballot=view.ballot,
-        forgotten_voters=view.forgotten_voters,
-        replaces=view.replaces,
-        was_reset=view.was_reset,
-        awaits_copy=view.awaits_copy,
-        recent_offset=view.recent_offset if view.myself.is_replica else None,
-        recent_is_snapshot=view.recent_is_snapshot and view.recent_offset is not None,
+        former_addresses=tuple(sorted((n.id, n.former_address) for n in nodes if n.former_address)),
         outdated=frozenset(node.id for node in view.others() if node.is_outdated),
-        retired=view.retired,
-        former_shards=view.former_shards,
-        charter=view.charter,
-        started_with=view.started_with,
-        promises=view.promises,
-        is_leaving=view.is_leaving,
+        **view.variables(),
     )
-
-
-def _to_save(view: ClusterView, node: Node) -> SavedNode:
-    """Leave out early flags. Otherwise a cluster that stops node by node would restart as failed."""
-    saved = _saved_node(view, node)
-    return replace(saved, flags=saved.flags & ~FAILING) if node.is_early else saved
+    if view.recent_offset is None or not view.myself.is_replica:
+        saved.recent_offset, saved.recent_is_snapshot = None, False
+    return saved
 
 
 def _saved_node(view: ClusterView, node: Node) -> SavedNode:
-    """Describe a node for nodes.conf."""
+    """Leaves out early flags. Otherwise a cluster that stops node by node would restart as failed."""
     return SavedNode(
         id=node.id,
         ip=node.ip,
@@ -116,16 +81,11 @@ def _saved_node(view: ClusterView, node: Node) -> SavedNode:
         hostname=node.hostname,
         human_name=node.human_name,
         shard_id=node.shard_id,
-        flags=node.flags,
+        flags=node.flags & ~FAILING if node.is_early else node.flags,
         primary=node.primary.id if node.primary is not None else None,
         ping_sent_ms=view.unix_ms(node.ping_sent_ms),
         pong_received_ms=view.unix_ms(node.pong_received_ms),
         config_epoch=node.config_epoch,
         connected=node.connected,
         slots=node.slot_ranges(),
-        former_address=node.former_address,
     )
-
-
-def _slot_of(entry: tuple[int, Node]) -> int:
-    return entry[0]

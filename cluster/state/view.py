@@ -14,7 +14,6 @@ from functools import cache
 from typing import Final
 
 from shoal.cluster.bus.messages import MessageType, NodeFlag
-from shoal.cluster.settings import Layout
 from shoal.cluster.slot_sets import (
     FEW_SLOTS,
     NO_SLOTS,
@@ -25,11 +24,10 @@ from shoal.cluster.slot_sets import (
 )
 from shoal.cluster.slots import SLOT_COUNT, bitmap_to_slots
 from shoal.cluster.state.charter import Charter
-from shoal.cluster.state.founding_plans import NO_PROMISES, Promises
 from shoal.cluster.state.handoff_records import Handoff
-from shoal.cluster.state.markers import NO_TERM, SavedPosition, Term
 from shoal.cluster.state.replacements import FormerAddress
-from shoal.cluster.state.voter_list import FIRST_LIST, Ballot, SentStatus, VoterList, VoterStatus
+from shoal.cluster.state.variables import Variables
+from shoal.cluster.state.voter_list import SentStatus, VoterStatus
 from shoal.lazy_dataclasses import dataclass
 
 
@@ -242,7 +240,7 @@ class Release:
 
 
 @dataclass(slots=True, eq=False, repr=False)
-class ClusterView:
+class ClusterView(Variables):
     """The cluster as one node sees it. Epochs only grow, except in CLUSTER RESET HARD.
 
     `migrating` and `importing` map this shard's open slots to the node at the other end (see open_slots.py).
@@ -264,35 +262,6 @@ class ClusterView:
     """This shard's atomic slot migrations, by name (see handoffs.py)."""
     current_epoch: int = 0
     last_vote_epoch: int = 0
-    promised_term: Term = NO_TERM
-    """In durable mode, this node confirms no write of an earlier term (see terms.py)."""
-    saved_position: SavedPosition | None = None
-    voters: VoterList = FIRST_LIST
-    ballot: Ballot = NO_TERM
-    """The greatest known ballot for a change of `voters` (see agreement.py)."""
-    forgotten_voters: frozenset[str] = frozenset()
-    """The voters that CLUSTER FORGET has removed, as opposed to those that we have yet to meet."""
-    replaces: frozenset[str] = frozenset()
-    """The lost nodes whose place we have taken, until all were told to forget them (see newcomer.py)."""
-    was_reset: bool = False
-    """Whether we are alone because of CLUSTER RESET, and so accept no invitation."""
-    awaits_copy: bool = False
-    """Whether we have changed shards or restarted empty, and not synced since."""
-    recent_offset: int | None = None
-    """Set while this replica is not outdated and its files are current: an offset that they reach."""
-    recent_is_snapshot: bool = False
-    """Whether those files are a snapshot, as opposed to an AOF."""
-    retired: frozenset[str] = frozenset()
-    """In durable mode, the failed nodes of the shard that no longer count (see terms.py)."""
-    former_shards: frozenset[str] = frozenset()
-    """Earlier ids of our shard's data, which data files may still have (see shard_data.py)."""
-    charter: Charter | None = None
-    """The cluster's id and the layout in force, if it manages itself."""
-    started_with: tuple[Layout, ...] = ()
-    """The `cluster-layout` of the last start, and of a later CONFIG REWRITE (see charters.py)."""
-    promises: Promises = NO_PROMISES
-    is_leaving: bool = False
-    """Whether we were sent CLUSTER LEAVE."""
     state_ok: bool = False
     size: int = 0
     """The number of primaries with slots."""

@@ -13,7 +13,7 @@ from shoal.cluster.bus.messages import NodeFlag
 from shoal.cluster.nodes_conf.config_file import NodesConfError, format_config, parse_config
 from shoal.cluster.state.invariants import check
 from shoal.cluster.state.restoring import restore_view
-from shoal.cluster.state.saved import SavedConfig, SavedNode
+from shoal.cluster.state.saved import SavedConfig, SavedNode, saved_config
 from tests.cluster.real_cluster import RealNode
 from tests.cluster.strategies import addresses, epochs, node_ids, u16
 from tests.peers import REDIS7_SERVER, REDIS8_SERVER, VALKEY8_SERVER, needs
@@ -319,3 +319,16 @@ def test_real_servers_start_from_a_file_of_ours(program: Path, tmp_path: Path) -
         assert f"[6000->-{PEER}]" in node.text("CLUSTER", "NODES")
     finally:
         node.kill()
+
+
+def test_the_released_variables_survive_a_restart_byte_for_byte() -> None:
+    line = (
+        f"vars currentEpoch 3 lastVoteEpoch 2 charter 1-{ME}/{SHARD}/3x1 startedWith 3x1+4x1 "
+        f"foundingPromises 2-{ME} leaving 1 awaitsCopy 1 formerAddresses {PEER}/10.0.0.1/1/0/2 "
+        f"replaces {PEER} wasReset 1 outdatedReplicas {PEER} recentOffset 0 recentSnapshot 1 "
+        f"durableRetired {PEER} formerShards {SHARD} votersForgotten {PEER} voters 0-{'0' * 40}/0/primaries "
+        f"votersBallot 4-{ME} durableTerm 5-{ME} durableAof 5-{ME}/6\n"
+    )
+    nodes = f"{ME} :1@2 myself,slave {PEER} 0 0 0 connected\n{PEER} :0@0 master,noaddr - 0 0 3 disconnected\n"
+    data = (nodes + line).encode()
+    assert format_config(saved_config(restore_view(parse_config(data), now_ms=1))) == data

@@ -19,7 +19,7 @@ INVITATION = Invitation(ME, Standing.STRANGER, frozenset([LOST]), "", ME, True, 
 def test_the_files_of_earlier_versions_load_and_stay_the_same(more):
     data = f"{NODES}{more}\n".encode()
     saved = parse_config(data)
-    assert not (saved.replaces or saved.was_reset or any(node.former_address for node in saved.nodes))
+    assert not (saved.replaces or saved.was_reset or saved.former_addresses)
     assert format_config(saved) == data
 
 
@@ -27,7 +27,7 @@ def test_the_files_of_earlier_versions_load_and_stay_the_same(more):
 def test_the_variables_are_read_and_written(ip):
     data = f"{NODES} formerAddresses {LOST}/{ip}/6379/0/16379 replaces {LOST} wasReset 1{VOTERS}\n".encode()
     saved = parse_config(data)
-    assert [node.former_address for node in saved.nodes] == [None, FormerAddress(ip, 6379, 0, 16379)]
+    assert saved.former_addresses == ((saved.nodes[1].id, FormerAddress(ip, 6379, 0, 16379)),)
     assert (saved.replaces, saved.was_reset) == ({LOST}, True)
     assert format_config(saved) == data
 

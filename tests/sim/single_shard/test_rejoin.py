@@ -131,9 +131,7 @@ def test_the_members_remember_the_address_across_a_restart(durable) -> None:
     for node in shard.alive:
         node.kill()
     for node in shard.nodes[0], shard.nodes[2]:
-        assert [line.former_address.ip for line in node.nodes_conf.load().nodes if not line.ip] == [
-            wrong.host
-        ]
+        assert [address.ip for _, address in node.nodes_conf.load().former_addresses] == [wrong.host]
         node.start()
     shard.wipe(wrong)
     assert_serves(shard)

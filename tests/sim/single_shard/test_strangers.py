@@ -156,4 +156,4 @@ def test_other_clusters_invite_no_one_and_store_nothing_new() -> None:
     cluster.run(5000)
     cluster.ask(new, "CLUSTER", "RESET", "HARD")
     assert not new.view.messages_received[MessageType.MODULE] and not new.nodes_conf.load().was_reset
-    assert not any(line.former_address for line in primary.nodes_conf.load().nodes)
+    assert not primary.nodes_conf.load().former_addresses

@@ -1,0 +1,105 @@
+"""Shoal's own variables in the `vars` line of nodes.conf. Redis and Valkey skip them.
+
+A view and its saved form both inherit `Variables`. So one declaration here is enough for a value to be saved,
+parsed and restored. The line lists the variables in this order, and leaves out those that have their default.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from dataclasses import field, fields
+from functools import cache
+from typing import Any, NamedTuple, TypeVar
+
+from shoal.cluster.settings import Layout
+from shoal.cluster.state.charter import Charter, format_layout, parse_charter, parse_layouts
+from shoal.cluster.state.founding_plans import NO_PROMISES, Promises, parse_promises
+from shoal.cluster.state.markers import (
+    NO_TERM,
+    SavedPosition,
+    Term,
+    format_ids,
+    parse_ids,
+    parse_number,
+    parse_term,
+)
+from shoal.cluster.state.voter_list import FIRST_LIST, Ballot, VoterList, parse_voter_list
+from shoal.lazy_dataclasses import dataclass
+
+T = TypeVar("T")
+
+
+class Variable(NamedTuple):
+    name: str
+    parse: Callable[[str], Any]
+    """Raises ValueError."""
+    format: Callable[[Any], str]
+    """Returns one word."""
+    written_with: str = ""
+    """Another attribute. The variable is written exactly if that one is."""
+    before: str = ""
+    """For a variable of a subclass: the attribute that follows it in the line."""
+
+
+def variable(
+    name: str, default: T, parse: Callable[[str], T], format: Callable[[T], str] = str, **place: str
+) -> T:
+    return field(default=default, metadata={Variable: Variable(name, parse, format, **place)})
+
+
+def flag(name: str) -> bool:
+    return variable(name, False, lambda text: bool(int(text)), lambda _: "1")
+
+
+def ids(name: str, **place: str) -> frozenset[str]:
+    return variable(name, frozenset(), parse_ids, format_ids, **place)
+
+
+@dataclass(slots=True, eq=False, repr=False, kw_only=True)
+class Variables:
+    charter: Charter | None = variable("charter", None, parse_charter)
+    """The cluster's id and the layout in force, if it manages itself."""
+    started_with: tuple[Layout, ...] = variable(
+        "startedWith", (), parse_layouts, lambda layouts: "+".join(map(format_layout, layouts))
+    )
+    """The `cluster-layout` of the last start, and of a later CONFIG REWRITE (see charters.py)."""
+    promises: Promises = variable("foundingPromises", NO_PROMISES, parse_promises)
+    is_leaving: bool = flag("leaving")
+    """Whether we were sent CLUSTER LEAVE."""
+    awaits_copy: bool = flag("awaitsCopy")
+    """Whether we have changed shards or restarted empty, and not synced since."""
+    replaces: frozenset[str] = ids("replaces")
+    """The lost nodes whose place we have taken, until all were told to forget them (see newcomer.py)."""
+    was_reset: bool = flag("wasReset")
+    """Whether we are alone because of CLUSTER RESET, and so accept no invitation."""
+    recent_offset: int | None = variable("recentOffset", None, parse_number)
+    """Set while this replica is not outdated and its files are current: an offset that they reach."""
+    recent_is_snapshot: bool = flag("recentSnapshot")
+    """Whether those files are a snapshot, as opposed to an AOF."""
+    retired: frozenset[str] = ids("durableRetired")
+    """In durable mode, the failed nodes of the shard that no longer count (see terms.py)."""
+    former_shards: frozenset[str] = ids("formerShards")
+    """Earlier ids of our shard's data, which data files may still have (see shard_data.py)."""
+    forgotten_voters: frozenset[str] = ids("votersForgotten")
+    """The voters that CLUSTER FORGET has removed, as opposed to those that we have yet to meet."""
+    voters: VoterList = variable("voters", FIRST_LIST, parse_voter_list, written_with="ballot")
+    ballot: Ballot = variable("votersBallot", NO_TERM, parse_term)
+    """The greatest known ballot for a change of `voters` (see agreement.py)."""
+    promised_term: Term = variable("durableTerm", NO_TERM, parse_term)
+    """In durable mode, this node confirms no write of an earlier term (see terms.py)."""
+    saved_position: SavedPosition | None = None
+    """It ends the line, under a name that depends on its value (see config_file.py)."""
+
+    def variables(self) -> dict[str, Any]:
+        """The values above, by attribute."""
+        return {entry.name: getattr(self, entry.name) for entry in fields(Variables)}
+
+    @classmethod
+    @cache
+    def table(cls) -> dict[str, Variable]:
+        """The declarations by attribute, in the order of the line."""
+        rows = {entry.name: entry.metadata[Variable] for entry in fields(cls) if entry.metadata}
+        order = sorted(
+            rows, key=lambda key: (list(rows).index(rows[key].before or key), not rows[key].before)
+        )
+        return {key: rows[key] for key in order}
