@@ -6,8 +6,8 @@ from pytest import MonkeyPatch
 
 from shoal.cluster.layout import calls, founding
 from shoal.cluster.layout.picture import Group
-from shoal.cluster.nodes_conf import config_file
 from shoal.cluster.state.founding_plans import NO_PROMISES
+from shoal.cluster.state.saved import SavedConfig
 
 
 def found_by_a_majority(patch: MonkeyPatch) -> None:
@@ -21,7 +21,8 @@ def found_by_a_majority(patch: MonkeyPatch) -> None:
 
 
 def forget_promises_at_restart(patch: MonkeyPatch) -> None:
-    patch.setattr(config_file, "parse_promises", lambda text: NO_PROMISES)
+    table = SavedConfig.table()
+    patch.setitem(table, "promises", table["promises"]._replace(parse=lambda text: NO_PROMISES))
 
 
 def ignore_earlier_plans(patch: MonkeyPatch) -> None:
