@@ -117,11 +117,8 @@ def _on_ping(
 ) -> None:
     """Handle PING, PONG and MEET."""
     header = message.header
-    finds_peers = context.settings.resolve_hostnames or context.settings.seeds
-    may_have_moved = finds_peers and sender is not None and not context.has_seen_own_ip
-    if message.kind is MessageType.MEET or not context.myself.ip or may_have_moved:
-        context.has_seen_own_ip = True
-        links.learn_own_ip(context, event.local_ip)
+    if message.kind is MessageType.MEET or sender is not None or not context.myself.ip:
+        links.learn_own_ip(context, event.local_ip, is_meet=message.kind is MessageType.MEET)
     if message.kind is MessageType.MEET:
         if sender is None and sum(node.handshake for node in context.view.others()) >= MAX_HANDSHAKES:
             return

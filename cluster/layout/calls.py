@@ -16,7 +16,7 @@ from shoal.cluster.membership import links, newcomer
 from shoal.cluster.settings import Seed
 from shoal.cluster.state.context import Context
 from shoal.cluster.state.founding_plans import Seat
-from shoal.cluster.state.names import bus_address
+from shoal.cluster.state.names import bus_address, is_loopback
 from shoal.cluster.state.seeking import ANSWER, CALL, MODULE_ID, Call, Card, Peer, Standing
 from shoal.cluster.state.view import ClusterView, Link
 
@@ -81,15 +81,38 @@ def seat_of(header: Header, ip: str) -> Seat:
 # Addresses
 
 
+def locate(context: Context, header: Header, ip: str, card: Card) -> Peer:
+    """A loopback address in a card means the sender's machine, which may not be ours."""
+    seat = seat_of(header, links.outside_ip(context, ip))
+    if card.addresses and seat.ip and not is_loopback(ip):
+        there = (Seed(seat.ip if is_loopback(host) else host, port) for host, port in card.addresses)
+        card = card._replace(addresses=frozenset(there))
+    return Peer(seat, card)
+
+
+def learn_own_names(context: Context, card: Card) -> None:
+    """A hosts file may give a machine's own name a loopback address, at which no node listens.
+
+    Silence there proves nothing: a member may have that address. A caller that the name led to us does.
+    """
+    for name in card.called[1:]:
+        here, there = context.seeking.resolved.get(name, ()), bus_address(card.called[0])
+        if len(here) == 1 and is_loopback(here[0]) and there not in ("", here[0]):
+            context.seeking.own_names[name] = there
+
+
 def on_resolved(context: Context, event: HostnameResolved) -> None:
     """A name may give two addresses of each node, which need not listen on both. Like links, take IPv4."""
     usable = [ip for ip in event.addresses if bus_address(ip)]
     ips = tuple(ip for ip in usable if ":" not in ip) or tuple(usable)
+    state = context.seeking
     for seed in context.settings.seeds:
         if seed.host == event.hostname:
-            context.seeking.resolved[seed.host] = ips
+            if ips != state.resolved.get(seed.host):
+                state.own_names.pop(seed.host, None)
+            state.resolved[seed.host] = ips
             for ip in ips:
-                add_lead(context, Seed(ip, seed.bus_port))
+                add_lead(context, Seed(state.own_names.get(seed.host, ip), seed.bus_port))
 
 
 def add_lead(context: Context, address: Seed) -> None:
@@ -103,7 +126,11 @@ def add_lead(context: Context, address: Seed) -> None:
 def addresses(context: Context) -> frozenset[Seed]:
     """What the seeds resolve to, and the recent leads."""
     state, seeds = context.seeking, context.settings.seeds
-    named = {Seed(ip, seed.bus_port) for seed in seeds for ip in state.resolved.get(seed.host, ())}
+    named = {
+        Seed(state.own_names.get(name, ip), port)
+        for name, port in seeds
+        for ip in state.resolved.get(name, ())
+    }
     return frozenset(named).union(each for each, at in state.leads.items() if context.now_ms - at <= LEAD_MS)
 
 
@@ -135,7 +162,9 @@ def keep_calling(context: Context, wanted: AbstractSet[Seed]) -> None:
             due += [address] if now_ms >= call.dialed_ms + REPEAT_MS else []
         elif link.connected and (card != call.sent or now_ms >= call.sent_ms + REPEAT_MS):
             call.sent, call.sent_ms = card, now_ms
-            context.send(link, Module(context.header(), MODULE_ID, CALL, card.encode()))
+            names = (name for name, ips in context.seeking.resolved.items() if ips == (address.host,))
+            payload = card._replace(called=(address.host, *names)).encode()
+            context.send(link, Module(context.header(), MODULE_ID, CALL, payload))
     context.rng.shuffle(due)
     for address in sorted(due, key=lambda address: calls[address].dialed_ms)[:DIALS_PER_TICK]:
         _dial(context, address, calls[address])

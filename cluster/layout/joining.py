@@ -87,12 +87,14 @@ def receive_card(
     context: Context, event: MessageReceived, message: Module, header: Header, link: Link
 ) -> None:
     try:
-        peer = Peer(calls.seat_of(header, event.peer_ip), Card.decode(message.payload))
+        card = Card.decode(message.payload)
     except ValueError:
         return
-    if context.settings.seeds and not context.myself.ip:
+    if context.settings.seeds and (calls.is_alone(context.view) or not context.myself.ip):
         links.learn_own_ip(context, event.local_ip)
+    peer = calls.locate(context, header, event.peer_ip, card)
     if peer.seat.id != context.myself.id and peer.seat.ip:
+        calls.learn_own_names(context, card)
         _meet(context, peer, header)
     if message.kind != CALL:
         calls.record_answer(context, link, peer)

@@ -32,12 +32,12 @@ def is_out_of_contact(node: Node, now_ms: int) -> bool:
 
 def on_resolved(context: Context, event: HostnameResolved) -> None:
     """Try a new address. One that has already failed is tried only once per node timeout."""
-    settings = context.settings
+    settings, found = context.settings, [links.outside_ip(context, ip) for ip in event.addresses]
     for node in context.view.others():
         if node.hostname != event.hostname or not is_out_of_contact(node, context.now_ms):
             continue
-        free = [ip for ip in event.addresses if not _is_taken(context.view, ip, node.bus_port)]
-        if not free or not node.bus_port or node.ip in event.addresses:
+        free = [ip for ip in found if not _is_taken(context.view, ip, node.bus_port)]
+        if not free or not node.bus_port or node.ip in found:
             continue
         if free[0] != node.resolved_ip or context.now_ms - node.resolved_ms > settings.node_timeout_ms:
             node.resolved_ip, node.resolved_ms = free[0], context.now_ms

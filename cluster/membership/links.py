@@ -11,7 +11,7 @@ from shoal.cluster.effects import CloseLink, Connect, FollowPrimary, Level
 from shoal.cluster.events import LinkClosed
 from shoal.cluster.state.context import Context
 from shoal.cluster.state.history import Kind, Note
-from shoal.cluster.state.names import MAX_ADDRESS_LENGTH, bus_address, is_address
+from shoal.cluster.state.names import MAX_ADDRESS_LENGTH, bus_address, is_address, is_loopback
 from shoal.cluster.state.replacements import FormerAddress
 from shoal.cluster.state.view import Link, Node
 
@@ -217,7 +217,9 @@ def learn_address(context: Context, node: Node, header: Header, link: Link | Non
     """Update a node's address from a packet on an inbound link."""
     if link is None or link is node.link:
         return
-    set_address(context, node, header.ip or peer_ip, header.port, header.bus_port, header)
+    set_address(
+        context, node, header.ip or outside_ip(context, peer_ip), header.port, header.bus_port, header
+    )
 
 
 def set_address(
@@ -269,9 +271,20 @@ def warn_of_announced_ip(context: Context) -> None:
         )
 
 
-def learn_own_ip(context: Context, local_ip: str) -> None:
-    """Learn our own address from the local end of a peer's connection."""
+def outside_ip(context: Context, ip: str) -> str:
+    """A name may lead to a node on this machine by loopback. Other machines need our address for it."""
+    settings, own = context.settings, context.myself.ip
+    is_known = own and context.has_seen_own_ip and not (context.announced_ip or is_loopback(own))
+    return own if (settings.seeds or settings.resolve_hostnames) and is_known and is_loopback(ip) else ip
+
+
+def learn_own_ip(context: Context, local_ip: str, *, is_meet: bool = False) -> None:
+    """Take our address from the local end of a link. It replaces a saved one, and a loopback address."""
     me = context.myself
+    is_better = is_loopback(me.ip) and not is_loopback(local_ip)
+    if context.has_seen_own_ip and me.ip and not (is_meet or is_better):
+        return
+    context.has_seen_own_ip = True
     if (context.announced_ip and is_address(context.announced_ip)) or not local_ip or me.ip == local_ip:
         return
     me.ip = local_ip

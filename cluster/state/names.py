@@ -18,6 +18,10 @@ def is_address(text: str) -> bool:
     return _match_address(text) is not None
 
 
+def is_loopback(ip: str) -> bool:
+    return ip.startswith("127.") or ip == "::1"
+
+
 def bus_address(text: str) -> str:
     """Return the address if a packet can carry it, else an empty string. A truncated name is useless."""
     return text if len(text) <= MAX_ADDRESS_LENGTH and is_address(text) else ""

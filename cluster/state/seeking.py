@@ -43,6 +43,8 @@ class Card(NamedTuple):
     proposal: Plan | None
     note: str
     """Why it stands aside, or what it waits for."""
+    called: tuple[str, ...] = ()
+    """In a call: the IP address that was dialed, then the names for which the caller gets only that."""
 
     def encode(self) -> bytes:
         addresses = " ".join(f"{ip}/{port}" for ip, port in sorted(self.addresses or ()))
@@ -56,6 +58,7 @@ class Card(NamedTuple):
             self.promises,
             self.proposal or "",
             self.note[:MAX_NOTE_LENGTH],
+            " ".join(self.called),
         )
         return "\n".join(map(str, lines)).encode("ascii", "replace")
 
@@ -76,6 +79,7 @@ class Card(NamedTuple):
             parse_promises(promises),
             parse_plan(proposal) if proposal else None,
             note[:MAX_NOTE_LENGTH],
+            tuple("".join(lines[9:10]).split()),
         )
 
 
@@ -115,6 +119,8 @@ class Seeking:
 
     resolved: dict[str, tuple[str, ...]] = field(default_factory=dict)
     """The latest addresses of each seed's name."""
+    own_names: dict[str, str] = field(default_factory=dict)
+    """The names that give a loopback address only on this machine, and what they give elsewhere."""
     leads: dict[Seed, int] = field(default_factory=dict)
     """The addresses of recent lookups and callers, and when each was last seen."""
     calls: dict[Seed, Call] = field(default_factory=dict)

@@ -160,3 +160,21 @@ def test_human_names_from_redis_are_sanitized_for_nodes_conf(name: str, kept: st
     stage = Stage(A)
     stage.receive(B, decode(encode(replace(stage.ping(B), extensions=Extensions(human_name=name)))))
     assert f",nodename={kept},".encode() in format_config(stage.machine.saved())
+
+
+def test_the_first_packet_renews_the_saved_own_address_and_only_loopback_gives_way_later() -> None:
+    stage = Stage(A, connected=False)
+    for local_ip, expected in [("127.0.1.1",) * 2, ("10.0.7.1",) * 2, ("10.0.8.1", "10.0.7.1")]:
+        stage.step(ev.MessageReceived(-2, stage.ping(B), "10.0.0.2", local_ip))
+        assert stage.view.myself.ip == expected
+
+
+def test_a_node_that_a_name_finds_by_loopback_gets_the_address_of_this_machine() -> None:
+    stage = Stage(A, connected=False, resolve_hostnames=True)
+    stage.receive(C, stage.ping(C))
+    neighbor = stage.view.nodes[B]
+    neighbor.hostname = "here"
+    stage.step(ev.HostnameResolved("here", ("127.0.1.1",)))
+    assert neighbor.ip == stage.view.myself.ip
+    stage.step(ev.MessageReceived(-2, stage.ping(B), "127.0.0.1", "127.0.1.1"))
+    assert neighbor.ip == stage.view.myself.ip == "10.0.0.9"

@@ -18,7 +18,9 @@ CHARTER = Charter(Term(2, A), "c" * 40, LAYOUT)
 PLAN = Plan(Term(2, A), "c" * 40, LAYOUT, (Seat(A, "::1", 1, 2, 0), Seat(B, "host.example", 3, 4, 5)))
 ADDRESSES, PROMISES = frozenset({Seed("::1", 2), Seed("10.0.0.1", 4)}), Promises(Term(3, B), (PLAN, PLAN))
 MESSAGES = [
-    Card(Standing.EMPTY, None, LAYOUT, "zone", False, ADDRESSES, PROMISES, PLAN, "it waits"),
+    Card(
+        Standing.EMPTY, None, LAYOUT, "zone", False, ADDRESSES, PROMISES, PLAN, "it waits", ("::1", "a", "b")
+    ),
     Card(Standing.MEMBER, CHARTER, None, "", True, None, Promises(), None, ""),
     Notice(B, CHARTER),
 ]
@@ -37,3 +39,7 @@ def test_a_damaged_message_raises_only_value_error(message):
         for damaged in (data[:at], data[:at] + bytes([rng.choice(b"\n /,;-x9\0\xff")]) + data[at + 1 :]):
             with suppress(ValueError):
                 type(message).decode(damaged)
+
+
+def test_a_card_of_an_earlier_release_has_nine_lines():
+    assert Card.decode(f"member\n{CHARTER}\n\n\n1\n?\n0-{'0' * 40}\n\n".encode()) == MESSAGES[1]

@@ -9,7 +9,7 @@ from tests.sim.checkers import Violation
 from tests.sim.layout_runs import planted_bugs as bugs
 from tests.sim.layout_runs.fleet import Fleet
 from tests.sim.layout_runs.trial import LAYOUTS, Trial
-from tests.sim.nodes.node import Node
+from tests.sim.nodes.node import PORT, Node
 
 LONG_MS = 8000
 
@@ -83,6 +83,48 @@ def test_the_replicas_of_a_new_durable_shard_are_ready():
     fleet = Fleet(0, 2, Layout(1, 1), cluster_durable_replicas=1).form()
     terms = [node.cluster.machine.terms for node in fleet.nodes]
     fleet.run_until(lambda: not any(each.is_recovering for each in terms), "both nodes are complete")
+
+
+# Loopback addresses
+
+
+def named_fleet(subnet: str, layout: Layout) -> Fleet:
+    """No node runs yet. The seeds name the first three hosts of the subnet."""
+    fleet = Fleet(0, 0, layout, cluster_seeds=tuple(f"node{n}:{PORT}" for n in (1, 2, 3)))
+    fleet._hosts = (f"{subnet}.{n}" for n in range(1, 9))
+    fleet.resolve = lambda node, name: [f"{subnet}.{name[-1]}"]
+    return fleet
+
+
+@pytest.mark.parametrize("subnet", ["10.1.0", "127.0.2"])
+def test_a_hosts_file_may_give_each_machine_a_loopback_address_for_its_own_name(subnet):
+    fleet = named_fleet(subnet, Layout(3, 0))
+    fleet.resolve = lambda node, name: ["127.0.1.1" if name[-1] == node.host[-1] else f"{subnet}.{name[-1]}"]
+    nodes = [fleet.add() for _ in range(3)]
+    fleet.form()
+    assert {peer.ip for node in nodes for peer in node.view.nodes.values()} == set(fleet.hosts())
+
+
+def test_a_node_that_is_down_at_a_loopback_address_stops_a_founding():
+    fleet = named_fleet("127.0.1", Layout(1, 1))
+    fleet.add().kill()
+    assert_waits(fleet, [fleet.add(), fleet.add()], "there is no answer from 127.0.1.1")
+
+
+def test_a_loopback_seed_of_another_node_means_its_machine():
+    fleet = Fleet(0, 2, Layout(1, 1))
+    other = max(fleet.nodes, key=lambda node: node.id)
+    fleet.restart(other, cluster_seeds=(f"shoal:{PORT}", "127.0.0.1:1234"))
+    assert_waits(fleet, fleet.nodes, f"there is no answer from {other.host} on bus port 11234")
+
+
+def test_a_plan_has_the_new_address_of_a_proposer_that_has_moved():
+    fleet = Fleet(0, 2, Layout(3, 0))
+    fleet.run(2000)
+    for node in fleet.nodes:
+        fleet.restart(node, moves=True, cluster_layout=Layout(2, 0))
+    fleet.run_until(lambda: fleet.nodes[0].view.promises.plans, "a plan is promised", every_ms=1)
+    assert {seat.ip for seat in fleet.nodes[0].view.promises.plans[0].seats} == set(fleet.hosts())
 
 
 # Obstacles

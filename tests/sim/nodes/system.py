@@ -54,6 +54,7 @@ class SimulatedSystem(System):
         return function(*args)
 
     async def dial(self, host: str, port: int, tls: None, *, source_ip: str = "") -> Stream:
+        host = self._node.host if host == "127.0.0.1" else host
         stream = Stream(self._node.network.connect(self._node.host, (host, port)), self._poller)
         await stream.wait_connected()
         return stream

@@ -35,13 +35,13 @@ def own_credentials(config: Config) -> tuple[bytes, ...]:
 
 
 def client_address_of(peer: Node, config: Config) -> tuple[str, int]:
-    """The address that a node announces may work only from outside, so it reaches itself by another."""
+    """A node reaches itself by a listener. The address in its view may be old, or work only from outside."""
     uses_tls = migrates_over_tls(config)
     if not peer.is_myself:
         return peer.ip, port_of(peer, tls=uses_tls)
-    host = peer.ip
-    if config.cluster_announce_ip or not host:
-        host = next(iter(config.bind), "*").removeprefix("-")
+    source = config.bind_source_addr
+    usable = [host for host in config.bind if not source or (":" in host) == (":" in source)]
+    host = min(usable, key=lambda host: host.startswith("-"), default="*").removeprefix("-")  # "-": optional
     return _LOOPBACK.get(host, host), config.tls_port if uses_tls else config.port
 
 
