@@ -114,6 +114,7 @@ RENAMED = {
     "dataset.types.encodings": "dataset.types.values",
     "dataset.usage": "dataset.eviction.last_access",
     "server.cluster.migration.paused_slots": "server.state.leaving_keys",
+    "server.cluster.migration.peer_links": "server.cluster.peer_links",
     "server.scripting.runs": "server.scripting.script_run",
     "server.state.paused_slots": "server.state.leaving_keys",
 }

@@ -58,8 +58,8 @@ class Introduction:
     next_offset: int
     """The first offset that the replica lacks."""
     announced_ip: str = ""
-    user: str = ""
-    password: str = ""
+    login: tuple[tuple[bytes, ...], ...] = ()
+    """The commands that authenticate the replica."""
     is_failover: bool = False
     """Set when a former primary asks its replica to take over."""
     version: str = ""
@@ -215,10 +215,7 @@ class PsyncClient:
 
 
 def _handshake_commands(introduction: Introduction) -> list[tuple[bytes, ...]]:
-    commands: list[tuple[bytes, ...]] = [(b"PING",)]
-    if introduction.password:
-        user = (_encode(introduction.user),) if introduction.user else ()
-        commands.append((b"AUTH", *user, _encode(introduction.password)))
+    commands: list[tuple[bytes, ...]] = [(b"PING",), *introduction.login]
     commands.append((b"REPLCONF", b"listening-port", b"%d" % introduction.listening_port))
     if introduction.announced_ip:
         commands.append((b"REPLCONF", b"ip-address", introduction.announced_ip.encode()))
@@ -239,11 +236,6 @@ def _handshake_commands(introduction: Introduction) -> list[tuple[bytes, ...]]:
     if introduction.term:
         commands.append((b"REPLCONF", b"capa", PROMISED_TERM + introduction.term.encode()))
     return commands
-
-
-def _encode(text: str) -> bytes:
-    """Return a directive's original bytes, even if they are not UTF-8."""
-    return text.encode("utf-8", "surrogateescape")
 
 
 def _is_harmless_error(argv: tuple[bytes, ...], line: bytes) -> bool:

@@ -25,7 +25,7 @@ from shoal.node.server.state.effects import (
 
 if TYPE_CHECKING:
     from shoal.node.runtime.network.tls.certificates import Certificates
-    from shoal.node.server.cluster.migration.peer_links import PeerLink
+    from shoal.node.server.cluster.peer_links import PeerLink
 
 READ_SIZE = 64 * 1024
 

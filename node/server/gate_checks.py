@@ -17,7 +17,6 @@ from shoal.node.server.clients.own_database import check_stays_in
 from shoal.node.server.clients.postponed import PostponedCommands
 from shoal.node.server.clients.pubsub import check_runs_while_subscribed
 from shoal.node.server.clients.tracking import Tracking
-from shoal.node.server.cluster.migration.peer_links import own_credentials
 from shoal.node.server.cluster.single_shard.command_check import admit
 from shoal.node.server.cluster.single_shard.sentinel_view import SentinelView
 from shoal.node.server.durable.command_check import check_durable, is_frozen_read
@@ -28,6 +27,7 @@ from shoal.node.server.state.client_state import Blocked, BlockReason
 from shoal.node.server.state.command_entry import RUN_INSIDE_MULTI, SERVED_FOR_READS, CommandEntry
 from shoal.node.server.state.context import ServerContext
 from shoal.node.server.state.leaving_keys import wait_of
+from shoal.node.server.state.link_login import own_credentials
 from shoal.node.server.state.session import Session
 from shoal.node.server.state.transaction import keys_of
 

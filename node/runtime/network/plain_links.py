@@ -15,7 +15,7 @@ from shoal.node.runtime.network.reactor import Reactor
 from shoal.node.runtime.network.tls.certificates import Certificates
 from shoal.node.runtime.network.tls.clients import TlsConnection
 from shoal.node.runtime.system import SYSTEM, System
-from shoal.node.server.cluster.migration.peer_links import reply_timeout_ms
+from shoal.node.server.cluster.peer_links import reply_timeout_ms
 from shoal.node.server.state.effects import ClosePlainLink, OpenPlainLink
 
 KEEPALIVE_SECONDS = 15

@@ -7,6 +7,7 @@
 - `migrate` is the source's side of MIGRATE, and `imported_keys` is the target's.
 - `outage.py` decides how long clients wait for a primary that cannot serve.
 - `single_shard/` serves plain clients and answers as a Sentinel.
+- `peer_links` has the connections to other nodes that the next three use.
 - `migration/` moves whole slots atomically.
 - `shard_queries/` runs a command on all shards and merges the answers.
 - `shared_state/` gives all nodes the same users, functions and directives.

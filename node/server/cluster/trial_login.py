@@ -8,15 +8,15 @@ from shoal.cluster.effects import TryLogin
 from shoal.cluster.events import LoginTried
 from shoal.cluster.state.view import Node
 from shoal.node.replication.psync_client import TRIES_LOGIN
-from shoal.node.resp.writer import encode_commands
-from shoal.node.server.cluster.migration.peer_links import (
+from shoal.node.resp.writer import encode_command
+from shoal.node.server.cluster.peer_links import (
     PeerLink,
     PeerLinks,
-    own_credentials,
     printable,
     reply_timeout_ms,
 )
 from shoal.node.server.state.context import ServerContext
+from shoal.node.server.state.link_login import own_credentials
 
 
 class TrialLogin:
@@ -25,29 +25,26 @@ class TrialLogin:
     def __init__(self, context: ServerContext, links: PeerLinks) -> None:
         self._context, self._links = context, links
         self._link: PeerLink | None = None
-        self._replies = 0
         self._deadline_ms = 0
 
     def begin(self, effect: TryLogin) -> None:
         if self._link is not None:
             return
         context, config = self._context, self._context.config
-        credentials = own_credentials(config) if config.masterauth or config.cluster_witness else ()
-        commands = [[b"AUTH", *credentials]] if credentials else []
-        commands.append([b"REPLCONF", b"capa", TRIES_LOGIN])
+        credentials = own_credentials(config) if config.cluster_witness else ()
         primary = Node(effect.node, ip=effect.host, tcp_port=effect.tcp_port, tls_port=effect.tls_port)
-        self._link, self._replies = self._links.connect(primary), len(commands)
+        self._link = self._links.connect(primary, credentials, as_replica=True)
         self._deadline_ms = context.keyspace.steady_ms + reply_timeout_ms(context)
-        self._link.send(encode_commands(commands))
+        self._link.send(encode_command((b"REPLCONF", b"capa", TRIES_LOGIN)))
 
     def poll(self) -> LoginTried | None:
         """Return the result once it is known."""
         if (link := self._link) is None:
             return None
-        if errors := [reply for reply in link.input if isinstance(reply, hiredis.ReplyError)]:
-            text = printable(str(errors[0])).rstrip(".")
-            problem = f"{text}. Check masterauth and masteruser"
-        elif len(link.input) >= self._replies:
+        errors = (str(reply) for reply in link.input if isinstance(reply, hiredis.ReplyError))
+        if error := link.login.refusal or next(errors, ""):
+            problem = f"{printable(error).rstrip('.')}. Check masterauth and masteruser"
+        elif link.input:
             problem = ""
         elif link.error is not None or self._context.keyspace.steady_ms > self._deadline_ms:
             problem = link.error or "no reply in time"

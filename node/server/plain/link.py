@@ -12,12 +12,13 @@ from shoal.node.resp.replies import Reply
 from shoal.node.resp.writer import encode_command, encode_commands
 from shoal.node.server.acl.users import User
 from shoal.node.server.clients.handing_back import FENCE, HANDED_BACK
-from shoal.node.server.cluster.migration.peer_links import own_credentials, printable
+from shoal.node.server.cluster.peer_links import printable
 from shoal.node.server.cluster.shard_queries.gathering import address_of
 from shoal.node.server.config.config import Config
 from shoal.node.server.plain.chosen_pipelines import LinkPipeline, Request
 from shoal.node.server.state.context import ServerContext
 from shoal.node.server.state.effects import ClosePlainLink
+from shoal.node.server.state.link_login import DENIALS, DENIED, LinkLogin
 from shoal.node.server.state.session import Session
 
 _FENCE = encode_command((FENCE,))
@@ -119,7 +120,7 @@ class Link(LinkPipeline):
         """The digests of those that were loaded through this link."""
         self.on_push: Callable[[Link, bytes], None] = lambda link, data: None
         self.on_close: Callable[[Link], None] = lambda link: None
-        self._awaits_login = False
+        self._login = LinkLogin(context.config)
 
     def send_aside(self, *command: bytes) -> None:
         """Send a command whose reply nobody needs."""
@@ -129,11 +130,9 @@ class Link(LinkPipeline):
     def opened(self) -> None:
         database, resp, no_touch, user = self._identity
         access = b"NO-TOUCH" if no_touch else b"TOUCH"
-        commands = [[b"PLAIN-LINK", self.node.id.encode(), b"%d" % database, b"%d" % resp, access, *user]]
-        if credentials := own_credentials(self._context.config):
-            commands.insert(0, renamed(self._context.config, b"AUTH", *credentials))
-        self._awaits_login = bool(credentials)
-        self.write(encode_commands(commands))
+        greeting = [b"PLAIN-LINK", self.node.id.encode(), b"%d" % database, b"%d" % resp, access, *user]
+        login = [renamed(self._context.config, *command) for command in self._login.commands]
+        self.write(encode_commands([*login, greeting]))
 
     def received_other(self, data: bytes, is_handed_back: bool) -> None:
         if self.is_closed:
@@ -148,11 +147,13 @@ class Link(LinkPipeline):
             self.close("it has sent a reply too many")
 
     def _read_greeting(self, reply: bytes) -> None:
-        was_login, self._awaits_login = self._awaits_login, False
-        if reply.startswith(b"-") and not (was_login and b"without any password" in reply):
-            self._end(self._explain(reply[1:]))
-        elif was_login:
-            pass
+        error = reply[1:] if reply.startswith(b"-") else b""
+        if self._login.awaited_replies:
+            self._login.take_reply(printable(error))
+            if self._login.refusal:
+                self._end(self._explain(error))
+        elif error:
+            self._end(self._explain(error))
         elif (accepted := _ACCEPTED.fullmatch(reply)) is None:
             self._end(self._refused_for_good(_OTHER_SERVER))
         else:
@@ -168,8 +169,8 @@ class Link(LinkPipeline):
             return self._unreachable(printable(error))
         if error.startswith(b"ERR unknown command"):
             problem = _OTHER_SERVER
-        elif error.startswith((b"NOAUTH ", b"NOPERM ", b"WRONGPASS ")):
-            problem = f"refuses this node's masteruser and masterauth: {printable(error)}"
+        elif printable(error).startswith(DENIALS):
+            problem = f"{DENIED}: {printable(error)}"
         else:
             problem = f"refuses this node's link: {printable(error)}"
         return self._refused_for_good(problem)

@@ -7,7 +7,7 @@ from functools import partial
 
 from shoal.cluster.state.view import Node
 from shoal.node.server.acl.users import User
-from shoal.node.server.cluster.migration.peer_links import client_address_of
+from shoal.node.server.cluster.peer_links import client_address_of
 from shoal.node.server.plain.link import Identity, Link, LinkSession, Reign
 from shoal.node.server.state.context import ServerContext
 from shoal.node.server.state.effects import OpenPlainLink

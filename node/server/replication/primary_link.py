@@ -40,6 +40,7 @@ from shoal.node.server.state.effects import (
     SendToPrimary,
     ServerEffect,
 )
+from shoal.node.server.state.link_login import LinkLogin
 from shoal.node.server.state.session import Session
 from shoal.node.server.writes.replication_stream import ReplicationStream
 
@@ -161,8 +162,7 @@ class PrimaryLink:
                 next_offset=history.offset + 1 if not self._needs_full_sync else -1,
                 version=VALKEY_VERSION,
                 announced_ip=config.replica_announce_ip,
-                user=config.masteruser,
-                password=config.masterauth,
+                login=LinkLogin(config, as_replica=True).commands,
                 is_failover=self._failover.state is FailoverState.IN_PROGRESS,
                 node_id=me.id if me is not None else "",
                 primary_id=primary.id if primary is not None else "",

@@ -52,7 +52,7 @@ def run(data: bytes, sizes: list[int]) -> tuple[list[LinkEvent], bytes, bytes]:
 
 
 def test_psync_is_sent_after_all_handshake_replies() -> None:
-    link = PsyncClient(Introduction(7001, ID, 1235, "10.0.0.1", "user", "secret"))
+    link = PsyncClient(Introduction(7001, ID, 1235, "10.0.0.1", ((b"AUTH", b"user", b"secret"),)))
     assert link.open() == encoded(
         [b"PING"],
         [b"AUTH", b"user", b"secret"],
@@ -108,7 +108,7 @@ def test_an_invalid_psync_reply_ends_the_connection(answer: bytes) -> None:
 
 
 def test_a_refused_password_ends_the_connection() -> None:
-    link = PsyncClient(Introduction(7001, ID, 1, password="wrong"))
+    link = PsyncClient(Introduction(7001, ID, 1, login=((b"AUTH", b"wrong"),)))
     [event] = link.feed(b"-NOAUTH Authentication required.\r\n-WRONGPASS invalid\r\n")
     assert isinstance(event, Failed)
 

@@ -14,11 +14,11 @@ from shoal.cluster.slot_sets import slots_of
 from shoal.cluster.state.handoff_records import Handoff, Stage
 from shoal.cluster.state.shards import peer_shard
 from shoal.node.dataset.database import Database
-from shoal.node.server.cluster.migration import protocol, valkey_outcome
+from shoal.node.server.cluster.migration import peer_calls, protocol, valkey_outcome
 from shoal.node.server.cluster.migration.job import AT_ONCE, WAIT, Job, MigrationError, State, Steps
 from shoal.node.server.cluster.migration.journal import Journal
-from shoal.node.server.cluster.migration.peer_links import PeerLink, PeerLinks
 from shoal.node.server.cluster.migration.snapshots import Snapshots
+from shoal.node.server.cluster.peer_links import PeerLink, PeerLinks
 from shoal.node.server.state.context import ServerContext
 from shoal.node.server.writes.pop_log import PopLog
 from shoal.node.server.writes.propagation import Propagation
@@ -117,18 +117,19 @@ class Completion:
         """
         with suppress(MigrationError):
             while (target := peer_shard(self._view, record).primary) and not target.is_myself:
-                with self._links.open(target) as link:
-                    reply = yield from self._request_outcome(link, job, record)
+                with self._links.open(target, job.credentials) as link:
+                    reply = yield from self._request_outcome(link, record)
                 if reply not in (protocol.SAVING, protocol.CANNOT_SAVE):
                     break
                 job.disk_obstacle = TARGET_CANNOT_SAVE if reply == protocol.CANNOT_SAVE else ""
                 yield from self._wait(WAIT)
         job.disk_obstacle = ""
 
-    def _request_outcome(self, link: PeerLink, job: Job, record: Handoff) -> Generator[int, None, object]:
-        yield from link.log_in(job.credentials)
+    def _request_outcome(self, link: PeerLink, record: Handoff) -> Generator[int, None, object]:
+        yield from peer_calls.await_login(link)
         me = self._view.myself
-        return (yield from link.call(protocol.request(protocol.OUTCOME, me.id, record.name, record.slots)))
+        request = protocol.request(protocol.OUTCOME, me.id, record.name, record.slots)
+        return (yield from peer_calls.call(link, request))
 
     def _wait(self, duration_ms: int) -> Steps:
         keyspace = self._context.keyspace
@@ -174,8 +175,8 @@ class Completion:
         me, target = self._view.myself, peer_shard(self._view, record).primary
         if target is None or target is me:
             return True  # an operator has removed the target, or made it our replica
-        with self._links.open(target) as link:
-            reply = yield from self._request_outcome(link, job, record)
+        with self._links.open(target, job.credentials) as link:
+            reply = yield from self._request_outcome(link, record)
             if not isinstance(reply, hiredis.ReplyError):
                 return reply == protocol.reply_from(target.id, protocol.REFUSED)
             if not str(reply).startswith("ERR"):

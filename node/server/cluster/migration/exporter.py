@@ -14,12 +14,12 @@ from shoal.node.dataset.copies import PART_BYTES, CopyJob
 from shoal.node.dataset.database import Database
 from shoal.node.dataset.types.lists import ListValue
 from shoal.node.resp.writer import encode_command
-from shoal.node.server.cluster.migration import protocol
+from shoal.node.server.cluster.migration import peer_calls, protocol
 from shoal.node.server.cluster.migration.job import WAIT, Job, MigrationError, State, Steps
 from shoal.node.server.cluster.migration.journal import Journal
-from shoal.node.server.cluster.migration.peer_links import PeerLink, PeerLinks, reply_timeout_ms
 from shoal.node.server.cluster.migration.slot_snapshot import SlotSnapshot
 from shoal.node.server.cluster.migration.transfer import Transfer
+from shoal.node.server.cluster.peer_links import PeerLink, PeerLinks, reply_timeout_ms
 from shoal.node.server.state.context import ServerContext
 from shoal.node.server.state.copy_limit import CopyLimit
 
@@ -82,7 +82,7 @@ class Exporter(Transfer):
                     "A replica is not in sync, or the last migration of the slots has not ended"
                 )
             yield WAIT
-        with self._links.open(self._peer) as link:
+        with self._links.open(self._peer, self.job.credentials) as link:
             yield from self._establish(link)
             yield from self._send_snapshot(link)
             yield from self._catch_up(link)
@@ -90,11 +90,11 @@ class Exporter(Transfer):
 
     def _establish(self, link: PeerLink) -> Steps:
         job = self.job
-        yield from link.log_in(job.credentials)
+        yield from peer_calls.await_login(link)
         highest = self._databases[-1].index
         needs = (protocol.DATABASES, b"%d" % (highest + 1)) if highest else ()
         request = protocol.request(protocol.ESTABLISH, job.source, job.name, job.slots, *needs)
-        reply = yield from link.call(request)
+        reply = yield from peer_calls.call(link, request)
         if needs and "syntax error" in str(reply):
             raise MigrationError(
                 f"The target cannot take database {highest}: it does not support cluster-whole-databases"
@@ -259,7 +259,7 @@ class Exporter(Transfer):
                     self._requests.append(request)
                 case other:
                     raise MigrationError(f"Unexpected message from the target: {str(other)[:200]}")
-        link.check()
+        peer_calls.check(link)
 
     def supervise(self) -> None:
         if self._link is not None:

@@ -10,13 +10,13 @@ from shoal.cluster.state.handoff_records import Handoff, Stage
 from shoal.cluster.state.view import Node
 from shoal.node.dataset.algorithms.numbers import parse_integer
 from shoal.node.resp.parser import Arguments
-from shoal.node.server.cluster.migration import protocol
+from shoal.node.server.cluster.migration import peer_calls, protocol
 from shoal.node.server.cluster.migration.job import WAIT, Job, MigrationError, State, Steps
 from shoal.node.server.cluster.migration.journal import Journal
-from shoal.node.server.cluster.migration.peer_links import PeerLinks, reply_timeout_ms
 from shoal.node.server.cluster.migration.slot_loader import SlotLoader
 from shoal.node.server.cluster.migration.snapshots import Snapshots
 from shoal.node.server.cluster.migration.transfer import Transfer
+from shoal.node.server.cluster.peer_links import PeerLinks, reply_timeout_ms
 from shoal.node.server.config.directive_types import ULONG_MAX
 from shoal.node.server.state.context import ServerContext
 from shoal.node.server.state.effects import AdvanceMigrations
@@ -80,8 +80,10 @@ class Importer(Transfer):
     def _ask_source(self) -> Steps:
         job = self.job
         with self._links.open(self._peer) as link:
-            yield from link.log_in()
-            reply = yield from link.call(protocol.request(protocol.EXPORT, job.target, job.name, job.slots))
+            yield from peer_calls.await_login(link)
+            reply = yield from peer_calls.call(
+                link, protocol.request(protocol.EXPORT, job.target, job.name, job.slots)
+            )
         if reply != b"OK":
             raise MigrationError(f"The source refused: {str(reply)[:200]}")
         while self._session is None:

@@ -26,10 +26,10 @@ from shoal.node.server.cluster.migration.exporter import Exporter
 from shoal.node.server.cluster.migration.importer import Importer
 from shoal.node.server.cluster.migration.job import WAIT, Job, MigrationError, State, Steps
 from shoal.node.server.cluster.migration.journal import Journal
-from shoal.node.server.cluster.migration.peer_links import PeerLinks, reply_timeout_ms
 from shoal.node.server.cluster.migration.slot_loader import SlotLoader
 from shoal.node.server.cluster.migration.snapshots import Snapshots
 from shoal.node.server.cluster.migration.transfer import Transfer
+from shoal.node.server.cluster.peer_links import PeerLinks, reply_timeout_ms
 from shoal.node.server.jobs.eviction import Eviction
 from shoal.node.server.persistence.rdb_state import RdbState
 from shoal.node.server.replay import Replay

@@ -8,10 +8,11 @@ import hiredis
 
 from shoal.cluster.state.view import Node
 from shoal.node.resp.writer import encode_commands
-from shoal.node.server.cluster.migration.peer_links import PeerLinks, own_credentials, reply_timeout_ms
+from shoal.node.server.cluster.peer_links import PeerLinks, reply_timeout_ms
 from shoal.node.server.cluster.shard_queries.gathering import ShardRequest, address_of, is_working_primary
 from shoal.node.server.cluster.shard_queries.scope import Scope
 from shoal.node.server.state.context import ServerContext
+from shoal.node.server.state.link_login import DENIALS, DENIED
 
 READS, WRITES = -1, -2
 LONG_LANES = range(16)
@@ -30,9 +31,7 @@ class Channel:
         self._requests: deque[tuple[ShardRequest, int]] = deque()
         """Those without a reply, each with its time."""
         self._error: str | None = None
-        credentials = own_credentials(context.config)
-        greeting = [[b"AUTH", *credentials]] if credentials else []
-        greeting += [[b"HELLO", b"3"], Scope().command(node.id)]
+        greeting = [[b"HELLO", b"3"], Scope().command(node.id)]
         self._greeting_replies = len(greeting)
         self.link.send(encode_commands(greeting))
 
@@ -68,9 +67,12 @@ class Channel:
         return False
 
     def _read_greeting(self) -> None:
+        if self.link.login.refusal:
+            self._error = self._refusal(self.link.login.refusal)
+            return
         while self._greeting_replies and self.link.input:
             reply = self.link.input.popleft()
-            if isinstance(reply, hiredis.ReplyError) and "without any password" not in str(reply):
+            if isinstance(reply, hiredis.ReplyError):
                 self._error = self._refusal(reply)
                 return
             self._greeting_replies -= 1
@@ -78,13 +80,13 @@ class Channel:
             for request, _ in self._requests:
                 self._send(request)
 
-    def _refusal(self, reply: hiredis.ReplyError) -> str:
+    def _refusal(self, reply: hiredis.ReplyError | str) -> str:
         """The client must not take the error for one about itself."""
         address, text = address_of(self._node), str(reply)
         if text.startswith("ERR unknown command"):
             return f"ERR {address} runs a server that cannot answer a query for all shards"
-        if text.startswith(("NOAUTH ", "NOPERM ", "WRONGPASS ")):
-            return f"ERR {address} refuses this node's masteruser and masterauth: {text}"
+        if text.startswith(DENIALS):
+            return f"ERR {address} {DENIED}: {text}"
         return f"TRYAGAIN {address} refuses the query: {text}"
 
     def _find_problem(self, now_ms: int) -> str | None:

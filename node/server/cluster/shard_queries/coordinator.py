@@ -12,7 +12,7 @@ from shoal.cluster.state.view import ClusterView
 from shoal.node.commands.shard_query import Answers, ShardQuery
 from shoal.node.resp.replies import NO_REPLY, CommandError, Reply
 from shoal.node.server.clients.blocked_clients import BlockedClients
-from shoal.node.server.cluster.migration.peer_links import PeerLinks, reply_timeout_ms
+from shoal.node.server.cluster.peer_links import PeerLinks, reply_timeout_ms
 from shoal.node.server.cluster.shard_queries.channels import Channels
 from shoal.node.server.cluster.shard_queries.gathering import MAX_RETRY_MS, Gathering, is_working_primary
 from shoal.node.server.cluster.shard_queries.scope import serves_reads

@@ -23,10 +23,9 @@ from shoal.cluster.effects import Level
 from shoal.cluster.state.view import ClusterView, Node
 from shoal.node.resp.replies import Reply
 from shoal.node.resp.writer import encode_command
-from shoal.node.server.cluster.migration.peer_links import (
+from shoal.node.server.cluster.peer_links import (
     PeerLink,
     PeerLinks,
-    own_credentials,
     printable,
     reply_timeout_ms,
 )
@@ -35,6 +34,7 @@ from shoal.node.server.cluster.shared_state.records import Key, decode
 from shoal.node.server.cluster.shared_state.store import Store
 from shoal.node.server.cluster.shared_state.users import SYNC, Login, own_login
 from shoal.node.server.state.context import ServerContext
+from shoal.node.server.state.link_login import DENIALS, DENIED
 
 IS_OFF = "ERR cluster-shared-state is off"
 POLL_MS = 100
@@ -60,7 +60,6 @@ class Peer:
     def __init__(self, node: Node) -> None:
         self.node = node
         self.link: PeerLink | None = None
-        self.owes_login_reply = False
         self.request: Request | None = None
         self.tried = self.heard = 0
         """The round of the last request that has ended, and of the last that has got an answer."""
@@ -198,10 +197,8 @@ class Peers:
 
     def _ask(self, peer: Peer, now_ms: int) -> None:
         if peer.link is None:
-            peer.link, credentials = self._links.connect(peer.node), own_credentials(self._context.config)
-            peer.owes_login_reply = bool(credentials)
-            if credentials:
-                peer.link.send(encode_command((b"AUTH", *credentials)))
+            # A refused login is no error: a node that lacks our user may let us in as its default user.
+            peer.link = self._links.connect(peer.node)
         records = self._store.records
         peer.request = Request(self._round, records.version, now_ms)
         # Records go only to a node that has shown that it takes part. Others quote them in their error.
@@ -218,9 +215,6 @@ class Peers:
     def _read(self, peer: Peer, request: Request, now_ms: int) -> None:
         assert peer.link is not None
         replies = peer.link.input
-        if replies and peer.owes_login_reply:
-            peer.owes_login_reply = False
-            replies.popleft()  # a node that lacks our user may still let us in as its default user
         if replies:
             self._take(peer, request, replies.popleft())
         elif peer.link.error is not None:
@@ -256,10 +250,8 @@ class Peers:
         if text.startswith((IS_OFF, "ERR unknown command")):
             self._fail(peer, "does not have cluster-shared-state yes", refuses=True)
             peer.heard, peer.holds, peer.voters = request.round, request.version, None
-        elif text.startswith(("NOAUTH ", "NOPERM ")):
-            self._fail(
-                peer, f"refuses this node's masteruser and masterauth: {printable(text)}", refuses=True
-            )
+        elif text.startswith(DENIALS):
+            self._fail(peer, f"{DENIED}: {printable(text)}", refuses=True)
         else:
             self._fail(peer, f"replies {printable(text)}")
 

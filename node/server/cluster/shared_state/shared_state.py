@@ -24,7 +24,7 @@ from shoal.node.resp.writer import encode_command
 from shoal.node.server.acl.users import DEFAULT
 from shoal.node.server.clients.access import AccessControl
 from shoal.node.server.clients.blocked_clients import BlockedClients
-from shoal.node.server.cluster.migration.peer_links import PeerLinks, reply_timeout_ms
+from shoal.node.server.cluster.peer_links import PeerLinks, reply_timeout_ms
 from shoal.node.server.cluster.shared_state.directives import DIRECTIVE, SharedDirectives
 from shoal.node.server.cluster.shared_state.libraries import LIBRARY, SharedLibraries
 from shoal.node.server.cluster.shared_state.peers import ANY_VERSION, POLL_MS, Peers

@@ -13,11 +13,11 @@ from shoal.node.server.acl.description import describe_rules
 from shoal.node.server.acl.selectors import RuleError
 from shoal.node.server.acl.users import DEFAULT, User, digest_of
 from shoal.node.server.clients.access import AccessControl
-from shoal.node.server.cluster.migration.peer_links import own_credentials
 from shoal.node.server.cluster.shared_state.records import Record
 from shoal.node.server.cluster.shared_state.store import Edit
 from shoal.node.server.config.config import ChangeError, Config
 from shoal.node.server.state.context import ServerContext
+from shoal.node.server.state.link_login import own_credentials
 
 USER = b"user"
 SYNC = b"SHARED-SYNC"

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Generator, Iterator
+from collections.abc import Iterator
 from contextlib import contextmanager
 from itertools import count
 
@@ -11,12 +11,12 @@ import hiredis
 
 from shoal.cluster.routing import port_of
 from shoal.cluster.state.view import Node
-from shoal.node.resp.writer import encode_command
-from shoal.node.server.cluster.migration.job import WAIT, MigrationError, Steps
+from shoal.node.resp.writer import encode_commands
 from shoal.node.server.cluster.settings import migrates_over_tls
 from shoal.node.server.config.config import Config
 from shoal.node.server.state.context import ServerContext
 from shoal.node.server.state.effects import ClosePeerLink, OpenPeerLink, SendToPeer
+from shoal.node.server.state.link_login import LinkLogin
 
 MAX_UNSENT_BYTES = 1024 * 1024
 MIN_REPLY_TIMEOUT_MS = 2000
@@ -26,12 +26,6 @@ _LOOPBACK = {"*": "127.0.0.1", "0.0.0.0": "127.0.0.1", "::*": "::1", "::": "::1"
 def reply_timeout_ms(context: ServerContext) -> int:
     """How long another node may take to reply."""
     return max(context.config.cluster_node_timeout, MIN_REPLY_TIMEOUT_MS)
-
-
-def own_credentials(config: Config) -> tuple[bytes, ...]:
-    """The arguments of AUTH: those that a replica would use, or else this node's own password."""
-    texts = (config.masteruser, config.masterauth) if config.masterauth else (config.requirepass,)
-    return tuple(text.encode("utf-8", "surrogateescape") for text in texts if text)
 
 
 def client_address_of(peer: Node, config: Config) -> tuple[str, int]:
@@ -54,13 +48,13 @@ def printable(text: str | bytes) -> str:
 class PeerLink:
     """One connection. Output may be queued before it is established."""
 
-    def __init__(self, context: ServerContext, link_id: int, peer: Node) -> None:
-        self._context = context
+    def __init__(self, context: ServerContext, link_id: int, peer: Node, login: LinkLogin) -> None:
+        self.context, self.login = context, login
         self.id = link_id
         self.peer = peer
         self._reader = hiredis.Reader()
         self.input: deque[object] = deque()
-        """The replies or messages that have arrived."""
+        """The replies or messages that have arrived, after those of the login."""
         self.partial_bytes = 0
         """About how much of the next one has arrived."""
         self.unsent_bytes = 0
@@ -74,7 +68,10 @@ class PeerLink:
         self.partial_bytes += len(data)
         try:
             while (reply := self._reader.gets()) is not False:
-                self.input.append(reply)
+                if self.login.awaited_replies:
+                    self.login.take_reply(str(reply) if isinstance(reply, hiredis.ReplyError) else "")
+                else:
+                    self.input.append(reply)
                 self.partial_bytes = 0
         except (hiredis.ProtocolError, TypeError) as error:  # TypeError: a map with an unhashable key
             self.closed(str(error))
@@ -85,7 +82,7 @@ class PeerLink:
     def closed(self, reason: str) -> None:
         self.error = self.error or reason
 
-    # --- called by a migration ---------------------------------------------------------------------
+    # --- called by its owner -----------------------------------------------------------------------
 
     @property
     def has_room(self) -> bool:
@@ -94,33 +91,7 @@ class PeerLink:
     def send(self, data: bytes) -> None:
         if data:
             self.unsent_bytes += len(data)
-            self._context.effects.append(SendToPeer(self.id, data))
-
-    def check(self) -> None:
-        """Raise MigrationError if the connection or the node has failed."""
-        if self.error is not None:
-            raise MigrationError(f"Connection lost to {self.peer.id}: {self.error}")
-        if self.peer.fail:
-            raise MigrationError(f"Connection lost to {self.peer.id}: the node has failed")
-
-    def call(self, command: bytes) -> Generator[int, None, object]:
-        """Send a command and return its reply, which may be an error. Raises MigrationError."""
-        keyspace = self._context.keyspace
-        deadline_ms = keyspace.steady_ms + reply_timeout_ms(self._context)
-        self.send(command)
-        while not self.input:
-            if keyspace.steady_ms > deadline_ms:
-                self.closed("no reply in time")
-            self.check()
-            yield WAIT
-        return self.input.popleft()
-
-    def log_in(self, credentials: tuple[bytes, ...] = ()) -> Steps:
-        """Authenticate with `credentials`, or with this node's own."""
-        if credentials := credentials or own_credentials(self._context.config):
-            reply = yield from self.call(encode_command((b"AUTH", *credentials)))
-            if isinstance(reply, hiredis.ReplyError) and "without any password" not in str(reply):
-                raise MigrationError(f"Failed to AUTH to {self.peer.id}: {reply}")
+            self.context.effects.append(SendToPeer(self.id, data))
 
 
 class PeerLinks:
@@ -131,10 +102,15 @@ class PeerLinks:
         self._ids = count(1)
         self.by_id: dict[int, PeerLink] = {}
 
-    def connect(self, peer: Node) -> PeerLink:
-        link = PeerLink(self._context, next(self._ids), peer)
+    def connect(
+        self, peer: Node, credentials: tuple[bytes, ...] = (), *, as_replica: bool = False
+    ) -> PeerLink:
+        """Open a link, and send its login."""
+        login = LinkLogin(self._context.config, credentials, as_replica=as_replica)
+        link = PeerLink(self._context, next(self._ids), peer, login)
         self.by_id[link.id] = link
         self._context.effects.append(OpenPeerLink(link.id, *client_address_of(peer, self._context.config)))
+        link.send(encode_commands(login.commands))
         return link
 
     def close(self, link: PeerLink) -> None:
@@ -143,9 +119,9 @@ class PeerLinks:
         self._context.effects.append(ClosePeerLink(link.id))
 
     @contextmanager
-    def open(self, peer: Node) -> Iterator[PeerLink]:
+    def open(self, peer: Node, credentials: tuple[bytes, ...] = ()) -> Iterator[PeerLink]:
         """Connect for the duration of the block."""
-        link = self.connect(peer)
+        link = self.connect(peer, credentials)
         try:
             yield link
         finally:

@@ -1,0 +1,38 @@
+"""How a migration waits for another node. These functions raise MigrationError."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Generator
+
+from shoal.node.server.cluster.migration.job import WAIT, MigrationError, Steps
+from shoal.node.server.cluster.peer_links import PeerLink, reply_timeout_ms
+
+
+def check(link: PeerLink) -> None:
+    if link.error is not None:
+        raise MigrationError(f"Connection lost to {link.peer.id}: {link.error}")
+    if link.peer.fail:
+        raise MigrationError(f"Connection lost to {link.peer.id}: the node has failed")
+
+
+def await_login(link: PeerLink) -> Steps:
+    yield from _wait(link, lambda: not link.login.awaited_replies)
+    if link.login.refusal:
+        raise MigrationError(f"Failed to AUTH to {link.peer.id}: {link.login.refusal}")
+
+
+def call(link: PeerLink, command: bytes) -> Generator[int, None, object]:
+    """Send a command and return its reply, which may be an error."""
+    link.send(command)
+    yield from _wait(link, lambda: link.input)
+    return link.input.popleft()
+
+
+def _wait(link: PeerLink, is_done: Callable[[], object]) -> Steps:
+    keyspace = link.context.keyspace
+    deadline_ms = keyspace.steady_ms + reply_timeout_ms(link.context)
+    while not is_done():
+        if keyspace.steady_ms > deadline_ms:
+            link.closed("no reply in time")
+        check(link)
+        yield WAIT

@@ -1,0 +1,43 @@
+"""How this node logs in at the client port of another one.
+
+Every such link begins with `LinkLogin.commands`: those of replication, migration, forwarding, queries and
+shared state. Redis, Valkey and earlier releases must understand them.
+"""
+
+from __future__ import annotations
+
+from shoal.node.server.config.config import Config
+
+DENIALS = ("NOAUTH ", "NOPERM ", "WRONGPASS ")
+DENIED = "refuses this node's masteruser and masterauth"
+"""What an error that begins with one of `DENIALS` says about the other node."""
+
+
+def own_credentials(config: Config) -> tuple[bytes, ...]:
+    """The arguments of AUTH: those that a replica would use, or else this node's own password."""
+    texts = (config.masteruser, config.masterauth) if config.masterauth else (config.requirepass,)
+    return tuple(text.encode("utf-8", "surrogateescape") for text in texts if text)
+
+
+class LinkLogin:
+    """One link's login, with `credentials` or else this node's own.
+
+    As in Redis, a replica uses only `masterauth`, and fails if the primary has no password to check.
+    """
+
+    def __init__(
+        self, config: Config, credentials: tuple[bytes, ...] = (), *, as_replica: bool = False
+    ) -> None:
+        if not credentials and (config.masterauth or not as_replica):
+            credentials = own_credentials(config)
+        self.commands: tuple[tuple[bytes, ...], ...] = ((b"AUTH", *credentials),) if credentials else ()
+        self.awaited_replies = len(self.commands)
+        self.refusal = ""
+        """The other node's error."""
+        self._as_replica = as_replica
+
+    def take_reply(self, error: str) -> None:
+        """`error` is empty unless the reply is one."""
+        self.awaited_replies -= 1
+        if self._as_replica or "without any password" not in error:
+            self.refusal = self.refusal or error
