@@ -28,7 +28,7 @@ from shoal.cluster.state.replacements import (
     Vacancy,
 )
 from shoal.cluster.state.shards import Shard
-from shoal.cluster.state.view import ClusterView, Link, Node
+from shoal.cluster.state.view import Link, Node
 
 REPEAT_MS = 200
 MAX_REASON_BYTES = 400
@@ -55,7 +55,7 @@ def _is_our_vacancy(context: Context, node: Node) -> bool:
     view, me = context.view, context.myself
     if not _is_gone(node) or not me.owns_slots or view.spares_replicas:
         return False
-    owner = _owner_of_shard(view, node)
+    owner = Shard.of(view, node).owner
     if owner is None:
         return not any(each.owns_slots and not each.is_failing and each.id < me.id for each in view.others())
     return owner is me
@@ -63,10 +63,6 @@ def _is_our_vacancy(context: Context, node: Node) -> bool:
 
 def _is_gone(node: Node) -> bool:
     return node.is_failing and not node.slot_count
-
-
-def _owner_of_shard(view: ClusterView, node: Node) -> Node | None:
-    return next((each for each in Shard.of(view, node).nodes if each.owns_slots), None)
 
 
 def _invite(context: Context, lost: Node, address: FormerAddress, vacancy: Vacancy) -> None:
@@ -106,7 +102,7 @@ def _invitation(context: Context, lost: Node, vacancy: Vacancy) -> Invitation:
         frozenset({lost.id, *(node.id for node in earlier if node.id != occupant)}),
         lost.hostname,
         context.myself.shard_id,
-        _owner_of_shard(view, lost) is not None,
+        Shard.of(view, lost).owner is not None,
         settings.sentinel_name,
         settings.databases,
         settings.durable_replicas,

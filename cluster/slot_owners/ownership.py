@@ -16,7 +16,7 @@ from shoal.cluster.slot_owners import epochs, handoffs, open_slots
 from shoal.cluster.slot_sets import bitmap_to_bits
 from shoal.cluster.state.context import Context, Election
 from shoal.cluster.state.handoff_records import YIELDING, Stage
-from shoal.cluster.state.shards import own_shard
+from shoal.cluster.state.shards import own_shard, successor_of
 from shoal.cluster.state.view import Link, Node
 
 
@@ -164,7 +164,8 @@ def reassign_slots(context: Context, claimant: Node, won: int) -> None:
         return
     if claimant.is_in_shard_of(me):
         context.imported_bits.clear()  # a replaced primary must not defend its last slots
-    successor = None if shard_primary.slot_count else _successor(context, claimant)
+    owner = claimant if claimant.is_in_shard_of(me) else own_shard(context.view).owner
+    successor = None if shard_primary.slot_count else owner
     if successor is None:
         not_copied = lost & ~handoffs.given_to(context.view, claimant)
         open_slots.keep_lost_keys(context, claimant, not_copied)
@@ -186,16 +187,6 @@ def _follow_new_owner(context: Context, primary: Node) -> None:
         Level.NOTICE, f"Configuration change detected. Reconfiguring myself as a replica of {primary.id}"
     )
     become_replica(context, primary)
-
-
-def _successor(context: Context, claimant: Node) -> Node | None:
-    """Find our shard's new primary after the old one lost its last slot."""
-    members = [
-        node
-        for node in context.view.nodes.values()
-        if node.slot_count and node.is_in_shard_of(context.myself)
-    ]
-    return claimant if claimant in members else max(members, key=lambda node: node.config_epoch, default=None)
 
 
 def send_update(context: Context, link: Link | None, header: Header, outdated: int) -> None:
@@ -348,8 +339,8 @@ def follow_successor(context: Context) -> None:
     may_be_replaced = former.fail or (former.is_myself and context.view.handoffs and context.terms is None)
     has_nothing = not former.slot_count or context.view.awaits_copy
     if may_be_replaced and has_nothing and not open_slots.holds_keys_of_others(context, 0):
-        successor = own_shard(context.view).acting_primary
-        if successor is not None and successor.is_primary and successor.config_epoch > former.config_epoch:
+        successor = successor_of(context.view, context.myself)
+        if successor is not None:
             become_replica(context, successor)
 
 

@@ -35,6 +35,11 @@ class Shard:
         return sum(node.slot_bits for node in self.nodes)
 
     @property
+    def owner(self) -> Node | None:
+        """The newest member that has slots."""
+        return max((n for n in self.nodes if n.owns_slots), key=lambda node: node.config_epoch, default=None)
+
+    @property
     def primary(self) -> Node | None:
         """The node that leads the shard, as far as we know. None if all members were forgotten."""
         return max(
@@ -56,6 +61,12 @@ class Shard:
     def working_replicas(self) -> list[Node]:
         """The replicas that may take over. One that is only suspected (PFAIL) may reach the majority."""
         return [node for node in self.nodes if node.is_replica and not (node.fail or node.noaddr)]
+
+
+def successor_of(view: ClusterView, node: Node) -> Node | None:
+    """The node that has replaced `node`, or a replica's primary: it leads that shard with a greater epoch."""
+    leader, epoch = Shard.of(view, node).acting_primary, node.shard_primary.config_epoch
+    return leader if leader is not None and leader.is_primary and leader.config_epoch > epoch else None
 
 
 def own_shard(view: ClusterView) -> Shard:
