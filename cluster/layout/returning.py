@@ -23,6 +23,7 @@ from shoal.cluster.slot_sets import bitmap_to_bits
 from shoal.cluster.state.charter import RETURNING, UNKNOWN
 from shoal.cluster.state.context import Context
 from shoal.cluster.state.health import Health
+from shoal.cluster.state.shards import successor_of
 from shoal.cluster.state.view import Link, Node
 
 NEWS_MS = 3 * charters.ASK_EVERY_MS
@@ -74,8 +75,7 @@ def _close_lost_slots(context: Context) -> None:
     me = context.myself
     if context.health is not Health.OK:
         return  # it may not have loaded their keys yet
-    rivals = (node for node in context.view.others() if node.is_primary and node.is_in_shard_of(me))
-    successor = next((node for node in rivals if node.config_epoch > me.config_epoch), None)
+    successor = successor_of(context.view, me)
     if successor is not None or (context.dataset.is_empty() and is_forgotten(context)):
         context.view.close_all_slots()
         context.persist()
