@@ -66,7 +66,7 @@ def _on_introduction(
 ) -> None:
     """The two nodes need not know each other, and this link need not be the sender's usual one."""
     if message.module == seeking.MODULE_ID:
-        joining.receive_card(context, event, message, header, link)
+        joining.receive_hello(context, event, message, header, link)
     elif message.module == charter.MODULE_ID:
         joining.receive_notice(context, event, message, header, link)
     elif message.kind == replacements.INVITATION:

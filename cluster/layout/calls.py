@@ -1,8 +1,8 @@
-"""Calls: how nodes that may not know each other exchange cards.
+"""Calls: how nodes that may not know each other exchange hellos.
 
 A seed is a name, and the name may lead to any number of nodes: late, only in part, or wrongly. So a node
-sends no MEET there. It opens a link that carries nothing but cards, and each card is answered with one. The
-rules in founding.py and joining.py choose the addresses, and act on the cards.
+sends no MEET there. It opens a link that carries nothing but hellos, and each hello is answered with one. The
+rules in founding.py and joining.py choose the addresses, and act on the hellos.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ from shoal.cluster.settings import Seed
 from shoal.cluster.state.context import Context
 from shoal.cluster.state.founding_plans import Seat
 from shoal.cluster.state.names import bus_address, is_loopback
-from shoal.cluster.state.seeking import ANSWER, CALL, MODULE_ID, Call, Card, Peer, Standing
+from shoal.cluster.state.seeking import ANSWER, CALL, MODULE_ID, Call, Hello, Peer, Standing
 from shoal.cluster.state.view import ClusterView, Link
 
 REPEAT_MS = 500
@@ -27,7 +27,7 @@ DIALS_PER_TICK = 4
 """Most nodes find one with a smaller id in their first few calls, and need no more (see founding.py)."""
 
 
-# This node's card
+# This node's hello
 
 
 def is_alone(view: ClusterView) -> bool:
@@ -55,10 +55,10 @@ def why_aside(context: Context) -> str:
     return newcomer.what_it_would_lose(context)
 
 
-def own_card(context: Context) -> Card:
+def own_hello(context: Context) -> Hello:
     state, ours = context.seeking, standing(context)
     is_resolved = ours is Standing.EMPTY and not unresolved(context)
-    return Card(
+    return Hello(
         ours,
         context.view.charter,
         context.settings.layout,
@@ -81,22 +81,22 @@ def seat_of(header: Header, ip: str) -> Seat:
 # Addresses
 
 
-def locate(context: Context, header: Header, ip: str, card: Card) -> Peer:
-    """A loopback address in a card means the sender's machine, which may not be ours."""
+def locate(context: Context, header: Header, ip: str, hello: Hello) -> Peer:
+    """A loopback address in a hello means the sender's machine, which may not be ours."""
     seat = seat_of(header, links.outside_ip(context, ip))
-    if card.addresses and seat.ip and not is_loopback(ip):
-        there = (Seed(seat.ip if is_loopback(host) else host, port) for host, port in card.addresses)
-        card = card._replace(addresses=frozenset(there))
-    return Peer(seat, card)
+    if hello.addresses and seat.ip and not is_loopback(ip):
+        there = (Seed(seat.ip if is_loopback(host) else host, port) for host, port in hello.addresses)
+        hello = hello._replace(addresses=frozenset(there))
+    return Peer(seat, hello)
 
 
-def learn_own_names(context: Context, card: Card) -> None:
+def learn_own_names(context: Context, hello: Hello) -> None:
     """A hosts file may give a machine's own name a loopback address, at which no node listens.
 
     Silence there proves nothing: a member may have that address. A caller that the name led to us does.
     """
-    for name in card.called[1:]:
-        here, there = context.seeking.resolved.get(name, ()), bus_address(card.called[0])
+    for name in hello.called[1:]:
+        here, there = context.seeking.resolved.get(name, ()), bus_address(hello.called[0])
         if len(here) == 1 and is_loopback(here[0]) and there not in ("", here[0]):
             context.seeking.own_names[name] = there
 
@@ -153,17 +153,17 @@ def keep_calling(context: Context, wanted: AbstractSet[Seed]) -> None:
         _hang_up(context, calls.pop(address))
     if not wanted:
         return
-    card, due = own_card(context), []
+    hello, due = own_hello(context), []
     for address in sorted(wanted):
         call = calls.setdefault(address, Call())
         link = context.view.links.get(call.link)
         if link is None or now_ms - call.heard_ms > links.handshake_timeout_ms(context):
             _hang_up(context, call)
             due += [address] if now_ms >= call.dialed_ms + REPEAT_MS else []
-        elif link.connected and (card != call.sent or now_ms >= call.sent_ms + REPEAT_MS):
-            call.sent, call.sent_ms = card, now_ms
+        elif link.connected and (hello != call.sent or now_ms >= call.sent_ms + REPEAT_MS):
+            call.sent, call.sent_ms = hello, now_ms
             names = (name for name, ips in context.seeking.resolved.items() if ips == (address.host,))
-            payload = card._replace(called=(address.host, *names)).encode()
+            payload = hello._replace(called=(address.host, *names)).encode()
             context.send(link, Module(context.header(), MODULE_ID, CALL, payload))
     context.rng.shuffle(due)
     for address in sorted(due, key=lambda address: calls[address].dialed_ms)[:DIALS_PER_TICK]:
@@ -196,4 +196,4 @@ def record_answer(context: Context, link: Link, peer: Peer) -> None:
 
 
 def answer(context: Context, link: Link) -> None:
-    context.send(link, Module(context.header(), MODULE_ID, ANSWER, own_card(context).encode()))
+    context.send(link, Module(context.header(), MODULE_ID, ANSWER, own_hello(context).encode()))

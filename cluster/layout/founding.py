@@ -5,14 +5,14 @@ them may stop, or lose its files, at any moment.
 Why it matters: two clusters behind one name both accept writes, and can never be merged. A majority does not
 prevent that, because no one knows how many nodes there are.
 The rule:
-- The *roll* is every node that the seeds lead to, every node that their seeds lead to, and so on. All of them
+- The *candidates* are all nodes that the seeds lead to, those that their seeds lead to, and so on. All
   must answer, and all must be empty. One silent address may be a member that is only cut off.
 - The node with the smallest id proposes a plan, under a new ballot. Each node saves it as a promise, unless
-  it has promised a greater ballot. When the whole roll has promised, the proposer saves the plan too.
+  it has promised a greater ballot. When all candidates have promised, the proposer saves the plan too.
 - A node that sees this carries the plan out, if that is still its latest promise. It saves the whole cluster
   at once. The others, and the proposer, do so when they meet a node that has.
 - A new plan also needs a promise from each node that could have been the first to carry out an earlier one.
-Why it holds: if two rolls share a node, that node shows the earlier plan to the later proposer. A node that
+Why it holds: if two plans share a candidate, it shows the earlier plan to the later proposer. A node that
 has carried it out is not empty, so the later plan fails. A node that promises the later one will not begin.
 Why it ends: the proposer is never the first, so the rest can start again without it. A plan that one of its
 nodes does not hold was never complete, so they can also start again without any other node.
@@ -32,9 +32,9 @@ from shoal.cluster.state.markers import Term
 from shoal.cluster.state.seeking import Peer, Standing
 
 SETTLE_MS = 1500
-"""How long the roll must stay the same. Nodes that start a moment later, and members, have time to call."""
+"""How long the candidates must stay the same. Members, and nodes that start late, have time to call."""
 
-Roll = dict[str, Peer]
+Candidates = dict[str, Peer]
 """The nodes that answer, and this one, by id."""
 
 
@@ -42,8 +42,8 @@ Roll = dict[str, Peer]
 
 
 def receive(context: Context, peer: Peer) -> None:
-    """An empty node sees another one's card."""
-    ours, theirs, proposal = context.view.promises, peer.card.promises, peer.card.proposal
+    """An empty node sees another one's hello."""
+    ours, theirs, proposal = context.view.promises, peer.hello.promises, peer.hello.proposal
     if proposal is not None and proposal.ballot > ours.ballot:
         kept = (plan for plan in ours.plans if plan.proposer != proposal.proposer or plan in theirs.plans)
         _promise(context, Promises(proposal.ballot, (*kept, proposal)))
@@ -80,64 +80,68 @@ def follow(context: Context, cluster_id: str) -> bool:
 def advance(context: Context) -> set[Seed]:
     """Runs in each tick of an empty node. Returns the addresses to call.
 
-    A node that leaves the founding to one with a smaller id calls only that one, and so stays on its roll.
+    A node that leaves the founding to one with a smaller id calls only that one, and so stays a candidate.
     """
     state, me, peers = context.seeking, context.myself, calls.peers(context)
-    own = Peer(calls.seat_of(context.header(), me.ip), calls.own_card(context))
-    roll = {peer.seat.id: peer for peer in (*peers.values(), own)}
-    expected = set(calls.addresses(context)).union(*(peer.card.addresses or () for peer in roll.values()))
-    leader = roll[min(node_id for node_id, peer in roll.items() if peer.card.standing is Standing.EMPTY)]
+    own = Peer(calls.seat_of(context.header(), me.ip), calls.own_hello(context))
+    candidates = {peer.seat.id: peer for peer in (*peers.values(), own)}
+    expected = set(calls.addresses(context)).union(*(p.hello.addresses or () for p in candidates.values()))
+    leader = candidates[min(key for key, peer in candidates.items() if peer.hello.standing is Standing.EMPTY)]
     if leader is own:
-        state.obstacle = next(_obstacles(context, roll, expected), "")
+        state.obstacle = next(_obstacles(context, candidates, expected), "")
     else:
-        state.obstacle = leader.card.note
+        state.obstacle = leader.hello.note
     if leader is own and not state.obstacle and context.settings.layout is not None:
-        _lead(context, roll, context.settings.layout)
+        _lead(context, candidates, context.settings.layout)
     else:
-        state.roll, state.proposal = frozenset(), None
-    latest = _latest(own.card.promises)
+        state.candidates, state.proposal = frozenset(), None
+    latest = _latest(own.hello.promises)
     must_tell = latest is not None and latest.proposer == me.id
-    if leader is not own and not must_tell and all(peer.card.charter is None for peer in roll.values()):
+    if (
+        leader is not own
+        and not must_tell
+        and all(peer.hello.charter is None for peer in candidates.values())
+    ):
         return {min(address for address, peer in peers.items() if peer is leader)}
-    planned = {seat.address for plan in _open_plans(roll) for seat in plan.seats if seat.ip}
+    planned = {seat.address for plan in _open_plans(candidates) for seat in plan.seats if seat.ip}
     return expected | peers.keys() | planned
 
 
-def _lead(context: Context, roll: Roll, layout: Layout) -> None:
+def _lead(context: Context, candidates: Candidates, layout: Layout) -> None:
     state, promises, plan = context.seeking, context.view.promises, context.seeking.proposal
-    greatest = max(peer.card.promises.ballot for peer in roll.values())
-    if roll.keys() != state.roll or (plan is not None and greatest > plan.ballot):
-        state.roll, state.roll_since_ms, state.proposal = frozenset(roll), context.now_ms, None
-    elif plan is None and context.now_ms >= state.roll_since_ms + SETTLE_MS:
+    greatest = max(peer.hello.promises.ballot for peer in candidates.values())
+    if candidates.keys() != state.candidates or (plan is not None and greatest > plan.ballot):
+        state.candidates, state.settled_ms, state.proposal = frozenset(candidates), context.now_ms, None
+    elif plan is None and context.now_ms >= state.settled_ms + SETTLE_MS:
         ballot = Term(greatest.number + 1, context.myself.id)
         _promise(context, Promises(ballot, promises.plans))
-        state.proposal = Plan(ballot, context.random_id(), layout, seating.arrange(_able(roll), layout))
-    elif plan is not None and all(peer.card.promises.ballot == plan.ballot for peer in roll.values()):
+        state.proposal = Plan(ballot, context.random_id(), layout, seating.arrange(_able(candidates), layout))
+    elif plan is not None and all(peer.hello.promises.ballot == plan.ballot for peer in candidates.values()):
         _promise(context, Promises(plan.ballot, (*promises.plans, plan)))
-        state.roll_since_ms = context.now_ms
+        state.settled_ms = context.now_ms
         _start(context, plan)
 
 
-def _obstacles(context: Context, roll: Roll, expected: Collection[Seed]) -> Iterator[str]:
-    """Why this roll cannot found a cluster. They are checked again with the cards that carry the promises."""
+def _obstacles(context: Context, candidates: Candidates, expected: Collection[Seed]) -> Iterator[str]:
+    """Why these nodes cannot found a cluster. Checked again with the hellos that carry the promises."""
     layout = context.settings.layout
     for name in calls.unresolved(context):
         yield f"the seed {name} does not resolve"
-    for seat, card in roll.values():
+    for seat, hello in candidates.values():
         node = f"the node at {seat.ip} port {seat.port}"
-        if card.standing is not Standing.EMPTY:
-            yield f"{node} is not a new node, because {card.note or 'it belongs to a cluster'}"
-        elif card.layout is None or card.layout != layout:
+        if hello.standing is not Standing.EMPTY:
+            yield f"{node} is not a new node, because {hello.note or 'it belongs to a cluster'}"
+        elif hello.layout is None or hello.layout != layout:
             yield f"{node} does not have the same cluster-layout" if layout else "cluster-layout is not set"
-        elif card.addresses is None:
+        elif hello.addresses is None:
             yield f"a seed does not resolve on {node}"
     yield from _silent(context, expected)
-    if layout is not None and len(_able(roll)) < layout.nodes:
-        yield f"cluster-layout {layout} needs {layout.nodes} nodes, and the seeds lead to {len(_able(roll))}"
+    if layout is not None and (count := len(_able(candidates))) < layout.nodes:
+        yield f"cluster-layout {layout} needs {layout.nodes} nodes, and the seeds lead to {count}"
     answering = calls.peers(context)
-    for plan in _open_plans(roll):
+    for plan in _open_plans(candidates):
         for seat in plan.starters:  # another id at its address shows that it has lost its files
-            if seat.id not in roll and seat.address not in answering:
+            if seat.id not in candidates and seat.address not in answering:
                 yield f"node {seat.id} at {seat.ip} port {seat.port} is gone, and may have founded a cluster"
 
 
@@ -149,14 +153,14 @@ def _silent(context: Context, expected: Collection[Seed]) -> Iterator[str]:
             yield f"there is no answer from {address.host} on bus port {address.bus_port}{cause}"
 
 
-def _able(roll: Roll) -> list[Peer]:
-    return [peer for peer in roll.values() if not peer.card.is_witness]
+def _able(candidates: Candidates) -> list[Peer]:
+    return [peer for peer in candidates.values() if not peer.hello.is_witness]
 
 
-def _open_plans(roll: Roll) -> list[Plan]:
-    """The promised plans that may have been carried out: none of their nodes on the roll lacks them."""
-    held = {node_id: {plan.ballot for plan in peer.card.promises.plans} for node_id, peer in roll.items()}
-    plans = {plan.ballot: plan for peer in roll.values() for plan in peer.card.promises.plans}
+def _open_plans(candidates: Candidates) -> list[Plan]:
+    """The promised plans that may have been carried out: none of their nodes that answer lacks them."""
+    held = {key: {plan.ballot for plan in peer.hello.promises.plans} for key, peer in candidates.items()}
+    plans = {plan.ballot: plan for peer in candidates.values() for plan in peer.hello.promises.plans}
     return [
         plan
         for ballot, plan in plans.items()

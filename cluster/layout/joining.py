@@ -23,7 +23,7 @@ from shoal.cluster.settings import Seed
 from shoal.cluster.state.charter import UNKNOWN, Charter, Notice
 from shoal.cluster.state.context import Context
 from shoal.cluster.state.founding_plans import NO_PROMISES, Seat
-from shoal.cluster.state.seeking import CALL, Card, Peer, Standing
+from shoal.cluster.state.seeking import CALL, Hello, Peer, Standing
 from shoal.cluster.state.upkeep import Upkeep
 from shoal.cluster.state.view import ClusterView, Link
 
@@ -80,21 +80,21 @@ def reset(context: Context, *, hard: bool) -> None:
     view.is_leaving, context.upkeep = False, Upkeep()
 
 
-# Cards
+# Hellos
 
 
-def receive_card(
+def receive_hello(
     context: Context, event: MessageReceived, message: Module, header: Header, link: Link
 ) -> None:
     try:
-        card = Card.decode(message.payload)
+        hello = Hello.decode(message.payload)
     except ValueError:
         return
     if context.settings.seeds and (calls.is_alone(context.view) or not context.myself.ip):
         links.learn_own_ip(context, event.local_ip)
-    peer = calls.locate(context, header, event.peer_ip, card)
+    peer = calls.locate(context, header, event.peer_ip, hello)
     if peer.seat.id != context.myself.id and peer.seat.ip:
-        calls.learn_own_names(context, card)
+        calls.learn_own_names(context, hello)
         _meet(context, peer, header)
     if message.kind != CALL:
         calls.record_answer(context, link, peer)
@@ -105,18 +105,18 @@ def receive_card(
 
 
 def _meet(context: Context, peer: Peer, header: Header) -> None:
-    view, (seat, card), standing = context.view, peer, calls.standing(context)
+    view, (seat, hello), standing = context.view, peer, calls.standing(context)
     if (known := view.nodes.get(seat.id)) is not None:
         if hostnames.is_out_of_contact(known, context.now_ms):
             links.set_address(context, known, seat.ip, seat.port, seat.bus_port, header)
     elif standing is Standing.EMPTY:
-        if card.charter is None:
+        if hello.charter is None:
             founding.receive(context, peer)
-        elif not founding.follow(context, card.charter.cluster_id) and card.standing is Standing.MEMBER:
-            view.charter, view.promises, context.seeking.proposal = card.charter, NO_PROMISES, None
+        elif not founding.follow(context, hello.charter.cluster_id) and hello.standing is Standing.MEMBER:
+            view.charter, view.promises, context.seeking.proposal = hello.charter, NO_PROMISES, None
             context.persist(fsync=True)
-            context.log(Level.NOTICE, f"Joining cluster {card.charter.cluster_id} as a spare.")
-    elif standing is Standing.MEMBER and card.standing is Standing.JOINING and _is_ours(view, card.charter):
+            context.log(Level.NOTICE, f"Joining cluster {hello.charter.cluster_id} as a spare.")
+    elif standing is Standing.MEMBER and hello.standing is Standing.JOINING and _is_ours(view, hello.charter):
         _admit(context, seat)
 
 

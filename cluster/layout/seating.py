@@ -27,7 +27,7 @@ def arrange(peers: Iterable[Peer], layout: Layout) -> tuple[Seat, ...]:
     So a shard has two nodes in one zone only if that zone has more nodes than there are shards. The host
     stands in for a missing zone. Each primary comes from the zone that has the fewest so far.
     """
-    zones = {peer.seat: peer.card.zone or peer.seat.ip for peer in peers}
+    zones = {peer.seat: peer.hello.zone or peer.seat.ip for peer in peers}
     by_zone = sorted(zones, key=lambda seat: (zones[seat], seat.ip, seat.port))
     seen: Counter[str] = Counter()
     turns = {}

@@ -13,7 +13,7 @@ from shoal.cluster.state.names import bus_address
 from shoal.lazy_dataclasses import dataclass
 
 MODULE_ID = int.from_bytes(b"ShoalSee")
-"""Cards travel as MODULE messages, which other servers ignore."""
+"""Hellos travel as MODULE messages, which other servers ignore."""
 CALL, ANSWER = 0, 1
 MAX_NOTE_LENGTH = 400
 
@@ -28,7 +28,7 @@ class Standing(StrEnum):
     """It neither founds nor joins a cluster, and admits no node."""
 
 
-class Card(NamedTuple):
+class Hello(NamedTuple):
     """How a node introduces itself, in a call or in the answer."""
 
     standing: Standing
@@ -63,7 +63,7 @@ class Card(NamedTuple):
         return "\n".join(map(str, lines)).encode("ascii", "replace")
 
     @classmethod
-    def decode(cls, payload: bytes) -> Card:
+    def decode(cls, payload: bytes) -> Hello:
         """Raises ValueError. Later versions may add lines."""
         lines = payload.decode("ascii").split("\n")
         standing, charter, layout, zone, is_witness, addresses, promises, proposal, note = lines[:9]
@@ -91,10 +91,10 @@ def _parse_address(text: str) -> Seed:
 
 
 class Peer(NamedTuple):
-    """A node that has shown its card."""
+    """A node that has sent its hello."""
 
     seat: Seat
-    card: Card
+    hello: Hello
 
 
 @dataclass(slots=True)
@@ -105,7 +105,7 @@ class Call:
     dialed_ms: int = 0
     heard_ms: int = 0
     """The time of the last answer on `link`, or else of its creation."""
-    sent: Card | None = None
+    sent: Hello | None = None
     sent_ms: int = 0
     peer: Peer | None = None
     """The last answer, as long as `link` is open."""
@@ -124,9 +124,9 @@ class Seeking:
     leads: dict[Seed, int] = field(default_factory=dict)
     """The addresses of recent lookups and callers, and when each was last seen."""
     calls: dict[Seed, Call] = field(default_factory=dict)
-    roll: frozenset[str] = frozenset()
-    """The nodes that could found a cluster, ever since `roll_since_ms`."""
-    roll_since_ms: int = 0
+    candidates: frozenset[str] = frozenset()
+    """The nodes that could found a cluster, ever since `settled_ms`."""
+    settled_ms: int = 0
     proposal: Plan | None = None
     obstacle: str = ""
     """Why this node is not in a cluster yet."""

@@ -32,7 +32,7 @@ cpdef list split_values(bytes data, Py_ssize_t at=*)
 cdef class Request:
     cdef public ClientPipeline client
     cdef public LinkPipeline link
-    cdef public object errand
+    cdef public object operation
     cdef public bytes data, reply
     cdef public int slot
     cdef public Py_ssize_t count
@@ -56,7 +56,7 @@ cdef class ClientPipeline:
 
 
 cdef class LinkPipeline:
-    cdef public object session, requests, reign
+    cdef public object session, requests, incarnation
     cdef public bint was_used
     cdef object _append, _take_first
     cdef list _outgoing, _pieces

@@ -14,11 +14,11 @@ from shoal.node.resp.parser import Arguments
 from shoal.node.resp.writer import encode_command
 from shoal.node.server.plain import merges
 from shoal.node.server.plain.chosen_pipelines import Request
-from shoal.node.server.plain.errand import Errand, Merge
+from shoal.node.server.plain.operation import Merge, Operation
 from shoal.node.server.plain.routes import Routes, first_slot
 
 
-def errand_for_all_slots(routes: Routes, argv: Arguments, merge: Merge, *, is_write: bool) -> Errand:
+def operation_for_all_slots(routes: Routes, argv: Arguments, merge: Merge, *, is_write: bool) -> Operation:
     name, missing = b"PLAIN-FLUSH" if is_write else b"PLAIN-KEYS", ALL_SLOTS
     results: list[bytes] = []
 
@@ -36,4 +36,4 @@ def errand_for_all_slots(routes: Routes, argv: Arguments, merge: Merge, *, is_wr
             for slots in routes.by_shard(missing)
         ]
 
-    return Errand(next_round([]), lambda _: merge(results), follow_up=next_round)
+    return Operation(next_round([]), lambda _: merge(results), follow_up=next_round)

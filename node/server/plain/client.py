@@ -29,10 +29,10 @@ from shoal.node.resp.writer import encode
 from shoal.node.server.acl.description import describe_permissions
 from shoal.node.server.cluster.outage import GRACE_MS
 from shoal.node.server.plain.chosen_pipelines import ClientPipeline, LinkPipeline, Request
-from shoal.node.server.plain.errand import Errand, PartlyDone
 from shoal.node.server.plain.forwarding import Forwarding
-from shoal.node.server.plain.link import Identity, Link, Refusal, Reign
+from shoal.node.server.plain.link import Identity, Incarnation, Link, Refusal
 from shoal.node.server.plain.link_pool import LinkSet
+from shoal.node.server.plain.operation import Operation, PartlyDone
 from shoal.node.server.plain.receipts import Receipts
 from shoal.node.server.state.client_state import Blocked, BlockReason, ReplyMode
 from shoal.node.server.state.session import Session
@@ -61,8 +61,8 @@ class PlainClient(ClientPipeline):
         self.receipts = Receipts(session)
         self.has_received_all = False
         """Whether it has closed its connection in order, which acknowledges its pops."""
-        self.waited_for: list[Reign] = []
-        """The reigns that its last WAIT was about."""
+        self.waited_for: list[Incarnation] = []
+        """The incarnations that its last WAIT was about."""
         self._may_have_changed = True
         self._refusals: dict[Request, Refusal] = {}
         self._stuck_at: Request | None = None
@@ -130,15 +130,15 @@ class PlainClient(ClientPipeline):
 
     # --- starting ----------------------------------------------------------------------------------
 
-    def start(self, errand: Errand) -> None:
-        self._enqueue(errand)
-        for request in errand.requests:
+    def start(self, operation: Operation) -> None:
+        self._enqueue(operation)
+        for request in operation.requests:
             self._route(request)
 
-    def start_on(self, errand: Errand, links: list[Link]) -> None:
+    def start_on(self, operation: Operation, links: list[Link]) -> None:
         """`start` with a given link for each request."""
-        self._enqueue(errand)
-        for request, link in zip(errand.requests, links, strict=True):
+        self._enqueue(operation)
+        for request, link in zip(operation.requests, links, strict=True):
             self._send(request, link)
 
     def pops_received(self, count: int) -> None:
@@ -148,16 +148,16 @@ class PlainClient(ClientPipeline):
         """Reply to the running command from here, after the earlier ones."""
         request = Request(b"", 0, False)
         request.reply = reply
-        self._enqueue(Errand([request], is_pushed=is_pushed))
+        self._enqueue(Operation([request], is_pushed=is_pushed))
         self.pass_replies()
 
-    def _enqueue(self, errand: Errand) -> None:
+    def _enqueue(self, operation: Operation) -> None:
         session = self.session
-        errand.is_silent |= session.reply_mode is not ReplyMode.ON and not errand.is_pushed
+        operation.is_silent |= session.reply_mode is not ReplyMode.ON and not operation.is_pushed
         if session.reply_mode is ReplyMode.SKIP:
             session.reply_mode = ReplyMode.ON
-        for request in errand.requests:
-            request.errand = errand
+        for request in operation.requests:
+            request.operation = operation
             self.add(request)
 
     def _route(self, request: Request) -> None:
@@ -167,12 +167,12 @@ class PlainClient(ClientPipeline):
             self._send(request, self._link_for(request, node))
 
     def _link_for(self, request: Request, node: Node) -> Link:
-        errand = _errand_of(request)
-        return self.forwarding.pool.link_to(node, (errand and errand.links) or self.usual)
+        operation = _operation_of(request)
+        return self.forwarding.pool.link_to(node, (operation and operation.links) or self.usual)
 
     def _send(self, request: Request, link: Link, *, asking: bool = False) -> None:
-        if (errand := _errand_of(request)) is not None and errand.scripts:
-            self.forwarding.scripts.provide(link, errand.scripts)
+        if (operation := _operation_of(request)) is not None and operation.scripts:
+            self.forwarding.scripts.provide(link, operation.scripts)
         if self.caching is not None:  # a command of the entry's own may have used it up
             link.send_aside(b"CLIENT", b"CACHING", self.caching)
         if asking:
@@ -181,21 +181,21 @@ class PlainClient(ClientPipeline):
         link.send(request)
 
     def part_answered(self, request: Request) -> None:
-        errand = cast(Errand, request.errand)
-        request.errand = None
-        if request is not errand.requests[-1]:
+        operation = cast(Operation, request.operation)
+        request.operation = None
+        if request is not operation.requests[-1]:
             return
-        replies = [cast(bytes, part.reply) for part in errand.requests]
-        if errand.follow_up is not None and (requests := errand.follow_up(replies)):
-            errand.requests = requests
-            self.start(errand)
+        replies = [cast(bytes, part.reply) for part in operation.requests]
+        if operation.follow_up is not None and (requests := operation.follow_up(replies)):
+            operation.requests = requests
+            self.start(operation)
             return
         try:
-            reply = errand.merge(replies)
+            reply = operation.merge(replies)
         except PartlyDone as error:
             self.lose_track(str(error))
         else:
-            if not errand.is_silent:
+            if not operation.is_silent:
                 self.session.send_bytes(reply)
 
     # --- pausing -----------------------------------------------------------------------------------
@@ -225,8 +225,8 @@ class PlainClient(ClientPipeline):
     @property
     def outlasts_input(self) -> bool:
         """Whether it has requests that go on after its EOF. As on one server, a blocking command does not."""
-        errand = _errand_of(self.requests[0]) if self.requests else None
-        return bool(self.requests) and not (errand and errand.may_block)
+        operation = _operation_of(self.requests[0]) if self.requests else None
+        return bool(self.requests) and not (operation and operation.may_block)
 
     # --- sending again -----------------------------------------------------------------------------
 
@@ -237,11 +237,11 @@ class PlainClient(ClientPipeline):
             return
         request.link = None
         self.in_flight -= 1
-        errand = _errand_of(request)
+        operation = _operation_of(request)
         if refusal.is_final:
             request.reply = b"-%b\r\n" % refusal.error
-        elif errand is not None and errand.fallback is not None:
-            request.reply = errand.fallback
+        elif operation is not None and operation.fallback is not None:
+            request.reply = operation.fallback
         else:
             self._set_aside(request, refusal)
         self.pass_replies()
@@ -267,7 +267,7 @@ class PlainClient(ClientPipeline):
             return
         self._attempts += 1
         first, now_ms = waiting[0], self._context.keyspace.steady_ms
-        timeout = errand.timeout if (errand := _errand_of(first)) else None
+        timeout = operation.timeout if (operation := _operation_of(first)) else None
         if timeout is not None and timeout.ends_ms is not None:
             if now_ms >= timeout.ends_ms:
                 self._give_up(waiting, encode(NULL_ARRAY, self.session.resp))
@@ -286,10 +286,10 @@ class PlainClient(ClientPipeline):
 
     def end_stuck_wait(self, error: bytes | None) -> bool:
         """End a blocking command that no primary has at the moment. Returns whether there was one."""
-        errand = _errand_of(self.requests[0]) if self.requests and not self.in_flight else None
-        if errand is None or errand.timeout is None:
+        operation = _operation_of(self.requests[0]) if self.requests and not self.in_flight else None
+        if operation is None or operation.timeout is None:
             return False
-        self._give_up(errand.requests, error or encode(NULL_ARRAY, self.session.resp))
+        self._give_up(operation.requests, error or encode(NULL_ARRAY, self.session.resp))
         return True
 
     @property
@@ -331,7 +331,7 @@ class PlainClient(ClientPipeline):
 
     def _drop_requests(self) -> None:
         for request in self.requests:
-            request.client = request.errand = None
+            request.client = request.operation = None
         self.requests.clear()
         self._refusals.clear()
         self.in_flight, self.is_paused = 0, False
@@ -341,5 +341,5 @@ class PlainClient(ClientPipeline):
             link.close("its client has gone", in_order=in_order)
 
 
-def _errand_of(request: Request) -> Errand | None:
-    return cast(Errand | None, request.errand)
+def _operation_of(request: Request) -> Operation | None:
+    return cast(Operation | None, request.operation)

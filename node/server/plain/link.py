@@ -47,8 +47,8 @@ class Identity(NamedTuple):
 
 
 @dataclass(slots=True, eq=False)
-class Reign:
-    """The time in which one process is a primary. A write of an earlier reign may have been lost."""
+class Incarnation:
+    """The time in which one process is a primary. A write of an earlier incarnation may have been lost."""
 
     node: Node
     dataset: bytes
@@ -108,10 +108,15 @@ class Link(LinkPipeline):
         session: LinkSession,
         node: Node,
         identity: Identity,
-        reign_of: Callable[[Node, bytes], Reign],
+        incarnation_of: Callable[[Node, bytes], Incarnation],
     ) -> None:
         super().__init__(session, context.outgoing)
-        self._context, self.node, self._identity, self._reign_of = context, node, identity, reign_of
+        self._context, self.node, self._identity, self._incarnation_of = (
+            context,
+            node,
+            identity,
+            incarnation_of,
+        )
         session.link = self
         self.is_closed = False
         self.remote_id: list[bytes] = []
@@ -137,7 +142,7 @@ class Link(LinkPipeline):
     def received_other(self, data: bytes, is_handed_back: bool) -> None:
         if self.is_closed:
             return
-        if self.reign is None:
+        if self.incarnation is None:
             self._read_greeting(data)
         elif is_handed_back:
             self._fence(data)
@@ -159,7 +164,7 @@ class Link(LinkPipeline):
         else:
             run_id, full_syncs, client_id = accepted.groups()
             self.remote_id = [run_id, client_id]
-            self.reign = self._reign_of(self.node, b"%b-%b" % (run_id, full_syncs))
+            self.incarnation = self._incarnation_of(self.node, b"%b-%b" % (run_id, full_syncs))
             for request in self.requests:
                 self.write(request.data)
 
@@ -203,7 +208,7 @@ class Link(LinkPipeline):
         """`in_order` tells the other node that the client has received all replies. See `pop_log.py`."""
         if self.is_closed:
             return
-        if self.reign is not None:
+        if self.incarnation is not None:
             for request in list(self.requests):
                 if request.may_write and request.client is not None:
                     cast(Sender, request.client).lose_track(f"{address_of(self.node)}: {reason}")

@@ -8,7 +8,7 @@ from functools import partial
 from shoal.cluster.state.view import Node
 from shoal.node.server.acl.users import User
 from shoal.node.server.cluster.peer_links import client_address_of
-from shoal.node.server.plain.link import Identity, Link, LinkSession, Reign
+from shoal.node.server.plain.link import Identity, Incarnation, Link, LinkSession
 from shoal.node.server.state.context import ServerContext
 from shoal.node.server.state.effects import OpenPlainLink
 
@@ -31,7 +31,7 @@ class LinkPool:
         self._context, self._default_user = context, default_user
         self.links: dict[Link, LinkSet] = {}
         self._shared: dict[Identity, LinkSet] = {}
-        self._reigns: dict[Node, Reign] = {}
+        self._incarnations: dict[Node, Incarnation] = {}
         self._next_sweep_ms = 0
 
     def shared(self, identity: Identity) -> LinkSet:
@@ -43,7 +43,7 @@ class LinkPool:
         if (link := links.by_node.get(node)) is None:
             context = self._context
             session = LinkSession(context, self._default_user)
-            link = links.by_node[node] = Link(context, session, node, links.identity, self._reign_of)
+            link = links.by_node[node] = Link(context, session, node, links.identity, self._incarnation_of)
             link.on_push, link.on_close = links.on_push, partial(self._forget, links)
             self.links[link] = links
             context.effects.append(OpenPlainLink(session, *client_address_of(node, context.config)))
@@ -53,13 +53,13 @@ class LinkPool:
         del self.links[link], links.by_node[link.node]
         links.on_close(link)
 
-    def _reign_of(self, node: Node, dataset: bytes) -> Reign:
-        reign = self._reigns.get(node)
-        if reign is None or reign.dataset != dataset:
-            if reign is not None:
-                reign.is_over = True
-            reign = self._reigns[node] = Reign(node, dataset)
-        return reign
+    def _incarnation_of(self, node: Node, dataset: bytes) -> Incarnation:
+        incarnation = self._incarnations.get(node)
+        if incarnation is None or incarnation.dataset != dataset:
+            if incarnation is not None:
+                incarnation.is_over = True
+            incarnation = self._incarnations[node] = Incarnation(node, dataset)
+        return incarnation
 
     def follow_cluster(self) -> None:
         """A primary that has only stepped down keeps its links, because it still has to answer them."""
@@ -67,13 +67,19 @@ class LinkPool:
         if cluster is None:
             return
         nodes = cluster.view.nodes
-        for node in [node for node in self._reigns if not node.is_primary or nodes.get(node.id) is not node]:
-            self._reigns.pop(node).is_over = True
+        for node in [
+            node for node in self._incarnations if not node.is_primary or nodes.get(node.id) is not node
+        ]:
+            self._incarnations.pop(node).is_over = True
         for link in list(self.links):
             if link.node.is_failing or nodes.get(link.node.id) is not link.node:
                 link.close("it has failed" if link.node.is_failing else "it has left the cluster")
-            elif isinstance(link.reign, Reign) and link.reign.is_over and link.node.is_primary:
-                link.reign = self._reign_of(link.node, link.reign.dataset)
+            elif (
+                isinstance(link.incarnation, Incarnation)
+                and link.incarnation.is_over
+                and link.node.is_primary
+            ):
+                link.incarnation = self._incarnation_of(link.node, link.incarnation.dataset)
 
     def sweep(self) -> None:
         now_ms = self._context.keyspace.steady_ms

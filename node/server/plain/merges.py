@@ -6,7 +6,7 @@ from collections.abc import Callable
 from random import Random
 
 from shoal.node.server.plain.chosen_pipelines import split_values
-from shoal.node.server.plain.errand import Merge, PartlyDone
+from shoal.node.server.plain.operation import Merge, PartlyDone
 
 _NULLS = (b"$-1\r\n", b"_\r\n")
 

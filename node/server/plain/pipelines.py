@@ -91,13 +91,13 @@ def split_values(data: bytes, at: int = 0) -> list[bytes]:
 class Request:
     """Commands that go to one primary together. Without a link and a reply, it waits to be sent."""
 
-    __slots__ = ("client", "count", "data", "errand", "link", "may_write", "reply", "slot")
+    __slots__ = ("client", "count", "data", "link", "may_write", "operation", "reply", "slot")
 
     def __init__(self, data: bytes, slot: int, may_write: bool, count: int = 1) -> None:
         self.data, self.slot, self.may_write, self.count = data, slot, may_write, count
         self.client: ClientPipeline | None = None
         """None if nobody needs the reply."""
-        self.errand: object = None
+        self.operation: object = None
         """None if the reply is all that the client gets."""
         self.link: LinkPipeline | None = None
         self.reply: bytes | None = None
@@ -119,7 +119,7 @@ class ClientPipeline:
         self.is_paused = False
         """Whether further commands wait until there is no request."""
         self.written: set[object] = set()
-        """The reigns in which it has written."""
+        """The incarnations in which it has written."""
 
         # For the compiled loop
         self.links: dict[object, LinkPipeline] | None = None
@@ -144,7 +144,7 @@ class ClientPipeline:
                 break
             self._take_first()
             self.request_bytes -= len(request.data)
-            if request.errand is None:
+            if request.operation is None:
                 has_called |= output.send_bytes(self.session, request.reply)
             else:
                 has_called = True
@@ -170,7 +170,7 @@ class LinkPipeline:
         self.session, self._outgoing = session, outgoing
         self.requests: deque[Request] = deque()
         self._append, self._take_first = self.requests.append, self.requests.popleft
-        self.reign: object = None
+        self.incarnation: object = None
         """Set once the other node has accepted the link. Until then, no request leaves."""
         self.was_used = True
         self._framer = Framer()
@@ -184,7 +184,7 @@ class LinkPipeline:
         self._append(request)
         if request.client is not None:
             request.client.in_flight += 1
-        if self.reign is not None:
+        if self.incarnation is not None:
             output.send_unchecked(self.session, self._outgoing, request.data)
 
     def write(self, data: bytes) -> None:
@@ -195,7 +195,7 @@ class LinkPipeline:
         framer, pieces, at, has_called = self._framer, self._pieces, 0, False
         while at < len(data):
             if not pieces:
-                self._is_asked = self.reign is not None and len(self.requests) > 0 and data[at] != _PUSH
+                self._is_asked = self.incarnation is not None and len(self.requests) > 0 and data[at] != _PUSH
                 framer.missing = 1
                 if self._is_asked:
                     request = self.requests[0]
@@ -224,7 +224,7 @@ class LinkPipeline:
         if client.window * len(reply) > MAX_REPLY_BYTES:
             client.window = max(MAX_REPLY_BYTES // len(reply), 1)
         if request.may_write:
-            client.written.add(self.reign)
+            client.written.add(self.incarnation)
         return ClientPipeline.pass_replies(client)
 
     def received_other(self, data: bytes, is_handed_back: bool) -> None:

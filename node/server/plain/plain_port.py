@@ -24,13 +24,13 @@ from shoal.node.server.config.directive_types import NO_EFFECT
 from shoal.node.server.dispatch import Dispatcher
 from shoal.node.server.gate_checks import LOGINS, GateChecks
 from shoal.node.server.plain import destinations, merges, tracking, transactions, waiting
-from shoal.node.server.plain.all_slots import errand_for_all_slots
+from shoal.node.server.plain.all_slots import operation_for_all_slots
 from shoal.node.server.plain.chosen_pipelines import Request
 from shoal.node.server.plain.client import PlainClient
 from shoal.node.server.plain.destinations import FOR_ALL_SHARDS, FOR_THE_DATABASE, FUNCTION_WRITES
-from shoal.node.server.plain.errand import Errand, Merge
 from shoal.node.server.plain.forwarding import Forwarding
 from shoal.node.server.plain.link import Link
+from shoal.node.server.plain.operation import Merge, Operation
 from shoal.node.server.plain.splitting import Parts, parts_of
 from shoal.node.server.plain.subscriber import Subscriber
 from shoal.node.server.runner import CommandRunner
@@ -219,18 +219,20 @@ class PlainPort:
             )
             for slot, part in parts.by_slot.items()
         ]
-        errand = Errand(requests, parts.merge, scripts=self.forwarding.scripts.note(entry.spec.name, argv))
-        errand.timeout = waiting.timeout_for(client.session, entry, argv)
+        operation = Operation(
+            requests, parts.merge, scripts=self.forwarding.scripts.note(entry.spec.name, argv)
+        )
+        operation.timeout = waiting.timeout_for(client.session, entry, argv)
         if entry.spec.name == "XREAD":
-            waiting.fix_stream_ids(errand, client.session, entry, argv)
+            waiting.fix_stream_ids(operation, client.session, entry, argv)
         if self._is_remembered_pop(entry):  # the end of its link must return the element
-            errand.links, errand.merge = client.own, partial(_end_pop, client, requests[0])
+            operation.links, operation.merge = client.own, partial(_end_pop, client, requests[0])
             client.receipts.pop_begins()
         is_blocking_plug_in = bool(entry.spec.plug_in and entry.flag_bits & Flag.BLOCKING)
-        errand.may_block = errand.timeout is not None or is_blocking_plug_in
-        if errand.may_block or destinations.needs_own_link(entry):
-            errand.links = client.own
-        client.start(errand)
+        operation.may_block = operation.timeout is not None or is_blocking_plug_in
+        if operation.may_block or destinations.needs_own_link(entry):
+            operation.links = client.own
+        client.start(operation)
 
     def _ask_database(self, client: PlainClient, entry: CommandEntry, argv: Arguments) -> None:
         name = entry.spec.name
@@ -241,7 +243,9 @@ class PlainPort:
             merge = merges.unless_failed(merge, is_write=entry.is_write)
         self.forwarding.scripts.note(name, argv)
         if entry.uses_database and not client.session.db.index:
-            client.start(errand_for_all_slots(self.forwarding.routes, argv, merge, is_write=entry.is_write))
+            client.start(
+                operation_for_all_slots(self.forwarding.routes, argv, merge, is_write=entry.is_write)
+            )
         else:
             _send_to_each(client, client.slot_of_each_shard, entry, argv, merge)
 
@@ -281,19 +285,19 @@ def _send_to_each(
     client: PlainClient, slots: list[int], entry: CommandEntry, argv: Arguments, merge: Merge
 ) -> None:
     data, links = encode_command(argv), client.own if destinations.needs_own_link(entry) else None
-    client.start(Errand([Request(data, slot, _may_write(entry)) for slot in slots], merge, links))
+    client.start(Operation([Request(data, slot, _may_write(entry)) for slot in slots], merge, links))
 
 
 def _flush_all(client: PlainClient, entry: CommandEntry, argv: Arguments) -> None:
     merge = merges.unless_failed(merges.first, is_write=True)
-    errand = errand_for_all_slots(client.forwarding.routes, argv, merge, is_write=True)
-    errand.links = client.own
-    client.start(errand)
+    operation = operation_for_all_slots(client.forwarding.routes, argv, merge, is_write=True)
+    operation.links = client.own
+    client.start(operation)
 
 
 def _scan(client: PlainClient, entry: CommandEntry, argv: Arguments) -> None:
     slot = client.home_slot if client.home_slot >= 0 else parse_cursor(argv[1]) % SLOT_COUNT
-    client.start(Errand([Request(encode_command([b"PLAIN-SCAN", *argv[1:]]), slot, False)]))
+    client.start(Operation([Request(encode_command([b"PLAIN-SCAN", *argv[1:]]), slot, False)]))
 
 
 def _refuse_always(client: PlainClient, entry: CommandEntry, argv: Arguments) -> None:

@@ -10,7 +10,7 @@ from shoal.cluster.slots import key_slot
 from shoal.node.resp.parser import Arguments
 from shoal.node.resp.replies import CommandError
 from shoal.node.server.plain import merges
-from shoal.node.server.plain.errand import Merge
+from shoal.node.server.plain.operation import Merge
 from shoal.node.server.state.command_entry import ANY_SLOT, SEVERAL_SLOTS, CommandEntry
 
 CROSS_SLOT = (

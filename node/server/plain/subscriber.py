@@ -23,9 +23,9 @@ from shoal.node.server.clients.pubsub import PubSub
 from shoal.node.server.plain import merges
 from shoal.node.server.plain.chosen_pipelines import Request
 from shoal.node.server.plain.client import PlainClient
-from shoal.node.server.plain.errand import Errand
 from shoal.node.server.plain.link import Identity, Link, renamed
 from shoal.node.server.plain.link_pool import LinkSet
+from shoal.node.server.plain.operation import Operation
 from shoal.node.server.state.client_state import Kind
 
 _ALL_PERMISSIONS = (DEFAULT, b"~*", b"&*", b"+@all")
@@ -76,7 +76,7 @@ class Subscriber:
 
         if requests:
             merge = merges.unless_failed(confirm, is_write=False)
-            self._client.start(Errand(requests, merge, self._links_of_database(), is_pushed=True))
+            self._client.start(Operation(requests, merge, self._links_of_database(), is_pushed=True))
         else:
             self._client.answer(confirm([]), is_pushed=True)
 
@@ -97,7 +97,7 @@ class Subscriber:
             return encode(self._pubsub.unsubscribe(session, kind, names), session.resp)
 
         if requests:
-            self._client.start_on(Errand(requests, confirm, fallback=b"", is_pushed=True), list(by_link))
+            self._client.start_on(Operation(requests, confirm, fallback=b"", is_pushed=True), list(by_link))
         else:
             self._client.answer(confirm([]), is_pushed=True)
 

@@ -16,8 +16,8 @@ from shoal.node.resp.writer import encode_command
 from shoal.node.server.plain import merges
 from shoal.node.server.plain.chosen_pipelines import Request
 from shoal.node.server.plain.client import PlainClient
-from shoal.node.server.plain.errand import Errand
 from shoal.node.server.plain.link import Link
+from shoal.node.server.plain.operation import Operation
 from shoal.node.server.state.command_entry import CommandEntry
 
 COMMANDS = ("CLIENT|TRACKING", "CLIENT|CACHING", "CLIENT|TRACKINGINFO", "CLIENT|GETREDIR")
@@ -37,7 +37,7 @@ def forward(client: PlainClient, entry: CommandEntry, argv: Arguments) -> None:
                 client.session_changed()
         return replies[0]
 
-    client.start(Errand([request], remember, client.own))
+    client.start(Operation([request], remember, client.own))
 
 
 def _check_possible(client: PlainClient, options: Arguments) -> None:

@@ -14,8 +14,8 @@ from shoal.node.server.config.config import Config
 from shoal.node.server.plain import merges
 from shoal.node.server.plain.chosen_pipelines import Request, split_values
 from shoal.node.server.plain.client import PlainClient
-from shoal.node.server.plain.errand import Errand
 from shoal.node.server.plain.link import Link, renamed
+from shoal.node.server.plain.operation import Operation
 from shoal.node.server.plain.splitting import CROSS_SLOT, Parts, parts_of
 from shoal.node.server.state.command_entry import ANY_SLOT, SEVERAL_SLOTS, CommandEntry
 from shoal.node.server.state.transaction import Transaction, keys_of
@@ -42,7 +42,7 @@ def watch(client: PlainClient, entry: CommandEntry, argv: Arguments) -> None:
             client.watch = slot, cast(Link, request.link)
         return replies[0]
 
-    client.start(Errand([request], remember, client.own))
+    client.start(Operation([request], remember, client.own))
 
 
 def unwatch(client: PlainClient) -> None:
@@ -61,18 +61,18 @@ def execute(client: PlainClient, entry: CommandEntry, argv: Arguments) -> None:
     try:
         if transaction.broken:
             raise CommandError("EXECABORT Transaction discarded because of previous errors.")
-        errand = _errand_for(client, transaction, entry, argv)
+        operation = _operation_for(client, transaction, entry, argv)
         known = client.forwarding.scripts
-        errand.scripts = [
+        operation.scripts = [
             each for one, line in transaction.queued for each in known.note(one.spec.name, line)
         ]
         if client.watch is None:
-            client.start(errand)
+            client.start(operation)
         elif has_changed or not _still_watches(client, *client.watch):
             client.answer(null)
         else:
-            errand.fallback = null
-            client.start_on(errand, [client.watch[1]])
+            operation.fallback = null
+            client.start_on(operation, [client.watch[1]])
             client.pause()  # the next command takes another link
     finally:
         unwatch(client)
@@ -83,16 +83,16 @@ def _still_watches(client: PlainClient, slot: int, link: Link) -> bool:
     return not link.is_closed and client.forwarding.routes.owners[slot] is link.node
 
 
-def _errand_for(
+def _operation_for(
     client: PlainClient, transaction: Transaction, entry: CommandEntry, argv: Arguments
-) -> Errand:
+) -> Operation:
     config, slots = client.forwarding.context.config, {client.home_slot}
     if client.home_slot < 0:
         slots = {*map(key_slot, keys_of(transaction, entry, argv)), *(client.watch or ())[:1]}
     if len(slots) <= 1:
         slot = next(iter(slots), client.nearest_slot)
         request = _request(config, slot, transaction.queued, argv)
-        return Errand([request], lambda replies: _outcome(replies[0]))
+        return Operation([request], lambda replies: _outcome(replies[0]))
     if not config.cluster_plain_split_transactions or client.watch is not None or len(argv) > 1:
         raise CommandError(CROSS_SLOT)
     return _split(config, transaction, argv)
@@ -114,7 +114,7 @@ def _outcome(replies: bytes) -> bytes:
     return b"%b: %b" % (_DISCARDED, error[1:].removeprefix(b"ERR "))
 
 
-def _split(config: Config, transaction: Transaction, exec_: Arguments) -> Errand:
+def _split(config: Config, transaction: Transaction, exec_: Arguments) -> Operation:
     """One transaction for each slot. A command without keys stays with the one before it."""
     queued: dict[int, list[tuple[CommandEntry, Arguments]]] = defaultdict(list)
     commands = [parts_of(entry, argv) for entry, argv in transaction.queued]
@@ -127,7 +127,7 @@ def _split(config: Config, transaction: Transaction, exec_: Arguments) -> Errand
     requests = [_request(config, slot, some, exec_) for slot, some in queued.items()]
     is_write = any(request.may_write for request in requests)
     merge = merges.unless_failed(partial(_join, commands, list(queued)), is_write=is_write)
-    return Errand(requests, lambda replies: merge(list(map(_outcome, replies))))
+    return Operation(requests, lambda replies: merge(list(map(_outcome, replies))))
 
 
 def _join(commands: list[Parts], slots: list[int], outcomes: list[bytes]) -> bytes:

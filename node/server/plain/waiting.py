@@ -13,8 +13,8 @@ from shoal.node.server.durable.outage_check import timeout_of
 from shoal.node.server.plain import merges
 from shoal.node.server.plain.chosen_pipelines import Request
 from shoal.node.server.plain.client import PlainClient
-from shoal.node.server.plain.errand import Errand, Timeout
-from shoal.node.server.plain.link import Reign
+from shoal.node.server.plain.link import Incarnation
+from shoal.node.server.plain.operation import Operation, Timeout
 from shoal.node.server.state.command_entry import CommandEntry
 from shoal.node.server.state.session import Session
 
@@ -40,22 +40,22 @@ def _with_rest(entry: CommandEntry, argv: Arguments, rest_ms: int) -> bytes:
     return encode_command(argv)
 
 
-def fix_stream_ids(errand: Errand, session: Session, entry: CommandEntry, argv: Arguments) -> None:
+def fix_stream_ids(operation: Operation, session: Session, entry: CommandEntry, argv: Arguments) -> None:
     """Make a blocking XREAD safe to send again.
 
     How it arises: `$` and `+` stand for the end of a stream at the moment when the command arrives.
     Why it matters: on the next primary, they would skip what was added in between.
     The rule: PLAIN-XREAD goes first. Where XREAD would block, it returns the ids, and XREAD waits with those.
     """
-    if errand.timeout is None:
+    if operation.timeout is None:
         return
-    (first,), ends_ms = errand.requests, errand.timeout.ends_ms
+    (first,), ends_ms = operation.requests, operation.timeout.ends_ms
     count = len(entry.spec.routed_positions(argv))
     if not any(text in (b"$", b"+") for text in argv[-count:]):
         return
 
     def encoded(line: Arguments) -> bytes:
-        errand.timeout = Timeout(ends_ms, partial(_with_rest, entry, line))
+        operation.timeout = Timeout(ends_ms, partial(_with_rest, entry, line))
         return _with_rest(entry, line, 0 if ends_ms is None else max(ends_ms - session.steady_ms, 1))
 
     def wait(replies: list[bytes]) -> list[Request]:
@@ -63,7 +63,7 @@ def fix_stream_ids(errand: Errand, session: Session, entry: CommandEntry, argv: 
             return []
         return [Request(encoded([*argv[:-count], *replies[0].split()[1:]]), first.slot, False)]
 
-    first.data, errand.follow_up = encoded([b"PLAIN-XREAD", *argv[1:]]), wait
+    first.data, operation.follow_up = encoded([b"PLAIN-XREAD", *argv[1:]]), wait
 
 
 def wait_for_copies(client: PlainClient, entry: CommandEntry, argv: Arguments) -> None:
@@ -76,23 +76,32 @@ def wait_for_copies(client: PlainClient, entry: CommandEntry, argv: Arguments) -
     nothing, least = b":0\r\n", merges.least
     if entry.spec.name == "WAITAOF":
         nothing, least = b"*2\r\n:0\r\n:0\r\n", merges.least_of_each
-    earlier = [reign for reign in client.waited_for if not (reign.is_over and client.written)]
-    reigns = sorted({*earlier, *cast(set[Reign], client.written)}, key=lambda reign: reign.node.id)
-    client.written, client.waited_for = set(), reigns
+    earlier = [
+        incarnation for incarnation in client.waited_for if not (incarnation.is_over and client.written)
+    ]
+    incarnations = sorted(
+        {*earlier, *cast(set[Incarnation], client.written)}, key=lambda incarnation: incarnation.node.id
+    )
+    client.written, client.waited_for = set(), incarnations
 
     def merge(replies: list[bytes]) -> bytes:
-        is_in_doubt = any(reign.is_over for reign in reigns)
+        is_in_doubt = any(incarnation.is_over for incarnation in incarnations)
         return nothing if is_in_doubt else merges.unless_failed(least, is_write=False)(replies)
 
     data = encode_command(argv)
-    if not reigns:
+    if not incarnations:
         requests = [Request(data, slot, False) for slot in client.slot_of_each_shard]
-        client.start(Errand(requests, merge, client.own, may_block=True))
-    elif any(reign.is_over or reign.node.is_failing for reign in reigns):
+        client.start(Operation(requests, merge, client.own, may_block=True))
+    elif any(incarnation.is_over or incarnation.node.is_failing for incarnation in incarnations):
         client.answer(nothing)
     else:
-        errand = Errand([Request(data, 0, False) for _ in reigns], merge, may_block=True, fallback=nothing)
-        client.start_on(errand, [client.forwarding.pool.link_to(reign.node, client.own) for reign in reigns])
+        operation = Operation(
+            [Request(data, 0, False) for _ in incarnations], merge, may_block=True, fallback=nothing
+        )
+        client.start_on(
+            operation,
+            [client.forwarding.pool.link_to(incarnation.node, client.own) for incarnation in incarnations],
+        )
 
 
 def unblock(client: PlainClient, entry: CommandEntry, argv: Arguments) -> None:
@@ -108,7 +117,7 @@ def unblock(client: PlainClient, entry: CommandEntry, argv: Arguments) -> None:
         requests = [
             Request(encode_command([b"PLAIN-UNBLOCK", *link.remote_id, how]), 0, True) for link in links
         ]
-        errand = Errand(requests, merges.unless_failed(merges.most, is_write=False), fallback=b":0\r\n")
-        client.start_on(errand, [client.forwarding.pool.link_to(link.node, client.own) for link in links])
+        operation = Operation(requests, merges.unless_failed(merges.most, is_write=False), fallback=b":0\r\n")
+        client.start_on(operation, [client.forwarding.pool.link_to(link.node, client.own) for link in links])
     else:
         client.answer(b":0\r\n")

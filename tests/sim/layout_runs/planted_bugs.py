@@ -26,7 +26,7 @@ def forget_promises_at_restart(patch: MonkeyPatch) -> None:
 
 
 def ignore_earlier_plans(patch: MonkeyPatch) -> None:
-    patch.setattr(founding, "_open_plans", lambda roll: [])
+    patch.setattr(founding, "_open_plans", lambda candidates: [])
 
 
 def forget_before_the_sync(patch: MonkeyPatch) -> None:

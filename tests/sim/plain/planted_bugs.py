@@ -31,7 +31,7 @@ def leave_out_the_fence(patch: MonkeyPatch) -> None:
 
     def send_with_fence(link, request):
         data, request.data = request.data, request.data + encode_command([FENCE])
-        if link.reign is None:  # it leaves after the greeting
+        if link.incarnation is None:  # it leaves after the greeting
             data = request.data
         send(link, request)
         request.data = data

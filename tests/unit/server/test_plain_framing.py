@@ -56,7 +56,7 @@ class Link(LinkPipeline):
 
     def __init__(self, counts: list[int]) -> None:
         super().__init__(World().client().session, [])
-        self.reign, self.others = object(), []
+        self.incarnation, self.others = object(), []
         self.sent, client = [Request(b"", 0, False, count) for count in counts], ClientPipeline(self.session)
         for request in self.sent:
             client.add(request)

@@ -26,7 +26,7 @@ class Timeout:
 
 
 @dataclass(slots=True, eq=False)
-class Errand:
+class Operation:
     requests: list[Request]
     merge: Merge = b"".join
     links: LinkSet | None = None

@@ -1,4 +1,4 @@
-"""The text forms of cards, notices and promises."""
+"""The text forms of hellos, notices and promises."""
 
 from __future__ import annotations
 
@@ -11,17 +11,17 @@ from shoal.cluster.settings import Layout, Seed
 from shoal.cluster.state.charter import Charter, Notice
 from shoal.cluster.state.founding_plans import Plan, Promises, Seat
 from shoal.cluster.state.markers import Term
-from shoal.cluster.state.seeking import Card, Standing
+from shoal.cluster.state.seeking import Hello, Standing
 
 A, B, LAYOUT = "a" * 40, "b" * 40, Layout(1, 1)
 CHARTER = Charter(Term(2, A), "c" * 40, LAYOUT)
 PLAN = Plan(Term(2, A), "c" * 40, LAYOUT, (Seat(A, "::1", 1, 2, 0), Seat(B, "host.example", 3, 4, 5)))
 ADDRESSES, PROMISES = frozenset({Seed("::1", 2), Seed("10.0.0.1", 4)}), Promises(Term(3, B), (PLAN, PLAN))
 MESSAGES = [
-    Card(
+    Hello(
         Standing.EMPTY, None, LAYOUT, "zone", False, ADDRESSES, PROMISES, PLAN, "it waits", ("::1", "a", "b")
     ),
-    Card(Standing.MEMBER, CHARTER, None, "", True, None, Promises(), None, ""),
+    Hello(Standing.MEMBER, CHARTER, None, "", True, None, Promises(), None, ""),
     Notice(B, CHARTER),
 ]
 
@@ -41,5 +41,5 @@ def test_a_damaged_message_raises_only_value_error(message):
                 type(message).decode(damaged)
 
 
-def test_a_card_of_an_earlier_release_has_nine_lines():
-    assert Card.decode(f"member\n{CHARTER}\n\n\n1\n?\n0-{'0' * 40}\n\n".encode()) == MESSAGES[1]
+def test_a_hello_of_an_earlier_release_has_nine_lines():
+    assert Hello.decode(f"member\n{CHARTER}\n\n\n1\n?\n0-{'0' * 40}\n\n".encode()) == MESSAGES[1]
