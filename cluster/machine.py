@@ -205,7 +205,7 @@ class ClusterMachine:
 
     def count_failure_reports(self, node: Node, now_ms: int) -> int:
         """How many failure reports about `node` have not expired."""
-        return failure_detection.count_reports(node, now_ms, self.settings.node_timeout_ms)
+        return len(failure_detection.reporters_of(node, now_ms, self.settings.node_timeout_ms))
 
     def must_wait(self, request: SetSlot, now_ms: int) -> bool:
         """Whether it is too early for this request. The caller asks again later."""

@@ -24,18 +24,18 @@ from shoal.cluster.durable import terms
 from shoal.cluster.effects import DeliverPublish, Level
 from shoal.cluster.events import MessageReceived
 from shoal.cluster.failover import data_age, election, failure_detection, manual_failover, voting
-from shoal.cluster.layout import joining, statuses
+from shoal.cluster.layout import calls, joining, statuses
 from shoal.cluster.membership import gossip, links, newcomer, probes, vacancies
 from shoal.cluster.sentinel import requested_failover
 from shoal.cluster.slot_owners import epochs, ownership
-from shoal.cluster.state import charter, replacements, seeking, sentinel_state, term_state, upkeep, voter_list
+from shoal.cluster.state import charter, sentinel_state, term_state, upkeep, voter_list
 from shoal.cluster.state.context import Context, message_type
 from shoal.cluster.state.view import Link, Node
 from shoal.cluster.voters import agreement
 
 MAX_HANDSHAKES = 256
 """Beyond this many, a MEET from an unknown node is ignored. Each handshake holds a socket."""
-_OPEN_TO_STRANGERS = (replacements.MODULE_ID, seeking.MODULE_ID, charter.MODULE_ID)
+_OPEN_TO_STRANGERS = (newcomer.MODULE_ID, calls.MODULE_ID, charter.MODULE_ID)
 
 
 def receive(context: Context, event: MessageReceived) -> None:
@@ -65,13 +65,13 @@ def _on_introduction(
     context: Context, event: MessageReceived, message: Module, header: Header, link: Link
 ) -> None:
     """The two nodes need not know each other, and this link need not be the sender's usual one."""
-    if message.module == seeking.MODULE_ID:
+    if message.module == calls.MODULE_ID:
         joining.receive_hello(context, event, message, header, link)
     elif message.module == charter.MODULE_ID:
         joining.receive_notice(context, event, message, header, link)
-    elif message.kind == replacements.INVITATION:
+    elif message.kind == newcomer.INVITATION:
         newcomer.receive_invitation(context, message, header, link, event.peer_ip)
-    elif message.kind == replacements.ANSWER:
+    elif message.kind == newcomer.ANSWER:
         vacancies.receive_answer(context, message, header.sender, link)
 
 

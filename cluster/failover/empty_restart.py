@@ -25,7 +25,7 @@ know the primary's address, so it also asks them (see probes.py).
 from __future__ import annotations
 
 from shoal.cluster.bus.messages import Fail
-from shoal.cluster.effects import CloseLink, Level
+from shoal.cluster.effects import Level
 from shoal.cluster.failover import cluster_state, election
 from shoal.cluster.membership import links
 from shoal.cluster.state.context import Context, Silence
@@ -114,11 +114,8 @@ def _resign(context: Context) -> None:
 def _renew_quiet_links(context: Context, replicas: list[Node]) -> None:
     """A peer pings again only on a new link. With a longer node timeout than ours, it would seem dead."""
     for replica in replicas:
-        quiet_ms = context.now_ms - replica.data_received_ms
-        is_open = replica.inbound_link in context.view.links
-        if is_open and quiet_ms > QUIET_TIMEOUTS * context.settings.node_timeout_ms:
-            del context.view.links[replica.inbound_link]
-            context.emit(CloseLink(replica.inbound_link))
+        if context.now_ms - replica.data_received_ms > QUIET_TIMEOUTS * context.settings.node_timeout_ms:
+            links.hang_up(context, replica.inbound_link)
 
 
 def _ask_for_an_operator(context: Context, replicas: list[Node]) -> None:

@@ -102,16 +102,12 @@ def receive_reports(context: Context, sender: Node, entries: Iterable[GossipEntr
             node.fail_reports.pop(sender.id, None)
 
 
-def count_reports(node: Node, now_ms: int, node_timeout_ms: int) -> int:
-    """How many nodes' failure reports about `node` are still valid; expired ones are dropped."""
-    _drop_old_reports(node, now_ms, node_timeout_ms)
-    return len(node.fail_reports)
-
-
-def _drop_old_reports(node: Node, now_ms: int, node_timeout_ms: int) -> None:
+def reporters_of(node: Node, now_ms: int, node_timeout_ms: int) -> list[str]:
+    """The nodes whose failure reports about `node` are still valid; expired ones are dropped."""
     oldest_ms = now_ms - REPORT_VALIDITY_FACTOR * node_timeout_ms
     for reporter in [reporter for reporter, at_ms in node.fail_reports.items() if at_ms < oldest_ms]:
         del node.fail_reports[reporter]
+    return list(node.fail_reports)
 
 
 def fail_if_quorum(context: Context, node: Node) -> None:
@@ -128,8 +124,7 @@ def fail_if_quorum(context: Context, node: Node) -> None:
     """
     if not node.pfail or node.fail:
         return
-    _drop_old_reports(node, context.now_ms, context.settings.node_timeout_ms)
-    reporters = [*node.fail_reports, *context.own_vote]
+    reporters = [*reporters_of(node, context.now_ms, context.settings.node_timeout_ms), *context.own_vote]
     if not context.view.is_majority(reporters):
         return
     context.log(Level.NOTICE, f"Marking node {name_of(node)} as failing (quorum reached).")
@@ -164,10 +159,7 @@ def receive_pong(context: Context, node: Node) -> None:
     for replica in node.replicas:
         replica.has_lost_primary = False
     if node.pfail:
-        context.record(changes.recovered(node.id))
-        node.pfail = node.is_early = False
-        context.changed()
-        context.persist()
+        mark_recovered(context, node)
     elif node.fail:
         _clear_failed(context, node)
 

@@ -10,16 +10,18 @@ from __future__ import annotations
 from collections.abc import Set as AbstractSet
 
 from shoal.cluster.bus.messages import Header, Module
-from shoal.cluster.effects import CloseLink, Connect
 from shoal.cluster.events import HostnameResolved, LinkClosed
 from shoal.cluster.membership import links, newcomer
 from shoal.cluster.settings import Seed
 from shoal.cluster.state.context import Context
 from shoal.cluster.state.founding_plans import Seat
 from shoal.cluster.state.names import bus_address, is_loopback
-from shoal.cluster.state.seeking import ANSWER, CALL, MODULE_ID, Call, Hello, Peer, Standing
+from shoal.cluster.state.seeking import Call, Hello, Peer, Standing
 from shoal.cluster.state.view import ClusterView, Link
 
+MODULE_ID = int.from_bytes(b"ShoalSee")
+"""Hellos travel as MODULE messages, which other servers ignore."""
+CALL, ANSWER = 0, 1
 REPEAT_MS = 500
 LEAD_MS = 5000
 """How long an address counts after a name has stopped giving it. Some name servers give a part each time."""
@@ -167,20 +169,13 @@ def keep_calling(context: Context, wanted: AbstractSet[Seed]) -> None:
             context.send(link, Module(context.header(), MODULE_ID, CALL, payload))
     context.rng.shuffle(due)
     for address in sorted(due, key=lambda address: calls[address].dialed_ms)[:DIALS_PER_TICK]:
-        _dial(context, address, calls[address])
-
-
-def _dial(context: Context, address: Seed, call: Call) -> None:
-    context.last_link += 1
-    call.link, call.dialed_ms, call.heard_ms = context.last_link, context.now_ms, context.now_ms
-    context.view.links[call.link] = Link(call.link, None, context.now_ms)
-    context.emit(Connect(call.link, "", *address))
+        call = calls[address]
+        call.link, call.dialed_ms, call.heard_ms = links.dial(context, "", *address).id, now_ms, now_ms
 
 
 def _hang_up(context: Context, call: Call) -> None:
     call.peer = call.sent = None
-    if context.view.links.pop(call.link, None) is not None:
-        context.emit(CloseLink(call.link))
+    links.hang_up(context, call.link)
 
 
 def on_closed(context: Context, event: LinkClosed) -> None:

@@ -97,11 +97,7 @@ def advance(context: Context) -> set[Seed]:
         state.candidates, state.proposal = frozenset(), None
     latest = _latest(own.hello.promises)
     must_tell = latest is not None and latest.proposer == me.id
-    if (
-        leader is not own
-        and not must_tell
-        and all(peer.hello.charter is None for peer in candidates.values())
-    ):
+    if leader is not own and not must_tell and all(p.hello.charter is None for p in candidates.values()):
         return {min(address for address, peer in peers.items() if peer is leader)}
     planned = {seat.address for plan in _open_plans(candidates) for seat in plan.seats if seat.ip}
     return expected | peers.keys() | planned
@@ -111,14 +107,14 @@ def _lead(context: Context, candidates: Candidates, layout: Layout) -> None:
     state, promises, plan = context.seeking, context.view.promises, context.seeking.proposal
     greatest = max(peer.hello.promises.ballot for peer in candidates.values())
     if candidates.keys() != state.candidates or (plan is not None and greatest > plan.ballot):
-        state.candidates, state.settled_ms, state.proposal = frozenset(candidates), context.now_ms, None
-    elif plan is None and context.now_ms >= state.settled_ms + SETTLE_MS:
+        state.candidates, state.changed_ms, state.proposal = frozenset(candidates), context.now_ms, None
+    elif plan is None and context.now_ms >= state.changed_ms + SETTLE_MS:
         ballot = Term(greatest.number + 1, context.myself.id)
         _promise(context, Promises(ballot, promises.plans))
         state.proposal = Plan(ballot, context.random_id(), layout, seating.arrange(_able(candidates), layout))
     elif plan is not None and all(peer.hello.promises.ballot == plan.ballot for peer in candidates.values()):
         _promise(context, Promises(plan.ballot, (*promises.plans, plan)))
-        state.settled_ms = context.now_ms
+        state.changed_ms = context.now_ms
         _start(context, plan)
 
 

@@ -23,7 +23,7 @@ from shoal.cluster.settings import Seed
 from shoal.cluster.state.charter import UNKNOWN, Charter, Notice
 from shoal.cluster.state.context import Context
 from shoal.cluster.state.founding_plans import NO_PROMISES, Seat
-from shoal.cluster.state.seeking import CALL, Hello, Peer, Standing
+from shoal.cluster.state.seeking import Hello, Peer, Standing
 from shoal.cluster.state.upkeep import Upkeep
 from shoal.cluster.state.view import ClusterView, Link
 
@@ -96,7 +96,7 @@ def receive_hello(
     if peer.seat.id != context.myself.id and peer.seat.ip:
         calls.learn_own_names(context, hello)
         _meet(context, peer, header)
-    if message.kind != CALL:
+    if message.kind != calls.CALL:
         calls.record_answer(context, link, peer)
         return
     if calls.is_alone(context.view) and context.settings.seeds and peer.seat.ip:

@@ -93,7 +93,7 @@ def ping_random_node(context: Context) -> None:
     sample = context.rng.sample(members, min(RANDOM_PING_SAMPLE, len(members)))
     idle = [node for node in sample if node.connected and not node.ping_sent_ms]
     if idle:
-        send_ping(context, min(idle, key=_last_pong))
+        send_ping(context, min(idle, key=lambda node: node.pong_received_ms))
 
 
 def repeat_meet(context: Context) -> None:
@@ -128,10 +128,6 @@ def record_inbound(context: Context, node: Node, kind: MessageType) -> None:
         age_ms = context.now_ms - max(node.created_ms, node.meet_sent_ms)
         is_past_handshake = age_ms > links.handshake_timeout_ms(context)
         node.knows_us = kind is MessageType.PONG or (kind is MessageType.PING and is_past_handshake)
-
-
-def _last_pong(node: Node) -> int:
-    return node.pong_received_ms
 
 
 def quiet_ms(context: Context) -> int:
@@ -202,16 +198,16 @@ def _is_gossip_candidate(node: Node) -> bool:
 
 
 def _entry(context: Context, node: Node) -> GossipEntry:
-    tls = context.settings.tls_cluster
+    port, secondary_port = links.ports_of(context, node)
     return GossipEntry(
         node=node.id,
         ping_sent=context.view.unix_ms(node.ping_sent_ms) // 1000,
         pong_received=context.view.unix_ms(node.pong_received_ms) // 1000,
         ip=node.ip,
-        port=node.tls_port if tls else node.tcp_port,
+        port=port,
         bus_port=node.bus_port,
         flags=node.flags,
-        secondary_port=node.tcp_port if tls else node.tls_port,
+        secondary_port=secondary_port,
     )
 
 
@@ -306,8 +302,7 @@ def _update_node(context: Context, node: Node, entry: GossipEntry) -> None:
     if entry.is_failing:
         return
     if node.is_failing:
-        moved = (entry.ip, entry.bus_port) != (node.ip, node.bus_port)
-        if moved and entry.ip and entry.bus_port and not (entry.ping_sent or entry.flags & NodeFlag.NOADDR):
+        if probes.is_reached(entry) and (entry.ip, entry.bus_port) != (node.ip, node.bus_port):
             links.set_address(context, node, entry.ip, entry.port, entry.bus_port)
         return
     pong_ms = entry.pong_received * 1000 - context.view.unix_offset_ms

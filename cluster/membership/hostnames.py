@@ -41,7 +41,7 @@ def on_resolved(context: Context, event: HostnameResolved) -> None:
             continue
         if free[0] != node.resolved_ip or context.now_ms - node.resolved_ms > settings.node_timeout_ms:
             node.resolved_ip, node.resolved_ms = free[0], context.now_ms
-            port = node.tls_port if settings.tls_cluster else node.tcp_port
+            port, _ = links.ports_of(context, node)
             links.set_address(context, node, free[0], port, node.bus_port)
 
 

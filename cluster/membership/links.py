@@ -32,10 +32,20 @@ def connect(context: Context, node: Node) -> None:
     """Open a link. The node timeout runs from now, because the attempt may hang for minutes."""
     if not node.ping_sent_ms and not node.handshake:
         node.ping_sent_ms = context.now_ms
+    node.link = dial(context, node.id, node.ip, node.bus_port)
+    node.link.node = node
+
+
+def dial(context: Context, node_id: str, ip: str, bus_port: int) -> Link:
     context.last_link += 1
-    node.link = Link(context.last_link, node, context.now_ms)
-    context.view.links[node.link.id] = node.link
-    context.emit(Connect(node.link.id, node.id, node.ip, node.bus_port))
+    link = context.view.links[context.last_link] = Link(context.last_link, None, context.now_ms)
+    context.emit(Connect(link.id, node_id, ip, bus_port))
+    return link
+
+
+def hang_up(context: Context, link_id: int) -> None:
+    if context.view.links.pop(link_id, None) is not None:
+        context.emit(CloseLink(link_id))
 
 
 def on_closed(context: Context, event: LinkClosed) -> Node | None:
@@ -68,8 +78,7 @@ def _on_outbound_closed(context: Context, node: Node, link: Link, event: LinkClo
 def close(context: Context, node: Node) -> None:
     """Close our link to `node`. The next tick reconnects if the node has an address."""
     if node.link is not None:
-        context.view.links.pop(node.link.id, None)
-        context.emit(CloseLink(node.link.id))
+        hang_up(context, node.link.id)
         node.link = None
 
 
@@ -107,9 +116,8 @@ def end_silence(context: Context) -> None:
 
 def close_all(context: Context) -> None:
     """Close the links in both directions, and restart the handshakes."""
-    for link_id in context.view.links:
-        context.emit(CloseLink(link_id))
-    context.view.links.clear()
+    for link_id in list(context.view.links):
+        hang_up(context, link_id)
     for node in context.view.others():
         node.link, node.ping_sent_ms, node.refused_ms = None, 0, 0
         if node.handshake:
@@ -120,8 +128,7 @@ def close_all(context: Context) -> None:
 def forget(context: Context, node: Node) -> None:
     """Remove a node and every link to or from it."""
     for link in [link for link in context.view.links.values() if link.node is node]:
-        del context.view.links[link.id]
-        context.emit(CloseLink(link.id))
+        hang_up(context, link.id)
     node.link = None
     context.view.remove(node)
 
@@ -136,10 +143,8 @@ def start_handshake(context: Context, ip: str, port: int, bus_port: int, *, meet
     for node in context.view.nodes.values():
         if node.handshake and (node.ip, node.bus_port) == (ip, bus_port):
             return True
-    node = Node(
-        context.random_id(), created_ms=context.now_ms, ip=ip, bus_port=bus_port, handshake=True, meet=meet
-    )
-    _set_port(context, node, port)
+    node = Node(context.random_id(), created_ms=context.now_ms, ip=ip, handshake=True, meet=meet)
+    learn_ports(context, node, port, bus_port, 0)
     context.view.add(node)
     connect(context, node)
     return True
@@ -170,22 +175,17 @@ def expire_handshakes(context: Context) -> None:
 
 def complete_handshake(context: Context, node: Node, header: Header) -> bool:
     """Give `node` the id in its reply. Return False if we already know a node with that id."""
-    known = context.view.nodes.get(header.sender)
+    known, (port, _) = context.view.nodes.get(header.sender), ports_of(context, node)
     if known is not None:
         context.log(
             Level.VERBOSE, f"Handshake: we already know node {header.sender}, updating the address if needed."
         )
-        ip, port, bus_port = (
-            header.ip or node.ip,
-            node.tls_port if context.settings.tls_cluster else node.tcp_port,
-            node.bus_port,
-        )
         forget(context, node)
         if not known.is_myself:
-            set_address(context, known, ip, port, bus_port, header)
+            set_address(context, known, header.ip or node.ip, port, node.bus_port, header)
         return False
     context.view.rename(node, header.sender)
-    _set_secondary_port(context, node, header.secondary_port)
+    learn_ports(context, node, port, node.bus_port, header.secondary_port)
     node.handshake = node.meet = False
     node.is_primary = header.replica_of is None
     node.is_replica = not node.is_primary
@@ -226,16 +226,13 @@ def set_address(
     context: Context, node: Node, ip: str, port: int, bus_port: int, header: Header | None = None
 ) -> None:
     """Record an address. If it changed, reconnect the bus link and, for our primary, the primary link."""
-    known_port = node.tls_port if context.settings.tls_cluster else node.tcp_port
-    known_ports = node.tcp_port, node.tls_port
-    if header is not None:
-        _set_secondary_port(context, node, header.secondary_port)
-    is_same = known_port == port and known_ports == (node.tcp_port, node.tls_port)
-    if is_same and (node.ip, node.bus_port) == (ip, bus_port):
+    known_ports = ports_of(context, node)
+    secondary_port = known_ports[1] if header is None else header.secondary_port
+    if (node.ip, node.bus_port, *known_ports) == (ip, bus_port, port, secondary_port):
         return
-    node.ip, node.bus_port, node.noaddr, node.former_address = ip, bus_port, False, None
+    node.ip, node.noaddr, node.former_address = ip, False, None
     node.was_connected, node.refused_ms = False, 0
-    _set_port(context, node, port)
+    learn_ports(context, node, port, bus_port, secondary_port)
     close(context, node)
     connect(context, node)
     context.log(Level.NOTICE, f"Address updated for node {node.id}, now {ip}:{port}")
@@ -295,8 +292,8 @@ def learn_own_ip(context: Context, local_ip: str, *, is_meet: bool = False) -> N
 
 def learn_ports(context: Context, node: Node, port: int, bus_port: int, secondary_port: int) -> None:
     """Record ports from gossip or a header. `port` is the TLS port with `tls-cluster`, else the TCP port."""
-    _set_port(context, node, port)
-    _set_secondary_port(context, node, secondary_port)
+    ports = (secondary_port, port) if context.settings.tls_cluster else (port, secondary_port)
+    node.tcp_port, node.tls_port = ports
     node.bus_port = bus_port
 
 
@@ -307,15 +304,6 @@ def follow(context: Context, primary: Node) -> None:
         context.emit(FollowPrimary(primary.id, primary.ip, port))
 
 
-def _set_port(context: Context, node: Node, port: int) -> None:
-    if context.settings.tls_cluster:
-        node.tls_port = port
-    else:
-        node.tcp_port = port
-
-
-def _set_secondary_port(context: Context, node: Node, port: int) -> None:
-    if context.settings.tls_cluster:
-        node.tcp_port = port
-    else:
-        node.tls_port = port
+def ports_of(context: Context, node: Node) -> tuple[int, int]:
+    """The port and the secondary port, as packets have them."""
+    return (node.tls_port, node.tcp_port) if context.settings.tls_cluster else (node.tcp_port, node.tls_port)

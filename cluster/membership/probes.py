@@ -44,12 +44,12 @@ def receive_reply(context: Context, probed: Node, sender: Node | None, answer: P
         ip = answer.header.ip or probed.ip
         links.clear_address(context, probed, sender.id)
         links.set_address(context, sender, ip, answer.header.port, answer.header.bus_port)
-    for entry in filter(_is_reached, answer.gossip):
+    for entry in filter(is_reached, answer.gossip):
         node = context.view.nodes.get(entry.node)
         if node is not None and not node.is_myself and not node.data_received_ms:
             links.set_address(context, node, entry.ip, entry.port, entry.bus_port)
 
 
-def _is_reached(entry: GossipEntry) -> bool:
+def is_reached(entry: GossipEntry) -> bool:
     """Whether the sender reaches the node at this address, as opposed to only having it in nodes.conf."""
     return bool(entry.ip and entry.bus_port) and not entry.ping_sent and not entry.flags & _UNREACHABLE

@@ -15,18 +15,12 @@ are repeated, because an operator may remove the reason for a refusal.
 from __future__ import annotations
 
 from shoal.cluster.bus.messages import Module
-from shoal.cluster.effects import CloseLink, Connect, Level
+from shoal.cluster.effects import Level
 from shoal.cluster.membership import gossip, links
+from shoal.cluster.membership.newcomer import INVITATION, MODULE_ID, Invitation, Standing
 from shoal.cluster.state.context import Context
 from shoal.cluster.state.history import Kind
-from shoal.cluster.state.replacements import (
-    INVITATION,
-    MODULE_ID,
-    FormerAddress,
-    Invitation,
-    Standing,
-    Vacancy,
-)
+from shoal.cluster.state.replacements import FormerAddress, Vacancy
 from shoal.cluster.state.shards import Shard
 from shoal.cluster.state.view import Link, Node
 
@@ -41,9 +35,9 @@ def advance(context: Context) -> None:
     for node_id, vacancy in list(context.replacing.vacancies.items()):
         node = view.nodes.get(node_id)
         if node is None or not node.is_failing:
-            _hang_up(context, context.replacing.vacancies.pop(node_id))
+            links.hang_up(context, context.replacing.vacancies.pop(node_id).link)
         elif node.former_address != vacancy.address or not _is_our_vacancy(context, node):
-            _hang_up(context, vacancy)
+            links.hang_up(context, vacancy.link)
     for node in view.others():
         if node.former_address is not None and _is_our_vacancy(context, node):
             vacancy = context.replacing.vacancies.setdefault(node.id, Vacancy())
@@ -68,23 +62,16 @@ def _is_gone(node: Node) -> bool:
 def _invite(context: Context, lost: Node, address: FormerAddress, vacancy: Vacancy) -> None:
     link = context.view.links.get(vacancy.link)
     if link is None:
-        context.last_link += 1
-        vacancy.link, vacancy.address, vacancy.heard_ms = context.last_link, address, context.now_ms
-        context.view.links[vacancy.link] = Link(vacancy.link, None, context.now_ms)
-        context.emit(Connect(vacancy.link, lost.id, address.ip, address.bus_port))
+        vacancy.link = links.dial(context, lost.id, address.ip, address.bus_port).id
+        vacancy.address, vacancy.heard_ms = address, context.now_ms
     elif context.now_ms - vacancy.heard_ms > links.handshake_timeout_ms(context):
         if link.connected and not link.has_input:
             _log_refusal(context, lost, vacancy, NO_ANSWER)
-        _hang_up(context, vacancy)
+        links.hang_up(context, vacancy.link)
     elif link.connected and context.now_ms >= vacancy.sent_ms + REPEAT_MS:
         vacancy.sent_ms = context.now_ms
         payload = _invitation(context, lost, vacancy).encode()
         context.send(link, Module(context.header(), MODULE_ID, INVITATION, payload))
-
-
-def _hang_up(context: Context, vacancy: Vacancy) -> None:
-    if context.view.links.pop(vacancy.link, None) is not None:
-        context.emit(CloseLink(vacancy.link))
 
 
 def _invitation(context: Context, lost: Node, vacancy: Vacancy) -> Invitation:

@@ -12,9 +12,6 @@ from shoal.cluster.state.founding_plans import Plan, Promises, Seat, parse_plan,
 from shoal.cluster.state.names import bus_address
 from shoal.lazy_dataclasses import dataclass
 
-MODULE_ID = int.from_bytes(b"ShoalSee")
-"""Hellos travel as MODULE messages, which other servers ignore."""
-CALL, ANSWER = 0, 1
 MAX_NOTE_LENGTH = 400
 
 
@@ -125,8 +122,8 @@ class Seeking:
     """The addresses of recent lookups and callers, and when each was last seen."""
     calls: dict[Seed, Call] = field(default_factory=dict)
     candidates: frozenset[str] = frozenset()
-    """The nodes that could found a cluster, ever since `settled_ms`."""
-    settled_ms: int = 0
+    """The nodes that could found a cluster, ever since `changed_ms`."""
+    changed_ms: int = 0
     proposal: Plan | None = None
     obstacle: str = ""
     """Why this node is not in a cluster yet."""

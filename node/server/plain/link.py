@@ -111,12 +111,8 @@ class Link(LinkPipeline):
         incarnation_of: Callable[[Node, bytes], Incarnation],
     ) -> None:
         super().__init__(session, context.outgoing)
-        self._context, self.node, self._identity, self._incarnation_of = (
-            context,
-            node,
-            identity,
-            incarnation_of,
-        )
+        self._context, self.node, self._identity = context, node, identity
+        self._incarnation_of = incarnation_of
         session.link = self
         self.is_closed = False
         self.remote_id: list[bytes] = []

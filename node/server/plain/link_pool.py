@@ -67,9 +67,7 @@ class LinkPool:
         if cluster is None:
             return
         nodes = cluster.view.nodes
-        for node in [
-            node for node in self._incarnations if not node.is_primary or nodes.get(node.id) is not node
-        ]:
+        for node in [n for n in self._incarnations if not n.is_primary or nodes.get(n.id) is not n]:
             self._incarnations.pop(node).is_over = True
         for link in list(self.links):
             if link.node.is_failing or nodes.get(link.node.id) is not link.node:

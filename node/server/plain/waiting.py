@@ -76,31 +76,26 @@ def wait_for_copies(client: PlainClient, entry: CommandEntry, argv: Arguments) -
     nothing, least = b":0\r\n", merges.least
     if entry.spec.name == "WAITAOF":
         nothing, least = b"*2\r\n:0\r\n:0\r\n", merges.least_of_each
-    earlier = [
-        incarnation for incarnation in client.waited_for if not (incarnation.is_over and client.written)
-    ]
-    incarnations = sorted(
-        {*earlier, *cast(set[Incarnation], client.written)}, key=lambda incarnation: incarnation.node.id
-    )
+    earlier = [each for each in client.waited_for if not (each.is_over and client.written)]
+    incarnations = sorted({*earlier, *cast(set[Incarnation], client.written)}, key=lambda each: each.node.id)
     client.written, client.waited_for = set(), incarnations
 
     def merge(replies: list[bytes]) -> bytes:
-        is_in_doubt = any(incarnation.is_over for incarnation in incarnations)
+        is_in_doubt = any(each.is_over for each in incarnations)
         return nothing if is_in_doubt else merges.unless_failed(least, is_write=False)(replies)
 
     data = encode_command(argv)
     if not incarnations:
         requests = [Request(data, slot, False) for slot in client.slot_of_each_shard]
         client.start(Operation(requests, merge, client.own, may_block=True))
-    elif any(incarnation.is_over or incarnation.node.is_failing for incarnation in incarnations):
+    elif any(each.is_over or each.node.is_failing for each in incarnations):
         client.answer(nothing)
     else:
         operation = Operation(
             [Request(data, 0, False) for _ in incarnations], merge, may_block=True, fallback=nothing
         )
         client.start_on(
-            operation,
-            [client.forwarding.pool.link_to(incarnation.node, client.own) for incarnation in incarnations],
+            operation, [client.forwarding.pool.link_to(each.node, client.own) for each in incarnations]
         )
 
 

@@ -2,8 +2,9 @@
 
 import pytest
 
+from shoal.cluster.membership.newcomer import Invitation, Standing
 from shoal.cluster.nodes_conf.config_file import NodesConfError, format_config, parse_config
-from shoal.cluster.state.replacements import FormerAddress, Invitation, Standing
+from shoal.cluster.state.replacements import FormerAddress
 
 ME, LOST = "a" * 40, "b" * 40
 NODES = (
