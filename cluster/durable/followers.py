@@ -12,12 +12,12 @@ shard has the directive. A node that has left says so, and one that cannot say s
 
 from __future__ import annotations
 
-from shoal.cluster.bus.messages import Module
 from shoal.cluster.effects import Level
+from shoal.cluster.membership import exchange
 from shoal.cluster.state.context import Context
 from shoal.cluster.state.markers import NO_POSITION, NO_TERM
 from shoal.cluster.state.shards import Shard
-from shoal.cluster.state.term_state import MODULE_ID, NO_SHARD, REPORT, Status, TermState
+from shoal.cluster.state.term_state import MODULE_ID, NO_SHARD, Status, TermState
 from shoal.cluster.state.view import Node
 
 QUIET_TIMEOUTS = 3
@@ -88,4 +88,4 @@ def leave(context: Context) -> None:
 def report_mode_off(context: Context, node: Node) -> None:
     nodes = frozenset([context.myself.id])
     status = Status(NO_SHARD, NO_TERM, NO_POSITION, nodes, False, False, False, has_directive=False)
-    context.send(node.link, Module(context.header(), MODULE_ID, REPORT, status.encode()))
+    exchange.tell(context, node, MODULE_ID, status, every_ms=0)

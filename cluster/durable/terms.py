@@ -20,12 +20,14 @@ from shoal.cluster.bus.messages import Module
 from shoal.cluster.durable import completeness, followers
 from shoal.cluster.effects import Level
 from shoal.cluster.failover import cluster_state
+from shoal.cluster.membership import exchange
+from shoal.cluster.membership.exchange import QUESTION, REPORT
 from shoal.cluster.slot_owners import ownership
 from shoal.cluster.state.context import Context
 from shoal.cluster.state.history import Kind
 from shoal.cluster.state.markers import NO_POSITION, NO_TERM, Keeping, Marker, Term
 from shoal.cluster.state.shards import Shard
-from shoal.cluster.state.term_state import MODULE_ID, NO_SHARD, QUESTION, REPORT, Status, TermState
+from shoal.cluster.state.term_state import MODULE_ID, NO_SHARD, Status, TermState
 from shoal.cluster.state.view import ClusterView, Node
 
 ASK_EVERY_MS = 200
@@ -76,7 +78,9 @@ def receive(context: Context, sender: Node, message: Module) -> None:
     elif status.shard == state.shard:
         _record_status(context, state, sender, status)
         if message.kind == QUESTION:
-            context.send(sender.link, _message(context, state, REPORT))
+            context.send(
+                sender.link, Module(context.header(), MODULE_ID, REPORT, _status(context, state).encode())
+            )
     else:
         state.statuses.pop(sender.id, None)
         if status.shard == NO_SHARD and not state.has_directive:
@@ -329,33 +333,23 @@ def _promise(context: Context, state: TermState, term: Term) -> None:
 
 
 def _announce(context: Context, state: TermState) -> None:
-    """Send our status when it changes. Repeat it often while we wait for a term or for a primary."""
+    """Ask often while we wait for a term or for a primary. A new position alone is no news."""
     is_stranded = context.myself.is_replica and not context.primary_link_up
     is_asking = bool(state.waiting_since_ms) or state.complete_at is None or is_stranded
-    known = context.view.nodes
-    news = (
-        context.view.promised_term,
-        state.nodes,
-        {node for node in state.nodes if node in known and known[node].connected},
-        state.has_directive,
-        state.leading,
-        state.is_candidate,
-        state.waiting_since_ms,
-    )
-    interval_ms = ASK_EVERY_MS if is_asking else max(context.settings.node_timeout_ms, ASK_EVERY_MS)
-    if news == state.announced and context.now_ms < state.announced_ms + interval_ms:
-        return
-    state.announced, state.announced_ms = news, context.now_ms
-    message = _message(context, state, QUESTION if is_asking or not state.has_directive else REPORT)
+    status, kind = _status(context, state), QUESTION if is_asking or not state.has_directive else REPORT
+    news = status._replace(position=NO_POSITION), state.waiting_since_ms
+    every_ms = ASK_EVERY_MS if is_asking else max(context.settings.node_timeout_ms, ASK_EVERY_MS)
     for node_id in sorted(nodes_in_shard(context.view, state) & context.view.nodes.keys()):
-        context.send(context.view.nodes[node_id].link, message)
+        exchange.tell(
+            context, context.view.nodes[node_id], MODULE_ID, status, kind, every_ms=every_ms, news=news
+        )
     if state.waiting_since_ms and context.now_ms >= state.waiting_since_ms + LOG_AFTER_MS:
         _log_obstacle(context, state)
 
 
-def _message(context: Context, state: TermState, kind: int) -> Module:
+def _status(context: Context, state: TermState) -> Status:
     is_primary = context.myself.is_primary
-    status = Status(
+    return Status(
         state.shard,
         context.view.promised_term,
         state.position,
@@ -365,7 +359,6 @@ def _message(context: Context, state: TermState, kind: int) -> Module:
         is_leading=is_primary and state.leading is not None,
         has_directive=state.has_directive,
     )
-    return Module(context.header(), MODULE_ID, kind, status.encode())
 
 
 def _log_obstacle(context: Context, state: TermState) -> None:

@@ -14,16 +14,14 @@ from __future__ import annotations
 from shoal.cluster.bus.messages import Module
 from shoal.cluster.effects import Level
 from shoal.cluster.layout import calls
+from shoal.cluster.membership import exchange
+from shoal.cluster.membership.exchange import QUESTION, REPEAT_MS, REPORT
 from shoal.cluster.settings import Layout
 from shoal.cluster.slot_sets import ALL_SLOTS
 from shoal.cluster.state.charter import MODULE_ID, RETURNING, Charter, Notice
 from shoal.cluster.state.context import Context
 from shoal.cluster.state.markers import Term
-from shoal.cluster.state.term_state import QUESTION, REPORT
 from shoal.cluster.state.view import ClusterView, Link, Node
-
-ASK_EVERY_MS = 1000
-
 
 # Changing the layout
 
@@ -57,7 +55,7 @@ def advance(context: Context) -> None:
         _remember_new_directive(context)
     elif new and view.is_majority_where(lambda node: node.is_myself or node.charter):
         _put_in_force(context, new)
-    elif context.now_ms >= context.seeking.charter_asked_ms + ASK_EVERY_MS:
+    else:
         _ask_all(context)
 
 
@@ -145,10 +143,10 @@ def receive(context: Context, sender: Node, charter: Charter, kind: int, link: L
 
 def _ask_all(context: Context) -> None:
     """Also the nodes that open no link to us, because they may have forgotten us."""
-    view, context.seeking.charter_asked_ms = context.view, context.now_ms
+    view, kind = context.view, RETURNING if context.upkeep.is_returning else QUESTION
     for node in view.others():
-        if (node.charter != view.charter or node.inbound_link not in view.links) and not node.handshake:
-            send(context, node.id, node.link, RETURNING if context.upkeep.is_returning else QUESTION)
+        if view.charter is not None and (node.charter != view.charter or node.inbound_link not in view.links):
+            exchange.tell(context, node, MODULE_ID, Notice(node.id, view.charter), kind, every_ms=REPEAT_MS)
 
 
 def send(context: Context, receiver: str, link: Link | None, kind: int) -> None:

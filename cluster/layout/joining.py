@@ -163,5 +163,5 @@ def receive_notice(
     sender = view.nodes.get(header.sender)
     if sender is not None and not sender.is_myself:
         if message.kind == UNKNOWN:
-            context.upkeep.unknown_to[sender] = context.now_ms
+            context.upkeep.unknown_to[sender.id] = context.now_ms
         charters.receive(context, sender, notice.charter, message.kind, link)

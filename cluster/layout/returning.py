@@ -17,7 +17,7 @@ from __future__ import annotations
 
 from shoal.cluster.bus.messages import Header
 from shoal.cluster.layout import charters
-from shoal.cluster.membership import gossip
+from shoal.cluster.membership import exchange, gossip
 from shoal.cluster.slot_owners import ownership
 from shoal.cluster.slot_sets import bitmap_to_bits
 from shoal.cluster.state.charter import RETURNING, UNKNOWN
@@ -26,7 +26,7 @@ from shoal.cluster.state.health import Health
 from shoal.cluster.state.shards import successor_of
 from shoal.cluster.state.view import Link, Node
 
-NEWS_MS = 3 * charters.ASK_EVERY_MS
+NEWS_MS = 3 * exchange.REPEAT_MS
 """How long an answer counts."""
 
 
@@ -41,7 +41,7 @@ def turn_away(context: Context, header: Header, link: Link) -> None:
 
 
 def has_forgotten_us(context: Context, node: Node) -> bool:
-    heard_ms = context.upkeep.unknown_to.get(node)
+    heard_ms = context.upkeep.unknown_to.get(node.id)
     is_recent = heard_ms is not None and context.now_ms < heard_ms + NEWS_MS
     return is_recent and node.inbound_link not in context.view.links
 
@@ -63,7 +63,7 @@ def advance(context: Context) -> None:
     state.is_returning = is_forgotten(context) and not has_slots
     if state.is_returning and not was_returning and context.terms is not None:
         context.terms.complete_at = context.terms.won = None
-    state.unknown_to = {node: at for node, at in state.unknown_to.items() if has_forgotten_us(context, node)}
+    state.unknown_to = {node: at for node, at in state.unknown_to.items() if context.now_ms < at + NEWS_MS}
 
 
 def has_lost_slots_open(context: Context) -> bool:

@@ -2,15 +2,16 @@
 
 from __future__ import annotations
 
+from contextlib import suppress
+
 from shoal.cluster.bus.messages import Module
 from shoal.cluster.failover import cluster_state
+from shoal.cluster.membership import exchange
+from shoal.cluster.membership.exchange import QUESTION, REPEAT_MS
 from shoal.cluster.state.context import Context
 from shoal.cluster.state.health import Health
-from shoal.cluster.state.term_state import QUESTION, REPORT
 from shoal.cluster.state.upkeep import MODULE_ID, Status
 from shoal.cluster.state.view import Link, Node
-
-ASK_EVERY_MS = 1000
 
 
 def of(context: Context, node: Node) -> Status | None:
@@ -22,9 +23,8 @@ def of(context: Context, node: Node) -> Status | None:
 
 
 def _heard(context: Context, node: Node) -> Status | None:
-    """A status ends with its link, because the node may have restarted."""
-    status, link = context.upkeep.heard.get(node, (None, 0))
-    return status if link == node.inbound_link and link in context.view.links else None
+    link = context.view.links.get(node.inbound_link)
+    return link.status if link is not None else None
 
 
 def _primary_id(node: Node) -> str:
@@ -89,29 +89,16 @@ def _relied_on(context: Context) -> set[str]:
 
 def announce(context: Context, status: Status) -> None:
     """Runs in each tick. A node drops a status while it does not know the sender, and so asks later."""
-    state = context.upkeep
-    asks = context.now_ms >= state.asked_ms + ASK_EVERY_MS
-    if asks:
-        state.asked_ms = context.now_ms
-        for table in (state.heard, state.told):
-            for node in [node for node in table if context.view.nodes.get(node.id) is not node]:
-                del table[node]
     for node in context.view.others():
-        if node.link is not None and node.link.connected and not node.handshake:
-            is_question = asks and _heard(context, node) is None
-            if is_question or state.told.get(node) != (status, node.link.id):
-                state.told[node] = status, node.link.id
-                kind = QUESTION if is_question else REPORT
-                context.send(node.link, Module(context.header(), MODULE_ID, kind, status.encode()))
+        if _heard(context, node) is None:
+            exchange.tell(context, node, MODULE_ID, status, QUESTION, every_ms=REPEAT_MS)
+        else:
+            exchange.tell(context, node, MODULE_ID, status)
 
 
 def receive(context: Context, sender: Node, message: Module, link: Link) -> None:
-    """Only the sender's newest link counts, so that an older status cannot overtake a newer one."""
-    try:
-        status = Status.decode(message.payload)
-    except ValueError:
-        return
-    if link.id == sender.inbound_link:
-        context.upkeep.heard[sender] = status, link.id
-    if message.kind == QUESTION:
-        context.upkeep.told.pop(sender, None)
+    """The next tick answers a question."""
+    with suppress(ValueError):
+        link.status = Status.decode(message.payload)
+    if message.kind == QUESTION and sender.link is not None:
+        sender.link.told.pop(MODULE_ID, None)

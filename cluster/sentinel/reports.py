@@ -11,12 +11,12 @@ from contextlib import suppress
 
 from shoal.cluster.bus.messages import Module
 from shoal.cluster.durable import followers
+from shoal.cluster.membership import exchange
+from shoal.cluster.membership.exchange import REPEAT_MS
 from shoal.cluster.state.context import Context
 from shoal.cluster.state.health import Health
 from shoal.cluster.state.sentinel_state import DEFAULT_PRIORITY, MODULE_ID, MessageKind, Report
 from shoal.cluster.state.view import Link, Node
-
-REPEAT_MS = 1000
 
 
 def of(context: Context, node: Node) -> Report | None:
@@ -72,18 +72,12 @@ def announce(context: Context) -> None:
     has_broken_node = _has_broken_node(context)
     if not (context.settings.single_shard or has_broken_node or state.had_broken_node):
         return
-    listeners = [
-        node
-        for node in view.others()
-        if node.connected and not node.handshake and (view.size <= 1 or node.is_in_shard_of(view.myself))
-    ]
-    news = (_own(context)._replace(link_down_ms=0), [(node.link, node.inbound_link) for node in listeners])
-    if news == state.announced and context.now_ms < state.announced_ms + REPEAT_MS:
-        return
-    state.announced, state.announced_ms, state.had_broken_node = news, context.now_ms, has_broken_node
+    state.had_broken_node, report = has_broken_node, _own(context)
     state.reports = {node: heard for node, heard in state.reports.items() if node in view.nodes}
-    for node in listeners:
-        send(context, node)
+    for node in view.others():
+        if view.size <= 1 or node.is_in_shard_of(view.myself):
+            news = report._replace(link_down_ms=0), node.inbound_link
+            exchange.tell(context, node, MODULE_ID, report, every_ms=REPEAT_MS, news=news)
 
 
 def _has_broken_node(context: Context) -> bool:

@@ -131,4 +131,3 @@ class Seeking:
     next_log_ms: int = 0
     new_directive: Layout | None = None
     """The changed `cluster-layout` that this member has started with, until it is in force."""
-    charter_asked_ms: int = 0

@@ -94,8 +94,6 @@ class SentinelState:
     def __init__(self) -> None:
         self.reports: dict[str, tuple[Report, int]] = {}
         """The latest report of each other node, and the link that carried it."""
-        self.announced: tuple[object, ...] = ()
-        self.announced_ms = 0
         self.had_broken_node = False
         """Whether the shard had one when this node last sent its report."""
         self.wish: Wish | None = None

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from typing import NamedTuple
+
 from shoal.cluster.state.markers import (
     NO_POSITION,
     NO_TERM,
@@ -15,18 +17,14 @@ from shoal.cluster.state.markers import (
     parse_number,
     parse_term,
 )
-from shoal.lazy_dataclasses import dataclass
 
 MODULE_ID = int.from_bytes(b"ShoalDur")
 """A status travels as a MODULE message, which other servers ignore."""
-REPORT, QUESTION = 0, 1
-"""The kinds of that message. The receiver of a question replies with its own status."""
 NO_SHARD = "-"
 """The shard in the status of a node that is not in durable mode."""
 
 
-@dataclass(frozen=True, slots=True)
-class Status:
+class Status(NamedTuple):
     shard: str
     promised: Term
     position: Position
@@ -106,9 +104,6 @@ class TermState:
         self.rival = NO_TERM
         self.rival_until_ms = 0
         """Another node's proposal, and how long we let it try."""
-
-        self.announced: tuple[object, ...] = ()
-        self.announced_ms = 0
 
     @property
     def marker(self) -> Marker | None:

@@ -7,7 +7,6 @@ from enum import Enum
 from typing import NamedTuple
 
 from shoal.cluster.state.markers import parse_number
-from shoal.cluster.state.view import Node
 from shoal.lazy_dataclasses import dataclass
 
 MODULE_ID = int.from_bytes(b"ShoalUpk")
@@ -102,10 +101,6 @@ class Outlook(NamedTuple):
 class Upkeep:
     """None of this is saved."""
 
-    heard: dict[Node, tuple[Status, int]] = field(default_factory=dict)
-    """The latest status of each other node, and the link that carried it."""
-    told: dict[Node, tuple[Status, int]] = field(default_factory=dict)
-    asked_ms: int = 0
     outlook: Outlook = field(default_factory=Outlook)
     planned_for: object = None
     """The picture that the outlook follows from."""
@@ -118,6 +113,6 @@ class Upkeep:
     """When to report the obstacle, or 0 if that is done."""
     is_exporting: bool = False
     failure: str = ""
-    unknown_to: dict[Node, int] = field(default_factory=dict)
+    unknown_to: dict[str, int] = field(default_factory=dict)
     """When each member last said that it does not know this node."""
     is_returning: bool = False

@@ -26,8 +26,9 @@ from shoal.cluster.slots import SLOT_COUNT, bitmap_to_slots
 from shoal.cluster.state.charter import Charter
 from shoal.cluster.state.handoff_records import Handoff
 from shoal.cluster.state.replacements import FormerAddress
+from shoal.cluster.state.upkeep import Status
 from shoal.cluster.state.variables import Variables
-from shoal.cluster.state.voter_list import SentStatus, VoterStatus
+from shoal.cluster.state.voter_list import VoterStatus
 from shoal.lazy_dataclasses import dataclass
 
 
@@ -51,6 +52,10 @@ class Link:
     pings: int = 0
     pongs: int = 0
     """How many of the `pings` on an outbound link have been answered. A MEET counts as a ping."""
+    told: dict[int, tuple[object, int]] = field(default_factory=dict)
+    """For each subject: the latest news on this outbound link, and its time (see exchange.py)."""
+    status: Status | None = None
+    """The peer's status for the layout. It ends with this inbound link, because the peer may restart."""
 
     @property
     def is_outbound(self) -> bool:
@@ -150,7 +155,6 @@ class Node:
     former_address: FormerAddress | None = None
     taken_by: str = ""
     voter_status: VoterStatus | None = None
-    sent_status: SentStatus | None = None
     charter: Charter | None = None
 
     def __repr__(self) -> str:

@@ -70,11 +70,3 @@ class VoterStatus(NamedTuple):
         """Raises ValueError. Later versions may add fields."""
         ballot, voters, has_directive, is_witness, *_ = payload.decode("ascii").split()
         return cls(parse_term(ballot), parse_voter_list(voters), has_directive == "1", is_witness == "1")
-
-
-class SentStatus(NamedTuple):
-    """The last status that we sent to a node."""
-
-    status: VoterStatus
-    link: int
-    at_ms: int

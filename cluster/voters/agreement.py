@@ -15,27 +15,19 @@ docs/internals/voters.md has the whole argument.
 from __future__ import annotations
 
 from collections.abc import Set as AbstractSet
+from math import inf
 
 from shoal.cluster.bus.messages import Module
 from shoal.cluster.effects import Level
+from shoal.cluster.membership import exchange
+from shoal.cluster.membership.exchange import QUESTION, REPEAT_MS, REPORT
 from shoal.cluster.state.context import Context, Election
 from shoal.cluster.state.history import Kind
 from shoal.cluster.state.markers import NO_TERM
-from shoal.cluster.state.term_state import QUESTION, REPORT
 from shoal.cluster.state.view import Link, Node
-from shoal.cluster.state.voter_list import (
-    FIRST_LIST,
-    MODULE_ID,
-    Ballot,
-    Group,
-    SentStatus,
-    VoterList,
-    VoterStatus,
-)
+from shoal.cluster.state.voter_list import FIRST_LIST, MODULE_ID, Ballot, Group, VoterList, VoterStatus
 from shoal.cluster.voters import selection
 
-REPEAT_MS = 1000
-"""How often a node that has not confirmed our status gets it again."""
 PATIENCE_MS = 500
 """A primary lets a rival's ballot work for at least this long."""
 
@@ -52,7 +44,7 @@ def receive(context: Context, sender: Node, message: Module, arrived_on: Link) -
     if status.voters.version > view.voters.version:
         _adopt(context, status.voters)
     if message.kind == QUESTION and not view.awaiting_failover:
-        _send(context, sender, REPORT)
+        exchange.tell(context, sender, MODULE_ID, _status(context), every_ms=0)
     elif message.kind == QUESTION and status.voters.version < view.voters.version:
         # A silent primary's own links carry only probes. Its replica needs the list to get its vote.
         context.send(arrived_on, _message(context, REPORT), despite_silence=True)
@@ -173,28 +165,14 @@ def _drop_votes(context: Context) -> None:
 
 
 def _announce(context: Context) -> None:
-    """Send our status when it changes and on each new link. In a small cluster, also repeat it.
-
-    A message is lost if the receiver does not know us yet, or if we cannot save nodes.conf.
-    """
+    """Only a small cluster repeats its statuses."""
     view, status = context.view, _status(context)
     repeats = not view.voters.is_primaries or (status.has_directive and selection.is_small(view))
     for node in view.others():
-        if node.link is None or not node.link.connected or node.handshake:
-            continue
-        sent, theirs = node.sent_status, node.voter_status
+        theirs = node.voter_status
         agrees = theirs is not None and (theirs.ballot, theirs.voters) == (status.ballot, status.voters)
         interval_ms = max(context.settings.node_timeout_ms, REPEAT_MS) if agrees else REPEAT_MS
-        is_news = sent is None or (sent.status, sent.link) != (status, node.link.id)
-        if is_news or (repeats and sent is not None and context.now_ms >= sent.at_ms + interval_ms):
-            _send(context, node, QUESTION)
-
-
-def _send(context: Context, node: Node, kind: int) -> None:
-    """Always on our own link, so that an older status cannot overtake a newer one."""
-    if node.link is not None and node.link.connected:
-        node.sent_status = SentStatus(_status(context), node.link.id, context.now_ms)
-        context.send(node.link, _message(context, kind))
+        exchange.tell(context, node, MODULE_ID, status, QUESTION, every_ms=interval_ms if repeats else inf)
 
 
 def _status(context: Context) -> VoterStatus:
