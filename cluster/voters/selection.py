@@ -71,6 +71,17 @@ def _all_nodes(view: ClusterView, current: Group) -> list[Node]:
         or node.id in current
         or (node.voter_status and (node.is_working or node.owns_slots))
     ]
+    if view.charter is not None:
+        nodes = _without_spares(view, nodes, current, max(view.charter.layout.nodes, FEWEST_VOTERS))
     lost = sorted(node.id for node in nodes if node.fail and node.has_timed_out and not node.owns_slots)
     dropped = lost[: max(len(nodes) - FEWEST_VOTERS, 0)]
     return [node for node in nodes if node.id not in dropped]
+
+
+def _without_spares(view: ClusterView, nodes: list[Node], current: Group, seats: int) -> list[Node]:
+    """Spares come and go, so a majority must not need them. One votes while there are empty seats."""
+    shards = {node.shard_id for node in view.nodes.values() if node.owns_slots}
+    seated = [n for n in nodes if n.shard_primary.owns_slots or n.shard_id in shards or n.is_witness]
+    spares = [node for node in nodes if node not in seated]
+    spares.sort(key=lambda node: (node.has_timed_out, node.id not in current, node.id))
+    return seated + spares[: len(seated) < seats]
