@@ -45,6 +45,7 @@ from shoal.cluster.voters import agreement
 
 BUS_PORT_OFFSET = 10000
 _OK = AnswerAdmin()
+_TAKEOVER = Failover(FailoverMode.TAKEOVER)
 
 RESTARTED_EMPTY = "This master came back without its data and waits for a replica that has them to take over"
 
@@ -57,6 +58,8 @@ def handle(context: Context, request: AdminRequest) -> AnswerAdmin:
         text = _execute(context, request)
     except AdminError as refusal:
         return AnswerAdmin(f"ERR {refusal}", is_error=True)
+    if isinstance(request, Forget | BumpEpoch) or request == _TAKEOVER:  # the ways on without a majority
+        context.keeper_change.is_forced = True
     return _OK if text == _OK.text else AnswerAdmin(text)
 
 

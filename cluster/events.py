@@ -152,6 +152,13 @@ class LayoutRewritten:
 
 
 @dataclass(frozen=True, slots=True)
+class MarkerCopied:
+    """Enough nodes have this primary's first marker with the current term and members."""
+
+    marker: Marker
+
+
+@dataclass(frozen=True, slots=True)
 class ExportEnded:
     """The migration that `ExportSlots` has asked for is over. `failure` is empty if the slots have moved."""
 
@@ -374,6 +381,7 @@ Event = (
     | LayoutSet
     | LayoutRewritten
     | ExportEnded
+    | MarkerCopied
     | SlotChangedByPrimary
     | OpenSlotsCopied
     | HandoffEvent

@@ -41,6 +41,7 @@ from shoal.cluster.events import (
     LinkClosed,
     LinkConnected,
     LoginTried,
+    MarkerCopied,
     MessageReceived,
     OpenSlotsCopied,
     PublishToCluster,
@@ -82,7 +83,7 @@ from shoal.cluster.state.sentinel_state import DEFAULT_PRIORITY, Report
 from shoal.cluster.state.term_state import TermState
 from shoal.cluster.state.upkeep import Outlook
 from shoal.cluster.state.view import ClusterView, Node
-from shoal.cluster.voters import agreement
+from shoal.cluster.voters import agreement, keepers
 
 CRON_MS = 100
 
@@ -212,7 +213,9 @@ class ClusterMachine:
         return setslot.must_wait(self._context, request, now_ms)
 
     def may_claim(self, handoff: Handoff) -> bool:
-        """Whether this node may take the slots of an accepted handoff now."""
+        """Whether this node may take the slots of a handoff now: as its target, or back from a lost one."""
+        if handoff.is_export:
+            return outdated_handoffs.is_latest(self._context, handoff)
         return outdated_handoffs.may_take_epoch(self._context, handoff)
 
     @property
@@ -292,6 +295,8 @@ class ClusterMachine:
                 charters.on_rewritten(context, layout)
             case ExportEnded():
                 upkeep.on_export_ended(context, event)
+            case MarkerCopied(marker):
+                terms.record_copied(context, marker)
             case _:
                 reply = admin.handle(context, event)
                 self._after_event()
@@ -341,6 +346,8 @@ class ClusterMachine:
             handoffs.advance(context)
         if context.settings.single_shard:
             requested_failover.advance(context)
+        if context.topology_changed:
+            keepers.follow_voters(context)
         shard_data.advance(context)
         cluster_state.update_state(context)
         gossip.announce_changes(context)
@@ -363,6 +370,8 @@ class ClusterMachine:
         context.record_changes()
         if context.terms is not None:
             terms.update_nodes(context, context.terms)
+        else:
+            terms.clear_recorded_members(context)
         agreement.advance(context)
         if context.settings.replaces_lost_nodes:
             vacancies.advance(context)
@@ -370,6 +379,8 @@ class ClusterMachine:
         if context.settings.seeds or context.seeking.calls or context.seeking.obstacle:
             joining.advance(context)
         charters.advance(context)
+        keepers.follow_voters(context)
+        keepers.spread(context)
         upkeep.advance(context)
         links.expire_handshakes(context)
         links.recycle_stalled(context)

@@ -28,10 +28,10 @@ from shoal.cluster.layout import calls, joining, statuses
 from shoal.cluster.membership import gossip, links, newcomer, probes, vacancies
 from shoal.cluster.sentinel import requested_failover
 from shoal.cluster.slot_owners import epochs, ownership
-from shoal.cluster.state import charter, sentinel_state, term_state, upkeep, voter_list
+from shoal.cluster.state import charter, record, sentinel_state, term_state, upkeep, voter_list
 from shoal.cluster.state.context import Context, message_type
 from shoal.cluster.state.view import Link, Node
-from shoal.cluster.voters import agreement
+from shoal.cluster.voters import agreement, keepers
 
 MAX_HANDSHAKES = 256
 """Beyond this many, a MEET from an unknown node is ignored. Each handshake holds a socket."""
@@ -106,6 +106,8 @@ def _on_other(context: Context, event: MessageReceived, header: Header, link: Li
             terms.receive(context, sender, module)
         case Module() as module if module.module == voter_list.MODULE_ID:
             agreement.receive(context, sender, module, link)
+        case Module() as module if module.module == record.MODULE_ID:
+            keepers.receive(context, sender, module, link)
         case Module() as module if module.module == sentinel_state.MODULE_ID:
             requested_failover.receive(context, sender, module, link)
         case Module() as module if module.module == upkeep.MODULE_ID:

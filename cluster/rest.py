@@ -22,7 +22,8 @@ def is_calm(context: Context) -> bool:
     view, me, terms = context.view, context.myself, context.terms
     if context.election.started_ms or context.manual.active or context.sentinel.request is not None:
         return False
-    if context.health is not Health.OK or context.now_ms < context.next_ballot_ms:
+    next_ballot_ms = max(context.voter_change.next_ballot_ms, context.keeper_change.next_ballot_ms)
+    if context.health is not Health.OK or context.now_ms < next_ballot_ms:
         return False
     if view.handoffs or view.releases or view.replaces or view.awaiting_failover or context.awaits_majority:
         return False

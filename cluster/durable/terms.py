@@ -5,7 +5,8 @@ A primary that restarts with old data needs no election at all.
 Why it matters: the shard copies its primary's data, so a write that the primary lacks is lost everywhere.
 The rule: a primary needs a term before it serves, and a replica needs one before it requests votes. To win a
 term, a node collects promises from a takeover quorum of nodes that are not ahead of it. A node that has
-promised a term confirms no write of an earlier one.
+promised a term confirms no write of an earlier one. With a layout, the term must also be agreed in the
+cluster record, which bars a node that is behind the shard's last change of members.
 Why it ends: the node with the greatest position can always win once it reaches a quorum. If that node is a
 replica and its primary is alive but behind, it forces an election.
 
@@ -26,9 +27,11 @@ from shoal.cluster.slot_owners import ownership
 from shoal.cluster.state.context import Context
 from shoal.cluster.state.history import Kind
 from shoal.cluster.state.markers import NO_POSITION, NO_TERM, Keeping, Marker, Term
+from shoal.cluster.state.record import Record, ShardEntry
 from shoal.cluster.state.shards import Shard
 from shoal.cluster.state.term_state import MODULE_ID, NO_SHARD, Status, TermState
 from shoal.cluster.state.view import ClusterView, Node
+from shoal.cluster.voters import keepers
 
 ASK_EVERY_MS = 200
 MINIMUM_PATIENCE_MS = 1000
@@ -129,6 +132,8 @@ def advance(context: Context, state: TermState) -> None:
         state.proposed = state.won = None
         state.waiting_since_ms, state.force_at_ms, state.obstacle = 0, 0, ""
     state.leading = state.won if me.is_primary else None
+    if context.view.charter is not None and _needs_record(context, state):
+        _update_record(context, state)
     completeness.save(context, state)
     _announce(context, state)
 
@@ -155,7 +160,7 @@ def _is_retired(view: ClusterView, state: TermState, node: Node) -> bool:
     saves that. It takes one back, and saves that too, before the node can become a member again.
     """
     marker = state.marker
-    if not node.fail or marker is None or any(node.id in members.ids for members in marker.members):
+    if not node.fail or marker is None or node.id in marker.ids:
         return False
     return node.id in view.retired or not (state.is_recovering or node.is_early)
 
@@ -169,6 +174,45 @@ def nodes_in_shard(view: ClusterView, state: TermState) -> frozenset[str]:
 
 def _is_reachable(view: ClusterView, node_id: str) -> bool:
     return node_id in view.nodes and not view.nodes[node_id].is_failing
+
+
+# The cluster record
+
+
+def record_copied(context: Context, marker: Marker) -> None:
+    if context.terms is not None:
+        context.terms.copied = marker
+
+
+def _needs_record(context: Context, state: TermState) -> bool:
+    """Each spare is a shard of its own, which nobody else could lead."""
+    has_members = state.marker is not None and state.marker.ids != {context.myself.id}
+    return state.shard in context.view.record.shards or len(state.nodes) > 1 or has_members
+
+
+def _update_record(context: Context, state: TermState) -> None:
+    """Promises are added even without keepers, because the first ones must learn of all terms."""
+    view, marker = context.view, state.copied
+    if view.promised_term > view.record.entry(state.shard).term:
+        keepers.add(context, Record({state.shard: ShardEntry(view.promised_term)}))
+    if marker is not None and marker != state.recorded and marker.term == state.leading:
+        news = Record({state.shard: ShardEntry(marker.term, marker.position, marker.ids)})
+        if keepers.agree(context, news) and view.record.entry(state.shard).term == marker.term:
+            state.recorded = marker if keepers.is_in_force(view) else None
+
+
+def _is_term_agreed(context: Context, state: TermState) -> bool:
+    """TAKEOVER is the way on without a majority."""
+    if state.force_at_ms or not _needs_record(context, state):
+        return True
+    return keepers.agree(context, Record({state.shard: ShardEntry(context.view.promised_term)}))
+
+
+def clear_recorded_members(context: Context) -> None:
+    """They go stale while the mode is off, and the shard might later wait for nodes that have left."""
+    me = context.myself
+    if (entry := context.view.record.entry(me.shard_id)).members and me.owns_slots and context.view.state_ok:
+        keepers.add(context, Record({me.shard_id: entry._replace(members=frozenset())}))
 
 
 # Elections
@@ -249,7 +293,7 @@ def _win_term(context: Context, state: TermState) -> bool:
                 return False
             _propose(context, state)
         promised = {node for node, status in state.statuses.items() if status.promised == state.proposed}
-        if not _is_quorum(context, state, promised):
+        if not (_is_term_agreed(context, state) and _is_quorum(context, state, promised)):
             return False
         state.won, state.complete_at, state.awaits_leader = state.proposed, state.position, False
         context.log(Level.NOTICE, f"Durable mode: won term {context.view.promised_term.number}.")
@@ -258,7 +302,12 @@ def _win_term(context: Context, state: TermState) -> bool:
 
 
 def _greatest_term(context: Context, state: TermState) -> Term:
-    return max([context.view.promised_term, *(status.promised for status in state.statuses.values())])
+    """A winner outbids a mere proposal in the record only when it needs an agreement."""
+    entry = context.view.record.entry(state.shard)
+    promises = (status.promised for status in state.statuses.values())
+    term = max(context.view.promised_term, entry.position[0], *promises)
+    is_content = term == state.won and (context.myself.is_replica or state.copied == state.recorded)
+    return term if is_content else max(term, entry.term)
 
 
 def _must_wait(context: Context, state: TermState, term: Term) -> bool:
@@ -303,10 +352,19 @@ def _is_quorum(context: Context, state: TermState, others: AbstractSet[str]) -> 
     if state.is_complete:
         complete.add(me)
     is_enough = marker is not None and all(members.is_takeover_quorum(complete) for members in marker.members)
-    if is_enough and not _may_be_replaced(context, state):
+    if is_enough and not (_is_barred(context, state) or _may_be_replaced(context, state)):
         return True
-    everyone = nodes_in_shard(context.view, state).union(*(state.statuses[node].nodes for node in behind))
-    return everyone <= {me, *behind}
+    return _everyone(context, state).union(*(state.statuses[node].nodes for node in behind)) <= {me, *behind}
+
+
+def _is_barred(context: Context, state: TermState) -> bool:
+    """Whether the members in our marker may be outdated, so that their quorum proves nothing."""
+    return state.position < context.view.record.entry(state.shard).position
+
+
+def _everyone(context: Context, state: TermState) -> frozenset[str]:
+    nodes = nodes_in_shard(context.view, state)
+    return nodes | context.view.record.entry(state.shard).members if _is_barred(context, state) else nodes
 
 
 def _may_be_replaced(context: Context, state: TermState) -> bool:
@@ -365,7 +423,9 @@ def _log_obstacle(context: Context, state: TermState) -> None:
     heard = {node for node in state.answered if _is_reachable(context.view, node)}
     if ahead := state.nodes_ahead:
         obstacle = f"there are newer writes on {', '.join(sorted(ahead))}"
-    elif silent := nodes_in_shard(context.view, state) - heard - {context.myself.id}:
+    elif missing := keepers.why_no_majority(context.view):
+        obstacle = missing
+    elif silent := _everyone(context, state) - heard - {context.myself.id}:
         obstacle = f"there is no answer from {', '.join(sorted(silent))}, which may have newer writes"
     else:
         obstacle = "another node is taking over"

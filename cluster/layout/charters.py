@@ -132,9 +132,10 @@ def on_connected(context: Context, link_id: int) -> None:
         send(context, link.node.id, link, QUESTION)
 
 
-def receive(context: Context, sender: Node, charter: Charter, kind: int, link: Link) -> None:
+def receive(context: Context, sender: Node, notice: Notice, kind: int, link: Link) -> None:
     """A node without the directive adopts and answers too."""
-    sender.charter = charter
+    sender.charter = charter = notice.charter
+    sender.knows_record, sender.record = notice.knows_record, sender.record if notice.knows_record else None
     if context.view.charter is None or charter.rank > context.view.charter.rank:
         _adopt(context, charter)
     if kind in (QUESTION, RETURNING):

@@ -21,8 +21,9 @@ from shoal.cluster.layout import calls, charters, founding, returning, seating
 from shoal.cluster.membership import gossip, hostnames, links
 from shoal.cluster.settings import Seed
 from shoal.cluster.state.charter import UNKNOWN, Charter, Notice
-from shoal.cluster.state.context import Context
+from shoal.cluster.state.context import Context, ListChange
 from shoal.cluster.state.founding_plans import NO_PROMISES, Seat
+from shoal.cluster.state.record import NO_RECORD
 from shoal.cluster.state.seeking import Hello, Peer, Standing
 from shoal.cluster.state.upkeep import Upkeep
 from shoal.cluster.state.view import ClusterView, Link
@@ -78,6 +79,7 @@ def reset(context: Context, *, hard: bool) -> None:
     view.charter, view.promises, context.seeking.proposal = None, NO_PROMISES, None
     view.was_reset |= bool(context.settings.seeds) and (view.is_leaving or not hard)
     view.is_leaving, context.upkeep = False, Upkeep()
+    view.record, context.keeper_change = NO_RECORD, ListChange()
 
 
 # Hellos
@@ -164,4 +166,4 @@ def receive_notice(
     if sender is not None and not sender.is_myself:
         if message.kind == UNKNOWN:
             context.upkeep.unknown_to[sender.id] = context.now_ms
-        charters.receive(context, sender, notice.charter, message.kind, link)
+        charters.receive(context, sender, notice, message.kind, link)

@@ -11,6 +11,7 @@ from shoal.cluster.state.charter import Charter
 from shoal.cluster.state.context import Context
 from shoal.cluster.state.upkeep import IS_BUSY, Status
 from shoal.cluster.state.view import ClusterView, Node
+from shoal.cluster.voters import keepers
 from shoal.cluster.voters.selection import FEWEST_VOTERS
 
 NO_OWNER = "some slots have no owner"
@@ -24,7 +25,7 @@ class Member(NamedTuple):
     is_lost: bool = False
     """Whether it has been gone for the node timeout. Until then it keeps its seat."""
     holds_majority: bool = False
-    """Whether the voters could not do without it."""
+    """Whether the voters or the keepers could not do without it."""
     is_displaced: bool = False
     """Whether it is lost, and a new node has its name or its address."""
 
@@ -89,6 +90,7 @@ class Picture(NamedTuple):
     former_shards: tuple[str, ...] | None = None
     """See `Charter`."""
     durable_replicas: int = 0
+    has_record: bool = False
 
     @property
     def shards(self) -> list[Group]:
@@ -137,13 +139,16 @@ def take(context: Context, charter: Charter, own: Status) -> Picture | None:
     ]
     durable_replicas = context.settings.durable_replicas
     layout = Layout(charter.layout.shards, max(charter.layout.replicas, durable_replicas))
-    return Picture(layout, tuple(groups), charter.former_shards, durable_replicas)
+    return Picture(layout, tuple(groups), charter.former_shards, durable_replicas, keepers.is_in_force(view))
 
 
 def _member(view: ClusterView, node: Node, known: dict[Node, Status]) -> Member:
     """Of three voters, a lost one stays: its return would let the shard survive the next failure."""
     if node in known:
-        may_go = not known[node].is_leaving or view.is_majority_where(lambda n: n in known and n is not node)
+        if not known[node].is_leaving:
+            return Member(node.id, known[node])
+        stays = (known.keys() - {node}).__contains__
+        may_go = view.is_majority_where(stays) and keepers.is_majority_where(view, stays)
         return Member(node.id, known[node], holds_majority=not may_go)
     is_lost = node.has_timed_out and (node.fail or node.noaddr)
     holds_majority = view.votes(node) and len(known) < FEWEST_VOTERS

@@ -7,8 +7,9 @@ The rule:
 - A node of a shard is forgotten once the primary answers, and has all its replicas without that node.
 - A primary without slots is forgotten only while every slot has an owner that answers, and no migration runs.
   If it is lost, we may never have heard which shard it was in. So all shards must have their replicas.
-- In durable mode, a primary may need the lost node to confirm writes. That node could then take over alone,
-  and to forget it is to say that it never will. So its volume must be gone: a new node is in its place.
+- In durable mode, a primary may need the lost node to confirm writes. That node could then take over alone.
+  So it stays until the cluster record has barred it. While nodes of Shoal 0.3 keep a cluster from having that
+  record, its volume must seem gone instead: a new node is in its place.
 Forgetting deletes nothing, and a lost node may still come back (see returning.py).
 """
 
@@ -47,8 +48,10 @@ def _remove(picture: Picture, group: Group, node: Member, *, is_drained: bool) -
         wanted = min(wanted, 1)  # it holds no copy, and may hold up the drain that frees more nodes
     if group.has_data and len(copies) < wanted:
         return f"{node.id} stays until its replacement has the data"
-    if group.relies_on(node) and not node.is_displaced:
-        advice = ", so start that node or send CLUSTER FORGET" if node.is_lost else ""
+    if group.relies_on(node) and (picture.has_record or not node.is_displaced):
+        advice = (
+            ", so start that node or send CLUSTER FORGET" if node.is_lost and not picture.has_record else ""
+        )
         return f"{primary.id} confirms no write without {node.id}{advice}"
     if node.holds_majority:
         return f"{node.id} stays, because there are too few other voters"

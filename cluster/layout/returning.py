@@ -4,8 +4,9 @@ How it arises: a node is down for so long that a spare replaces it. Then it star
 Why it matters: a slow restart must not need an operator. But the node has missed writes. In durable mode its
 old marker may say that it is a takeover quorum alone, and as a primary it claims slots that have moved on.
 The rule: a member answers the notice of a node that it does not know with UNKNOWN, and with an UPDATE if the
-claim is outdated. A node without slots that hears this from all working owners of slots stops vouching for
-its data. Then it asks to return. The members add it once their ban has ended.
+claim is outdated. A node without slots that hears this from all working owners of slots asks to return. The
+members add it once their ban has ended. The cluster record bars it until it has synced. Without that record,
+the node itself stops vouching for its data.
 
 A primary whose slots have all gone to other shards still has their keys, in open slots. Those would stop
 every change of the layout, and `shoal fix` would bring deleted keys back. If a replica has taken over, the
@@ -25,6 +26,7 @@ from shoal.cluster.state.context import Context
 from shoal.cluster.state.health import Health
 from shoal.cluster.state.shards import successor_of
 from shoal.cluster.state.view import Link, Node
+from shoal.cluster.voters import keepers
 
 NEWS_MS = 3 * exchange.REPEAT_MS
 """How long an answer counts."""
@@ -61,7 +63,7 @@ def advance(context: Context) -> None:
         _close_lost_slots(context)
     has_slots = context.myself.slot_count or has_lost_slots_open(context)
     state.is_returning = is_forgotten(context) and not has_slots
-    if state.is_returning and not was_returning and context.terms is not None:
+    if state.is_returning and not was_returning and context.terms and not keepers.is_in_force(context.view):
         context.terms.complete_at = context.terms.won = None
     state.unknown_to = {node: at for node, at in state.unknown_to.items() if context.now_ms < at + NEWS_MS}
 

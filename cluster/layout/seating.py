@@ -15,6 +15,7 @@ from shoal.cluster.state.charter import Charter
 from shoal.cluster.state.context import Context
 from shoal.cluster.state.founding_plans import NO_PROMISES, Plan, Seat
 from shoal.cluster.state.history import Kind
+from shoal.cluster.state.record import Record
 from shoal.cluster.state.seeking import Peer
 from shoal.cluster.state.view import Node
 from shoal.cluster.state.voter_list import VoterList
@@ -65,6 +66,7 @@ def carry_out(context: Context, plan: Plan) -> None:
                 me.is_outdated = False  # no keys are a true copy of a new shard
             else:
                 view.make_replica(replica, primary)
+    view.record = Record(ballot=plan.ballot, keepers=VoterList(plan.ballot, 0, (view.voter_ids,)))
     context.awaits_majority = bool(me.replicas)  # we may be so late that one of them has replaced us
     context.log(Level.NOTICE, f"Founded cluster {plan.cluster_id} with cluster-layout {plan.layout}.")
     context.record_own(Kind.MEMBER, f"is a founder of cluster {plan.cluster_id}")

@@ -12,6 +12,7 @@ from shoal.cluster.state.context import Context
 from shoal.cluster.state.health import Health
 from shoal.cluster.state.upkeep import MODULE_ID, Status
 from shoal.cluster.state.view import Link, Node
+from shoal.cluster.voters import keepers
 
 
 def of(context: Context, node: Node) -> Status | None:
@@ -49,6 +50,7 @@ def own(context: Context) -> Status:
         may_move=settings.allow_replica_migration,
         is_leaving=view.is_leaving,
         is_paused=settings.layout_paused,
+        keeps=" ".join(sorted(_kept(context))) if me.is_primary and (me.slot_count or has_open_slots) else "",
     )
 
 
@@ -71,6 +73,16 @@ def _has_copy(context: Context) -> bool:
     if not (me.is_replica and context.has_shard_data and context.is_in_sync) or context.health.is_broken:
         return False
     return terms is None or terms.is_complete
+
+
+def _kept(context: Context) -> set[str]:
+    """A member has left when neither our marker nor the agreed one names it."""
+    kept, terms = {node.id for node in context.myself.replicas} - {context.upkeep.dismissed}, context.terms
+    if terms is not None and keepers.is_in_force(context.view):
+        kept |= (terms.recorded.ids if terms.recorded else terms.nodes) | (
+            terms.marker.ids if terms.marker else set()
+        )
+    return kept - {context.myself.id}
 
 
 def _relied_on(context: Context) -> set[str]:

@@ -5,7 +5,7 @@ from __future__ import annotations
 from shoal.cluster.effects import ExportSlots, LeaveCluster, Level
 from shoal.cluster.events import ExportEnded
 from shoal.cluster.failover import manual_failover
-from shoal.cluster.layout import calls, charters, picture, planner, returning, statuses
+from shoal.cluster.layout import calls, charters, dismissal, picture, planner, returning, statuses
 from shoal.cluster.membership import gossip
 from shoal.cluster.slot_owners import ownership
 from shoal.cluster.state.charter import Charter
@@ -13,6 +13,7 @@ from shoal.cluster.state.context import AdminError, Context
 from shoal.cluster.state.health import Health
 from shoal.cluster.state.history import Kind, Note
 from shoal.cluster.state.upkeep import MAX_TEXT_LENGTH, Action, Outlook, Status, Step
+from shoal.cluster.voters import keepers
 
 SETTLE_MS = 200
 """A step must stay the next one for this long. By then, news of another node's step has usually arrived."""
@@ -38,7 +39,10 @@ def advance(context: Context) -> None:
     if obstacle and 0 < state.obstacle_due_ms <= context.now_ms:
         state.obstacle_due_ms = 0
         _report(context, f"the layout waits: {obstacle}")
-    if step and not is_paused and context.now_ms >= state.step_due_ms and _is_ours(context, step):
+    step = None if is_paused else step
+    dismissal.advance(context, step.removes if step else "")
+    is_due = step and context.now_ms >= state.step_due_ms and _is_ours(context, step)
+    if step and is_due and (not step.removes or dismissal.has_left(context, step.removes, own)):
         _take(context, step)
 
 
@@ -60,6 +64,9 @@ def _is_dismissed(context: Context) -> bool:
 def _look(context: Context, charter: Charter, own: Status) -> Outlook:
     state, seen = context.upkeep, picture.take(context, charter, own)
     is_same, state.planned_for = seen == state.planned_for, seen
+    if seen is not None and (missing := keepers.why_no_majority(context.view)):
+        state.planned_for = None
+        return Outlook(obstacle=missing)
     if seen is not None:
         return state.outlook if is_same else planner.plan(seen)
     if not returning.is_forgotten(context):
@@ -75,8 +82,8 @@ def _look(context: Context, charter: Charter, own: Status) -> Outlook:
 
 def _update_outlook(context: Context, outlook: Outlook) -> None:
     state = context.upkeep
-    if outlook.step != state.outlook.step:
-        state.step_due_ms = context.now_ms + SETTLE_MS
+    if (outlook.step, outlook.is_paused) != (state.outlook.step, state.outlook.is_paused):
+        state.step_due_ms, state.step_offset = context.now_ms + SETTLE_MS, context.offset
     if outlook.obstacle != state.outlook.obstacle:
         state.obstacle_due_ms = context.now_ms + REPORT_AFTER_MS
     if outlook.state == "ok":

@@ -23,6 +23,7 @@ from shoal.cluster.slot_owners import outdated_handoffs
 from shoal.cluster.state.context import Context
 from shoal.cluster.state.names import safe_human_name
 from shoal.cluster.state.view import Node
+from shoal.cluster.voters import keepers
 
 RANDOM_PING_EVERY_MS = 1000
 RANDOM_PING_SAMPLE = 5
@@ -374,9 +375,10 @@ def forget_node(context: Context, node: Node, ttl_s: int) -> None:
 
     Otherwise, any peer that still knows the node would add it again.
     """
-    if any(node.id in group for group in context.view.voters.groups):
+    if node.id in context.view.voters.ids:
         context.view.forgotten_voters |= {node.id}
     links.forget(context, node)
+    keepers.drop_member(context, node.id)
     context.view.forgotten_until_ms[node.id] = context.now_ms + ttl_s * 1000
     context.changed(announce=True)
     context.persist(fsync=True)

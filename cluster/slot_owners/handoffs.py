@@ -19,6 +19,7 @@ from shoal.cluster.state.context import AdminError, Context
 from shoal.cluster.state.handoff_records import YIELDING, Handoff, Stage
 from shoal.cluster.state.shards import own_shard, peer_shard
 from shoal.cluster.state.view import ClusterView, Link, Node
+from shoal.cluster.voters import keepers
 
 
 def recorded_slots(view: ClusterView, *stages: Stage) -> int:
@@ -172,6 +173,8 @@ def advance(context: Context) -> None:
 
 def _advance_source(context: Context, handoff: Handoff) -> None:
     view = context.view
+    if peer_shard(view, handoff).primary in (None, view.myself):
+        keepers.agree(context, outdated_handoffs.news_for_record(context, handoff))
     if handoff.stage is Stage.LEAVING:
         if handoff.slots & peer_shard(view, handoff).slots:
             handoff = replace(handoff, stage=Stage.GIVEN)
@@ -186,6 +189,7 @@ def _advance_target(context: Context, handoff: Handoff) -> None:
     view = context.view
     if _exclude_reassigned(context, handoff) or _exclude_returned(context, handoff):
         return
+    keepers.agree(context, outdated_handoffs.news_for_record(context, handoff))
     if not _has_moved(view, handoff):
         return
     is_known = not _uninformed(context, handoff)

@@ -11,7 +11,7 @@ Why it ends: a ping tells a node our epoch, so its reply counts.
 
 A source cannot give its word if it is forgotten, or if it has yielded and lacks these flags. Nor can it to a
 replica that was down at the end and is elected later. The target then hears from all nodes that are not
-marked FAIL.
+marked FAIL. A cluster with a layout closes that gap: its record has the latest migration of each slot.
 """
 
 from __future__ import annotations
@@ -21,8 +21,10 @@ from shoal.cluster.failover import cluster_state
 from shoal.cluster.slot_sets import bitmap_to_bits
 from shoal.cluster.state.context import Context
 from shoal.cluster.state.handoff_records import YIELDING, Handoff, Stage
+from shoal.cluster.state.record import Move, Record
 from shoal.cluster.state.shards import own_shard, peer_shard
 from shoal.cluster.state.view import ClusterView, Node
+from shoal.cluster.voters import keepers
 
 
 def flags_for(context: Context, receiver: Node | None) -> MessageFlag:
@@ -57,6 +59,8 @@ def may_take_epoch(context: Context, handoff: Handoff) -> bool:
     view = context.view
     if own_shard(view).acting_primary is not view.myself or unheard(context, handoff):
         return False
+    if not is_latest(context, handoff):
+        return False
     if view.current_epoch <= handoff.epoch:
         return True
     if cluster_state.may_be_replaced(context, context.now_ms):
@@ -65,6 +69,31 @@ def may_take_epoch(context: Context, handoff: Handoff) -> bool:
         return True
     # The source has yielded. Unless we have claimed or were elected since the grant, that was to a successor.
     return view.myself.config_epoch > handoff.epoch
+
+
+def news_for_record(context: Context, handoff: Handoff) -> Record:
+    """With our epoch in it, a migration that we do not hear of takes a greater one."""
+    me = context.myself
+    slots = 0 if handoff.is_export else handoff.slots & ~me.slot_bits
+    moves = (Move(handoff.epoch, me.config_epoch, handoff.peer_shard, slots),) if slots else ()
+    return Record(moves=moves, epoch=context.view.current_epoch)
+
+
+def is_latest(context: Context, handoff: Handoff) -> bool:
+    """Whether the keepers know of no later migration of the slots, nor of a successor that has claimed them.
+
+    A refused migration is in the record too. So while the source has ours open, its others do not count.
+    """
+    me = context.myself
+    if handoff.is_export:
+        source = me.shard_id
+    else:
+        source = handoff.peer_shard if _source_says(context, handoff, MessageFlag.EXPORTING) else ""
+    return keepers.is_agreed(context, news_for_record(context, handoff)) and not any(
+        move.slots & handoff.slots and move[:2] > (handoff.epoch, me.config_epoch)
+        for move in context.view.record.moves
+        if not source or move.source_shard != source
+    )
 
 
 def may_resolve_collision(context: Context) -> bool:

@@ -42,15 +42,16 @@ class Notice(NamedTuple):
 
     receiver: str
     charter: Charter
+    knows_record: bool = True
 
     def encode(self) -> bytes:
-        return f"{self.receiver} {self.charter}".encode()
+        return f"{self.receiver} {self.charter} {self.knows_record:d}".encode()
 
     @classmethod
     def decode(cls, payload: bytes) -> Notice:
         """Raises ValueError. Later versions may add fields."""
-        receiver, charter, *_ = payload.decode("ascii").split()
-        return cls(receiver, parse_charter(charter))
+        receiver, charter, *more = payload.decode("ascii").split()
+        return cls(receiver, parse_charter(charter), more[:1] == ["1"])
 
 
 def format_layout(layout: Layout) -> str:

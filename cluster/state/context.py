@@ -128,6 +128,17 @@ class Silence:
     has_warned: bool = False
 
 
+@dataclass(slots=True)
+class ListChange:
+    """This process's part in changing the voters, or the keepers (see agreement.py)."""
+
+    own_ballot: Ballot | None = None
+    next_ballot_ms: int = 0
+    """Until then, we let the latest ballot work, and take none of our own."""
+    is_forced: bool = False
+    """Whether an operator has told us to go on without lost keepers."""
+
+
 class Context:
     """The cluster state of one node, with the methods that rules use to emit effects."""
 
@@ -174,10 +185,7 @@ class Context:
         """None without durable mode."""
         self.marker: Marker | None = None
         """The dataset's last marker, which it keeps while the mode is off."""
-        self.own_ballot: Ballot | None = None
-        """The last ballot that this process has taken to change the voters."""
-        self.next_ballot_ms = 0
-        """Until then, we let the latest ballot change the voters, and take none of our own."""
+        self.voter_change, self.keeper_change = ListChange(), ListChange()
         self.logged_obstacle = ""
         self.logged_obstacle_ms = 0
         self.forgotten_sent_to: dict[str, set[str]] = {}

@@ -66,8 +66,7 @@ class Handoff:
 def format_handoffs(handoffs: Iterable[Handoff]) -> str:
     """Format records as one word: `name:stage:peer:shard:epoch:0-9:20-29,...`."""
     return ",".join(
-        f"{each.name}:{each.stage.value}:{each.peer}:{each.peer_shard}:{each.epoch}"
-        + "".join(f":{first}-{last}" for first, last in ranges_of(each.slots))
+        f"{each.name}:{each.stage.value}:{each.peer}:{each.peer_shard}:{each.epoch}:{format_ranges(each.slots)}"
         for each in handoffs
     )
 
@@ -82,7 +81,16 @@ def _parse(text: str) -> Handoff:
     if match is None:
         raise ValueError(f"{text[:200]!r} is not the record of a slot migration")
     name, stage, peer, shard, epoch, slots = match.groups()
-    ranges = [(int(first), int(last)) for first, last in re.findall(r"(\d+)-(\d+)", slots)]
+    return Handoff(name, Stage(stage), parse_ranges(slots[1:]), peer, shard, int(epoch))
+
+
+def format_ranges(slots: int) -> str:
+    return ":".join(f"{first}-{last}" for first, last in ranges_of(slots))
+
+
+def parse_ranges(text: str) -> int:
+    """Raises ValueError."""
+    ranges = [(int(first), int(last)) for first, last in (each.split("-") for each in text.split(":"))]
     if not all(first <= last < SLOT_COUNT for first, last in ranges):
-        raise ValueError(f"the slot migration {name} has an invalid range of slots")
-    return Handoff(name, Stage(stage), ranges_to_bits(ranges), peer, shard, int(epoch))
+        raise ValueError("a slot migration has an invalid range of slots")
+    return ranges_to_bits(ranges)

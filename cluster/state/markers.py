@@ -81,6 +81,10 @@ class Marker(NamedTuple):
     def position(self) -> Position:
         return self.term, self.sequence
 
+    @property
+    def ids(self) -> frozenset[str]:
+        return self.members[0].ids | self.members[-1].ids
+
     def __str__(self) -> str:
         return "/".join(map(str, (self.sequence, self.term, self.shard, *self.members)))
 

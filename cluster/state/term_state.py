@@ -101,6 +101,11 @@ class TermState:
         """The nodes whose status has arrived since then."""
         self.obstacle = ""
         """What this node is waiting for, if that takes long."""
+        self.copied: Marker | None = None
+        self.recorded: Marker | None = None
+        """The marker that this primary wants in the cluster record, and the last one that was agreed."""
+        self.dismissed = ""
+        """A replica that this primary leaves out of the members, for the layout."""
         self.rival = NO_TERM
         self.rival_until_ms = 0
         """Another node's proposal, and how long we let it try."""

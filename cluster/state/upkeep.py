@@ -41,6 +41,8 @@ class Status(NamedTuple):
     """Whether it has `cluster-allow-replica-migration`."""
     is_leaving: bool = False
     is_paused: bool = False
+    keeps: str = ""
+    """On a primary with data: the ids of the replicas that it has not dismissed (see dismissal.py)."""
 
     def encode(self) -> bytes:
         return "\n".join(value if isinstance(value, str) else str(int(value)) for value in self).encode()
@@ -48,14 +50,17 @@ class Status(NamedTuple):
     @classmethod
     def decode(cls, payload: bytes) -> Status:
         """Raises ValueError. Later versions may add lines."""
-        lines = payload.decode().split("\n")[: len(cls._fields)]
+        lines = [*payload.decode().split("\n"), ""][: len(cls._fields)]  # Shoal 0.3 lacks the last
         if len(lines) < len(cls._fields) or not all(map(str.isprintable, lines)):
             raise ValueError("invalid status")
         primary, zone, why_unfit, failure = (line[:MAX_TEXT_LENGTH] for line in lines[:4])
-        relies_on, slots, replicas, *flags = lines[4:]
-        truths = (flag == "1" for flag in flags)
+        relies_on, slots, replicas, *flags, keeps = lines[4:]
+        has_copy, has_keys, is_busy, may_lead, may_move, is_leaving, is_paused = (
+            flag == "1" for flag in flags
+        )
+        truths = has_copy, has_keys, is_busy, may_lead, may_move, is_leaving, is_paused
         counts = parse_number(slots), parse_number(replicas)
-        return cls(primary, zone, why_unfit, failure, relies_on, *counts, *truths)
+        return cls(primary, zone, why_unfit, failure, relies_on, *counts, *truths, keeps)
 
 
 class Action(Enum):
@@ -78,6 +83,11 @@ class Step(NamedTuple):
     slots: int = 0
     new_shard: str = ""
     """The id of a shard that counts as new from this migration on (see layout/resizing.py)."""
+
+    @property
+    def removes(self) -> str:
+        """The node whose copy no longer counts after this step, if there is one."""
+        return {Action.RELEASE: self.actor, Action.FORGET: self.other}.get(self.action, "")
 
     def __str__(self) -> str:
         return self.action.value.format(actor=self.actor, other=self.other)
@@ -105,6 +115,9 @@ class Upkeep:
     planned_for: object = None
     """The picture that the outlook follows from."""
     step_due_ms: int = 0
+    step_offset: int = 0
+    """Our replication offset when that step became the next one."""
+    dismissed: str = ""
     last_step: Step | None = None
     """The last one that this node has taken. It may be repeated at `retry_at_ms`."""
     retry_at_ms: int = 0

@@ -23,6 +23,7 @@ from shoal.cluster.state.markers import (
     parse_number,
     parse_term,
 )
+from shoal.cluster.state.record import NO_RECORD, Record, parse_record
 from shoal.cluster.state.voter_list import FIRST_LIST, Ballot, VoterList, parse_voter_list
 from shoal.lazy_dataclasses import dataclass
 
@@ -59,6 +60,7 @@ def ids(name: str, **place: str) -> frozenset[str]:
 class Variables:
     charter: Charter | None = variable("charter", None, parse_charter)
     """The cluster's id and the layout in force, if it manages itself."""
+    record: Record = variable("clusterRecord", NO_RECORD, parse_record)
     started_with: tuple[Layout, ...] = variable(
         "startedWith", (), parse_layouts, lambda layouts: "+".join(map(format_layout, layouts))
     )

@@ -25,6 +25,7 @@ from shoal.cluster.slot_sets import (
 from shoal.cluster.slots import SLOT_COUNT, bitmap_to_slots
 from shoal.cluster.state.charter import Charter
 from shoal.cluster.state.handoff_records import Handoff
+from shoal.cluster.state.record import Record
 from shoal.cluster.state.replacements import FormerAddress
 from shoal.cluster.state.upkeep import Status
 from shoal.cluster.state.variables import Variables
@@ -87,6 +88,7 @@ class Node:
     - `missed_ms`, `is_outdated`, `reports_sync` and `counts_absence` are explained in data_age.py.
     - `voted_for` is the replica that got our vote to replace it, at `voted_about_ms` in `voted_in_epoch`.
     - `voter_status` is its last report of who votes, and `wants_no_data` whether it has `cluster-witness`.
+    - `record` is its last report of the cluster record. `knows_record` is set if its version has one.
     """
 
     id: str
@@ -124,6 +126,7 @@ class Node:
     reports_sync: bool = False
     counts_absence: bool = False
     wants_no_data: bool = False
+    knows_record: bool = False
 
     primary: Node | None = None
     replicas: list[Node] = field(default_factory=list)
@@ -156,6 +159,7 @@ class Node:
     taken_by: str = ""
     voter_status: VoterStatus | None = None
     charter: Charter | None = None
+    record: Record | None = None
 
     def __repr__(self) -> str:
         return f"<Node {self.id} {self.ip}:{self.bus_port} {self.flags!r}>"

@@ -29,6 +29,11 @@ class VoterList(NamedTuple):
         return self.ballot, self.step
 
     @property
+    def ids(self) -> Group:
+        """The nodes that the groups name."""
+        return frozenset().union(*self.groups)
+
+    @property
     def is_primaries(self) -> bool:
         """Whether only the primaries vote, as in Redis Cluster."""
         return self.groups == (PRIMARIES,)

@@ -14,6 +14,7 @@ docs/internals/voters.md has the whole argument.
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from collections.abc import Set as AbstractSet
 from math import inf
 
@@ -21,7 +22,7 @@ from shoal.cluster.bus.messages import Module
 from shoal.cluster.effects import Level
 from shoal.cluster.membership import exchange
 from shoal.cluster.membership.exchange import QUESTION, REPEAT_MS, REPORT
-from shoal.cluster.state.context import Context, Election
+from shoal.cluster.state.context import Context, Election, ListChange
 from shoal.cluster.state.history import Kind
 from shoal.cluster.state.markers import NO_TERM
 from shoal.cluster.state.view import Link, Node
@@ -40,9 +41,7 @@ def receive(context: Context, sender: Node, message: Module, arrived_on: Link) -
         return
     view = context.view
     sender.voter_status, sender.wants_no_data = status, status.is_witness
-    _raise_ballot(context, max(status.ballot, status.voters.ballot))
-    if status.voters.version > view.voters.version:
-        _adopt(context, status.voters)
+    _merge(context, max(status.ballot, status.voters.ballot), status.voters)
     if message.kind == QUESTION and not view.awaiting_failover:
         exchange.tell(context, sender, MODULE_ID, _status(context), every_ms=0)
     elif message.kind == QUESTION and status.voters.version < view.voters.version:
@@ -79,7 +78,7 @@ def reset(context: Context) -> None:
     """CLUSTER RESET: the list belongs to the cluster that we leave."""
     view = context.view
     view.voters, view.ballot, view.forgotten_voters = FIRST_LIST, NO_TERM, frozenset()
-    context.own_ballot = None
+    context.voter_change = ListChange()
 
 
 # Changing the list
@@ -87,24 +86,36 @@ def reset(context: Context) -> None:
 
 def _take_step(context: Context, wanted: Group) -> bool:
     """Returns whether there was a step to take."""
-    view, me = context.view, context.myself
-    voters = view.voters
+
+    def is_confirmed(holding: VoterList | None) -> bool:
+        return _is_enough(context, _supporters(context, holding))
+
+    view = context.view
+    if step := next_step(context, context.voter_change, view.ballot, view.voters, wanted, is_confirmed):
+        _merge(context, *step)
+    return step is not None
+
+
+def next_step(
+    context: Context,
+    change: ListChange,
+    ballot: Ballot,
+    voters: VoterList,
+    wanted: Group,
+    is_confirmed: Callable[[VoterList | None], bool],
+) -> tuple[Ballot, VoterList] | None:
+    """The next ballot and list. `is_confirmed` says whether a majority has this ballot and a given list."""
     if voters.groups == (wanted,):
-        return False
-    if view.ballot != context.own_ballot:
-        if context.now_ms < context.next_ballot_ms:
-            return False
-        context.own_ballot = Ballot(view.ballot.number + 1, me.id)
-        _raise_ballot(context, context.own_ballot)
-    elif voters.ballot != view.ballot:
-        if not _is_enough(context, _supporters(context, None)):
-            return False
-        _adopt(context, VoterList(view.ballot, 0, voters.groups))
-    else:
-        if not _is_enough(context, _supporters(context, voters)):
-            return False
-        _adopt(context, VoterList(view.ballot, voters.step + 1, _next_groups(voters, wanted)))
-    return True
+        return None
+    if ballot != change.own_ballot:
+        if context.now_ms < change.next_ballot_ms:
+            return None
+        change.own_ballot = Ballot(ballot.number + 1, context.myself.id)
+        return change.own_ballot, voters
+    if voters.ballot != ballot:
+        return (ballot, VoterList(ballot, 0, voters.groups)) if is_confirmed(None) else None
+    following = VoterList(ballot, voters.step + 1, _next_groups(voters, wanted))
+    return (ballot, following) if is_confirmed(voters) else None
 
 
 def _next_groups(voters: VoterList, wanted: Group) -> tuple[Group, ...]:
@@ -131,11 +142,17 @@ def _is_enough(context: Context, supporters: AbstractSet[str]) -> bool:
     )
 
 
-def _raise_ballot(context: Context, ballot: Ballot) -> None:
+def _merge(context: Context, ballot: Ballot, voters: VoterList) -> None:
     if ballot > context.view.ballot:
         context.view.ballot = ballot
-        context.next_ballot_ms = context.now_ms + PATIENCE_MS + context.rng.randrange(PATIENCE_MS)
+        give_way(context, context.voter_change)
         context.persist(fsync=True)
+    if voters.version > context.view.voters.version:
+        _adopt(context, voters)
+
+
+def give_way(context: Context, change: ListChange) -> None:
+    change.next_ballot_ms = context.now_ms + PATIENCE_MS + context.rng.randrange(PATIENCE_MS)
 
 
 def _adopt(context: Context, voters: VoterList) -> None:

@@ -13,6 +13,7 @@ from __future__ import annotations
 from shoal.cluster.effects import Level
 from shoal.cluster.machine import ClusterMachine
 from shoal.cluster.state.view import Node
+from shoal.cluster.voters import keepers
 from shoal.lazy_dataclasses import dataclass
 from shoal.node.server.server import Server
 from shoal.node.server.writes.replica import Replica
@@ -24,9 +25,15 @@ class Handover:
     until_ms: int
 
     def is_over(self, server: Server) -> bool:
-        """Whether it has succeeded or timed out, or the successor has stopped too."""
-        is_late = server.keyspace.steady_ms >= self.until_ms
-        return not server.is_primary or is_late or not self.successor.connected
+        """Whether it has succeeded or timed out, or the successor has stopped too.
+
+        The successor also takes our place among the keepers, and may need our consent for that.
+        """
+        assert server.cluster is not None
+        view, is_late = server.cluster.view, server.keyspace.steady_ms >= self.until_ms
+        is_needed = not keepers.is_majority_where(view, lambda node: node.is_working and not node.is_myself)
+        is_awaited = is_needed and not (view.votes(view.myself) or keepers.why_no_majority(view))
+        return not (server.is_primary or is_awaited) or is_late or not self.successor.connected
 
 
 def owns_slots(server: Server) -> bool:

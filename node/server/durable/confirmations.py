@@ -7,9 +7,10 @@ from typing import TYPE_CHECKING
 from shoal.cluster.durable.terms import nodes_in_shard
 from shoal.cluster.effects import Level
 from shoal.cluster.state.handoff_records import Stage
-from shoal.cluster.state.markers import Members, Term
+from shoal.cluster.state.markers import Marker, Members, Term
 from shoal.cluster.state.term_state import TermState
 from shoal.cluster.state.view import ClusterView
+from shoal.cluster.voters import keepers
 from shoal.node.implementation import IS_COMPILED
 from shoal.node.server.replication.replication import Replication
 from shoal.node.server.state.context import ServerContext
@@ -94,11 +95,11 @@ class Confirmations(Tally):
             stream.keep_backlog()
         self._replication.psync_server.disconnect_other_terms(term)
         self._acknowledged.clear()
-        self._in_shard = nodes_in_shard(self._view, state)
         if last is None or last.shard != state.shard or term == state.forced:
             self._send(term, state.shard, (Members(frozenset([term.node]), self._copies),))
         else:
             self._send(term, state.shard, last.members)
+        self._excuse_removed_members(state)
 
     def _send(self, term: Term, shard: str, members: tuple[Members, ...]) -> None:
         last, marker = self._marker, self._next_marker(term, shard, members)
@@ -120,7 +121,7 @@ class Confirmations(Tally):
         stages = {handoff.stage for handoff in view.handoffs.values()}
         if stages - {Stage.TRIMMING, Stage.DISCARDING} or (not stages and len(self._context.keyspace)):
             return False
-        if marker is None or state.nodes.union(*(each.ids for each in marker.members)) != {view.myself.id}:
+        if marker is None or state.nodes | marker.ids != {view.myself.id}:
             return False
         self._stream.confirmed_sequence = self.sequence
         self._unconfirmed.clear()
@@ -132,6 +133,33 @@ class Confirmations(Tally):
 
     # --- members -----------------------------------------------------------------------------------
 
+    def _excuse_removed_members(self, state: TermState) -> None:
+        """Without the cluster record, we take the operator's word that a removed member will not return."""
+        self._in_shard = nodes_in_shard(self._view, state)
+        if self._marker is not None and keepers.is_in_force(self._view):
+            self._in_shard |= self._marker.ids
+
+    def marker_to_record(self, state: TermState) -> Marker | None:
+        """The first marker with the current term and members, once it has as many copies as a write needs.
+
+        The record bars every node that lacks it. So other replicas count only in place of failed members.
+        """
+        marker, nodes, at = self._marker, self._view.nodes, self._members_changed_at
+        if marker is None or self._view.charter is None or marker.term != state.leading:
+            return None
+        if state.copied is not None and state.copied.position == (marker.term, at):
+            return None
+        holders, in_shard = self._holders(marker, at), nodes_in_shard(self._view, state)
+        alive = {node for node in in_shard if node in nodes and not nodes[node].fail}
+        for members in marker.members:
+            has_stand_ins = len(members.ids & alive) < members.copies <= len(holders)
+            if not (
+                members.is_write_quorum(holders, in_shard)
+                or (has_stand_ins and keepers.is_in_force(self._view))
+            ):
+                return None
+        return marker._replace(sequence=at)
+
     def update_members(self, state: TermState) -> None:
         """Take the next step towards the wanted members, if the last step has reached a write quorum.
 
@@ -139,17 +167,26 @@ class Confirmations(Tally):
         Why it matters: a takeover quorum of the old members need not overlap with a write quorum of the new.
         The rule: first a marker names both, and every quorum must be one of both. Once a write quorum has it,
         no node with an older marker can win a term. Only then does a marker name the new members alone.
+        A marker that is agreed in the cluster record has the same effect, and needs none of the old members.
+        If too many of the new members have failed instead, the change is undone.
 
         Source: joint consensus, in Ongaro and Ousterhout's Raft paper (2014).
         """
         marker = self._marker
         if marker is None or marker.term != state.leading or not self._may_send:
             return
-        self._in_shard = nodes_in_shard(self._view, state)
-        if not self._is_quorum(marker, self._holders(marker, self._members_changed_at)):
+        self._excuse_removed_members(state)
+        holders = self._holders(marker, self._members_changed_at)
+        is_recorded = state.recorded is not None and state.recorded.position == (
+            marker.term,
+            self._members_changed_at,
+        )
+        if not (is_recorded or self._is_quorum(marker, holders)):
             return
         current = marker.members[-1]
         if len(marker.members) > 1:
+            if not current.is_write_quorum(holders, nodes_in_shard(self._view, state)):
+                current = marker.members[0]
             self._send(marker.term, marker.shard, (current,))
             self._context.log(
                 Level.NOTICE, f"Durable mode: the members are {', '.join(sorted(current.ids))}."
@@ -161,7 +198,9 @@ class Confirmations(Tally):
         """Add replicas that have caught up. A failed member stays until another node has replaced it."""
         nodes = self._view.nodes
         working = self.working_replicas & self._acknowledged.keys() & state.nodes
-        ids = {self._view.myself.id, *working, *(current.ids & self._in_shard)}
+        ids = {self._view.myself.id, *working, *(current.ids & nodes_in_shard(self._view, state))}
+        if len(working - {state.dismissed}) >= self._copies - 1:
+            ids.discard(state.dismissed)
         failed = sorted(node for node in ids - working if node in nodes and nodes[node].fail)
         spare = max(len(ids) - (2 * self._copies - 1), 0)
         return Members(frozenset(ids.difference(failed[:spare])), self._copies)

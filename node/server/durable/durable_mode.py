@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 
 from shoal.cluster.effects import Level
+from shoal.cluster.events import MarkerCopied
 from shoal.cluster.state.history import Kind
 from shoal.cluster.state.term_state import TermState
 from shoal.node.server.clients.blocked_clients import BlockedClients
@@ -143,6 +144,8 @@ class DurableMode:
         is_troubled = gates.durability_problem or gates.cannot_confirm or state.leading is None
         if is_troubled or context.keyspace.steady_ms != self._reviewed_ms:
             self._reviewed_ms = context.keyspace.steady_ms
+            if (marker := confirmations.marker_to_record(state)) is not None:
+                self._cluster.step(MarkerCopied(marker))
             confirmations.update_members(state)
             self._update_gates(confirmations, is_unused=is_unused)
         return self._stream.marker is not last or bool(context.effects)

@@ -47,7 +47,7 @@ def await_departure(fleet: Fleet, *nodes: Node) -> None:
 # Lost nodes
 
 
-@pytest.mark.parametrize(("moves", "durable_replicas"), [(False, 0), (True, 0), (False, 1)])
+@pytest.mark.parametrize(("moves", "durable_replicas"), [(False, 0), (True, 0), (False, 1), (True, 1)])
 @pytest.mark.parametrize("role", ["primary", "replica"])
 def test_a_node_that_loses_its_volume_is_a_replica_again(role, moves, durable_replicas):
     fleet = three_shards(cluster_durable_replicas=durable_replicas)
@@ -57,41 +57,12 @@ def test_a_node_that_loses_its_volume_is_a_replica_again(role, moves, durable_re
     writers.check(is_durable=bool(durable_replicas))
 
 
-def test_in_durable_mode_the_hostname_shows_that_a_volume_is_gone():
-    fleet = Fleet(0, 0, Layout(3, 1), appendonly=True, cluster_durable_replicas=1)
-    for number in range(6):
-        fleet.add(cluster_announce_hostname=f"pod-{number}")
-    writers = Writers(fleet.settle())
-    fleet.wipe(fleet.owner_of(0), moves=True)
-    assert fleet.settle().shape() == [2, 2, 2]
-    writers.check(is_durable=True)
-
-
-def test_a_durable_shard_with_another_replica_needs_no_such_sign():
+def test_a_durable_shard_with_two_replicas_replaces_its_primary():
     fleet = Fleet(0, 4, Layout(1, 2), appendonly=True, cluster_durable_replicas=1).settle()
     writers = Writers(fleet)
     fleet.owner_of(0).kill()
     assert fleet.settle().shape() == [3]
     writers.check(is_durable=True)
-
-
-def test_a_node_that_could_take_over_alone_is_forgotten_only_by_an_operator_and_then_cannot():
-    fleet = three_shards(1, cluster_durable_replicas=1, cluster_replica_validity_factor=0)
-    primary = fleet.owner_of(0)
-    lost = replica_of(fleet, primary)
-    lost.kill()
-    assert obstacle(fleet).startswith(f"{primary.id} confirms no write without {lost.id}, so start")
-    fleet.ask(primary, "CLUSTER", "FORGET", lost.id)
-    fleet.settle().ask(primary, "SET", tag_of(0), "acknowledged")
-    shard = [replica_of(fleet, primary), primary]
-    for node in shard:
-        node.kill()
-    fleet.restart(lost)
-    fleet.run(2 * LONG_MS)
-    assert lost.id in fleet.owner_of(16383).view.nodes and lost.view.myself.is_replica
-    for node in shard:
-        fleet.restart(node)
-    assert fleet.settle().ask(fleet.owner_of(0), "GET", tag_of(0)) == "acknowledged"
 
 
 def test_a_replica_that_was_down_takes_over_from_a_primary_whose_address_is_taken():
@@ -112,7 +83,8 @@ def test_voters_that_never_met_a_lost_primary_elect_its_replica():
     fleet.ask(replica, "CONFIG", "SET", "cluster-replica-no-failover", "yes")
     fleet.wipe(primary)
     fleet.run(LONG_MS)
-    fleet.add()
+    for _ in range(2):
+        fleet.add(cluster_witness=True)
     fleet.run_until(lambda: len(replica.view.voter_ids) == 6, "the new nodes vote")
     fleet.ask(replica, "CONFIG", "SET", "cluster-replica-no-failover", "no")
     assert fleet.settle().owner_of(0) is replica

@@ -174,7 +174,7 @@ class Completion:
         """Whether the target's shard will never take the slots."""
         me, target = self._view.myself, peer_shard(self._view, record).primary
         if target is None or target is me:
-            return True  # an operator has removed the target, or made it our replica
+            return self._journal.may_claim(record)  # the target was removed, or made our replica
         with self._links.open(target, job.credentials) as link:
             reply = yield from self._request_outcome(link, record)
             if not isinstance(reply, hiredis.ReplyError):

@@ -1,0 +1,130 @@
+"""The cluster record: what a node must know before it leads a durable shard or claims migrated slots.
+
+Each part only grows. So nodes that merge their copies in any order end equal. See voters/keepers.py.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping
+from types import MappingProxyType
+from typing import NamedTuple
+
+from shoal.cluster.state.handoff_records import format_ranges, parse_ranges
+from shoal.cluster.state.markers import (
+    NO_POSITION,
+    NO_TERM,
+    Position,
+    Term,
+    format_ids,
+    parse_id,
+    parse_ids,
+    parse_number,
+    parse_term,
+)
+from shoal.cluster.state.voter_list import FIRST_LIST, Ballot, VoterList, parse_voter_list
+
+MODULE_ID = int.from_bytes(b"ShoalRec")
+
+
+class ShardEntry(NamedTuple):
+    """A durable shard's greatest term, and the marker that last began a term or changed the members."""
+
+    term: Term = NO_TERM
+    position: Position = NO_POSITION
+    members: frozenset[str] = frozenset()
+    """Those of that marker, except any that were forgotten since."""
+
+    def merge(self, other: ShardEntry) -> ShardEntry:
+        position = max(self.position, other.position)
+        members = (each.members for each in (self, other) if each.position == position)
+        return ShardEntry(max(self.term, other.term), position, frozenset.intersection(*members))
+
+
+class Move(NamedTuple):
+    """The latest migration of some slots. The target's config epoch tells a primary from its successor."""
+
+    epoch: int
+    target_epoch: int
+    source_shard: str
+    slots: int
+
+
+class Record(NamedTuple):
+    """In `keepers`, the empty group means that there are none. `epoch` shows how recent a copy is."""
+
+    shards: Mapping[str, ShardEntry] = MappingProxyType({})
+    moves: tuple[Move, ...] = ()
+    epoch: int = 0
+    keepers: VoterList = FIRST_LIST
+    ballot: Ballot = NO_TERM
+
+    def entry(self, shard: str) -> ShardEntry:
+        return self.shards.get(shard, _NO_ENTRY)
+
+    def merge(self, other: Record) -> Record:
+        news = {
+            key: self.entry(key).merge(new) for key, new in other.shards.items() if new != self.entry(key)
+        }
+        return Record(
+            {**self.shards, **news} if news else self.shards,
+            self.moves if other.moves in ((), self.moves) else _latest((*self.moves, *other.moves)),
+            max(self.epoch, other.epoch),
+            other.keepers if other.keepers.version > self.keepers.version else self.keepers,
+            max(self.ballot, other.ballot),
+        )
+
+    def includes(self, other: Record) -> bool:
+        return self.merge(other) == self
+
+    def __str__(self) -> str:
+        """The ballot's id comes last, so that a text that was cut short is invalid."""
+        shards = ",".join(
+            f"{shard}/{term}/{position[0]}/{position[1]}/{format_ids(members)}"
+            for shard, (term, position, members) in sorted(self.shards.items())
+        )
+        moves = ",".join("/".join(map(str, (*move[:3], format_ranges(move.slots)))) for move in self.moves)
+        return f"{shards};{moves};{self.epoch};{self.keepers};{self.ballot}"
+
+    def encode(self) -> bytes:
+        return str(self).encode()
+
+
+_NO_ENTRY = ShardEntry()
+NO_RECORD = Record()
+
+
+def _latest(moves: Iterable[Move]) -> tuple[Move, ...]:
+    """Each slot keeps its greatest move."""
+    kept: dict[tuple[int, int, str], int] = {}
+    seen = 0
+    for move in sorted(moves, reverse=True):
+        kept[move[:3]] = kept.get(move[:3], 0) | move.slots & ~seen
+        seen |= move.slots
+    return tuple(Move(*key, slots) for key, slots in kept.items() if slots)
+
+
+def parse_record(text: str) -> Record:
+    """Raises ValueError. Later versions may add parts."""
+    shards, moves, epoch, keepers, ballot, *_ = text.split(";")
+    return Record(
+        dict(map(_parse_entry, filter(None, shards.split(",")))),
+        _latest(map(_parse_move, filter(None, moves.split(",")))),
+        parse_number(epoch),
+        parse_voter_list(keepers),
+        parse_term(ballot),
+    )
+
+
+def _parse_entry(text: str) -> tuple[str, ShardEntry]:
+    shard, term, marker_term, sequence, members = text.split("/")
+    position = parse_term(marker_term), parse_number(sequence)
+    return parse_id(shard), ShardEntry(
+        parse_term(term), position, parse_ids(members) if members else frozenset()
+    )
+
+
+def _parse_move(text: str) -> Move:
+    epoch, target_epoch, shard, slots = text.split("/")
+    return Move(
+        parse_number(epoch), parse_number(target_epoch), shard and parse_id(shard), parse_ranges(slots)
+    )

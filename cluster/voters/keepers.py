@@ -1,0 +1,222 @@
+"""A majority of named nodes, the keepers, saves the cluster record.
+
+How it arises: a node returns after a long absence. The nodes that have gone on without it may be down, or
+unknown to it. The primaries cannot speak for them, because they change without an agreement.
+Why it matters: the node would take over its old shard or claim its old slots, and so discard newer writes.
+The rule: a node first adds what it is about to do to the record. That is *agreed* once a majority of the
+keepers has saved it. Their replies carry their own copies. So of two nodes with an agreement, at least one
+knows of the other, and can give way. The keepers are the voters by id, and change as in agreement.py.
+Why it ends: a keeper refuses nothing, so an agreement takes one round trip.
+
+docs/internals/record.md has the whole argument.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from functools import partial
+
+from shoal.cluster.bus.messages import Module
+from shoal.cluster.effects import Level
+from shoal.cluster.membership import exchange
+from shoal.cluster.membership.exchange import QUESTION, REPEAT_MS
+from shoal.cluster.slot_sets import ALL_SLOTS
+from shoal.cluster.state.context import Context
+from shoal.cluster.state.health import Health
+from shoal.cluster.state.record import MODULE_ID, Record, parse_record
+from shoal.cluster.state.view import ClusterView, Link, Node
+from shoal.cluster.state.voter_list import Group, VoterList
+from shoal.cluster.voters import agreement
+
+NOBODY: Group = frozenset()
+EXCHANGES_PER_TICK = 3
+"""If each node passed each change on to all at once, the traffic would grow with the cube of their number."""
+
+
+def is_in_force(view: ClusterView) -> bool:
+    """Whether every node asks the keepers, so that the record can bar one."""
+    return all(view.record.keepers.groups) and not any(map(_is_too_old, view.nodes.values()))
+
+
+def is_majority_where(view: ClusterView, condition: Callable[[Node], object]) -> bool:
+    """Whether a majority of the keepers meets the condition. True if there are none."""
+    return all(_is_majority_of(view, group, condition) for group in view.record.keepers.groups if group)
+
+
+def _is_majority_of(view: ClusterView, group: Group, condition: Callable[[Node], object]) -> bool:
+    return 2 * sum(bool(condition(view.nodes[each])) for each in group & view.nodes.keys()) > len(group)
+
+
+def why_no_majority(view: ClusterView) -> str:
+    if is_majority_where(view, lambda node: node.is_working):
+        return ""
+    silent = view.record.keepers.ids - {node.id for node in view.nodes.values() if node.is_working}
+    return (
+        f"too few keepers of the cluster record answer. Start {', '.join(sorted(silent))},"
+        " or send CLUSTER FORGET if they are gone for good"
+    )
+
+
+def _is_too_old(node: Node) -> bool:
+    return node.charter is not None and not node.knows_record
+
+
+# Agreements
+
+
+def agree(context: Context, news: Record) -> bool:
+    """Add to the record, ask the keepers, and return whether that is agreed by now."""
+    add(context, news)
+    if is_agreed(context, news):
+        return True
+    view = context.view
+    for node_id in sorted(view.record.keepers.ids & view.nodes.keys()):
+        if not _has(context, news, node := view.nodes[node_id]):
+            told = exchange.last_told(node, MODULE_ID)
+            _ask(context, node, told if isinstance(told, Record) and told.includes(news) else None)
+    return False
+
+
+def is_agreed(context: Context, news: Record) -> bool:
+    """A node without keepers may have missed their start. A majority of the voters would tell it."""
+    view = context.view
+    if view.record.keepers.ids or view.charter is None:
+        return is_majority_where(view, partial(_has, context, news))
+    return view.is_majority_where(
+        lambda node: node.is_myself or node.record or (node.data_received_ms and not node.knows_record)
+    )
+
+
+def _has(context: Context, news: Record, node: Node) -> bool:
+    record = context.view.record if node.is_myself and context.health is not Health.UNSAVED else node.record
+    return record is not None and record.includes(news)
+
+
+def add(context: Context, news: Record, *, fsync: bool = True) -> None:
+    """Only a cluster with a layout has a record."""
+    view, old = context.view, context.view.record
+    if (
+        view.charter is None
+        or (new := old.merge(news)) == old
+        or (new := _without_former_shards(view, new)) == old
+    ):
+        return
+    view.record = new
+    context.persist(fsync=fsync)
+    if new.ballot != old.ballot:
+        agreement.give_way(context, context.keeper_change)
+    if new.keepers.groups != old.keepers.groups and len(new.keepers.groups) == 1:
+        names = ", ".join(sorted(new.keepers.ids)) or "nobody, until all nodes run Shoal 0.4 or later"
+        context.log(Level.NOTICE, f"The cluster record is now kept by {names}.")
+
+
+def _without_former_shards(view: ClusterView, record: Record) -> Record:
+    """A shard has ended if none of our nodes is in it, and nodes that answer have all the slots."""
+    known = {node.shard_id for node in view.nodes.values()}
+    if record.shards.keys() <= known:
+        return record
+    heard = (n for n in view.nodes.values() if n.is_working and n.shard_id and not n.has_made_up_shard)
+    if (
+        sum(node.slot_bits for node in heard if node.is_myself or node.pong_received_ms > node.created_ms)
+        != ALL_SLOTS
+    ):
+        return record
+    return record._replace(shards={shard: entry for shard, entry in record.shards.items() if shard in known})
+
+
+def drop_member(context: Context, node_id: str) -> None:
+    """No shard waits for a forgotten node."""
+    shards = context.view.record.shards
+    add(
+        context,
+        Record({key: each._replace(members=each.members - {node_id}) for key, each in shards.items()}),
+    )
+
+
+# Spreading it
+
+
+def receive(context: Context, sender: Node, message: Module, link: Link) -> None:
+    view = context.view
+    try:
+        record = parse_record(message.payload.decode("ascii"))
+    except ValueError:
+        return
+    add(context, record)
+    if link.id == sender.inbound_link:
+        sender.record = view.record if record == view.record else record  # one object is quicker to compare
+    if message.kind == QUESTION and view.charter is not None:
+        exchange.tell(context, sender, MODULE_ID, view.record, every_ms=0)
+    if view.handoffs:
+        context.changed()  # wakes the server, whose claim may be waiting for this
+    follow_voters(context)
+
+
+def spread(context: Context) -> None:
+    """Runs in each tick."""
+    view, count = context.view, 0
+    for node in view.others() if view.charter is not None else ():
+        told = exchange.last_told(node, MODULE_ID)
+        if told is None or (count < EXCHANGES_PER_TICK and node.is_working and node.record != view.record):
+            count += _ask(context, node, told)
+
+
+def _ask(context: Context, node: Node, news: object) -> bool:
+    """A node that opens no link to us does not know us, and would refuse a large packet."""
+    if not node.knows_record or node.inbound_link not in context.view.links:
+        return False
+    return exchange.tell(
+        context, node, MODULE_ID, context.view.record, QUESTION, every_ms=REPEAT_MS, news=news
+    )
+
+
+# Changing the keepers
+
+
+def follow_voters(context: Context) -> None:
+    """Change the keepers if that is our job. Runs in each tick, and when a record or the topology changes."""
+    view, change = context.view, context.keeper_change
+    if view.charter is None or view.awaiting_failover or not (change.is_forced or _is_in_charge(view)):
+        return
+    wanted, is_confirmed = _wanted(view), partial(_is_confirmed, context)
+    while step := agreement.next_step(
+        context, change, view.record.ballot, view.record.keepers, wanted, is_confirmed
+    ):
+        add(context, Record(ballot=step[0], keepers=step[1]))
+    keepers = view.record.keepers
+    if agree(context, Record(ballot=view.record.ballot, keepers=keepers)) and keepers.groups == (wanted,):
+        change.is_forced &= bool(why_no_majority(view))
+
+
+def _is_in_charge(view: ClusterView) -> bool:
+    nodes = (
+        node for node in view.nodes.values() if node.is_myself or (node.knows_record and node.is_working)
+    )
+    return min(nodes, key=lambda node: (not node.owns_slots, node.id)).is_myself
+
+
+def _wanted(view: ClusterView) -> Group:
+    """The record starts when all nodes have it, and ends if one of an earlier version turns up."""
+    current, voters = view.record.keepers.groups[-1], view.voter_groups[-1]
+    if any(_is_too_old(node) or not (current or node.record or node.handshake) for node in view.others()):
+        return NOBODY
+    is_ready = _is_majority_of(view, voters, lambda node: node.is_myself or (node.record and node.is_working))
+    return voters if is_ready else current
+
+
+def _is_confirmed(context: Context, holding: VoterList | None) -> bool:
+    """The first keepers need the consent of all nodes, so that each asks them from then on.
+
+    Without durable mode, or at an operator's word, the keepers that are left will do.
+    """
+    view = context.view
+    ballot, groups = view.record.ballot, view.record.keepers.groups
+    confirms = partial(_has, context, Record(ballot=ballot, keepers=holding or VoterList()))
+    may_skip = context.keeper_change.is_forced or context.terms is None
+    gone = {node.id for node in view.others() if _is_too_old(node) or (may_skip and node.has_timed_out)}
+    gone |= view.record.keepers.ids - view.nodes.keys() if may_skip else set()
+    silent = {node.id for node in view.nodes.values() if not (confirms(node) or node.handshake)}
+    if not groups[0] and silent - gone:
+        return False
+    willing = view.nodes.keys() - silent
+    return all(2 * len(group & willing) > len(group) or group - gone <= willing for group in groups)
