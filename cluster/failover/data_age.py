@@ -54,7 +54,7 @@ def count(context: Context, elapsed_ms: int) -> None:
             absent.append(node)
         elif node.is_myself:
             node.missed_ms = 0
-        elif node.missed_ms or node.is_outdated:
+        elif (node.missed_ms or node.is_outdated) and node.shard_id:  # without one, we do not know its role
             node.missed_ms = 0
             _set_outdated(context, node, False)
     if absent and context.settings.replica_validity_factor:
@@ -77,6 +77,11 @@ def _set_outdated(context: Context, node: Node, is_outdated: bool) -> None:
     if node.is_outdated != is_outdated:
         node.is_outdated = is_outdated
         context.persist(fsync=True)
+
+
+def doubt_unknown_node(context: Context, node: Node) -> None:
+    """With a layout, a node that is new to a voter may have been forgotten, together with its count."""
+    node.is_outdated = context.view.charter is not None and bool(context.own_vote)
 
 
 def receive_header(sender: Node, header: Header) -> None:

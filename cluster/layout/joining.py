@@ -17,6 +17,7 @@ from __future__ import annotations
 from shoal.cluster.bus.messages import Header, Module
 from shoal.cluster.effects import CloseLink, Level
 from shoal.cluster.events import MessageReceived
+from shoal.cluster.failover import data_age
 from shoal.cluster.layout import calls, charters, founding, returning, seating
 from shoal.cluster.membership import gossip, hostnames, links
 from shoal.cluster.settings import Seed
@@ -118,8 +119,11 @@ def _meet(context: Context, peer: Peer, header: Header) -> None:
             view.charter, view.promises, context.seeking.proposal = hello.charter, NO_PROMISES, None
             context.persist(fsync=True)
             context.log(Level.NOTICE, f"Joining cluster {hello.charter.cluster_id} as a spare.")
-    elif standing is Standing.MEMBER and hello.standing is Standing.JOINING and _is_ours(view, hello.charter):
-        _admit(context, seat)
+    elif standing is Standing.MEMBER and _is_ours(view, hello.charter):
+        if hello.standing is Standing.JOINING:
+            _admit(context, seat)
+        elif all(node.has_timed_out for node in view.others()) and not view.state_ok:
+            seating.add_node(context, seat)  # all our peers may have left. Its gossip names the others.
 
 
 def _is_ours(view: ClusterView, charter: Charter | None) -> bool:
@@ -132,7 +136,7 @@ def _admit(context: Context, seat: Seat) -> None:
     working = [node for node in view.others() if node.is_working]
     is_shunned = working and not any(node.inbound_link in view.links for node in working)
     if not (is_shunned or gossip.is_forgotten(context, seat.id)):
-        seating.add_node(context, seat)
+        data_age.doubt_unknown_node(context, seating.add_node(context, seat))
         context.log(Level.NOTICE, f"Node {seat.id} at {seat.ip}:{seat.port} joins the cluster.")
 
 

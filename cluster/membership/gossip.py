@@ -18,6 +18,7 @@ from shoal.cluster.bus.messages import (
     Ping,
 )
 from shoal.cluster.effects import Level
+from shoal.cluster.failover import data_age
 from shoal.cluster.membership import links, probes
 from shoal.cluster.slot_owners import outdated_handoffs
 from shoal.cluster.state.context import Context
@@ -288,6 +289,7 @@ def _add_node(context: Context, entry: GossipEntry, sender: Node) -> None:
     node.data_received_ms = context.now_ms
     links.learn_ports(context, node, entry.port, entry.bus_port, entry.secondary_port)
     context.view.add(node)
+    data_age.doubt_unknown_node(context, node)
     if not node.noaddr:
         links.connect(context, node)
     context.changed(announce=True)
