@@ -11,7 +11,7 @@ from collections.abc import Iterable
 from concurrent.futures import BrokenExecutor, Executor, ProcessPoolExecutor
 from dataclasses import replace
 
-from tests.sim.options import DEFAULT_SECONDS, STORIES
+from tests.sim.options import DEFAULT_SECONDS, FEATURES, STORIES
 from tests.sim.planted_bugs import BUGS, MAX_SEEDS
 from tests.sim.runs import Result, Settings, find_bug, prepare_worker
 
@@ -24,11 +24,8 @@ def parse_arguments() -> argparse.Namespace:
     parser.add_argument("--seeds", type=int, default=20, help="how many seeds to run")
     parser.add_argument("--start", type=int, default=0, help="the first of them")
     parser.add_argument("--seconds", type=int, default=DEFAULT_SECONDS, help="simulated seconds of faults")
-    parser.add_argument("--durable", action="store_true", help="use durable mode for all seeds, not a share")
-    parser.add_argument("--full", action="store_true", help="run all seeds at maxmemory, not a share")
-    parser.add_argument(
-        "--small", action="store_true", help="use one or two shards for all seeds, not a share"
-    )
+    for name, text in FEATURES.items():
+        parser.add_argument(f"--{name}", dest=name, action="store_true", help=f"in all seeds: {text}")
     parser.add_argument("--story", choices=STORIES, default="", help="tell it in all seeds that it suits")
     parser.add_argument("--jobs", type=int, default=os.cpu_count(), help="how many processes to use")
     parser.add_argument("--seed", type=int, help="run this one only and print its trace")
@@ -76,15 +73,8 @@ def find_bugs(pool: Executor, settings: Settings) -> int:
 
 def main() -> int:
     arguments = parse_arguments()
-    settings = Settings(
-        arguments.seconds,
-        arguments.durable,
-        arguments.plant,
-        arguments.focus,
-        arguments.full,
-        arguments.small,
-        arguments.story,
-    )
+    features = tuple(name for name in FEATURES if getattr(arguments, name))
+    settings = Settings(arguments.seconds, features, arguments.plant, arguments.focus, arguments.story)
     if arguments.seed is not None:
         result = settings.run(arguments.seed, keeps_trace=True)
         print(*result.trace[-arguments.trace :], result.problem or "all invariants held", sep="\n")

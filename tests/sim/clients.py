@@ -153,7 +153,7 @@ class Clients:
         script_share: float = 0,
     ) -> None:
         world, connection = self._world, self._connect(node)
-        operations = [self.history.invoke(each, client, node.host, self._now) for each in requests]
+        operations = [self.history.invoke(each, client, node.name, self._now) for each in requests]
         scripted = [each for each in operations if _is_one_write(each) and self._rng.random() < script_share]
         parts = [
             [_as_script(each)] if each in scripted else [(b"ASKING",)] * is_asking + each.commands()

@@ -18,6 +18,7 @@ if TYPE_CHECKING:
 
 MAX_STEPS = 8
 SLOW_FACTOR = 20
+MOVE_SHARE = 0.15
 
 
 class Faults:
@@ -34,8 +35,6 @@ class Faults:
         """The nodes that nothing restarts."""
         self._late: defaultdict[Node, list[Callable[[], None]]] = defaultdict(list)
         """By sender, the repairs that deliver its late packets."""
-        for node in world.nodes:
-            node.before_disk_change = lambda node, operation: self._count_down(node, "torn_save")
 
     def begin(self) -> None:
         self._world.repeat(self._rng, self._world.options.fault_every_ms, self._choose_victim)
@@ -80,12 +79,14 @@ class Faults:
 
     def restart_later(self, node: Node) -> None:
         if node not in self.kept_down:
-            self._repair_later(lambda: node in self.kept_down or self.restart(node))
+            self._repair_later(lambda: node in self.kept_down or node.is_alive or self.restart(node))
 
     def restart(self, node: Node) -> None:
         """A node cannot start on a full disk, so its operator makes room first."""
         node.storage.free_bytes = None
         self._countdowns = {key: left for key, left in self._countdowns.items() if key[0] is not node}
+        if self._world.options.layout and self._rng.random() < MOVE_SHARE:
+            self._world.move(node)
         node.start()
 
     def _kill(self, node: Node, kind: str, *, loses_power: bool) -> None:
@@ -98,6 +99,32 @@ class Faults:
 
     def power_failure(self, node: Node) -> None:
         self._kill(node, "power_failure", loses_power=True)
+
+    def absence(self, node: Node) -> None:
+        """A machine stays off beyond the ban, or until the run ends. A new one may take its place."""
+
+        def come_back() -> None:
+            if world.has_faults:
+                self.kept_down.remove(node)
+                self.restart(node)
+
+        world = self._world
+        if world.operator.has_room and len(self.kept_down.intersection(world.nodes)) < 2:
+            self._kill(node, "absence", loses_power=self._rng.random() < 0.5)
+            if not node.is_alive:
+                self.kept_down.add(node)
+                self.replace(node)
+                world.scheduler.after(self._rng.randint(3, 12) * self._timeout_ms, come_back)
+
+    def replace(self, node: Node) -> None:
+        """To the others, an empty node at the address of a dead one is that node without its volume."""
+        new = self._world.add_machine()
+        if self._rng.random() < 0.6:
+            self._record("reused_address", node, new)
+            host = node.host
+            self._world.move(node)
+            self._world.move(new, host)
+        new.start()
 
     def shard_outage(self, node: Node) -> None:
         loses_power = self._rng.random() < 0.5
@@ -119,6 +146,9 @@ class Faults:
     def before_step(self, node: Node) -> None:
         if self._countdowns:
             self._count_down(node, "torn_turn")
+
+    def before_disk_change(self, node: Node, operation: str) -> None:
+        self._count_down(node, "torn_save")
 
     def _count_down(self, node: Node, kind: str) -> None:
         left = self._countdowns.pop((node, kind), None)
@@ -158,10 +188,11 @@ class Faults:
 
         def check() -> None:
             is_undisturbed = node.process is process and pauses == self._world.counts["fault: pause"]
+            is_undisturbed &= addresses == len(self._world.by_host)  # a cut spares new addresses
             if heal in self._repairs and is_undisturbed and node.is_responsive and _serves_with_others(node):
                 raise Violation(f"{node} is cut off and still serves after {limit_ms} ms")
 
-        heal = self._cut("isolation", [node], self._world.nodes)
+        heal, addresses = self._cut("isolation", [node], self._world.nodes), len(self._world.by_host)
         process, pauses = node.process, self._world.counts["fault: pause"]
         options, ping_ms = (
             self._world.options,
@@ -212,7 +243,7 @@ class Faults:
         """The node runs on but seems to have exited. If that gets it replaced, it must not serve again."""
 
         def start_proxy() -> None:
-            self._network.start_proxy(node.host)
+            self._network.start_proxy(host)
             is_replaced = any(
                 each.node is not node and each.lineage == lineages.of(node)
                 for each in lineages.tenures[tenures:]
@@ -220,7 +251,7 @@ class Faults:
             if is_replaced and node.is_responsive and _risks_early_failover(node):
                 raise Violation(f"{node} was replaced behind its proxy and still serves")
 
-        if not self._network.has_proxy(node.host):
+        if not self._network.has_proxy(host := node.host):
             return
         self._record("proxy_restart", node)
         lineages = self._world.lineages

@@ -32,6 +32,8 @@ class Operator:
         self.scripts = Scripts(world)
         self._moving: set[int] = set()
         self._resetting: set[Node] = set()
+        self.moved: set[Node] = set()
+        """The replicas that it has ever sent to another shard."""
         self._has_fixed = False
         self._is_spare_wanted = self._has_changed_members = False
         self._tidied_at = self._may_meet_spare_at = 0
@@ -84,7 +86,7 @@ class Operator:
     def fail_over(self) -> None:
         """Ask one replica or two. TAKEOVER in a partition could give each side its own majority."""
         modes = [(), (), ("FORCE",)]
-        if not (self._options.durable_replicas or self._world.network.is_partitioned):
+        if not (self._options.durable_replicas or self._options.layout or self._world.network.is_partitioned):
             modes.append(("TAKEOVER",))
         mode = self._rng.choice(modes)
         links = {node: node.server.replication.primary_link for node in self._responsive()}
@@ -143,6 +145,7 @@ class Operator:
         if owners := [owner for owner in self.primaries() if owner.view.myself.slot_count]:
             owner = self._rng.choice(owners)
             self._count_membership_change()
+            self.moved.add(node)
             self._world.loss_budget.record_departure(node)
             self.scripts.send(node, "CLUSTER", "REPLICATE", owner.id)
             self._sabotage([node, node, owner], round_trips=1)
@@ -292,6 +295,9 @@ class Operator:
 
     # --- afterwards --------------------------------------------------------------------------------
 
+    def supply(self) -> None:
+        """Only a cluster with a layout gets more machines."""
+
     def tidy_up(self) -> None:
         """Finish interrupted operations. Called repeatedly; gives each attempt time to take effect."""
         world = self._world
@@ -326,5 +332,6 @@ class Operator:
         for primary in self.primaries():
             lacks_replicas = len(self._replicas_of(primary)) < self._options.durable_replicas
             if lacks_replicas and primary.view.myself.slot_count and (spares := self._dispensable_replicas()):
+                self.moved.add(spares[0])
                 self.scripts.send(spares[0], "CLUSTER", "REPLICATE", primary.id)
                 return

@@ -2,18 +2,21 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Collection
 from dataclasses import dataclass, replace
 from random import Random
 from typing import Any
 
 from shoal.cluster.machine import CRON_MS
+from shoal.cluster.settings import Layout
 from tests.sim.filler import FULL_DIRECTIVES
+from tests.sim.nodes.node import PORT
 
 DEFAULT_SECONDS = 10
 DURABLE_SHARE = 0.3
 FULL_SHARE = 0.25
 SMALL_SHARE = 0.25
+EXTRA_SHARE = 0.2
 SINGLE_SHARE = 0.7
 """Of the clusters with one shard."""
 LOSS_SHARE, STORY_SHARE = 0.5, 0.4
@@ -53,9 +56,19 @@ STORIES: dict[str, Callable[[Options], int]] = {
     "broken_disk": lambda options: options.directives["appendonly"],
     "absent_replicas": lambda options: options.can_restart_whole,
     "old_snapshots": lambda options: 4 * (options.can_restart_whole and not options.directives["appendonly"]),
-    "lost_folder": lambda options: 3 * options.is_single_shard,
+    "lost_folder": lambda options: 3 * (options.is_single_shard and not options.layout),
+    "slow_replica": lambda options: 3 * (len(options.layouts) > 1),
+    "old_nodes_first": lambda options: 4 * bool(options.layout and options.can_restart_whole),
 }
 """Methods of `Stories`, each with its weight in a run. It is 0 if the story does not suit the run."""
+LAYOUTS = tuple(Layout(*each) for each in [(1, 2), (1, 2), (2, 1), (2, 2), (3, 1), (3, 1), (1, 3)])
+FEATURES = {
+    "durable": "durable mode",
+    "full": "nodes at maxmemory",
+    "small": "one or two shards, in which all nodes vote",
+    "layout": "a cluster that founds and manages itself",
+}
+"""A share of the seeds has each. A flag of the same name gives it to all."""
 SMALL_SHAPES = (
     *[(1, 0, False)] * 6,
     (2, 0, False),
@@ -98,6 +111,14 @@ class Options:
     leaves_nodes_down: bool = False
     """Whether a minority stays down for a while after the faults."""
     story: str = ""
+    layouts: tuple[Layout, ...] = ()
+    """Those that the operator chooses from."""
+    spares: int = 0
+
+    @property
+    def layout(self) -> Layout | None:
+        """The first one. With it, the nodes start empty and found the cluster."""
+        return self.directives.get("cluster_layout")
 
     @property
     def is_single_shard(self) -> bool:
@@ -129,17 +150,41 @@ class Options:
 
 
 def draw_options(
-    seed: int,
-    seconds: int = DEFAULT_SECONDS,
-    *,
-    durable: bool = False,
-    full: bool = False,
-    small: bool = False,
+    seed: int, seconds: int = DEFAULT_SECONDS, features: Collection[str] = (), extra_share: float = 0
 ) -> Options:
-    options, rng = _draw_large(seed, seconds, durable=durable, full=full), Random(f"small {seed}")
-    if rng.random() < SMALL_SHARE or small:
+    """`extra_share` is the chance of each feature from the layout on, unless `features` asks for it."""
+    options = _draw_large(seed, seconds, durable="durable" in features, full="full" in features)
+    if (rng := Random(f"small {seed}")).random() < SMALL_SHARE or "small" in features:
         options = _make_small(options, rng)
+    if (rng := Random(f"layout {seed}")).random() < extra_share or "layout" in features:
+        options = _add_layout(options, rng, most_shards=2 if "small" in features else 3)
     return _add_clients_and_ending(options, Random(f"ending {seed}"))
+
+
+def _add_layout(options: Options, rng: Random, *, most_shards: int) -> Options:
+    """The operator does nothing that `shoal fix` may have to finish."""
+    layouts = [each for each in LAYOUTS if each.replicas >= options.durable_replicas]
+    layout = rng.choice([each for each in layouts if each.shards <= most_shards])
+    kept = [name for name in options.operations if name in ("fail_over", "reshard_atomically", "save")]
+    wishes = [name for name in ("change_layout", "retire", "pause_planner") if rng.random() < 0.5]
+    directives = {
+        "cluster_layout": layout,
+        "cluster_seeds": (f"shoal:{PORT}",),
+        "cluster_secret": ("0123456789abcdef",),
+        "cluster_replicas_vote": True,
+        "cluster_allow_replica_migration": True,
+    }
+    return replace(
+        options,
+        replicas=(layout.replicas,) * layout.shards,
+        layouts=tuple(layouts),
+        spares=rng.choice([0, 0, 1, 1, 4 - layout.shards]),
+        witnesses=0,
+        has_spare=False,
+        faults=(*options.faults, *["absence"] * rng.randint(0, 2)),
+        operations=(*kept, *wishes),
+        directives=options.directives | directives,
+    )
 
 
 def with_story(options: Options, story: str) -> Options:
@@ -148,10 +193,14 @@ def with_story(options: Options, story: str) -> Options:
 
 def _add_clients_and_ending(options: Options, rng: Random) -> Options:
     directives = {
-        "cluster_single_shard": len(options.replicas) == 1 and rng.random() < SINGLE_SHARE,
+        "cluster_single_shard": len(options.replicas) == 1
+        and rng.random() < SINGLE_SHARE
+        and "change_layout" not in options.operations,
         "at_least_once_pops": rng.random() < 0.4,
     }
     options = replace(options, directives=options.directives | directives)
+    if options.is_single_shard:
+        options = replace(options, layouts=tuple(each for each in options.layouts if each.shards == 1))
     (story,) = rng.choices(list(STORIES), [weigh(options) for weigh in STORIES.values()])
     return replace(
         options,

@@ -15,7 +15,7 @@ from dataclasses import dataclass, replace
 from shoal.node import builtin_commands
 from shoal.node.server.state.context import NodeStopped
 from tests.sim.checkers import Violation
-from tests.sim.options import DEFAULT_SECONDS, Options, draw_options, with_story
+from tests.sim.options import DEFAULT_SECONDS, EXTRA_SHARE, Options, draw_options, with_story
 from tests.sim.planted_bugs import BUGS, MAX_SEEDS, planted
 from tests.sim.world import World
 
@@ -51,22 +51,18 @@ class Settings:
     """Together with a seed, these determine a run."""
 
     seconds: int = DEFAULT_SECONDS
-    durable: bool = False
+    features: tuple[str, ...] = ()
     bug: str = ""
     is_focused: bool = False
-    full: bool = False
-    small: bool = False
     story: str = ""
 
     def options(self, seed: int) -> Options:
-        options = draw_options(seed, self.seconds, durable=self.durable, full=self.full, small=self.small)
+        options = draw_options(seed, self.seconds, self.features, 0 if self.bug else EXTRA_SHARE)
         return with_story(options, self.story) if self.story else options
 
     def command(self, seed: int) -> str:
         flags = (
-            " --durable" * self.durable
-            + " --full" * self.full
-            + " --small" * self.small
+            "".join(f" --{name}" for name in self.features)
             + f" --story {self.story}" * bool(self.story)
             + f" --plant {self.bug}" * bool(self.bug)
             + " --focus" * self.is_focused

@@ -18,7 +18,7 @@ from tests.sim.checkers.convergence import disagreements
 from tests.sim.checkers.datasets import database_of, owns
 from tests.sim.checkers.restarts import has_current_aof
 from tests.sim.clients import BUSY_SLOTS, TAG_OF
-from tests.sim.nodes.node import Node
+from tests.sim.nodes.node import PORT, Node
 
 if TYPE_CHECKING:
     from tests.sim.world import World
@@ -64,10 +64,14 @@ class Stories:
             self.judge()
 
     def judge(self) -> None:
-        """Require service without the lost nodes, and then bring them back."""
+        """Require service without the lost nodes, and then bring them back. A layout can do without."""
         world = self._world
         world.clients.stop()
         world.availability.require()
+        if world.options.layout and world.availability.needs_no_lost_node():
+            for node in [node for node in world.nodes if not node.is_alive and self._rng.random() < 0.6]:
+                world.counts["nodes lost for good"] += 1
+                world.scrap(node)
         world.note("the lost nodes return")
         while self._broken:
             node = self._broken.pop()
@@ -189,6 +193,38 @@ class Stories:
         world.clients.stop()
         world.converge(lambda: [f"{lost} has not rejoined: {problem}" for problem in disagreements(members)])
 
+    def slow_replica(self, primary: Node, replicas: list[Node]) -> None:
+        """The layout changes while a replica lags. Then the primary crashes."""
+        world = self._world
+        cut = world.network.cut([primary.host], [self._rng.choice(replicas).host], PORT)
+        world.operator.change_layout()
+        for _ in range(4):
+            self._wait(1)
+        self._stop(primary)
+        world.network.heal(cut)
+        self._wait(1)
+        self._start([primary])
+
+    def old_nodes_first(self, primary: Node, replicas: list[Node]) -> None:
+        """Two nodes are replaced, and their ban ends. The shard of one crashes, and they start first."""
+        world, rng = self._world, self._rng
+        old = [rng.choice([primary, *replicas * 3])]
+        old += [rng.choice([node for node in world.nodes if node not in old and node is not primary])]
+        for node in old:
+            self._stop(node)
+            if not node.is_alive:
+                world.faults.replace(node)
+        self._wait_for(lambda: not any(old[0].id in node.view.nodes for node in world.alive))
+        for _ in range(2):
+            self._wait(2, at_least=1.6)
+        shard = world.lineages.shard_of(primary)
+        for node in shard:
+            self._stop(node)
+        for node in reversed(old):
+            self._start([node])
+            self._wait(3, at_least=1)
+        self._start(shard)
+
     # --- their parts -------------------------------------------------------------------------------
 
     def _save_a_key(self, primary: Node, replicas: list[Node]) -> bytes | None:
@@ -224,7 +260,7 @@ class Stories:
 
     def _start(self, nodes: Sequence[Node]) -> None:
         for node in self._rng.sample(nodes, len(nodes)):
-            if node in self._world.faults.kept_down:
+            if node in self._world.faults.kept_down and node in self._world.nodes:
                 self._world.faults.kept_down.remove(node)
                 if not node.is_alive:
                     self._world.faults.restart(node)

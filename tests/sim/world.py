@@ -12,8 +12,8 @@ from functools import partial
 from random import Random
 from unittest.mock import patch
 
-from shoal.cluster.effects import Effect, PersistConfig, Send
-from shoal.cluster.events import Event
+from shoal.cluster.effects import Effect, PersistConfig, ResetDataset, Send
+from shoal.cluster.events import Event, Reset
 from shoal.cluster.failover import cluster_state
 from shoal.cluster.state.markers import Marker
 from shoal.node.server.durable.confirmations import Confirmations
@@ -25,7 +25,7 @@ from shoal.node.server.state.effects import RoleChanged
 from tests.sim.checkers import Checker, Step, Violation
 from tests.sim.checkers.availability import Availability, Copies
 from tests.sim.checkers.confirmations import OnePrimaryConfirms
-from tests.sim.checkers.convergence import check_structures, disagreements, unfinished
+from tests.sim.checkers.convergence import check_structures, disagreements, unfinished, wrong_layout
 from tests.sim.checkers.elections import OneVotePerEpoch, OneWinnerPerEpoch
 from tests.sim.checkers.epochs import EpochsNeverDecrease
 from tests.sim.checkers.fast_failover import PrimariesWithAnAofAreAwaited
@@ -33,6 +33,7 @@ from tests.sim.checkers.jobs import JobsSurvive
 from tests.sim.checkers.last_copies import LastCopiesSurvive
 from tests.sim.checkers.lineage import CandidatesHaveTheData, Lineages, MigrationsFollowTheData
 from tests.sim.checkers.manual_failover import ManualFailoverLosesNothing
+from tests.sim.checkers.redundancy import ConfirmedWritesKeepTheirCopies, ReplacementsComeFirst
 from tests.sim.checkers.replicas import OpenSlotsSurviveFailovers, check_replicas
 from tests.sim.checkers.restarts import CompleteNodesForgetNothing, EmptyPrimariesWait, RestartsKeepData
 from tests.sim.checkers.views import ViewsAreConsistent
@@ -48,6 +49,7 @@ from tests.sim.nodes.node import Ending, Node
 from tests.sim.nodes.process import running
 from tests.sim.operator import Operator
 from tests.sim.options import Options
+from tests.sim.provider import Provider
 from tests.sim.shortcuts import shortcuts
 from tests.sim.stories import Stories
 
@@ -65,26 +67,22 @@ class World(Cluster):
         self.counts: Counter[str] = Counter()
         self.network.max_delay_ms, self.network.encodes_bus = options.max_delay_ms, options.encodes_bus
         self.network.split_share = 0.05
-        self.shards = [
-            [self._add_machine(f"10.0.{shard}.{member}") for member in range(1 + size)]
-            for shard, size in enumerate(options.replicas)
-        ]
-        self.witnesses = [
-            self._add_machine(f"10.0.8.{at}", cluster_witness=True) for at in range(options.witnesses)
-        ]
-        spare_directives = {} if options.spare_has_directive else {"cluster_replicas_vote": False}
-        self.spare = self._add_machine("10.0.9.0", **spare_directives) if options.has_spare else None
-        self.by_host = {node.host: node for node in self.nodes}
-        write_nodes_conf(
-            [*self.shards, *([witness] for witness in self.witnesses)],
-            BUSY_SLOTS[: SLOTS_OF_SMALL_SHARD * options.has_small_shard],
-            self.rng,
-            options.empty_shards + options.witnesses,
-        )
+        self.machines: list[Node] = []
+        """Unlike `nodes`, it keeps those that are gone for good."""
+        self.by_host: dict[str, Node] = {}
+        self.by_id: dict[str, Node] = {}
+        self._known: dict[Node, set[str]] = {}
+        self._forgotten: set[str] = set()
+        self.faults = Faults(self, Random(f"{seed} faults"))
+        self.witnesses, self.spare = [], None
+        if options.layout:
+            for _ in range(options.layout.nodes + options.spares):
+                self.add_machine()
+        else:
+            self._prepare_cluster(options)
         self.full_nodes = FullNodes(self, Random(f"{seed} filler")) if options.is_full else None
         self.clients = Clients(self, Random(f"{seed} clients"))
-        self.operator = Operator(self, Random(f"{seed} operator"))
-        self.faults = Faults(self, Random(f"{seed} faults"))
+        self.operator = (Provider if options.layout else Operator)(self, Random(f"{seed} operator"))
         self.lineages, self.loss_budget, self.writes = Lineages(self), LossBudget(self), WritesSurvive(self)
         self.stories = Stories(self, Random(f"{seed} stories"))
         self.copies, self.jobs, self.last_copies = Copies(self), JobsSurvive(self), LastCopiesSurvive(self)
@@ -110,14 +108,65 @@ class World(Cluster):
         ]
         if options.is_small:
             self._checkers += [MajoritiesOverlap(self), VotersForgetNothing(self), VotesFollowTheList(self)]
+        if options.durable_replicas:
+            self._checkers.append(ConfirmedWritesKeepTheirCopies(self))
+        if options.layout:
+            self._checkers.append(ReplacementsComeFirst(self))
+        self._turn_checks = [
+            each.turned for each in self._checkers if type(each).turned is not Checker.turned
+        ]
         self._bus_checkers = [each for each in self._checkers if type(each).sending is not Checker.sending]
 
-    def _add_machine(self, host: str, **directives: object) -> Node:
-        node = Node(self.network, self.rng, host, self.log, **self._directives | directives)
+    def _prepare_cluster(self, options: Options) -> None:
+        self.shards = [
+            [self.add_machine(f"10.0.{shard}.{member}") for member in range(1 + size)]
+            for shard, size in enumerate(options.replicas)
+        ]
+        self.witnesses = [
+            self.add_machine(f"10.0.8.{at}", cluster_witness=True) for at in range(options.witnesses)
+        ]
+        spare_directives = {} if options.spare_has_directive else {"cluster_replicas_vote": False}
+        self.spare = self.add_machine("10.0.9.0", **spare_directives) if options.has_spare else None
+        write_nodes_conf(
+            [*self.shards, *([witness] for witness in self.witnesses)],
+            BUSY_SLOTS[: SLOTS_OF_SMALL_SHARD * options.has_small_shard],
+            self.rng,
+            options.empty_shards + options.witnesses,
+        )
+        for node in self.nodes:
+            if node is not self.spare:
+                self.by_id |= {each.id: node for each in node.nodes_conf.load().nodes if each.ip == node.host}
+
+    def add_machine(self, host: str = "", **directives: object) -> Node:
+        if self.options.layout:
+            directives["availability_zone"] = self.rng.choice("abc")
+        node = Node(
+            self.network, self.rng, host or self._new_host(), self.log, **self._directives | directives
+        )
         node.clock_skew_ms = self.rng.randint(-self.options.clock_skew_ms, self.options.clock_skew_ms)
         node.on_start, node.on_end, node.before_step = self._started, self._ended, self._before_step
+        node.after_turn, node.before_disk_change = self._turned, self.faults.before_disk_change
+        self.by_host[node.host] = node
         self.nodes.append(node)
+        self.machines.append(node)
         return node
+
+    def _new_host(self) -> str:
+        return f"10.1.0.{len(self.by_host)}"
+
+    def move(self, node: Node, host: str = "") -> None:
+        """Give a dead node this address, or an unused one."""
+        node.host = host or self._new_host()
+        self.by_host[node.host] = node
+
+    def scrap(self, node: Node) -> None:
+        """Take a machine away for good."""
+        if node in self.nodes:
+            self.faults.kept_down.add(node)
+            if node.is_alive:
+                node.kill()
+            self.erase(node, keeps_identity=False)
+            self.nodes.remove(node)
 
     def note(self, text: str) -> None:
         self.log.append(f"{self.scheduler.now} {text}")
@@ -157,7 +206,7 @@ class World(Cluster):
             if self.full_nodes is not None:
                 self._fill(self.full_nodes)
             self._run_with_faults()
-            if self.options.leaves_nodes_down:
+            if self.options.leaves_nodes_down or self.alive != self.nodes:
                 self.stories.judge()
             self.converge(self._repair_and_list_problems)
             if self.options.story:
@@ -178,12 +227,11 @@ class World(Cluster):
                 self.counts.update({"seeds at maxmemory": 1, "evicted keys": self.full_nodes.evicted})
 
     def _fill(self, full_nodes: FullNodes) -> None:
-        for primary, *_ in self.shards:
+        for primary in self.nodes:
             if tags := [tag for slot, tag in TAG_OF.items() if self.owner_of(slot) is primary]:
                 full_nodes.fill(primary, tags)
         self.converge(self._problems)
-        for node in self.nodes:
-            node.after_turn = full_nodes.check
+        self._turn_checks.append(full_nodes.check)
 
     def _run_with_faults(self) -> None:
         end_ms, self.has_faults = self.scheduler.now + self.options.duration_ms, True
@@ -221,6 +269,8 @@ class World(Cluster):
     def _problems(self) -> list[str]:
         members = self.operator.members
         problems = disagreements(members) or list(unfinished(self))
+        if self.options.layout:
+            return problems or list(wrong_layout(members))
         return problems or (wrong_voters(members) if self.options.is_small else [])
 
     # --- informing the checkers --------------------------------------------------------------------
@@ -236,6 +286,7 @@ class World(Cluster):
 
         def observe_connected(link: primary_link.PrimaryLink) -> None:
             connected(link)
+            self._forgotten.discard(running.process.node.id)
             for checker in reversed(self._checkers):  # `lineages` forgets the past last
                 checker.synced(running.process.node, self.by_host[link.host])
 
@@ -273,8 +324,15 @@ class World(Cluster):
 
     def _started(self, node: Node) -> None:
         node.cluster.machine.step = partial(self._observe_step, node, node.cluster.machine.step)
+        self.by_id[node.id], self._known[node] = node, set(node.view.nodes)
+        if self.options.layout:
+            self._look_up(node, node.process)
         for checker in self._checkers:
             checker.started(node)
+
+    def _turned(self, node: Node) -> None:
+        for check in self._turn_checks:
+            check(node)
 
     def _ended(self, node: Node, ending: Ending) -> None:
         for checker in self._checkers:
@@ -288,11 +346,22 @@ class World(Cluster):
         primary = node.view.myself.primary
         effects = step(event, *times)
         if effects and PersistConfig in map(type, effects):
-            is_promoted = primary is not None and node.view.myself.is_primary
-            change = Step(node, event, self.by_host.get(primary.ip) if is_promoted else None)
+            is_reset = isinstance(event, Reset)
+            empties = is_reset or ResetDataset in map(type, effects)
+            is_promoted = primary is not None and node.view.myself.is_primary and not empties
+            predecessor = self.by_id[primary.id] if is_promoted else None
+            change = Step(node, event, predecessor, empties, self._find_forgotten(node, is_reset=is_reset))
             for checker in self._checkers:
                 checker.stepped(change)
+            if is_reset and self.options.layout:  # it has left
+                self.scheduler.after(self.options.tick_ms, partial(self.scrap, node))
         return effects
+
+    def _find_forgotten(self, node: Node, *, is_reset: bool) -> list[Node]:
+        before, self._known[node] = self._known[node], set(node.view.nodes)
+        ids = set() if is_reset else (before - self._known[node] - self._forgotten) & self.by_id.keys()
+        self._forgotten |= ids
+        return [self.by_id[each] for each in sorted(ids)]
 
     def _before_step(self, node: Node, step: object) -> None:
         self.faults.before_step(node)

@@ -24,7 +24,11 @@ class Step:
     node: Node
     event: Event
     predecessor: Node | None
-    """The node's former primary, if this step has made it a primary."""
+    """The node's former primary, if this step has made it a primary with that data."""
+    empties: bool
+    """Whether the node is reset, or gives up its copy."""
+    forgotten: list[Node]
+    """The nodes that it is the first to forget."""
 
 
 class Checker:
@@ -41,6 +45,9 @@ class Checker:
 
     def stepped(self, step: Step) -> None:
         """Called after each step that changes the contents of nodes.conf."""
+
+    def turned(self, node: Node) -> None:
+        """Called after each turn of a node."""
 
     def sending(self, node: Node, message: Message) -> None:
         """Called as a message is sent. Its claims must hold even if the process dies now."""

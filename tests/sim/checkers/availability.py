@@ -11,6 +11,7 @@ the members and the term. A shard can serve safely if a majority of the voters w
 - In durable mode, a write quorum of the members works. They must also be all members, or include the leader
   of the latest term, or a takeover quorum of complete ones. A node stays complete through a clean shutdown
   with files, a kill that leaves its AOF whole, and a power failure with `appendfsync always`.
+  With a layout, spares make up for what the write quorum lacks.
 
 With `cluster-require-full-coverage`, that must hold for all shards.
 """
@@ -117,6 +118,7 @@ class Availability:
         world.run(NOTICE_TIMEOUTS * timeout_ms)
         while True:
             self._copies.review()
+            world.operator.supply()
             owners = self._able_owners()
             judged |= owners.keys()
             problems = {shard: text for shard in owners if (text := self._problem(shard, owners[shard]))}
@@ -132,6 +134,11 @@ class Availability:
             not all(map(self._works, world.nodes)) for _ in judged
         )
 
+    def needs_no_lost_node(self) -> bool:
+        """After `require`: whether all slots are served, and no migration waits for a node."""
+        slots = sum(node.view.myself.slot_bits for node in self._able_owners().values() if self._works(node))
+        return slots == ALL_SLOTS and not any(node.view.handoffs for node in self._world.alive)
+
     # --- what a shard must do ----------------------------------------------------------------------
 
     def _problem(self, shard: int, owner: Node) -> str:
@@ -139,7 +146,7 @@ class Availability:
         slots = [slot for slot in BUSY_SLOTS if owns(owner, slot) and not self._is_moving(slot)]
         if not slots:
             return ""
-        has_written = probe and probe.outcome is Outcome.ACKNOWLEDGED and probe.node == owner.host
+        has_written = probe and probe.outcome is Outcome.ACKNOWLEDGED and probe.node == owner.name
         if owner.is_alive and not has_written and not world.clients.are_waiting:
             self._probes[shard] = world.clients.probe(owner, slots[0])
         if not self._works(owner):
@@ -238,7 +245,7 @@ class Availability:
         )
         still_leads = self._works(owner) and owner.cluster.machine.terms.leading == term
         return bool(sets) and all(
-            len(each.ids & working) >= copies
+            len(each.ids & working) >= (1 if self._world.options.layout else copies)
             and (
                 still_leads
                 or (each.ids <= working and self._had_time_to_retire(nodes))

@@ -10,7 +10,7 @@ from shoal.cluster.state.invariants import check
 from shoal.cluster.state.view import ClusterView
 from shoal.cluster.state.view import Node as KnownNode
 from tests.sim.checkers import Violation
-from tests.sim.checkers.datasets import database_of, is_in_sync, owns
+from tests.sim.checkers.datasets import database_of, info_of, is_in_sync, owns
 from tests.sim.nodes.node import Node
 
 if TYPE_CHECKING:
@@ -58,6 +58,20 @@ def unfinished(world: World) -> Iterator[str]:
                     yield f"{node} has keys of slot {slot}, which it does not own"
         elif (primary := world.source_of(node)) is None or not is_in_sync(node, primary):
             yield f"{node} does not follow its primary"
+
+
+def wrong_layout(nodes: list[Node]) -> Iterator[str]:
+    """A node that was replaced returns as an extra replica, so a shard may be larger."""
+    infos = [info_of(node) for node in nodes]
+    for node, info in zip(nodes, infos, strict=True):
+        if info["cluster_layout_state"] != "ok" or info["cluster_leaving"] == "1":
+            yield f"{node} lacks its layout: {info['cluster_layout_obstacle'] or info['cluster_layout_step']}"
+        elif info["cluster_layout"] != infos[0]["cluster_layout"]:
+            yield f"{node} and {nodes[0]} have different layouts"
+    shape = [len(node.view.myself.replicas) for node in nodes if node.view.myself.owns_slots]
+    layout = nodes[0].server.config.cluster_layout
+    if len(shape) != layout.shards or min(shape) < layout.replicas:
+        yield f"the shards have {shape} replicas with cluster-layout {layout}"
 
 
 def check_structures(nodes: list[Node]) -> None:

@@ -6,6 +6,7 @@ from itertools import repeat
 
 from shoal.node.dataset.database import Database
 from shoal.node.dataset.types.lists import ListValue
+from shoal.node.server.commands.cluster import cluster_info_text
 from tests.sim.nodes.node import Node
 
 Append = tuple[bytes, bytes]
@@ -33,3 +34,9 @@ def owns(node: Node, slot: int) -> bool:
 def is_in_sync(replica: Node, primary: Node) -> bool:
     ours, theirs = replica.server.replication.history, primary.server.replication.history
     return primary.is_alive and (ours.replid, ours.offset) == (theirs.replid, theirs.offset)
+
+
+def info_of(node: Node) -> dict[str, str]:
+    """The fields of CLUSTER INFO."""
+    lines = cluster_info_text(node.server, node.cluster).decode().splitlines()
+    return dict(line.split(":", 1) for line in lines)

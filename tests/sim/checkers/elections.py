@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from shoal.cluster.bus.messages import FailoverAuthAck, Message
-from shoal.cluster.events import Failover, Reset
+from shoal.cluster.events import Failover
 from tests.sim.checkers import Checker, Step, Violation
 from tests.sim.nodes.node import Node
 
@@ -16,7 +16,7 @@ if TYPE_CHECKING:
 class OneWinnerPerEpoch(Checker):
     """A promoted replica has won the election of its new config epoch.
 
-    TAKEOVER and RESET are exempt: they promote a node without an election, in the step of the request.
+    TAKEOVER is exempt: it promotes a node without an election, in the step of the request.
     """
 
     def __init__(self, world: World) -> None:
@@ -24,7 +24,7 @@ class OneWinnerPerEpoch(Checker):
         self._winners: dict[int, Node] = {}
 
     def stepped(self, step: Step) -> None:
-        if step.predecessor is not None and not isinstance(step.event, Failover | Reset):
+        if step.predecessor is not None and not isinstance(step.event, Failover):
             epoch = step.node.view.myself.config_epoch
             if (winner := self._winners.setdefault(epoch, step.node)) is not step.node:
                 raise Violation(f"epoch {epoch} was won by {winner} and by {step.node}")

@@ -17,17 +17,17 @@ class EpochsNeverDecrease(Checker):
 
     def __init__(self, world: World) -> None:
         super().__init__(world)
-        self._latest: dict[Node, tuple[int, int, int]] = {}
+        self._latest: dict[str, tuple[int, int, int]] = {}
         self._announced: dict[str, tuple[int, int]] = {}
 
     def stepped(self, step: Step) -> None:
         self._compare(step.node)
 
     def _compare(self, node: Node) -> None:
-        before, now = self._latest[node], _epochs(node)
+        before, now = self._latest.get(node.id, (0, 0, 0)), _epochs(node)
         if now != before and any(new < old for new, old in zip(now, before, strict=True)):
             raise Violation(f"epochs (current, own, vote) of {node} fell from {before} to {now}")
-        self._latest[node] = now
+        self._latest[node.id] = now
 
     def sending(self, node: Node, message: Message) -> None:
         self._compare(node)
@@ -40,7 +40,7 @@ class EpochsNeverDecrease(Checker):
         self._announced[header.sender] = (max(current, header.current_epoch), own)
 
     def started(self, node: Node) -> None:
-        loaded = self._latest[node] = _epochs(node)
+        loaded = self._latest[node.id] = _epochs(node)
         current, own = self._announced.get(node.id, (0, 0))
         if loaded[0] < current or loaded[1] < own:
             raise Violation(f"{node} announced epochs {(current, own)} but came back with {loaded[:2]}")

@@ -12,7 +12,7 @@ from math import inf
 from typing import TYPE_CHECKING
 
 from shoal.cluster.bus.messages import FailoverAuthRequest, Message, MessageFlag, Ping
-from shoal.cluster.events import MessageReceived, Reset
+from shoal.cluster.events import MessageReceived
 from tests.sim.checkers import Checker, Step, Violation
 from tests.sim.checkers.datasets import database_of
 from tests.sim.nodes.node import Node
@@ -64,6 +64,7 @@ class Lineages(Checker):
         return not set(possible).isdisjoint(self.history[source])
 
     def started(self, node: Node) -> None:
+        self.history.setdefault(node, [next(self._unused)])
         if node in self._unsaved_resets and node.view.myself.is_replica:
             self._change(node, self._unsaved_resets[node])
         self._unsaved_resets.pop(node, None)
@@ -73,9 +74,11 @@ class Lineages(Checker):
         self._resetting.discard(node)
 
     def stepped(self, step: Step) -> None:
+        if (primary := step.node.view.myself.primary) and not self.world.clients.history.operations:
+            self._change(step.node, self.of(self.world.by_id[primary.id]))  # a founder needs no sync
         if not step.node.cluster.save_error:
             self._unsaved_resets.pop(step.node, None)
-        if isinstance(step.event, Reset):
+        if step.empties:
             self._unsaved_resets[step.node] = self.of(step.node)
             self._resetting.add(step.node)
             if step.node.server.is_primary:
@@ -121,7 +124,7 @@ class CandidatesHaveTheData(Checker):
         primary, lineages = node.view.myself.primary, self.world.lineages
         if primary is None or any(map(self.world.writes.has_moved, database_of(node).occupied_slots())):
             return
-        source = self.world.by_host[primary.ip]
+        source = self.world.by_id[primary.id]
         if node.cluster.machine._context.has_shard_data and not lineages.may_have_data_of(node, source):
             raise Violation(f"{node} restarts and competes without the data of {source}")
 
@@ -129,7 +132,7 @@ class CandidatesHaveTheData(Checker):
         header, primary, lineages = message.header, node.view.myself.primary, self.world.lineages
         if header is None or primary is None or header.replica_of != primary.id:
             return
-        source, is_candidate = self.world.by_host.get(primary.ip), isinstance(message, FailoverAuthRequest)
+        source, is_candidate = self.world.by_id.get(primary.id), isinstance(message, FailoverAuthRequest)
         if is_candidate and header.message_flags & MessageFlag.FORCE_ACK:
             return  # the operator has decided
         competes = source is not None and (header.replication_offset or is_candidate)
@@ -162,7 +165,7 @@ class MigrationsFollowTheData(Checker):
 
     def stepped(self, step: Step) -> None:
         node, event, lineages = step.node, step.event, self.world.lineages
-        targets = {slot: self.world.by_host[target.ip] for slot, target in node.view.migrating.items()}
+        targets = {slot: self.world.by_id[target.id] for slot, target in node.view.migrating.items()}
         before, self._targets[node] = self._targets[node], targets
         if not (isinstance(event, MessageReceived) and isinstance(event.message, Ping)):
             return
@@ -176,12 +179,12 @@ class MigrationsFollowTheData(Checker):
             self._check_target_is_not_demoted(node, event.message.header.sender)
 
     def _check_target_is_not_demoted(self, node: Node, sender_id: str) -> None:
-        lineages, by_host = self.world.lineages, self.world.by_host
+        lineages, by_id = self.world.lineages, self.world.by_id
         for slot, target in node.view.migrating.items():
             successor = target.primary
             if target.id != sender_id or successor is None or not successor.is_primary:
                 continue
             # A target that joined another shard has had two lineages, and has no successor.
-            had = set(lineages.history[by_host[target.ip]])
-            if had == {lineages.of(by_host[successor.ip])} != {lineages.of(node)}:
+            had = set(lineages.history[by_id[target.id]])
+            if had == {lineages.of(by_id[successor.id])} != {lineages.of(node)}:
                 raise Violation(f"{node} still migrates slot {slot} to a demoted primary")

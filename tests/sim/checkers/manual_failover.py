@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from shoal.cluster.bus.messages import FailoverAuthRequest, Message, MessageFlag
-from shoal.cluster.events import Failover, FailoverMode, Reset
+from shoal.cluster.events import Failover, FailoverMode
 from tests.sim.checkers import Checker, Step, Violation
 from tests.sim.checkers.datasets import appends_of
 from tests.sim.nodes.node import Node
@@ -39,7 +39,6 @@ class ManualFailoverLosesNothing(Checker):
             self._elections = {key: each for key, each in self._elections.items() if key[0] is not node}
         if (
             primary is None
-            or isinstance(step.event, Reset)
             or self._elections.get((node, node.view.myself.config_epoch)) is not primary.process
         ):
             return

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from shoal.cluster.events import Reset
 from shoal.node.dataset.digest import keyspace_digest
 from tests.sim.checkers import Checker, Step, Violation
 from tests.sim.checkers.datasets import appends_of, database_of, is_in_sync, owns
@@ -36,17 +35,17 @@ class OpenSlotsSurviveFailovers(Checker):
 
     def stepped(self, step: Step) -> None:
         node, primary = step.node, step.predecessor
-        if primary is None or isinstance(step.event, Reset) or not primary.view.myself.is_primary:
+        if primary is None or not primary.view.myself.is_primary:
             return
         ours, theirs = node.server.replication.history, primary.server.replication.history
         if (ours.replid, ours.offset) != (theirs.replid, theirs.offset):
             return
         for slot, source in primary.view.importing.items():
-            is_in_transit = slot in self.world.by_host[source.ip].view.migrating
+            is_in_transit = slot in self.world.by_id[source.id].view.migrating
             has_keys = is_in_transit and database_of(node).count_in_slot(slot)
             if has_keys and slot not in node.view.importing and not owns(node, slot):
                 raise Violation(f"{node} took over and forgot that it imports slot {slot}")
         for slot, target in primary.view.migrating.items():
-            has_moved_keys = database_of(self.world.by_host[target.ip]).count_in_slot(slot)
+            has_moved_keys = database_of(self.world.by_id[target.id]).count_in_slot(slot)
             if has_moved_keys and slot not in node.view.migrating and owns(node, slot):
                 raise Violation(f"{node} took over and forgot that it migrates slot {slot}")

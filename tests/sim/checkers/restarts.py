@@ -43,7 +43,7 @@ class RestartsKeepData(Checker):
         self._unique_keys[node] = keys.difference(*(database_of(other).keys() for other in others))
 
     def erased(self, node: Node, *, keeps_identity: bool) -> None:
-        del self._expected[node]
+        self._expected.pop(node, None)
 
     def _saved_until_ms(self, node: Node, ending: Ending) -> float:
         config, rdb = node.server.config, node.server.rdb
@@ -67,7 +67,7 @@ class RestartsKeepData(Checker):
 
     def _was_saved(self, node: Node, key: bytes, write: Operation, until_ms: float) -> bool:
         if not self.world.writes.has_moved(write.request.slot):
-            is_own = write.node == node.host and self._copied_ms.get(node, 0) < 1000 * write.invoked
+            is_own = write.node == node.name and self._copied_ms.get(node, 0) < 1000 * write.invoked
             return is_own and 1000 * write.completed < until_ms
         # A source deletes a key only after the target has confirmed it.
         return until_ms == inf and key in write.request.keys and key in self._unique_keys[node]

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections import defaultdict
 from itertools import combinations
 from typing import TYPE_CHECKING
 
@@ -23,7 +24,7 @@ class MajoritiesOverlap(Checker):
     def __init__(self, world: World) -> None:
         super().__init__(world)
         self._lists: dict[Node, VoterList] = {}
-        self._before_reset = dict.fromkeys(world.nodes, FIRST_LIST.version)
+        self._before_reset = defaultdict(lambda: FIRST_LIST.version)
         """A reset is a documented way to revive an old list."""
 
     def started(self, node: Node) -> None:
@@ -106,10 +107,10 @@ class VotesFollowTheList(Checker):
             epoch = self._last_votes[node] = view.last_vote_epoch
             request = event.message if isinstance(event, MessageReceived) else None
             if isinstance(request, FailoverAuthRequest) and request.header.current_epoch == epoch:
-                self._check_vote(node, self.world.by_host[event.peer_ip], request)
+                self._check_vote(node, self.world.by_id[request.header.sender], request)
             else:
                 self._requests[node, epoch] = view.voters
-        if step.predecessor is not None and not isinstance(event, Failover | Reset):
+        if step.predecessor is not None and not isinstance(event, Failover):
             self._check_win(node, step.predecessor)
 
     def _check_vote(self, voter: Node, candidate: Node, request: FailoverAuthRequest) -> None:

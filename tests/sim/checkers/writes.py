@@ -25,7 +25,6 @@ from typing import TYPE_CHECKING
 
 from shoal.cli.torture.checkers import Anomaly, FinalLists, Finding, check
 from shoal.cli.torture.history import Operation, Outcome
-from shoal.cluster.events import Reset
 from shoal.cluster.slot_owners.handoffs import hidden_slots
 from shoal.cluster.slots import key_slot
 from tests.sim.checkers import Checker, Step, Violation
@@ -65,7 +64,7 @@ class Gap:
         if not (append in self.missing or append in self.ended_ms):
             return False
         period = Period(self.began_ms, self.ended_ms.get(append, inf))
-        return (self.was_primary or self.node.host == read.node) and period.overlaps(read)
+        return (self.was_primary or self.node.name == read.node) and period.overlaps(read)
 
 
 class WritesSurvive(Checker):
@@ -153,7 +152,7 @@ class WritesSurvive(Checker):
 
     def stepped(self, step: Step) -> None:
         node, lineages = step.node, self.world.lineages
-        if isinstance(step.event, Reset):
+        if step.empties:
             self._before_reset[node] |= appends_of(node)
         self._moved_bits |= node.view.migrating_bits | node.view.importing_bits | hidden_slots(node.view)
         for slot in node.view.migrating if node.view.myself.is_primary else ():
@@ -213,7 +212,7 @@ class WritesSurvive(Checker):
             (key, value) in self._dropped[node]
             or value in (database_of(node).stored(key) or ())
             or (key, value) in self._before_reset[node]
-            for node in self.world.nodes
+            for node in self.world.machines
             if node is not primary
         )
         if copies < replicas:
@@ -276,7 +275,7 @@ class WritesSurvive(Checker):
             and other.lineage == own.lineage
             and (other.began_ms >= own.began_ms or self._may_be_behind(other.ended_ms, read))
             for own in tenures
-            if own.node.host == read.node and own.ended_ms >= 1000 * read.invoked
+            if own.node.name == read.node and own.ended_ms >= 1000 * read.invoked
             for other in tenures
         )
 

@@ -8,21 +8,17 @@ fleet.wipe(fleet.nodes[0])
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
-from functools import partial
 from itertools import count
 from typing import Any
 
-from shoal.cluster.events import HostnameResolved
 from shoal.cluster.settings import Layout
 from shoal.cluster.state.upkeep import Outlook
 from tests.sim.checkers import Violation
 from tests.sim.nodes.cluster import Cluster
 from tests.sim.nodes.node import PORT, Node
-from tests.sim.nodes.process import Process
 
 NAME = "shoal"
 SECRET = "0123456789abcdef"
-LOOKUP_EVERY_MS = 500
 SETTLED_MS = 1200
 
 
@@ -62,8 +58,7 @@ class Fleet(Cluster):
         if node.is_alive:
             node.kill()
         if moves:
-            node.host = next(self._hosts)
-            node.address = node.host, PORT
+            node.name = node.host = next(self._hosts)
         node._directives.update(directives)
         node.start()
 
@@ -73,17 +68,6 @@ class Fleet(Cluster):
             node.kill()
         node.storage.erase()
         self.restart(node, moves=moves)
-
-    def _look_up(self, node: Node, process: Process) -> None:
-        """The work of `look_up_hostnames`."""
-        driver = process.runtime.cluster_driver
-        if not driver.is_resting:
-            for name in sorted(node.cluster.machine.names_to_resolve(self.scheduler.now)):
-                answer = HostnameResolved(
-                    name, (name,) if name[0].isdigit() else tuple(self.resolve(node, name))
-                )
-                process.later(self.network.delay_ms(), partial(driver.cluster_event, answer))
-        process.later(LOOKUP_EVERY_MS, partial(self._look_up, node, process))
 
     def run(self, duration_ms: int) -> None:
         super().run(duration_ms)

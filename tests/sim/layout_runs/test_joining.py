@@ -66,7 +66,7 @@ def test_members_find_each_other_when_they_have_swapped_addresses():
     for node in fleet.nodes:
         node.kill()
     for node, host in zip(fleet.nodes, hosts[1:] + hosts[:1], strict=True):
-        node.host, node.address = host, (host, node.address[1])
+        node.host = host
         fleet.restart(node)
     fleet.form()
 

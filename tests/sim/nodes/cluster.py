@@ -9,22 +9,25 @@ cluster.run_until(cluster.is_settled, "a replica takes over")
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
-from functools import cache
+from functools import cache, partial
 from itertools import count
 from random import Random
 from typing import Any
 
 import hiredis
 
+from shoal.cluster.events import HostnameResolved
 from shoal.cluster.slots import SLOT_COUNT, key_slot
 from tests.sim.checkers import Violation
 from tests.sim.nodes.client import Client, Command
 from tests.sim.nodes.network import Network
 from tests.sim.nodes.node import PORT, Node
+from tests.sim.nodes.process import Process
 from tests.sim.scheduler import Scheduler
 
 NODE_TIMEOUT_MS = 1000
 PATIENCE_MS = 30_000
+LOOKUP_EVERY_MS = 500
 
 
 @cache
@@ -79,6 +82,20 @@ class Cluster:
             for replica in replicas:
                 self.ask(replica, "CLUSTER", "REPLICATE", primary.id)
         self.run_until(self.is_settled, "the cluster forms")
+
+    def resolve(self, node: Node, name: str) -> Sequence[str]:
+        return [each.host for each in self.nodes]
+
+    def _look_up(self, node: Node, process: Process) -> None:
+        """The work of `look_up_hostnames`."""
+        driver = process.runtime.cluster_driver
+        if not driver.is_resting:
+            for name in sorted(node.cluster.machine.names_to_resolve(self.scheduler.now)):
+                answer = HostnameResolved(
+                    name, (name,) if name[0].isdigit() else tuple(self.resolve(node, name))
+                )
+                process.later(self.network.delay_ms(), partial(driver.cluster_event, answer))
+        process.later(LOOKUP_EVERY_MS, partial(self._look_up, node, process))
 
     # --- running -----------------------------------------------------------------------------------
 

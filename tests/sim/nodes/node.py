@@ -30,7 +30,8 @@ class Node:
     """`process`, `server` and `cluster` are replaced at each start. A dead node keeps the last ones."""
 
     def __init__(self, network: Network, rng: Random, host: str, log: list[str], **directives: Any) -> None:
-        self.host, self.address = host, (host, PORT)
+        self.name = self.host = host
+        """The name stays when the machine gets another address."""
         self.network, self._rng, self._log = network, rng, log
         self._directives = {
             "port": PORT,
@@ -58,7 +59,11 @@ class Node:
         self.on_end: Callable[[Node, Ending], None] = lambda node, ending: None
 
     def __repr__(self) -> str:
-        return self.host
+        return self.name if self.name == self.host else f"{self.name}@{self.host}"
+
+    @property
+    def address(self) -> tuple[str, int]:
+        return self.host, PORT
 
     @property
     def view(self) -> ClusterView:

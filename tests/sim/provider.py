@@ -1,0 +1,95 @@
+"""The operator of a cluster with a layout. It states wishes and provides machines, and repairs nothing."""
+
+from __future__ import annotations
+
+from random import Random
+from typing import TYPE_CHECKING
+
+from shoal.cluster.settings import Layout
+from tests.sim.checkers.datasets import info_of
+from tests.sim.nodes.node import Node
+from tests.sim.operator import Operator
+
+if TYPE_CHECKING:
+    from tests.sim.world import World
+
+MAX_NODES = 10
+"""Pings grow with the square. A larger cluster gets no wish or fault that would add a node."""
+
+
+def layout_of(node: Node) -> Layout:
+    return node.server.config.cluster_layout
+
+
+def is_leaving(node: Node) -> bool:
+    return info_of(node)["cluster_leaving"] == "1"
+
+
+class Provider(Operator):
+    def __init__(self, world: World, rng: Random) -> None:
+        super().__init__(world, rng)
+        self._paused: list[Node] = []
+
+    @property
+    def has_room(self) -> bool:
+        return len(self._world.nodes) < MAX_NODES
+
+    def change_layout(self, layout: Layout | None = None) -> None:
+        if node := self._any_member():
+            near = [each for each in self._options.layouts if abs(each.shards - layout_of(node).shards) < 2]
+            layout = layout or self._rng.choice(near)
+            self._wish(node, "CONFIG", "SET", "cluster-layout", str(layout))
+            self._provide(layout.nodes)
+
+    def retire(self) -> None:
+        if self.has_room and (node := self._any_member()):
+            self._wish(node, "CLUSTER", "LEAVE")
+            self._provide(layout_of(node).nodes + 1)
+
+    def pause_planner(self) -> None:
+        if self._paused:
+            self._wish(self._paused.pop(), "CONFIG", "SET", "cluster-layout-paused", "no")
+        elif node := self._any_member():
+            self._paused.append(node)
+            self._wish(node, "CONFIG", "SET", "cluster-layout-paused", "yes")
+
+    def _any_member(self) -> Node | None:
+        return self._rng.choice([node for node in self._responsive() if len(node.view.nodes) > 1] or [None])
+
+    def _wish(self, node: Node, *command: str) -> None:
+        self._world.counts["wishes for the layout"] += 1
+        self.scripts.send(node, *command)
+        self._sabotage(self.members, round_trips=2 * self._options.tick_ms // self._options.max_delay_ms)
+
+    def _provide(self, count: int) -> None:
+        world = self._world
+        staying = [
+            node for node in world.nodes if node not in world.faults.kept_down and not is_leaving(node)
+        ]
+        for _ in range(count - len(staying)):
+            world.add_machine().start()
+
+    def _movable_primaries(self) -> list[Node]:
+        return [node for node in super()._movable_primaries() if node.view.myself.slot_count]
+
+    def sometimes_fix(self) -> None:
+        pass
+
+    def supply(self) -> None:
+        """End all pauses, and start enough nodes. A shard needs its replicas until it is drained."""
+        needed = 0
+        for node in self._responsive():
+            if node.server.config.cluster_layout_paused:
+                self.scripts.send(node, "CONFIG", "SET", "cluster-layout-paused", "no")
+            if len(node.view.nodes) > 1:
+                layout = layout_of(node)
+                needed = max(needed, max(layout.shards, node.view.size) * (1 + layout.replicas))
+        self._provide(needed)
+
+    def tidy_up(self) -> None:
+        """The manual leaves one thing to an operator: the keys of a primary that has missed its drain."""
+        self.supply()
+        for node in self._responsive():
+            if "send it FLUSHALL" in info_of(node)["cluster_layout_obstacle"]:
+                self._world.counts["outdated primaries flushed"] += 1
+                self.scripts.send(node, "FLUSHALL")
