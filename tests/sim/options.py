@@ -57,11 +57,11 @@ STORIES: dict[str, Callable[[Options], int]] = {
     "absent_replicas": lambda options: options.can_restart_whole,
     "old_snapshots": lambda options: 4 * (options.can_restart_whole and not options.directives["appendonly"]),
     "lost_folder": lambda options: 3 * (options.is_single_shard and not options.layout),
-    "slow_replica": lambda options: 3 * (len(options.layouts) > 1),
+    "slow_replica": lambda options: 4 * (Layout(2, 1) in options.layouts and options.replicas[0] > 1),
     "old_nodes_first": lambda options: 4 * bool(options.layout and options.can_restart_whole),
 }
 """Methods of `Stories`, each with its weight in a run. It is 0 if the story does not suit the run."""
-LAYOUTS = tuple(Layout(*each) for each in [(1, 2), (1, 2), (2, 1), (2, 2), (3, 1), (3, 1), (1, 3)])
+LAYOUTS = tuple(Layout(*each) for each in [*[(1, 2), (2, 1), (3, 1)] * 3, (2, 2), (1, 3)])
 FEATURES = {
     "durable": "durable mode",
     "full": "nodes at maxmemory",
@@ -153,11 +153,12 @@ def draw_options(
     seed: int, seconds: int = DEFAULT_SECONDS, features: Collection[str] = (), extra_share: float = 0
 ) -> Options:
     """`extra_share` is the chance of each feature from the layout on, unless `features` asks for it."""
-    options = _draw_large(seed, seconds, durable="durable" in features, full="full" in features)
+    has_layout = Random(f"has layout {seed}").random() < extra_share or "layout" in features
+    options = _draw_large(seed, seconds, features, has_layout=has_layout)
     if (rng := Random(f"small {seed}")).random() < SMALL_SHARE or "small" in features:
         options = _make_small(options, rng)
-    if (rng := Random(f"layout {seed}")).random() < extra_share or "layout" in features:
-        options = _add_layout(options, rng, most_shards=2 if "small" in features else 3)
+    if has_layout:
+        options = _add_layout(options, Random(f"layout {seed}"), most_shards=2 if "small" in features else 3)
     return _add_clients_and_ending(options, Random(f"ending {seed}"))
 
 
@@ -238,12 +239,13 @@ def _make_small(options: Options, rng: Random) -> Options:
     )
 
 
-def _draw_large(seed: int, seconds: int, *, durable: bool, full: bool) -> Options:
+def _draw_large(seed: int, seconds: int, features: Collection[str], *, has_layout: bool) -> Options:
     """Each run has only some kinds of fault, so that rare combinations occur often in some runs."""
     rng = Random(f"options {seed}")
-    copies = rng.choice([1, 1, 1, 1, 1, 2]) * (rng.random() < DURABLE_SHARE or durable)
+    copies = rng.choice([1, 1, 1, 1, 1, 2]) * (rng.random() < DURABLE_SHARE or "durable" in features)
+    weights = [3, 1, 0, 0] if has_layout else [4, 3, 2, 1]  # its larger clusters cost more per timeout
     timeout_ms = min(
-        max(seconds * 1000 // rng.choices([5, 8, 10, 20], [4, 3, 2, 1])[0], MIN_TIMEOUT_MS), MAX_TIMEOUT_MS
+        max(seconds * 1000 // rng.choices([5, 8, 10, 20], weights)[0], MIN_TIMEOUT_MS), MAX_TIMEOUT_MS
     )
     if copies:
         replicas = [copies + rng.choice([0, 1, 1, 2]), copies + (rng.random() < 0.2), copies]
@@ -269,7 +271,7 @@ def _draw_large(seed: int, seconds: int, *, durable: bool, full: bool) -> Option
         directives=_draw_directives(rng, timeout_ms, copies)
         | _draw_persistence(rng, timeout_ms)
         | {"cluster_durable_linearizable_reads": bool(copies) and rng.random() < 0.4}
-        | (FULL_DIRECTIVES if rng.random() < FULL_SHARE or full else {}),
+        | (FULL_DIRECTIVES if rng.random() < FULL_SHARE or "full" in features else {}),
     )
 
 

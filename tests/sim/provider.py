@@ -13,7 +13,7 @@ from tests.sim.operator import Operator
 if TYPE_CHECKING:
     from tests.sim.world import World
 
-MAX_NODES = 10
+MAX_NODES = 8
 """Pings grow with the square. A larger cluster gets no wish or fault that would add a node."""
 
 

@@ -11,6 +11,7 @@ from collections.abc import Callable, Sequence
 from random import Random
 from typing import TYPE_CHECKING
 
+from shoal.cluster.settings import Layout
 from shoal.cluster.slots import key_slot
 from tests.sim import reshard
 from tests.sim.checkers.availability import RETIRE_TIMEOUTS
@@ -194,10 +195,12 @@ class Stories:
         world.converge(lambda: [f"{lost} has not rejoined: {problem}" for problem in disagreements(members)])
 
     def slow_replica(self, primary: Node, replicas: list[Node]) -> None:
-        """The layout changes while a replica lags. Then the primary crashes."""
+        """The layout needs replicas elsewhere while all but one lag. Then the primary crashes."""
         world = self._world
-        cut = world.network.cut([primary.host], [self._rng.choice(replicas).host], PORT)
-        world.operator.change_layout()
+        slow = self._rng.sample(replicas, len(replicas) - 1)
+        cut = world.network.cut([primary.host], [node.host for node in slow], PORT)
+        world.clients.burst()
+        world.operator.change_layout(Layout(min(primary.view.size + 1, 3), 1))
         for _ in range(4):
             self._wait(1)
         self._stop(primary)
@@ -206,13 +209,17 @@ class Stories:
         self._start([primary])
 
     def old_nodes_first(self, primary: Node, replicas: list[Node]) -> None:
-        """Two nodes are replaced, and their ban ends. The shard of one crashes, and they start first."""
+        """Two nodes go, and one is replaced. After the ban, its shard crashes, and the two start first."""
         world, rng = self._world, self._rng
         old = [rng.choice([primary, *replicas * 3])]
-        old += [rng.choice([node for node in world.nodes if node not in old and node is not primary])]
+        old += [
+            rng.choice(
+                [node for node in world.nodes if node not in old and not node.server.is_primary] or old
+            )
+        ]
         for node in old:
             self._stop(node)
-            if not node.is_alive:
+            if not node.is_alive and (node is old[0] or rng.random() < 0.3):
                 world.faults.replace(node)
         self._wait_for(lambda: not any(old[0].id in node.view.nodes for node in world.alive))
         for _ in range(2):
