@@ -68,7 +68,7 @@ from shoal.cluster.failover import (
     resignation,
     shard_data,
 )
-from shoal.cluster.layout import calls, charters, joining, upkeep
+from shoal.cluster.layout import calls, joining, specs, upkeep
 from shoal.cluster.membership import gossip, hostnames, links, newcomer, vacancies
 from shoal.cluster.sentinel import quorums, reports, requested_failover
 from shoal.cluster.settings import ClusterSettings, Dataset
@@ -81,7 +81,7 @@ from shoal.cluster.state.restoring import restore_view
 from shoal.cluster.state.saved import SavedConfig, saved_config
 from shoal.cluster.state.sentinel_state import DEFAULT_PRIORITY, Report
 from shoal.cluster.state.term_state import TermState
-from shoal.cluster.state.upkeep import Outlook
+from shoal.cluster.state.upkeep import LayoutPlan
 from shoal.cluster.state.view import ClusterView, Node
 from shoal.cluster.voters import agreement, keepers
 
@@ -170,9 +170,9 @@ class ClusterMachine:
         return bool(calls.why_aside(self._context))
 
     @property
-    def outlook(self) -> Outlook:
+    def plan(self) -> LayoutPlan:
         """What this node expects to happen next for the layout."""
-        return self._context.upkeep.outlook
+        return self._context.upkeep.plan
 
     def names_to_resolve(self, now_ms: int) -> set[str]:
         """The names that the driver should look up now."""
@@ -259,7 +259,7 @@ class ClusterMachine:
             case SetSlotMigrating() | SetSlotImporting() | SetSlotNode() if context.myself.is_primary:
                 return self._set_slot(event)
             case LinkConnected(link):
-                charters.on_connected(context, link)
+                specs.on_connected(context, link)
                 gossip.on_connected(context, link)
             case LinkClosed():
                 calls.on_closed(context, event)
@@ -290,9 +290,9 @@ class ClusterMachine:
             case SettingsChanged():
                 _on_settings_changed(context)
             case LayoutSet(layout):
-                charters.on_set(context, layout)
+                specs.on_set(context, layout)
             case LayoutRewritten(layout):
-                charters.on_rewritten(context, layout)
+                specs.on_rewritten(context, layout)
             case ExportEnded():
                 upkeep.on_export_ended(context, event)
             case MarkerCopied(marker):
@@ -378,7 +378,7 @@ class ClusterMachine:
             newcomer.advance(context)
         if context.settings.seeds or context.seeking.calls or context.seeking.obstacle:
             joining.advance(context)
-        charters.advance(context)
+        specs.advance(context)
         keepers.follow_voters(context)
         keepers.spread(context)
         upkeep.advance(context)
@@ -405,7 +405,7 @@ class ClusterMachine:
         links.warn_of_announced_ip(context)
         if context.settings.witness and not context.myself.is_witness:
             context.log(Level.WARNING, "cluster-witness is ignored while this node has slots or a primary.")
-        charters.start(context)
+        specs.start(context)
         cluster_state.delay_start(context)
         empty_restart.start_silence_if_empty(context)
         if context.myself.primary is not None:

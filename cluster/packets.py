@@ -28,14 +28,14 @@ from shoal.cluster.layout import calls, joining, statuses
 from shoal.cluster.membership import gossip, links, newcomer, probes, vacancies
 from shoal.cluster.sentinel import requested_failover
 from shoal.cluster.slot_owners import epochs, ownership
-from shoal.cluster.state import charter, record, sentinel_state, term_state, upkeep, voter_list
+from shoal.cluster.state import record, sentinel_state, spec, term_state, upkeep, voter_list
 from shoal.cluster.state.context import Context, message_type
 from shoal.cluster.state.view import Link, Node
 from shoal.cluster.voters import agreement, keepers
 
 MAX_HANDSHAKES = 256
 """Beyond this many, a MEET from an unknown node is ignored. Each handshake holds a socket."""
-_OPEN_TO_STRANGERS = (newcomer.MODULE_ID, calls.MODULE_ID, charter.MODULE_ID)
+_OPEN_TO_STRANGERS = (newcomer.MODULE_ID, calls.MODULE_ID, spec.MODULE_ID)
 
 
 def receive(context: Context, event: MessageReceived) -> None:
@@ -67,7 +67,7 @@ def _on_introduction(
     """The two nodes need not know each other, and this link need not be the sender's usual one."""
     if message.module == calls.MODULE_ID:
         joining.receive_hello(context, event, message, header, link)
-    elif message.module == charter.MODULE_ID:
+    elif message.module == spec.MODULE_ID:
         joining.receive_notice(context, event, message, header, link)
     elif message.kind == newcomer.INVITATION:
         newcomer.receive_invitation(context, message, header, link, event.peer_ip)

@@ -77,7 +77,7 @@ class ClusterSettings:
     resolve_hostnames: bool = False
     seeds: tuple[Seed, ...] = ()
     layout: Layout | None = None
-    """This node's directive. The layout in force is in `ClusterView.charter`."""
+    """This node's directive. The layout in force is in `ClusterView.spec`."""
     layout_paused: bool = False
     awaits_records: bool = False
     """Whether this node has yet to catch up with the shared state. The server keeps it current."""

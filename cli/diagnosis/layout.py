@@ -24,10 +24,10 @@ _STATES = {
 
 
 def unmet_layout(survey: Survey) -> Iterator[Finding]:
-    """Each node has its own outlook. The most common one is not that of a node that is cut off."""
+    """Each node has its own plan. The most common one is not that of a node that is cut off."""
     reports = [each.fields for each in survey.live.values() if each.fields.get("cluster_layout")]
-    outlooks = Counter(tuple(fields.get(name, "") for name in _FIELDS) for fields in reports)
-    for (layout, state, step, obstacle), _ in outlooks.most_common(1):
+    plans = Counter(tuple(fields.get(name, "") for name in _FIELDS) for fields in reports)
+    for (layout, state, step, obstacle), _ in plans.most_common(1):
         if state not in _STATES:
             continue
         evidence = [step and f"Next step: {step}", obstacle and f"Waiting: {obstacle}"]

@@ -132,7 +132,7 @@ def advance(context: Context, state: TermState) -> None:
         state.proposed = state.won = None
         state.waiting_since_ms, state.force_at_ms, state.obstacle = 0, 0, ""
     state.leading = state.won if me.is_primary else None
-    if context.view.charter is not None and _needs_record(context, state):
+    if context.view.spec is not None and _needs_record(context, state):
         _update_record(context, state)
     completeness.save(context, state)
     _announce(context, state)

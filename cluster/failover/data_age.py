@@ -81,7 +81,7 @@ def _set_outdated(context: Context, node: Node, is_outdated: bool) -> None:
 
 def doubt_unknown_node(context: Context, node: Node) -> None:
     """With a layout, a node that is new to a voter may have been forgotten, together with its count."""
-    node.is_outdated = context.view.charter is not None and bool(context.own_vote)
+    node.is_outdated = context.view.spec is not None and bool(context.own_vote)
 
 
 def receive_header(sender: Node, header: Header) -> None:

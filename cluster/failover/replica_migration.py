@@ -44,7 +44,7 @@ def migrate(context: Context) -> None:
         return
     if context.terms is not None:
         return  # in durable mode, we may hold the only other copy of a confirmed write
-    if view.charter is not None and context.settings.keeps_layout:
+    if view.spec is not None and context.settings.keeps_layout:
         return  # the planner fills the seats
     # The last replica stays even with a barrier of 0: it would leave an orphan behind, and move back.
     barrier = max(1, context.settings.migration_barrier)

@@ -2,7 +2,7 @@
 
 - calls.py, founding.py, seating.py, joining.py: how empty nodes find or found their cluster.
 - returning.py: how a forgotten node comes back.
-- charters.py: the layout in force.
-- statuses.py, picture.py: what the nodes know about each other.
+- specs.py: the layout in force.
+- statuses.py, inventory.py: what the nodes know about each other.
 - planner.py, with staffing.py, removal.py and resizing.py: the next step. upkeep.py takes it.
 """

@@ -39,7 +39,7 @@ def is_alone(view: ClusterView) -> bool:
 def standing(context: Context) -> Standing:
     if why_aside(context):
         return Standing.ASIDE
-    if context.view.charter is None:
+    if context.view.spec is None:
         return Standing.EMPTY
     return Standing.JOINING if is_alone(context.view) else Standing.MEMBER
 
@@ -47,7 +47,7 @@ def standing(context: Context) -> Standing:
 def why_aside(context: Context) -> str:
     view, settings = context.view, context.settings
     if not is_alone(view):
-        if view.charter is None:
+        if view.spec is None:
             return "it is in a cluster that has no cluster-layout"
         return "" if settings.seeds or settings.keeps_layout else "it lacks cluster-seeds"
     if not settings.seeds:
@@ -62,7 +62,7 @@ def own_hello(context: Context) -> Hello:
     is_resolved = ours is Standing.EMPTY and not unresolved(context)
     return Hello(
         ours,
-        context.view.charter,
+        context.view.spec,
         context.settings.layout,
         context.myself.zone,
         context.settings.witness,

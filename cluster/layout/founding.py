@@ -97,7 +97,7 @@ def advance(context: Context) -> set[Seed]:
         state.candidates, state.proposal = frozenset(), None
     latest = _latest(own.hello.promises)
     must_tell = latest is not None and latest.proposer == me.id
-    if leader is not own and not must_tell and all(p.hello.charter is None for p in candidates.values()):
+    if leader is not own and not must_tell and all(p.hello.spec is None for p in candidates.values()):
         return {min(address for address, peer in peers.items() if peer is leader)}
     planned = {seat.address for plan in _open_plans(candidates) for seat in plan.seats if seat.ip}
     return expected | peers.keys() | planned

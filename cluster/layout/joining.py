@@ -4,7 +4,7 @@ How it arises: a node starts without files, or all nodes restart with new addres
 to nodes of another cluster, and to nodes that were removed from this one.
 Why it matters: a node that meets two clusters merges them, and one of them loses its slots and its data.
 The rule:
-- An empty node saves the charter of the first member that it sees. From then on it wants only that cluster.
+- An empty node saves the spec of the first member that it sees. From then on it wants only that cluster.
 - A member adds a node that shows its own cluster's id and knows no one. The node adds that member when the
   member's first notice arrives. Gossip does the rest. For a forgotten node, see returning.py.
 - While a peer is out of contact, a member calls the seeds. It takes addresses only from nodes that it knows.
@@ -18,14 +18,14 @@ from shoal.cluster.bus.messages import Header, Module
 from shoal.cluster.effects import CloseLink, Level
 from shoal.cluster.events import MessageReceived
 from shoal.cluster.failover import data_age
-from shoal.cluster.layout import calls, charters, founding, returning, seating
+from shoal.cluster.layout import calls, founding, returning, seating, specs
 from shoal.cluster.membership import gossip, hostnames, links
 from shoal.cluster.settings import Seed
-from shoal.cluster.state.charter import UNKNOWN, Charter, Notice
 from shoal.cluster.state.context import Context, ListChange
 from shoal.cluster.state.founding_plans import NO_PROMISES, Seat
 from shoal.cluster.state.record import NO_RECORD
 from shoal.cluster.state.seeking import Hello, Peer, Standing
+from shoal.cluster.state.spec import UNKNOWN, Notice, Spec
 from shoal.cluster.state.upkeep import Upkeep
 from shoal.cluster.state.view import ClusterView, Link
 
@@ -62,8 +62,8 @@ def advance(context: Context) -> None:
 
 
 def _obstacle(context: Context, standing: Standing) -> str:
-    if standing is Standing.JOINING and context.view.charter is not None:
-        return f"it waits for a member of cluster {context.view.charter.cluster_id}"
+    if standing is Standing.JOINING and context.view.spec is not None:
+        return f"it waits for a member of cluster {context.view.spec.cluster_id}"
     return calls.why_aside(context) if context.settings.seeds and calls.is_alone(context.view) else ""
 
 
@@ -77,7 +77,7 @@ def _unknown_addresses(context: Context) -> set[Seed]:
 def reset(context: Context, *, hard: bool) -> None:
     """CLUSTER RESET SOFT and LEAVE take a node out for good. After HARD, it is like a new one."""
     view = context.view
-    view.charter, view.promises, context.seeking.proposal = None, NO_PROMISES, None
+    view.spec, view.promises, context.seeking.proposal = None, NO_PROMISES, None
     view.was_reset |= bool(context.settings.seeds) and (view.is_leaving or not hard)
     view.is_leaving, context.upkeep = False, Upkeep()
     view.record, context.keeper_change = NO_RECORD, ListChange()
@@ -113,21 +113,21 @@ def _meet(context: Context, peer: Peer, header: Header) -> None:
         if hostnames.is_out_of_contact(known, context.now_ms):
             links.set_address(context, known, seat.ip, seat.port, seat.bus_port, header)
     elif standing is Standing.EMPTY:
-        if hello.charter is None:
+        if hello.spec is None:
             founding.receive(context, peer)
-        elif not founding.follow(context, hello.charter.cluster_id) and hello.standing is Standing.MEMBER:
-            view.charter, view.promises, context.seeking.proposal = hello.charter, NO_PROMISES, None
+        elif not founding.follow(context, hello.spec.cluster_id) and hello.standing is Standing.MEMBER:
+            view.spec, view.promises, context.seeking.proposal = hello.spec, NO_PROMISES, None
             context.persist(fsync=True)
-            context.log(Level.NOTICE, f"Joining cluster {hello.charter.cluster_id} as a spare.")
-    elif standing is Standing.MEMBER and _is_ours(view, hello.charter):
+            context.log(Level.NOTICE, f"Joining cluster {hello.spec.cluster_id} as a spare.")
+    elif standing is Standing.MEMBER and _is_ours(view, hello.spec):
         if hello.standing is Standing.JOINING:
             _admit(context, seat)
         elif all(node.has_timed_out for node in view.others()) and not view.state_ok:
             seating.add_node(context, seat)  # all our peers may have left. Its gossip names the others.
 
 
-def _is_ours(view: ClusterView, charter: Charter | None) -> bool:
-    return view.charter is not None and charter is not None and charter.cluster_id == view.charter.cluster_id
+def _is_ours(view: ClusterView, spec: Spec | None) -> bool:
+    return view.spec is not None and spec is not None and spec.cluster_id == view.spec.cluster_id
 
 
 def _admit(context: Context, seat: Seat) -> None:
@@ -155,19 +155,19 @@ def receive_notice(
     if header.sender not in view.nodes:
         standing, is_for_us = calls.standing(context), notice.receiver == context.myself.id
         if standing is Standing.EMPTY:
-            founding.follow(context, notice.charter.cluster_id)
-        elif standing is Standing.JOINING and is_for_us and _is_ours(view, notice.charter):
+            founding.follow(context, notice.spec.cluster_id)
+        elif standing is Standing.JOINING and is_for_us and _is_ours(view, notice.spec):
             seating.add_node(context, calls.seat_of(header, event.peer_ip))
-        elif standing is Standing.MEMBER and is_for_us and _is_ours(view, notice.charter):
+        elif standing is Standing.MEMBER and is_for_us and _is_ours(view, notice.spec):
             if returning.may_return(context, header, message.kind):
                 _admit(context, calls.seat_of(header, event.peer_ip))
             elif message.kind != UNKNOWN:
                 returning.turn_away(context, header, link)
-        elif view.charter is not None and not _is_ours(view, notice.charter):
+        elif view.spec is not None and not _is_ours(view, notice.spec):
             del view.links[link.id]
             context.emit(CloseLink(link.id))
     sender = view.nodes.get(header.sender)
     if sender is not None and not sender.is_myself:
         if message.kind == UNKNOWN:
             context.upkeep.unknown_to[sender.id] = context.now_ms
-        charters.receive(context, sender, notice, message.kind, link)
+        specs.receive(context, sender, notice, message.kind, link)

@@ -1,9 +1,9 @@
-"""The next step towards the layout, as a pure function of the picture.
+"""The next step towards the layout, as a pure function of the inventory.
 
 How it arises: nodes fail, arrive and leave, and the layout changes. There is no operator.
 Why it matters: one node in charge would need an election, and would give orders on old news.
-The rule: every node plans. A step names its actor, and only the actor takes it, on its own picture. Equal
-pictures give equal steps, so there is usually one actor. Two may waste work, but each step is safe alone:
+The rule: every node plans. A step names its actor, and only the actor takes it, on its own inventory. Equal
+inventories give equal steps, so there is usually one actor. Two may waste work, but each step is safe alone:
 slots move by atomic migration, roles by manual failover, and a copy goes only while others exist.
 Why it ends: staffing fills a seat, removal takes away a node, and resizing moves slots in one direction.
 Whatever two actors overdo is an extra replica, or a shard that the same rules then drain.
@@ -16,34 +16,34 @@ from __future__ import annotations
 from itertools import chain
 
 from shoal.cluster.layout import removal, resizing, staffing
-from shoal.cluster.layout.picture import NO_OWNER, Picture
-from shoal.cluster.state.upkeep import Outlook, Step
+from shoal.cluster.layout.inventory import NO_OWNER, Inventory
+from shoal.cluster.state.upkeep import LayoutPlan, Step
 
 
-def plan(picture: Picture) -> Outlook:
-    draining = resizing.shards_to_drain(picture)
+def plan(inventory: Inventory) -> LayoutPlan:
+    draining = resizing.shards_to_drain(inventory)
     outcomes = list(
         chain(
-            _lost_shards(picture),
-            staffing.steps(picture, draining),
-            removal.steps(picture, draining),
-            resizing.steps(picture, draining, staffing.next_shard(picture)),
+            _lost_shards(inventory),
+            staffing.steps(inventory, draining),
+            removal.steps(inventory, draining),
+            resizing.steps(inventory, draining, staffing.next_shard(inventory)),
         )
     )
     step = next((each for each in outcomes if isinstance(each, Step)), None)
     obstacle = next((each for each in outcomes if isinstance(each, str)), "")
-    for group in picture.groups:
+    for group in inventory.groups:
         for member in group.members:
             if member.status.is_paused:
-                return Outlook(step, f"{member.id} has cluster-layout-paused yes", is_paused=True)
-    return Outlook(step, obstacle)
+                return LayoutPlan(step, f"{member.id} has cluster-layout-paused yes", is_paused=True)
+    return LayoutPlan(step, obstacle)
 
 
-def _lost_shards(picture: Picture) -> list[str]:
+def _lost_shards(inventory: Inventory) -> list[str]:
     """No rule gives their slots away. Only a replica's election or an operator does."""
     lost = [
         f"{shard.primary.id} has failed, and no replica has taken over its slots"
-        for shard in picture.shards
+        for shard in inventory.shards
         if shard.primary.is_lost
     ]
-    return lost or ([] if picture.covers_all_slots else [NO_OWNER])
+    return lost or ([] if inventory.covers_all_slots else [NO_OWNER])

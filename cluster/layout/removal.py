@@ -17,22 +17,22 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 
-from shoal.cluster.layout.picture import SILENT, Group, Member, Picture
+from shoal.cluster.layout.inventory import SILENT, Group, Inventory, Member
 from shoal.cluster.state.upkeep import Action, Step
 
 
-def steps(picture: Picture, draining: Sequence[Group]) -> Iterator[Step | str]:
+def steps(inventory: Inventory, draining: Sequence[Group]) -> Iterator[Step | str]:
     """The nodes of a shard that is drained leave afterwards, and need no replacement."""
-    for group in picture.groups:
+    for group in inventory.groups:
         for node in group.members:
             if node.is_lost or (node.status.is_leaving and group not in draining):
-                yield _remove(picture, group, node, is_drained=group in draining)
+                yield _remove(inventory, group, node, is_drained=group in draining)
 
 
-def _remove(picture: Picture, group: Group, node: Member, *, is_drained: bool) -> Step | str:
+def _remove(inventory: Inventory, group: Group, node: Member, *, is_drained: bool) -> Step | str:
     primary = group.primary
-    if (node is primary or primary.status is SILENT) and picture.why_unsettled:
-        return picture.why_unsettled
+    if (node is primary or primary.status is SILENT) and inventory.why_unsettled:
+        return inventory.why_unsettled
     if node is primary and group.slots:
         return _hand_over(group)
     if node.status.has_stray_keys:
@@ -40,17 +40,17 @@ def _remove(picture: Picture, group: Group, node: Member, *, is_drained: bool) -
     if node is primary and group.replicas:
         idle = [replica for replica in group.replicas if replica.is_idle]
         return Step(Action.RELEASE, idle[0].id) if idle else f"{node.id} still has replicas"
-    if node is primary and node.is_lost and (short := _short_shard(picture, node)):
+    if node is primary and node.is_lost and (short := _short_shard(inventory, node)):
         return f"{node.id} stays until the shard of {short.primary.id} is complete"
     copies = group.in_sync if is_drained else group.copies
-    wanted = picture.layout.replicas + (not (primary.stays or is_drained))
+    wanted = inventory.layout.replicas + (not (primary.stays or is_drained))
     if node.is_displaced:
         wanted = min(wanted, 1)  # it holds no copy, and may hold up the drain that frees more nodes
     if group.has_data and len(copies) < wanted:
         return f"{node.id} stays until its replacement has the data"
-    if group.relies_on(node) and (picture.has_record or not node.is_displaced):
+    if group.relies_on(node) and (inventory.has_record or not node.is_displaced):
         advice = (
-            ", so start that node or send CLUSTER FORGET" if node.is_lost and not picture.has_record else ""
+            ", so start that node or send CLUSTER FORGET" if node.is_lost and not inventory.has_record else ""
         )
         return f"{primary.id} confirms no write without {node.id}{advice}"
     if node.holds_majority:
@@ -58,9 +58,9 @@ def _remove(picture: Picture, group: Group, node: Member, *, is_drained: bool) -
     return Step(Action.FORGET, other=node.id)
 
 
-def _short_shard(picture: Picture, lost: Member) -> Group | None:
-    for shard in picture.shards:
-        if len(shard.in_sync) < picture.layout.replicas or shard.relies_on(lost):
+def _short_shard(inventory: Inventory, lost: Member) -> Group | None:
+    for shard in inventory.shards:
+        if len(shard.in_sync) < inventory.layout.replicas or shard.relies_on(lost):
             return shard
     return None
 

@@ -4,7 +4,7 @@ How it arises: an operator changes the layout. But operators also move slots by 
 Why it matters: a planner that always wanted an even cluster would undo that work.
 The rule: slots move only to carry out a change of the layout, and only into a new shard or out of one that
 goes. A new shard gets an even share, from the largest shards. The slots of a drained one go to the smallest.
-The charter lists the shards from before the change, so any node can tell which are new. A shard also counts
+The spec lists the shards from before the change, so any node can tell which are new. A shard also counts
 as new once its drain has begun, or it was empty. So it gets an even share if the layout keeps it after all.
 """
 
@@ -12,7 +12,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 
-from shoal.cluster.layout.picture import Group, Picture
+from shoal.cluster.layout.inventory import Group, Inventory
 from shoal.cluster.plans import level, plan_moves
 from shoal.cluster.slot_sets import bits_of, slots_of
 from shoal.cluster.slots import SLOT_COUNT
@@ -22,12 +22,12 @@ BATCH_SLOTS = 512
 """The slots of one migration. Their writes are buffered while they move, and a failure repeats them all."""
 
 
-def shards_to_drain(picture: Picture) -> list[Group]:
+def shards_to_drain(inventory: Inventory) -> list[Group]:
     """Those with the most leaving nodes, then the new ones, then the smallest, which so stays the choice.
 
     A shard that has lost all its replicas comes before smaller ones, because it could not take their slots.
     """
-    former = picture.former_shards
+    former = inventory.former_shards
     if former is None:
         return []
 
@@ -36,23 +36,23 @@ def shards_to_drain(picture: Picture) -> list[Group]:
         can_take_slots = bool(shard.replicas) or not shard.others
         return -leaving, shard.shard_id in former, can_take_slots, shard.slots.bit_count(), shard.shard_id
 
-    return sorted(picture.shards, key=rank)[: max(len(picture.shards) - picture.layout.shards, 0)]
+    return sorted(inventory.shards, key=rank)[: max(len(inventory.shards) - inventory.layout.shards, 0)]
 
 
-def steps(picture: Picture, draining: Sequence[Group], newcomer: Group | None) -> Iterator[Step | str]:
-    if picture.former_shards is None:
+def steps(inventory: Inventory, draining: Sequence[Group], newcomer: Group | None) -> Iterator[Step | str]:
+    if inventory.former_shards is None:
         return
-    if picture.why_unsettled:
-        yield picture.why_unsettled
+    if inventory.why_unsettled:
+        yield inventory.why_unsettled
         return
-    groups = {group.primary.id: group for group in picture.shards}
-    surplus = _surplus(picture, picture.former_shards, draining)
+    groups = {group.primary.id: group for group in inventory.shards}
+    surplus = _surplus(inventory, inventory.former_shards, draining)
     if newcomer is not None and min(surplus.values()) >= 0:  # the last new shard is full
         groups[newcomer.primary.id] = newcomer
-        surplus[newcomer.primary.id] = -(SLOT_COUNT // picture.layout.shards)
+        surplus[newcomer.primary.id] = -(SLOT_COUNT // inventory.layout.shards)
     sources = {node: list(slots_of(group.slots)) for node, group in groups.items() if surplus[node] > 0}
     moves = plan_moves(sources, surplus)
-    if not moves and len(picture.shards) == picture.layout.shards:
+    if not moves and len(inventory.shards) == inventory.layout.shards:
         yield Step(Action.FINISH)
     for move in moves:  # one that waits for a node must not hold up those that would free one
         source, target = groups[move.source], groups[move.target]
@@ -60,22 +60,24 @@ def steps(picture: Picture, draining: Sequence[Group], newcomer: Group | None) -
             yield f"the last migration from {move.source} has failed: {source.primary.status.failure}"
         new_shard = source.shard_id if source in draining else target.shard_id if target is newcomer else ""
         step = Step(Action.MIGRATE, move.source, move.target, bits_of(move.slots[:BATCH_SLOTS]), new_shard)
-        yield _why_unready(picture, source) or _why_unready(picture, target) or _why_unsafe(target) or step
+        yield (
+            _why_unready(inventory, source) or _why_unready(inventory, target) or _why_unsafe(target) or step
+        )
 
 
-def _surplus(picture: Picture, former: Sequence[str], draining: Sequence[Group]) -> dict[str, int]:
+def _surplus(inventory: Inventory, former: Sequence[str], draining: Sequence[Group]) -> dict[str, int]:
     """How many slots each shard has too many. Shards that do not exist yet have their share set aside."""
-    share = SLOT_COUNT // picture.layout.shards
+    share = SLOT_COUNT // inventory.layout.shards
     wanted = dict.fromkeys(draining, 0)
-    kept = [shard for shard in picture.shards if shard not in draining]
+    kept = [shard for shard in inventory.shards if shard not in draining]
     new = [shard for shard in kept if shard.shard_id not in former and shard.slots.bit_count() < share]
     old = [shard for shard in kept if shard not in new]
-    rest = SLOT_COUNT - share * (picture.layout.shards - len(old))
+    rest = SLOT_COUNT - share * (inventory.layout.shards - len(old))
     if not old:
         old, new, rest = new, [], rest + share * len(new)
     wanted |= dict.fromkeys(new, share)
     wanted |= zip(old, level([shard.slots.bit_count() for shard in old], rest), strict=True)
-    return {shard.primary.id: shard.slots.bit_count() - wanted[shard] for shard in picture.shards}
+    return {shard.primary.id: shard.slots.bit_count() - wanted[shard] for shard in inventory.shards}
 
 
 def _why_unsafe(target: Group) -> str:
@@ -85,15 +87,15 @@ def _why_unsafe(target: Group) -> str:
     return ""
 
 
-def _why_unready(picture: Picture, group: Group) -> str:
+def _why_unready(inventory: Inventory, group: Group) -> str:
     primary = group.primary
     if not primary.is_fit:
         return f"{primary.id} {primary.status.why_unfit}"
     if late := [replica for replica in group.replicas if not replica.status.has_copy]:
         return f"{late[0].id} {late[0].status.why_unfit or 'is not in sync yet'}"
-    if not group.slots and len(group.copies) < picture.layout.replicas:
+    if not group.slots and len(group.copies) < inventory.layout.replicas:
         return f"the shard of {primary.id} needs another node"
     misses_member = any(node.is_lost and group.relies_on(node) for node in group.others)
-    if misses_member or len(group.in_sync) < picture.durable_replicas:
+    if misses_member or len(group.in_sync) < inventory.durable_replicas:
         return f"{primary.id} has too few replicas to confirm a migration"
     return ""

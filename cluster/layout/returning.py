@@ -17,14 +17,14 @@ keeps them and stays out.
 from __future__ import annotations
 
 from shoal.cluster.bus.messages import Header
-from shoal.cluster.layout import charters
+from shoal.cluster.layout import specs
 from shoal.cluster.membership import exchange, gossip
 from shoal.cluster.slot_owners import ownership
 from shoal.cluster.slot_sets import bitmap_to_bits
-from shoal.cluster.state.charter import RETURNING, UNKNOWN
 from shoal.cluster.state.context import Context
 from shoal.cluster.state.health import Health
 from shoal.cluster.state.shards import successor_of
+from shoal.cluster.state.spec import RETURNING, UNKNOWN
 from shoal.cluster.state.view import Link, Node
 from shoal.cluster.voters import keepers
 
@@ -39,7 +39,7 @@ def may_return(context: Context, header: Header, kind: int) -> bool:
 def turn_away(context: Context, header: Header, link: Link) -> None:
     if header.replica_of is None:
         ownership.send_update(context, link, header, bitmap_to_bits(header.slots))
-    charters.send(context, header.sender, link, UNKNOWN)
+    specs.send(context, header.sender, link, UNKNOWN)
 
 
 def has_forgotten_us(context: Context, node: Node) -> bool:

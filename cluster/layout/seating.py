@@ -11,12 +11,12 @@ from shoal.cluster.plans import even_ranges
 from shoal.cluster.settings import Layout
 from shoal.cluster.slot_owners import ownership
 from shoal.cluster.slot_sets import ranges_to_bits
-from shoal.cluster.state.charter import Charter
 from shoal.cluster.state.context import Context
 from shoal.cluster.state.founding_plans import NO_PROMISES, Plan, Seat
 from shoal.cluster.state.history import Kind
 from shoal.cluster.state.record import Record
 from shoal.cluster.state.seeking import Peer
+from shoal.cluster.state.spec import Spec
 from shoal.cluster.state.view import Node
 from shoal.cluster.state.voter_list import VoterList
 from shoal.cluster.voters.selection import FEWEST_VOTERS
@@ -50,7 +50,7 @@ def carry_out(context: Context, plan: Plan) -> None:
     """Save the whole cluster in one step. From here on, a node that is missing is one that has failed."""
     view, me, count = context.view, context.myself, plan.layout.shards
     context.persist(fsync=True)
-    view.charter, view.promises = Charter(plan.ballot, plan.cluster_id, plan.layout), NO_PROMISES
+    view.spec, view.promises = Spec(plan.ballot, plan.cluster_id, plan.layout), NO_PROMISES
     view.current_epoch = max(view.current_epoch, count)
     if count < FEWEST_VOTERS <= len(plan.seats):
         view.ballot, view.voters = plan.ballot, VoterList(plan.ballot, 0, (plan.ids,))

@@ -8,98 +8,100 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Iterator, Sequence
 
-from shoal.cluster.layout.picture import Group, Member, Picture
+from shoal.cluster.layout.inventory import Group, Inventory, Member
 from shoal.cluster.state.upkeep import Action, Step
 
 
-def steps(picture: Picture, draining: Sequence[Group]) -> Iterator[Step | str]:
+def steps(inventory: Inventory, draining: Sequence[Group]) -> Iterator[Step | str]:
     """The shard with the fewest nodes comes first. One that is drained replaces only lost nodes."""
-    size = 1 + picture.layout.replicas
-    counts = {shard: len(shard.seated) for shard in picture.groups if shard.has_data}
+    size = 1 + inventory.layout.replicas
+    counts = {shard: len(shard.seated) for shard in inventory.groups if shard.has_data}
     counts |= {shard: 1 + len(shard.replicas) for shard in draining}
     for shard in sorted(counts, key=counts.__getitem__):
         if counts[shard] < size:
-            yield _fill_seat(picture, shard) or f"the shard of {shard.primary.id} needs another node"
-    if _wants_shard(picture):
-        group = next_shard(picture)
-        if (missing := size - _count_free_nodes(picture)) > 0:
+            yield _fill_seat(inventory, shard) or f"the shard of {shard.primary.id} needs another node"
+    if _wants_shard(inventory):
+        group = next_shard(inventory)
+        if (missing := size - _count_free_nodes(inventory)) > 0:
             yield f"a new shard needs {missing} more {'node' if missing == 1 else 'nodes'}"
         elif group is None:
-            yield Step(Action.RELEASE, _extras(picture)[0].id)
+            yield Step(Action.RELEASE, _extras(inventory)[0].id)
         elif len(group.seated) < size:
-            yield _fill_seat(picture, group) or f"the shard of {group.primary.id} needs another node"
+            yield _fill_seat(inventory, group) or f"the shard of {group.primary.id} needs another node"
 
 
-def next_shard(picture: Picture) -> Group | None:
+def next_shard(inventory: Inventory) -> Group | None:
     """The group that gets slots next. One that has begun comes first, then a zone with few primaries."""
-    zones = Counter(shard.primary.status.zone for shard in picture.shards)
+    zones = Counter(shard.primary.status.zone for shard in inventory.shards)
 
     def rank(group: Group) -> tuple[bool, int, int]:
         return not group.primary.status.is_busy, -len(group.seated), zones[group.primary.status.zone]
 
-    return min(_free_groups(picture), key=rank, default=None) if _wants_shard(picture) else None
+    return min(_free_groups(inventory), key=rank, default=None) if _wants_shard(inventory) else None
 
 
-def _wants_shard(picture: Picture) -> bool:
-    return picture.former_shards is not None and len(picture.shards) < picture.layout.shards
+def _wants_shard(inventory: Inventory) -> bool:
+    return inventory.former_shards is not None and len(inventory.shards) < inventory.layout.shards
 
 
-def _fill_seat(picture: Picture, group: Group) -> Step | str | None:
+def _fill_seat(inventory: Inventory, group: Group) -> Step | str | None:
     """Returns None if there is no node for it."""
     if not group.primary.is_fit:
         return f"{group.primary.id} {group.primary.status.why_unfit}"
     if group.primary.status.working_replicas > len(group.others):
         return f"{group.primary.id} has a replica that this node has yet to hear from"
-    for action, nodes in ((Action.REPLICATE, _spares(picture)), (Action.RELEASE, _extras(picture))):
+    for action, nodes in ((Action.REPLICATE, _spares(inventory)), (Action.RELEASE, _extras(inventory))):
         if candidates := [node for node in nodes if node not in group.members]:
-            return Step(action, _choose(picture, group, candidates).id, group.primary.id)
+            return Step(action, _choose(inventory, group, candidates).id, group.primary.id)
     return None
 
 
-def _choose(picture: Picture, group: Group, candidates: Sequence[Member]) -> Member:
+def _choose(inventory: Inventory, group: Group, candidates: Sequence[Member]) -> Member:
     """The zone that the group has least comes first, then the one that is hardest to place elsewhere.
 
     That is the zone with the most nodes among the candidates and in the shards that have an empty seat.
     """
     own = Counter(member.status.zone for member in group.seated)
     crowd = Counter(node.status.zone for node in candidates)
-    for shard in picture.shards:
-        if len(shard.seated) <= picture.layout.replicas:
+    for shard in inventory.shards:
+        if len(shard.seated) <= inventory.layout.replicas:
             crowd.update(member.status.zone for member in shard.seated)
     return min(candidates, key=lambda node: (own[node.status.zone], -crowd[node.status.zone]))
 
 
-def _free_groups(picture: Picture) -> list[Group]:
+def _free_groups(inventory: Inventory) -> list[Group]:
     """The groups that have no data, or only that of their first import."""
     return [
         group
-        for group in picture.groups
+        for group in inventory.groups
         if not group.slots and group.primary.stays and group.primary.is_fit
         if group.primary.status.is_busy or not group.primary.status.has_stray_keys
     ]
 
 
-def _spares(picture: Picture) -> list[Member]:
-    return [group.primary for group in _free_groups(picture) if group.primary.is_idle and not group.replicas]
+def _spares(inventory: Inventory) -> list[Member]:
+    return [
+        group.primary for group in _free_groups(inventory) if group.primary.is_idle and not group.replicas
+    ]
 
 
-def _extras(picture: Picture) -> list[Member]:
+def _extras(inventory: Inventory) -> list[Member]:
     """The replicas of empty primaries, and those beyond the layout.
 
     Those that stay are the first in an order that does not depend on who else is in sight. So replicas with
-    different pictures cannot all take themselves for the extra one.
+    different inventories cannot all take themselves for the extra one.
     """
-    extras = [node for group in _free_groups(picture) if group.primary.is_idle for node in group.seated[1:]]
-    for shard in picture.shards:
+    extras = [node for group in _free_groups(inventory) if group.primary.is_idle for node in group.seated[1:]]
+    for shard in inventory.shards:
         if shard.primary.is_idle and shard.primary.stays:
             zone = shard.primary.status.zone
             copies = sorted(shard.copies, key=lambda node: node.status.zone == zone)
-            beyond = copies[picture.layout.replicas :]
+            beyond = copies[inventory.layout.replicas :]
             extras += [node for node in beyond if node.status.may_move and not shard.relies_on(node)]
     return [node for node in extras if node.is_idle]
 
 
-def _count_free_nodes(picture: Picture) -> int:
+def _count_free_nodes(inventory: Inventory) -> int:
     """The replicas of an idle group are among the extras."""
-    sizes = [1 if group.primary.is_idle else len(group.seated) for group in _free_groups(picture)]
-    return sum(sizes) + len(_extras(picture))
+    sizes = [1 if group.primary.is_idle else len(group.seated) for group in _free_groups(inventory)]
+    return sum(sizes) + len(_extras(inventory))

@@ -18,7 +18,7 @@ from shoal.cluster.voters import keepers
 def of(context: Context, node: Node) -> Status | None:
     """The status of another working node, provided that it agrees with our view of that node."""
     status = _heard(context, node)
-    if status is None or not node.is_working or node.charter != context.view.charter:
+    if status is None or not node.is_working or node.spec != context.view.spec:
         return None
     return status if (status.primary, status.slot_count) == (_primary_id(node), node.slot_count) else None
 

@@ -1,18 +1,18 @@
-"""Keeps this node's outlook current, and takes the steps that are its own (see planner.py)."""
+"""Keeps this node's plan current, and takes the steps that are its own (see planner.py)."""
 
 from __future__ import annotations
 
 from shoal.cluster.effects import ExportSlots, LeaveCluster, Level
 from shoal.cluster.events import ExportEnded
 from shoal.cluster.failover import manual_failover
-from shoal.cluster.layout import calls, charters, dismissal, picture, planner, returning, statuses
+from shoal.cluster.layout import calls, dismissal, inventory, planner, returning, specs, statuses
 from shoal.cluster.membership import gossip
 from shoal.cluster.slot_owners import ownership
-from shoal.cluster.state.charter import Charter
 from shoal.cluster.state.context import AdminError, Context
 from shoal.cluster.state.health import Health
 from shoal.cluster.state.history import Kind, Note
-from shoal.cluster.state.upkeep import MAX_TEXT_LENGTH, Action, Outlook, Status, Step
+from shoal.cluster.state.spec import Spec
+from shoal.cluster.state.upkeep import MAX_TEXT_LENGTH, Action, LayoutPlan, Status, Step
 from shoal.cluster.voters import keepers
 
 SETTLE_MS = 200
@@ -25,8 +25,8 @@ REPORT_AFTER_MS = 2000
 def advance(context: Context) -> None:
     """Runs in each tick."""
     view, state = context.view, context.upkeep
-    if view.charter is None or calls.is_alone(view) or view.awaiting_failover:
-        state.outlook, state.planned_for = Outlook(), None
+    if view.spec is None or calls.is_alone(view) or view.awaiting_failover:
+        state.plan, state.planned_for = LayoutPlan(), None
         return
     returning.advance(context)
     own = statuses.own(context)
@@ -34,8 +34,8 @@ def advance(context: Context) -> None:
     if view.is_leaving and _is_dismissed(context):
         context.emit(LeaveCluster())
         return
-    _update_outlook(context, _look(context, view.charter, own))
-    step, obstacle, is_paused = state.outlook
+    _update_plan(context, _look(context, view.spec, own))
+    step, obstacle, is_paused = state.plan
     if obstacle and 0 < state.obstacle_due_ms <= context.now_ms:
         state.obstacle_due_ms = 0
         _report(context, f"the layout waits: {obstacle}")
@@ -48,9 +48,9 @@ def advance(context: Context) -> None:
 
 def has_work(context: Context) -> bool:
     """A cluster that only waits for more nodes may rest."""
-    outlook = context.upkeep.outlook
-    is_recent = bool(outlook.obstacle and context.upkeep.obstacle_due_ms)
-    return is_recent or (outlook.step is not None and not outlook.is_paused)
+    plan = context.upkeep.plan
+    is_recent = bool(plan.obstacle and context.upkeep.obstacle_due_ms)
+    return is_recent or (plan.step is not None and not plan.is_paused)
 
 
 def _is_dismissed(context: Context) -> bool:
@@ -61,14 +61,14 @@ def _is_dismissed(context: Context) -> bool:
     )
 
 
-def _look(context: Context, charter: Charter, own: Status) -> Outlook:
-    state, seen = context.upkeep, picture.take(context, charter, own)
+def _look(context: Context, spec: Spec, own: Status) -> LayoutPlan:
+    state, seen = context.upkeep, inventory.take(context, spec, own)
     is_same, state.planned_for = seen == state.planned_for, seen
     if seen is not None and (missing := keepers.why_no_majority(context.view)):
         state.planned_for = None
-        return Outlook(obstacle=missing)
+        return LayoutPlan(obstacle=missing)
     if seen is not None:
-        return state.outlook if is_same else planner.plan(seen)
+        return state.plan if is_same else planner.plan(seen)
     if not returning.is_forgotten(context):
         why = "has no contact with a majority of the voters, or their slots keep changing"
     elif context.myself.slot_count:
@@ -77,18 +77,18 @@ def _look(context: Context, charter: Charter, own: Status) -> Outlook:
         why = "was forgotten, and stays out while it has keys. If they are outdated, send it FLUSHALL"
     else:
         why = "was forgotten, and returns after cluster-blacklist-ttl"
-    return Outlook(obstacle=f"{context.myself.id} {why}")
+    return LayoutPlan(obstacle=f"{context.myself.id} {why}")
 
 
-def _update_outlook(context: Context, outlook: Outlook) -> None:
+def _update_plan(context: Context, plan: LayoutPlan) -> None:
     state = context.upkeep
-    if (outlook.step, outlook.is_paused) != (state.outlook.step, state.outlook.is_paused):
+    if (plan.step, plan.is_paused) != (state.plan.step, state.plan.is_paused):
         state.step_due_ms, state.step_offset = context.now_ms + SETTLE_MS, context.offset
-    if outlook.obstacle != state.outlook.obstacle:
+    if plan.obstacle != state.plan.obstacle:
         state.obstacle_due_ms = context.now_ms + REPORT_AFTER_MS
-    if outlook.state == "ok":
+    if plan.state == "ok":
         state.failure = ""
-    state.outlook = outlook
+    state.plan = plan
 
 
 def _is_ours(context: Context, step: Step) -> bool:
@@ -117,11 +117,11 @@ def _take(context: Context, step: Step) -> None:
         case Action.FORGET:
             gossip.forget_node(context, other, context.settings.blacklist_ttl_s)
         case Action.MIGRATE:
-            charters.count_as_new(context, step.new_shard)
+            specs.count_as_new(context, step.new_shard)
             state.is_exporting = True
             context.emit(ExportSlots(step.slots, other.id))
         case Action.FINISH:
-            charters.finish_resizing(context)
+            specs.finish_resizing(context)
 
 
 def _report(context: Context, text: str, slots: int = 0) -> None:
@@ -136,7 +136,7 @@ def on_export_ended(context: Context, event: ExportEnded) -> None:
 
 def set_leaving(context: Context, *, is_leaving: bool) -> None:
     """CLUSTER LEAVE."""
-    if context.view.charter is None or not context.settings.keeps_layout:
+    if context.view.spec is None or not context.settings.keeps_layout:
         raise AdminError("CLUSTER LEAVE needs a member of a cluster with cluster-layout")
     context.view.is_leaving = is_leaving
     context.persist(fsync=True)

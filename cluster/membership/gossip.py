@@ -114,7 +114,7 @@ def repeat_meet(context: Context) -> None:
 
     Source: Valkey 8.0, "reliable meet".
     """
-    if context.view.awaiting_failover or (context.settings.keeps_layout and context.view.charter is not None):
+    if context.view.awaiting_failover or (context.settings.keeps_layout and context.view.spec is not None):
         return
     interval_ms = 2 * links.handshake_timeout_ms(context)
     for node in context.view.others():

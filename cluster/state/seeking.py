@@ -7,9 +7,9 @@ from enum import StrEnum
 from typing import NamedTuple
 
 from shoal.cluster.settings import Layout, Seed
-from shoal.cluster.state.charter import Charter, format_layout, parse_charter, parse_layout
 from shoal.cluster.state.founding_plans import Plan, Promises, Seat, parse_plan, parse_port, parse_promises
 from shoal.cluster.state.names import bus_address
+from shoal.cluster.state.spec import Spec, format_layout, parse_layout, parse_spec
 from shoal.lazy_dataclasses import dataclass
 
 MAX_NOTE_LENGTH = 400
@@ -19,7 +19,7 @@ class Standing(StrEnum):
     EMPTY = "empty"
     """It has never been a member, and has nothing to lose."""
     JOINING = "joining"
-    """It has saved a cluster's charter, and knows none of the members yet."""
+    """It has saved a cluster's spec, and knows none of the members yet."""
     MEMBER = "member"
     ASIDE = "aside"
     """It neither founds nor joins a cluster, and admits no node."""
@@ -29,7 +29,7 @@ class Hello(NamedTuple):
     """How a node introduces itself, in a call or in the answer."""
 
     standing: Standing
-    charter: Charter | None
+    spec: Spec | None
     layout: Layout | None
     """Its directive."""
     zone: str
@@ -47,7 +47,7 @@ class Hello(NamedTuple):
         addresses = " ".join(f"{ip}/{port}" for ip, port in sorted(self.addresses or ()))
         lines = (
             self.standing,
-            self.charter or "",
+            self.spec or "",
             format_layout(self.layout) if self.layout else "",
             self.zone,
             int(self.is_witness),
@@ -63,12 +63,12 @@ class Hello(NamedTuple):
     def decode(cls, payload: bytes) -> Hello:
         """Raises ValueError. Later versions may add lines."""
         lines = payload.decode("ascii").split("\n")
-        standing, charter, layout, zone, is_witness, addresses, promises, proposal, note = lines[:9]
+        standing, spec, layout, zone, is_witness, addresses, promises, proposal, note = lines[:9]
         if not note.isprintable():
             raise ValueError("a note has control characters")
         return cls(
             Standing(standing),
-            parse_charter(charter) if charter else None,
+            parse_spec(spec) if spec else None,
             parse_layout(layout) if layout else None,
             zone,
             is_witness == "1",
@@ -112,7 +112,7 @@ class Call:
 
 @dataclass(slots=True)
 class Seeking:
-    """A node's search for its cluster and its charter. What must survive a restart is in the view."""
+    """A node's search for its cluster and its spec. What must survive a restart is in the view."""
 
     resolved: dict[str, tuple[str, ...]] = field(default_factory=dict)
     """The latest addresses of each seed's name."""

@@ -93,7 +93,7 @@ class Step(NamedTuple):
         return self.action.value.format(actor=self.actor, other=self.other)
 
 
-class Outlook(NamedTuple):
+class LayoutPlan(NamedTuple):
     """The next step, and what other work waits for. Neither is set while the cluster has its layout."""
 
     step: Step | None = None
@@ -111,9 +111,9 @@ class Outlook(NamedTuple):
 class Upkeep:
     """None of this is saved."""
 
-    outlook: Outlook = field(default_factory=Outlook)
+    plan: LayoutPlan = field(default_factory=LayoutPlan)
     planned_for: object = None
-    """The picture that the outlook follows from."""
+    """The inventory that the plan follows from."""
     step_due_ms: int = 0
     step_offset: int = 0
     """Our replication offset when that step became the next one."""

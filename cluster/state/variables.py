@@ -12,7 +12,6 @@ from functools import cache
 from typing import Any, NamedTuple, TypeVar
 
 from shoal.cluster.settings import Layout
-from shoal.cluster.state.charter import Charter, format_layout, parse_charter, parse_layouts
 from shoal.cluster.state.founding_plans import NO_PROMISES, Promises, parse_promises
 from shoal.cluster.state.markers import (
     NO_TERM,
@@ -24,6 +23,7 @@ from shoal.cluster.state.markers import (
     parse_term,
 )
 from shoal.cluster.state.record import NO_RECORD, Record, parse_record
+from shoal.cluster.state.spec import Spec, format_layout, parse_layouts, parse_spec
 from shoal.cluster.state.voter_list import FIRST_LIST, Ballot, VoterList, parse_voter_list
 from shoal.lazy_dataclasses import dataclass
 
@@ -58,13 +58,13 @@ def ids(name: str, **place: str) -> frozenset[str]:
 
 @dataclass(slots=True, eq=False, repr=False, kw_only=True)
 class Variables:
-    charter: Charter | None = variable("charter", None, parse_charter)
+    spec: Spec | None = variable("charter", None, parse_spec)
     """The cluster's id and the layout in force, if it manages itself."""
     record: Record = variable("clusterRecord", NO_RECORD, parse_record)
     started_with: tuple[Layout, ...] = variable(
         "startedWith", (), parse_layouts, lambda layouts: "+".join(map(format_layout, layouts))
     )
-    """The `cluster-layout` of the last start, and of a later CONFIG REWRITE (see charters.py)."""
+    """The `cluster-layout` of the last start, and of a later CONFIG REWRITE (see specs.py)."""
     promises: Promises = variable("foundingPromises", NO_PROMISES, parse_promises)
     is_leaving: bool = flag("leaving")
     """Whether we were sent CLUSTER LEAVE."""

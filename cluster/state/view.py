@@ -23,10 +23,10 @@ from shoal.cluster.slot_sets import (
     without,
 )
 from shoal.cluster.slots import SLOT_COUNT, bitmap_to_slots
-from shoal.cluster.state.charter import Charter
 from shoal.cluster.state.handoff_records import Handoff
 from shoal.cluster.state.record import Record
 from shoal.cluster.state.replacements import FormerAddress
+from shoal.cluster.state.spec import Spec
 from shoal.cluster.state.upkeep import Status
 from shoal.cluster.state.variables import Variables
 from shoal.cluster.state.voter_list import VoterStatus
@@ -158,7 +158,7 @@ class Node:
     former_address: FormerAddress | None = None
     taken_by: str = ""
     voter_status: VoterStatus | None = None
-    charter: Charter | None = None
+    spec: Spec | None = None
     record: Record | None = None
 
     def __repr__(self) -> str:

@@ -58,7 +58,7 @@ def why_no_majority(view: ClusterView) -> str:
 
 
 def _is_too_old(node: Node) -> bool:
-    return node.charter is not None and not node.knows_record
+    return node.spec is not None and not node.knows_record
 
 
 # Agreements
@@ -80,7 +80,7 @@ def agree(context: Context, news: Record) -> bool:
 def is_agreed(context: Context, news: Record) -> bool:
     """A node without keepers may have missed their start. A majority of the voters would tell it."""
     view = context.view
-    if view.record.keepers.ids or view.charter is None:
+    if view.record.keepers.ids or view.spec is None:
         return is_majority_where(view, partial(_has, context, news))
     return view.is_majority_where(
         lambda node: node.is_myself or node.record or (node.data_received_ms and not node.knows_record)
@@ -96,7 +96,7 @@ def add(context: Context, news: Record, *, fsync: bool = True) -> None:
     """Only a cluster with a layout has a record."""
     view, old = context.view, context.view.record
     if (
-        view.charter is None
+        view.spec is None
         or (new := old.merge(news)) == old
         or (new := _without_former_shards(view, new)) == old
     ):
@@ -145,7 +145,7 @@ def receive(context: Context, sender: Node, message: Module, link: Link) -> None
     add(context, record)
     if link.id == sender.inbound_link:
         sender.record = view.record if record == view.record else record  # one object is quicker to compare
-    if message.kind == QUESTION and view.charter is not None:
+    if message.kind == QUESTION and view.spec is not None:
         exchange.tell(context, sender, MODULE_ID, view.record, every_ms=0)
     if view.handoffs:
         context.changed()  # wakes the server, whose claim may be waiting for this
@@ -155,7 +155,7 @@ def receive(context: Context, sender: Node, message: Module, link: Link) -> None
 def spread(context: Context) -> None:
     """Runs in each tick."""
     view, count = context.view, 0
-    for node in view.others() if view.charter is not None else ():
+    for node in view.others() if view.spec is not None else ():
         told = exchange.last_told(node, MODULE_ID)
         if told is None or (count < EXCHANGES_PER_TICK and node.is_working and node.record != view.record):
             count += _ask(context, node, told)
@@ -176,7 +176,7 @@ def _ask(context: Context, node: Node, news: object) -> bool:
 def follow_voters(context: Context) -> None:
     """Change the keepers if that is our job. Runs in each tick, and when a record or the topology changes."""
     view, change = context.view, context.keeper_change
-    if view.charter is None or view.awaiting_failover or not (change.is_forced or _is_in_charge(view)):
+    if view.spec is None or view.awaiting_failover or not (change.is_forced or _is_in_charge(view)):
         return
     wanted, is_confirmed = _wanted(view), partial(_is_confirmed, context)
     while step := agreement.next_step(

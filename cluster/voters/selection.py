@@ -71,8 +71,8 @@ def _all_nodes(view: ClusterView, current: Group) -> list[Node]:
         or node.id in current
         or (node.voter_status and (node.is_working or node.owns_slots))
     ]
-    if view.charter is not None:
-        nodes = _without_spares(view, nodes, current, max(view.charter.layout.nodes, FEWEST_VOTERS))
+    if view.spec is not None:
+        nodes = _without_spares(view, nodes, current, max(view.spec.layout.nodes, FEWEST_VOTERS))
     lost = sorted(node.id for node in nodes if node.fail and node.has_timed_out and not node.owns_slots)
     dropped = lost[: max(len(nodes) - FEWEST_VOTERS, 0)]
     return [node for node in nodes if node.id not in dropped]

@@ -241,9 +241,9 @@ class ClusterMode:
 
     def _show_layout_in_force(self) -> None:
         """For CONFIG GET and CONFIG REWRITE."""
-        config, charter = self._context.config, self.view.charter
-        if charter is not None and config.cluster_layout not in (None, charter.layout):
-            config.cluster_layout = charter.layout
+        config, spec = self._context.config, self.view.spec
+        if spec is not None and config.cluster_layout not in (None, spec.layout):
+            config.cluster_layout = spec.layout
 
     def request(self, request: AdminRequest) -> Reply:
         """Handle an operator's request. The reply is sent after all of its effects."""

@@ -62,8 +62,8 @@ def cluster_info_text(server: Server, cluster: ClusterMode) -> bytes:
     )
     assert server.slot_migrations is not None
     text += b"cluster_slot_migration_active_tasks:%d\r\n" % len(server.slot_migrations.running)
-    if server.config.cluster_seeds or cluster.view.charter is not None:
-        text += _charter_info(cluster)
+    if server.config.cluster_seeds or cluster.view.spec is not None:
+        text += _spec_info(cluster)
     if (shared := server.shared_state).is_on:
         text += b"cluster_shared_state:%b\r\n" % (b"ok" if shared.has_caught_up else b"catching-up")
         text += b"cluster_shared_changes:%d\r\n" % shared.store.records.counter
@@ -80,15 +80,15 @@ def _info_lines(fields: Mapping[str, object]) -> bytes:
     return "".join(f"{name}:{value}\r\n" for name, value in fields.items()).encode()
 
 
-def _charter_info(cluster: ClusterMode) -> bytes:
-    charter, outlook = cluster.view.charter, cluster.machine.outlook
+def _spec_info(cluster: ClusterMode) -> bytes:
+    spec, plan = cluster.view.spec, cluster.machine.plan
     fields = {
-        "cluster_id": charter.cluster_id if charter else "",
-        "cluster_layout": charter.layout if charter else "",
-        "cluster_layout_version": charter.version if charter else "",
-        "cluster_layout_state": outlook.state if charter else "",
-        "cluster_layout_step": outlook.step or "",
-        "cluster_layout_obstacle": outlook.obstacle.replace(":", ","),
+        "cluster_id": spec.cluster_id if spec else "",
+        "cluster_layout": spec.layout if spec else "",
+        "cluster_layout_version": spec.version if spec else "",
+        "cluster_layout_state": plan.state if spec else "",
+        "cluster_layout_step": plan.step or "",
+        "cluster_layout_obstacle": plan.obstacle.replace(":", ","),
         "cluster_leaving": int(cluster.view.is_leaving),
         "cluster_founding_obstacle": cluster.machine.founding_obstacle.replace(":", "."),  # as below
     }

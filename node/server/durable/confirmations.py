@@ -145,7 +145,7 @@ class Confirmations(Tally):
         The record bars every node that lacks it. So other replicas count only in place of failed members.
         """
         marker, nodes, at = self._marker, self._view.nodes, self._members_changed_at
-        if marker is None or self._view.charter is None or marker.term != state.leading:
+        if marker is None or self._view.spec is None or marker.term != state.leading:
             return None
         if state.copied is not None and state.copied.position == (marker.term, at):
             return None

@@ -8,21 +8,21 @@ from random import Random
 import pytest
 
 from shoal.cluster.settings import Layout, Seed
-from shoal.cluster.state.charter import Charter, Notice
 from shoal.cluster.state.founding_plans import Plan, Promises, Seat
 from shoal.cluster.state.markers import Term
 from shoal.cluster.state.seeking import Hello, Standing
+from shoal.cluster.state.spec import Notice, Spec
 
 A, B, LAYOUT = "a" * 40, "b" * 40, Layout(1, 1)
-CHARTER = Charter(Term(2, A), "c" * 40, LAYOUT)
+SPEC = Spec(Term(2, A), "c" * 40, LAYOUT)
 PLAN = Plan(Term(2, A), "c" * 40, LAYOUT, (Seat(A, "::1", 1, 2, 0), Seat(B, "host.example", 3, 4, 5)))
 ADDRESSES, PROMISES = frozenset({Seed("::1", 2), Seed("10.0.0.1", 4)}), Promises(Term(3, B), (PLAN, PLAN))
 MESSAGES = [
     Hello(
         Standing.EMPTY, None, LAYOUT, "zone", False, ADDRESSES, PROMISES, PLAN, "it waits", ("::1", "a", "b")
     ),
-    Hello(Standing.MEMBER, CHARTER, None, "", True, None, Promises(), None, ""),
-    Notice(B, CHARTER),
+    Hello(Standing.MEMBER, SPEC, None, "", True, None, Promises(), None, ""),
+    Notice(B, SPEC),
 ]
 
 
@@ -42,4 +42,4 @@ def test_a_damaged_message_raises_only_value_error(message):
 
 
 def test_a_hello_of_an_earlier_release_has_nine_lines():
-    assert Hello.decode(f"member\n{CHARTER}\n\n\n1\n?\n0-{'0' * 40}\n\n".encode()) == MESSAGES[1]
+    assert Hello.decode(f"member\n{SPEC}\n\n\n1\n?\n0-{'0' * 40}\n\n".encode()) == MESSAGES[1]

@@ -12,7 +12,7 @@ from itertools import count
 from typing import Any
 
 from shoal.cluster.settings import Layout
-from shoal.cluster.state.upkeep import Outlook
+from shoal.cluster.state.upkeep import LayoutPlan
 from tests.sim.checkers import Violation
 from tests.sim.nodes.cluster import Cluster
 from tests.sim.nodes.node import PORT, Node
@@ -82,12 +82,12 @@ class Fleet(Cluster):
         return dict(line.split(":", 1) for line in self.ask(node, "CLUSTER", "INFO").splitlines())
 
     def have_met(self) -> bool:
-        """Whether the running nodes have the same charter, and links to each other."""
-        ids, charters = {node.id for node in self.alive}, {node.view.charter for node in self.alive}
+        """Whether the running nodes have the same spec, and links to each other."""
+        ids, specs = {node.id for node in self.alive}, {node.view.spec for node in self.alive}
         for node in self.alive:
             if not ids <= {peer.id for peer in node.view.nodes.values() if peer.connected or peer.is_myself}:
                 return False
-        return len(charters) == 1 and None not in charters
+        return len(specs) == 1 and None not in specs
 
     def is_formed(self) -> bool:
         return self.have_met() and self.is_settled()
@@ -100,11 +100,11 @@ class Fleet(Cluster):
         """Whether the members see nothing left to do, and know no node that is gone."""
         ids = {node.id for node in self.alive}
         return self.is_formed() and all(
-            node.view.nodes.keys() == ids and node.cluster.machine.outlook == Outlook() for node in self.alive
+            node.view.nodes.keys() == ids and node.cluster.machine.plan == LayoutPlan() for node in self.alive
         )
 
     def settle(self) -> Fleet:
-        """An outlook is renewed once in a tick, so it must last."""
+        """A plan is renewed once in a tick, so it must last."""
         while True:
             self.run_until(self.has_layout, "the cluster has its layout", patience_ms=120_000)
             self.run(SETTLED_MS)

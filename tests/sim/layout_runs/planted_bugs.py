@@ -5,7 +5,7 @@ from __future__ import annotations
 from pytest import MonkeyPatch
 
 from shoal.cluster.layout import calls, founding
-from shoal.cluster.layout.picture import Group
+from shoal.cluster.layout.inventory import Group
 from shoal.cluster.state.founding_plans import NO_PROMISES
 from shoal.cluster.state.saved import SavedConfig
 

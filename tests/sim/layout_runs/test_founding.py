@@ -187,7 +187,7 @@ def founder_that_stops(fleet: Fleet) -> Node:
     """The first node to carry out the plan is killed before it can tell another."""
 
     def kill_founder(node: Node) -> None:
-        if node.view.charter is not None and len(fleet.alive) == len(fleet.nodes):
+        if node.view.spec is not None and len(fleet.alive) == len(fleet.nodes):
             fleet.network.cut([node.host], [other.host for other in fleet.nodes])
             node.kill(loses_power=True)
 

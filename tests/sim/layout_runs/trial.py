@@ -146,11 +146,11 @@ class Trial:
 
     def _watch(self, node: Node) -> None:
         view = node.view
-        state = view.promises, view.charter
+        state = view.promises, view.spec
         if self._seen.setdefault(node, state) != state:
             self._seen[node], self._has_progressed = state, node
-        if view.charter is not None and not calls.is_alone(view):
-            self._clusters[node] = view.charter.cluster_id
+        if view.spec is not None and not calls.is_alone(view):
+            self._clusters[node] = view.spec.cluster_id
             if len(set(self._clusters.values())) > 1:
                 self.fleet.violation = f"two clusters: {self._clusters}"
 

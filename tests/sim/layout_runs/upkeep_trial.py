@@ -177,7 +177,7 @@ class UpkeepTrial:
                 return
             fleet.run(1000)
         for node in fleet.nodes:
-            obstacle = node.cluster.machine.outlook.obstacle
+            obstacle = node.cluster.machine.plan.obstacle
             for gone in [gone for gone in self._wiped if f"no write without {gone}" in obstacle]:
                 self.counts["forgotten by an operator"] += gone not in self._forgotten
                 self._forgotten.add(gone)
@@ -192,7 +192,7 @@ class UpkeepTrial:
         for node in self._leaving:
             node.kill()
             fleet.nodes.remove(node)
-        layout = fleet.settle().nodes[0].view.charter.layout
+        layout = fleet.settle().nodes[0].view.spec.layout
         if len(fleet.shape()) != layout.shards or min(fleet.shape()) <= layout.replicas:
             raise Violation(f"the shards have {fleet.shape()} nodes with cluster-layout {layout}")
         steps = fleet.steps()

@@ -1,4 +1,4 @@
-"""What makes nodes one self-managing cluster: its id, and its layout. See layout/charters.py."""
+"""What makes nodes one self-managing cluster: its id, and its layout. See layout/specs.py."""
 
 from __future__ import annotations
 
@@ -13,8 +13,8 @@ UNKNOWN, RETURNING = 2, 3
 """The kinds of notice besides a question and a report (see layout/returning.py)."""
 
 
-class Charter(NamedTuple):
-    """One value for the whole cluster. Of two charters, the one with the greater rank is in force."""
+class Spec(NamedTuple):
+    """One value for the whole cluster. Of two specs, the one with the greater rank is in force."""
 
     version: Term
     """A counter, and the node that wrote this version."""
@@ -38,20 +38,20 @@ class Charter(NamedTuple):
 
 
 class Notice(NamedTuple):
-    """A member's charter, for a node that it knows."""
+    """A member's spec, for a node that it knows."""
 
     receiver: str
-    charter: Charter
+    spec: Spec
     knows_record: bool = True
 
     def encode(self) -> bytes:
-        return f"{self.receiver} {self.charter} {self.knows_record:d}".encode()
+        return f"{self.receiver} {self.spec} {self.knows_record:d}".encode()
 
     @classmethod
     def decode(cls, payload: bytes) -> Notice:
         """Raises ValueError. Later versions may add fields."""
-        receiver, charter, *more = payload.decode("ascii").split()
-        return cls(receiver, parse_charter(charter), more[:1] == ["1"])
+        receiver, spec, *more = payload.decode("ascii").split()
+        return cls(receiver, parse_spec(spec), more[:1] == ["1"])
 
 
 def format_layout(layout: Layout) -> str:
@@ -70,7 +70,7 @@ def parse_layouts(text: str) -> tuple[Layout, ...]:
     return tuple(map(parse_layout, text.split("+")))
 
 
-def parse_charter(text: str) -> Charter:
+def parse_spec(text: str) -> Spec:
     version, cluster_id, layout, *rest = text.split("/", 3)
     former = tuple(map(parse_id, filter(None, rest[0].split("+")))) if rest else None
-    return Charter(parse_term(version), parse_id(cluster_id), parse_layout(layout), former)
+    return Spec(parse_term(version), parse_id(cluster_id), parse_layout(layout), former)

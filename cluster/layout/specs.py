@@ -3,7 +3,7 @@
 How it arises: each node has `cluster-layout` in its own configuration. Those differ during a rolling restart,
 after CONFIG SET, and when a new node starts from an old template.
 Why it matters: nodes that kept different layouts would add and drain the same shard for ever.
-The rule: the layout is part of the charter, which has a version. Every node adopts and saves the greatest one
+The rule: the layout is part of the spec, which has a version. Every node adopts and saves the greatest one
 that it sees. Only an operator's *change* writes a new version: CONFIG SET on a member, or a member's restart
 with a directive that it has not had before. A restarted member first hears from a majority, so that its
 version is the greatest. A member's first directive is no change: it may date from the cluster's conversion.
@@ -18,9 +18,9 @@ from shoal.cluster.membership import exchange
 from shoal.cluster.membership.exchange import QUESTION, REPEAT_MS, REPORT
 from shoal.cluster.settings import Layout
 from shoal.cluster.slot_sets import ALL_SLOTS
-from shoal.cluster.state.charter import MODULE_ID, RETURNING, Charter, Notice
 from shoal.cluster.state.context import Context
 from shoal.cluster.state.markers import Term
+from shoal.cluster.state.spec import MODULE_ID, RETURNING, Notice, Spec
 from shoal.cluster.state.view import ClusterView, Link, Node
 
 # Changing the layout
@@ -48,12 +48,12 @@ def on_set(context: Context, layout: Layout) -> None:
 def advance(context: Context) -> None:
     """Runs in each tick."""
     view, layout, new = context.view, context.settings.layout, context.seeking.new_directive
-    if view.charter is None:
+    if view.spec is None:
         if layout is not None and (new or context.myself.owns_slots):
             _write_first(context, layout)
     elif new and not view.started_with:
         _remember_new_directive(context)
-    elif new and view.is_majority_where(lambda node: node.is_myself or node.charter):
+    elif new and view.is_majority_where(lambda node: node.is_myself or node.spec):
         _put_in_force(context, new)
     else:
         _ask_all(context)
@@ -64,16 +64,16 @@ def _write_first(context: Context, layout: Layout) -> None:
     view, owner = context.view, context.view.slot_owner[0]
     if view.assigned_bits == ALL_SLOTS and owner is not None and owner.shard_id:
         version = Term(0, context.myself.id)
-        _adopt(context, Charter(version, owner.shard_id, layout, _former_shards(view, layout)))
+        _adopt(context, Spec(version, owner.shard_id, layout, _former_shards(view, layout)))
 
 
 def _put_in_force(context: Context, layout: Layout) -> None:
     view = context.view
-    if view.charter is None:
+    if view.spec is None:
         _write_first(context, layout)
-    if view.charter is not None:
-        version = Term(view.charter.version.number + 1, context.myself.id)
-        _adopt(context, Charter(version, view.charter.cluster_id, layout, _former_shards(view, layout)))
+    if view.spec is not None:
+        version = Term(view.spec.version.number + 1, context.myself.id)
+        _adopt(context, Spec(version, view.spec.cluster_id, layout, _former_shards(view, layout)))
     _remember_new_directive(context)
 
 
@@ -88,22 +88,22 @@ def _former_shards(view: ClusterView, layout: Layout) -> tuple[str, ...] | None:
 
     To repeat the layout in force is no change, so the shards that an operator has added stay.
     """
-    if view.charter is not None and (view.charter.former_shards is not None or view.charter.layout == layout):
-        return view.charter.former_shards
+    if view.spec is not None and (view.spec.former_shards is not None or view.spec.layout == layout):
+        return view.spec.former_shards
     shards = sorted(node.shard_id for node in view.nodes.values() if node.owns_slots and node.shard_id)
     return None if len(shards) == layout.shards and view.assigned_bits == ALL_SLOTS else tuple(shards)
 
 
 def count_as_new(context: Context, shard_id: str) -> None:
-    charter = context.view.charter
-    if charter is not None and charter.former_shards and shard_id in charter.former_shards:
-        rest = tuple(each for each in charter.former_shards if each != shard_id)
-        _adopt(context, charter._replace(former_shards=rest))
+    spec = context.view.spec
+    if spec is not None and spec.former_shards and shard_id in spec.former_shards:
+        rest = tuple(each for each in spec.former_shards if each != shard_id)
+        _adopt(context, spec._replace(former_shards=rest))
 
 
 def finish_resizing(context: Context) -> None:
-    if context.view.charter is not None:
-        _adopt(context, context.view.charter._replace(former_shards=None))
+    if context.view.spec is not None:
+        _adopt(context, context.view.spec._replace(former_shards=None))
 
 
 def _remember(context: Context, layouts: tuple[Layout, ...]) -> None:
@@ -112,11 +112,11 @@ def _remember(context: Context, layouts: tuple[Layout, ...]) -> None:
         context.persist(fsync=True)
 
 
-def _adopt(context: Context, charter: Charter) -> None:
+def _adopt(context: Context, spec: Spec) -> None:
     view = context.view
-    if view.charter is None or view.charter.layout != charter.layout:
-        context.log(Level.NOTICE, f"cluster-layout {charter.layout} is in force.")
-    view.charter = charter
+    if view.spec is None or view.spec.layout != spec.layout:
+        context.log(Level.NOTICE, f"cluster-layout {spec.layout} is in force.")
+    view.spec = spec
     context.persist(fsync=True)
     context.changed()
     _ask_all(context)
@@ -134,10 +134,10 @@ def on_connected(context: Context, link_id: int) -> None:
 
 def receive(context: Context, sender: Node, notice: Notice, kind: int, link: Link) -> None:
     """A node without the directive adopts and answers too."""
-    sender.charter = charter = notice.charter
+    sender.spec = spec = notice.spec
     sender.knows_record, sender.record = notice.knows_record, sender.record if notice.knows_record else None
-    if context.view.charter is None or charter.rank > context.view.charter.rank:
-        _adopt(context, charter)
+    if context.view.spec is None or spec.rank > context.view.spec.rank:
+        _adopt(context, spec)
     if kind in (QUESTION, RETURNING):
         send(context, sender.id, link, REPORT)
 
@@ -146,12 +146,12 @@ def _ask_all(context: Context) -> None:
     """Also the nodes that open no link to us, because they may have forgotten us."""
     view, kind = context.view, RETURNING if context.upkeep.is_returning else QUESTION
     for node in view.others():
-        if view.charter is not None and (node.charter != view.charter or node.inbound_link not in view.links):
-            exchange.tell(context, node, MODULE_ID, Notice(node.id, view.charter), kind, every_ms=REPEAT_MS)
+        if view.spec is not None and (node.spec != view.spec or node.inbound_link not in view.links):
+            exchange.tell(context, node, MODULE_ID, Notice(node.id, view.spec), kind, every_ms=REPEAT_MS)
 
 
 def send(context: Context, receiver: str, link: Link | None, kind: int) -> None:
-    if context.view.charter is not None:
+    if context.view.spec is not None:
         context.send(
-            link, Module(context.header(), MODULE_ID, kind, Notice(receiver, context.view.charter).encode())
+            link, Module(context.header(), MODULE_ID, kind, Notice(receiver, context.view.spec).encode())
         )

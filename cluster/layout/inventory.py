@@ -7,8 +7,8 @@ from typing import NamedTuple
 from shoal.cluster.layout import statuses
 from shoal.cluster.settings import Layout
 from shoal.cluster.slot_sets import ALL_SLOTS
-from shoal.cluster.state.charter import Charter
 from shoal.cluster.state.context import Context
+from shoal.cluster.state.spec import Spec
 from shoal.cluster.state.upkeep import IS_BUSY, Status
 from shoal.cluster.state.view import ClusterView, Node
 from shoal.cluster.voters import keepers
@@ -83,12 +83,12 @@ class Group(NamedTuple):
         return [member for member in self.in_sync if member.stays]
 
 
-class Picture(NamedTuple):
+class Inventory(NamedTuple):
     layout: Layout
     groups: tuple[Group, ...]
     """In the order of their primaries' ids, as are their other members."""
     former_shards: tuple[str, ...] | None = None
-    """See `Charter`."""
+    """See `Spec`."""
     durable_replicas: int = 0
     has_record: bool = False
 
@@ -111,8 +111,8 @@ class Picture(NamedTuple):
         return "" if self.covers_all_slots else NO_OWNER
 
 
-def take(context: Context, charter: Charter, own: Status) -> Picture | None:
-    """Returns None unless a majority of the voters has our charter, and is as we see it."""
+def take(context: Context, spec: Spec, own: Status) -> Inventory | None:
+    """Returns None unless a majority of the voters has our spec, and is as we see it."""
     view = context.view
     nodes = sorted((node for node in view.nodes.values() if not node.handshake), key=lambda node: node.id)
     known = {node: status for node in view.others() if (status := statuses.of(context, node)) is not None}
@@ -138,8 +138,8 @@ def take(context: Context, charter: Charter, own: Status) -> Picture | None:
         if node in others
     ]
     durable_replicas = context.settings.durable_replicas
-    layout = Layout(charter.layout.shards, max(charter.layout.replicas, durable_replicas))
-    return Picture(layout, tuple(groups), charter.former_shards, durable_replicas, keepers.is_in_force(view))
+    layout = Layout(spec.layout.shards, max(spec.layout.replicas, durable_replicas))
+    return Inventory(layout, tuple(groups), spec.former_shards, durable_replicas, keepers.is_in_force(view))
 
 
 def _member(view: ClusterView, node: Node, known: dict[Node, Status]) -> Member:
