@@ -1,0 +1,215 @@
+"""The cluster record bars outdated nodes, and no step of the layout takes away a copy that is needed."""
+
+from __future__ import annotations
+
+import pytest
+
+from shoal.cluster.durable import terms
+from shoal.cluster.settings import Layout
+from shoal.cluster.slot_owners import outdated_handoffs
+from shoal.cluster.state.handoff_records import Stage
+from shoal.cluster.state.spec import Notice
+from tests.sim.layout_runs.fleet import Fleet
+from tests.sim.layout_runs.test_upkeep import LONG_MS, obstacle, replica_of, three_shards
+from tests.sim.nodes.cluster import NODE_TIMEOUT_MS, tag_of
+from tests.sim.nodes.node import PORT
+
+KEY = tag_of(0)
+DURABLE = {"cluster_durable_replicas": 1, "appendfsync": "always"}
+
+
+def write(fleet, value):
+    assert fleet.ask(fleet.owner_of(0), "SET", KEY, value) == "OK"
+
+
+def final_value(fleet, *returning):
+    for node in returning:
+        fleet.restart(node)
+    return fleet.settle().ask(fleet.owner_of(0), "GET", KEY)
+
+
+def kill(*nodes):
+    for node in nodes:
+        node.kill()
+    return nodes
+
+
+@pytest.mark.parametrize("role", ["primary", "replica"])
+@pytest.mark.parametrize("layout", [Layout(3, 1), Layout(1, 1)], ids=str)
+def test_a_durable_shard_takes_a_spare(layout, role):
+    fleet = Fleet(0, layout.nodes + 1, layout, **DURABLE).settle()
+    write(fleet, "old")
+    (fleet.owner_of(0) if role == "primary" else replica_of(fleet, fleet.owner_of(0))).kill(loses_power=True)
+    fleet.run(NODE_TIMEOUT_MS + 3000)
+    assert fleet.ask(fleet.owner_of(0), "GETSET", KEY, "new") == "old"
+    fleet.add()  # the third of three voters stays until it is replaced
+    assert fleet.settle().shape() == [2] * layout.shards
+
+
+@pytest.mark.parametrize("has_rule", [True, False])
+def test_a_replaced_node_does_not_take_over(monkeypatch, has_rule):
+    if not has_rule:
+        monkeypatch.setattr(terms, "_is_barred", lambda context, state: False)
+    fleet = three_shards(1, **DURABLE)
+    primary = fleet.owner_of(0)
+    (old,) = kill(replica_of(fleet, primary))
+    write(fleet.settle(), "new")
+    shard = kill(replica_of(fleet, primary), primary)
+    fleet.restart(old)
+    fleet.run(2 * LONG_MS)
+    assert old.view.myself.is_replica is has_rule
+    assert (final_value(fleet, *shard) == "new") is has_rule
+
+
+def test_without_durable_mode_a_forgotten_replica_is_outdated():
+    fleet = three_shards(1)
+    primary = fleet.owner_of(0)
+    (old,) = kill(replica_of(fleet, primary))
+    write(fleet.settle(), "new")
+    shard = kill(replica_of(fleet, primary), primary)
+    fleet.restart(old)
+    fleet.run(2 * LONG_MS)
+    assert final_value(fleet, *shard) == "new"
+
+
+def test_a_shard_that_has_lost_all_its_data_serves_again():
+    fleet = Fleet(0, 3, Layout(1, 2), **DURABLE).settle()
+    write(fleet, "only in memory")
+    assert final_value(fleet, *kill(*fleet.nodes)) is None
+
+
+def extra_replica(**directives):
+    """The second replica of the only shard is needed for a new one, once the pause ends."""
+    fleet = Fleet(0, 4, Layout(1, 2), **directives).settle()
+    primary = fleet.owner_of(0)
+    fleet.ask(primary, "CONFIG", "SET", "cluster-layout-paused", "yes", "cluster-layout", "2 1")
+    replicas = sorted((node for node in fleet.nodes if node.view.myself.is_replica), key=lambda node: node.id)
+    return fleet, primary, *replicas
+
+
+@pytest.mark.parametrize("directives", [DURABLE, {}])
+def test_a_replica_keeps_its_copy_while_its_sibling_lags(directives):
+    fleet, primary, slow, extra = extra_replica(**directives)
+    fleet.network.cut([slow.host], [primary.host], PORT)
+    write(fleet, "new")
+    fleet.ask(primary, "CONFIG", "SET", "cluster-layout-paused", "no")
+    fleet.run(3000)
+    assert fleet.ask(extra, "DBSIZE") == 1
+    write(fleet, "newer")
+    fleet.network.heal()
+    assert (final_value(fleet), fleet.shape()) == ("newer", [2, 2])
+
+
+def test_a_dismissal_is_undone_if_the_sibling_fails():
+    fleet, primary, sibling, extra = extra_replica(**DURABLE)
+    fleet.network.cut([sibling.host], [primary.host], PORT)
+    fleet.ask(primary, "CONFIG", "SET", "cluster-layout-paused", "no")
+    fleet.run_until(lambda: len(extra.cluster.machine.terms.marker.members) == 2, "the change begins")
+    sibling.kill()
+    fleet.run(LONG_MS)
+    write(fleet, "new")
+    assert fleet.ask(extra, "DBSIZE") == 1
+
+
+@pytest.mark.parametrize("has_rule", [True, False])
+def test_an_old_migration_does_not_win(monkeypatch, has_rule):
+    """The target's replica misses the end of it, and is elected while the slot's next owner is down."""
+    if not has_rule:
+        monkeypatch.setattr(outdated_handoffs, "is_latest", lambda context, handoff: True)
+    fleet = Fleet(0, 6, Layout(5, 0), appendonly=True, cluster_replica_validity_factor=0).settle()
+    source, target, third = map(fleet.owner_of, (0, 4000, 8000))
+    (replica,) = [node for node in fleet.nodes if not node.view.myself.slot_count]
+    fleet.ask(replica, "CLUSTER", "REPLICATE", target.id)
+    write(fleet.settle(), "old")
+    fleet.ask(source, "CONFIG", "SET", "cluster-layout-paused", "yes")
+    fleet.ask(source, "CLUSTER", "MIGRATESLOTS", "SLOTSRANGE", 0, 0, "NODE", target.id)
+    records = replica.view.handoffs.values()
+    fleet.run_until(lambda: any(each.stage is Stage.ACCEPTED for each in records), "the grant", every_ms=1)
+    replica.kill()
+    fleet.run(3000)
+    fleet.ask(target, "CLUSTER", "MIGRATESLOTS", "SLOTSRANGE", 0, 0, "NODE", third.id)
+    fleet.run(1000)
+    write(fleet, "new")
+    kill(target, third)
+    fleet.restart(replica)
+    fleet.run(2 * LONG_MS)
+    assert replica.view.myself.owns_slots
+    fleet.restart(third)
+    fleet.run(LONG_MS)
+    assert fleet.ask(fleet.owner_of(0), "GET", KEY) == ("new" if has_rule else "old")
+
+
+def test_takeover_restores_a_lost_majority_of_the_keepers():
+    fleet = three_shards(2, **DURABLE)
+    write(fleet, "old")
+    lost = [fleet.owner_of(0), fleet.owner_of(8000)]
+    replica = replica_of(fleet, lost[1])
+    kill(*lost)
+    fleet.run(LONG_MS)
+    fleet.ask(replica, "CLUSTER", "FAILOVER", "TAKEOVER")
+    assert final_value(fleet) == "old"
+    assert fleet.info(replica)["cluster_keepers"] == ",".join(sorted(replica.view.voter_ids))
+
+
+def test_the_only_keeper_hands_over_before_it_stops():
+    fleet = Fleet(0, 2, Layout(1, 1), shutdown_on_sigterm=("failover",), **DURABLE).settle()
+    write(fleet, "old")
+    primary, fleet.network.max_delay_ms = fleet.owner_of(0), 100
+    primary.terminate()
+    fleet.run_until(lambda: not primary.is_alive, "it has stopped")
+    fleet.wipe(primary, moves=True)
+    assert final_value(fleet) == "old"
+
+
+def test_the_record_drops_a_shard_that_has_ended():
+    fleet = Fleet(0, 4, Layout(2, 1), **DURABLE).settle()
+    fleet.set_layout(Layout(1, 3))
+    shard = fleet.settle().owner_of(0).view.myself.shard_id
+    fleet.ask(replica_of(fleet, fleet.owner_of(0)), "CLUSTER", "FAILOVER")
+    fleet.run(LONG_MS)
+    assert [list(node.view.record.shards) for node in fleet.nodes] == [[shard]] * 4
+
+
+def test_among_older_nodes_a_needed_member_waits_for_a_sign_or_an_operator(monkeypatch):
+    monkeypatch.setattr(Notice, "encode", lambda notice: f"{notice.receiver} {notice.spec}".encode())
+    fleet = Fleet(0, 0, Layout(3, 1), appendonly=True, cluster_blacklist_ttl=3, **DURABLE)
+    for number in range(7):
+        fleet.add(cluster_announce_hostname=f"pod-{number}")
+    fleet.wipe(fleet.settle().owner_of(0), moves=True)
+    primary = fleet.settle().owner_of(0)
+    (old,) = kill(replica_of(fleet, primary))
+    assert obstacle(fleet).startswith(f"{primary.id} confirms no write without {old.id}, so start")
+    fleet.ask(primary, "CLUSTER", "FORGET", old.id)
+    write(fleet.settle(), "new")
+    shard = kill(replica_of(fleet, primary), primary)
+    fleet.restart(old)
+    fleet.run(2 * LONG_MS)
+    assert final_value(fleet, *shard) == "new"
+
+
+def test_spares_hold_no_majority():
+    fleet = Fleet(0, 6, Layout(1, 2)).settle()
+    kill(*(node for node in fleet.nodes if not node.view.myself.shard_primary.slot_count))
+    fleet.run(LONG_MS)
+    write(fleet, "new")
+
+
+def test_no_replica_migrates_while_the_layout_is_paused():
+    fleet = Fleet(0, 6, Layout(2, 2)).settle()
+    primary = fleet.owner_of(0)
+    fleet.ask(primary, "CONFIG", "SET", "cluster-layout-paused", "yes")
+    for _ in range(2):
+        replica_of(fleet, primary).kill()
+    fleet.run(2 * LONG_MS)
+    assert sorted(fleet.shape()) == [1, 3]
+
+
+def test_a_forgotten_node_returns_although_all_its_peers_have_left():
+    fleet = Fleet(0, 3, Layout(1, 2), appendonly=True, cluster_blacklist_ttl=3).settle()
+    founders = list(fleet.nodes)
+    for node in founders:
+        fleet.add()
+        node.kill()
+        fleet.settle()
+    fleet.restart(founders[0])
+    assert fleet.settle().shape() == [4]
