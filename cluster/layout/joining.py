@@ -169,5 +169,5 @@ def receive_notice(
     sender = view.nodes.get(header.sender)
     if sender is not None and not sender.is_myself:
         if message.kind == UNKNOWN:
-            context.upkeep.unknown_to[sender.id] = context.now_ms
+            returning.on_turned_away(context, sender, notice.shard)
         specs.receive(context, sender, notice, message.kind, link)

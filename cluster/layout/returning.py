@@ -42,6 +42,13 @@ def turn_away(context: Context, header: Header, link: Link) -> None:
     specs.send(context, header.sender, link, UNKNOWN)
 
 
+def on_turned_away(context: Context, sender: Node, shard_id: str) -> None:
+    """Pings tell no shard id to a stranger. A primary needs it, if its successor is new in the shard."""
+    context.upkeep.unknown_to[sender.id] = context.now_ms
+    if shard_id and context.myself.is_primary:
+        sender.shard_id, sender.has_made_up_shard = shard_id, False
+
+
 def has_forgotten_us(context: Context, node: Node) -> bool:
     heard_ms = context.upkeep.unknown_to.get(node.id)
     is_recent = heard_ms is not None and context.now_ms < heard_ms + NEWS_MS

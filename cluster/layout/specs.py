@@ -135,7 +135,7 @@ def on_connected(context: Context, link_id: int) -> None:
 def receive(context: Context, sender: Node, notice: Notice, kind: int, link: Link) -> None:
     """A node without the directive adopts and answers too."""
     sender.spec = spec = notice.spec
-    sender.knows_record, sender.record = notice.knows_record, sender.record if notice.knows_record else None
+    sender.knows_record, sender.record = bool(notice.shard), sender.record if notice.shard else None
     if context.view.spec is None or spec.rank > context.view.spec.rank:
         _adopt(context, spec)
     if kind in (QUESTION, RETURNING):
@@ -147,11 +147,11 @@ def _ask_all(context: Context) -> None:
     view, kind = context.view, RETURNING if context.upkeep.is_returning else QUESTION
     for node in view.others():
         if view.spec is not None and (node.spec != view.spec or node.inbound_link not in view.links):
-            exchange.tell(context, node, MODULE_ID, Notice(node.id, view.spec), kind, every_ms=REPEAT_MS)
+            notice = Notice(node.id, view.spec, view.myself.shard_id)
+            exchange.tell(context, node, MODULE_ID, notice, kind, every_ms=REPEAT_MS)
 
 
 def send(context: Context, receiver: str, link: Link | None, kind: int) -> None:
     if context.view.spec is not None:
-        context.send(
-            link, Module(context.header(), MODULE_ID, kind, Notice(receiver, context.view.spec).encode())
-        )
+        notice = Notice(receiver, context.view.spec, context.myself.shard_id)
+        context.send(link, Module(context.header(), MODULE_ID, kind, notice.encode()))

@@ -42,16 +42,17 @@ class Notice(NamedTuple):
 
     receiver: str
     spec: Spec
-    knows_record: bool = True
+    shard: str = ""
+    """The sender's shard id. Only versions that have the cluster record send it."""
 
     def encode(self) -> bytes:
-        return f"{self.receiver} {self.spec} {self.knows_record:d}".encode()
+        return f"{self.receiver} {self.spec} {self.shard}".encode()
 
     @classmethod
     def decode(cls, payload: bytes) -> Notice:
         """Raises ValueError. Later versions may add fields."""
         receiver, spec, *more = payload.decode("ascii").split()
-        return cls(receiver, parse_spec(spec), more[:1] == ["1"])
+        return cls(receiver, parse_spec(spec), *map(parse_id, more[:1]))
 
 
 def format_layout(layout: Layout) -> str:

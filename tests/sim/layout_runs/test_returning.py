@@ -75,3 +75,13 @@ def test_it_follows_its_successor_before_it_is_forgotten():
     fleet.run(LONG_MS)
     assert primary.id in successor.view.nodes
     assert (fleet.ask(primary, "DBSIZE"), primary.view.importing) == (0, {})
+
+
+def test_it_follows_a_successor_that_was_a_spare():
+    fleet = three_shards(1)
+    primary = fleet.owner_of(0)
+    fleet.ask_all(primary, [("SET", tag_of(0), "value"), ("WAIT", 1, 0)])
+    primary.kill()
+    fleet.ask(replica_of(fleet.settle(), fleet.owner_of(0)), "CLUSTER", "FAILOVER")
+    fleet.settle().restart(primary)
+    assert sorted(fleet.settle().shape()) == [2, 2, 3]
