@@ -74,7 +74,8 @@ def _look(context: Context, spec: Spec, own: Status) -> LayoutPlan:
     elif context.myself.slot_count:
         why = "was forgotten, and stays out while it claims slots"
     elif returning.has_lost_slots_open(context):
-        why = "was forgotten, and stays out while it has keys. If they are outdated, send it FLUSHALL"
+        cure = "send it FLUSHALL" if context.terms is None else "restart it with an empty folder"
+        why = f"was forgotten, and stays out while it has keys. If they are outdated, {cure}"
     else:
         why = "was forgotten, and returns after cluster-blacklist-ttl"
     return LayoutPlan(obstacle=f"{context.myself.id} {why}")
