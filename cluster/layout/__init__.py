@@ -5,4 +5,5 @@
 - specs.py: the layout in force.
 - statuses.py, inventory.py: what the nodes know about each other.
 - planner.py, with staffing.py, removal.py and resizing.py: the next step. upkeep.py takes it.
+- dismissal.py: how a replica leaves before its copy goes.
 """

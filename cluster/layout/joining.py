@@ -15,7 +15,7 @@ The rule:
 from __future__ import annotations
 
 from shoal.cluster.bus.messages import Header, Module
-from shoal.cluster.effects import CloseLink, Level
+from shoal.cluster.effects import Level
 from shoal.cluster.events import MessageReceived
 from shoal.cluster.failover import data_age
 from shoal.cluster.layout import calls, founding, returning, seating, specs
@@ -164,8 +164,7 @@ def receive_notice(
             elif message.kind != UNKNOWN:
                 returning.turn_away(context, header, link)
         elif view.spec is not None and not _is_ours(view, notice.spec):
-            del view.links[link.id]
-            context.emit(CloseLink(link.id))
+            links.hang_up(context, link.id)
     sender = view.nodes.get(header.sender)
     if sender is not None and not sender.is_myself:
         if message.kind == UNKNOWN:

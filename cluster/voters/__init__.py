@@ -1,1 +1,1 @@
-"""Which nodes vote in a cluster of one or two shards. Start with agreement.py, then selection.py."""
+"""Who votes (agreement.py, then selection.py), and the record that those nodes keep (keepers.py)."""

@@ -207,12 +207,14 @@ def _wanted(view: ClusterView) -> Group:
 def _is_confirmed(context: Context, holding: VoterList | None) -> bool:
     """The first keepers need the consent of all nodes, so that each asks them from then on.
 
-    Without durable mode, or at an operator's word, the keepers that are left will do.
+    Without a durable shard, or at an operator's word, the keepers that are left will do.
     """
     view = context.view
     ballot, groups = view.record.ballot, view.record.keepers.groups
     confirms = partial(_has, context, Record(ballot=ballot, keepers=holding or VoterList()))
-    may_skip = context.keeper_change.is_forced or context.terms is None
+    may_skip = context.keeper_change.is_forced or not any(
+        each.members for each in view.record.shards.values()
+    )
     gone = {node.id for node in view.others() if _is_too_old(node) or (may_skip and node.has_timed_out)}
     gone |= view.record.keepers.ids - view.nodes.keys() if may_skip else set()
     silent = {node.id for node in view.nodes.values() if not (confirms(node) or node.handshake)}
