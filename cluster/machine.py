@@ -370,8 +370,7 @@ class ClusterMachine:
         context.record_changes()
         if context.terms is not None:
             terms.update_nodes(context, context.terms)
-        else:
-            terms.clear_recorded_members(context)
+        terms.drop_stale_members(context)
         agreement.advance(context)
         if context.settings.replaces_lost_nodes:
             vacancies.advance(context)

@@ -196,7 +196,8 @@ def _update_record(context: Context, state: TermState) -> None:
     if view.promised_term > view.record.entry(state.shard).term:
         keepers.add(context, Record({state.shard: ShardEntry(view.promised_term)}))
     if marker is not None and marker != state.recorded and marker.term == state.leading:
-        news = Record({state.shard: ShardEntry(marker.term, marker.position, marker.ids)})
+        members = marker.ids & nodes_in_shard(view, state)
+        news = Record({state.shard: ShardEntry(marker.term, marker.position, members)})
         if keepers.agree(context, news) and view.record.entry(state.shard).term == marker.term:
             state.recorded = marker if keepers.is_in_force(view) else None
 
@@ -208,11 +209,14 @@ def _is_term_agreed(context: Context, state: TermState) -> bool:
     return keepers.agree(context, Record({state.shard: ShardEntry(context.view.promised_term)}))
 
 
-def clear_recorded_members(context: Context) -> None:
-    """They go stale while the mode is off, and the shard might later wait for nodes that have left."""
-    me = context.myself
-    if (entry := context.view.record.entry(me.shard_id)).members and me.owns_slots and context.view.state_ok:
-        keepers.add(context, Record({me.shard_id: entry._replace(members=frozenset())}))
+def drop_stale_members(context: Context) -> None:
+    """No shard must wait for us once we have left it, nor for the members from before the mode was off."""
+    me, view = context.myself, context.view
+    for shard, entry in view.record.shards.items():
+        if shard != me.shard_id and me.id in entry.members:
+            keepers.add(context, Record({shard: entry._replace(members=entry.members - {me.id})}))
+        elif shard == me.shard_id and context.terms is None and me.owns_slots and view.state_ok:
+            keepers.add(context, Record({shard: entry._replace(members=frozenset())}))
 
 
 # Elections

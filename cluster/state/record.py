@@ -32,7 +32,7 @@ class ShardEntry(NamedTuple):
     term: Term = NO_TERM
     position: Position = NO_POSITION
     members: frozenset[str] = frozenset()
-    """Those of that marker, except any that were forgotten since."""
+    """Those of that marker, except any that have left the shard since."""
 
     def merge(self, other: ShardEntry) -> ShardEntry:
         position = max(self.position, other.position)

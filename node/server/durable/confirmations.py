@@ -168,7 +168,7 @@ class Confirmations(Tally):
         The rule: first a marker names both, and every quorum must be one of both. Once a write quorum has it,
         no node with an older marker can win a term. Only then does a marker name the new members alone.
         A marker that is agreed in the cluster record has the same effect, and needs none of the old members.
-        If too many of the new members have failed instead, the change is undone.
+        If too many of the new members have failed or left, the change is undone.
 
         Source: joint consensus, in Ongaro and Ousterhout's Raft paper (2014).
         """
@@ -185,8 +185,13 @@ class Confirmations(Tally):
             return
         current = marker.members[-1]
         if len(marker.members) > 1:
-            if not current.is_write_quorum(holders, nodes_in_shard(self._view, state)):
-                current = marker.members[0]
+            old, in_shard = marker.members[0], nodes_in_shard(self._view, state)
+            holders &= in_shard
+            drops_needed_copy = (
+                len(current.ids & holders) < current.copies and old.ids & holders - current.ids
+            )
+            if drops_needed_copy or not current.is_write_quorum(holders, in_shard):
+                current = old
             self._send(marker.term, marker.shard, (current,))
             self._context.log(
                 Level.NOTICE, f"Durable mode: the members are {', '.join(sorted(current.ids))}."
