@@ -22,7 +22,7 @@ MESSAGES = [
         Standing.EMPTY, None, LAYOUT, "zone", False, ADDRESSES, PROMISES, PLAN, "it waits", ("::1", "a", "b")
     ),
     Hello(Standing.MEMBER, SPEC, None, "", True, None, Promises(), None, ""),
-    Notice(B, SPEC),
+    Notice(B, SPEC, A),
 ]
 
 

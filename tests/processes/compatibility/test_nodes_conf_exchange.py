@@ -11,6 +11,7 @@ from shoal.cluster.bus.messages import NodeFlag
 from shoal.cluster.nodes_conf.config_file import format_config, parse_config
 from shoal.cluster.state.saved import SavedConfig, SavedNode
 from tests.cluster.stage import STANDARD, A, B, C, D, E, F
+from tests.cluster.state.test_record import RECORD
 from tests.peers import REDIS7_SERVER, REDIS8_SERVER, REDIS82_SERVER, VALKEY8_SERVER, VALKEY9_SERVER, needs
 from tests.ports import HOST, free_port
 from tests.processes.nodes import SHOAL, running_node
@@ -103,3 +104,11 @@ def test_a_state_in_transition_loads_there_in_either_order(there: Path, change: 
     for ordered in (nodes, nodes[::-1]):
         file.write_bytes(format_config(replace(saved, nodes=ordered)))
         assert meaning(saved_again(file, (str(there),))) == meaning(replace(saved, nodes=nodes))
+
+
+def test_the_cluster_record_is_skipped_there(there: Path, tmp_path: Path) -> None:
+    shards = {f"{number:040}": entry for number in range(100) for entry in RECORD.shards.values()}
+    file, saved = tmp_path / "nodes.conf", replace(state(A), record=RECORD._replace(shards=shards))
+    file.write_bytes(format_config(saved))
+    assert b" clusterRecord " in file.read_bytes()
+    assert meaning(saved_again(file, (str(there),))) == meaning(saved)

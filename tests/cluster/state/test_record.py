@@ -1,0 +1,92 @@
+"""The cluster record merges in any order and survives as text. So do the messages that changed with it."""
+
+from __future__ import annotations
+
+from contextlib import suppress
+from functools import reduce
+
+import pytest
+from hypothesis import given
+from hypothesis import strategies as st
+
+from shoal.cluster.settings import Layout
+from shoal.cluster.state.markers import Term
+from shoal.cluster.state.record import NO_RECORD, Move, Record, ShardEntry, parse_record
+from shoal.cluster.state.spec import Notice, Spec
+from shoal.cluster.state.upkeep import Status
+from shoal.cluster.state.voter_list import FIRST_LIST, VoterList
+
+A, B = "a" * 40, "b" * 40
+TERM, BOTH = Term(2, A), frozenset({A, B})
+KEEPERS = [FIRST_LIST, VoterList(TERM, 1, (frozenset(), BOTH)), VoterList(TERM, 2, (BOTH,))]
+"""Only one list has a given version."""
+RECORD = Record({A: ShardEntry(TERM, (TERM, 17), BOTH)}, (Move(5, 4, B, 0b1101),), 6, KEEPERS[2], TERM)
+
+ids, numbers = st.sampled_from([A, B]), st.integers(1, 2)  # few values, so that ties are common
+terms = st.builds(Term, numbers, ids)
+entries = st.builds(ShardEntry, terms, st.tuples(st.just(TERM), numbers), st.frozensets(ids))
+moves = st.builds(Move, numbers, numbers, st.sampled_from(["", A]), st.integers(1, 15))
+additions = st.builds(
+    Record, st.dictionaries(ids, entries), st.tuples(moves), numbers, st.sampled_from(KEEPERS), terms
+)
+records = st.lists(additions, max_size=2).map(lambda parts: reduce(Record.merge, parts, NO_RECORD))
+
+
+@given(records, records, records)
+def test_copies_merge_in_any_order_and_any_number_of_times(first, second, third):
+    both = first.merge(second)
+    assert both == second.merge(first) == both.merge(both)
+    assert both.merge(third) == first.merge(second.merge(third))
+    assert both.includes(first) and both.includes(second)
+
+
+@given(st.lists(moves))
+def test_each_slot_keeps_its_greatest_move(added):
+    record = reduce(Record.merge, (Record(moves=(move,)) for move in added), NO_RECORD)
+    for bit in (1, 2, 4, 8):
+        greatest = sorted(move[:3] for move in added if move.slots & bit)[-1:]
+        assert [move[:3] for move in record.moves if move.slots & bit] == greatest
+
+
+def test_a_forgotten_member_stays_out_until_a_later_marker_names_it():
+    entry = RECORD.entry(A)
+    without, later = entry._replace(members=frozenset({A})), entry._replace(position=(TERM, 18))
+    assert (without.merge(entry), without.merge(later)) == (without, later)
+
+
+@given(records)
+def test_a_record_is_one_word_and_is_read_back_also_with_the_parts_of_a_later_version(record):
+    (word,) = str(record).split()
+    assert parse_record(word) == parse_record(f"{word};more") == record
+
+
+def test_a_record_that_is_cut_short_or_has_a_foreign_character_is_invalid():
+    text = str(RECORD)
+    for at in range(len(text)):
+        for damaged in (text[:at], *(text[:at] + char + text[at + 1 :] for char in "?\0é")):
+            with pytest.raises(ValueError):
+                parse_record(damaged)
+
+
+def test_other_damage_raises_only_value_error():
+    text = str(RECORD)
+    for at in range(len(text)):
+        for garbage in ("", "9" * 30, *" /,;:+-"):
+            with suppress(ValueError):
+                record = parse_record(text[:at] + garbage + text[at + 1 :])
+                assert parse_record(str(record)) == record
+
+
+def test_a_notice_begins_like_one_of_shoal_0_3():
+    released, notice = f"{B} 2-{A}/{B}/3x1".encode(), Notice(B, Spec(TERM, B, Layout(3, 1)), A)
+    assert Notice.decode(released) == notice._replace(shard="")
+    assert notice.encode().startswith(released + b" ")
+    assert Notice.decode(notice.encode()) == notice
+
+
+def test_a_status_begins_like_one_of_shoal_0_3():
+    released = f"\nzone\n\n\n{A}\n5461\n1\n0\n0\n0\n1\n1\n0\n1".encode()
+    status = Status("", "zone", "", "", A, 5461, 1, is_paused=True, keeps=f"{A} {B}")
+    assert Status.decode(released) == status._replace(keeps="")
+    assert status.encode().startswith(released + b"\n")
+    assert Status.decode(status.encode()) == Status.decode(status.encode() + b"\nmore") == status
