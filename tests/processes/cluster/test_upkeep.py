@@ -140,20 +140,39 @@ def test_del_node_gives_no_replica_to_a_spare_and_add_node_explains_the_ban(tmp_
         wait_until(lambda: is_formed(nodes), "it joins with its new id")
 
 
-def test_the_tool_says_how_a_durable_shard_goes_on_without_its_replica(tmp_path):
+def test_a_durable_shard_takes_a_spare_and_the_tool_says_how_it_goes_on_without_one(tmp_path):
     def advice() -> str:
         return shoal("why", "cluster", primary.address).out
 
-    with running_fleet(tmp_path, 1, 1, *DURABLE, "--cluster-node-timeout", "3000", spares=2) as nodes:
-        wait_until(lambda: has_layout(nodes, 1), "the nodes form a cluster")
-        by_port = {node.port: node for node in nodes}
-        primary, lost = (by_port[each[1]] for each in nodes[0].ask("CLUSTER", "SLOTS")[0][2:])
-        wait_until(lambda: primary.info("replication")["durable_members"] == "2", "the replica is a member")
-        lost.kill()
-        wait_until(lambda: f"confirms no write without {lost.address}" in advice(), "a spare has the seat")
-        assert "shoal del-node" in advice() and "add-node" not in advice()
-        assert shoal("del-node", primary.address, lost.address).status == 0
-        wait_until(lambda: primary.info("replication")["durable_status"] == "ok", "the spare confirms writes")
+    def kill_replica() -> Node:
+        running = (node for node in nodes if node.process)
+        (replica,) = (node for node in running if node.info().get("master_port") == str(primary.port))
+        replica.kill()
+        return replica
+
+    def confirms_writes() -> bool:
+        return {"durable_members": "2", "durable_status": "ok"}.items() <= primary.info("replication").items()
+
+    with running_fleet(tmp_path, 3, 1, *DURABLE, "--cluster-node-timeout", "3000", spares=1) as nodes:
+        wait_until(lambda: has_layout(nodes, 3), "the nodes form a cluster")
+        primary = {node.port: node for node in nodes}[min(nodes[0].ask("CLUSTER", "SLOTS"))[2][1]]
+        wait_until(confirms_writes, "the replica is a member")
+        first = kill_replica()
+        others = [node for node in nodes if node is not first]
+        wait_until(lambda: has_layout(others, 3) and confirms_writes(), "the spare has replaced it")
+        assert primary.ask("INCR", "{b}count") == 1
+
+        second = kill_replica()
+        wait_until(lambda: "too few replicas confirm its writes" in advice(), "no spare is left")
+        assert (
+            "shoal del-node, and spares take their seats" in advice()
+            and "run: shoal add-node" not in advice()
+        )
+        assert shoal("del-node", primary.address, second.address).status == 0
+        shutil.rmtree(first.directory)
+        first.start()
+        wait_until(confirms_writes, "a new node confirms writes")
+        assert primary.ask("INCR", "{b}count") == 2
 
 
 def test_add_node_takes_a_node_that_has_joined_by_itself(tmp_path):
