@@ -6,14 +6,19 @@ from collections.abc import Iterator, Sequence
 from contextlib import ExitStack, contextmanager
 from pathlib import Path
 
-from tests.processes.nodes import Node
+from tests.processes.nodes import SHOAL, Node
 
 SECRET = "0123456789abcdef"
 
 
 @contextmanager
 def running_fleet(
-    directory: Path, shards: int, replicas: int, *directives: str, spares: int = 0
+    directory: Path,
+    shards: int,
+    replicas: int,
+    *directives: str,
+    spares: int = 0,
+    command: tuple[str, ...] = SHOAL,
 ) -> Iterator[list[Node]]:
     """Start the nodes of a layout, and send them nothing but PING. Each has all of them as its seeds."""
     nodes = [Node(directory / str(number)) for number in range(shards * (1 + replicas) + spares)]
@@ -22,7 +27,7 @@ def running_fleet(
     shared += ("--cluster-seeds", *(f"localhost:{node.port}" for node in nodes))
     with ExitStack() as stack:
         for node in nodes:
-            node.directives = (*shared, *directives)
+            node.command, node.directives = command, (*shared, *directives)
             node.launch()
             stack.callback(node.end)
         for node in nodes:

@@ -5,7 +5,7 @@ python -m tests.sim.released COMMIT MODE...
 
 from __future__ import annotations
 
-import subprocess
+import signal
 import sys
 import tarfile
 from contextlib import ExitStack
@@ -14,7 +14,9 @@ from pathlib import Path
 from tempfile import TemporaryDirectory
 
 from tests.ports import HOST
+from tests.processes.fleet import has_layout, running_fleet
 from tests.processes.nodes import Node, wait_until
+from tests.processes.releases import unpack_server
 from tests.sim.released import FOLDER, MODES, WRITES
 
 SLOTS = {0: (0, 5460), 3: (5461, 10922), 4: (10923, 16383)}
@@ -56,20 +58,25 @@ def _fill(shard: list[Node]) -> None:
 
 def _anonymous(entry: tarfile.TarInfo) -> tarfile.TarInfo | None:
     entry.uid, entry.gid, entry.uname, entry.gname, entry.mtime = 0, 0, "", "", 0
-    return None if entry.name.endswith(("log", ".reserve")) else entry
+    return None if entry.name.endswith(("log", ".reserve", ".boot")) else entry
 
 
-def write(commit: str, mode: str, home: Path) -> None:
-    source = subprocess.run(["git", "archive", commit], check=True, capture_output=True).stdout
-    subprocess.run(["tar", "-x", "-C", home], input=source, check=True)
-    command = (
-        "env",
-        f"PYTHONPATH={home}/src",
-        "SHOAL_PURE=1",
-        sys.executable,
-        "-m",
-        "shoal.node.runtime.main",
-    )
+def _run_layout(home: Path, command: tuple[str, ...]) -> list[Node]:
+    directives = ("--appendonly", "yes", "--cluster-durable-replicas", "1")
+    with running_fleet(home, 3, 1, *directives, spares=1, command=command) as nodes:
+        wait_until(lambda: has_layout(nodes, 3), "the nodes form a cluster")
+        by_port = {node.port: node for node in nodes}
+        shard = [by_port[each[1]] for each in min(nodes[0].ask("CLUSTER", "SLOTS"))[2:]]
+        wait_until(lambda: all(map(_is_ready, shard)), "the shard serves")
+        _fill(shard)
+        for node in shard:
+            node.ask("SAVE")
+        for node in nodes:
+            node.process.send_signal(signal.SIGSTOP)  # so that none reacts to the end of another
+    return [*shard, *(node for node in nodes if node not in shard)]
+
+
+def _run(mode: str, home: Path, command: tuple[str, ...]) -> list[Node]:
     common = ("--cluster-enabled", "yes", "--appendonly", "yes", "--save", "3600 1")
     own = [
         word for name, value in MODES[mode].items() for word in (f"--{name.replace('_', '-')}", str(value))
@@ -88,9 +95,15 @@ def write(commit: str, mode: str, home: Path) -> None:
             node.ask("SAVE")
         for node in (*nodes[1:3], nodes[0], *nodes[3:]):
             node.kill() if mode == "durable-killed" else node.stop()
+    return nodes
+
+
+def write(commit: str, mode: str, home: Path) -> None:
+    command = unpack_server(commit, home)
+    nodes = _run_layout(home, command) if mode == "layout" else _run(mode, home, command)
     with tarfile.open(FOLDER / f"{commit}-{mode}.tar.gz", "w:gz") as archive:
-        for node in nodes:
-            archive.add(node.directory, node.directory.name, filter=_anonymous)
+        for number, node in enumerate(nodes):
+            archive.add(node.directory, str(number), filter=_anonymous)
 
 
 if __name__ == "__main__":

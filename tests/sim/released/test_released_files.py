@@ -8,6 +8,9 @@ from random import Random
 
 import pytest
 
+from shoal.cluster.settings import Layout
+from shoal.cluster.voters.keepers import is_in_force
+from tests.processes.fleet import SECRET
 from tests.sim.nodes.cluster import NODE_TIMEOUT_MS, Cluster
 from tests.sim.nodes.network import Network
 from tests.sim.nodes.node import BUS_PORT, PORT, Node
@@ -26,17 +29,17 @@ pytestmark = [pytest.mark.parametrize("files", ["snapshot", "aof"]), pytest.mark
 class Upgraded(Cluster):
     """The cluster of an archive, not yet started. Only the addresses in nodes.conf are changed."""
 
-    def __init__(self, name: str, files: str) -> None:
+    def __init__(self, name: str, files: str, size: int = 5, **directives: object) -> None:
         self.rng, self.scheduler, self.log = Random(0), Scheduler(), []
         self.scheduler.now = 1_000_000
         self.network = Network(self.scheduler, self.rng)
-        common = {"cluster_node_timeout": NODE_TIMEOUT_MS, **FILES[files]}
-        own = MODES[name.partition("-")[2]]
+        common = {"cluster_node_timeout": NODE_TIMEOUT_MS, **FILES[files], **directives}
+        own = MODES.get(name.partition("-")[2], {})
         self.nodes = [
             Node(
                 self.network, self.rng, f"10.0.0.{number}", self.log, **common, **(own if number < 3 else {})
             )
-            for number in range(5)
+            for number in range(size)
         ]
         self.shards = [self.nodes[:3], self.nodes[3:4], self.nodes[4:]]
         with tarfile.open(FOLDER / f"{name}.tar.gz") as archive:
@@ -103,3 +106,16 @@ def test_a_replica_that_returns_to_an_unrelated_primary_keeps_its_keys(name, fil
     replica.start()
     wait_for_sync(cluster, primary, replica)
     assert kept_key_counts(replica) == [6]
+
+
+def test_a_cluster_with_a_layout_starts_its_record_and_takes_its_spare(files):
+    directives = {"cluster_layout": Layout(3, 1), "cluster_secret": (SECRET,), "cluster_durable_replicas": 1}
+    cluster = Upgraded("8cb61e9f-layout", files, 7, **directives)
+    cluster.shards = [cluster.nodes[:2]]
+    cluster.start()
+    cluster.assert_has_the_data()
+    cluster.run_until(lambda: all(is_in_force(node.view) for node in cluster.nodes), "the record starts")
+    cluster.owner_of(0).kill()
+    cluster.run_until(lambda: all(len(node.view.nodes) == 6 for node in cluster.alive), "it is replaced")
+    cluster.assert_has_the_data()
+    assert cluster.ask(cluster.owner_of(0), "SET", "{b}new", "value") == "OK"
