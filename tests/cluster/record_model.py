@@ -169,18 +169,22 @@ def member_steps(world: World, me: int, node: Node) -> Steps:
     """As in confirmations.py. Any replica may stand in, and the leader may want any members."""
     data, holders, is_recorded = node.data, node.holders, node.recorded == node.entry
     if not is_recorded and (len(holders) >= COPIES or is_write_quorum(data, holders, node.knows)):
-        after = world._replace(record=world.record.merge(node.entry))
+        after = world._replace(record=world.record.merge(node.entry._replace(members=data.ids & node.knows)))
         if after.record.term == node.promised or world.without == "greatest term":
             after = after.put(me, node._replace(recorded=node.entry))
         yield f"{me} records its marker", after
     if not (world.budget.markers and (is_recorded or is_write_quorum(data, holders, data.ids))):
         return
     old, new, after = data.members[0], data.members[-1], world.spend("markers")
+    holders &= node.knows
+    drops_needed_copy = len(new.ids & holders) < COPIES and old.ids & holders - new.ids
     if len(data.members) == 1:
         for ids in groups_with(me, node.knows):
             if ids != old.ids and (len(ids) >= COPIES or ids == old.ids & node.knows):
                 yield f"{me} wants {set(ids)}", send(after, me, (old, Members(ids, COPIES)))
-    elif new.is_write_quorum(holders, node.knows) or world.without == "new quorum":
+    elif (
+        new.is_write_quorum(holders, node.knows) and not drops_needed_copy
+    ) or world.without == "new quorum":
         yield f"{me} ends the change", send(after, me, (new,))
     else:
         yield f"{me} undoes the change", send(after, me, (old,))
@@ -191,15 +195,18 @@ def removal_steps(world: World, me: int, node: Node) -> Steps:
     leaders = (each for each in world.nodes if each.recorded and each is not node)
     left_in = {each.promised for each in leaders if me not in each.data.ids | each.recorded.members}
     has_left = node.promised in left_in and me not in node.data.ids
+    record = world.record._replace(members=world.record.members - {me})
+    after = world._replace(record=record).spend("removals")
     if node.role == "replica" and node.data.members and (has_left or world.without == "leaving first"):
-        yield f"{me} deletes its copy", world.spend("removals").put(me, Node(promised=node.promised))
+        yield f"{me} deletes its copy", after.put(me, Node(promised=node.promised))
     if world.latest_term in left_in or not node.data.members:
         nodes = tuple(each._replace(knows=each.knows - {me}) for each in world.nodes)
-        record = world.record._replace(members=world.record.members - {me})
-        after = world._replace(nodes=nodes, record=record).spend("removals")
         gone = Node(promised=node.promised, role="gone")
         if (nodes, record) != (world.nodes, world.record):
-            yield f"{me} is forgotten", after.put(me, node if node.data.members else gone)
+            yield (
+                f"{me} is forgotten",
+                after._replace(nodes=nodes).put(me, node if node.data.members else gone),
+            )
 
 
 def explore(members: int, spares: int, budget: Budget, without: str = "") -> tuple[list[str], int]:
