@@ -367,8 +367,10 @@ def _is_barred(context: Context, state: TermState) -> bool:
 
 
 def _everyone(context: Context, state: TermState) -> frozenset[str]:
-    nodes = nodes_in_shard(context.view, state)
-    return nodes | context.view.record.entry(state.shard).members if _is_barred(context, state) else nodes
+    """The record may name members that we have yet to meet. A primary of Shoal 0.3 does not update them."""
+    view, nodes = context.view, nodes_in_shard(context.view, state)
+    is_current = keepers.is_in_force(view) or _is_barred(context, state)
+    return nodes | view.record.entry(state.shard).members if is_current else nodes
 
 
 def _may_be_replaced(context: Context, state: TermState) -> bool:

@@ -127,7 +127,7 @@ def is_quorum(world: World, node: Node, group: frozenset[int]) -> bool:
     complete, members = {each for each in group if world.nodes[each].data.members}, node.data.members
     if members and not is_barred and all(each.is_takeover_quorum(complete) for each in members):
         return True
-    recorded = node.entry.members if is_barred and world.without != "recorded members" else NOBODY
+    recorded = node.entry.members if world.without != "recorded members" else NOBODY
     return recorded.union(*(world.nodes[each].knows for each in group)) <= group
 
 

@@ -78,6 +78,25 @@ def test_a_shard_that_has_lost_all_its_data_serves_again():
     assert final_value(fleet, *kill(*fleet.nodes)) is None
 
 
+def test_a_primary_without_data_does_not_wait_for_a_member_that_has_changed_shards():
+    fleet = Fleet(0, 7, Layout(3, 1), **DURABLE).settle()
+    primary = fleet.owner_of(0)
+    fleet.ask(replica_of(fleet, primary), "CLUSTER", "REPLICATE", fleet.owner_of(8000).id)
+    fleet.restart(primary)
+    write(fleet.settle(), "new")
+
+
+def test_a_forgotten_member_does_not_return_to_the_record():
+    fleet = three_shards(**DURABLE)
+    primary = fleet.owner_of(0)
+    (lost,) = kill(replica_of(fleet, primary))
+    shard, members = primary.view.myself.shard_id, set()
+    fleet.ask(primary, "CLUSTER", "FORGET", lost.id)
+    fleet.after_turn = lambda node: members.update(primary.view.record.entry(shard).members)
+    fleet.run(1000)
+    assert members == {primary.id}
+
+
 def extra_replica(**directives):
     """The second replica of the only shard is needed for a new one, once the pause ends."""
     fleet = Fleet(0, 4, Layout(1, 2), **directives).settle()
