@@ -11,8 +11,9 @@ from collections.abc import Iterable
 from concurrent.futures import BrokenExecutor, Executor, ProcessPoolExecutor
 from dataclasses import replace
 
+from tests.sim.bugs import MAX_SEEDS, bugs_of
 from tests.sim.options import DEFAULT_SECONDS, FEATURES, STORIES
-from tests.sim.planted_bugs import BUGS, MAX_SEEDS
+from tests.sim.presets import PRESETS, VARIANTS
 from tests.sim.runs import Result, Settings, find_bug, prepare_worker
 
 PROGRESS_EVERY = 250
@@ -25,15 +26,21 @@ def parse_arguments() -> argparse.Namespace:
     parser.add_argument("--start", type=int, default=0, help="the first of them")
     parser.add_argument("--seconds", type=int, default=DEFAULT_SECONDS, help="simulated seconds of faults")
     for name, text in FEATURES.items():
-        parser.add_argument(f"--{name}", dest=name, action="store_true", help=f"in all seeds: {text}")
+        parser.add_argument(f"--{name}", action="store_true", help=f"in all seeds: {text}")
     parser.add_argument("--story", choices=STORIES, default="", help="tell it in all seeds that it suits")
+    parser.add_argument("--preset", choices=PRESETS, default="", help="stage the faults of one subject")
+    parser.add_argument("--only", default="", help="use one kind of that preset's faults or episodes")
     parser.add_argument("--jobs", type=int, default=os.cpu_count(), help="how many processes to use")
     parser.add_argument("--seed", type=int, help="run this one only and print its trace")
     parser.add_argument("--trace", type=int, default=60, help="how many last lines of it; 0 prints all")
-    parser.add_argument("--plant", choices=BUGS, default="", metavar="BUG", help="run with a planted bug")
+    parser.add_argument("--plant", default="", metavar="BUG", help="run with a planted bug")
     parser.add_argument("--find-bugs", action="store_true", help="find each planted bug, or that of --plant")
     parser.add_argument("--focus", action="store_true", help="inject only what provokes the planted bug")
     arguments = parser.parse_args()
+    if arguments.plant and arguments.plant not in bugs_of():
+        parser.error(f"--plant takes one of: {' '.join(bugs_of())}")
+    if arguments.only and arguments.only not in (variants := VARIANTS.get(arguments.preset, ())):
+        parser.error(f"with this preset, --only takes: {' '.join(variants) or 'nothing'}")
     if arguments.focus and not (arguments.plant or arguments.find_bugs):
         parser.error("--focus needs --plant or --find-bugs")
     if min(arguments.seeds, arguments.seconds, arguments.jobs) < 1:
@@ -64,7 +71,10 @@ def summarize(results: Iterable[Result]) -> int:
 
 
 def find_bugs(pool: Executor, settings: Settings) -> int:
-    searches, status = [replace(settings, bug=name) for name in ([settings.bug] if settings.bug else BUGS)], 0
+    searches, status = (
+        [replace(settings, bug=name) for name in ([settings.bug] if settings.bug else bugs_of())],
+        0,
+    )
     for search, problem in zip(searches, pool.map(find_bug, searches), strict=True):
         print(problem or f"{search.bug} was not found in {MAX_SEEDS} seeds", flush=True)
         status |= not problem
@@ -74,7 +84,15 @@ def find_bugs(pool: Executor, settings: Settings) -> int:
 def main() -> int:
     arguments = parse_arguments()
     features = tuple(name for name in FEATURES if getattr(arguments, name))
-    settings = Settings(arguments.seconds, features, arguments.plant, arguments.focus, arguments.story)
+    settings = Settings(
+        arguments.seconds,
+        features,
+        arguments.plant,
+        arguments.focus,
+        arguments.story,
+        arguments.preset,
+        arguments.only,
+    )
     if arguments.seed is not None:
         result = settings.run(arguments.seed, keeps_trace=True)
         print(*result.trace[-arguments.trace :], result.problem or "all invariants held", sep="\n")

@@ -1,16 +1,17 @@
 """Cluster clients that run the workload of `shoal torture` in pipelined bursts, and record its history.
 
 They reach every node that has power, so they keep writing to a primary that its peers have replaced.
-In a single shard, one of them is a plain client, which asks a Sentinel for the primary.
+In a single shard, one of them is a plain client, which asks a Sentinel for the primary. Another may use the
+plain port of any node.
 """
 
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from dataclasses import replace
 from functools import partial
-from itertools import islice
+from itertools import chain, islice
 from math import inf
 from random import Random
 from typing import TYPE_CHECKING, Any
@@ -22,8 +23,9 @@ from shoal.cli.torture.history import History, Operation, Outcome
 from shoal.cli.torture.workload import KeyRequest, Workload, spread_tags
 from shoal.cluster.slots import key_slot
 from tests.sim.checkers import Violation
+from tests.sim.checkers.datasets import HOME_SLOT, slot_of
 from tests.sim.nodes.client import Client, Command
-from tests.sim.nodes.node import Node
+from tests.sim.nodes.node import PLAIN_PORT, Node
 from tests.sim.workers import BLOCK_TIMEOUTS, Worker
 
 if TYPE_CHECKING:
@@ -38,6 +40,9 @@ MAX_REDIRECTS = 2
 WAIT_SHARE = 0.15
 FILLER_WRITES = 4
 PLAIN_CLIENT = 1
+IMPATIENT_SHARE = 0.15
+FORWARDED = "a plain port"
+"""In the history, in place of the node that ran an operation. The client cannot know it."""
 SCRIPT = "local length = redis.call('RPUSH', ARGV[1], ARGV[2]) redis.pcall('INCR', KEYS[1]) return length"
 """Like a job queue's, it does not declare the list. Its declared key is the last of the slot to move."""
 
@@ -48,6 +53,7 @@ class Clients:
         self._burst_size = DURABLE_BURST_SIZE if world.options.durable_replicas else BURST_SIZE
         self.history = History()
         self._workload = Workload(rng, TAGS, read_share=0.12, transaction_share=0.1, writes_per_pair=24)
+        self._whole = Workload(rng, [b""], read_share=0.12, transaction_share=0.3, writes_per_pair=24)
         self._slot_maps: list[dict[int, Node]] = []
         self._idle: defaultdict[Node, list[Client]] = defaultdict(list)
         self._busy: dict[Client, None] = {}
@@ -75,9 +81,15 @@ class Clients:
             ):
                 first, second = requests[:2]
                 requests[0] = replace(first, keys=tuple(dict.fromkeys([first.keys[0], second.keys[0]])))
-            self._send_all(
-                client, [(each, self._slot_maps[client][each.slot], False) for each in requests], 0
-            )
+            if self._world.options.has_plain_port and self._rng.random() < 0.4:
+                whole = [replace(self._whole.next_request(), slot=HOME_SLOT) for _ in range(4)]
+                self._forward([*requests[1:9], *whole])
+            else:
+                self._send_all(
+                    client, [(each, self._slot_maps[client][each.slot], False) for each in requests], 0
+                )
+            if self._world.shared is not None:
+                self._world.shared.burst()
             for worker in self._workers:
                 worker.finish_job_within(2 * self._world.network.max_delay_ms)
                 if self._rng.random() < 0.4:
@@ -114,9 +126,11 @@ class Clients:
         world.run_until(lambda: not self._busy, "the clients get their last replies")
         owners = {slot: world.owner_of(slot) for slot in BUSY_SLOTS}
         requests = [KeyRequest(True, (b"{%s}last" % tag,), slot) for slot, tag in TAG_OF.items()]
-        requests += [KeyRequest(False, (key,), key_slot(key)) for key in self.history.used_keys()]
+        requests += [KeyRequest(False, (key,), slot_of(key)) for key in self.history.used_keys()]
         requests += [KeyRequest(False, each.keys, each.slot) for each in requests[: len(TAGS)]]
-        self._send_all(0, [(each, owners[each.slot], False) for each in requests], 0)
+        self._send_all(0, [(each, owners[each.slot], False) for each in requests if each.slot in owners], 0)
+        if whole := [each for each in requests if each.slot == HOME_SLOT]:
+            self._forward(whole)
         world.run_until(lambda: not self._busy, "the final reads end")
         last = self.history.operations[first:]
         for operation in last:
@@ -171,7 +185,6 @@ class Clients:
             commands += world.full_nodes.writes(TAG_OF[each.slot] for each in requests[:FILLER_WRITES])
 
         def finish(replies: list[Any]) -> None:
-            del self._busy[connection]
             left = iter(replies)
             if asks_role:
                 self._roles[connection] = isinstance(role := next(left, None), list) and role[0] == b"master"
@@ -192,8 +205,50 @@ class Clients:
             elif self.is_active:
                 self._follow_redirects(client, operations, scripted, redirects)
 
-        self._busy[connection] = None
-        connection.exchange(commands, finish, timeout_ms=2 * world.options.node_timeout_ms)
+        self._exchange(
+            connection, commands, finish, partial(self._send, client, node, requests, False, MAX_REDIRECTS)
+        )
+
+    def _forward(self, requests: list[KeyRequest]) -> None:
+        """On the plain port, every error says that nothing has run."""
+        world, entry = self._world, self._rng.choice(self._world.operator.members)
+        operations = [self.history.invoke(each, CLIENTS, FORWARDED, self._now) for each in requests]
+        parts = [[("SELECT", int(each.request.slot == HOME_SLOT)), *each.commands()] for each in operations]
+        connection = Client(
+            world.network, (entry.host, PLAIN_PORT), reader=hiredis.Reader(replyError=ReplyError)
+        )
+        waits = [("WAIT", 1, 4 * world.options.max_delay_ms)] * (self._rng.random() < WAIT_SHARE)
+
+        def finish(replies: list[Any]) -> None:
+            connection.socket.close()
+            left = iter(replies)
+            for operation, part in zip(operations, parts, strict=True):
+                if len(own := list(islice(left, len(part)))) == len(part):
+                    self.history.complete(operation, own[1:], self._now)
+                    if isinstance(own[-1], ReplyError):
+                        operation.outcome = Outcome.FAILED
+                    world.counts["forwarded writes"] += bool(operation.lengths)
+            if isinstance(replicas := next(left, None), int):
+                world.writes.check_wait(None, operations, replicas)
+
+        self._exchange(connection, list(chain(*parts, waits)), finish, partial(self._forward, requests))
+
+    def _exchange(
+        self, connection: Client, commands: list[Command], finish: Callable, retry: Callable
+    ) -> None:
+        """An impatient client hangs up while its commands may still run, and repeats them with new values."""
+
+        def end(replies: list[Any]) -> None:
+            del self._busy[connection]
+            finish(replies)
+            if is_impatient and self.is_active and len(replies) < len(commands):
+                self._world.counts["retries after a timeout"] += 1
+                retry()
+
+        options, self._busy[connection] = self._world.options, None
+        is_impatient = self.is_active and options.is_impatient and self._rng.random() < IMPATIENT_SHARE
+        timeout_ms = self._rng.randint(1, 4 * options.max_delay_ms) if is_impatient else 0
+        connection.exchange(commands, end, timeout_ms or 2 * options.node_timeout_ms)
 
     def _is_plain(self, client: int) -> bool:
         return client == PLAIN_CLIENT and self._world.options.is_single_shard

@@ -5,13 +5,14 @@ from __future__ import annotations
 import errno
 from collections import defaultdict
 from collections.abc import Callable, Iterable
+from copy import deepcopy
 from functools import partial
 from random import Random
 from typing import TYPE_CHECKING
 
 from tests.sim.checkers import Violation
 from tests.sim.nodes.node import BUS_PORT, PORT, Node
-from tests.sim.nodes.storage import LATENCY_MS
+from tests.sim.nodes.storage import LATENCY_MS, File
 
 if TYPE_CHECKING:
     from tests.sim.world import World
@@ -266,6 +267,32 @@ class Faults:
         self._repair_later(partial(setattr, self._network, "max_delay_ms", usual_ms))
 
     # --- disks -------------------------------------------------------------------------------------
+
+    def lost_files(self, node: Node, old: dict[str, File] | None = None) -> None:
+        """Only nodes.conf survives. With an old one, the node would vouch for old data and vote twice."""
+        if node.is_alive and self._world.loss_budget.allows_loss(node):
+            self._kill(node, "old_files" if old else "lost_files", loses_power=True)
+            self._world.erase(node, keeps_identity=True)
+            node.storage.files = (old or {}) | node.storage.files
+            node.storage.write_back()
+
+    def old_files(self, node: Node) -> None:
+        """The data files are copied, and later put back. An AOF that lacks only one second may deceive."""
+
+        def put_back() -> None:
+            is_undisturbed = pauses == world.counts["fault: pause"] and not node.cluster.save_error
+            if world.has_faults and node.process is process and node.is_responsive and is_undisturbed:
+                self.lost_files(node, old)
+
+        def wait_until_outdated() -> None:
+            if node.server.replication.stream.marker != marker:
+                world.scheduler.after(1000 + 2 * world.options.tick_ms, put_back)
+
+        world, old, marker = self._world, deepcopy(node.storage.files), node.server.replication.stream.marker
+        process, pauses = node.process, world.counts["fault: pause"]
+        if node.is_responsive:
+            world.clients.burst()
+            world.scheduler.after(world.options.tick_ms, wait_until_outdated)
 
     def full_disk(self, node: Node) -> None:
         """With `appendfsync always`, the process exits at its next write."""

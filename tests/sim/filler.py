@@ -58,7 +58,7 @@ class FullNodes:
         evicted_before, held_before = self._before.get(process, (evicted, held))
         self._before[process] = evicted, held
         if not node.server.is_primary or process not in self._baselines:
-            room = KEYS - (len(database_of(node)) - held) // OTHER_KEYS_PER_FILLER
+            room = KEYS - (len(node.server.keyspace) - held) // OTHER_KEYS_PER_FILLER
             self._baselines[process] = evicted + max(held - room, 0), received  # its files may hold too much
         if evicted <= evicted_before:
             return

@@ -49,6 +49,9 @@ class LossBudget(Checker):
         is_decided = node not in shard or not self.world.operator.scripts.running
         return is_decided and all(is_in_sync(shard[0], each) for each in shard)
 
+    def erased(self, node: Node, *, keeps_identity: bool) -> None:
+        self._damaged.add(node)
+
     def ended(self, node: Node, ending: Ending) -> None:
         self._doomed.discard(node)
         if not has_current_aof(node, loses_power=ending is Ending.POWER_FAILURE):

@@ -12,7 +12,7 @@ from random import Random
 from typing import TYPE_CHECKING
 
 from tests.sim import reshard
-from tests.sim.checkers.datasets import database_of, is_in_sync, owns
+from tests.sim.checkers.datasets import HOME_SLOT, is_in_sync, owns
 from tests.sim.clients import BUSY_SLOTS
 from tests.sim.nodes.node import Node
 from tests.sim.scripts import Script, Scripts, StepFailed
@@ -176,7 +176,7 @@ class Operator:
         self._reshard(partial(reshard.move_by_key, pause=between_batches))
 
     def reshard_atomically(self) -> None:
-        self._reshard(reshard.move_atomically)
+        self._reshard(reshard.move_atomically, *[HOME_SLOT] * self._options.has_plain_port)
 
     def grow(self) -> None:
         """Give a primary its first slot."""
@@ -222,14 +222,18 @@ class Operator:
         primaries = [node for node in self.primaries() if len(self._replicas_of(node)) >= needed]
         return [node for node in primaries if node not in self._resetting]
 
-    def _reshard(self, move: Callable[..., Script]) -> None:
+    def _reshard(self, move: Callable[..., Script], *home_slots: int) -> None:
         """Move a few slots. Sometimes a second tool moves others on from the first one's target meanwhile."""
         if not self._agree_on_owners():
             return
         primaries = self._movable_primaries()
         route = self._rng.sample(primaries, min(len(primaries), self._rng.choice([2, 2, 3])))
         for source, target in pairwise(route):
-            free = [slot for slot in BUSY_SLOTS if owns(source, slot) and not self._is_moving(slot)]
+            free = [
+                slot
+                for slot in (*BUSY_SLOTS, *home_slots)
+                if owns(source, slot) and not self._is_moving(slot)
+            ]
             if slots := self._rng.sample(free, min(len(free), self._rng.randint(1, MAX_SLOTS))):
                 self._move(move, source, target, slots)
 
@@ -282,7 +286,9 @@ class Operator:
         spare = self._world.spare
         if self._replicas_of(spare) or any(node.view.handoffs for node in self._world.nodes):
             return True
-        return spare.view.myself.is_primary and bool(spare.view.myself.slot_count or len(database_of(spare)))
+        return spare.view.myself.is_primary and bool(
+            spare.view.myself.slot_count or len(spare.server.keyspace)
+        )
 
     def _forget_spare(self) -> None:
         spare = self._world.spare

@@ -67,8 +67,15 @@ FEATURES = {
     "full": "nodes at maxmemory",
     "small": "one or two shards, in which all nodes vote",
     "layout": "a cluster that founds and manages itself",
+    "shared": "changes of shared users, libraries and directives",
+    "plain": "a client of the plain port, also in a whole database",
+    "migrations": "atomic migrations by an operator",
+    "volumes": "data files that are lost, or replaced by old ones",
+    "impatient": "clients that time out, hang up and retry",
+    "all": "all of these but --full and --small",
 }
 """A share of the seeds has each. A flag of the same name gives it to all."""
+ALL = frozenset(FEATURES) - {"full", "small"}
 SMALL_SHAPES = (
     *[(1, 0, False)] * 6,
     (2, 0, False),
@@ -114,6 +121,13 @@ class Options:
     layouts: tuple[Layout, ...] = ()
     """Those that the operator chooses from."""
     spares: int = 0
+    is_impatient: bool = False
+    change_share: float = 0.3
+    """The share of the bursts that change the shared state, if there is one."""
+
+    @property
+    def has_plain_port(self) -> bool:
+        return "cluster_whole_databases" in self.directives
 
     @property
     def layout(self) -> Layout | None:
@@ -153,13 +167,36 @@ def draw_options(
     seed: int, seconds: int = DEFAULT_SECONDS, features: Collection[str] = (), extra_share: float = 0
 ) -> Options:
     """`extra_share` is the chance of each feature from the layout on, unless `features` asks for it."""
-    has_layout = Random(f"has layout {seed}").random() < extra_share or "layout" in features
-    options = _draw_large(seed, seconds, features, has_layout=has_layout)
+    drawn = [name for name in ALL - {"durable"} if Random(f"has {name} {seed}").random() < extra_share]
+    features = {*features, *drawn}
+    options = _draw_large(seed, seconds, features)
     if (rng := Random(f"small {seed}")).random() < SMALL_SHARE or "small" in features:
         options = _make_small(options, rng)
-    if has_layout:
+    if "layout" in features:
         options = _add_layout(options, Random(f"layout {seed}"), most_shards=2 if "small" in features else 3)
+    options = _add_extras(options, features, Random(f"extras {seed}"))
     return _add_clients_and_ending(options, Random(f"ending {seed}"))
+
+
+def _add_extras(options: Options, features: Collection[str], rng: Random) -> Options:
+    faults, operations, directives = options.faults, options.operations, dict(options.directives)
+    if "shared" in features:
+        directives["cluster_shared_state"] = True
+        if options.layout and rng.random() < 0.3:
+            directives |= {"requirepass": "secret", "masterauth": "secret"}
+    if "plain" in features:
+        directives |= {"cluster_whole_databases": True, "cluster_databases": 2}
+    if "migrations" in features and "reshard_atomically" not in operations:
+        operations += ("reshard_atomically",)
+    if "volumes" in features and options.has_files:
+        faults += ("lost_files", "old_files") if options.durable_replicas else ("lost_files",)
+    return replace(
+        options,
+        faults=faults,
+        operations=operations,
+        directives=directives,
+        is_impatient="impatient" in features,
+    )
 
 
 def _add_layout(options: Options, rng: Random, *, most_shards: int) -> Options:
@@ -239,11 +276,13 @@ def _make_small(options: Options, rng: Random) -> Options:
     )
 
 
-def _draw_large(seed: int, seconds: int, features: Collection[str], *, has_layout: bool) -> Options:
+def _draw_large(seed: int, seconds: int, features: Collection[str]) -> Options:
     """Each run has only some kinds of fault, so that rare combinations occur often in some runs."""
     rng = Random(f"options {seed}")
     copies = rng.choice([1, 1, 1, 1, 1, 2]) * (rng.random() < DURABLE_SHARE or "durable" in features)
-    weights = [3, 1, 0, 0] if has_layout else [4, 3, 2, 1]  # its larger clusters cost more per timeout
+    weights = (
+        [3, 1, 0, 0] if "layout" in features else [4, 3, 2, 1]
+    )  # its larger clusters cost more per timeout
     timeout_ms = min(
         max(seconds * 1000 // rng.choices([5, 8, 10, 20], weights)[0], MIN_TIMEOUT_MS), MAX_TIMEOUT_MS
     )

@@ -2,9 +2,6 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
-from contextlib import contextmanager
-from dataclasses import dataclass, replace
 from functools import partial
 from types import SimpleNamespace
 from typing import TYPE_CHECKING
@@ -51,83 +48,13 @@ from shoal.node.server.state import leaving_keys
 from shoal.node.server.state.write_guard import WriteGuard
 from shoal.node.server.writes.propagation import Propagation
 from shoal.node.server.writes.replication_stream import ReplicationStream
+from tests.sim.bugs import bug
 from tests.sim.filler import MAXMEMORY
 from tests.sim.nodes.process import running
-from tests.sim.options import STORIES, Options
+from tests.sim.options import Options
 
 if TYPE_CHECKING:
     from pytest import MonkeyPatch
-
-MAX_SEEDS = 300
-
-Plant = Callable[["MonkeyPatch"], None]
-
-
-@dataclass(frozen=True)
-class Bug:
-    plant: Plant
-    violation: str
-    """A regular expression."""
-    faults: tuple[str, ...]
-    operations: tuple[str, ...]
-    directives: dict[str, object]
-    story: str
-    needs: Callable[[Options], object]
-
-    def is_likely_with(self, options: Options) -> bool:
-        return (
-            set(self.faults[:1]) <= set(options.faults)
-            and set(self.operations) <= set(options.operations)
-            and (not self.story or (options.story == self.story and bool(STORIES[self.story](options))))
-            and bool(self.needs(options))
-            and self.directives.items() <= options.directives.items()
-        )
-
-    def focus(self, options: Options) -> Options:
-        """Repeat only what provokes the bug, so that almost any seed finds it."""
-        return replace(
-            options,
-            faults=self.faults or ("connection_reset",),
-            operations=self.operations,
-            duration_ms=options.duration_ms // (10 if self.story else 2),
-            operation_every_ms=options.duration_ms // 25,
-            leaves_nodes_down=False,
-            story=self.story,
-        )
-
-
-BUGS: dict[str, Bug] = {}
-
-
-def bug(
-    violation: str,
-    *,
-    fault: str = "",
-    operation: str = "",
-    story: str = "",
-    needs: Callable[[Options], object] = lambda options: True,
-    **directives: object,
-) -> Callable[[Plant], Plant]:
-    """Register a bug, with the faults, operations, story and directives that provoke it."""
-    directives.setdefault("cluster_durable_replicas", 0)
-    directives.setdefault("cluster_replicas_vote", False)
-
-    def register(plant: Plant) -> Plant:
-        BUGS[plant.__name__] = Bug(
-            plant, violation, tuple(fault.split()), tuple(operation.split()), directives, story, needs
-        )
-        return plant
-
-    return register
-
-
-@contextmanager
-def planted(name: str) -> Iterator[None]:
-    from pytest import MonkeyPatch  # slow to import, and most runs plant nothing
-
-    with MonkeyPatch.context() as patch:
-        BUGS[name].plant(patch)
-        yield
 
 
 def _do_nothing(*arguments: object) -> None:

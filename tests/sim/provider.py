@@ -92,4 +92,5 @@ class Provider(Operator):
         for node in self._responsive():
             if "send it FLUSHALL" in info_of(node)["cluster_layout_obstacle"]:
                 self._world.counts["outdated primaries flushed"] += 1
+                self._world.writes.flushing(node)
                 self.scripts.send(node, "FLUSHALL")

@@ -28,6 +28,8 @@ def move_by_key(
     batch_size: int = KEYS_PER_BATCH,
 ) -> Script:
     """Move slots one by one, as `redis-cli --cluster reshard` does."""
+    timeout_ms, password = world.options.node_timeout_ms, world.network.password
+    login = ("AUTH", password) if password else ()
     for slot in slots:
         yield target, ("CLUSTER", "SETSLOT", slot, "IMPORTING", source.id)
         yield source, ("CLUSTER", "SETSLOT", slot, "MIGRATING", target.id)
@@ -35,7 +37,7 @@ def move_by_key(
         while keys := (yield source, ("CLUSTER", "GETKEYSINSLOT", slot, 1000)):
             batch = sorted(keys)[:batch_size]
             world.clients.send_scripts(source, batch)
-            yield source, ("MIGRATE", *target.address, "", 0, world.options.node_timeout_ms, "KEYS", *batch)
+            yield source, ("MIGRATE", *target.address, "", 0, timeout_ms, *login, "KEYS", *batch)
             yield pause(source, target)
         yield target, ("CLUSTER", "SETSLOT", slot, "NODE", target.id)
         for node in dict.fromkeys([source, *world.operator.primaries()]):

@@ -11,12 +11,15 @@ from collections import Counter
 from collections.abc import Iterator
 from contextlib import contextmanager, nullcontext
 from dataclasses import dataclass, replace
+from typing import Any
 
 from shoal.node import builtin_commands
 from shoal.node.server.state.context import NodeStopped
+from tests.sim.bugs import BUGS, MAX_SEEDS, Bug, bugs_of, planted
 from tests.sim.checkers import Violation
-from tests.sim.options import DEFAULT_SECONDS, EXTRA_SHARE, Options, draw_options, with_story
-from tests.sim.planted_bugs import BUGS, MAX_SEEDS, planted
+from tests.sim.nodes.cluster import Cluster
+from tests.sim.options import ALL, DEFAULT_SECONDS, EXTRA_SHARE, Options, draw_options, with_story
+from tests.sim.presets import PRESETS
 from tests.sim.world import World
 
 CPU_LIMIT_SECONDS = 30
@@ -55,32 +58,51 @@ class Settings:
     bug: str = ""
     is_focused: bool = False
     story: str = ""
+    preset: str = ""
+    only: str = ""
+
+    @property
+    def planted(self) -> Bug | None:
+        return BUGS[self.bug] if self.bug and self.bug in bugs_of() else None
 
     def options(self, seed: int) -> Options:
-        options = draw_options(seed, self.seconds, self.features, 0 if self.bug else EXTRA_SHARE)
-        return with_story(options, self.story) if self.story else options
+        bug, features = (
+            self.planted,
+            ALL.union(self.features) if "all" in self.features else set(self.features),
+        )
+        options = draw_options(
+            seed, self.seconds, features.union(bug.features if bug else ()), 0 if bug else EXTRA_SHARE
+        )
+        options = with_story(options, self.story) if self.story else options
+        return bug.focus(options) if self.is_focused else options
+
+    def _stage(self, seed: int) -> Any:
+        if self.preset:
+            return PRESETS[self.preset](seed, self.only, "durable" in self.features)
+        return self.planted.trial(seed) if self.bug and self.planted.trial else None
 
     def command(self, seed: int) -> str:
         flags = (
             "".join(f" --{name}" for name in self.features)
             + f" --story {self.story}" * bool(self.story)
             + f" --plant {self.bug}" * bool(self.bug)
+            + f" --preset {self.preset}" * bool(self.preset)
+            + f" --only {self.only}" * bool(self.only)
             + " --focus" * self.is_focused
         )
         return f"python -m tests.sim --seed {seed} --seconds {self.seconds}{flags}"
 
     def run(self, seed: int, *, keeps_trace: bool = False) -> Result:
         started, problem = time.process_time(), ""
-        options = self.options(seed)
-        if self.is_focused:
-            options = BUGS[self.bug].focus(options)
-        world = World(seed, options)
+        options, world, trial = self.options(seed), Cluster(seed, ()), None
         try:
             with (
                 planted(self.bug) if self.bug else nullcontext(),
                 cpu_limit(CPU_LIMIT_SECONDS + self.seconds // 10),
             ):
-                world.simulate()
+                trial = self._stage(seed)
+                world = trial.cluster if trial else World(seed, options)
+                trial.run() if trial else world.simulate()
         except Violation as violation:
             problem = str(violation)
         except (Exception, NodeStopped) as error:  # a node that crashes or cannot start is a finding too
@@ -91,13 +113,15 @@ class Settings:
             (entry.splitlines()[-1] for entry in world.log if "ERR internal error" in entry), problem
         )
         counts = world.counts
-        counts.update({"seeds": 1, "violations": int(bool(problem)), "simulated seconds": self.seconds})
+        counts.update(
+            {"seeds": 1, "violations": int(bool(problem)), "simulated seconds": 0 if trial else self.seconds}
+        )
         counts["CPU milliseconds"] = round(1000 * (time.process_time() - started))
         return Result(
-            bool(options.durable_replicas),
+            any(node.server.config.cluster_durable_replicas for node in world.alive),
             counts,
             problem and f"{self.command(seed)}  # {problem}",
-            [*world.log, str(options)] if keeps_trace else [],
+            [*world.log, str(trial or options)] if keeps_trace else [],
         )
 
 
@@ -106,15 +130,18 @@ def find_bug(settings: Settings) -> str:
 
     The search skips the seeds whose options are unlikely to provoke it.
     """
-    bug = BUGS[settings.bug]
+    bug = settings.planted
     settings = replace(settings, story=bug.story or settings.story)
     for seed in range(MAX_SEEDS):
-        options = settings.options(seed)
-        if bug.is_likely_with(bug.focus(options) if settings.is_focused else options):
+        if bug.trial or bug.is_likely_with(settings.options(seed)):
             problem = settings.run(seed).problem
-            if re.search(bug.violation, problem.partition("#")[2]):
+            if re.search(bug.violation, problem.partition("# ")[2]):
                 return problem
     return ""
+
+
+def is_found(bug: str) -> bool:
+    return bool(find_bug(Settings(bug=bug, is_focused=True)))
 
 
 def prepare_worker() -> None:

@@ -11,8 +11,8 @@ from pathlib import Path
 import pytest
 
 from tests.sim.__main__ import summarize
-from tests.sim.planted_bugs import BUGS
-from tests.sim.runs import Result, Settings, find_bug
+from tests.sim.bugs import bugs_of
+from tests.sim.runs import Result, Settings, find_bug, is_found
 
 REPOSITORY = Path(__file__).parents[2]
 
@@ -43,7 +43,7 @@ def test_the_totals_survive_an_interrupt(capsys) -> None:
     assert "acknowledged writes 0 1,234 1,234" in " ".join(capsys.readouterr().out.split())
 
 
-@pytest.mark.parametrize("bug", BUGS)
+@pytest.mark.parametrize("bug", bugs_of(""))
 def test_a_planted_bug_is_found(bug: str) -> None:
     """`python -m tests.sim --find-bugs` does the same with ordinary runs, which takes longer."""
-    assert find_bug(Settings(bug=bug, is_focused=True))
+    assert is_found(bug)

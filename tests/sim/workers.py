@@ -20,7 +20,7 @@ BLOCK_TIMEOUTS = 2
 
 
 class Worker:
-    """A worker waits for a reply as long as its node runs, so it drops no job by its own impatience."""
+    """It waits for a reply as long as its node runs. An impatient one sometimes resets its connection."""
 
     def __init__(self, world: World, rng: Random, tag: bytes) -> None:
         self._world, self._rng, self._timeout_ms = world, rng, world.options.node_timeout_ms
@@ -86,6 +86,8 @@ class Worker:
                 client.socket.close()
                 client.on_event()
 
+        if world.options.is_impatient and self._rng.random() < 0.1:
+            world.scheduler.after(2 * world.network.delay_ms(), lambda: pop.ended_ms or client.socket.reset())
         world.scheduler.after(self._timeout_ms, keep_alive)
         client.exchange([("ASKING",)] * is_asking + commands, finish)
 

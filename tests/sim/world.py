@@ -5,7 +5,6 @@ The `Scheduler` orders all events, and every random choice derives from the run'
 
 from __future__ import annotations
 
-from collections import Counter
 from collections.abc import Callable
 from contextlib import ExitStack
 from functools import partial
@@ -36,6 +35,7 @@ from tests.sim.checkers.manual_failover import ManualFailoverLosesNothing
 from tests.sim.checkers.redundancy import ConfirmedWritesKeepTheirCopies, ReplacementsComeFirst
 from tests.sim.checkers.replicas import OpenSlotsSurviveFailovers, check_replicas
 from tests.sim.checkers.restarts import CompleteNodesForgetNothing, EmptyPrimariesWait, RestartsKeepData
+from tests.sim.checkers.shared_names import SharedNames
 from tests.sim.checkers.views import ViewsAreConsistent
 from tests.sim.checkers.voters import MajoritiesOverlap, VotersForgetNothing, VotesFollowTheList, wrong_voters
 from tests.sim.checkers.writes import WritesSurvive
@@ -50,12 +50,14 @@ from tests.sim.nodes.process import running
 from tests.sim.operator import Operator
 from tests.sim.options import Options
 from tests.sim.provider import Provider
+from tests.sim.shared_state.sharing import FILE as SHARED_FILE
 from tests.sim.shortcuts import shortcuts
 from tests.sim.stories import Stories
 
 CONVERGE_BASE_MS = 20_000
 CONVERGE_TIMEOUTS = 15
 SLOTS_OF_SMALL_SHARD = 2
+QUIET_MS = 3000
 
 
 class World(Cluster):
@@ -64,9 +66,8 @@ class World(Cluster):
     def __init__(self, seed: int, options: Options) -> None:
         super().__init__(seed, replicas=(), **options.directives)
         self.options, self.has_faults = options, False
-        self.counts: Counter[str] = Counter()
         self.network.max_delay_ms, self.network.encodes_bus = options.max_delay_ms, options.encodes_bus
-        self.network.split_share = 0.05
+        self.network.split_share, self.network.password = 0.05, options.directives.get("requirepass", "")
         self.machines: list[Node] = []
         """Unlike `nodes`, it keeps those that are gone for good."""
         self.by_host: dict[str, Node] = {}
@@ -112,6 +113,10 @@ class World(Cluster):
             self._checkers.append(ConfirmedWritesKeepTheirCopies(self))
         if options.layout:
             self._checkers.append(ReplacementsComeFirst(self))
+        self.shared = None
+        if "cluster_shared_state" in options.directives:
+            self.shared = SharedNames(self, Random(f"{seed} shared"))
+            self._checkers.append(self.shared)
         self._turn_checks = [
             each.turned for each in self._checkers if type(each).turned is not Checker.turned
         ]
@@ -189,7 +194,8 @@ class World(Cluster):
     def erase(self, node: Node, *, keeps_identity: bool) -> None:
         """Delete the files of a dead node, perhaps except nodes.conf."""
         self.note(f"{node} loses its {'data files' if keeps_identity else 'folder'}")
-        node.storage.erase(keep=node.nodes_conf.NAME if keeps_identity else "")
+        is_needed = self.shared is not None and not self.shared.are_equal()  # a majority may rest on it
+        node.storage.erase(keep=[node.nodes_conf.NAME, *[SHARED_FILE] * is_needed] if keeps_identity else [])
         for checker in reversed(self._checkers):
             checker.erased(node, keeps_identity=keeps_identity)
 
@@ -218,6 +224,10 @@ class World(Cluster):
             self.jobs.check()
             check_replicas(self, all_types=True)
             check_structures(self.nodes)
+            if self.shared is not None:
+                self.shared.check()
+            if self.shared is not None or self.options.layout:
+                self._require_rest()
             if self.options.is_small:
                 self.counts.update(
                     {"seeds with one or two shards": 1, "seeds with a witness": len(self.witnesses)}
@@ -225,6 +235,22 @@ class World(Cluster):
             self.counts["seeds with a single shard"] += self.options.is_single_shard
             if self.full_nodes is not None:
                 self.counts.update({"seeds at maxmemory": 1, "evicted keys": self.full_nodes.evicted})
+
+    def _require_rest(self) -> None:
+        """A quiet cluster takes no step for its layout, and stops exchanging records."""
+
+        def list_activities() -> list[str]:
+            sent.clear()
+            self.run(QUIET_MS)
+            return ["equal nodes still exchange records"] * (b"SHARED-SYNC" in b"".join(sent))
+
+        sent, lines, self.network.max_delay_ms = [], len(self.log), 3
+        self.network.on_send = lambda socket, item: isinstance(item, bytes) and sent.append(item)
+        self.converge(list_activities)
+        if steps := [line for line in self.log[lines:] if "For the layout, " in line]:
+            raise Violation(f"a step in a quiet cluster: {steps[0]}")
+        if self.options.layout:
+            self.run_until(lambda: all(node.cluster.machine.is_calm for node in self.nodes), "the nodes rest")
 
     def _fill(self, full_nodes: FullNodes) -> None:
         for primary in self.nodes:
@@ -269,6 +295,8 @@ class World(Cluster):
     def _problems(self) -> list[str]:
         members = self.operator.members
         problems = disagreements(members) or list(unfinished(self))
+        if not problems and self.shared is not None and not self.shared.are_equal():
+            return ["the shared state differs"]
         if self.options.layout:
             return problems or list(wrong_layout(members))
         return problems or (wrong_voters(members) if self.options.is_small else [])

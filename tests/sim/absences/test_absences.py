@@ -4,9 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from shoal.cluster.slot_owners import outdated_handoffs
 from tests.sim.absences.trial import KEY, OF_SOURCE, Absence
-from tests.sim.checkers import Violation
 from tests.sim.migration.trial import Trial
 
 
@@ -51,9 +49,3 @@ def test_the_import_ends_on_a_durable_node_whose_replicas_have_left():
 
 def test_a_target_yields_to_a_drained_source_that_has_become_its_successor():
     Trial(3, "broken-nodes-conf", 139, is_durable=True).run()
-
-
-def test_a_target_that_asks_nobody_is_found(monkeypatch):
-    monkeypatch.setattr(outdated_handoffs, "may_take_epoch", lambda context, handoff: True)
-    with pytest.raises(Violation, match="lost write"):
-        Absence(7, replicas=1, is_owner_down=True, bumps=True).run()

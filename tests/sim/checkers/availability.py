@@ -24,7 +24,7 @@ from typing import TYPE_CHECKING
 from shoal.cli.torture.history import Operation, Outcome
 from shoal.cluster.slot_sets import ALL_SLOTS
 from tests.sim.checkers import Checker, Step, Violation
-from tests.sim.checkers.datasets import Append, appends_of, database_of, is_in_sync, owns
+from tests.sim.checkers.datasets import Append, appends_of, is_in_sync, owns
 from tests.sim.checkers.restarts import has_current_aof
 from tests.sim.clients import BUSY_SLOTS
 from tests.sim.nodes.node import Ending, Node
@@ -210,7 +210,7 @@ class Availability:
 
     def _has_data(self, owner: Node) -> bool:
         world, nodes = self._world, self._nodes_of(owner)
-        if self._works(owner) and (len(database_of(owner)) or all(map(self._works, nodes))):
+        if self._works(owner) and (len(owner.server.keyspace) or all(map(self._works, nodes))):
             return True
         factor = owner.server.config.cluster_replica_validity_factor or inf
         oldest_ms = self._copies.failed_ms.get(owner, 0) - factor * world.options.node_timeout_ms

@@ -112,13 +112,13 @@ class EmptyPrimariesWait(Checker):
 
     def started(self, node: Node) -> None:
         me = node.view.myself
-        if me.slot_count and not len(database_of(node)):
+        if me.slot_count and not len(node.server.keyspace):
             until_ms = self.world.scheduler.now + 2 * self.world.options.node_timeout_ms
             self._protected_until |= {(node, replica.id): until_ms for replica in me.replicas}
 
     def replacing_dataset(self, node: Node, source: Node) -> None:
         is_protected = self.world.scheduler.now < self._protected_until.pop((source, node.id), 0)
         could_take_over = node.server.replication.primary_link.last_seen_ms is not None
-        is_empty = source.server.is_primary and not len(database_of(source))
+        is_empty = source.server.is_primary and not len(source.server.keyspace)
         if is_protected and could_take_over and is_empty and appends_of(node):
             raise Violation(f"{source} restarted empty and wipes its replica {node}")

@@ -26,9 +26,9 @@ from typing import TYPE_CHECKING
 from shoal.cli.torture.checkers import Anomaly, FinalLists, Finding, check
 from shoal.cli.torture.history import Operation, Outcome
 from shoal.cluster.slot_owners.handoffs import hidden_slots
-from shoal.cluster.slots import key_slot
 from tests.sim.checkers import Checker, Step, Violation
-from tests.sim.checkers.datasets import Append, appends_of, database_of, owns
+from tests.sim.checkers.datasets import Append, appends_of, database_of, owns, slot_of
+from tests.sim.clients import FORWARDED
 from tests.sim.nodes.node import Ending, Node
 
 if TYPE_CHECKING:
@@ -64,7 +64,7 @@ class Gap:
         if not (append in self.missing or append in self.ended_ms):
             return False
         period = Period(self.began_ms, self.ended_ms.get(append, inf))
-        return (self.was_primary or self.node.name == read.node) and period.overlaps(read)
+        return (self.was_primary or read.node in (self.node.name, FORWARDED)) and period.overlaps(read)
 
 
 class WritesSurvive(Checker):
@@ -78,6 +78,7 @@ class WritesSurvive(Checker):
         self._excused: defaultdict[int, dict[Append, str]] = defaultdict(dict)
         """By lineage: the writes that no primary of the shard has any longer, with the cause."""
         self._moved_bits = 0
+        self._owned_bits: defaultdict[Node, int] = defaultdict(int)
         self._opened_ms: defaultdict[int, dict[int, int]] = defaultdict(dict)
         """By lineage: when the shard began to migrate each slot key by key."""
         self._reverted: defaultdict[int, list[Period]] = defaultdict(list)
@@ -98,14 +99,20 @@ class WritesSurvive(Checker):
     def erased(self, node: Node, *, keeps_identity: bool) -> None:
         self._record_drop(node, self._cause_of_restart(node), set())
 
+    def flushing(self, node: Node) -> None:
+        """An operator empties a primary that was replaced, as a full sync would."""
+        self._former[node] = appends_of(node)
+        self._record_drop(node, "failover", set())
+
     def _cause_of_restart(self, node: Node) -> str:
         return "restart" if node in self.world.lineages.open_tenures else ""
 
     def promoted(self, node: Node) -> None:
         """The writes that a new primary has are not lost after all, unless their slot has moved away."""
+        self._owned_bits[node] |= node.view.myself.slot_bits
         excused = self._excused[self.world.lineages.of(node)]
         for key, value in appends_of(node) & excused.keys():
-            if owns(node, key_slot(key)):
+            if owns(node, slot_of(key)):
                 del excused[key, value]
         for rival in self.world.lineages.rivals_of(node):
             may_continue = rival.is_alive and not rival.server.pause.failover_until_ms
@@ -154,6 +161,7 @@ class WritesSurvive(Checker):
         node, lineages = step.node, self.world.lineages
         if step.empties:
             self._before_reset[node] |= appends_of(node)
+        self._owned_bits[node] |= node.view.myself.slot_bits | node.view.importing_bits
         self._moved_bits |= node.view.migrating_bits | node.view.importing_bits | hidden_slots(node.view)
         for slot in node.view.migrating if node.view.myself.is_primary else ():
             opened_ms = self._opened_ms[lineages.of(node)].setdefault(slot, self.world.scheduler.now)
@@ -202,7 +210,7 @@ class WritesSurvive(Checker):
 
     # --- what the clients saw ----------------------------------------------------------------------
 
-    def check_wait(self, primary: Node, operations: Sequence[Operation], replicas: int) -> None:
+    def check_wait(self, primary: Node | None, operations: Sequence[Operation], replicas: int) -> None:
         """The replicas that WAIT counts have the writes. So a failover to one of them excuses nothing."""
         writes = [each for each in operations if _is_acknowledged_write(each)]
         if not replicas or not writes or self.has_moved(writes[-1].request.slot):
@@ -210,11 +218,11 @@ class WritesSurvive(Checker):
         key, value = writes[-1].request.keys[0], writes[-1].value
         copies = sum(
             (key, value) in self._dropped[node]
-            or value in (database_of(node).stored(key) or ())
+            or value in (database_of(node, key).stored(key) or ())
             or (key, value) in self._before_reset[node]
             for node in self.world.machines
             if node is not primary
-        )
+        ) - (primary is None)
         if copies < replicas:
             raise Violation(f"WAIT counted {replicas} replicas, but {copies} had the {writes[-1]}")
 
@@ -275,9 +283,13 @@ class WritesSurvive(Checker):
             and other.lineage == own.lineage
             and (other.began_ms >= own.began_ms or self._may_be_behind(other.ended_ms, read))
             for own in tenures
-            if own.node.name == read.node and own.ended_ms >= 1000 * read.invoked
+            if self._may_have_served(own.node, read) and own.ended_ms >= 1000 * read.invoked
             for other in tenures
         )
+
+    def _may_have_served(self, node: Node, read: Operation) -> bool:
+        has_owned = self._owned_bits[node] >> read.request.slot & 1
+        return bool(has_owned) if read.node == FORWARDED else read.node == node.name
 
     def _may_be_behind(self, predecessor_ended_ms: float, read: Operation) -> bool:
         """In the default mode, a successor may lack writes, and its predecessor may win the slots back."""

@@ -2,14 +2,21 @@
 
 from __future__ import annotations
 
+from itertools import count
+
 from pytest import MonkeyPatch
 
 from shoal.cluster.layout import calls, founding
 from shoal.cluster.layout.inventory import Group
 from shoal.cluster.state.founding_plans import NO_PROMISES
 from shoal.cluster.state.saved import SavedConfig
+from tests.sim.bugs import bug
+from tests.sim.layout_runs.trial import Trial
 
 
+@bug(
+    "two clusters", trial=lambda seed: next(each for each in map(Trial, count(20 * seed)) if each.scales_out)
+)
 def found_by_a_majority(patch: MonkeyPatch) -> None:
     silent = founding._silent
 
@@ -29,11 +36,12 @@ def ignore_earlier_plans(patch: MonkeyPatch) -> None:
     patch.setattr(founding, "_open_plans", lambda candidates: [])
 
 
+@bug(
+    "before another node had its data",
+    feature="layout",
+    fault="absence",
+    repl_diskless_sync_delay=2,
+    repl_diskless_sync=True,
+)
 def forget_before_the_sync(patch: MonkeyPatch) -> None:
     patch.setattr(Group, "copies", property(lambda group: [node for node in group.others if node.stays]))
-
-
-BUGS = {
-    bug.__name__: bug
-    for bug in (found_by_a_majority, forget_promises_at_restart, ignore_earlier_plans, forget_before_the_sync)
-}

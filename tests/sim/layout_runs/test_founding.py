@@ -5,11 +5,11 @@ from __future__ import annotations
 import pytest
 
 from shoal.cluster.settings import Layout
-from tests.sim.checkers import Violation
 from tests.sim.layout_runs import planted_bugs as bugs
 from tests.sim.layout_runs.fleet import Fleet
 from tests.sim.layout_runs.trial import LAYOUTS, Trial
 from tests.sim.nodes.node import PORT, Node
+from tests.sim.runs import is_found
 
 LONG_MS = 8000
 
@@ -243,9 +243,5 @@ def test_one_cluster_is_founded_among_faults(seed):
     Trial(seed).run()
 
 
-def test_a_founding_by_a_majority_is_found(monkeypatch):
-    bugs.found_by_a_majority(monkeypatch)
-    with pytest.raises(Violation, match="two clusters"):
-        for seed in range(200):
-            if (trial := Trial(seed)).scales_out:
-                trial.run()
+def test_a_founding_by_a_majority_is_found():
+    assert is_found("found_by_a_majority")

@@ -7,13 +7,11 @@ import pytest
 
 from shoal.cluster.settings import Layout
 from shoal.cluster.slots import key_slot
-from tests.sim.checkers import Violation
-from tests.sim.layout_runs import planted_bugs
 from tests.sim.layout_runs.fleet import Fleet
-from tests.sim.layout_runs.upkeep_trial import UpkeepTrial
 from tests.sim.layout_runs.writers import Writers
 from tests.sim.nodes.cluster import tag_of
 from tests.sim.nodes.node import Node
+from tests.sim.runs import Settings, is_found
 from tests.sim.shared_state.sharing import APP, library
 
 LONG_MS = 6000
@@ -312,12 +310,10 @@ def test_leave_can_be_cancelled_and_needs_a_layout():
 # Random runs
 
 
-@pytest.mark.parametrize("seed", [3, 24, 135, 247, 313, 355, 460, 993])
+@pytest.mark.parametrize("seed", range(4))
 def test_the_layout_is_kept_among_faults(seed):
-    UpkeepTrial(seed).run()
+    assert not Settings(features=("all",)).run(seed).problem
 
 
-def test_forgetting_before_the_sync_is_found(monkeypatch):
-    planted_bugs.forget_before_the_sync(monkeypatch)
-    with pytest.raises(Violation, match="before another node had its data"):
-        UpkeepTrial(135).run()
+def test_forgetting_before_the_sync_is_found():
+    assert is_found("forget_before_the_sync")

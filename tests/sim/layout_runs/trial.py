@@ -7,7 +7,6 @@ it likes, and then there are too few, even counting each lost volume as one more
 
 from __future__ import annotations
 
-from collections import Counter
 from collections.abc import Callable, Sequence
 from functools import partial
 from random import Random
@@ -37,10 +36,12 @@ class Trial:
         self.scales_out = self.has_whole_names and self.size <= 3
         durable = {"cluster_durable_replicas": 1} if layout.replicas and rng.random() < 0.3 else {}
         has_aof = rng.random() < 0.5 or bool(durable)
-        self.fleet = Fleet(seed, 0, layout, appendonly=has_aof, cluster_blacklist_ttl=3, **durable)
+        self.cluster = self.fleet = Fleet(
+            seed, 0, layout, appendonly=has_aof, cluster_blacklist_ttl=3, **durable
+        )
         self.fleet.network.max_delay_ms = rng.choice((4, 4, 60))
         self.fleet.resolve, self.fleet.after_turn = self._resolve, self._watch
-        self.counts: Counter[str] = Counter()
+        self.counts = self.fleet.counts
         self.is_faulty = True
         self._names: dict[Node, tuple[int, Sequence[str] | None]] = {}
         """Until when each node gets which wrong answer."""

@@ -7,22 +7,11 @@ from random import Random
 
 import pytest
 
-from shoal.node.server.state.effects import SendToPeer
-from tests.sim.checkers import Violation
-from tests.sim.migration import planted_bugs as bugs
-from tests.sim.migration.trial import FAULTS, LAYOUTS, Trial, record_steps
+from tests.sim.bugs import bugs_of
+from tests.sim.migration.trial import FAULTS, LAYOUTS, SOURCE, TARGET, Trial, find_steps, record_steps
+from tests.sim.runs import is_found
 
-SOURCE, TARGET = "10.0.0.0", "10.0.1.0"
-
-
-@cache
-def steps_from(seed: int, message: bytes, host: str) -> list[int]:
-    """The steps of one node, from the moment when the source sends a message."""
-    steps = record_steps(seed)
-    first = next(
-        at for at, (_, step) in enumerate(steps) if isinstance(step, SendToPeer) and message in step.data
-    )
-    return [at for at, (node, _) in enumerate(steps) if at >= first and node.host == host]
+steps_from = cache(find_steps)
 
 
 @pytest.mark.parametrize("fault", FAULTS)
@@ -61,33 +50,6 @@ def test_a_seed_determines_the_run():
     assert first.cluster.log == second.cluster.log
 
 
-@pytest.mark.parametrize(
-    ("plant", "seed", "fault", "message", "host", "violation"),
-    [
-        (bugs.drop_concurrent_writes, 0, "cancel", b"GRANTED", SOURCE, "writes are lost"),
-        (bugs.send_writes_twice, 0, "cancel", b"GRANTED", SOURCE, "writes are duplicated"),
-        (bugs.resume_after_a_timeout, 1, "separate-shards", b"GRANTED", TARGET, "both shards serve"),
-        (bugs.never_refuse, 1, "restart", b"GRANTED", SOURCE, "stuck"),
-        (bugs.always_refuse, 1, "silent-target", b"GRANTED", TARGET, "both shards serve"),
-        (bugs.forget_records_at_restart, 1, "restart", b"GRANTED", TARGET, "stuck|duplicated"),
-        (bugs.keep_records_from_replicas, 5, "late-claim", b"GRANTED", TARGET, "lost|both shards serve"),
-        (
-            bugs.do_not_wait_for_replicas,
-            5,
-            "stalled-replication",
-            b"ESTABLISH",
-            TARGET,
-            "lost|both shards serve",
-        ),
-        (bugs.skip_the_fsync, 1, "power-cut", b"GRANTED", TARGET, "keys are lost"),
-        (bugs.drop_records_early, 5, "late-claim", b"GRANTED", TARGET, "lost|stuck|duplicated"),
-        (bugs.leave_a_database_behind, 8, "cancel", b"GRANTED", SOURCE, "keys are lost"),
-        (bugs.trim_databases_by_their_keys, 8, "cancel", b"GRANTED", SOURCE, "keys are lost"),
-    ],
-)
-def test_a_planted_bug_is_found(monkeypatch, plant, seed, fault, message, host, violation):
-    with pytest.raises(Violation, match=violation):
-        plant(monkeypatch)
-        for same_layout in range(seed, 10 * len(LAYOUTS), len(LAYOUTS)):
-            for step in steps_from.__wrapped__(same_layout, message, host)[:12:3]:
-                Trial(same_layout, fault, step).run()
+@pytest.mark.parametrize("bug", bugs_of("migration"))
+def test_a_planted_bug_is_found(bug):
+    assert is_found(bug)

@@ -13,7 +13,7 @@ from random import Random
 
 from shoal.cluster.effects import ClusterStateChanged, LogLine, TopologyChanged
 from shoal.cluster.slots import SLOT_COUNT, home_slot
-from shoal.node.server.state.effects import AdvanceMigrations
+from shoal.node.server.state.effects import AdvanceMigrations, SendToPeer
 from tests.sim.checkers import Violation
 from tests.sim.filler import FULL_DIRECTIVES, FullNodes
 from tests.sim.migration.workload import BUSY_MS, Workload, Write
@@ -21,6 +21,7 @@ from tests.sim.nodes.cluster import NODE_TIMEOUT_MS, Cluster, tag_of
 from tests.sim.nodes.links import WHOLE
 from tests.sim.nodes.node import BUS_PORT, PORT, Node
 
+SOURCE, TARGET = "10.0.0.0", "10.0.1.0"
 SLOTS = (0, 1)
 DATABASES = (2, 4, 1)
 """Of three equal shards: the first moves, the second stays on the source, and the third on the target."""
@@ -286,9 +287,10 @@ def _serves(node: Node, slot: int) -> bool:
     )
 
 
-KILLS = {"restart": Trial.restart, "crash": Trial.crash, "power-cut": Trial.cut_power}
 FAULTS = {
-    **KILLS,
+    "restart": Trial.restart,
+    "crash": Trial.crash,
+    "power-cut": Trial.cut_power,
     "restart-both": Trial.restart_both,
     "isolate": Trial.isolate,
     "stalled-receivers": Trial.stall_receivers,
@@ -309,3 +311,12 @@ def record_steps(seed: int, *, is_durable: bool = False) -> list[tuple[Node, obj
     trial = Trial(seed, is_durable=is_durable)
     trial.run()
     return trial.steps
+
+
+def find_steps(seed: int, message: bytes, host: str) -> list[int]:
+    """The steps of one node, from the moment when the source sends a message."""
+    steps = record_steps(seed)
+    first = next(
+        at for at, (_, step) in enumerate(steps) if isinstance(step, SendToPeer) and message in step.data
+    )
+    return [at for at, (node, _) in enumerate(steps) if at >= first and node.host == host]

@@ -29,6 +29,9 @@ class Client:
         self.replies: list[Any] = []
         self.on_event: Callable[[], None] = lambda: None
         """Called when replies have arrived or the connection has ended."""
+        self._is_logging_in = bool(network.password)
+        if network.password:
+            self.send(("AUTH", network.password))
 
     def send(self, *commands: Command) -> None:
         self.socket.send(b"".join(hiredis.pack_command(tuple(command)) for command in commands))
@@ -57,5 +60,7 @@ class Client:
     def _received(self, data: bytes) -> None:
         self._reader.feed(data)
         while (reply := self._reader.gets()) is not False:
-            self.replies.append(reply)
+            if not self._is_logging_in:
+                self.replies.append(reply)
+            self._is_logging_in = False
         self.on_event()

@@ -8,6 +8,7 @@ cluster.run_until(cluster.is_settled, "a replica takes over")
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Callable, Sequence
 from functools import cache, partial
 from itertools import count
@@ -53,6 +54,7 @@ class Cluster:
         self.scheduler.now = 1_000_000  # to a node, time 0 means never
         self.network = Network(self.scheduler, self.rng)
         self.log: list[str] = []
+        self.counts: Counter[str] = Counter()
         self.nodes: list[Node] = []
         self._directives = {"cluster_node_timeout": NODE_TIMEOUT_MS, **directives}
         self.shards = [

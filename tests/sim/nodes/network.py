@@ -125,6 +125,8 @@ class Network:
         """The share of a node's sends that arrive in two parts."""
         self.send_buffer_bytes: int | None = None
         """How much a node may send ahead of the node that reads it. None means any amount."""
+        self.password = ""
+        """With it, each client logs in first."""
         self.encodes_bus = False
         """Whether bus messages pass through their wire format, which is slow."""
         self.on_send: Callable[[Socket, object], None] = _ignore

@@ -10,7 +10,7 @@ from __future__ import annotations
 import errno
 import io
 import os
-from collections.abc import Callable
+from collections.abc import Callable, Container
 from dataclasses import dataclass, field
 from itertools import count
 from pathlib import Path
@@ -55,8 +55,8 @@ class Storage:
         for file in self.files.values():
             file.durable_size = len(file.data)
 
-    def erase(self, *, keep: str = "") -> None:
-        self.files = {name: file for name, file in self.files.items() if name == keep}
+    def erase(self, *, keep: Container[str] = ()) -> None:
+        self.files = {name: file for name, file in self.files.items() if name in keep}
         self.write_back()
 
     def lose_power(self, rng: Random) -> None:

@@ -13,8 +13,21 @@ from shoal.node.server.plain.client import PlainClient
 from shoal.node.server.plain.link import Link
 from shoal.node.server.plain.subscriber import Subscriber
 from shoal.node.server.writes.pop_log import PopLog
+from tests.sim.bugs import bug
+from tests.sim.migration.planted_bugs import leave_a_database_behind
+from tests.sim.plain.trial import Trial
 
 
+def episode_bug(episode: str, violation: str):
+    return bug(f"^({violation})", trial=lambda seed: Trial(seed, episode))
+
+
+@episode_bug("migration", "lost|mismatch|missed|conflict")
+def leave_a_busy_database_behind(patch: MonkeyPatch) -> None:
+    leave_a_database_behind(patch)
+
+
+@episode_bug("connections", "duplicated|reordered|conflict|lost: the jobs")
 def resend_after_a_broken_link(patch: MonkeyPatch) -> None:
     def close(link, reason, *, in_order=False):
         link._end(link._unreachable(reason), in_order=in_order)
@@ -22,6 +35,7 @@ def resend_after_a_broken_link(patch: MonkeyPatch) -> None:
     patch.setattr(Link, "close", close)
 
 
+@episode_bug("key-by-key", "reordered")
 def leave_out_the_fence(patch: MonkeyPatch) -> None:
     """Only the refused request comes back, and the primary runs those behind it.
 
@@ -49,6 +63,7 @@ def leave_out_the_fence(patch: MonkeyPatch) -> None:
     patch.setattr(Dispatcher, "execute_here", lambda *args: args[-1] == [FENCE] or execute(*args))
 
 
+@episode_bug("lost-writes", "overstated")
 def wait_across_a_failover(patch: MonkeyPatch) -> None:
     """WAIT asks whichever node is the primary now."""
     wait = waiting.wait_for_copies
@@ -60,6 +75,7 @@ def wait_across_a_failover(patch: MonkeyPatch) -> None:
     patch.setattr(waiting, "wait_for_copies", ask_the_owners)
 
 
+@episode_bug("failover", "conflict")
 def watch_on_any_link(patch: MonkeyPatch) -> None:
     """EXEC goes to the owner as if nothing were watched, once the watch's link is of no use."""
     execute = transactions.execute
@@ -72,13 +88,16 @@ def watch_on_any_link(patch: MonkeyPatch) -> None:
     patch.setattr(transactions, "execute", forget_watch)
 
 
+@episode_bug("lost-writes", "gap")
 def keep_subscribers(patch: MonkeyPatch) -> None:
     patch.setattr(Subscriber, "_check_routes", lambda subscriber: None)
 
 
+@episode_bug("connections", "lost: the jobs")
 def close_links_in_order(patch: MonkeyPatch) -> None:
     patch.setattr(plain_links, "_reset_on_close", lambda sock, is_wanted: None)
 
 
+@episode_bug("connections", "lost: the jobs")
 def take_input_on_a_link_as_a_receipt(patch: MonkeyPatch) -> None:
     patch.setattr(PopLog, "input_arrived", PopLog._acknowledge_sent)

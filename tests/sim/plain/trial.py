@@ -63,7 +63,9 @@ class Trial:
             **directives,
         )
         self.cluster.network.split_share = rng.choice([0, 0.2])
-        self.stage = Stage(self.cluster, rng, is_durable=_DURABLE.items() <= directives.items())
+        self.stage = Stage(
+            self.cluster, rng, is_durable=_DURABLE.items() <= directives.items(), counts=self.cluster.counts
+        )
         self.places = [*(Place(0, slot) for slot in SLOTS), Place.whole(rng.randint(1, 2))]
         self._lists, self._faults = Lists(self.stage, self.places), Faults(self.stage, self.places)
 

@@ -1,4 +1,4 @@
-"""Each function breaks one rule of the shared state. The trial must notice, or it proves nothing."""
+"""Each function breaks one rule of the shared state. The simulator must notice, or it proves nothing."""
 
 from __future__ import annotations
 
@@ -9,8 +9,10 @@ from shoal.node.server.cluster.shared_state.peers import Peers
 from shoal.node.server.cluster.shared_state.records import Records
 from shoal.node.server.cluster.shared_state.shared_state import UNCHANGED, SharedState
 from shoal.node.server.cluster.shared_state.store import Store
+from tests.sim.bugs import bug
 
 
+@bug("revived", feature="shared", fault="kill")
 def drop_deletion_records(patch: MonkeyPatch) -> None:
     """A node applies a deletion and passes it on, but leaves it out of its file and its full answers."""
     encode = Records.encode
@@ -22,24 +24,29 @@ def drop_deletion_records(patch: MonkeyPatch) -> None:
     patch.setattr(Records, "encode", encode_present)
 
 
+@bug("revived", feature="shared small", fault="kill")
 def serve_before_catching_up(patch: MonkeyPatch) -> None:
     patch.setattr(Peers, "has_heard_majority", lambda peers: True)
     patch.setattr(Peers, "awaits_stragglers", lambda peers, version: False)
 
 
+@bug("undone|revived", feature="shared small", fault="isolation")
 def change_in_a_minority(patch: MonkeyPatch) -> None:
     patch.setattr(Peers, "has_majority_saved", lambda peers, version: True)
 
 
+@bug("undone|revived", feature="shared small", fault="stalled_replication")
 def skip_the_first_round(patch: MonkeyPatch) -> None:
     run = SharedState._round
     patch.setattr(SharedState, "_round", lambda *args: iter(()) if args[-1] == UNCHANGED else run(*args))
 
 
+@bug("undone|revived|shared state", feature="shared small", story="blackout")
 def never_save(patch: MonkeyPatch) -> None:
     patch.setattr(Store, "save", lambda store: None)
 
 
+@bug("undone|revived|shared state", feature="shared", fault="kill", appendonly=False)
 def trust_the_libraries_of_the_dataset(patch: MonkeyPatch) -> None:
     """A primary applies only the records that arrive while it may write."""
     apply = SharedLibraries.apply

@@ -31,6 +31,15 @@ def libraries_of(node: Node) -> dict[str, str]:
     }
 
 
+def are_equal(nodes: Sequence[Node]) -> bool:
+    """Whether they have the same records, and the same users and libraries in force."""
+    states = [
+        (node.server.shared_state.store.records.digest, node.server.acl.lines, libraries_of(node))
+        for node in nodes
+    ]
+    return all(state == states[0] for state in states)
+
+
 def key_of(node: Node) -> str:
     """A key of the node's shard."""
     return tag_of(node.view.myself.shard_primary.slot_bits.bit_length() - 1)
@@ -74,12 +83,7 @@ class Sharing(Cluster):
         return all(state.has_caught_up for state in states if state.is_on)
 
     def is_equal(self) -> bool:
-        """Whether the living nodes have the same records, and the same users and libraries in force."""
-        states = [
-            (node.server.shared_state.store.records.digest, node.server.acl.lines, libraries_of(node))
-            for node in self.alive
-        ]
-        return all(state == states[0] for state in states)
+        return are_equal(self.alive)
 
     def converge(self) -> None:
         """A replica waits for `repl-timeout` if its primary has lost power in the middle of a handshake."""

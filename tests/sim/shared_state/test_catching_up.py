@@ -173,7 +173,7 @@ def test_a_node_does_not_take_its_records_to_another_cluster(how):
         cluster.ask(stranger, "CLUSTER", "RESET")
     else:
         stranger.kill()
-        stranger.storage.erase(keep=FILE)
+        stranger.storage.erase(keep=[FILE])
         stranger.start()
     cluster.join(stranger)
     cluster.converge()

@@ -1,0 +1,162 @@
+"""Changes users, libraries and a directive on random nodes, and checks what becomes of them.
+
+A name is set any number of times, then deleted, and never used again. What a client was told decides:
+
+- A deleted name is gone from each node that has started since and has caught up, and in the end from all.
+- A name's greatest record on any node has a value that was not refused, and that no acknowledged change has
+  replaced. In the end, that value is in force everywhere.
+- In the end all nodes are equal, and a quiet cluster exchanges nothing.
+"""
+
+from __future__ import annotations
+
+import re
+from dataclasses import dataclass, field
+from itertools import count
+from math import inf
+from random import Random
+from typing import TYPE_CHECKING, Any
+
+import hiredis
+
+from tests.sim.checkers import Checker, Violation
+from tests.sim.nodes.client import Command
+from tests.sim.nodes.node import Node
+from tests.sim.shared_state.sharing import are_equal, libraries_of, library, users_of
+
+if TYPE_CHECKING:
+    from tests.sim.world import World
+
+
+def value_in(text: str) -> int | None:
+    """The number in a user's rules, in a library or in a directive."""
+    found = re.search(r"(?:^|~|return )(\d+)", text)
+    return int(found[1]) if found else None
+
+
+@dataclass
+class Change:
+    value: int | None
+    """None deletes the name."""
+    sent_ms: int
+    acknowledged_ms: float = inf
+    ended_ms: float = inf
+    """When it got any reply, or its node had died."""
+    is_refused: bool = False
+
+
+@dataclass
+class Name:
+    kind: str
+    text: str
+    changes: list[Change] = field(default_factory=list)
+
+    @property
+    def deleted_ms(self) -> float:
+        return min((each.acknowledged_ms for each in self.changes if each.value is None), default=inf)
+
+    def command(self, value: int | None) -> Command:
+        if self.kind == "directive":
+            return "CLUSTER", "CONFIG-SET", self.text, value
+        if value is None:
+            return ("ACL", "DELUSER", self.text) if self.kind == "user" else ("FUNCTION", "DELETE", self.text)
+        if self.kind == "user":
+            return "ACL", "SETUSER", self.text, "resetkeys", f"~{value}"
+        return "FUNCTION", "LOAD", "REPLACE", library(self.text, value)
+
+    def value_on(self, node: Node) -> int | None:
+        if self.kind == "directive":
+            return node.server.config.latency_monitor_threshold or None
+        if self.kind == "user":
+            user = node.server.acl.users.get(self.text.encode())
+            return user and value_in(user.root.key_rules[0].decode())
+        return value_in(libraries_of(node).get(self.text, ""))
+
+    def check(self, value: int | None, where: str) -> None:
+        if value not in (allowed := self.allowed_values()):
+            cause = "revived" if allowed == {None} else "undone"
+            raise Violation(f"{cause}: {self.text} is {value} {where}, not one of {allowed}")
+
+    def allowed_values(self) -> set[int | None]:
+        """A deletion also replaces the earlier changes whose outcome is unknown."""
+        last_ms = max((each.sent_ms for each in self.changes if each.acknowledged_ms < inf), default=0)
+        values = {
+            each.value
+            for each in self.changes
+            if not each.is_refused
+            and (each.ended_ms if self.deleted_ms < inf else each.acknowledged_ms) >= last_ms
+        }
+        return values if last_ms else {None, *values}
+
+
+class SharedNames(Checker):
+    def __init__(self, world: World, rng: Random) -> None:
+        super().__init__(world)
+        self.rng, self.names = rng, [Name("directive", "latency-monitor-threshold")]
+        self._in_use, self._numbers = self.names.copy(), count(1)
+        self._started_ms: dict[Node, int] = {}
+
+    def burst(self) -> None:
+        """What a node is told outside a cluster stays local."""
+        self.review()
+        members = [node for node in self.world.operator.members if node.is_alive and node.view.size]
+        if members and self.rng.random() < self.world.options.change_share:
+            self._change(self.rng.choice(members))
+
+    def _change(self, node: Node) -> None:
+        rng, scheduler = self.rng, self.world.scheduler
+        if len(self._in_use) < 5:
+            self.names.append(Name(rng.choice(["user", "library"]), f"name{next(self._numbers)}"))
+            self._in_use.append(self.names[-1])
+        name = rng.choice(self._in_use)
+        change = Change(next(self._numbers), scheduler.now)
+        is_settled = all(each.ended_ms < inf for each in name.changes)
+        if name.kind != "directive" and name.changes and rng.random() < (0.4 if is_settled else 0.1):
+            change.value = None
+            self._in_use.remove(name)
+        name.changes.append(change)
+
+        def note(replies: list[Any]) -> None:
+            outcome = "unknown"
+            if replies or not process.is_alive:
+                change.ended_ms = scheduler.now
+            if replies and not isinstance(replies[-1], hiredis.ReplyError):
+                outcome, change.acknowledged_ms = "acknowledged", scheduler.now
+            elif replies and "may still spread" not in str(replies[-1]):
+                outcome, change.is_refused = "refused", True
+            self.world.counts[f"shared changes {outcome}"] += 1
+            node.log(f"{name.text} = {change.value}, sent at {change.sent_ms}: {outcome} {replies[-1:]}")
+            client.socket.close()
+
+        client, process = self.world.connect(node), node.process
+        client.exchange([name.command(change.value)], note)
+
+    def started(self, node: Node) -> None:
+        if node.view.size:
+            self._started_ms[node] = self.world.scheduler.now
+
+    def turned(self, node: Node) -> None:
+        if node in self._started_ms and node.is_alive and node.server.shared_state.has_caught_up:
+            started_ms = self._started_ms.pop(node)
+            for name in self.names:
+                is_gone = name.deleted_ms < started_ms and name.allowed_values() == {None}
+                if is_gone and name.text in users_of(node):
+                    raise Violation(f"revived: {node} has caught up, but has the deleted {name.text}")
+
+    def review(self) -> None:
+        tables = [node.server.shared_state.store.records for node in self.world.machines]
+        for name in self.names:
+            records = filter(None, [table.get((name.kind.encode(), name.text.encode())) for table in tables])
+            greatest = max(records, key=lambda record: record.rank, default=None)
+            name.check(greatest and value_in(b" ".join(greatest.value).decode()), "in its greatest record")
+
+    def are_equal(self) -> bool:
+        members = self.world.operator.members
+        states = [node.server.shared_state for node in members]
+        return all(each.has_caught_up and not each.store.save_error for each in states) and are_equal(members)
+
+    def check(self) -> None:
+        """Call this when the cluster has converged."""
+        for name in self.names:
+            for node in self.world.operator.members:
+                name.check(name.value_on(node), f"on {node}")

@@ -1,0 +1,35 @@
+"""Runs that stage one subject, because its faults must strike at moments that chance would rarely find."""
+
+from __future__ import annotations
+
+from functools import cache
+from random import Random
+
+from tests.sim.absences.trial import Absence
+from tests.sim.layout_runs import trial as founding
+from tests.sim.migration import trial as migration
+from tests.sim.plain import trial as plain
+
+
+@cache
+def _count_steps(seed: int, is_durable: bool) -> int:
+    return len(migration.record_steps(seed, is_durable=is_durable))
+
+
+def _migration(seed: int, fault: str, is_durable: bool) -> migration.Trial:
+    """Successive seeds strike at each step of one migration, and then go on to the next."""
+    number, step = 0, seed
+    while step >= (steps := _count_steps(number, is_durable)):
+        number, step = number + 1, step - steps
+    fault = fault or Random(seed).choice(list(migration.FAULTS))
+    return migration.Trial(number, fault, step, is_durable=is_durable)
+
+
+PRESETS = {
+    "founding": lambda seed, only, is_durable: founding.Trial(seed),
+    "migration": _migration,
+    "absence": lambda seed, only, is_durable: Absence.at_random(seed),
+    "episodes": lambda seed, only, is_durable: plain.Trial(seed, only),
+}
+"""Each returns a trial, which has a `cluster` and can `run`."""
+VARIANTS = {"migration": migration.FAULTS, "episodes": plain.EPISODES}
