@@ -50,7 +50,7 @@ class Bug:
             operations=self.operations,
             duration_ms=options.duration_ms // (10 if self.story else 2),
             operation_every_ms=options.duration_ms // 25,
-            change_share=1,
+            changes_per_burst=5,
             leaves_nodes_down=False,
             story=self.story,
         )

@@ -50,7 +50,9 @@ SCRIPT = "local length = redis.call('RPUSH', ARGV[1], ARGV[2]) redis.pcall('INCR
 class Clients:
     def __init__(self, world: World, rng: Random) -> None:
         self._world, self._rng = world, rng
-        self._burst_size = DURABLE_BURST_SIZE if world.options.durable_replicas else BURST_SIZE
+        self._burst_size = (
+            DURABLE_BURST_SIZE if world.options.durable_replicas and not world.options.layout else BURST_SIZE
+        )
         self.history = History()
         self._workload = Workload(rng, TAGS, read_share=0.12, transaction_share=0.1, writes_per_pair=24)
         self._whole = Workload(rng, [b""], read_share=0.12, transaction_share=0.3, writes_per_pair=24)

@@ -122,8 +122,8 @@ class Options:
     """Those that the operator chooses from."""
     spares: int = 0
     is_impatient: bool = False
-    change_share: float = 0.3
-    """The share of the bursts that change the shared state, if there is one."""
+    changes_per_burst: float = 0.25
+    """Of the shared state, if there is one."""
 
     @property
     def has_plain_port(self) -> bool:
@@ -209,6 +209,7 @@ def _add_layout(options: Options, rng: Random, *, most_shards: int) -> Options:
         "cluster_layout": layout,
         "cluster_seeds": (f"shoal:{PORT}",),
         "cluster_secret": ("0123456789abcdef",),
+        "cluster_ping_interval": options.node_timeout_ms,
         "cluster_replicas_vote": True,
         "cluster_allow_replica_migration": True,
     }
@@ -217,6 +218,7 @@ def _add_layout(options: Options, rng: Random, *, most_shards: int) -> Options:
         replicas=(layout.replicas,) * layout.shards,
         layouts=tuple(layouts),
         spares=rng.choice([0, 0, 1, 1, 4 - layout.shards]),
+        fault_every_ms=options.fault_every_ms * 4 // 3,  # the wishes bring faults of their own
         witnesses=0,
         has_spare=False,
         faults=(*options.faults, *["absence"] * rng.randint(0, 2)),

@@ -11,7 +11,7 @@ the members and the term. A shard can serve safely if a majority of the voters w
 - In durable mode, a write quorum of the members works. They must also be all members, or include the leader
   of the latest term, or a takeover quorum of complete ones. A node stays complete through a clean shutdown
   with files, a kill that leaves its AOF whole, and a power failure with `appendfsync always`.
-  With a layout, spares make up for what the write quorum lacks.
+  With a layout, spares make up for what the write quorum lacks, and a majority of the keepers must work.
 
 With `cluster-require-full-coverage`, that must hold for all shards.
 """
@@ -206,6 +206,8 @@ class Availability:
         ]
         ids = {voter.id for voter in voters}
         groups = [group for voter in voters for group in voter.view.voter_groups]
+        if self._world.options.durable_replicas:
+            groups += [group for voter in voters for group in voter.view.record.keepers.groups if group]
         return bool(shard) and all(2 * len(group & ids) > len(group) for group in groups)
 
     def _has_data(self, owner: Node) -> bool:

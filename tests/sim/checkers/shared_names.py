@@ -100,7 +100,7 @@ class SharedNames(Checker):
         """What a node is told outside a cluster stays local."""
         self.review()
         members = [node for node in self.world.operator.members if node.is_alive and node.view.size]
-        if members and self.rng.random() < self.world.options.change_share:
+        for _ in range(int(self.world.options.changes_per_burst + self.rng.random()) if members else 0):
             self._change(self.rng.choice(members))
 
     def _change(self, node: Node) -> None:
