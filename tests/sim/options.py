@@ -16,7 +16,7 @@ DEFAULT_SECONDS = 10
 DURABLE_SHARE = 0.3
 FULL_SHARE = 0.25
 SMALL_SHARE = 0.25
-EXTRA_SHARE = 0.2
+EXTRA_SHARE = 0.1
 SINGLE_SHARE = 0.7
 """Of the clusters with one shard."""
 LOSS_SHARE, STORY_SHARE = 0.5, 0.4
@@ -57,7 +57,10 @@ STORIES: dict[str, Callable[[Options], int]] = {
     "absent_replicas": lambda options: options.can_restart_whole,
     "old_snapshots": lambda options: 4 * (options.can_restart_whole and not options.directives["appendonly"]),
     "lost_folder": lambda options: 3 * (options.is_single_shard and not options.layout),
-    "slow_replica": lambda options: 4 * (Layout(2, 1) in options.layouts and options.replicas[0] > 1),
+    "slow_replica": lambda options: (
+        4 * ({Layout(2, 1), Layout(3, 1)} <= {*options.layouts} and options.replicas[0] > 1)
+    ),
+    "old_migration": lambda options: 3 * bool(options.layout and len(options.replicas) > 1),
     "old_nodes_first": lambda options: 4 * bool(options.layout and options.can_restart_whole),
 }
 """Methods of `Stories`, each with its weight in a run. It is 0 if the story does not suit the run."""
@@ -203,6 +206,8 @@ def _add_layout(options: Options, rng: Random, *, most_shards: int) -> Options:
     """The operator does nothing that `shoal fix` may have to finish."""
     layouts = [each for each in LAYOUTS if each.replicas >= options.durable_replicas]
     layout = rng.choice([each for each in layouts if each.shards <= most_shards])
+    if options.is_full:  # the keys of a drained shard would not fit
+        layouts = [each for each in layouts if each.shards == layout.shards]
     kept = [name for name in options.operations if name in ("fail_over", "reshard_atomically", "save")]
     wishes = [name for name in ("change_layout", "retire", "pause_planner") if rng.random() < 0.5]
     directives = {

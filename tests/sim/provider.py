@@ -90,7 +90,8 @@ class Provider(Operator):
         """The manual leaves one thing to an operator: the keys of a primary that has missed its drain."""
         self.supply()
         for node in self._responsive():
-            if "send it FLUSHALL" in info_of(node)["cluster_layout_obstacle"]:
-                self._world.counts["outdated primaries flushed"] += 1
-                self._world.writes.flushing(node)
-                self.scripts.send(node, "FLUSHALL")
+            is_kept_out = "stays out while it has keys" in info_of(node)["cluster_layout_obstacle"]
+            shard = self._world.lineages.shard_of(node)
+            if is_kept_out and not any(each.view.myself.slot_count for each in shard):
+                self._world.counts["outdated primaries removed"] += 1
+                self._world.scrap(node)

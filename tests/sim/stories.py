@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING
 
 from shoal.cluster.settings import Layout
 from shoal.cluster.slots import key_slot
+from shoal.cluster.state.handoff_records import Stage
 from tests.sim import reshard
 from tests.sim.checkers.availability import RETIRE_TIMEOUTS
 from tests.sim.checkers.convergence import disagreements
@@ -231,6 +232,28 @@ class Stories:
             self._start([node])
             self._wait(3, at_least=1)
         self._start(shard)
+
+    def old_migration(self, primary: Node, replicas: list[Node]) -> None:
+        """A node goes during an import. It returns when the slot has moved again, and its owner is down."""
+        world, rng, scripts = self._world, self._rng, self._world.operator.scripts
+        if not (slots := [slot for slot in BUSY_SLOTS if not owns(primary, slot)]):
+            return
+        slot, absent, source = slots[0], rng.choice([primary, *replicas]), world.owner_of(slots[0])
+        scripts.start(reshard.move_atomically(world, source, primary, [slot]))
+        world.scheduler.run_until(
+            world.scheduler.now + self._timeout_ms,
+            stop=lambda: any(each.stage is Stage.ACCEPTED for each in absent.view.handoffs.values()),
+        )
+        self._stop(absent)
+        self._wait_for(lambda: not any(node.view.handoffs for node in world.alive))
+        for owner in [node for node in world.alive if owns(node, slot) and node is not source]:
+            scripts.start(reshard.move_atomically(world, owner, source, [slot]))
+        self._wait(1, at_least=1)
+        world.clients.probe(source, slot)
+        self._wait(0.5)
+        for node in rng.sample([source, primary], rng.randint(1, 2)):
+            self._stop(node)
+        self._start([absent])
 
     # --- their parts -------------------------------------------------------------------------------
 

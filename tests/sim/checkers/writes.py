@@ -99,11 +99,6 @@ class WritesSurvive(Checker):
     def erased(self, node: Node, *, keeps_identity: bool) -> None:
         self._record_drop(node, self._cause_of_restart(node), set())
 
-    def flushing(self, node: Node) -> None:
-        """An operator empties a primary that was replaced, as a full sync would."""
-        self._former[node] = appends_of(node)
-        self._record_drop(node, "failover", set())
-
     def _cause_of_restart(self, node: Node) -> str:
         return "restart" if node in self.world.lineages.open_tenures else ""
 

@@ -6,8 +6,10 @@ from itertools import count
 
 from pytest import MonkeyPatch
 
-from shoal.cluster.layout import calls, founding
+from shoal.cluster.durable import terms
+from shoal.cluster.layout import calls, dismissal, founding
 from shoal.cluster.layout.inventory import Group
+from shoal.cluster.settings import Layout
 from shoal.cluster.state.founding_plans import NO_PROMISES
 from shoal.cluster.state.saved import SavedConfig
 from tests.sim.bugs import bug
@@ -45,3 +47,23 @@ def ignore_earlier_plans(patch: MonkeyPatch) -> None:
 )
 def forget_before_the_sync(patch: MonkeyPatch) -> None:
     patch.setattr(Group, "copies", property(lambda group: [node for node in group.others if node.stays]))
+
+
+@bug("too few copies", feature="layout durable", story="slow_replica", cluster_layout=Layout(1, 2))
+def delete_a_copy_before_leaving(patch: MonkeyPatch) -> None:
+    patch.setattr(dismissal, "has_left", lambda *arguments: True)
+
+
+old_node_bug = bug(
+    "too few copies|lost:", feature="layout durable", story="old_nodes_first", cluster_layout=Layout(3, 1)
+)
+
+
+@old_node_bug
+def bar_no_node(patch: MonkeyPatch) -> None:
+    patch.setattr(terms, "_is_barred", lambda context, state: False)
+
+
+@old_node_bug
+def win_a_term_without_the_keepers(patch: MonkeyPatch) -> None:
+    patch.setattr(terms, "_is_term_agreed", lambda context, state: True)
