@@ -212,10 +212,11 @@ class Clients:
         )
 
     def _forward(self, requests: list[KeyRequest]) -> None:
-        """On the plain port, every error says that nothing has run."""
+        """Those for the whole database must come last. On the plain port, every error says that nothing has run."""
         world, entry = self._world, self._rng.choice(self._world.operator.members)
         operations = [self.history.invoke(each, CLIENTS, FORWARDED, self._now) for each in requests]
-        parts = [[("SELECT", int(each.request.slot == HOME_SLOT)), *each.commands()] for each in operations]
+        parts = [each.commands() for each in operations]
+        parts[[each.slot for each in requests].index(HOME_SLOT)].insert(0, ("SELECT", 1))
         connection = Client(
             world.network, (entry.host, PLAIN_PORT), reader=hiredis.Reader(replyError=ReplyError)
         )
@@ -226,7 +227,7 @@ class Clients:
             left = iter(replies)
             for operation, part in zip(operations, parts, strict=True):
                 if len(own := list(islice(left, len(part)))) == len(part):
-                    self.history.complete(operation, own[1:], self._now)
+                    self.history.complete(operation, own[part[0][0] == "SELECT" :], self._now)
                     if isinstance(own[-1], ReplyError):
                         operation.outcome = Outcome.FAILED
                     world.counts["forwarded writes"] += bool(operation.lengths)

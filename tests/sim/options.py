@@ -60,6 +60,7 @@ STORIES: dict[str, Callable[[Options], int]] = {
     "slow_replica": lambda options: (
         4 * ({Layout(2, 1), Layout(3, 1)} <= {*options.layouts} and options.replicas[0] > 1)
     ),
+    "missed_changes": lambda options: "cluster_shared_state" in options.directives,
     "old_migration": lambda options: 3 * bool(options.layout and len(options.replicas) > 1),
     "old_nodes_first": lambda options: 4 * bool(options.layout and options.can_restart_whole),
 }

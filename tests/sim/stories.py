@@ -255,6 +255,17 @@ class Stories:
             self._stop(node)
         self._start([absent])
 
+    def missed_changes(self, primary: Node, replicas: list[Node]) -> None:
+        """A replica is cut off while the shared state changes. Before it is back, it gets changes too."""
+        world = self._world
+        cut = world.network.cut([replicas[0].host], [node.host for node in world.nodes])
+        for node in (primary, replicas[0]):
+            world.run(2 * self._timeout_ms)
+            for _ in range(6):
+                world.shared.change(node)
+        world.run(2 * world.network.max_delay_ms)
+        world.network.heal(cut)
+
     # --- their parts -------------------------------------------------------------------------------
 
     def _save_a_key(self, primary: Node, replicas: list[Node]) -> bytes | None:

@@ -101,9 +101,9 @@ class SharedNames(Checker):
         self.review()
         members = [node for node in self.world.operator.members if node.is_alive and node.view.size]
         for _ in range(int(self.world.options.changes_per_burst + self.rng.random()) if members else 0):
-            self._change(self.rng.choice(members))
+            self.change(self.rng.choice(members))
 
-    def _change(self, node: Node) -> None:
+    def change(self, node: Node) -> None:
         rng, scheduler = self.rng, self.world.scheduler
         if len(self._in_use) < 5:
             self.names.append(Name(rng.choice(["user", "library"]), f"name{next(self._numbers)}"))

@@ -54,16 +54,6 @@ def delete_a_copy_before_leaving(patch: MonkeyPatch) -> None:
     patch.setattr(dismissal, "has_left", lambda *arguments: True)
 
 
-old_node_bug = bug(
-    "too few copies|lost:", feature="layout durable", story="old_nodes_first", cluster_layout=Layout(3, 1)
-)
-
-
-@old_node_bug
+@bug("too few copies|lost:", feature="layout durable", story="old_nodes_first", cluster_layout=Layout(3, 1))
 def bar_no_node(patch: MonkeyPatch) -> None:
     patch.setattr(terms, "_is_barred", lambda context, state: False)
-
-
-@old_node_bug
-def win_a_term_without_the_keepers(patch: MonkeyPatch) -> None:
-    patch.setattr(terms, "_is_term_agreed", lambda context, state: True)

@@ -35,7 +35,7 @@ def change_in_a_minority(patch: MonkeyPatch) -> None:
     patch.setattr(Peers, "has_majority_saved", lambda peers, version: True)
 
 
-@bug("undone|revived", feature="shared small", fault="isolation")
+@bug("undone|revived", feature="shared small", story="missed_changes")
 def skip_the_first_round(patch: MonkeyPatch) -> None:
     run = SharedState._round
     patch.setattr(SharedState, "_round", lambda *args: iter(()) if args[-1] == UNCHANGED else run(*args))
