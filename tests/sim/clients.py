@@ -212,7 +212,7 @@ class Clients:
         )
 
     def _forward(self, requests: list[KeyRequest]) -> None:
-        """Those for the whole database must come last. On the plain port, every error says that nothing has run."""
+        """Those for the whole database come last. Here, every error says that nothing has run."""
         world, entry = self._world, self._rng.choice(self._world.operator.members)
         operations = [self.history.invoke(each, CLIENTS, FORWARDED, self._now) for each in requests]
         parts = [each.commands() for each in operations]

@@ -1,4 +1,4 @@
-"""A sample of `python -m tests.sim.absences`."""
+"""A sample of `python -m tests.sim --preset absence`."""
 
 from __future__ import annotations
 

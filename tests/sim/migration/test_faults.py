@@ -1,4 +1,4 @@
-"""A sample of `python -m tests.sim.migration`, and the planted bugs."""
+"""A sample of `python -m tests.sim --preset migration`, and the planted bugs."""
 
 from __future__ import annotations
 

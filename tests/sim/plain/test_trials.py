@@ -1,4 +1,4 @@
-"""A sample of `python -m tests.sim.plain`, and the planted bugs."""
+"""A sample of `python -m tests.sim --preset episodes`, and the planted bugs."""
 
 from __future__ import annotations
 

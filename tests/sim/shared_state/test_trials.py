@@ -1,4 +1,4 @@
-"""A sample of `python -m tests.sim.shared_state`, and the planted bugs."""
+"""A sample of `python -m tests.sim --shared`, and the planted bugs."""
 
 from __future__ import annotations
 
