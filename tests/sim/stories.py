@@ -256,9 +256,9 @@ class Stories:
         self._start([absent])
 
     def missed_changes(self, primary: Node, replicas: list[Node]) -> None:
-        """A replica is cut off while the shared state changes. Before it is back, it gets changes too."""
+        """Only the bus reaches a replica while the shared state changes. Then it gets changes too."""
         world = self._world
-        cut = world.network.cut([replicas[0].host], [node.host for node in world.nodes])
+        cut = world.network.cut([replicas[0].host], [node.host for node in world.nodes], PORT)
         for node in (primary, replicas[0]):
             world.run(2 * self._timeout_ms)
             for _ in range(6):
