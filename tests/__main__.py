@@ -149,7 +149,9 @@ def remaining_stages(pytest: Sequence[str]) -> Stages:
         "slow": Stage((*rest, "-n", "2", *(f"--ignore={path}" for path in WAITING)), in_background=True),
         "new-seeds": _simulator(first_new_seed(ROOT), NEW_SEEDS),
         "more-seeds": _simulator(SEEDS, MORE_SEEDS),
-        "plain-seeds": Stage(("-m", "tests.sim", "--preset=episodes", "--seeds", str(PLAIN_SEEDS)), in_background=True),
+        "plain-seeds": Stage(
+            ("-m", "tests.sim", "--preset=episodes", "--seeds", str(PLAIN_SEEDS)), in_background=True
+        ),
         "plain-mode": Stage((*pytest, *PLAIN_MODE_TESTS), {"SHOAL_PLAIN_MODE": "1"}),
     }
     if sys.platform == "linux":

@@ -10,7 +10,6 @@ from shoal.cluster.events import SetSlot, SetSlotImporting, SetSlotMigrating, Se
 from shoal.cluster.failover import cluster_state
 from shoal.cluster.slot_owners import epochs, handoffs, open_slots, ownership, releases
 from shoal.cluster.state.context import AdminError, Context
-from shoal.cluster.state.record import Move, Record
 from shoal.cluster.state.view import Node
 from shoal.cluster.voters import keepers
 
@@ -108,7 +107,7 @@ def _set_node(context: Context, request: SetSlotNode) -> None:
         open_slots.protect_import(context, slot, view.importing[slot])
         view.mark_importing(slot, None)
         epochs.bump_without_consensus(context)
-        keepers.add(context, Record(moves=(Move(me.config_epoch - 1, 0, "", 1 << slot),)), fsync=False)
+        keepers.outdate_move(context, slot)
     context.changed(announce=node is me)
 
 

@@ -6,9 +6,11 @@ Each part only grows. So nodes that merge their copies in any order end equal. S
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
+from functools import lru_cache
 from types import MappingProxyType
 from typing import NamedTuple
 
+from shoal.cluster.slot_sets import without
 from shoal.cluster.state.handoff_records import format_ranges, parse_ranges
 from shoal.cluster.state.markers import (
     NO_POSITION,
@@ -24,6 +26,8 @@ from shoal.cluster.state.markers import (
 from shoal.cluster.state.voter_list import FIRST_LIST, Ballot, VoterList, parse_voter_list
 
 MODULE_ID = int.from_bytes(b"ShoalRec")
+CACHED_MOVES = 1024
+"""Each save and each packet has all moves, and at most a few are new."""
 
 
 class ShardEntry(NamedTuple):
@@ -65,9 +69,10 @@ class Record(NamedTuple):
         news = {
             key: self.entry(key).merge(new) for key, new in other.shards.items() if new != self.entry(key)
         }
+        has_moves = other.moves[0] in self.moves if len(other.moves) == 1 else other.moves in ((), self.moves)
         return Record(
             {**self.shards, **news} if news else self.shards,
-            self.moves if other.moves in ((), self.moves) else _latest((*self.moves, *other.moves)),
+            self.moves if has_moves else _latest((*self.moves, *other.moves)),
             max(self.epoch, other.epoch),
             other.keepers if other.keepers.version > self.keepers.version else self.keepers,
             max(self.ballot, other.ballot),
@@ -82,7 +87,7 @@ class Record(NamedTuple):
             f"{shard}/{term}/{position[0]}/{position[1]}/{format_ids(members)}"
             for shard, (term, position, members) in sorted(self.shards.items())
         )
-        moves = ",".join("/".join(map(str, (*move[:3], format_ranges(move.slots)))) for move in self.moves)
+        moves = ",".join(map(_format_move, self.moves))
         return f"{shards};{moves};{self.epoch};{self.keepers};{self.ballot}"
 
     def encode(self) -> bytes:
@@ -98,9 +103,14 @@ def _latest(moves: Iterable[Move]) -> tuple[Move, ...]:
     kept: dict[tuple[int, int, str], int] = {}
     seen = 0
     for move in sorted(moves, reverse=True):
-        kept[move[:3]] = kept.get(move[:3], 0) | move.slots & ~seen
+        kept[move[:3]] = kept.get(move[:3], 0) | without(move.slots, seen)
         seen |= move.slots
     return tuple(Move(*key, slots) for key, slots in kept.items() if slots)
+
+
+@lru_cache(CACHED_MOVES)
+def _format_move(move: Move) -> str:
+    return "/".join(map(str, (*move[:3], format_ranges(move.slots))))
 
 
 def parse_record(text: str) -> Record:
@@ -123,6 +133,7 @@ def _parse_entry(text: str) -> tuple[str, ShardEntry]:
     )
 
 
+@lru_cache(CACHED_MOVES)
 def _parse_move(text: str) -> Move:
     epoch, target_epoch, shard, slots = text.split("/")
     return Move(

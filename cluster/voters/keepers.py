@@ -23,7 +23,7 @@ from shoal.cluster.membership.exchange import QUESTION, REPEAT_MS
 from shoal.cluster.slot_sets import ALL_SLOTS
 from shoal.cluster.state.context import Context
 from shoal.cluster.state.health import Health
-from shoal.cluster.state.record import MODULE_ID, Record, parse_record
+from shoal.cluster.state.record import MODULE_ID, Move, Record, parse_record
 from shoal.cluster.state.view import ClusterView, Link, Node
 from shoal.cluster.state.voter_list import Group, VoterList
 from shoal.cluster.voters import agreement
@@ -124,6 +124,13 @@ def _without_former_shards(view: ClusterView, record: Record) -> Record:
     return record._replace(shards={shard: entry for shard, entry in record.shards.items() if shard in known})
 
 
+def outdate_move(context: Context, slot: int) -> None:
+    """The slot has moved key by key. Its own epoch would give the record an entry for each slot."""
+    for move in context.view.record.moves:
+        if move.source_shard and move.slots >> slot & 1:
+            add(context, Record(moves=(Move(move.epoch + 1, 0, "", 1 << slot),)), fsync=False)
+
+
 def drop_member(context: Context, node_id: str) -> None:
     """No shard waits for a forgotten node."""
     shards = context.view.record.shards
@@ -176,8 +183,14 @@ def _ask(context: Context, node: Node, news: object) -> bool:
 def follow_voters(context: Context) -> None:
     """Change the keepers if that is our job. Runs in each tick, and when a record or the topology changes."""
     view, change = context.view, context.keeper_change
-    if view.spec is None or view.awaiting_failover or not (change.is_forced or _is_in_charge(view)):
+    if view.spec is None or view.awaiting_failover:
         return
+    ballot, keepers = view.record.ballot, view.record.keepers
+    has_ended = keepers.ballot == ballot and len(keepers.groups) == 1 and keepers.step > 0
+    if not (change.is_forced or _is_in_charge(view) or (ballot == change.own_ballot and not has_ended)):
+        return
+    if has_ended or (ballot.node in view.nodes and view.nodes[ballot.node].fail):
+        change.next_ballot_ms = 0  # there is no rival to wait for, and the next failover may be near
     wanted, is_confirmed = _wanted(view), partial(_is_confirmed, context)
     while step := agreement.next_step(
         context, change, view.record.ballot, view.record.keepers, wanted, is_confirmed

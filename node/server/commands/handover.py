@@ -31,8 +31,8 @@ class Handover:
         """
         assert server.cluster is not None
         view, is_late = server.cluster.view, server.keyspace.steady_ms >= self.until_ms
-        is_needed = not keepers.is_majority_where(view, lambda node: node.is_working and not node.is_myself)
-        is_awaited = is_needed and not (view.votes(view.myself) or keepers.why_no_majority(view))
+        is_outgoing = view.myself.id in view.record.keepers.ids and not view.votes(view.myself)
+        is_awaited = is_outgoing and not keepers.why_no_majority(view)
         return not (server.is_primary or is_awaited) or is_late or not self.successor.connected
 
 

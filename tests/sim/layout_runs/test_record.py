@@ -130,8 +130,8 @@ def test_a_dismissal_is_undone_if_the_sibling_fails():
     assert fleet.ask(extra, "DBSIZE") == 1
 
 
-@pytest.mark.parametrize("has_rule", [True, False])
-def test_an_old_migration_does_not_win(monkeypatch, has_rule):
+@pytest.mark.parametrize(("has_rule", "by_key"), [(True, False), (True, True), (False, False)])
+def test_an_old_migration_does_not_win(monkeypatch, has_rule, by_key):
     """The target's replica misses the end of it, and is elected while the slot's next owner is down."""
     if not has_rule:
         monkeypatch.setattr(outdated_handoffs, "is_latest", lambda context, handoff: True)
@@ -146,7 +146,12 @@ def test_an_old_migration_does_not_win(monkeypatch, has_rule):
     fleet.run_until(lambda: any(each.stage is Stage.ACCEPTED for each in records), "the grant", every_ms=1)
     replica.kill()
     fleet.run(3000)
-    fleet.ask(target, "CLUSTER", "MIGRATESLOTS", "SLOTSRANGE", 0, 0, "NODE", third.id)
+    if by_key:
+        fleet.ask(third, "CLUSTER", "SETSLOT", 0, "IMPORTING", target.id)
+        fleet.ask(target, "MIGRATE", *third.address, KEY, 0, 1000)
+        fleet.ask(third, "CLUSTER", "SETSLOT", 0, "NODE", third.id)
+    else:
+        fleet.ask(target, "CLUSTER", "MIGRATESLOTS", "SLOTSRANGE", 0, 0, "NODE", third.id)
     fleet.run(1000)
     write(fleet, "new")
     kill(target, third)
@@ -168,6 +173,16 @@ def test_takeover_restores_a_lost_majority_of_the_keepers():
     fleet.ask(replica, "CLUSTER", "FAILOVER", "TAKEOVER")
     assert final_value(fleet) == "old"
     assert fleet.info(replica)["cluster_keepers"] == ",".join(sorted(replica.view.voter_ids))
+
+
+def test_the_keepers_follow_failovers_in_quick_succession():
+    fleet = Fleet(0, 9, Layout(3, 2), **DURABLE).settle()
+    for slot in (0, 8000, 16000) * 2:
+        replica = replica_of(fleet, fleet.owner_of(slot))
+        fleet.ask(replica, "CLUSTER", "FAILOVER")
+        fleet.run(200)
+        assert replica.view.myself.owns_slots
+        assert replica.view.record.keepers.ids == replica.view.voter_ids
 
 
 def test_the_only_keeper_hands_over_before_it_stops():
