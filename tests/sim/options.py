@@ -126,6 +126,8 @@ class Options:
     """Those that the operator chooses from."""
     spares: int = 0
     is_impatient: bool = False
+    counts_copies: bool = True
+    """A planted bug may turn that off, to test a checker that would otherwise come too late."""
     changes_per_burst: float = 0.25
     """Of the shared state, if there is one."""
 

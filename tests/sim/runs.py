@@ -74,6 +74,7 @@ class Settings:
             seed, self.seconds, features.union(bug.features if bug else ()), 0 if bug else EXTRA_SHARE
         )
         options = with_story(options, self.story) if self.story else options
+        options = replace(options, counts_copies=not bug or "too few copies" in bug.violation)
         return bug.focus(options) if self.is_focused else options
 
     def _stage(self, seed: int) -> Any:

@@ -109,7 +109,7 @@ class World(Cluster):
         ]
         if options.is_small:
             self._checkers += [MajoritiesOverlap(self), VotersForgetNothing(self), VotesFollowTheList(self)]
-        if options.durable_replicas:
+        if options.durable_replicas and options.counts_copies:
             self._checkers.append(ConfirmedWritesKeepTheirCopies(self))
         if options.layout:
             self._checkers.append(ReplacementsComeFirst(self))

@@ -240,7 +240,10 @@ class Availability:
         working = {node.id for node in nodes if self._works(node)}
         complete = {node.id for node in nodes if self._copies.is_complete(node)} & working
         markers = [node.server.replication.stream.marker for node in nodes if self._works(node)]
-        sets = [members for marker in markers if marker is not None for members in marker.members]
+        shard = owner.view.myself.shard_id  # until it has synced, a spare has a marker of its own
+        sets = [
+            members for marker in markers if marker and marker.shard == shard for members in marker.members
+        ]
         term, copies = (
             max(node.view.promised_term for node in nodes),
             self._world.options.durable_replicas + 1,
