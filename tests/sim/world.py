@@ -45,7 +45,7 @@ from tests.sim.filler import FullNodes
 from tests.sim.layout import write_nodes_conf
 from tests.sim.loss_budget import LossBudget
 from tests.sim.nodes.cluster import Cluster
-from tests.sim.nodes.node import Ending, Node
+from tests.sim.nodes.node import BUS_PORT, Ending, Node
 from tests.sim.nodes.process import running
 from tests.sim.operator import Operator
 from tests.sim.options import Options
@@ -287,6 +287,8 @@ class World(Cluster):
     def _repair_and_list_problems(self) -> list[str]:
         """A good state counts only if it outlasts the packets in transit."""
         self.operator.tidy_up()
+        if self.options.layout:  # no peer replaces its old link to a node that it has forgotten
+            self.network.send_keepalives(BUS_PORT)
         if problems := self._problems():
             return problems
         self.run(self.options.tick_ms + 4 * self.options.max_delay_ms)

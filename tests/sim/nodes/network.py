@@ -199,6 +199,12 @@ class Network:
         self._without_power.discard(host)
         self._release()
 
+    def send_keepalives(self, port: int | None = None) -> None:
+        """An idle connection to a machine that has lost power would otherwise last for ever."""
+        for socket in list(self.sockets):
+            if socket.peer.has_vanished and port in (None, socket.port):
+                socket.reset()
+
     def stop_proxy(self, host: str) -> None:
         """End the proxy that carries all of a host's traffic. Connections break, and new ones are refused."""
         self._without_proxy.add(host)

@@ -150,12 +150,6 @@ class Faults:
             if actor.is_connected and self._rng.random() < 0.4:
                 self._break(actor.client.socket.peer)
 
-    def send_keepalives(self) -> None:
-        """An idle connection to a machine that has lost power would otherwise last for ever."""
-        for socket in list(self._network.sockets):
-            if socket.peer.has_vanished:
-                socket.reset()
-
     # --- the operator ------------------------------------------------------------------------------
 
     def _command(self, node: Node, *command: str | int) -> None:

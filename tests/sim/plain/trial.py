@@ -169,7 +169,7 @@ class Trial:
     def _settle(self) -> None:
         cluster, stage = self.cluster, self.stage
         cluster.run_until(lambda: self._faults.have_ended, "the faults end")
-        self._faults.send_keepalives()
+        cluster.network.send_keepalives()
         cluster.run_until(self._is_steady, "the cluster settles", every_ms=50)
         stage.is_active = False
         stage.burst(0)
