@@ -38,6 +38,9 @@ def unmet_layout(survey: Survey) -> Iterator[Finding]:
         elif obstacle.endswith(IS_BUSY) and _is_migrating(survey):
             summary, advice = _STATES["changing"]
             evidence = [f"{job.source} migrates slots to {job.target}" for job in survey.migrations]
+        elif obstacle.startswith("too few keepers"):
+            summary = "No migration can end, and no durable shard can fail over."
+            advice = "Start the missing keepers. If they are gone for good, remove each with shoal del-node."
         elif "(OOM)" in obstacle:
             advice = "Raise maxmemory on the target, or set the former layout. It retries within a minute."
         yield Finding(

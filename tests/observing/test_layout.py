@@ -2,12 +2,17 @@
 
 from __future__ import annotations
 
+from types import SimpleNamespace
+
 import pytest
 
 from shoal.cli.diagnosis.layout import unmet_layout
 from shoal.cli.observe.survey import Survey
 from shoal.cli.topology.migrations import Migration
+from shoal.cluster.state.record import Record
 from shoal.cluster.state.upkeep import IS_BUSY
+from shoal.cluster.state.voter_list import VoterList
+from shoal.cluster.voters import keepers
 from tests.observing.staged import Stage
 
 
@@ -39,3 +44,9 @@ def test_a_migration_is_progress_unless_something_holds_it_up(message, summary):
 def test_a_full_target_needs_more_memory():
     (finding,) = unmet_layout(waiting_for("Ran out of memory (OOM) during slot import"))
     assert "Raise maxmemory" in finding.advice
+
+
+def test_missing_keepers_stop_more_than_the_layout():
+    view = SimpleNamespace(nodes={}, record=Record(keepers=VoterList(groups=(frozenset(["a" * 40]),))))
+    (finding,) = unmet_layout(waiting_for(keepers.why_no_majority(view)))
+    assert "no durable shard can fail over" in finding.summary
