@@ -31,7 +31,7 @@ from shoal.cluster.events import (
     SetSlotStable,
 )
 from shoal.cluster.failover import election, manual_failover
-from shoal.cluster.layout import joining, upkeep
+from shoal.cluster.layout import joining, returning, upkeep
 from shoal.cluster.membership import gossip, links, newcomer
 from shoal.cluster.sentinel import requested_failover
 from shoal.cluster.slot_owners import epochs, handoffs, ownership, setslot
@@ -262,6 +262,8 @@ def _failover(context: Context, mode: FailoverMode) -> None:
     if mode is FailoverMode.NORMAL and not is_reachable:
         raise AdminError("Master is down or failed, please use CLUSTER FAILOVER FORCE")
     if mode is FailoverMode.TAKEOVER:
+        if returning.is_forgotten(context):  # with slots, it would stay out for ever
+            raise AdminError("The cluster has forgotten me, please wait for cluster-blacklist-ttl")
         context.log(Level.WARNING, "Taking over the master (user request).")
         context.record_own(Kind.ELECTION, "received CLUSTER FAILOVER TAKEOVER")
         epochs.set_own(context, epochs.next_epoch(context))

@@ -339,9 +339,16 @@ def _receive_extensions(context: Context, sender: Node, extensions: Extensions) 
     adopt_shard_id(context)
     for forgotten in extensions.forgotten:
         node = context.view.nodes.get(forgotten.node)
-        if node is not None and not node.is_myself and context.myself.primary is not node:
+        if node is not None and not _is_needed(context, node):
             context.log(Level.NOTICE, f"Node {node.id} was forgotten by {sender.id}, forgetting it as well")
             forget_node(context, node, forgotten.ttl_seconds)
+
+
+def _is_needed(context: Context, node: Node) -> bool:
+    """Another node's planner may take a member for lost that has just returned, and has confirmed writes."""
+    marker = context.terms.marker if context.terms and keepers.is_in_force(context.view) else None
+    is_member = marker is not None and node.id in marker.ids and not node.has_timed_out
+    return is_member or node in (context.myself, context.myself.primary)
 
 
 def adopt_shard_id(context: Context) -> None:

@@ -16,6 +16,8 @@ marked FAIL. A cluster with a layout closes that gap: its record has the latest 
 
 from __future__ import annotations
 
+from math import inf
+
 from shoal.cluster.bus.messages import Header, MessageFlag
 from shoal.cluster.failover import cluster_state
 from shoal.cluster.slot_sets import bitmap_to_bits
@@ -90,9 +92,9 @@ def is_latest(context: Context, handoff: Handoff) -> bool:
     else:
         source = handoff.peer_shard if _source_says(context, handoff, MessageFlag.EXPORTING) else ""
     return keepers.is_agreed(context, news_for_record(context, handoff)) and not any(
-        move.slots & handoff.slots and move[:2] > (handoff.epoch, me.config_epoch)
+        move[:2] > (handoff.epoch, me.config_epoch if move.source_shard == handoff.peer_shard else inf)
         for move in context.view.record.moves
-        if not source or move.source_shard != source
+        if move.slots & handoff.slots and not (source and move.source_shard == source)
     )
 
 

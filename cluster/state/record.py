@@ -115,7 +115,7 @@ def _format_move(move: Move) -> str:
 
 def parse_record(text: str) -> Record:
     """Raises ValueError. Later versions may add parts."""
-    shards, moves, epoch, keepers, ballot, *_ = text.split(";")
+    shards, moves, epoch, keepers, ballot = _parts(text, ";", 5)
     return Record(
         dict(map(_parse_entry, filter(None, shards.split(",")))),
         _latest(map(_parse_move, filter(None, moves.split(",")))),
@@ -125,8 +125,14 @@ def parse_record(text: str) -> Record:
     )
 
 
+def _parts(text: str, separator: str, count: int) -> list[str]:
+    if len(parts := text.split(separator)) < count:
+        raise ValueError("a part is missing, so the file may be truncated")
+    return parts[:count]
+
+
 def _parse_entry(text: str) -> tuple[str, ShardEntry]:
-    shard, term, marker_term, sequence, members = text.split("/")
+    shard, term, marker_term, sequence, members = _parts(text, "/", 5)
     position = parse_term(marker_term), parse_number(sequence)
     return parse_id(shard), ShardEntry(
         parse_term(term), position, parse_ids(members) if members else frozenset()
@@ -135,7 +141,7 @@ def _parse_entry(text: str) -> tuple[str, ShardEntry]:
 
 @lru_cache(CACHED_MOVES)
 def _parse_move(text: str) -> Move:
-    epoch, target_epoch, shard, slots = text.split("/")
+    epoch, target_epoch, shard, slots = _parts(text, "/", 4)
     return Move(
         parse_number(epoch), parse_number(target_epoch), shard and parse_id(shard), parse_ranges(slots)
     )

@@ -15,6 +15,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from functools import partial
+from hashlib import sha256
 
 from shoal.cluster.bus.messages import Module
 from shoal.cluster.effects import Level
@@ -29,6 +30,7 @@ from shoal.cluster.state.voter_list import Group, VoterList
 from shoal.cluster.voters import agreement
 
 NOBODY: Group = frozenset()
+DIGEST_PREFIX = "#"
 EXCHANGES_PER_TICK = 3
 """If each node passed each change on to all at once, the traffic would grow with the cube of their number."""
 
@@ -58,7 +60,10 @@ def why_no_majority(view: ClusterView) -> str:
 
 
 def _is_too_old(node: Node) -> bool:
-    return node.spec is not None and not node.knows_record
+    """Shoal 0.3 shows that in its notices, and other servers in their pings."""
+    return (node.spec is not None and not node.knows_record) or (
+        node.reports_sync and not node.counts_absence
+    )
 
 
 # Agreements
@@ -71,9 +76,10 @@ def agree(context: Context, news: Record) -> bool:
         return True
     view = context.view
     for node_id in sorted(view.record.keepers.ids & view.nodes.keys()):
-        if not _has(context, news, node := view.nodes[node_id]):
+        if _listens(view, node := view.nodes[node_id]) and not _has(context, news, node):
             told = exchange.last_told(node, MODULE_ID)
-            _ask(context, node, told if isinstance(told, Record) and told.includes(news) else None)
+            told = told if isinstance(told, Record) and told.includes(news) else None
+            exchange.tell(context, node, MODULE_ID, view.record, QUESTION, every_ms=REPEAT_MS, news=told)
     return False
 
 
@@ -127,7 +133,7 @@ def _without_former_shards(view: ClusterView, record: Record) -> Record:
 def outdate_move(context: Context, slot: int) -> None:
     """The slot has moved key by key. Its own epoch would give the record an entry for each slot."""
     for move in context.view.record.moves:
-        if move.source_shard and move.slots >> slot & 1:
+        if move.source_shard and move.slots >> slot & 1 and move.epoch < context.myself.config_epoch:
             add(context, Record(moves=(Move(move.epoch + 1, 0, "", 1 << slot),)), fsync=False)
 
 
@@ -144,37 +150,46 @@ def drop_member(context: Context, node_id: str) -> None:
 
 
 def receive(context: Context, sender: Node, message: Module, link: Link) -> None:
-    view = context.view
+    """A digest stands for our own copy. If it is another, we exchange the copies."""
+    view, text = context.view, message.payload.decode("latin-1")
+    is_digest = text.startswith(DIGEST_PREFIX)
+    if is_digest and text != _digest(view.record):
+        exchange.tell(context, sender, MODULE_ID, view.record, QUESTION, every_ms=0)
+        return
     try:
-        record = parse_record(message.payload.decode("ascii"))
+        record = view.record if is_digest else parse_record(text)
     except ValueError:
         return
     add(context, record)
     if link.id == sender.inbound_link:
         sender.record = view.record if record == view.record else record  # one object is quicker to compare
     if message.kind == QUESTION and view.spec is not None:
-        exchange.tell(context, sender, MODULE_ID, view.record, every_ms=0)
+        reply = text if is_digest else view.record
+        exchange.tell(
+            context, sender, MODULE_ID, reply, every_ms=0, news=exchange.last_told(sender, MODULE_ID) or ""
+        )
     if view.handoffs:
         context.changed()  # wakes the server, whose claim may be waiting for this
     follow_voters(context)
 
 
+def _digest(record: Record) -> str:
+    return DIGEST_PREFIX + sha256(record.encode()).hexdigest()
+
+
 def spread(context: Context) -> None:
-    """Runs in each tick."""
-    view, count = context.view, 0
-    for node in view.others() if view.spec is not None else ():
+    """Runs in each tick. Most nodes have a change from elsewhere by now, so a digest comes first."""
+    view, count, digest = context.view, 0, ""
+    for node in filter(partial(_listens, view), view.others()) if view.spec is not None else ():
         told = exchange.last_told(node, MODULE_ID)
         if told is None or (count < EXCHANGES_PER_TICK and node.is_working and node.record != view.record):
-            count += _ask(context, node, told)
+            digest = digest or _digest(view.record)
+            count += exchange.tell(context, node, MODULE_ID, digest, QUESTION, every_ms=REPEAT_MS, news=told)
 
 
-def _ask(context: Context, node: Node, news: object) -> bool:
+def _listens(view: ClusterView, node: Node) -> bool:
     """A node that opens no link to us does not know us, and would refuse a large packet."""
-    if not node.knows_record or node.inbound_link not in context.view.links:
-        return False
-    return exchange.tell(
-        context, node, MODULE_ID, context.view.record, QUESTION, every_ms=REPEAT_MS, news=news
-    )
+    return node.knows_record and node.connected and node.inbound_link in view.links
 
 
 # Changing the keepers

@@ -230,7 +230,10 @@ class World(Cluster):
                 self._require_rest()
             if self.options.is_small:
                 self.counts.update(
-                    {"seeds with one or two shards": 1, "seeds with a witness": len(self.witnesses)}
+                    {
+                        "seeds with one or two shards": len(self.options.replicas) < 3,
+                        "seeds with a witness": len(self.witnesses),
+                    }
                 )
             self.counts["seeds with a single shard"] += self.options.is_single_shard
             if self.full_nodes is not None:
@@ -389,7 +392,10 @@ class World(Cluster):
 
     def _find_forgotten(self, node: Node, *, is_reset: bool) -> list[Node]:
         before, self._known[node] = self._known[node], set(node.view.nodes)
-        ids = set() if is_reset else (before - self._known[node] - self._forgotten) & self.by_id.keys()
+        ids = set() if is_reset else (before - self._known[node]) & self.by_id.keys()
+        ids = {
+            each for each in ids if each not in self._forgotten or self.source_of(self.by_id[each]) is node
+        }
         self._forgotten |= ids
         return [self.by_id[each] for each in sorted(ids)]
 

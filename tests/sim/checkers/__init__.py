@@ -28,7 +28,7 @@ class Step:
     empties: bool
     """Whether the node is reset, or gives up its copy."""
     forgotten: list[Node]
-    """The nodes that it is the first to forget."""
+    """The nodes that it is the first to forget, and those that replicate it."""
 
 
 class Checker:

@@ -62,7 +62,8 @@ class ConfirmedWritesKeepTheirCopies(Checker):
         for node in dict.fromkeys([*world.nodes, *self._destroyed]):
             held = appends_of(node) if node.is_alive else set()
             self._destroyed[node] -= held
-            copies.update((held | self._destroyed[node]) - self._forgotten[node])
+            is_known = (source := world.source_of(node)) and node.id in source.view.nodes
+            copies.update((held | self._destroyed[node]) - (set() if is_known else self._forgotten[node]))
         for write in world.clients.history.operations:
             if write.lengths and write.outcome is Outcome.ACKNOWLEDGED:
                 count = copies[write.request.keys[0], write.value]

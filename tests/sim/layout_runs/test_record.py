@@ -97,6 +97,22 @@ def test_a_forgotten_member_does_not_return_to_the_record():
     assert members == {primary.id}
 
 
+def test_gossip_makes_no_primary_forget_a_member_that_answers():
+    fleet = three_shards(**DURABLE)
+    fleet.ask(fleet.owner_of(8000), "CLUSTER", "FORGET", replica_of(fleet, fleet.owner_of(0)).id)
+    fleet.run(500)
+    write(fleet, "new")
+    assert final_value(fleet) == "new"
+
+
+def test_a_forgotten_replica_refuses_takeover_until_it_is_back():
+    fleet = Fleet(0, 7, Layout(3, 1), appendonly=True).settle()
+    (old,) = kill(replica_of(fleet, fleet.owner_of(0)))
+    fleet.settle().restart(old)
+    fleet.run(1000)
+    assert "forgotten me" in str(fleet.ask_all(old, [("CLUSTER", "FAILOVER", "TAKEOVER")]))
+
+
 def extra_replica(**directives):
     """The second replica of the only shard is needed for a new one, once the pause ends."""
     fleet = Fleet(0, 4, Layout(1, 2), **directives).settle()
@@ -161,6 +177,20 @@ def test_an_old_migration_does_not_win(monkeypatch, has_rule, by_key):
     fleet.restart(third)
     fleet.run(LONG_MS)
     assert fleet.ask(fleet.owner_of(0), "GET", KEY) == ("new" if has_rule else "old")
+
+
+def test_a_migration_that_was_recorded_but_never_claimed_stops_no_later_one():
+    fleet = Fleet(0, 4, Layout(3, 0)).settle()
+    source, second, third = map(fleet.owner_of, (0, 8000, 16000))
+    (lost,) = [node for node in fleet.nodes if not node.view.myself.slot_count]
+    fleet.ask(source, "CLUSTER", "MIGRATESLOTS", "SLOTSRANGE", 0, 0, "NODE", lost.id)
+    fleet.run_until(lambda: source.view.record.moves, "it is recorded", every_ms=1)
+    lost.kill()
+    fleet.ask(source, "CLUSTER", "FORGET", lost.id)
+    fleet.settle().ask(third, "CLUSTER", "SETSLOT", 0, "IMPORTING", source.id)
+    fleet.ask(third, "CLUSTER", "SETSLOT", 0, "NODE", third.id)
+    fleet.settle().ask(third, "CLUSTER", "MIGRATESLOTS", "SLOTSRANGE", 0, 0, "NODE", second.id)
+    assert fleet.settle().owner_of(0) is second
 
 
 def test_takeover_restores_a_lost_majority_of_the_keepers():
