@@ -12,10 +12,23 @@ from concurrent.futures import BrokenExecutor, Executor, ProcessPoolExecutor
 from dataclasses import replace
 
 from tests.sim.bugs import MAX_SEEDS, bugs_of
-from tests.sim.options import DEFAULT_SECONDS, FEATURES, STORIES
+from tests.sim.options import DEFAULT_SECONDS, STORIES
 from tests.sim.presets import PRESETS, VARIANTS
 from tests.sim.runs import Result, Settings, find_bug, prepare_worker
 
+FEATURES = {
+    "--durable": "durable mode",
+    "--full": "nodes at maxmemory",
+    "--small": "one or two shards, in which all nodes vote",
+    "--layout": "a cluster that founds and manages itself",
+    "--shared": "changes of shared users, libraries and directives",
+    "--plain": "a client of the plain port, also in a whole database",
+    "--migrations": "atomic migrations by an operator",
+    "--volumes": "data files that are lost, or replaced by old ones",
+    "--impatient": "clients that time out, hang up and retry",
+    "--all": "all of these but --full and --small",
+}
+"""A share of the seeds has each. Its flag gives it to all."""
 PROGRESS_EVERY = 250
 FIRST_ROWS = ("seeds", "violations", "simulated seconds", "acknowledged writes", "lost writes")
 
@@ -26,7 +39,7 @@ def parse_arguments() -> argparse.Namespace:
     parser.add_argument("--start", type=int, default=0, help="the first of them")
     parser.add_argument("--seconds", type=int, default=DEFAULT_SECONDS, help="simulated seconds of faults")
     for name, text in FEATURES.items():
-        parser.add_argument(f"--{name}", action="store_true", help=f"in all seeds: {text}")
+        parser.add_argument(name, action="store_true", help=f"in all seeds: {text}")
     parser.add_argument("--story", choices=STORIES, default="", help="tell it in all seeds that it suits")
     parser.add_argument("--preset", choices=PRESETS, default="", help="stage the faults of one subject")
     parser.add_argument("--only", default="", help="use one kind of that preset's faults or episodes")
@@ -83,7 +96,7 @@ def find_bugs(pool: Executor, settings: Settings) -> int:
 
 def main() -> int:
     arguments = parse_arguments()
-    features = tuple(name for name in FEATURES if getattr(arguments, name))
+    features = tuple(flag[2:] for flag in FEATURES if getattr(arguments, flag[2:]))
     settings = Settings(
         arguments.seconds,
         features,

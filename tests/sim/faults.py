@@ -282,6 +282,7 @@ class Faults:
         def put_back() -> None:
             is_undisturbed = pauses == world.counts["fault: pause"] and not node.cluster.save_error
             if world.has_faults and node.process is process and node.is_responsive and is_undisturbed:
+                node.storage.write_back()  # or nodes.conf could go back to the same age
                 self.lost_files(node, old)
 
         def wait_until_outdated() -> None:

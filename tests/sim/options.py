@@ -66,20 +66,7 @@ STORIES: dict[str, Callable[[Options], int]] = {
 }
 """Methods of `Stories`, each with its weight in a run. It is 0 if the story does not suit the run."""
 LAYOUTS = tuple(Layout(*each) for each in [*[(1, 2), (2, 1), (3, 1)] * 3, (2, 2), (1, 3)])
-FEATURES = {
-    "durable": "durable mode",
-    "full": "nodes at maxmemory",
-    "small": "one or two shards, in which all nodes vote",
-    "layout": "a cluster that founds and manages itself",
-    "shared": "changes of shared users, libraries and directives",
-    "plain": "a client of the plain port, also in a whole database",
-    "migrations": "atomic migrations by an operator",
-    "volumes": "data files that are lost, or replaced by old ones",
-    "impatient": "clients that time out, hang up and retry",
-    "all": "all of these but --full and --small",
-}
-"""A share of the seeds has each. A flag of the same name gives it to all."""
-ALL = frozenset(FEATURES) - {"full", "small"}
+ALL = frozenset(["durable", "layout", "shared", "plain", "migrations", "volumes", "impatient"])
 SMALL_SHAPES = (
     *[(1, 0, False)] * 6,
     (2, 0, False),
