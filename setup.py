@@ -7,8 +7,8 @@
 `src/shoal` has a symbolic link to each top-level package. A ZIP archive may turn these links into text files.
 In that case, the build maps each package to its directory explicitly.
 
-Each source is an extension of its own, so that an edit rebuilds in seconds. The generated C and the finished
-modules are cached by their inputs, because pip builds an editable install in a new folder each time.
+The generated C and the finished modules are cached by their inputs. So an edit rebuilds only what it affects,
+although pip builds an editable install in a new folder each time.
 docs/internals/compiled.md says what keeps the first build short.
 """
 
@@ -126,13 +126,15 @@ class BuildAllOrNone(build_ext):
 
     def build_extensions(self) -> None:
         self.check_compiler()
-        self.preludes = {effort: Path(self.build_temp, f"{effort}.h") for effort in GCC_EFFORTS}
-        # Other compilers refuse GCC's flags.
-        self.is_gcc = all(map(self.precompile_prelude, GCC_EFFORTS))
+        self.toolchain = self.describe_toolchain()
         CACHE.mkdir(parents=True, exist_ok=True)
         self.c_files = {ext.name: CACHE / f"{ext.name}.{fingerprint(ext)}.c" for ext in self.extensions}
         if missing := {name: path for name, path in self.c_files.items() if self.force or not path.exists()}:
             translate(missing, self.parallel)
+        if self.force or not all(self.cached_module(name).exists() for name in self.c_files):
+            self.preludes = {effort: Path(self.build_temp, f"{effort}.h") for effort in GCC_EFFORTS}
+            # Other compilers refuse GCC's flags.
+            self.is_gcc = all(map(self.precompile_prelude, GCC_EFFORTS))
         super().build_extensions()
 
     def check_compiler(self) -> None:
@@ -145,6 +147,17 @@ class BuildAllOrNone(build_ext):
         except (CCompilerError, OSError) as error:
             raise CompileError("a C compiler or Python's header files are missing") from error
 
+    def describe_toolchain(self) -> tuple[object, ...]:
+        version = subprocess.run([*self.compiler.compiler_so, "--version"], capture_output=True, check=False)
+        tools = self.compiler.compiler_so, self.compiler.linker_so, self.debug, self.define, self.undef
+        system = sys.version, build_record.SUFFIX, sysconfig.get_platform(), platform.libc_ver()
+        return version.stdout, tools, system
+
+    def cached_module(self, name: str) -> Path:
+        """The key always has GCC's flags, because the toolchain decides whether they are used."""
+        key = digest(c_flags(effort_for(name), is_gcc=True), self.toolchain)
+        return self.c_files[name].with_suffix(f".{key}.module")
+
     def precompile_prelude(self, effort: str) -> bool:
         """Parse Python.h once for many modules. GCC may crash if they then use other flags."""
         header = self.preludes[effort]
@@ -154,17 +167,14 @@ class BuildAllOrNone(build_ext):
         return subprocess.run(command, capture_output=True, check=False).returncode == 0
 
     def build_extension(self, extension: Extension) -> None:
-        effort = effort_for(extension.name)
-        flags = c_flags(effort, is_gcc=self.is_gcc)
-        code, module = self.c_files[extension.name], Path(self.get_ext_fullpath(extension.name))
-        tools = self.compiler.compiler_so, self.compiler.linker_so, self.debug, self.define, self.undef
-        system = sys.version, build_record.SUFFIX, sysconfig.get_platform(), platform.libc_ver()
-        cached = code.with_suffix(f".{digest(flags, tools, system)}.module")
+        cached, module = self.cached_module(extension.name), Path(self.get_ext_fullpath(extension.name))
         module.parent.mkdir(parents=True, exist_ok=True)
         module.unlink(missing_ok=True)
         if cached.exists() and not self.force:
             shutil.copy(cached, module)
             return
+        code, effort = self.c_files[extension.name], effort_for(extension.name)
+        flags = c_flags(effort, is_gcc=self.is_gcc)
         extension.sources = [shutil.copy(code, f"{self.build_temp}/{extension.name}.c")]
         extension.extra_compile_args = [*flags, f"-include{self.preludes[effort]}"] if self.is_gcc else flags
         super().build_extension(extension)

@@ -177,6 +177,7 @@ def test_a_changed_header_rebuilds_exactly_the_modules_that_use_it(built: Path) 
 def test_a_build_in_another_folder_reuses_the_modules_unless_the_flags_differ(built: Path) -> None:
     elsewhere = ("setup.py", "build_ext", "--inplace", "--build-lib=lib", "--build-temp=temp")
     assert "' extension" not in python(built, *elsewhere)
+    assert not list(built.glob("temp/*.gch"))
     assert outcome(built / "src") == "42"
     assert "first' extension" in python(built, *elsewhere, CFLAGS="-O0 -DOTHER")
 
@@ -188,6 +189,14 @@ def test_a_compiler_that_refuses_the_flags_for_gcc_builds_without_them(built: Pa
     compiler.chmod(0o755)
     assert "first' extension" in python(built, *IN_PLACE, CC=str(compiler))
     assert outcome(built / "src") == "42"
+
+
+def test_an_upgraded_compiler_builds_the_modules_again(built: Path) -> None:
+    compiler = built / "other-cc"
+    for version in (1, 2):
+        compiler.write_text(f'#!/bin/sh\ncase "$*" in *--version) echo {version};; *) cc "$@"; esac\n')
+        compiler.chmod(0o755)
+        assert "first' extension" in python(built, *IN_PLACE, CC=str(compiler))
 
 
 def overwrite(path: Path) -> None:
