@@ -24,7 +24,6 @@ PROGRAMS = {
 }
 
 pytestmark = [
-    pytest.mark.peers,
     pytest.mark.processes,
     needs(REDIS7_SERVER, REDIS8_SERVER, VALKEY8_SERVER, REDIS7_CHECK_RDB, CHECK_AOF, CHECK_NEWER_AOF),
 ]

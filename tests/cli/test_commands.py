@@ -20,7 +20,7 @@ from tests.cli.conftest import Nodes, ask, client, eventually, node_id, nodes_te
 from tests.patience import DEADLINE_SECONDS
 from tests.peers import REDIS7_CLI, REDIS7_SERVER, needs
 
-pytestmark = [pytest.mark.peers, pytest.mark.processes, needs(REDIS7_SERVER, REDIS7_CLI)]
+pytestmark = [pytest.mark.processes, needs(REDIS7_SERVER, REDIS7_CLI)]
 
 _COLOR = re.compile(r"\x1b\[[0-9;]*m")
 

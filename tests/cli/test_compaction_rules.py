@@ -6,7 +6,7 @@ from tests.cli.conftest import shoal
 from tests.peers import STACK74_SERVER, needs
 from tests.processes.nodes import running_cluster, running_node
 
-pytestmark = [pytest.mark.peers, pytest.mark.processes, needs(STACK74_SERVER)]
+pytestmark = [pytest.mark.processes, needs(STACK74_SERVER)]
 
 RULE = "TS.CREATERULE {a}cpu {a}cpu:max AGGREGATION MAX 10 0"
 

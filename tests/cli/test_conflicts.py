@@ -13,7 +13,7 @@ from tests.cli.test_side_by_side import redis_cli
 from tests.cli.twins import FIRST_SLOT, Twin, tag
 from tests.peers import REDIS7_CLI, REDIS7_SERVER, needs
 
-pytestmark = [pytest.mark.peers, pytest.mark.processes, needs(REDIS7_SERVER, REDIS7_CLI)]
+pytestmark = [pytest.mark.processes, needs(REDIS7_SERVER, REDIS7_CLI)]
 
 SLOT = FIRST_SLOT
 KEYS = [f"{tag(SLOT)}{number}" for number in range(10)]

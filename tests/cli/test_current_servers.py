@@ -11,7 +11,6 @@ from tests.peers import REDIS82_SERVER, VALKEY9_SERVER, needs
 from tests.processes.nodes import Node, running_cluster, running_node
 
 pytestmark = [
-    pytest.mark.peers,
     pytest.mark.processes,
     needs(REDIS82_SERVER, VALKEY9_SERVER),
     pytest.mark.parametrize("server", [REDIS82_SERVER, VALKEY9_SERVER], ids=["redis82", "valkey9"]),

@@ -15,7 +15,7 @@ from tests.cli.conftest import HOST, Nodes, ask, client, node_id, shoal, shoal_p
 from tests.cli.test_commands import redis_cli
 from tests.peers import REDIS7_CLI, REDIS7_SERVER, needs
 
-pytestmark = [pytest.mark.peers, pytest.mark.processes, needs(REDIS7_SERVER, REDIS7_CLI)]
+pytestmark = [pytest.mark.processes, needs(REDIS7_SERVER, REDIS7_CLI)]
 
 PLAIN = ("--cluster-enabled", "no")
 KEYS = [f"key:{number}" for number in range(300)]

@@ -12,7 +12,7 @@ from tests.cli.conftest import Nodes, ask, client, eventually, node_id, shoal
 from tests.cli.twins import FIRST_SLOT, Twin, nodes_text, own_line, tag
 from tests.peers import REDIS7_CLI, REDIS7_SERVER, needs
 
-pytestmark = [pytest.mark.peers, pytest.mark.processes, needs(REDIS7_SERVER, REDIS7_CLI)]
+pytestmark = [pytest.mark.processes, needs(REDIS7_SERVER, REDIS7_CLI)]
 
 SLOT = FIRST_SLOT
 

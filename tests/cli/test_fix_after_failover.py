@@ -11,7 +11,7 @@ from tests.cli.test_reshard import fill, keys_in_slots, read
 from tests.cli.twins import nodes_text, own_line
 from tests.peers import REDIS7_CLI, REDIS7_SERVER, needs
 
-pytestmark = [pytest.mark.peers, pytest.mark.processes, needs(REDIS7_SERVER, REDIS7_CLI)]
+pytestmark = [pytest.mark.processes, needs(REDIS7_SERVER, REDIS7_CLI)]
 
 SLOTS = range(4)
 KEYS = keys_in_slots(SLOTS, 6)

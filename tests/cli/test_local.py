@@ -33,7 +33,7 @@ from tests.patience import DEADLINE_SECONDS
 from tests.peers import REDIS7_SERVER, needs
 from tests.ports import free_ports
 
-pytestmark = [pytest.mark.peers, pytest.mark.processes, needs(REDIS7_SERVER)]
+pytestmark = [pytest.mark.processes, needs(REDIS7_SERVER)]
 
 
 class Bench:

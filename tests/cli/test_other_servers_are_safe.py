@@ -75,7 +75,6 @@ def test_a_command_without_a_default_target_is_a_usage_error(command: str) -> No
         build_parser().parse([command, "--yes"])
 
 
-@pytest.mark.peers
 @pytest.mark.processes
 @needs(REDIS7_SERVER)
 def test_commands_touch_neither_a_stopped_cluster_nor_a_foreign_server(tmp_path: Path) -> None:

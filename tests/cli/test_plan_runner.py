@@ -28,7 +28,7 @@ from tests.cli.twins import nodes_text, own_line
 from tests.peers import REDIS7_CLI, REDIS7_SERVER, needs
 from tests.processes.nodes import running_cluster, wait_for_replica
 
-pytestmark = [pytest.mark.peers, pytest.mark.processes, needs(REDIS7_SERVER, REDIS7_CLI)]
+pytestmark = [pytest.mark.processes, needs(REDIS7_SERVER, REDIS7_CLI)]
 
 __all__ = ["shards"]
 

@@ -41,7 +41,6 @@ def test_a_pipe_gets_one_line_per_group_of_slots() -> None:
     ]
 
 
-@pytest.mark.peers
 @pytest.mark.processes
 @needs(REDIS7_SERVER)
 def test_on_a_real_terminal_the_bar_ends_with_everything_done(cluster: list[str]) -> None:

@@ -19,7 +19,7 @@ from tests.cli.twins import FIRST_SLOT, State, Twin, running_twins
 from tests.patience import DEADLINE_SECONDS
 from tests.peers import REDIS7_CLI, REDIS7_SERVER, needs
 
-pytestmark = [pytest.mark.peers, pytest.mark.processes, needs(REDIS7_SERVER, REDIS7_CLI)]
+pytestmark = [pytest.mark.processes, needs(REDIS7_SERVER, REDIS7_CLI)]
 
 SLOT = FIRST_SLOT
 _COLOR = re.compile(r"\x1b\[[0-9;]*m")

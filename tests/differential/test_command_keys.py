@@ -29,7 +29,6 @@ from tests.peers import REDIS8_SERVER, REDIS82_SERVER, REDIS88_SERVER, VALKEY9_S
 builtin_commands.load()
 
 pytestmark = [
-    pytest.mark.peers,
     needs(REDIS8_SERVER, REDIS82_SERVER, REDIS88_SERVER, VALKEY9_SERVER),
 ]
 

@@ -29,7 +29,6 @@ from tests.peers import (
 builtin_commands.load()
 
 pytestmark = [
-    pytest.mark.peers,
     needs(REDIS7_SERVER, REDIS8_SERVER, REDIS82_SERVER, REDIS88_SERVER, VALKEY8_SERVER, VALKEY9_SERVER),
 ]
 

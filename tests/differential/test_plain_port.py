@@ -26,7 +26,6 @@ from tests.ports import HOST
 from tests.processes.plain_cluster import plain_cluster
 
 pytestmark = [
-    pytest.mark.peers,
     pytest.mark.processes,
     needs(REDIS8_SERVER),
     plain_mode.differs("these run in any case"),

@@ -24,7 +24,7 @@ from tests.processes.compatibility.test_interoperability import (
 from tests.processes.compatibility.test_round_trips import PROGRAMS, REAL
 from tests.processes.nodes import HOST, Node, form_cluster, running_node, running_nodes, wait_until
 
-pytestmark = [pytest.mark.peers, pytest.mark.processes, peers.needs(*REAL.values())]
+pytestmark = [pytest.mark.processes, peers.needs(*REAL.values())]
 
 LAST = (1 << 64) - 2
 KEYS = ("{b}large", "{b}sparse", "{b}ring")

@@ -58,7 +58,6 @@ def test_the_kernel_tells_whether_a_client_that_closed_has_got_its_output() -> N
         assert has_undelivered_output(served)
 
 
-@pytest.mark.peers
 @peers.needs(*REAL.values())
 @pytest.mark.parametrize("name", REAL)
 def test_other_servers_ignore_the_records_in_a_stream_a_snapshot_and_an_aof(tmp_path, name) -> None:

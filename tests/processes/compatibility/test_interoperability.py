@@ -31,7 +31,7 @@ from tests.differential.twin import Theirs, encoded
 from tests.processes.compatibility.test_round_trips import PROGRAMS, REAL, pairs
 from tests.processes.nodes import HOST, Node, running_node, wait_until
 
-pytestmark = [pytest.mark.peers, pytest.mark.processes, peers.needs(*REAL.values())]
+pytestmark = [pytest.mark.processes, peers.needs(*REAL.values())]
 
 COMMANDS_PER_FAMILY = 300
 OTHER_TYPES: list[Part] = [

@@ -16,7 +16,7 @@ from tests.peers import needs
 from tests.processes.compatibility.test_round_trips import PROGRAMS, REAL, Server
 from tests.processes.nodes import HOST, running_node, wait_until
 
-pytestmark = [pytest.mark.peers, pytest.mark.processes, needs(*REAL.values())]
+pytestmark = [pytest.mark.processes, needs(*REAL.values())]
 
 Command = tuple[Any, ...]
 MINIMAL_READERS = ("redis 8.8", "valkey 9.1")

@@ -32,7 +32,6 @@ from tests.processes.nodes import HOST, SHOAL, Node, running_node, wait_until
 
 pytestmark = [
     pytest.mark.processes,
-    pytest.mark.peers,
     needs(REDIS7_SERVER, REDIS8_SERVER, REDIS82_SERVER, VALKEY8_SERVER, VALKEY9_SERVER),
 ]
 MAKES = {

@@ -20,7 +20,6 @@ SERVERS = [REDIS7_SERVER, REDIS8_SERVER, REDIS82_SERVER, VALKEY8_SERVER, VALKEY9
 
 pytestmark = [
     pytest.mark.processes,
-    pytest.mark.peers,
     needs(*SERVERS),
     pytest.mark.parametrize("there", SERVERS, ids=lambda path: path.parts[-3]),
 ]

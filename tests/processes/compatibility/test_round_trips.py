@@ -34,7 +34,7 @@ REAL = {
     "valkey 8.1": VALKEY8_SERVER,
     "valkey 9.1": VALKEY9_SERVER,
 }
-pytestmark = [pytest.mark.peers, pytest.mark.processes, needs(*REAL.values())]
+pytestmark = [pytest.mark.processes, needs(*REAL.values())]
 
 FILES = 11
 """Files per writer."""

@@ -27,9 +27,9 @@ from tests.processes.replication.pairs import (
 pytestmark = [pytest.mark.processes, pytest.mark.smoke]
 REDIS7 = (str(REDIS7_SERVER),)
 REAL = [
-    pytest.param(REDIS7, id="redis7", marks=[needs(REDIS7_SERVER), pytest.mark.peers]),
-    pytest.param((str(REDIS8_SERVER),), id="redis8", marks=[needs(REDIS8_SERVER), pytest.mark.peers]),
-    pytest.param((str(VALKEY8_SERVER),), id="valkey8", marks=[needs(VALKEY8_SERVER), pytest.mark.peers]),
+    pytest.param(REDIS7, id="redis7", marks=[needs(REDIS7_SERVER)]),
+    pytest.param((str(REDIS8_SERVER),), id="redis8", marks=[needs(REDIS8_SERVER)]),
+    pytest.param((str(VALKEY8_SERVER),), id="valkey8", marks=[needs(VALKEY8_SERVER)]),
 ]
 OWN = pytest.param(OURS, id="ours")
 

@@ -99,7 +99,6 @@ def test_functions_auxiliary_fields_and_idle_times_are_read(tmp_path):
     assert entry.idle_seconds in range(499, 520)
 
 
-@pytest.mark.peers
 @pytest.mark.parametrize(
     ("asset", "key", "expected"),
     [
