@@ -31,7 +31,7 @@ _CLOCK_SLACK_MS = 1000
 """A key that is gone this long before its expiry has expired: the clocks of two machines differ."""
 _COUNTS = 3
 _IDLE_POLLS = 60
-"""A node that frees nothing during so many polls has no key that it may evict, or others keep filling it."""
+"""Stop waiting after this many polls without progress. The node cannot evict, or clients keep filling it."""
 
 
 class Sent(NamedTuple):

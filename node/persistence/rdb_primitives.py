@@ -30,7 +30,7 @@ def encode_compressed(text: bytes | bytearray) -> bytes:
         packed = compress(text, size - MIN_SAVED_BYTES)
         if packed is not None:
             return compressed_head(len(packed), size) + packed
-    return (_ONE_BYTE[size] if size < 64 else encode_length(size)) + text  # `encode_string`, without the call
+    return encode_string(text)
 
 
 def compressed_head(compressed_size: int, size: int) -> bytes:
