@@ -15,5 +15,6 @@ Start with running.py. It parses the options with arguments.py, and runs the com
 - `network`, `console`: talking to one server, and to the user.
 
 The tool uses only the client protocol and treats every reply as untrusted. It may import pure helpers from
-`shoal.cluster`. Only file_checks.py imports the server's code, to read files exactly as the server does.
+`shoal.cluster`. Only file_checks.py and migration/module_payloads.py import the server's code, to read
+data exactly as the server does.
 """

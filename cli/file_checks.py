@@ -1,7 +1,6 @@
 """Validate snapshots and AOFs for `shoal check-rdb` and `shoal check-aof`.
 
 This uses the server's own readers, so the tool and the server always agree on whether a file is valid.
-They also serve to compare DUMP payloads.
 """
 
 from __future__ import annotations
@@ -10,7 +9,6 @@ import time
 from collections import Counter
 from collections.abc import Iterator
 from dataclasses import dataclass, field
-from hashlib import sha256
 from itertools import chain
 from pathlib import Path
 
@@ -18,9 +16,8 @@ from shoal.cli.console.output import Json
 from shoal.cli.errors import CliError
 from shoal.node.persistence.aof_manifest import ManifestError, parse_manifest
 from shoal.node.persistence.aof_reader import AofReader
-from shoal.node.persistence.errors import AofError, NeedMore, RdbError
-from shoal.node.persistence.module_encoding import uncompressed
-from shoal.node.persistence.rdb_format import END, MODULE, SIGNATURES
+from shoal.node.persistence.errors import AofError, RdbError
+from shoal.node.persistence.rdb_format import END, SIGNATURES
 from shoal.node.persistence.rdb_reader import (
     Auxiliary,
     EmptyKey,
@@ -32,7 +29,6 @@ from shoal.node.persistence.rdb_reader import (
     RdbReader,
     SkippedKey,
 )
-from shoal.node.persistence.rdb_source import RdbSource
 
 READ_BYTES = 1 << 20
 _NO_CHECKSUM = bytes(8)
@@ -252,19 +248,3 @@ def describe_snapshot(report: SnapshotReport) -> dict[str, Json]:
 
 def unix_ms() -> int:
     return time.time_ns() // 1_000_000
-
-
-def module_digest(payload: bytes) -> str | None:
-    """Hash the DUMP payload of a module's value, or return None if it is anything else.
-
-    The hash ignores the compression, which differs between releases and builds.
-    """
-    source, digest = RdbSource(payload), sha256()
-    try:
-        if source.byte() != MODULE:
-            return None
-        for piece in uncompressed(source):
-            digest.update(piece)
-    except (NeedMore, RdbError):
-        return None
-    return digest.hexdigest()

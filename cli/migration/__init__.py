@@ -4,7 +4,7 @@
 - atomic_mover.py: the faster way, for nodes that can move slots by themselves.
 - preparation.py, plan_runner.py: checking the cluster, then running a plan across failovers.
 - key_mover.py, batches.py: MIGRATE in batches of adaptive size.
-- value_comparison.py: keys that exist on both nodes.
+- value_comparison.py, module_payloads.py: keys that exist on both nodes.
 - importer.py, source_keys.py: `shoal import`, from a standalone server.
 - capacity.py, room.py, arrivals.py: whether slots or keys will fit, and which keys arrived.
 - other_tools.py: concurrent moves by other tools.

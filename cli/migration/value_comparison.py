@@ -186,7 +186,7 @@ def _items(reply: Reply) -> list[Reply]:
 
 
 def _payload(reply: Reply) -> object:
-    from shoal.cli.file_checks import module_digest  # it loads slowly, and is rarely needed
+    from shoal.cli.migration.module_payloads import module_digest  # it loads slowly, and is rarely needed
 
     if not isinstance(reply, bytes):
         raise TypeError("no payload")
