@@ -14,6 +14,7 @@ from shoal.node.resp.writer import encode_command
 from shoal.node.runtime.network.tls.clients import MAX_HANDSHAKES
 from shoal.node.runtime.network.tls.tls_socket import RECORD_BYTES
 from shoal.node.runtime.process.file_limit import allow_clients
+from tests.optional import require
 from tests.processes.nodes import connect, wait_until
 from tests.processes.server.test_hostile_clients import read_to_end
 
@@ -89,7 +90,7 @@ def test_broken_handshakes_and_records_leave_nothing_behind(node):
 
 
 def test_silent_connections_do_not_lock_clients_out(node):
-    allow_clients(2 * MAX_HANDSHAKES)
+    require("a higher limit on open files", allow_clients(2 * MAX_HANDSHAKES) == 2 * MAX_HANDSHAKES)
     with ExitStack() as stack:
         silent = [stack.enter_context(connect(node.port)) for _ in range(MAX_HANDSHAKES + 200)]
         assert node.info("clients")["connected_clients"] == "1"
