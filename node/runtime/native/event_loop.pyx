@@ -44,6 +44,7 @@ cdef Attribute UNSENT = attribute(Connection, "unsent")
 cdef Attribute ID = attribute(Session, "id")
 cdef Attribute OUT = attribute(Session, "out")
 cdef Attribute OUT_BYTES = attribute(Session, "out_bytes")
+cdef Attribute IS_REPLICA_LINK = attribute(Session, "_is_replica_link")
 
 cdef enum:
     MAX_QUICK_BYTES = 128 * 1024
@@ -80,7 +81,7 @@ cdef class EventLoop:
     cdef int64_t _yield_at_ns  # when a task is due; UNKNOWN after each full turn
     cdef int64_t _job_at_ns, _asked_at_ns  # the latter is UNKNOWN after Python has run
     # Not yet in the server's statistics
-    cdef int64_t _quick_turns, _writes, _output_bytes, _total_ns, _longest_ns
+    cdef int64_t _quick_turns, _writes, _output_bytes, _replication_bytes, _total_ns, _longest_ns
 
     def __cinit__(self, reactor, NativeInput native_input not None):
         self._reactor, self._server, self._input = reactor, reactor.server, native_input
@@ -214,6 +215,9 @@ cdef class EventLoop:
             statistics.writes += self._writes
             statistics.output_bytes += self._output_bytes
             self._writes = self._output_bytes = 0
+        if self._replication_bytes:
+            statistics.replication_output_bytes += self._replication_bytes
+            self._replication_bytes = 0
 
     # --- reading -----------------------------------------------------------------------------------
 
@@ -334,6 +338,8 @@ cdef class EventLoop:
             return False
         self._writes += 1
         self._output_bytes += sent
+        if load(session, IS_REPLICA_LINK):
+            self._replication_bytes += sent
         store(session, OUT_BYTES, out_bytes - sent)
         cdef Py_ssize_t whole = 0
         while whole < len(out) and sent >= len(<bytes>out[whole]):

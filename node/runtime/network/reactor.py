@@ -287,10 +287,16 @@ class Reactor:
         if not connection.send():
             self._close(connection)
             return False
-        statistics.output_bytes += pending - session.out_bytes
+        self._count_output(session, pending - session.out_bytes)
         if connection.unsent:
             self._handle_partial_send(connection)
         return not connection.unsent
+
+    def _count_output(self, session: Session, size: int) -> None:
+        statistics = self.server.statistics
+        statistics.output_bytes += size
+        if session.is_replica_link:
+            statistics.replication_output_bytes += size
 
     def _handle_partial_send(self, connection: Connection) -> None:
         """Handle a partial send: wait until the socket is writable, or close a client over its limit."""
@@ -314,7 +320,7 @@ class Reactor:
             self._close(connection)
             return
         server.statistics.writes += 1
-        server.statistics.output_bytes += pending - session.out_bytes
+        self._count_output(session, pending - session.out_bytes)
         if not connection.unsent:
             if session.closing and not session.out_bytes:
                 self._close(connection)

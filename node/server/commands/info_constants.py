@@ -83,12 +83,8 @@ CONSTANTS = (
     ),
     Constants(
         "stats",
-        "replication traffic is part of the total; expiry takes part of a turn; every payload is checked",
+        "expiry takes part of a turn; every payload is checked",
         {
-            "total_net_repl_input_bytes": 0,
-            "total_net_repl_output_bytes": 0,
-            "instantaneous_input_repl_kbps": "0.00",
-            "instantaneous_output_repl_kbps": "0.00",
             "expire_cycle_cpu_milliseconds": 0,
             "dump_payload_sanitizations": 0,
             "slave_expires_tracked_keys": 0,

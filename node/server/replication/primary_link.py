@@ -189,6 +189,7 @@ class PrimaryLink:
 
     def received(self, data: bytes) -> bool:
         """Handle input from the primary. Returns whether it has only changed keys and asked for ACKs."""
+        self._context.statistics.replication_input_bytes += len(data)
         self._last_input_ms = self.session.last_seen_ms = self._context.keyspace.steady_ms
         if self._held or self._is_keeping or self._must_hold():
             self._held += data

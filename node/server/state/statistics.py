@@ -45,6 +45,8 @@ class Statistics:
         self.commands_rate = Rate()
         self.input_rate = Rate()
         self.output_rate = Rate()
+        self.replication_input_rate = Rate()
+        self.replication_output_rate = Rate()
         self.turns_rate = Rate()
         self.next_sample_ms = self.next_outage_log_ms = 0
         self.migrate_links = 0
@@ -70,6 +72,10 @@ class Statistics:
         self.output_limit_disconnections = 0
         self.input_bytes = 0
         self.output_bytes = 0
+        self.replication_input_bytes = 0
+        """From the primary. `input_bytes` has only what clients have sent."""
+        self.replication_output_bytes = 0
+        """The part of `output_bytes` that went to replicas."""
         self.defrag_moves = 0
         self.defrag_seconds = 0.0
         self.snapshots_begun = 0
@@ -81,6 +87,10 @@ class Statistics:
         self.error_counts: Counter[str] = Counter()
         self.cross_slot_calls: Counter[str] = Counter()
         """The commands that a single shard ran although their keys were in several slots, by full name."""
+
+    @property
+    def total_input_bytes(self) -> int:
+        return self.input_bytes + self.replication_input_bytes
 
     def time_turns(self, total_ns: int, longest_ns: int) -> None:
         """Record how long one or more turns took."""
@@ -103,6 +113,8 @@ class Statistics:
         """Update the rates. Called on every tick."""
         self.next_sample_ms = steady_ms + SAMPLE_INTERVAL_MS
         self.commands_rate.record(steady_ms, self.commands)
-        self.input_rate.record(steady_ms, self.input_bytes)
+        self.input_rate.record(steady_ms, self.total_input_bytes)
         self.output_rate.record(steady_ms, self.output_bytes)
+        self.replication_input_rate.record(steady_ms, self.replication_input_bytes)
+        self.replication_output_rate.record(steady_ms, self.replication_output_bytes)
         self.turns_rate.record(steady_ms, self.turns)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import subprocess
 from contextlib import ExitStack
 from pathlib import Path
@@ -57,6 +58,27 @@ def test_we_follow_a_primary_through_snapshot_stream_and_a_cut_link(
         until_caught_up(replica, primary)
         assert contents(replica) == contents(primary)
         assert full_syncs(primary) == 1
+
+
+@pytest.mark.parametrize("diskless", ["yes", "no"])
+@pytest.mark.parametrize("program", [REAL[0], OWN])
+def test_info_counts_the_snapshot_and_the_stream_as_replication_traffic(
+    program: tuple[str, ...], diskless: str, tmp_path: Path
+) -> None:
+    with (
+        server(program, tmp_path / "primary", "--repl-diskless-sync", diskless) as primary,
+        server(program, tmp_path / "replica") as replica,
+    ):
+        primary.set("in the snapshot", os.urandom(1_000_000))
+        follow(replica, primary)
+        for _ in range(100):
+            primary.set("in the stream", bytes(10_000))
+        primary.get("in the snapshot")
+        until_caught_up(replica, primary)
+        traffic = primary.info("stats"), replica.info("stats")
+        fields = ("input", "repl_input", "output", "repl_output")
+        megabytes = [[round(node[f"total_net_{name}_bytes"] / 1e6) for name in fields] for node in traffic]
+        assert megabytes == [[2, 0, 3, 2], [2, 2, 0, 0]]
 
 
 @pytest.mark.parametrize("program", [*REAL, OWN])
