@@ -39,8 +39,6 @@ from tests import selection
 
 ROOT = Path(__file__).resolve().parent.parent
 LINT_IMPORTS = "from importlinter.cli import lint_imports_command; lint_imports_command()"
-LINT_CYTHON = "from cython_lint.cython_lint import main; raise SystemExit(main())"
-CYTHON_FILES = [str(path) for suffix in ("pyx", "pxd", "pxi") for path in ROOT.glob(f"node/**/*.{suffix}")]
 BUILD = ("setup.py", "--quiet", "build_ext", "--inplace")
 SEEDS, MORE_SEEDS, NEW_SEEDS = 6, 144, 50
 """For the simulator. The first two are counted from 0, and the new ones differ with each commit."""
@@ -135,7 +133,7 @@ def runs_pure() -> bool:
 def quick_stages(pytest: Sequence[str]) -> Stages:
     """What `python -m tests` runs."""
     return STATIC_CHECKS | {
-        "cython-lint": Stage(("-c", LINT_CYTHON, *CYTHON_FILES), in_background=True),
+        "cython-lint": Stage(("-m", "tests.lint_cython"), in_background=True),
         "simulator": _simulator(0, SEEDS),
         "pytest": Stage((*pytest, "-n", "3", *BY_FILE, "--durations=10", "-m", selection.QUICK)),
     }
