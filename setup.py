@@ -67,8 +67,8 @@ GCC_FLAGS = [
 GCC_EFFORTS = {"hot": [], "usual": [f"-fno-{name}" for name in COSTLY_PASSES.split()], "cold": ["-Og"]}
 # Every command passes through these, or they have tight loops.
 HOT_MODULES = """
-    call client_input commands dispatch hash_index hll_loops indexed_table key_table lzf_codec
-    timer_heap timing
+    btree call client_input commands dispatch hash_index hll_loops indexed_table key_table lzf_codec
+    timer_heap timing transactions
 """
 # These run rarely, or spend their time in calls to Python.
 COLD_MODULES = """
