@@ -157,6 +157,7 @@ def remaining_stages(pytest: Sequence[str]) -> Stages:
         stages["without-linux"] = Stage((*pytest, *WITHOUT_LINUX_TESTS), {"PYTHONPATH": stand_in})
     if not runs_pure():
         stages["pure"] = Stage((*pytest, *PURE_TESTS), {"SHOAL_PURE": "1"})
+        stages["pure-seeds"] = Stage(_simulator(0, SEEDS).arguments, {"SHOAL_PURE": "1"})
     return stages
 
 
@@ -236,7 +237,7 @@ def main(arguments: list[str]) -> int:
     known = chosen_stages(["long"], seed)
     for name in failed:
         again = ["only", name] if stages[name] == known.get(name) else arguments
-        if stages[name].arguments[1].startswith("tests.sim"):
+        if stages[name].arguments[1].startswith("tests.sim") and not stages[name].variables:
             print(f"To repeat {name}: python {shlex.join(stages[name].arguments)}")
         else:
             print(f"To repeat {name}: SHOAL_TEST_SEED={seed} python -m tests {shlex.join(again)}")

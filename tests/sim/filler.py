@@ -6,6 +6,7 @@ from collections.abc import Iterable, Sequence
 from random import Random
 
 from shoal.cli.torture.filler import MAX_EVICTED_SHARE, Filler
+from shoal.node.implementation import IS_COMPILED
 from tests.sim.checkers import Violation
 from tests.sim.checkers.datasets import database_of
 from tests.sim.nodes.client import Command
@@ -15,8 +16,10 @@ from tests.sim.nodes.node import Node
 VALUE_BYTES = 4096
 KEYS = 48
 """About this many fit into a node."""
-OTHER_KEYS_PER_FILLER = 9
+OTHER_KEYS_PER_FILLER = 9 if IS_COMPILED else 4
 """So many of the workload's keys take the room of one. That matters when one shard has all of them."""
+MIN_KEYS = KEYS * 2 // 3 if IS_COMPILED else KEYS // 2
+"""A full node has at least this many. The workload's keys take the rest, and are larger in pure Python."""
 MAXMEMORY = (64 << 10) + KEYS * VALUE_BYTES
 SEND_BUFFER_BYTES = 4 * VALUE_BYTES
 """Much less than a full sync, so that a slow receiver holds up its sender."""
@@ -63,7 +66,7 @@ class FullNodes:
         if evicted <= evicted_before:
             return
         self.evicted += evicted - evicted_before
-        if max(held, held_before) < KEYS * 2 // 3:
+        if max(held, held_before) < MIN_KEYS:
             raise Violation(f"{node} evicts although it has room: {held} of {KEYS} filler keys are left")
         evicted_then, received_then = self._baselines[process]
         count, written = evicted - evicted_then, received - received_then
