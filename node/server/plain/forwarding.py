@@ -24,13 +24,13 @@ class Forwarding:
         self.route_watchers: dict[Callable[[], None], None] = {}
         self.retry_ms = NEVER
         self._retries: dict[Callable[[], None], int] = {}
-        self._members: list[tuple[Node, bool, bool]] = []
+        self._members: list[tuple[Node, bool, bool, str]] = []
 
     def follow_cluster(self) -> None:
         """Call this after each change of the topology, and on each tick."""
         cluster = self.context.cluster
         nodes = () if cluster is None else cluster.view.nodes.values()
-        members = [(node, node.is_primary, node.is_failing) for node in nodes]
+        members = [(node, node.is_primary, node.is_failing, node.ip) for node in nodes]
         if members != self._members:
             self._members = members
             self.pool.follow_cluster()

@@ -12,7 +12,7 @@ from shoal.node.resp.replies import Reply
 from shoal.node.resp.writer import encode_command, encode_commands
 from shoal.node.server.acl.users import User
 from shoal.node.server.clients.handing_back import FENCE, HANDED_BACK
-from shoal.node.server.cluster.peer_links import printable
+from shoal.node.server.cluster.peer_links import client_address_of, printable
 from shoal.node.server.cluster.shard_queries.gathering import address_of
 from shoal.node.server.config.config import Config
 from shoal.node.server.plain.chosen_pipelines import LinkPipeline, Request
@@ -112,7 +112,7 @@ class Link(LinkPipeline):
     ) -> None:
         super().__init__(session, context.outgoing)
         self._context, self.node, self._identity = context, node, identity
-        self._incarnation_of = incarnation_of
+        self._incarnation_of, self.address = incarnation_of, client_address_of(node, context.config)
         session.link = self
         self.is_closed = False
         self.remote_id: list[bytes] = []

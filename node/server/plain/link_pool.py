@@ -7,7 +7,6 @@ from functools import partial
 
 from shoal.cluster.state.view import Node
 from shoal.node.server.acl.users import User
-from shoal.node.server.cluster.peer_links import client_address_of
 from shoal.node.server.plain.link import Identity, Incarnation, Link, LinkSession
 from shoal.node.server.state.context import ServerContext
 from shoal.node.server.state.effects import OpenPlainLink
@@ -46,7 +45,7 @@ class LinkPool:
             link = links.by_node[node] = Link(context, session, node, links.identity, self._incarnation_of)
             link.on_push, link.on_close = links.on_push, partial(self._forget, links)
             self.links[link] = links
-            context.effects.append(OpenPlainLink(session, *client_address_of(node, context.config)))
+            context.effects.append(OpenPlainLink(session, *link.address))
         return link
 
     def _forget(self, links: LinkSet, link: Link) -> None:
@@ -72,6 +71,8 @@ class LinkPool:
         for link in list(self.links):
             if link.node.is_failing or nodes.get(link.node.id) is not link.node:
                 link.close("it has failed" if link.node.is_failing else "it has left the cluster")
+            elif not link.node.is_myself and link.node.ip != link.address[0]:
+                link.close("it has moved")  # nothing may ever answer at the old address
             elif (
                 isinstance(link.incarnation, Incarnation)
                 and link.incarnation.is_over

@@ -161,3 +161,14 @@ def test_an_xread_from_the_end_is_otherwise_as_on_one_server():
         *[f"XREAD BLOCK 50 STREAMS {rest}" for rest in ("s none $ 5", "none s $ +", "text $")]
     )
     assert (nothing, last, error[:9]) == (None, [["s", [["1-0", ["f", "v"]]]]], "WRONGTYPE")
+
+
+def test_a_link_follows_a_primary_that_moves_before_it_times_out():
+    cluster = PlainCluster(appendonly=True, appendfsync="always", cluster_node_timeout=15_000)
+    client, owner = cluster.plain(), cluster.owner(A)
+    assert client("SET", A, "value") == "OK" and owner is not cluster.entry
+    owner.kill(loses_power=True)
+    owner.host = "10.0.7.7"
+    owner.start()
+    cluster.run(3000)
+    assert cluster.plain()("GET", A) == "value"
