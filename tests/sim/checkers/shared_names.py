@@ -117,10 +117,14 @@ class SharedNames(Checker):
         name.changes.append(change)
 
         def note(replies: list[Any]) -> None:
-            outcome = "unknown"
+            outcome, has_left, replies = (
+                "unknown",
+                replies[:1] != [node_id] and node.id in replies,
+                replies[1:],
+            )
             if replies or not process.is_alive:
                 change.ended_ms = scheduler.now
-            if replies and not isinstance(replies[-1], hiredis.ReplyError):
+            if replies and not (has_left or isinstance(replies[-1], hiredis.ReplyError)):
                 outcome, change.acknowledged_ms = "acknowledged", scheduler.now
             elif replies and "may still spread" not in str(replies[-1]):
                 outcome, change.is_refused = "refused", True
@@ -128,8 +132,8 @@ class SharedNames(Checker):
             node.log(f"{name.text} = {change.value}, sent at {change.sent_ms}: {outcome} {replies[-1:]}")
             client.socket.close()
 
-        client, process = self.world.connect(node), node.process
-        client.exchange([name.command(change.value)], note)
+        client, process, node_id = self.world.connect(node), node.process, node.id
+        client.exchange([("CLUSTER", "MYID"), name.command(change.value)], note)
 
     def started(self, node: Node) -> None:
         if node.view.size:

@@ -6,7 +6,7 @@ import pytest
 
 from shoal.cluster.settings import Layout
 from tests.sim.layout_runs.fleet import Fleet
-from tests.sim.nodes.node import Node
+from tests.sim.nodes.node import PORT, Node
 from tests.sim.shared_state.sharing import APP, libraries_of, library, users_of
 
 LOAD = ("FUNCTION", "LOAD", library("lib"))
@@ -78,3 +78,15 @@ def test_a_node_that_has_left_does_not_load_the_libraries_of_the_cluster_again()
     fleet.restart(spare)
     fleet.run(1000)
     assert users_of(spare) == {"app"} and not libraries_of(spare)
+
+
+def test_a_change_fails_if_its_node_leaves_the_cluster_first():
+    fleet = Fleet(0, 3, Layout(2, 0), cluster_shared_state=True, cluster_node_timeout=5000).settle()
+    (spare,) = [node for node in fleet.nodes if not node.view.myself.slot_count]
+    fleet.network.cut([spare.host], fleet.hosts(), PORT)
+    clients = [fleet.connect(spare), fleet.connect(spare)]
+    for client in clients:
+        client.send(APP)
+    fleet.ask(spare, "CLUSTER", "LEAVE")
+    fleet.run_until(lambda: all(client.replies for client in clients), "it replies")
+    assert all("has left the cluster" in str(client.replies) for client in clients)

@@ -55,6 +55,8 @@ class Change(NamedTuple):
     is_write: bool
     """Whether it changes the dataset."""
     sent_ms: int
+    is_local: bool
+    """Whether this node had no cluster then. A change for the cluster fails if the node leaves it."""
 
 
 class SharedState:
@@ -236,7 +238,7 @@ class SharedState:
                 self.users.check_rights(user, entry.spec, wait.argv, login)
             return plan(edit)
 
-        change = Change(permitted_plan, entry.changes_data, self._context.keyspace.steady_ms)
+        change = Change(permitted_plan, entry.changes_data, self._context.keyspace.steady_ms, self._is_alone)
         self._changes.append(self._answering(session, wait, change))
         self._wake()
         return NO_REPLY
@@ -264,7 +266,7 @@ class SharedState:
 
     def _changing(self, change: Change, edit: Edit) -> Generator[None, None, Reply]:
         store, records = self.store, self.store.records
-        if not (is_draft := self._is_alone):
+        if not (is_draft := change.is_local and self._is_alone):
             # If each queued change waited again for a majority, the last could run long after it was sent.
             since_ms = max(change.sent_ms, self._last_majority_ms)
             yield from self._round((), lambda: records.version, since_ms, UNCHANGED)
@@ -292,6 +294,8 @@ class SharedState:
         deadline_ms = since_ms + reply_timeout_ms(self._context)
         peers.begin_round(changed)
         while self.is_on:
+            if self._is_alone:
+                raise CommandError(f"{error}: this node has left the cluster")
             peers.advance(is_in_round=True)
             is_late = keyspace.steady_ms >= deadline_ms
             if peers.has_majority_saved(version()):
