@@ -90,15 +90,23 @@ def _extras(inventory: Inventory) -> list[Member]:
 
     Those that stay are the first in an order that does not depend on who else is in sight. So replicas with
     different inventories cannot all take themselves for the extra one.
+
+    A busy shard keeps its replicas, unless a durable one confirms nothing: a migration may wait for that.
     """
     extras = [node for group in _free_groups(inventory) if group.primary.is_idle for node in group.seated[1:]]
+    groups = (group for group in inventory.groups if group.has_data)
+    is_urgent = any(len(group.replicas) < inventory.durable_replicas for group in groups)
+
+    def is_free(node: Member) -> bool:
+        return node.is_fit if is_urgent else node.is_idle
+
     for shard in inventory.shards:
-        if shard.primary.is_idle and shard.primary.stays:
+        if is_free(shard.primary) and shard.primary.stays:
             zone = shard.primary.status.zone
             copies = sorted(shard.copies, key=lambda node: node.status.zone == zone)
             beyond = copies[inventory.layout.replicas :]
             extras += [node for node in beyond if node.status.may_move and not shard.relies_on(node)]
-    return [node for node in extras if node.is_idle]
+    return list(filter(is_free, extras))
 
 
 def _count_free_nodes(inventory: Inventory) -> int:

@@ -8,7 +8,9 @@ from shoal.cluster.bus.messages import Module
 from shoal.cluster.failover import cluster_state
 from shoal.cluster.membership import exchange
 from shoal.cluster.membership.exchange import QUESTION, REPEAT_MS
+from shoal.cluster.slot_owners import handoffs
 from shoal.cluster.state.context import Context
+from shoal.cluster.state.handoff_records import YIELDING, Stage
 from shoal.cluster.state.health import Health
 from shoal.cluster.state.upkeep import MODULE_ID, Status
 from shoal.cluster.state.view import Link, Node
@@ -34,7 +36,9 @@ def _primary_id(node: Node) -> str:
 
 def own(context: Context) -> Status:
     me, view, settings = context.myself, context.view, context.settings
-    has_open_slots = bool(view.handoffs or view.migrating or view.importing)
+    has_open_slots = bool(
+        view.migrating or view.importing or (view.handoffs and not _has_only_leftovers(context))
+    )
     return Status(
         _primary_id(me),
         me.zone or me.ip,
@@ -52,6 +56,13 @@ def own(context: Context) -> Status:
         is_paused=settings.layout_paused,
         keeps=" ".join(sorted(_kept(context))) if me.is_primary and (me.slot_count or has_open_slots) else "",
     )
+
+
+def _has_only_leftovers(context: Context) -> bool:
+    """A primary without a term may wait for a lost replica. That may be forgotten if no key here counts."""
+    me, terms = context.myself, context.terms
+    is_waiting = me.is_primary and not me.slot_count and terms is not None and terms.leading is None
+    return is_waiting and not handoffs.recorded_slots(context.view, Stage.ACCEPTED, *YIELDING)
 
 
 def _why_unfit(context: Context) -> str:

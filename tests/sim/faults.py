@@ -10,6 +10,8 @@ from functools import partial
 from random import Random
 from typing import TYPE_CHECKING
 
+from shoal.cluster.slot_owners.handoffs import recorded_slots
+from shoal.cluster.state.handoff_records import YIELDING
 from tests.sim.checkers import Violation
 from tests.sim.nodes.node import BUS_PORT, PORT, Node
 from tests.sim.nodes.storage import LATENCY_MS, File
@@ -281,6 +283,8 @@ class Faults:
 
         def put_back() -> None:
             is_undisturbed = pauses == world.counts["fault: pause"] and not node.cluster.save_error
+            kept = node.view.myself.shard_primary.slot_bits & ~recorded_slots(node.view, *YIELDING)
+            is_undisturbed &= bool(kept)  # a drained node leaves old keys to an operator
             if world.has_faults and node.process is process and node.is_responsive and is_undisturbed:
                 node.storage.write_back()  # or nodes.conf could go back to the same age
                 self.lost_files(node, old)

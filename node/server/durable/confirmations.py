@@ -150,7 +150,7 @@ class Confirmations(Tally):
         if state.copied is not None and state.copied.position == (marker.term, at):
             return None
         holders, in_shard = self._holders(marker, at), nodes_in_shard(self._view, state)
-        alive = {node for node in in_shard if node in nodes and not nodes[node].fail}
+        alive = {node for node in in_shard if node in nodes and not nodes[node].is_failing}
         for members in marker.members:
             has_stand_ins = len(members.ids & alive) < members.copies <= len(holders)
             if not (

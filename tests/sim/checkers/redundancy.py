@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING
 
 from shoal.cli.torture.history import Outcome
 from tests.sim.checkers import Checker, Step, Violation
-from tests.sim.checkers.datasets import Append, appends_of
+from tests.sim.checkers.datasets import Append, appends_of, is_in_sync
 from tests.sim.nodes.node import Ending, Node
 
 if TYPE_CHECKING:
@@ -42,6 +42,8 @@ class ConfirmedWritesKeepTheirCopies(Checker):
         self._check(f"{node} has copied {source}")
 
     def stepped(self, step: Step) -> None:
+        if step.empties or (step.predecessor and is_in_sync(step.node, step.predecessor)):
+            self._forgotten.pop(step.node, None)  # it has returned with an unbroken link
         for node in step.forgotten:
             self._forgotten[node] = appends_of(node) | self._destroyed[node]
             self._check(f"{step.node} has forgotten {node}")

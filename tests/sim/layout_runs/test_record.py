@@ -28,6 +28,10 @@ def final_value(fleet, *returning):
     return fleet.settle().ask(fleet.owner_of(0), "GET", KEY)
 
 
+def spares(fleet):
+    return [node for node in fleet.nodes if not node.view.myself.shard_primary.slot_count]
+
+
 def kill(*nodes):
     for node in nodes:
         node.kill()
@@ -59,6 +63,15 @@ def test_a_replaced_node_does_not_take_over(monkeypatch, has_rule):
     fleet.run(2 * LONG_MS)
     assert old.view.myself.is_replica is has_rule
     assert (final_value(fleet, *shard) == "new") is has_rule
+
+
+def test_a_replica_stands_in_for_a_member_that_only_the_primary_has_lost():
+    fleet = three_shards(1, **DURABLE)
+    primary = fleet.owner_of(0)
+    fleet.network.cut([primary.host], [replica_of(fleet, primary).host])
+    fleet.ask(spares(fleet)[0], "CLUSTER", "REPLICATE", primary.id)
+    fleet.run(3000)
+    write(fleet, "new")
 
 
 def test_without_durable_mode_a_forgotten_replica_is_outdated():
@@ -153,7 +166,7 @@ def test_an_old_migration_does_not_win(monkeypatch, has_rule, by_key):
         monkeypatch.setattr(outdated_handoffs, "is_latest", lambda context, handoff: True)
     fleet = Fleet(0, 6, Layout(5, 0), appendonly=True, cluster_replica_validity_factor=0).settle()
     source, target, third = map(fleet.owner_of, (0, 4000, 8000))
-    (replica,) = [node for node in fleet.nodes if not node.view.myself.slot_count]
+    (replica,) = spares(fleet)
     fleet.ask(replica, "CLUSTER", "REPLICATE", target.id)
     write(fleet.settle(), "old")
     fleet.ask(source, "CONFIG", "SET", "cluster-layout-paused", "yes")
@@ -182,7 +195,7 @@ def test_an_old_migration_does_not_win(monkeypatch, has_rule, by_key):
 def test_a_migration_that_was_recorded_but_never_claimed_stops_no_later_one():
     fleet = Fleet(0, 4, Layout(3, 0)).settle()
     source, second, third = map(fleet.owner_of, (0, 8000, 16000))
-    (lost,) = [node for node in fleet.nodes if not node.view.myself.slot_count]
+    (lost,) = spares(fleet)
     fleet.ask(source, "CLUSTER", "MIGRATESLOTS", "SLOTSRANGE", 0, 0, "NODE", lost.id)
     fleet.run_until(lambda: source.view.record.moves, "it is recorded", every_ms=1)
     lost.kill()
@@ -191,6 +204,29 @@ def test_a_migration_that_was_recorded_but_never_claimed_stops_no_later_one():
     fleet.ask(third, "CLUSTER", "SETSLOT", 0, "NODE", third.id)
     fleet.settle().ask(third, "CLUSTER", "MIGRATESLOTS", "SLOTSRANGE", 0, 0, "NODE", second.id)
     assert fleet.settle().owner_of(0) is second
+
+
+def test_a_source_gives_its_extra_replica_to_a_target_that_it_waits_for():
+    fleet = three_shards(1, **DURABLE)
+    source, target = fleet.owner_of(0), fleet.owner_of(8000)
+    (extra,) = spares(fleet)
+    fleet.ask(extra, "CLUSTER", "REPLICATE", source.id)
+    write(fleet.settle(), "old")
+    fleet.ask(source, "CLUSTER", "MIGRATESLOTS", "SLOTSRANGE", 0, 0, "NODE", target.id)
+    records = target.view.handoffs.values()
+    fleet.run_until(lambda: any(each.stage is Stage.ACCEPTED for each in records), "the grant", every_ms=1)
+    replica_of(fleet, target).kill()
+    assert (final_value(fleet), fleet.owner_of(0)) == ("old", target)
+
+
+def test_a_new_shard_that_loses_its_first_import_and_its_replica_starts_again():
+    fleet = Fleet(0, 8, Layout(3, 1), **DURABLE).settle()
+    new = spares(fleet)
+    fleet.set_layout(Layout(4, 1))
+    fleet.run_until(lambda: all(node.view.handoffs for node in new), "the import begins", every_ms=1)
+    fleet.restart(max(kill(*new), key=lambda node: node.view.myself.is_primary))
+    fleet.add()
+    assert fleet.settle().shape() == [2] * 4
 
 
 def test_takeover_restores_a_lost_majority_of_the_keepers():
@@ -253,7 +289,7 @@ def test_among_older_nodes_a_needed_member_waits_for_a_sign_or_an_operator(monke
 
 def test_spares_hold_no_majority():
     fleet = Fleet(0, 6, Layout(1, 2)).settle()
-    kill(*(node for node in fleet.nodes if not node.view.myself.shard_primary.slot_count))
+    kill(*spares(fleet))
     fleet.run(LONG_MS)
     write(fleet, "new")
 
