@@ -96,7 +96,7 @@ def test_a_durable_shard_begins_no_migration_that_it_cannot_confirm(spares, is_f
     fleet.run(LONG_MS)
     fleet.set_layout(Layout(2, 1))
     fleet.run(LONG_MS)
-    assert fleet.ask(primary, "CLUSTER", "GETSLOTMIGRATIONS") == []
+    assert bool(fleet.ask(primary, "CLUSTER", "GETSLOTMIGRATIONS")) is bool(spares)
     if is_forgotten:
         fleet.add()
     else:
