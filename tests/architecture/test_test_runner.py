@@ -68,7 +68,7 @@ def test_the_long_run_has_200_different_seeds():
     seeds = []
     for stage in runner.chosen_stages(["long"], "1").values():
         match stage.arguments:
-            case ("-m", "tests.sim", _, first, "--seeds", count):
+            case ("-m", "tests.sim", _, first, "--seeds", count) if not stage.variables:
                 seeds += range(int(first), int(first) + int(count))
     assert len(seeds) == len(set(seeds)) == 200 and sum(seed >= 150 for seed in seeds) == 50
 

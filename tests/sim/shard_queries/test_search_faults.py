@@ -146,5 +146,6 @@ def test_each_search_finds_every_document_once_or_fails(seed):
 def test_the_check_notices_a_planted_bug(monkeypatch, name, bug):
     monkeypatch.setattr(Scope, name, bug)
     trial = Trial(0)
-    trial.reshard(trial.move_by_key, kills=False)
+    for _ in range(ROUNDS):  # a search must fall into a move of a slot with red documents
+        trial.reshard(trial.move_by_key, kills=False)
     assert trial.violations

@@ -53,6 +53,7 @@ def earlier_releases(monkeypatch) -> set[str]:
     def unless_earlier(real):
         return lambda context, *arguments: context.myself.id in ids or real(context, *arguments)
 
+    monkeypatch.setattr(reports, "announce", unless_earlier(reports.announce))
     monkeypatch.setattr(reports, "send", unless_earlier(reports.send))
     monkeypatch.setattr(requested_failover, "receive", unless_earlier(requested_failover.receive))
     return ids
