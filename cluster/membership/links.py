@@ -202,9 +202,7 @@ def clear_address(context: Context, node: Node, occupant: str) -> None:
     if context.settings.replaces_lost_nodes:
         node.former_address = FormerAddress(node.ip, node.tcp_port, node.tls_port, node.bus_port)
     newcomer = context.view.nodes.get(occupant)
-    is_new = newcomer is None or (
-        context.settings.keeps_layout and newcomer.has_joined_after(node, context.myself)
-    )
+    is_new = newcomer is None or newcomer.has_joined_after(node, context.myself)
     node.taken_by = occupant if is_new else ""
     node.noaddr, node.ip = True, ""
     if not context.settings.resolve_hostnames:  # otherwise we need the ports when we find it by name
