@@ -71,12 +71,14 @@ def _correct_epoch(context: Context, candidate: Node, header: Header) -> None:
     """Tell a candidate the config epoch that its primary took while they were out of touch.
 
     Its primary is dead, so nothing else would, and every vote would be denied. A candidate that has missed an
-    import is not told: it would take over the slot without its keys.
+    import is not told: it would take over the slot without its keys. One with a durable term has them.
     """
     primary = candidate.primary
     if primary is None or not primary.fail or primary.config_epoch <= header.config_epoch:
         return
-    if not primary.slot_bits & ~bitmap_to_bits(header.slots):
+    entry = context.view.record.entry(primary.shard_id)
+    has_term = entry.members and entry.term.node == candidate.id
+    if has_term or not primary.slot_bits & ~bitmap_to_bits(header.slots):
         context.send(
             candidate.link, Update(context.header(), primary.config_epoch, primary.id, primary.bitmap)
         )

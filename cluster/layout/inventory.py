@@ -149,7 +149,10 @@ def _member(view: ClusterView, node: Node, known: dict[Node, Status]) -> Member:
             return Member(node.id, known[node])
         stays = (known.keys() - {node}).__contains__
         may_go = view.is_majority_where(stays) and keepers.is_majority_where(view, stays)
-        return Member(node.id, known[node], holds_majority=not may_go)
+        is_about_to_resign = (
+            node.id in view.record.keepers.ids and len(view.record.keepers.ids) > FEWEST_VOTERS
+        )
+        return Member(node.id, known[node], holds_majority=is_about_to_resign or not may_go)
     is_lost = node.has_timed_out and (node.fail or node.noaddr)
     holds_majority = len(known) < FEWEST_VOTERS if view.votes(node) else node.id in view.record.keepers.ids
     return Member(node.id, SILENT, is_lost, holds_majority, is_lost and _is_displaced(view, node))

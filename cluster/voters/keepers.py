@@ -32,7 +32,7 @@ from shoal.cluster.voters import agreement
 NOBODY: Group = frozenset()
 DIGEST_PREFIX = "#"
 EXCHANGES_PER_TICK = 3
-"""If each node passed each change on to all at once, the traffic would grow with the cube of their number."""
+"""A node asks only a few peers at once, because most will get a change from elsewhere meanwhile."""
 
 
 def is_in_force(view: ClusterView) -> bool:
@@ -61,9 +61,8 @@ def why_no_majority(view: ClusterView) -> str:
 
 def _is_too_old(node: Node) -> bool:
     """Shoal 0.3 shows that in its notices, and other servers in their pings."""
-    return (node.spec is not None and not node.knows_record) or (
-        node.reports_sync and not node.counts_absence
-    )
+    is_foreign = node.reports_sync and not node.counts_absence
+    return is_foreign or (node.spec is not None and not node.knows_record)
 
 
 # Agreements
@@ -101,11 +100,9 @@ def _has(context: Context, news: Record, node: Node) -> bool:
 def add(context: Context, news: Record, *, fsync: bool = True) -> None:
     """Only a cluster with a layout has a record."""
     view, old = context.view, context.view.record
-    if (
-        view.spec is None
-        or (new := old.merge(news)) == old
-        or (new := _without_former_shards(view, new)) == old
-    ):
+    if view.spec is None or (merged := old.merge(news)) == old:
+        return
+    if (new := _without_former_shards(view, merged)) == old:
         return
     view.record = new
     context.persist(fsync=fsync)
@@ -122,10 +119,8 @@ def _without_former_shards(view: ClusterView, record: Record) -> Record:
     if record.shards.keys() <= known:
         return record
     heard = (n for n in view.nodes.values() if n.is_working and n.shard_id and not n.has_made_up_shard)
-    if (
-        sum(node.slot_bits for node in heard if node.is_myself or node.pong_received_ms > node.created_ms)
-        != ALL_SLOTS
-    ):
+    served = sum(n.slot_bits for n in heard if n.is_myself or n.pong_received_ms > n.created_ms)
+    if served != ALL_SLOTS:
         return record
     return record._replace(shards={shard: entry for shard, entry in record.shards.items() if shard in known})
 
@@ -139,11 +134,8 @@ def outdate_move(context: Context, slot: int) -> None:
 
 def drop_member(context: Context, node_id: str) -> None:
     """No shard waits for a forgotten node."""
-    shards = context.view.record.shards
-    add(
-        context,
-        Record({key: each._replace(members=each.members - {node_id}) for key, each in shards.items()}),
-    )
+    shards = context.view.record.shards.items()
+    add(context, Record({key: each._replace(members=each.members - {node_id}) for key, each in shards}))
 
 
 # Spreading it
@@ -164,10 +156,8 @@ def receive(context: Context, sender: Node, message: Module, link: Link) -> None
     if link.id == sender.inbound_link:
         sender.record = view.record if record == view.record else record  # one object is quicker to compare
     if message.kind == QUESTION and view.spec is not None:
-        reply = text if is_digest else view.record
-        exchange.tell(
-            context, sender, MODULE_ID, reply, every_ms=0, news=exchange.last_told(sender, MODULE_ID) or ""
-        )
+        told = exchange.last_told(sender, MODULE_ID) or ""
+        exchange.tell(context, sender, MODULE_ID, text if is_digest else view.record, every_ms=0, news=told)
     if view.handoffs:
         context.changed()  # wakes the server, whose claim may be waiting for this
     follow_voters(context)
@@ -240,9 +230,8 @@ def _is_confirmed(context: Context, holding: VoterList | None) -> bool:
     view = context.view
     ballot, groups = view.record.ballot, view.record.keepers.groups
     confirms = partial(_has, context, Record(ballot=ballot, keepers=holding or VoterList()))
-    may_skip = context.keeper_change.is_forced or not any(
-        each.members for each in view.record.shards.values()
-    )
+    has_durable_shard = any(each.members for each in view.record.shards.values())
+    may_skip = context.keeper_change.is_forced or not has_durable_shard
     gone = {node.id for node in view.others() if _is_too_old(node) or (may_skip and node.has_timed_out)}
     gone |= view.record.keepers.ids - view.nodes.keys() if may_skip else set()
     silent = {node.id for node in view.nodes.values() if not (confirms(node) or node.handshake)}

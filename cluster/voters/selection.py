@@ -63,6 +63,7 @@ def _all_nodes(view: ClusterView, current: Group) -> list[Node]:
 
     A node that is lost for good would use up the one failure that four voters survive. So failed voters
     leave, but only down to three: with two, the next failure would be as bad, and their return no help.
+    So do those that were sent CLUSTER LEAVE: a voter that is forgotten counts like a failed one.
     """
     nodes = [
         node
@@ -73,9 +74,18 @@ def _all_nodes(view: ClusterView, current: Group) -> list[Node]:
     ]
     if view.spec is not None:
         nodes = _without_spares(view, nodes, current, max(view.spec.layout.nodes, FEWEST_VOTERS))
-    lost = sorted(node.id for node in nodes if node.fail and node.has_timed_out and not node.owns_slots)
-    dropped = lost[: max(len(nodes) - FEWEST_VOTERS, 0)]
-    return [node for node in nodes if node.id not in dropped]
+    going = [node for node in nodes if (_is_lost(node) or _is_leaving(view, node)) and not node.owns_slots]
+    going.sort(key=lambda node: (not _is_lost(node), node.id))
+    return [node for node in nodes if node not in going[: max(len(nodes) - FEWEST_VOTERS, 0)]]
+
+
+def _is_lost(node: Node) -> bool:
+    return node.fail and node.has_timed_out
+
+
+def _is_leaving(view: ClusterView, node: Node) -> bool:
+    link = view.links.get(node.inbound_link)
+    return link is not None and link.status is not None and link.status.is_leaving
 
 
 def _without_spares(view: ClusterView, nodes: list[Node], current: Group, seats: int) -> list[Node]:

@@ -313,3 +313,34 @@ def test_a_forgotten_node_returns_although_all_its_peers_have_left():
         fleet.settle()
     fleet.restart(founders[0])
     assert fleet.settle().shape() == [4]
+
+
+def test_a_leaving_node_is_no_keeper_when_it_is_forgotten():
+    fleet = Fleet(0, 4, Layout(1, 2), **DURABLE).settle()
+    primary = fleet.owner_of(0)
+    write(fleet, "old")
+    leaving = replica_of(fleet, primary)
+    gone = leaving.id
+    fleet.ask(leaving, "CLUSTER", "LEAVE")
+    deadline_ms = fleet.scheduler.now + LONG_MS
+    fleet.scheduler.run_until(
+        deadline_ms, stop=lambda: any(gone not in each.view.nodes for each in fleet.nodes)
+    )
+    kill(primary, leaving)
+    fleet.run(LONG_MS)
+    assert fleet.ask(fleet.owner_of(0), "GETSET", KEY, "new") == "old"
+
+
+def test_a_replica_with_the_keys_of_an_import_is_told_of_the_claim():
+    fleet = three_shards(0, **DURABLE)
+    source, target = fleet.owner_of(0), fleet.owner_of(16383)
+    replica = replica_of(fleet, target)
+    write(fleet, "old")
+    fleet.ask(target, "CLUSTER", "MIGRATION", "IMPORT", 0, 0)
+    fleet.scheduler.run_until(fleet.scheduler.now + LONG_MS, stop=lambda: target.view.myself.slot_bits & 1)
+    replica.kill()
+    fleet.run_until(lambda: not source.view.handoffs, "the migration ends")
+    target.kill()
+    fleet.restart(replica)
+    fleet.add()
+    assert final_value(fleet) == "old"
