@@ -152,6 +152,13 @@ class LayoutRewritten:
 
 
 @dataclass(frozen=True, slots=True)
+class ReplicaAhead:
+    """A replica has newer data than the files from which this primary has started."""
+
+    node: str
+
+
+@dataclass(frozen=True, slots=True)
 class MarkerCopied:
     """Enough nodes have this primary's first marker with the current term and members."""
 
@@ -382,6 +389,7 @@ Event = (
     | LayoutRewritten
     | ExportEnded
     | MarkerCopied
+    | ReplicaAhead
     | SlotChangedByPrimary
     | OpenSlotsCopied
     | HandoffEvent

@@ -46,6 +46,7 @@ from shoal.cluster.events import (
     OpenSlotsCopied,
     PublishToCluster,
     RecordHandoff,
+    ReplicaAhead,
     ReplicationProgress,
     SetSlot,
     SetSlotImporting,
@@ -274,6 +275,8 @@ class ClusterMachine:
                 ownership.reconcile_with_dataset(context, slots)
             case DatasetCopied():
                 shard_data.on_copied(context, event)
+            case ReplicaAhead(node):
+                empty_restart.yield_to(context, node)
             case HealthChanged():
                 resignation.record_health(context, event)
             case WritesPaused(offset):

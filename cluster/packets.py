@@ -27,7 +27,7 @@ from shoal.cluster.failover import data_age, election, failure_detection, manual
 from shoal.cluster.layout import calls, joining, statuses
 from shoal.cluster.membership import gossip, links, newcomer, probes, vacancies
 from shoal.cluster.sentinel import requested_failover
-from shoal.cluster.slot_owners import epochs, ownership
+from shoal.cluster.slot_owners import epochs, old_files, ownership
 from shoal.cluster.state import record, sentinel_state, spec, term_state, upkeep, voter_list
 from shoal.cluster.state.context import Context, message_type
 from shoal.cluster.state.view import Link, Node
@@ -142,6 +142,8 @@ def _on_ping(
         gossip.record_inbound(context, sender, message.kind)
     if message.kind is MessageType.PING:
         links.learn_address(context, sender, header, link, event.peer_ip)
+    if old_files.contradicts_ownership(context, sender, message, link):
+        return
     if ownership.predates_promotion(context, sender, header, link):
         return  # its shard id goes with its role: one without the other would move its replicas to that shard
     data_age.receive_header(sender, header)

@@ -131,7 +131,8 @@ def advance(context: Context, state: TermState) -> None:
     elif me.is_replica and not state.is_candidate:
         state.proposed = state.won = None
         state.waiting_since_ms, state.force_at_ms, state.obstacle = 0, 0, ""
-    state.leading = state.won if me.is_primary else None
+    state.leading = state.won if me.is_primary and not _doubts_files(context, state) else None
+    state.awaits_leader &= state.leading is None
     if context.view.spec is not None and _needs_record(context, state):
         _update_record(context, state)
     completeness.save(context, state)
@@ -203,9 +204,11 @@ def _update_record(context: Context, state: TermState) -> None:
 
 
 def _is_term_agreed(context: Context, state: TermState) -> bool:
-    """TAKEOVER is the way on without a majority."""
-    if state.force_at_ms or not _needs_record(context, state):
+    """TAKEOVER is the way on without a majority. A spare reads the record, because its files may be old."""
+    if state.force_at_ms:
         return True
+    if not _needs_record(context, state):
+        return keepers.is_majority_where(context.view, lambda node: node.is_myself or node.record)
     return keepers.agree(context, Record({state.shard: ShardEntry(context.view.promised_term)}))
 
 
@@ -299,7 +302,7 @@ def _win_term(context: Context, state: TermState) -> bool:
         promised = {node for node, status in state.statuses.items() if status.promised == state.proposed}
         if not (_is_term_agreed(context, state) and _is_quorum(context, state, promised)):
             return False
-        state.won, state.complete_at, state.awaits_leader = state.proposed, state.position, False
+        state.won, state.complete_at = state.proposed, state.position
         context.log(Level.NOTICE, f"Durable mode: won term {context.view.promised_term.number}.")
     state.waiting_since_ms, state.obstacle = 0, ""
     return True
@@ -356,9 +359,39 @@ def _is_quorum(context: Context, state: TermState, others: AbstractSet[str]) -> 
     if state.is_complete:
         complete.add(me)
     is_enough = marker is not None and all(members.is_takeover_quorum(complete) for members in marker.members)
-    if is_enough and not (_is_barred(context, state) or _may_be_replaced(context, state)):
+    is_doubtful = (
+        _is_barred(context, state) or _may_be_replaced(context, state) or _must_yield(context, state)
+    )
+    if is_enough and not is_doubtful:
         return True
     return _everyone(context, state).union(*(state.statuses[node].nodes for node in behind)) <= {me, *behind}
+
+
+def _doubts_files(context: Context, state: TermState) -> bool:
+    """Whether a primary that has won its term on the word of its files must not begin it yet.
+
+    How it arises: a whole volume is restored. Its nodes.conf is as old as its data, and vouches for them.
+    Why it matters: with its first marker, the node would be ahead of a peer that has the later writes.
+    The rule: the node first hears from all connected nodes of the shard, and from enough for a write quorum.
+    Before that, it could confirm nothing anyway. If one is ahead, that one takes over.
+    """
+    if not state.awaits_leader:
+        return False
+    view, others = context.view, state.nodes - {context.myself.id}
+    connected = {node for node in others if _is_reachable(view, node) and view.nodes[node].connected}
+    members = state.marker.ids if state.marker is not None else others
+    heard = others & state.statuses.keys()
+    is_enough = len(heard) >= min(context.settings.durable_replicas, len(others & members))
+    return not (is_enough and connected & members <= heard) or _must_yield(context, state)
+
+
+def _must_yield(context: Context, state: TermState) -> bool:
+    """Whether only our files speak for us, and a node with a greater position could lead instead."""
+    nodes = context.view.nodes
+    return state.awaits_leader and any(
+        _is_active(context, node) and state.statuses[node].has_directive and not nodes[node].nofailover
+        for node in state.nodes_ahead
+    )
 
 
 def _is_barred(context: Context, state: TermState) -> bool:
@@ -400,6 +433,7 @@ def _announce(context: Context, state: TermState) -> None:
     """Ask often while we wait for a term or for a primary. A new position alone is no news."""
     is_stranded = context.myself.is_replica and not context.primary_link_up
     is_asking = bool(state.waiting_since_ms) or state.complete_at is None or is_stranded
+    is_asking |= state.awaits_leader
     status, kind = _status(context, state), QUESTION if is_asking or not state.has_directive else REPORT
     news = status._replace(position=NO_POSITION), state.waiting_since_ms
     every_ms = ASK_EVERY_MS if is_asking else max(context.settings.node_timeout_ms, ASK_EVERY_MS)

@@ -19,7 +19,7 @@ from shoal.cluster.effects import Level
 from shoal.cluster.failover import data_age, voting
 from shoal.cluster.membership import gossip
 from shoal.cluster.sentinel import reports
-from shoal.cluster.slot_owners import epochs, open_slots, ownership
+from shoal.cluster.slot_owners import epochs, old_files, open_slots, ownership
 from shoal.cluster.state.context import Context, Election, Promotion
 from shoal.cluster.state.history import Kind
 from shoal.cluster.state.view import Node
@@ -42,7 +42,7 @@ def advance(context: Context) -> None:
     # Check the deadline here instead of in the next tick. A process that was suspended reads its queued votes
     # first, and by then the primary may be accepting writes again.
     is_manual = manual.can_start and manual.replica is None and context.now_ms < manual.until_ms
-    must_rescue = terms.is_primary_behind(context)
+    must_rescue = terms.is_primary_behind(context) or old_files.must_be_replaced(primary)
     terms.withdraw(context)
     if primary is None or not (
         must_rescue or ((primary.slot_count or context.view.handoffs) and (primary.fail or is_manual))
@@ -143,7 +143,7 @@ def _reason_ineligible(context: Context) -> str | None:
         return None  # the shard's other nodes will tell whether our data is recent enough
     if not context.has_shard_data:
         return "this replica does not have its primary's data yet"
-    return data_age.reason_too_old(context)
+    return None if old_files.must_be_replaced(context.myself.primary) else data_age.reason_too_old(context)
 
 
 def vote_wait_ms(context: Context) -> int:

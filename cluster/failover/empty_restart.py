@@ -43,14 +43,22 @@ def start_silence_if_empty(context: Context) -> None:
     me = context.myself
     if context.terms is not None or not (me.owns_slots and me.replicas and context.dataset.is_empty()):
         return
+    _start_silence(context, "owns slots and has replicas, but came back without data")
+
+
+def yield_to(context: Context, node_id: str) -> None:
+    """Files that are older than a replica's data count like none (see `stamps.py` in the server)."""
+    is_ours = context.view.nodes.get(node_id) in context.myself.replicas
+    if is_ours and context.terms is None and not context.view.awaiting_failover:
+        _start_silence(context, f"came back with older data than {node_id} has", node_id)
+
+
+def _start_silence(context: Context, reason: str, newer_replica: str = "") -> None:
     links.close_all(context)
     context.view.awaiting_failover = context.view.spares_replicas = True
-    context.silence = Silence(since_ms=context.now_ms)
-    context.log(
-        Level.WARNING,
-        "This primary owns slots and has replicas, but came back without data: "
-        "staying silent so that a replica that has the data can take over.",
-    )
+    context.silence = Silence(since_ms=context.now_ms, newer_replica=newer_replica)
+    text = f"This primary {reason}: staying silent so that a replica that has the data can take over."
+    context.log(Level.WARNING, text)
 
 
 def advance(context: Context) -> None:
@@ -87,7 +95,8 @@ def _grace_ms(context: Context) -> int:
 
 
 def _replicas_with_data(context: Context) -> list[Node]:
-    return [replica for replica in context.myself.replicas if replica.replication_offset > context.offset]
+    newer, replicas = context.silence.newer_replica, context.myself.replicas
+    return [each for each in replicas if each.id == newer or each.replication_offset > context.offset]
 
 
 def _could_serve(context: Context) -> bool:

@@ -76,11 +76,11 @@ def _record_dropped_claims(
     if claimed & ~owner.slot_bits:
         owner.claimed_on, owner.claimed_ms = link.id, context.now_ms
     has_dropped = owner.slot_bits & ~claimed & ~context.view.unclaimed_bits
-    if has_dropped and config_epoch >= owner.config_epoch and not _doubt(context, owner, link):
+    if has_dropped and config_epoch >= owner.config_epoch and not may_be_stale(context, owner, link):
         _mark_unclaimed(context, owner, claimed)
 
 
-def _doubt(context: Context, owner: Node, link: Link) -> bool:
+def may_be_stale(context: Context, owner: Node, link: Link) -> bool:
     """Whether the packet on `link` may be older than the latest claim of `owner`. If so, ping the owner.
 
     A packet is newer if it follows the claim on the same link, or answers a ping that we sent afterwards. A
@@ -250,7 +250,7 @@ def predates_promotion(context: Context, sender: Node, header: Header, link: Lin
         header.replica_of is not None
         and header.config_epoch < sender.config_epoch
         and bool(sender.slot_bits & bitmap_to_bits(header.slots))
-        and _doubt(context, sender, link)
+        and may_be_stale(context, sender, link)
     )
 
 

@@ -72,7 +72,7 @@ class TermState:
         self.complete_at: Position | None = None
         """The position that includes every write which this node may have confirmed. None if unknown."""
         self.awaits_leader = False
-        """Whether this node restarted complete, and has neither won a term since nor heard from a leader."""
+        """Whether this node restarted complete, and has neither led since nor heard from a leader."""
         self.keeping: Keeping | None = None
         """None until the server first reports it."""
         self.position_saved_ms = 0

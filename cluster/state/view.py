@@ -77,6 +77,8 @@ class Node:
       that answers there (see vacancies.py).
     - `claimed_on` is the link on which it last claimed slots that were new to us, at `claimed_ms`. It is 0 if
       another node reported the claim.
+    - `doubted_epoch` is its config epoch while it seems to have forgotten that, and `has_old_files` says that
+      this is certain (see old_files.py).
     - `dropped_claim_ms` is when it last stopped claiming a slot that we have assigned to it.
     - `inbound_link` is the newest link that it has opened to us, or 0. Once closed, one in use replaces it.
     - `was_connected` is set once our link to its current address has been up. After that, `refused_ms` is the
@@ -152,6 +154,8 @@ class Node:
     inbound_link: int = 0
     claimed_on: int = 0
     claimed_ms: int = 0
+    doubted_epoch: int = 0
+    has_old_files: bool = False
     missed_ms: int = 0
     resolved_ip: str = ""
     resolved_ms: int = 0

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 
 from shoal.node.replication.backlog import Backlog
+from shoal.node.replication.timeline import Timeline
 
 REPLID_SIZE = 40
 NO_REPLID = "0" * REPLID_SIZE
@@ -34,12 +35,14 @@ class History:
         "replid",
         "second_offset",
         "second_replid",
+        "timeline",
     )
 
     def __init__(self, replid: str, on_backlog: Callable[[], None] = lambda: None) -> None:
         self.replid = replid
         self.initial_replid = replid
         """The ID with which the dataset began, on whichever node. Empty if that is unknown."""
+        self.timeline = Timeline()
         self.on_backlog = on_backlog
         """Called when the backlog is created or freed."""
         self.offset = 0

@@ -33,6 +33,8 @@ HAS_DATABASES = b"databases="
 """The same for the replica's `cluster-databases`, if that is not 1."""
 HAS_WHOLE_DATABASES = b"whole-databases"
 """The capability of a replica with `cluster-whole-databases yes`."""
+HAS_STAMP = b"stamp="
+"""The prefix of a capability with the last stamp of the replica's data."""
 TRIES_LOGIN = b"trial-login"
 """A capability that is refused unless the client may send PSYNC."""
 PROMISED_TERM = b"durable-term="
@@ -71,6 +73,7 @@ class Introduction:
     cluster_databases: int = 1
     has_whole_databases: bool = False
     term: str = ""
+    stamp: bytes = b""
 
 
 @dataclass(frozen=True, slots=True)
@@ -233,6 +236,8 @@ def _handshake_commands(introduction: Introduction) -> list[tuple[bytes, ...]]:
             commands[-1] += (b"capa", HAS_DATABASES + b"%d" % introduction.cluster_databases)
         if introduction.has_whole_databases:
             commands[-1] += (b"capa", HAS_WHOLE_DATABASES)
+        if introduction.stamp:
+            commands[-1] += (b"capa", HAS_STAMP + introduction.stamp)
     if introduction.term:
         commands.append((b"REPLCONF", b"capa", PROMISED_TERM + introduction.term.encode()))
     return commands

@@ -62,6 +62,9 @@ STORIES: dict[str, Callable[[Options], int]] = {
     ),
     "missed_changes": lambda options: "cluster_shared_state" in options.directives,
     "old_migration": lambda options: 3 * bool(options.layout and len(options.replicas) > 1),
+    "old_volume": lambda options: (
+        3 * bool(options.layout and options.durable_replicas and options.can_restart_whole)
+    ),
     "old_nodes_first": lambda options: 4 * bool(options.layout and options.can_restart_whole),
 }
 """Methods of `Stories`, each with its weight in a run. It is 0 if the story does not suit the run."""

@@ -356,14 +356,14 @@ def forget_abandoned_pops(patch: MonkeyPatch) -> None:
 @bug("could serve", story="late_news")
 def believe_late_packets(patch: MonkeyPatch) -> None:
     """A packet counts once the link of the claim has closed, and the error is never corrected."""
-    doubt = ownership._doubt
+    doubt = ownership.may_be_stale
 
     def unless_demoted(rule):
         return lambda context, *claim: context.myself.shard_primary.is_primary and rule(context, *claim)
 
     patch.setattr(
         ownership,
-        "_doubt",
+        "may_be_stale",
         lambda context, owner, link: owner.claimed_on in context.view.links and doubt(context, owner, link),
     )
     for name in "recognize_successor", "follow_successor":

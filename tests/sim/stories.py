@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import errno
 from collections.abc import Callable, Sequence
+from copy import deepcopy
 from random import Random
 from typing import TYPE_CHECKING
 
@@ -231,6 +232,21 @@ class Stories:
         for node in reversed(old):
             self._start([node])
             self._wait(3, at_least=1)
+        self._start(shard)
+
+    def old_volume(self, primary: Node, replicas: list[Node]) -> None:
+        """A folder is copied, and the roles may change. Then the shard restarts, one node from that copy."""
+        world, shard = self._world, [primary, *replicas]
+        node = self._rng.choice(shard)
+        files, voters = deepcopy(node.storage.files), (node.view.ballot, node.view.voters)
+        if self._rng.random() < 0.5:
+            world.ask_all(self._rng.choice(replicas), [("CLUSTER", "FAILOVER")])
+        self._wait(2, at_least=1)
+        for each in shard:
+            self._stop(each, loses_power=False)
+        may_go_back = world.loss_budget.allows_loss(node) and voters == (node.view.ballot, node.view.voters)
+        if may_go_back and not node.is_alive:
+            world.restore(node, files)
         self._start(shard)
 
     def old_migration(self, primary: Node, replicas: list[Node]) -> None:

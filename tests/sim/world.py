@@ -47,6 +47,7 @@ from tests.sim.loss_budget import LossBudget
 from tests.sim.nodes.cluster import Cluster
 from tests.sim.nodes.node import BUS_PORT, Ending, Node
 from tests.sim.nodes.process import running
+from tests.sim.nodes.storage import File
 from tests.sim.operator import Operator
 from tests.sim.options import Options
 from tests.sim.provider import Provider
@@ -198,6 +199,14 @@ class World(Cluster):
         node.storage.erase(keep=[node.nodes_conf.NAME, *[SHARED_FILE] * is_needed] if keeps_identity else [])
         for checker in reversed(self._checkers):
             checker.erased(node, keeps_identity=keeps_identity)
+
+    def restore(self, node: Node, files: dict[str, File]) -> None:
+        """Put an earlier copy in the place of a dead node's folder."""
+        self.erase(node, keeps_identity=True)
+        node.storage.files = files | node.storage.files | {node.nodes_conf.NAME: files[node.nodes_conf.NAME]}
+        node.storage.write_back()
+        for checker in self._checkers:
+            checker.restored(node)
 
     # --- the run -----------------------------------------------------------------------------------
 

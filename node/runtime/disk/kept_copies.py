@@ -96,15 +96,16 @@ class KeptCopies:
         except OSError as error:
             self._failed(request, keys, error)
         else:
-            self._succeeded(keys, path)
+            self._succeeded(request, keys, path)
         finally:
             file.abandon()  # does nothing after the rename
 
-    def _succeeded(self, keys: int, path: Path) -> None:
+    def _succeeded(self, request: KeepDataset, keys: int, path: Path) -> None:
         self.find()
         self._log.warning(
-            f"The primary's data is unrelated to this replica's {keys} keys, which may be the last copy."
-            f" They are kept in {path}. To bring them back, run: shoal restore <primary's address> {path}."
+            f"The primary's data is {request.relation} this replica's {keys} keys,"
+            f" which may be the last copy. They are kept in {path}."
+            f" To bring them back, run: shoal restore <primary's address> {path}."
             " Delete the file when you no longer need it."
         )
         self._server.context.record(
@@ -120,6 +121,8 @@ class KeptCopies:
             if may_go_on
             else "It does not sync until you make room, remove old copies or set replica-kept-copies to 0."
         )
-        self._log.warning(f"The primary's data is unrelated to this replica's, which {reason}. {outcome}")
+        self._log.warning(
+            f"The primary's data is {request.relation} this replica's, which {reason}. {outcome}"
+        )
         self._server.context.record(Kind.REPLICATION if error.errno in NO_PLACE else Kind.DISK, reason)
         self._server.replication.end_keeping(may_go_on=may_go_on)

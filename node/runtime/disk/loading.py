@@ -46,6 +46,7 @@ async def load_at_startup(server: Server, log: Log, aof: AppendOnlyFile, saved: 
             _load_last_snapshot(server, log, aof.directory.disk, is_replica=is_replica), server, system
         )
         server.replication.provenance.begin_if_empty()
+    server.replication.stamps.files_loaded()
     system.freeze_existing_objects()
 
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from shoal.cluster.events import ReplicaAhead
 from shoal.cluster.routing import sole_owner
 from shoal.cluster.state.markers import parse_term
 from shoal.node.commands.registry import command
@@ -11,6 +12,7 @@ from shoal.node.replication.psync_client import (
     EXPECTS_PRIMARY,
     EXPECTS_SHARD,
     HAS_DATABASES,
+    HAS_STAMP,
     HAS_WHOLE_DATABASES,
     PROMISED_TERM,
     READS_PADDED,
@@ -18,6 +20,7 @@ from shoal.node.replication.psync_client import (
     READS_REDIS_8_8,
     TRIES_LOGIN,
 )
+from shoal.node.replication.timeline import STAMP, parse_timeline
 from shoal.node.resp.replies import NO_REPLY, OK, CommandError, Reply, Status
 from shoal.node.server.cluster.single_shard.outside_primary import check_may_follow
 from shoal.node.server.replication import marker_log, provenance
@@ -212,6 +215,10 @@ def psync(session: ServerSession, replid: bytes, offset: bytes, *request: bytes)
     if number is None:
         replication.psync_server.log_wrong_offset(session)
         raise CommandError(_NOT_AN_INTEGER)
+    replica, cluster = replication.psync_server.replica_of(session), session.server.cluster
+    if cluster is not None and replication.stamps.must_yield_to(replica.timeline):
+        cluster.step(ReplicaAhead(replica.node_id))
+    replication.stamps.advance()  # a snapshot needs the gap
     replication.psync_server.psync(session, name, number)
     return NO_REPLY
 
@@ -255,6 +262,7 @@ def replconf(session: ServerSession, *args: bytes) -> Reply:
                 replication.markers.apply(value)
             if session.is_replay and value.startswith(provenance.PREFIX):
                 replication.provenance.apply(value)
+                replication.stamps.apply(value)
             if session.is_replay and replication.primary_link is not None:
                 if session.server.slot_migrations is not None:
                     session.server.slot_migrations.journal.receive_getack(value)
@@ -294,6 +302,8 @@ def _set_replica_option(replica: Replica, name: bytes, value: bytes, option: byt
             replica.expected_primary = _node_id(value.removeprefix(EXPECTS_PRIMARY))
         elif value.startswith(EXPECTS_SHARD):
             replica.expected_shard = value.removeprefix(EXPECTS_SHARD).decode("latin-1")
+        elif value.startswith(HAS_STAMP):
+            replica.timeline = parse_timeline({STAMP: value.removeprefix(HAS_STAMP)})
         elif value.startswith(HAS_DATABASES):
             replica.cluster_databases = require_integer(value.removeprefix(HAS_DATABASES))
         elif value.startswith(PROMISED_TERM):

@@ -1,4 +1,4 @@
-"""A replica saves its dataset aside before a full sync replaces it with an unrelated one.
+"""A replica saves its dataset aside before a full sync replaces it with an unrelated or older one.
 
 How it arises: a primary loses its data and serves again, because no replica could take over or because there
 is no cluster. It may accept new writes before a replica returns.
@@ -10,6 +10,7 @@ The rule:
   its own. That file is written from memory, which is at least as recent as the data files.
 - Other data is no sign of a loss if this node was told to follow another primary. And Redis, Valkey and
   earlier releases send no initial ID. In both cases, we save only if over half of our keys would go.
+- Related data are saved if the shard has gone back to files that lack some of them (see stamps.py).
 - If the file cannot be written, the replica keeps its data, drops the link and tries again.
 Why it ends: an operator makes room, or sets `replica-kept-copies` to 0.
 """
@@ -19,6 +20,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 
 from shoal.node.replication.history import History
+from shoal.node.replication.timeline import Timeline, parse_timeline
 from shoal.node.server.persistence.rdb_state import RdbState
 from shoal.node.server.replication.provenance import INITIAL_REPLID, parse_id
 from shoal.node.server.state.context import ServerContext
@@ -47,18 +49,25 @@ class LastCopy:
     def holds_back(self, replid: str, auxiliary: Mapping[bytes, bytes], keys: int) -> bool:
         """Whether a complete snapshot must wait for a copy. If so, one is being saved."""
         context, position = self._context, (self._history.replid, self._history.offset)
-        if position == self._saved or not self._is_needed(replid, auxiliary, keys):
+        if position == self._saved or not (len(context.keyspace) and context.config.replica_kept_copies):
+            return False
+        is_unrelated = self._is_unrelated(replid, auxiliary, keys)
+        if not (is_unrelated or self._has_lost_writes(parse_timeline(auxiliary))):
             return False
         if self._saving is None:
             self._saving = position
             is_cache = not (context.config.save or context.config.appendonly)
-            context.effects.append(KeepDataset(is_optional=is_cache or self._expects_other_data))
+            is_optional = is_cache or self._expects_other_data or not is_unrelated
+            context.effects.append(
+                KeepDataset(is_optional, "unrelated to" if is_unrelated else "from older files than")
+            )
         return True
 
-    def _is_needed(self, replid: str, auxiliary: Mapping[bytes, bytes], keys: int) -> bool:
+    def _has_lost_writes(self, primary: Timeline) -> bool:
+        return not self._expects_other_data and self._history.timeline.is_in_gap_of(primary)
+
+    def _is_unrelated(self, replid: str, auxiliary: Mapping[bytes, bytes], keys: int) -> bool:
         history, own_keys = self._history, len(self._context.keyspace)
-        if not (own_keys and self._context.config.replica_kept_copies):
-            return False
         initial_replid = parse_id(auxiliary.get(INITIAL_REPLID, b""))
         ours = {history.replid, history.second_replid, history.initial_replid} - {""}
         if replid in ours or initial_replid in ours:

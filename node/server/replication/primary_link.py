@@ -23,6 +23,7 @@ from shoal.node.replication.psync_client import (
     SnapshotPart,
     StreamPart,
 )
+from shoal.node.replication.timeline import STAMP
 from shoal.node.resp.writer import encode_command
 from shoal.node.server.config.versions import VALKEY_VERSION
 from shoal.node.server.persistence.aof_state import AofState
@@ -75,13 +76,14 @@ class PrimaryLink:
         aof: AofState,
         markers: MarkerLog,
         last_copy: LastCopy,
+        on_synced: Callable[[], None],
         replay: Replay,
         new_receiver: Callable[[str, int], FullSyncReceiver],
         link_ids: Iterator[int],
     ) -> None:
         self._context, self._stream, self._psync_server = context, stream, psync_server
         self._failover, self._aof = failover, aof
-        self._markers, self._last_copy = markers, last_copy
+        self._markers, self._last_copy, self._on_synced = markers, last_copy, on_synced
         self._term = markers.promised
         """In durable mode, the term of the current connection."""
         self._new_receiver, self._link_ids = new_receiver, link_ids
@@ -170,10 +172,18 @@ class PrimaryLink:
                 cluster_databases=config.cluster_databases,
                 has_whole_databases=config.cluster_whole_databases,
                 term=str(self._term or ""),
+                stamp=self._offered_stamp(),
             )
         )
         self._set_state(LinkState.HANDSHAKE)
         self._send(self._psync.open())
+
+    def _offered_stamp(self) -> bytes:
+        """A primary must not yield to a node that cannot take over."""
+        cluster = self._context.cluster
+        if cluster is None or cluster.has_data_of_another_shard or cluster.view.myself.nofailover:
+            return b""
+        return self._stream.history.timeline.fields().get(STAMP, b"")
 
     def closed(self, reason: str) -> None:
         """Handle a failed or lost connection."""
@@ -370,6 +380,7 @@ class PrimaryLink:
         if self._context.gates.first_sync_ms is None:
             self._context.gates.first_sync_ms = self._context.keyspace.steady_ms
         self._last_copy.synced()
+        self._on_synced()
         self._retry_ms = FIRST_RETRY_MS
         self.last_seen_ms = self._context.keyspace.steady_ms
         self.acknowledge()

@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 
 from shoal.node.replication.history import REPLID_SIZE, History
+from shoal.node.replication.timeline import parse_timeline
 from shoal.node.resp.writer import encode_command
 from shoal.node.server.persistence.aof_state import AofState
 from shoal.node.server.state.context import ServerContext
@@ -23,7 +24,7 @@ def provenance_fields(context: ServerContext, history: History) -> dict[bytes, b
         SHARD: context.cluster.data_shard if context.cluster else "",
         INITIAL_REPLID: history.initial_replid,
     }
-    return {name: value.encode() for name, value in values.items() if value}
+    return {name: value.encode() for name, value in values.items() if value} | history.timeline.fields()
 
 
 def as_commands(fields: Mapping[bytes, bytes]) -> bytes:
@@ -48,6 +49,7 @@ class Provenance:
         """Take the values of a snapshot that has replaced the dataset."""
         self.recorded_shard = parse_id(auxiliary.get(SHARD, b""))
         self._history.initial_replid = parse_id(auxiliary.get(INITIAL_REPLID, b""))
+        self._history.timeline = parse_timeline(auxiliary)
 
     def apply(self, argument: bytes) -> None:
         """Take a value from the AOF."""

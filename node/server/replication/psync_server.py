@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from shoal.cluster.effects import Level
 from shoal.cluster.state.markers import Term
+from shoal.cluster.state.view import Node
 from shoal.node.persistence.rdb_writer import has_expiring_fields, has_newer_types, needs_redis_8_8
 from shoal.node.replication.stream import (
     PING,
@@ -76,7 +77,9 @@ class PsyncServer:
             raise CommandError(f"NOMASTERLINK Can't SYNC: node {expected} is no longer at this address")
         if cluster is not None and replica.expected_shard not in ("", cluster.view.myself.shard_id):
             raise CommandError("NOMASTERLINK Can't SYNC: this node has left the replica's shard")
-        if cluster is not None and cluster.view.spares_replicas:
+        if cluster is not None and (
+            cluster.view.spares_replicas or self._predates(replica, cluster.view.myself)
+        ):
             raise CommandError("NOMASTERLINK Can't SYNC while I hold no data and a replica may take over")
         if cluster is not None and cluster.terms is not None:
             self._check_term(replica, cluster.terms.leading)
@@ -89,6 +92,13 @@ class PsyncServer:
             raise CommandError("NOMASTERLINK Can't SYNC while not connected with my master")
         if not replica.wants_everything and not replica.knows_end_mark:
             raise CommandError("ERR Filtered replica requires EOF capability")
+
+    def _predates(self, replica: Replica, me: Node) -> bool:
+        """Whether our files are from before this shard had slots (see old_files.py in the cluster)."""
+        ours, theirs = self._stream.history.timeline.stamp, replica.timeline.stamp
+        if theirs is None or me.shard_primary.slot_count:
+            return False
+        return theirs.epoch > max(me.config_epoch, ours.epoch if ours else 0)
 
     def _would_mix_databases(self, replica: Replica) -> bool:
         """Whether it is a member of the cluster that runs another server, while databases are whole.

@@ -9,6 +9,7 @@ from itertools import count
 from shoal.cluster.effects import Level
 from shoal.cluster.events import ReplicationProgress
 from shoal.cluster.state.handoff_records import HANDOFFS_FIELD
+from shoal.node.replication.timeline import Timeline
 from shoal.node.resp.replies import CommandError
 from shoal.node.server.clients import blocked_on_replicas
 from shoal.node.server.clients.blocked_clients import BlockedClients
@@ -27,6 +28,7 @@ from shoal.node.server.replication.marker_log import MarkerLog
 from shoal.node.server.replication.primary_link import PrimaryLink
 from shoal.node.server.replication.provenance import Provenance
 from shoal.node.server.replication.psync_server import PsyncServer
+from shoal.node.server.replication.stamps import Stamps
 from shoal.node.server.state.client_state import BlockReason
 from shoal.node.server.state.context import ServerContext
 from shoal.node.server.state.effects import (
@@ -62,6 +64,7 @@ class Replication:
         self.stream, self.history = stream, stream.history
         self.markers = MarkerLog(context, stream, aof)
         self.provenance = Provenance(context, self.history, aof)
+        self.stamps = Stamps(context, stream, aof)
         self.last_copy = LastCopy(context, self.history, rdb)
         self.full_sync = FullSyncSender(context, stream, rdb, aof)
         self.psync_server = PsyncServer(context, stream, self.full_sync)
@@ -97,6 +100,7 @@ class Replication:
     def tick(self, steady_ms: int) -> None:
         if self.primary_link is not None:
             self.primary_link.tick(steady_ms)
+        self.stamps.advance()
         self.failover.tick()
         self.psync_server.tick(steady_ms)
 
@@ -224,6 +228,7 @@ class Replication:
             aof=self._aof,
             markers=self.markers,
             last_copy=self.last_copy,
+            on_synced=self.stamps.synced,
             replay=self._replay,
             new_receiver=self._new_receiver,
             link_ids=self._link_ids,
@@ -256,6 +261,7 @@ class Replication:
             self.stream.branch_history()
             self.psync_server.alone_since_ms = context.keyspace.steady_ms
             self.psync_server.disconnect_replicas()
+            self.stamps.advance(is_promotion=True)
         if context.cluster is None:
             context.config.replicaof = None
         context.log(Level.NOTICE, "MASTER MODE enabled")
@@ -270,6 +276,7 @@ class Replication:
             self.become_primary()
             self.stream.restart_history()
             self.stream.marker, self.history.initial_replid = None, self.history.replid
+            self.history.timeline = Timeline()
         self._context.keyspace.flush()
         if self._context.config.appendonly:
             self._aof.suspend()

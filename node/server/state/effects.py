@@ -94,6 +94,8 @@ class KeepDataset:
 
     is_optional: bool
     """Whether the full sync may go on if there is no place for the file."""
+    relation: str = "unrelated to"
+    """What the primary's data is, compared with ours."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -5,6 +5,7 @@ from __future__ import annotations
 from enum import Enum
 
 from shoal.cluster.state.markers import Term
+from shoal.node.replication.timeline import Timeline
 from shoal.node.server.config.directive_syntax import BufferLimit
 from shoal.node.server.state.session import Session
 
@@ -42,6 +43,7 @@ class Replica:
         self.expected_primary = ""
         self.expected_shard = ""
         """The IDs of the cluster node that it means to follow and of its shard, if it sent them."""
+        self.timeline = Timeline()
         self.cluster_databases = 1
         self.has_whole_databases = False
         self.term: Term | None = None

@@ -61,6 +61,9 @@ class Checker:
     def erased(self, node: Node, *, keeps_identity: bool) -> None:
         """Called when a machine has lost its data files between two processes, perhaps also nodes.conf."""
 
+    def restored(self, node: Node) -> None:
+        """Called after `erased` if an old nodes.conf was put back: the node forgets what it has said."""
+
     def replacing_dataset(self, node: Node, source: Node) -> None:
         """Called before a full sync replaces the node's dataset."""
 

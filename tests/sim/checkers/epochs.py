@@ -39,6 +39,9 @@ class EpochsNeverDecrease(Checker):
             own = max(own, header.config_epoch)
         self._announced[header.sender] = (max(current, header.current_epoch), own)
 
+    def restored(self, node: Node) -> None:
+        self._announced.pop(node.id, None)
+
     def started(self, node: Node) -> None:
         loaded = self._latest[node.id] = _epochs(node)
         current, own = self._announced.get(node.id, (0, 0))

@@ -95,6 +95,9 @@ class CompleteNodesForgetNothing(Checker):
                     position = max(position, (marker.term, confirmations._acknowledged[node.id]))
         self._counted[node] = shard, position
 
+    def restored(self, node: Node) -> None:
+        del self._counted[node]
+
     def started(self, node: Node) -> None:
         state, (shard, position) = node.cluster.machine.terms, self._counted.pop(node, ("", NO_POSITION))
         if state is None or state.shard != shard or state.won:  # a lone node wins a term at once

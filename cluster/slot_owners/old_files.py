@@ -1,0 +1,53 @@
+"""A primary whose nodes.conf does not know of its slots is replaced by a replica.
+
+How it arises: a volume is restored from a time when the node was a replica or a spare, or had other slots.
+Why it matters: the node answers, so it does not fail. If we took its word for its role, its slots would have
+no owner. Its replicas have the data, but would follow it in a circle, or into another shard.
+The rule: while a node has slots and replicas in our view, we ignore these reports:
+- It is a replica in the same shard, but its primary has no greater config epoch, as a successor would.
+- With a layout: it lacks slots, and has a smaller config epoch or is in another shard. A node leaves a shard
+  only when others have claimed all its slots.
+Once such a report is certainly not a late packet, its replicas run for election.
+Why it ends: the winner's claim takes the slots, or the claim that we had missed. Then the node's word counts.
+"""
+
+from __future__ import annotations
+
+from shoal.cluster.bus.messages import Ping
+from shoal.cluster.effects import Level
+from shoal.cluster.slot_owners import ownership
+from shoal.cluster.slot_sets import bitmap_to_bits
+from shoal.cluster.state.context import Context, name_of
+from shoal.cluster.state.view import ClusterView, Link, Node
+
+
+def contradicts_ownership(context: Context, sender: Node, message: Ping, link: Link) -> bool:
+    """Whether to ignore the role and the claim in this packet."""
+    if not (sender.owns_slots and sender.replicas and _is_impossible(context.view, sender, message)):
+        sender.doubted_epoch, sender.has_old_files = 0, False
+        return False
+    if sender.doubted_epoch != sender.config_epoch:
+        sender.doubted_epoch, sender.has_old_files = sender.config_epoch, False
+        sender.claimed_on, sender.claimed_ms = 0, context.now_ms
+    if not (sender.has_old_files or ownership.may_be_stale(context, sender, link)):
+        sender.has_old_files = True
+        context.log(Level.WARNING, f"Node {name_of(sender)} does not know its slots. Its files may be old.")
+    return True
+
+
+def _is_impossible(view: ClusterView, sender: Node, message: Ping) -> bool:
+    header, owned = message.header, sender.slot_bits & ~view.unclaimed_bits
+    if header.replica_of is None:
+        is_older = view.spec is not None and header.config_epoch < sender.config_epoch
+        return is_older and bool(owned & ~bitmap_to_bits(header.slots))
+    has_successor = header.config_epoch > sender.config_epoch
+    if message.extensions.shard_id == sender.shard_id or view.nodes.get(header.replica_of) in sender.replicas:
+        return not has_successor
+    taken = bitmap_to_bits(header.slots) if has_successor else 0
+    return view.spec is not None and bool(owned & ~taken)
+
+
+def must_be_replaced(primary: Node | None) -> bool:
+    if primary is None or not primary.has_old_files:
+        return False
+    return primary.owns_slots and primary.doubted_epoch == primary.config_epoch

@@ -1,0 +1,88 @@
+"""Stamps tell which of two copies of a shard's data is newer, also after both nodes have restarted.
+
+How it arises: a node starts from old files, such as a restored volume, and leads its shard.
+Why it matters: a peer has the later writes, and a full sync would delete them. Offsets cannot show that: an
+AOF has none, and a primary's grows again under a new ID.
+The rule, with a layout or in durable mode:
+- In each tick with writes, and at its promotion, a primary adds a *stamp* to its AOF and to the replication
+  stream. That is its config epoch and the time. Stamps only grow, and snapshots carry the last one.
+- A primary that has taken no write since its start yields to a replica with a greater stamp. In durable mode,
+  the terms see to that.
+- A node that leads from its files records a *gap*, from their stamp until now. A peer whose stamp lies in a
+  gap has writes that the shard has lost. It saves them aside before it syncs (see last_copy.py).
+
+Elsewhere, files that are put into a primary's folder replace the shard's data, as in Redis. Stamps travel
+like the values of provenance.py.
+"""
+
+from __future__ import annotations
+
+from shoal.node.replication.timeline import Timeline, parse_timeline
+from shoal.node.server.persistence.aof_state import AofState
+from shoal.node.server.replication.provenance import as_commands
+from shoal.node.server.state.context import ServerContext
+from shoal.node.server.writes.replication_stream import ReplicationStream
+
+
+class Stamps:
+    """Keeps `History.timeline` in step with the dataset."""
+
+    def __init__(self, context: ServerContext, stream: ReplicationStream, aof: AofState) -> None:
+        self._context, self._stream, self._history, self._aof = context, stream, stream.history, aof
+        self._stamped_changes = 0
+        self._is_from_files = False
+        """Whether this node has neither synced nor added a stamp since its start."""
+        self._has_gap = False
+
+    def files_loaded(self) -> None:
+        """A node without keys begins a new dataset."""
+        keyspace = self._context.keyspace
+        if not len(keyspace):
+            self._history.timeline = Timeline()
+        self._stamped_changes = keyspace.changes
+        self._is_from_files = self._history.timeline.stamp is not None
+
+    def synced(self) -> None:
+        self._is_from_files = False
+
+    def must_yield_to(self, replica: Timeline) -> bool:
+        is_unchanged = self._is_from_files and self._stamped_changes == self._context.keyspace.changes
+        return is_unchanged and self._is_stamping and replica.is_ahead_of(self._history.timeline)
+
+    @property
+    def _is_stamping(self) -> bool:
+        cluster = self._context.cluster
+        if cluster is None or (cluster.view.spec is None and cluster.terms is None):
+            return False
+        return self._stream.is_origin and cluster.view.myself.owns_slots
+
+    def advance(self, *, is_promotion: bool = False) -> None:
+        """Runs in each tick. A durable primary without a term may still have to yield."""
+        cluster, keyspace, timeline = self._context.cluster, self._context.keyspace, self._history.timeline
+        if cluster is None or not self._is_stamping or self._stream.is_frozen:
+            return
+        if cluster.view.spares_replicas or (cluster.terms is not None and cluster.terms.leading is None):
+            return
+        if self._is_from_files and timeline.stamp and (is_promotion or not self._has_gap):
+            timeline, self._has_gap = timeline.with_gap(keyspace.now_ms), True
+        if is_promotion or keyspace.changes != self._stamped_changes:
+            timeline = timeline.with_stamp(cluster.view.myself.config_epoch, keyspace.now_ms)
+            self._stamped_changes, self._is_from_files = keyspace.changes, False
+        if (commands := self._record(timeline)) and self._stream.is_recording:
+            self._stream.forward(commands)
+
+    def apply(self, argument: bytes) -> None:
+        """Take a value from the primary or the AOF."""
+        name, _, value = argument.partition(b"=")
+        self._record(parse_timeline(self._history.timeline.fields() | {name: value}))
+
+    def _record(self, timeline: Timeline) -> bytes:
+        if timeline == self._history.timeline:
+            return b""
+        old, self._history.timeline = self._history.timeline.fields(), timeline
+        commands = as_commands(
+            {name: text for name, text in timeline.fields().items() if old.get(name) != text}
+        )
+        if self._aof.is_recording:
+            self._aof.pending.append(commands)
+        return commands
