@@ -209,6 +209,7 @@ def _record_sender(context: Context, sender: Node, header: Header) -> None:
     sender.replication_offset = header.replication_offset
     sender.nofailover = NodeFlag.NOFAILOVER in header.flags
     sender.allows_early_replacement = MessageFlag.REPLACE_EARLY in header.message_flags
+    sender.lacks_link_proof = MessageFlag.PROVES_LINKS not in header.message_flags
     sender.light_header_publish = NodeFlag.LIGHT_HEADER_PUBLISH in header.flags
     sender.extensions_supported |= MessageFlag.EXT_DATA in header.message_flags
     epochs.observe_header(context, sender, header)

@@ -74,6 +74,7 @@ class ClusterSettings:
     announce_hostname: str = ""
     announce_human_name: str = ""
     availability_zone: str = ""
+    has_secret: bool = False
     resolve_hostnames: bool = False
     seeds: tuple[Seed, ...] = ()
     layout: Layout | None = None

@@ -81,6 +81,8 @@ class MessageFlag(IntFlag):
     """Shoal's own, in pings: the sender is taking slots from the receiver's shard."""
     EXPORT_IN_DOUBT = 2048
     """Shoal's own, in pings: replaces EXPORTING while the sender or the receiver may have a successor."""
+    PROVES_LINKS = 4096
+    """Shoal's own: the sender proves `cluster-secret` on the client port too."""
 
 
 class Header(NamedTuple):

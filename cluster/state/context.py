@@ -320,7 +320,9 @@ class Context:
             secondary_port=settings.tcp_port if settings.tls_cluster else settings.tls_port,
             flags=me.flags,
             cluster_ok=self.view.state_ok,
-            message_flags=_with_flags(message_flags, is_paused, settings.allows_early_replacement, is_recent),
+            message_flags=_with_flags(
+                message_flags, is_paused, settings.allows_early_replacement, is_recent, settings.has_secret
+            ),
         )
 
     def send(self, link: Link | None, message: Message, *, despite_silence: bool = False) -> None:
@@ -345,7 +347,9 @@ class Context:
 
 
 @cache
-def _with_flags(flags: MessageFlag, is_paused: bool, allows_early: bool, is_recent: bool) -> MessageFlag:
+def _with_flags(
+    flags: MessageFlag, is_paused: bool, allows_early: bool, is_recent: bool, has_secret: bool
+) -> MessageFlag:
     """Cached, because each operation on flags is several Python calls."""
     if is_paused:
         flags |= MessageFlag.PAUSED
@@ -353,6 +357,8 @@ def _with_flags(flags: MessageFlag, is_paused: bool, allows_early: bool, is_rece
         flags |= MessageFlag.REPLACE_EARLY
     if is_recent:
         flags |= MessageFlag.RECENT
+    if has_secret:
+        flags |= MessageFlag.PROVES_LINKS
     return flags | MessageFlag.EXT_DATA | MessageFlag.COUNTS_ABSENCE
 
 

@@ -83,6 +83,7 @@ class Node:
       first refused connection since its last PONG.
     - `is_early` is set while it is failing only because it has exited (see fast_failover.py).
     - `allows_early_replacement` is what its last header said. Only Shoal nodes say so.
+    - `lacks_link_proof` is set if its last header said that it proves no secret on the client port.
     - `has_lost_primary` is set while this replica reports its primary as failing.
     - `has_resigned` is set from its FAIL message about itself until its next PONG (see empty_restart.py).
     - `missed_ms`, `is_outdated`, `reports_sync` and `counts_absence` are explained in data_age.py.
@@ -120,6 +121,7 @@ class Node:
     was_connected: bool = False
     is_early: bool = False
     allows_early_replacement: bool = False
+    lacks_link_proof: bool = False
     has_lost_primary: bool = False
     has_resigned: bool = False
     is_outdated: bool = False

@@ -64,6 +64,11 @@ class PeerLink:
     # --- called by the runtime ---------------------------------------------------------------------
 
     def received(self, data: bytes) -> None:
+        if (proof := self.login.proof).is_pending:
+            self._write(proof.receive(data))
+            if proof.failure:
+                self.closed(proof.failure)
+            return
         self._reader.feed(data)
         self.partial_bytes += len(data)
         try:
@@ -89,6 +94,9 @@ class PeerLink:
         return self.unsent_bytes < MAX_UNSENT_BYTES
 
     def send(self, data: bytes) -> None:
+        self._write(self.login.proof.send(data))
+
+    def _write(self, data: bytes) -> None:
         if data:
             self.unsent_bytes += len(data)
             self.context.effects.append(SendToPeer(self.id, data))
@@ -102,11 +110,9 @@ class PeerLinks:
         self._ids = count(1)
         self.by_id: dict[int, PeerLink] = {}
 
-    def connect(
-        self, peer: Node, credentials: tuple[bytes, ...] = (), *, as_replica: bool = False
-    ) -> PeerLink:
-        """Open a link, and send its login."""
-        login = LinkLogin(self._context.config, credentials, as_replica=as_replica)
+    def connect(self, peer: Node, credentials: tuple[bytes, ...] = (), *, is_trial: bool = False) -> PeerLink:
+        """Open a link, and send its login. For `is_trial`, see `trial_login.py`."""
+        login = LinkLogin(self._context, peer, credentials, as_replica=is_trial, has_invited=is_trial)
         link = PeerLink(self._context, next(self._ids), peer, login)
         self.by_id[link.id] = link
         self._context.effects.append(OpenPeerLink(link.id, *client_address_of(peer, self._context.config)))

@@ -12,6 +12,7 @@ _FIELDS = {directive: directive.cluster_field for directive in DIRECTIVES.values
 CLUSTER_DIRECTIVES = (
     "appendonly",
     "tls-port",
+    "cluster-secret",
     "cluster-seeds",
     "cluster-announce-port",
     "cluster-announce-tls-port",
@@ -48,6 +49,7 @@ def apply_config(config: Config, settings: ClusterSettings) -> ClusterSettings:
     for directive, field in _FIELDS.items():
         setattr(settings, field, config.value(directive))
     settings.has_aof = config.appendonly
+    settings.has_secret = bool(config.cluster_secret)
     settings.seeds = tuple(map(parse_seed, config.cluster_seeds))
     settings.replicas_vote |= settings.keeps_layout  # or a layout of one or two shards could not fail over
     settings.replica_no_failover |= config.cluster_single_shard and not config.replica_priority

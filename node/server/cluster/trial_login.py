@@ -33,7 +33,7 @@ class TrialLogin:
         context, config = self._context, self._context.config
         credentials = own_credentials(config) if config.cluster_witness else ()
         primary = Node(effect.node, ip=effect.host, tcp_port=effect.tcp_port, tls_port=effect.tls_port)
-        self._link = self._links.connect(primary, credentials, as_replica=True)
+        self._link = self._links.connect(primary, credentials, is_trial=True)
         self._deadline_ms = context.keyspace.steady_ms + reply_timeout_ms(context)
         self._link.send(encode_command((b"REPLCONF", b"capa", TRIES_LOGIN)))
 

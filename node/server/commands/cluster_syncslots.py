@@ -26,6 +26,7 @@ from shoal.node.server.commands.cluster_migration import (
     take_ranges,
 )
 from shoal.node.server.server_session import ServerSession
+from shoal.node.server.state.link_proof import require_member
 
 
 class _Request(NamedTuple):
@@ -52,14 +53,14 @@ def cluster_syncslots(session: ServerSession, kind: bytes, *args: bytes) -> Repl
         case protocol.ESTABLISH if not session.in_exec:
             return _establish(session, args)
         case protocol.EXPORT:
-            target, name, slots = _parse(args)
+            target, name, slots = _parse_from_member(session, args)
             check_can_export(session, slots)
             if name in migrations.jobs:
                 raise CommandError("ERR A slot migration with this name exists")
             migrations.start_export(slots, find_target(view, target.encode()), name=name)
             return OK
         case protocol.OUTCOME:
-            sender, name, slots = _parse(args)
+            sender, name, slots = _parse_from_member(session, args)
             if migrations.is_saving(name):
                 return Status(
                     protocol.CANNOT_SAVE if migrations.jobs[name].disk_obstacle else protocol.SAVING
@@ -75,7 +76,7 @@ def cluster_syncslots(session: ServerSession, kind: bytes, *args: bytes) -> Repl
 def _establish(session: ServerSession, args: tuple[bytes, ...]) -> Reply:
     migrations, view = migrations_of(session), cluster_of(session).view
     has_homes = args[-2:-1] == (protocol.DATABASES,)
-    sender, name, slots = _parse(args[:-2] if has_homes else args)
+    sender, name, slots = _parse_from_member(session, args[:-2] if has_homes else args)
     databases = parse_int32(args[-1]) if has_homes else 1
     check_can_migrate(view, slots)
     if databases > 1 and (lack := _lack_of_databases(session, databases)):
@@ -142,6 +143,12 @@ def _follow_valkey(session: ServerSession, kind: bytes, args: tuple[bytes, ...])
             records.append(Handoff(name, Stage.ARRIVING, slots, source, ""))
         migrations.journal.copy(format_handoffs(records).encode())
     return OK
+
+
+def _parse_from_member(session: ServerSession, args: tuple[bytes, ...]) -> _Request:
+    request = _parse(args)
+    require_member(session.server.context, session, request.sender)
+    return request
 
 
 def _parse(args: tuple[bytes, ...]) -> _Request:

@@ -17,6 +17,7 @@ from shoal.node.server.commands.client import client_unblock
 from shoal.node.server.commands.cluster import cluster_of
 from shoal.node.server.server_session import ServerSession
 from shoal.node.server.state.command_entry import NOT_SERVED
+from shoal.node.server.state.link_proof import require_member
 
 _OF_THE_ENTRY = (b"+asking", b"+multi", b"+ping", b"+unwatch", b"+script|load")
 """The entry sends these by itself, and has checked the client's own. A script gains no data by them."""
@@ -49,6 +50,7 @@ def plain_link(
     The first two name the dataset. They change when a restart or a full sync may have lost writes.
     """
     server, number = session.server, parse_int32(database)
+    require_member(server.context, session)
     if node_id != cluster_of(session).view.myself.id.encode():
         raise CommandError("TRYAGAIN Another node has taken over this address")
     if session.restricted:  # or the rules could give it more permissions than it has

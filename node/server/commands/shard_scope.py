@@ -8,6 +8,7 @@ from shoal.node.resp.replies import OK, CommandError, Reply
 from shoal.node.server.cluster.shard_queries.scope import Scope
 from shoal.node.server.commands.cluster import cluster_of
 from shoal.node.server.server_session import ServerSession
+from shoal.node.server.state.link_proof import require_member
 
 
 @command(
@@ -30,6 +31,7 @@ from shoal.node.server.server_session import ServerSession
     permission_of="psync",
 )
 def shard_scope(session: ServerSession, node_id: bytes, *args: bytes) -> Reply:
+    require_member(session.server.context, session)
     if node_id != cluster_of(session).view.myself.id.encode():
         raise CommandError("ERR Another node has taken over this address")
     session.scope = Scope.parse(*args)

@@ -19,6 +19,7 @@ from shoal.node.server.plain.chosen_pipelines import LinkPipeline, Request
 from shoal.node.server.state.context import ServerContext
 from shoal.node.server.state.effects import ClosePlainLink
 from shoal.node.server.state.link_login import DENIALS, DENIED, LinkLogin
+from shoal.node.server.state.link_proof import DIFFERENT, UNPROVED
 from shoal.node.server.state.session import Session
 
 _FENCE = encode_command((FENCE,))
@@ -121,7 +122,7 @@ class Link(LinkPipeline):
         """The digests of those that were loaded through this link."""
         self.on_push: Callable[[Link, bytes], None] = lambda link, data: None
         self.on_close: Callable[[Link], None] = lambda link: None
-        self._login = LinkLogin(context.config)
+        self._login = LinkLogin(context, node)
 
     def send_aside(self, *command: bytes) -> None:
         """Send a command whose reply nobody needs."""
@@ -133,7 +134,7 @@ class Link(LinkPipeline):
         access = b"NO-TOUCH" if no_touch else b"TOUCH"
         greeting = [b"PLAIN-LINK", self.node.id.encode(), b"%d" % database, b"%d" % resp, access, *user]
         login = [renamed(self._context.config, *command) for command in self._login.commands]
-        self.write(encode_commands([*login, greeting]))
+        self.write(self._login.proof.send(encode_commands([*login, greeting])))
 
     def received_other(self, data: bytes, is_handed_back: bool) -> None:
         if self.is_closed:
@@ -149,7 +150,15 @@ class Link(LinkPipeline):
 
     def _read_greeting(self, reply: bytes) -> None:
         error = reply[1:] if reply.startswith(b"-") else b""
-        if self._login.awaited_replies:
+        if (proof := self._login.proof).is_pending:
+            answer = proof.receive(reply)
+            if proof.failure in (DIFFERENT, UNPROVED):  # the member may have another address by now
+                self._end(self._unreachable(proof.failure))
+            elif proof.failure:
+                self._end(self._explain(error))
+            else:
+                self.write(answer)
+        elif self._login.awaited_replies:
             self._login.take_reply(printable(error))
             if self._login.refusal:
                 self._end(self._explain(error))

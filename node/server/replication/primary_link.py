@@ -9,6 +9,7 @@ from collections.abc import Callable, Iterator
 
 from shoal.cluster.effects import Level
 from shoal.cluster.state.history import Kind
+from shoal.cluster.state.view import Node
 from shoal.node.persistence.errors import RdbError
 from shoal.node.replication.psync_client import (
     Continues,
@@ -41,6 +42,7 @@ from shoal.node.server.state.effects import (
     ServerEffect,
 )
 from shoal.node.server.state.link_login import LinkLogin
+from shoal.node.server.state.link_proof import LinkProof, is_expelled
 from shoal.node.server.state.session import Session
 from shoal.node.server.writes.replication_stream import ReplicationStream
 
@@ -102,6 +104,7 @@ class PrimaryLink:
         """Whether to request a full sync even if the primary could continue."""
         self._forced_full_syncs = 0
         self._psync: PsyncClient | None = None
+        self._proof = LinkProof(context, None)
         self._retry_ms = FIRST_RETRY_MS
         self._last_input_ms = context.keyspace.steady_ms
         self._held = bytearray()
@@ -141,7 +144,7 @@ class PrimaryLink:
     def connect(self, *, delay_ms: int) -> None:
         """Request a new connection. The runtime then calls `opened` or `closed`."""
         self.link_id = next(self._link_ids)
-        self._term = self._markers.promised
+        self._term, self._proof = self._markers.promised, LinkProof(self._context, None)
         self._set_state(LinkState.CONNECTING)
         self._last_input_ms = self._context.keyspace.steady_ms + delay_ms
         self._context.effects.append(OpenPrimaryLink(self.link_id, self.host, self.port, delay_ms))
@@ -149,10 +152,11 @@ class PrimaryLink:
     def opened(self) -> None:
         """Start the handshake."""
         config, history = self._context.config, self._stream.history
-        self._context.log(Level.NOTICE, f"MASTER <-> REPLICA sync started with {self.host}:{self.port}")
         self._last_input_ms = self._context.keyspace.steady_ms
         me = self._context.cluster.view.myself if self._context.cluster is not None else None
         primary = me.primary if me is not None else None
+        login = LinkLogin(self._context, self._member(), as_replica=True)
+        self._proof = login.proof
         self._psync = PsyncClient(
             Introduction(
                 listening_port=config.replica_announce_port
@@ -162,7 +166,7 @@ class PrimaryLink:
                 next_offset=history.offset + 1 if not self._needs_full_sync else -1,
                 version=VALKEY_VERSION,
                 announced_ip=config.replica_announce_ip,
-                login=LinkLogin(config, as_replica=True).commands,
+                login=login.commands,
                 is_failover=self._failover.state is FailoverState.IN_PROGRESS,
                 node_id=me.id if me is not None else "",
                 primary_id=primary.id if primary is not None else "",
@@ -173,7 +177,24 @@ class PrimaryLink:
             )
         )
         self._set_state(LinkState.HANDSHAKE)
-        self._send(self._psync.open())
+        self._continue_proof(self._proof.send(self._psync.open()))
+
+    def _member(self) -> Node | None:
+        """The primary, unless it is outside the cluster. Our view may have lost it."""
+        cluster = self._context.cluster
+        if cluster is None or not cluster.view.myself.is_replica:
+            return None
+        return cluster.view.myself.primary or Node("", ip=self.host, tcp_port=self.port)
+
+    def _continue_proof(self, output: bytes) -> None:
+        if self._proof.failure:
+            self._close_and_retry(self._proof.failure)
+        elif output:
+            self._send(output)
+            if not self._proof.is_pending:
+                self._context.log(
+                    Level.NOTICE, f"MASTER <-> REPLICA sync started with {self.host}:{self.port}"
+                )
 
     def closed(self, reason: str) -> None:
         """Handle a failed or lost connection."""
@@ -214,6 +235,9 @@ class PrimaryLink:
 
     def _feed(self, data: bytes) -> None:
         assert self._psync is not None
+        if self._proof.is_pending:
+            self._continue_proof(self._proof.receive(data))
+            return
         link_id = self.link_id
         for event in self._psync.feed(data):
             self._handle(event)
@@ -252,6 +276,8 @@ class PrimaryLink:
             return
         if (steady_ms - self._last_input_ms) // 1000 > self._context.config.repl_timeout:
             self.drop(_TIMED_OUT.get(self.state, "Timeout connecting to the MASTER..."))
+        elif (member := self._member()) and is_expelled(self._context, member.id, self._proof.secret):
+            self.drop("Closing the link to the MASTER: it began with another cluster-secret")
         elif self.is_connected and steady_ms >= self._next_ack_ms:
             self.acknowledge()
 
@@ -285,6 +311,9 @@ class PrimaryLink:
     def drop(self, reason: str, *, min_delay_ms: int = 0) -> None:
         """Log `reason`, close the connection and reconnect."""
         self._context.log(Level.WARNING, reason)
+        self._close_and_retry(reason, min_delay_ms)
+
+    def _close_and_retry(self, reason: str, min_delay_ms: int = 0) -> None:
         self._context.record(Kind.REPLICATION, f"has no link to its primary: {reason}")
         self._context.effects.append(ClosePrimaryLink(self.link_id))
         self._retry(min_delay_ms)

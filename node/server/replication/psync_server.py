@@ -12,6 +12,7 @@ from shoal.node.resp.replies import CommandError, Reply
 from shoal.node.server.replication.full_sync_sender import FullSyncSender
 from shoal.node.server.state.command_entry import CommandEntry
 from shoal.node.server.state.context import ServerContext
+from shoal.node.server.state.link_proof import is_expelled, require_member
 from shoal.node.server.state.session import Session
 from shoal.node.server.writes.replica import Replica, ReplicaState
 from shoal.node.server.writes.replication_stream import ReplicationStream
@@ -66,12 +67,14 @@ class PsyncServer:
         self._begin_full_sync(replica)
 
     def _check_can_serve(self, replica: Replica) -> None:
-        """The first four checks protect what may be the last copy of a shard's data.
+        """The four checks after the first protect what may be the last copy of a shard's data.
 
         A full sync would replace it if this node has inherited the address of the replica's primary, was
         reset or moved to another shard in the replica's absence, or restarted with less data.
         """
         cluster, expected = self._context.cluster, replica.expected_primary
+        if replica.node_id or replica.term is not None:  # any other replica is outside the cluster
+            require_member(self._context, replica.session, replica.node_id, "NOMASTERLINK")
         if expected and (cluster is None or cluster.view.myself.id != expected):
             raise CommandError(f"NOMASTERLINK Can't SYNC: node {expected} is no longer at this address")
         if cluster is not None and replica.expected_shard not in ("", cluster.view.myself.shard_id):
@@ -199,6 +202,11 @@ class PsyncServer:
         if replica.speaks_psync and steady_ms - replica.last_seen_ms > config.repl_timeout * 1000:
             during = "(streaming sync)" if replica.is_online else "(full sync)"
             context.log(Level.WARNING, f"Disconnecting timedout replica {during}: {replica.name}")
+            self._full_sync.disconnect(replica)
+        elif is_expelled(context, replica.node_id, replica.session.member_secret):
+            context.log(
+                Level.WARNING, f"Closing replica {replica.name}: it began with another cluster-secret"
+            )
             self._full_sync.disconnect(replica)
         elif replica.exceeds(limit, config.repl_backlog_size, self._stream.history.offset, steady_ms):
             context.log(Level.WARNING, f"Replica {replica.name} takes its data too slowly; closing it")

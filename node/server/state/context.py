@@ -25,6 +25,7 @@ from shoal.node.server.state.session import Session
 from shoal.node.server.state.statistics import Statistics
 
 STRANGER_LOG_INTERVAL_MS = 10_000
+MAX_WARNINGS, WARNING_MEMORY_MS = 256, 600_000
 
 
 class NodeStopped(BaseException):
@@ -79,9 +80,21 @@ class ServerContext:
         self.awaiting_confirmation: dict[Session, int] = {}
         """In durable mode: the clients with held output, and the number of its pieces."""
         self._next_stranger_log_ms = 0
+        self._warned_ms: dict[str, int] = {}
 
     def log(self, level: Level, text: str) -> None:
         self.effects.append(LogLine(level, text))
+
+    def warn_once(self, text: str) -> None:
+        """For a failure that recurs at each retry. It is logged again only after a long absence."""
+        now_ms, warned = self.keyspace.steady_ms, self._warned_ms
+        while warned and warned[oldest := next(iter(warned))] < now_ms - WARNING_MEMORY_MS:
+            del warned[oldest]
+        if warned.pop(text, None) is None:
+            if len(warned) >= MAX_WARNINGS:
+                return
+            self.log(Level.WARNING, text)
+        warned[text] = now_ms
 
     def record(self, kind: Kind, predicate: str, slots: int = 0) -> None:
         """In cluster mode, add a sentence to the history. Its subject is this node."""

@@ -1,12 +1,15 @@
 """How this node logs in at the client port of another one.
 
-Every such link begins with `LinkLogin.commands`: those of replication, migration, forwarding, queries and
-shared state. Redis, Valkey and earlier releases must understand them.
+Every such link begins with `LinkLogin.proof`, and then its `commands`: those of replication, migration,
+forwarding, queries and shared state. Redis, Valkey and earlier releases must understand the commands.
 """
 
 from __future__ import annotations
 
+from shoal.cluster.state.view import Node
 from shoal.node.server.config.config import Config
+from shoal.node.server.state.context import ServerContext
+from shoal.node.server.state.link_proof import LinkProof
 
 DENIALS = ("NOAUTH ", "NOPERM ", "WRONGPASS ")
 DENIED = "refuses this node's masteruser and masterauth"
@@ -26,8 +29,16 @@ class LinkLogin:
     """
 
     def __init__(
-        self, config: Config, credentials: tuple[bytes, ...] = (), *, as_replica: bool = False
+        self,
+        context: ServerContext,
+        peer: Node | None,
+        credentials: tuple[bytes, ...] = (),
+        *,
+        as_replica: bool = False,
+        has_invited: bool = False,
     ) -> None:
+        config = context.config
+        self.proof = LinkProof(context, peer, has_invited=has_invited)
         if not credentials and (config.masterauth or not as_replica):
             credentials = own_credentials(config)
         self.commands: tuple[tuple[bytes, ...], ...] = ((b"AUTH", *credentials),) if credentials else ()

@@ -125,9 +125,11 @@ class Session(Call, ClientConditions):
         "link",
         "listed",
         "local_address",
+        "member_secret",
         "must_authenticate",
         "name",
         "no_evict",
+        "nonces",
         "out",
         "out_bytes",
         "parser",
@@ -159,6 +161,10 @@ class Session(Call, ClientConditions):
         self.name = self.lib_name = self.lib_version = b""
         self.created_ms = self.last_seen_ms = keyspace.steady_ms
         self.resp = 2
+        self.member_secret: str | None = None
+        """Set once the client counts as a member: the `cluster-secret` of that moment, which may be empty."""
+        self.nonces = b""
+        """Those of a proof that has begun. See `link_proof.py`."""
 
         self.parser = CommandParser()
         self.pending: deque[Arguments] = deque()

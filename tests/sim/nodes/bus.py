@@ -20,16 +20,28 @@ class Bus:
         host: str,
         run: Callable[[Callable[[], None]], None],
         on_event: Callable[[Event], None],
+        secrets: Callable[[], tuple[str, ...]] = tuple,
     ) -> None:
+        self.secrets = secrets
         self._network, self._host, self._run, self._on_event = network, host, run, on_event
         self.links: dict[int, Socket] = {}
         self._inbound_ids = count(-1, -1)
 
     def connect(self, effect: Connect) -> None:
         self._attach(effect.link, self._network.connect(self._host, (effect.ip, effect.bus_port)))
+        self.links[effect.link].secrets = self.secrets()
 
     def accept(self, socket: Socket) -> None:
-        self._attach(next(self._inbound_ids), socket)
+        """The handshake takes no time."""
+        if (socket.peer.secrets or ("",))[0] in (self.secrets() or ("",)):
+            self._attach(next(self._inbound_ids), socket)
+        else:
+            socket.peer.on_open = lambda: None
+            socket.close()
+
+    def drop_links(self) -> None:
+        for socket in self.links.values():
+            self._network.scheduler.after(0, socket.reset)
 
     def send(self, effect: Send) -> None:
         if socket := self.links.get(effect.link):

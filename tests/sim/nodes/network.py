@@ -43,6 +43,8 @@ class Socket:
         """Whether its output is held up on the way. That output outlasts even a power failure."""
         self.stream: Any = None
         """The `Stream` around this end, if it belongs to a node."""
+        self.secrets: tuple[str, ...] = ()
+        """The `cluster-secret` of a node that has opened a bus link."""
         self.received_bytes = 0
         self.has_vanished = False
         self._in_transit: deque[object] = deque()

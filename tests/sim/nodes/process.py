@@ -26,6 +26,7 @@ from shoal.node.server.config.config import Config
 from shoal.node.server.server import Server
 from shoal.node.server.server_session import PlainSession
 from shoal.node.server.state.effects import ServerEffect
+from shoal.node.server.state.host import NoHost
 from shoal.node.server.state.session import Session
 from tests.sim.nodes.bus import Bus
 from tests.sim.nodes.network import Socket
@@ -67,6 +68,7 @@ class Process:
         self.server = Server(
             config, rng, lambda: node.clock_ns(), now_ms=self.scheduler.now, run_id=rng.randbytes(20).hex()
         )
+        self.server.host = _Host(self.server.run_id)
 
     def start(self) -> None:
         async def main() -> None:
@@ -135,6 +137,11 @@ class Process:
             raise Killed
 
 
+class _Host(NoHost):
+    def __init__(self, seed: str) -> None:
+        self.random_bytes = Random(seed).randbytes
+
+
 class _Log(Log):
     def __init__(self, node: Node) -> None:
         super().__init__("", "nothing")
@@ -195,7 +202,14 @@ class _Runtime(NodeRuntime):
         self._process = process
         self.nursery = Nursery(process.later)
         self.reactor = _Reactor(process, self)
-        self.bus = Bus(node.network, node.host, process.run, self.cluster_driver.cluster_event)
+        self.bus = Bus(
+            node.network,
+            node.host,
+            process.run,
+            self.cluster_driver.cluster_event,
+            lambda: server.config.cluster_secret,
+        )
+        server.config.on_change(["cluster-secret"], self.bus.drop_links)
         self.migrations = MigrateConnections(server, self.reactor, self.nursery, _NO_TLS, self.system)
         self.primary_connection = PrimaryConnection(server, self.reactor, self.nursery, _NO_TLS, self.system)
         self.plain_links = PlainLinks(self.reactor, _NO_TLS, self.system)

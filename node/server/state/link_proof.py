@@ -1,0 +1,168 @@
+"""Both ends of a link between the client ports of two members prove `cluster-secret`.
+
+How it arises: a clone of a cluster has its ids, its addresses and often its password.
+Why it matters: the clone could change the cluster's users, copy its keys, or confirm its durable writes.
+The rule: a link starts with the handshake of `link_secret.py`. Nothing else is sent before it succeeds.
+
+    LINK-PROOF NONCE <the dialler's>  ->  +<the listener's>
+    LINK-PROOF TAG <the dialler's>    ->  +<the listener's>
+
+Shoal before 0.4 proves the secret only on the bus. So a link needs no proof while the bus has a link to the
+same node, and shows it to be that old. This knowledge is never saved, so no copy has it.
+"""
+
+from __future__ import annotations
+
+from shoal.cluster.bus.link_secret import NONCE_BYTES, LinkSigner
+from shoal.cluster.state.view import Node
+from shoal.node.resp.replies import CommandError
+from shoal.node.resp.writer import encode_command
+from shoal.node.server.state.context import ServerContext
+from shoal.node.server.state.session import Session
+
+COMMAND, NONCE, TAG = b"LINK-PROOF", b"NONCE", b"TAG"
+MAX_REPLY_BYTES = 4096
+
+DIFFERENT = "the two nodes do not have the same cluster-secret"
+UNPROVED = "the peer proves no cluster-secret, and the bus shows no member of an earlier release there"
+_REFUSAL = f"ERR {DIFFERENT}"
+
+
+def _signer(secret: str, nonces: bytes, *, is_dialler: bool) -> LinkSigner:
+    """The prefix makes these proofs useless on the bus."""
+    return LinkSigner(secret.encode("utf-8", "surrogateescape"), COMMAND + nonces, is_dialler=is_dialler)
+
+
+def _first_secret(context: ServerContext) -> str:
+    return next(iter(context.config.cluster_secret), "")
+
+
+def from_hex(text: bytes) -> bytes:
+    """Empty if the text is invalid."""
+    try:
+        return bytes.fromhex(text.decode("ascii"))
+    except ValueError:
+        return b""
+
+
+def is_expelled(context: ServerContext, node_id: str, secret: str | None) -> bool:
+    """Whether a link that began with `secret` must end. In a rotation, the bus still reaches the node."""
+    if context.cluster is None or secret is None or secret in (context.config.cluster_secret or ("",)):
+        return False
+    node = context.cluster.view.nodes.get(node_id)
+    return node is None or node.is_failing
+
+
+# --- the dialler ---------------------------------------------------------------------------------------
+
+
+class LinkProof:
+    """Holds back a link's output, and takes all its input, while `is_pending`.
+
+    `peer` is None for a server outside the cluster, which proves nothing. `has_invited` means that it is not
+    in our view, but has just sent an invitation on the bus.
+    """
+
+    def __init__(self, context: ServerContext, peer: Node | None, *, has_invited: bool = False) -> None:
+        self._context, self._peer, self._has_invited = context, peer, has_invited
+        self._address = _address_of(peer)
+        self.secret = None if peer is None else _first_secret(context)
+        self.is_pending = bool(self.secret)
+        self.failure = ""
+        """Why the link must be closed. It has been logged."""
+        self._nonce = self._input = self._held = b""
+        self._signer: LinkSigner | None = None
+
+    def send(self, data: bytes) -> bytes:
+        """Return what to write now in place of `data`."""
+        if not self.is_pending:
+            return data
+        self._held += data
+        if self._nonce:
+            return b""
+        self._nonce = self._context.host.random_bytes(NONCE_BYTES)
+        return encode_command((COMMAND, NONCE, self._nonce.hex().encode()))
+
+    def receive(self, data: bytes) -> bytes:
+        """Return what to write in answer."""
+        if self.failure:
+            return b""
+        self._input += data
+        if b"\n" not in data and len(self._input) < MAX_REPLY_BYTES:
+            return b""
+        reply, self._input = self._input.rstrip(), b""
+        if reply.startswith(b"-ERR unknown command"):
+            return self._succeed() if self._is_earlier_member() else self._fail(UNPROVED)
+        if reply.startswith(b"-"):
+            error = "".join(filter(str.isprintable, reply[1:200].decode("utf-8", "replace")))
+            return self._fail(DIFFERENT if error == _REFUSAL else error)
+        value = from_hex(reply[1:])
+        if self._signer is not None:
+            return self._succeed() if self._signer.accepts(value) else self._fail(DIFFERENT)
+        if len(value) != NONCE_BYTES:
+            return self._fail(UNPROVED)
+        assert self.secret
+        self._signer = _signer(self.secret, self._nonce + value, is_dialler=True)
+        return encode_command((COMMAND, TAG, self._signer.proof.hex().encode()))
+
+    def _is_earlier_member(self) -> bool:
+        peer = self._peer
+        assert peer is not None
+        is_there = peer.connected and _address_of(peer) == self._address
+        return self._has_invited or (peer.lacks_link_proof and is_there)
+
+    def _succeed(self) -> bytes:
+        held, self._held, self.is_pending = self._held, b"", False
+        return held
+
+    def _fail(self, reason: str) -> bytes:
+        self.failure = reason
+        self._context.warn_once(f"No link to {self._address}: {reason}")
+        return b""
+
+
+def _address_of(node: Node | None) -> str:
+    return "" if node is None else f"{node.ip}:{node.tcp_port or node.tls_port}"
+
+
+# --- the listener --------------------------------------------------------------------------------------
+
+
+def answer_nonce(context: ServerContext, session: Session, theirs: bytes) -> bytes:
+    if not context.config.cluster_secret:
+        raise _refuse(context, session, DIFFERENT, _REFUSAL)
+    ours = context.host.random_bytes(NONCE_BYTES)
+    session.nonces = theirs + ours
+    return ours
+
+
+def answer_tag(context: ServerContext, session: Session, tag: bytes) -> bytes:
+    """Accept any of the secrets, so that they can be rotated one node at a time."""
+    nonces, session.nonces = session.nonces, b""
+    for secret in context.config.cluster_secret:
+        if (signer := _signer(secret, nonces, is_dialler=False)).accepts(tag):
+            session.member_secret = secret
+            return signer.proof
+    raise _refuse(context, session, DIFFERENT, _REFUSAL)
+
+
+def require_member(
+    context: ServerContext, session: Session, sender: str = "", code: str = "TRYAGAIN"
+) -> None:
+    """Raise CommandError unless the client is a member. `sender` is its id, if the request has one.
+
+    The error makes a member of an earlier release try again, because its bus link may only be late.
+    """
+    if session.member_secret is not None or context.cluster is None:
+        return
+    view, secret = context.cluster.view, _first_secret(context)
+    if secret and not any(
+        node.lacks_link_proof and sender in ("", node.id) and view.is_in_touch(node) for node in view.others()
+    ):
+        raise _refuse(context, session, UNPROVED, f"{code} This link has not proved the cluster-secret")
+    session.member_secret = secret
+
+
+def _refuse(context: ServerContext, session: Session, reason: str, error: str) -> CommandError:
+    context.warn_once(f"Refused a link from {session.address.rpartition(':')[0]}: {reason}")
+    return CommandError(error)
