@@ -8,10 +8,12 @@ from shoal.cluster.slots import key_slot
 from shoal.node.server.config.config import Renaming
 from shoal.node.server.state import link_proof
 from tests.sim.clones.clone import OTHER_SECRET, WatchedClone, copy_of
+from tests.sim.nodes.cluster import Cluster
 from tests.sim.nodes.links import opening
 from tests.sim.nodes.node import Node
 from tests.sim.plain.plain_cluster import KEYS, B, C, PlainCluster
 from tests.sim.shared_state.sharing import APP, users_of
+from tests.sim.single_shard.lost_nodes import LosingShard
 
 SECRET, NEXT = "the-secret-of-production", "the-next-secret-of-production"
 QUERY = ("TS.QUERYINDEX", "kind=any")
@@ -30,6 +32,15 @@ def make_earlier(node: Node, secret: str) -> None:
     node.on_start = protect_bus
 
 
+def roll_back(cluster: Cluster, *nodes: Node) -> None:
+    for node in nodes:
+        node.kill()
+        make_earlier(node, SECRET)
+        node.start()
+        cluster.run(2500)
+        cluster.run_until(cluster.is_settled, "it is back")
+
+
 class Production(PlainCluster):
     def __init__(self, replicas: int = 1, **directives: object) -> None:
         usual = {"cluster_secret": (SECRET,), "cluster_shared_state": True, "appendonly": True}
@@ -44,14 +55,6 @@ class Production(PlainCluster):
         clone.start()
         self.run(100)
         return clone
-
-    def roll_back(self, *nodes: Node) -> None:
-        for node in nodes:
-            node.kill()
-            make_earlier(node, SECRET)
-            node.start()
-            self.run(2500)
-            self.run_until(self.is_settled, "it is back")
 
     def lines(self, text: str) -> list[str]:
         return [line for line in self.log if text in line]
@@ -129,7 +132,7 @@ def test_a_clone_at_the_address_of_its_original_is_asked_nothing(kind):
 def test_a_clone_that_tries_out_the_upgrade_leaves_an_earlier_release_alone():
     cluster = Production()
     replica = cluster.shards[0][1]
-    cluster.roll_back(*(node for node in cluster.nodes if node is not replica))
+    roll_back(cluster, *(node for node in cluster.nodes if node is not replica))
     clone = WatchedClone(cluster, replica, "10.9.0.0")
     cluster.run(2000)
     clone.remove()
@@ -154,7 +157,7 @@ def test_only_an_earlier_member_that_is_on_the_bus_needs_no_proof():
     cluster = Production(0)
     node, earlier, other = cluster.nodes
     assert all(refusals(earlier))
-    cluster.roll_back(earlier)
+    roll_back(cluster, earlier)
     assert not any(refusals(earlier))
     assert all(refusals(other)[2:])  # the first two name no sender
     earlier.kill()
@@ -164,8 +167,18 @@ def test_only_an_earlier_member_that_is_on_the_bus_needs_no_proof():
 
 def test_all_links_work_between_releases():
     cluster = Production(cluster_durable_replicas=1)
-    cluster.roll_back(cluster.shards[0][0], cluster.shards[1][1])
+    roll_back(cluster, cluster.shards[0][0], cluster.shards[1][1])
     cluster.use_all_links("mixed")
+
+
+@pytest.mark.parametrize("is_earlier", [False, True])
+def test_a_newcomer_logs_in_at_a_primary_that_it_does_not_know(is_earlier):
+    shard = LosingShard(cluster_secret=(SECRET,), appendonly=True)
+    if is_earlier:
+        roll_back(shard, *shard.nodes)
+    new = shard.wipe(next(node for node in shard.nodes if node.view.myself.is_replica))
+    shard.run_until(lambda: new.view.myself.is_replica and shard.is_settled(), "it has the data")
+    assert new.server.config.cluster_secret
 
 
 def test_a_rotation_breaks_no_link_and_reveals_no_secret():
