@@ -10,7 +10,7 @@ from shoal.cli.local.included import Line, Reading, lines_in, parse_line
 from shoal.cli.local.state import SETTINGS_FILE
 
 NODE_TIMEOUT = "cluster-node-timeout"
-_SECRET = ("pass", "auth", "user")
+_SECRET = ("pass", "auth", "user", "secret")
 """A directive with one of these in its name may hold a password."""
 
 

@@ -115,6 +115,7 @@ def test_directives_are_remembered_and_printed_unless_they_were_refused(local):
 def test_a_directive_replaces_all_of_its_name_and_passwords_are_not_shown():
     remembered = ["--save", "1", "2", "--masterauth", "secret", "--SAVE 3 4"]
     assert without_secrets(merge(remembered, ["--save", ""])) == ["--masterauth", "...", "--save", ""]
+    assert without_secrets(["--cluster-secret", "s" * 16]) == ["--cluster-secret", "..."]
 
 
 def test_a_directive_in_the_wrong_place_is_explained(local):

@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING
 from shoal.cluster.slot_owners.handoffs import recorded_slots
 from shoal.cluster.state.handoff_records import YIELDING
 from tests.sim.checkers import Violation
+from tests.sim.clones.clone import WatchedClone
 from tests.sim.nodes.node import BUS_PORT, PORT, Node
 from tests.sim.nodes.storage import LATENCY_MS, File
 
@@ -38,6 +39,7 @@ class Faults:
         """The nodes that nothing restarts."""
         self._late: defaultdict[Node, list[Callable[[], None]]] = defaultdict(list)
         """By sender, the repairs that deliver its late packets."""
+        self._clone: WatchedClone | None = None
 
     def begin(self) -> None:
         self._world.repeat(self._rng, self._world.options.fault_every_ms, self._choose_victim)
@@ -128,6 +130,19 @@ class Faults:
             self._world.move(node)
             self._world.move(new, host)
         new.start()
+
+    def clone(self, node: Node) -> None:
+        """A copy of its files starts with another secret. If the node dies, the copy gets its address."""
+        if self._clone is not None and self._clone.remove in self._repairs:
+            return
+        if self._rng.random() < 0.5:
+            self._kill(node, "kill", loses_power=self._rng.random() < 0.5)
+        host = "10.9.0.0" if node.is_alive else node.host
+        if not node.is_alive:
+            self._world.move(node)
+        self._record("clone", node, host)
+        self._clone = WatchedClone(self._world, node, host)
+        self._repair_later(self._clone.remove)
 
     def shard_outage(self, node: Node) -> None:
         loses_power = self._rng.random() < 0.5

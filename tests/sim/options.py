@@ -216,7 +216,7 @@ def _add_layout(options: Options, rng: Random, *, most_shards: int) -> Options:
         fault_every_ms=options.fault_every_ms * 4 // 3,  # the wishes bring faults of their own
         witnesses=0,
         has_spare=False,
-        faults=(*options.faults, *["absence"] * rng.randint(0, 2)),
+        faults=(*options.faults, *["absence"] * rng.randint(0, 2), *["clone"] * rng.randint(0, 1)),
         operations=(*kept, *wishes),
         directives=options.directives | directives,
     )

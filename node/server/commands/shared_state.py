@@ -10,6 +10,7 @@ from shoal.node.server.commands.cluster import cluster_of
 from shoal.node.server.commands.config import change_on_all_nodes
 from shoal.node.server.gate_checks import LOADING
 from shoal.node.server.server_session import ServerSession
+from shoal.node.server.state.link_proof import require_member
 
 _ADMIN = Flag.ADMIN | Flag.NOSCRIPT | Flag.STALE
 
@@ -56,6 +57,7 @@ def _require_config_set(session: ServerSession, args: tuple[bytes, ...]) -> None
 def shared_sync(
     session: ServerSession, sender: bytes, receiver: bytes, digest: bytes, *records: bytes
 ) -> Reply:
+    require_member(session.server.context, session, sender.decode("latin-1"))
     if (shared := session.shared_state) is None:
         raise CommandError(IS_OFF)
     if session.server.cluster is None:

@@ -73,7 +73,8 @@ class ConfigReader:
             line = raw_line.strip(" \t\r\n")
             if not line or line.startswith("#"):
                 continue
-            self.place = f"Reading {text.source}, at line {number}\n>>> '{line}'\n"
+            shown = re.sub(r"(?i)(cluster.secret\S*?[\s=]).*", r"\1...", line)  # errors end up in logs
+            self.place = f"Reading {text.source}, at line {number}\n>>> '{shown}'\n"
             try:
                 self.read_line(line)
             except DirectiveError as error:

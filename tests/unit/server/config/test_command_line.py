@@ -178,3 +178,7 @@ def test_help_and_version_exit_successfully(arg: str, status: int) -> None:
 def test_unsupported_modes_of_redis_server_are_refused() -> None:
     for arg in ("--test-memory", "--sentinel", "--check-system"):
         assert arg.strip("-") in failure(arg).lower()
+
+
+def test_the_error_about_a_secret_does_not_show_it():
+    assert ">>> 'cluster-secret ...'\na secret must" in failure("--cluster-secret", "s" * 16, "short")
