@@ -5,12 +5,14 @@ A name is set any number of times, then deleted, and never used again. What a cl
 - A deleted name is gone from each node that has started since and has caught up, and in the end from all.
 - A name's greatest record on any node has a value that was not refused, and that no acknowledged change has
   replaced. In the end, that value is in force everywhere.
+- One user gets edits on two nodes at once. It keeps all that were acknowledged, and none that was refused.
 - In the end all nodes are equal, and a quiet cluster exchanges nothing.
 """
 
 from __future__ import annotations
 
 import re
+from collections.abc import Iterable
 from dataclasses import dataclass, field
 from itertools import count
 from math import inf
@@ -89,12 +91,28 @@ class Name:
         return values if last_ms else {None, *values}
 
 
+class EditedUser(Name):
+    """Each change adds a key pattern."""
+
+    def command(self, value: int | None) -> Command:
+        return "ACL", "SETUSER", self.text, f"~{value}"
+
+    def check_rules(self, rules: Iterable[bytes], where: str) -> None:
+        values = {value_in(rule.decode()) for rule in rules}
+        for change in self.changes:
+            if change.acknowledged_ms < inf and change.value not in values:
+                raise Violation(f"undone: {self.text} has lost edit {change.value} {where}")
+            if change.is_refused and change.value in values:
+                raise Violation(f"revived: {self.text} has the refused edit {change.value} {where}")
+
+
 class SharedNames(Checker):
     def __init__(self, world: World, rng: Random) -> None:
         super().__init__(world)
         self.rng, self.names = rng, [Name("directive", "latency-monitor-threshold")]
         self._in_use, self._numbers = self.names.copy(), count(1)
         self._started_ms: dict[Node, int] = {}
+        self._edited = EditedUser("user", "edited")
 
     def burst(self) -> None:
         """What a node is told outside a cluster stays local."""
@@ -102,6 +120,8 @@ class SharedNames(Checker):
         members = [node for node in self.world.operator.members if node.is_alive and node.view.size]
         for _ in range(int(self.world.options.changes_per_burst + self.rng.random()) if members else 0):
             self.change(self.rng.choice(members))
+            for node in self.rng.choices(members, k=2) if self.rng.random() < 0.25 else ():
+                self._send(node, self._edited, Change(next(self._numbers), self.world.scheduler.now))
 
     def change(self, node: Node) -> None:
         rng, scheduler = self.rng, self.world.scheduler
@@ -114,6 +134,10 @@ class SharedNames(Checker):
         if name.kind != "directive" and name.changes and rng.random() < (0.4 if is_settled else 0.1):
             change.value = None
             self._in_use.remove(name)
+        self._send(node, name, change)
+
+    def _send(self, node: Node, name: Name, change: Change) -> None:
+        scheduler = self.world.scheduler
         name.changes.append(change)
 
         def note(replies: list[Any]) -> None:
@@ -148,11 +172,16 @@ class SharedNames(Checker):
                     raise Violation(f"revived: {node} has caught up, but has the deleted {name.text}")
 
     def review(self) -> None:
-        tables = [node.server.shared_state.store.records for node in self.world.machines]
+        where = "in its greatest record"
         for name in self.names:
-            records = filter(None, [table.get((name.kind.encode(), name.text.encode())) for table in tables])
-            greatest = max(records, key=lambda record: record.rank, default=None)
-            name.check(greatest and value_in(b" ".join(greatest.value).decode()), "in its greatest record")
+            name.check(value_in(b" ".join(self._greatest_value(name)).decode()), where)
+        self._edited.check_rules(self._greatest_value(self._edited), where)
+
+    def _greatest_value(self, name: Name) -> tuple[bytes, ...]:
+        tables = [node.server.shared_state.store.records for node in self.world.machines]
+        records = filter(None, [table.get((name.kind.encode(), name.text.encode())) for table in tables])
+        greatest = max(records, key=lambda record: record.rank, default=None)
+        return greatest.value if greatest else ()
 
     def are_equal(self) -> bool:
         members = self.world.operator.members
@@ -164,3 +193,6 @@ class SharedNames(Checker):
         for name in self.names:
             for node in self.world.operator.members:
                 name.check(name.value_on(node), f"on {node}")
+        for node in self.world.operator.members:
+            user = node.server.acl.users.get(self._edited.text.encode())
+            self._edited.check_rules(user.root.key_rules if user else (), f"on {node}")

@@ -5,6 +5,8 @@ from __future__ import annotations
 import pytest
 
 from shoal.node.persistence.functions_payload import dump_functions
+from shoal.node.server.cluster.shared_state.records import Record
+from shoal.node.server.cluster.shared_state.turns import TURN_KEY
 from shoal.node.server.config.config import DIRECTIVES, Config, Renaming
 from shoal.node.server.config.config_file import split_value
 from shoal.node.server.config.directive_types import DirectiveError
@@ -148,7 +150,7 @@ def test_a_shareable_directive_reads_what_it_shows_and_is_no_secret():
 def test_a_bad_change_changes_nothing(command, error):
     cluster = Sharing(replicas=(0,))
     assert error in cluster.refusal(cluster.nodes[0], *command)
-    assert not cluster.nodes[0].server.shared_state.store.records.entries
+    assert cluster.nodes[0].server.shared_state.store.records.entries.keys() <= {TURN_KEY}
     assert cluster.nodes[0].server.config.timeout == 0
 
 
@@ -268,11 +270,12 @@ def test_of_concurrent_changes_to_one_name_one_wins_whole():
 
 
 def test_of_concurrent_libraries_with_the_same_function_the_same_one_wins_everywhere():
+    """Nodes of Shoal 0.3 take both."""
     cluster = Sharing(replicas=(0, 0, 1))
-    cluster.network.max_delay_ms = 0  # so that neither node hears of the other's library in time
-    cluster.run(2000)
-    loads = [(cluster.nodes[at], ("FUNCTION", "LOAD", library(f"lib{at}", at, "f"))) for at in range(2)]
-    assert cluster.ask_at_once(loads) == ["lib0", "lib1"]
+    for at, node in enumerate(cluster.nodes[:2]):
+        code = library(f"lib{at}", at, "f").encode()
+        record = Record(b"library", b"lib%d" % at, 1, node.id.encode(), b"", (code,))
+        node.server.shared_state.store.adopt([record])
     cluster.converge()
     (winner,) = libraries_of(cluster.nodes[3])
     (loser,) = {"lib0", "lib1"} - {winner}
@@ -325,13 +328,19 @@ def test_a_change_may_queue_for_longer_than_the_node_timeout_while_others_succee
 
 def test_a_change_that_no_majority_can_save_is_not_acknowledged_but_spreads():
     cluster = Sharing()
-    for node in cluster.nodes[1:]:
-        node.storage.free_bytes = 0
+
+    def fill_disks(changing) -> None:
+        for node in cluster.nodes[1:] if users_of(changing) else ():
+            node.storage.free_bytes, changing.after_turn = 0, lambda node: None
+
+    cluster.nodes[0].after_turn = fill_disks
     error = cluster.refusal(cluster.nodes[0], *APP)
     assert error.startswith("ERR No majority") and "10.0.2.0:6379 cannot save: No space left" in error
     for node in cluster.nodes[1:]:
         node.storage.free_bytes = None
-    cluster.run_until(lambda: all(FILE in node.storage.files for node in cluster.nodes), "all save it")
+    cluster.run_until(
+        lambda: all(b"app" in node.storage.files[FILE].data for node in cluster.nodes), "all save it"
+    )
     assert cluster.ask(cluster.nodes[0], *APP) == "OK"
 
 

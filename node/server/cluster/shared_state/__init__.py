@@ -2,6 +2,7 @@
 
 - `shared_state` catches up and makes changes. Start there.
 - `records` decides which of two versions of a name is the newer one.
+- `turns` orders the changes of different nodes.
 - `peers` exchanges records with the other nodes, and knows when a majority has them.
 - `store` keeps them in a file, and hands new ones to `users`, `libraries` and `directives`.
 """

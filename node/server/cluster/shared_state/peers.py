@@ -112,6 +112,11 @@ class Peers:
             counts_myself=not self._store.save_error,
         )
 
+    def has_answered(self, node_id: bytes) -> bool:
+        """In the last round."""
+        heard = (peer for peer in self._peers.values() if peer.heard == self._round and peer.voters)
+        return any(peer.node.id.encode() == node_id for peer in heard)
+
     def may_get_majority(self) -> bool:
         """False if waiting would be in vain."""
         refusing = {node for node, peer in self._peers.items() if peer.refuses and peer.tried == self._round}

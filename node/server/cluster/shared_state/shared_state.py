@@ -3,10 +3,9 @@
 How it arises: each change reaches only the nodes that work at that time.
 Why it matters: a node that has missed a deletion would let the user in, or revive it with its next change.
 The rule: a node that starts serves no key until a majority of the voters has told it their records. A change
-takes two rounds. In the first, this node and a majority get each other's records. Then the command runs, with
-a greater counter than any of them has. The reply comes when a majority has saved the result.
+first gets this node the turn (see turns.py), and with it a majority's records. Then the command runs, with a
+greater counter than any of them has. The reply comes when a majority has saved the result.
 Why it is right: any two majorities share a node. So a catch-up or a change finds every acknowledged change.
-A change that was never acknowledged is at most one ahead of a majority, and a later deletion wins that tie.
 A failover or a lost disk can take the shared node away, so each round also waits for all other working nodes.
 """
 
@@ -27,9 +26,10 @@ from shoal.node.server.clients.blocked_clients import BlockedClients
 from shoal.node.server.cluster.peer_links import PeerLinks, reply_timeout_ms
 from shoal.node.server.cluster.shared_state.directives import DIRECTIVE, SharedDirectives
 from shoal.node.server.cluster.shared_state.libraries import LIBRARY, SharedLibraries
-from shoal.node.server.cluster.shared_state.peers import ANY_VERSION, POLL_MS, Peers
-from shoal.node.server.cluster.shared_state.records import Key
+from shoal.node.server.cluster.shared_state.peers import ANY_VERSION, POLL_MS, STRAGGLER_MS, Peers
+from shoal.node.server.cluster.shared_state.records import Key, Record
 from shoal.node.server.cluster.shared_state.store import DRAFT, Edit, Store
+from shoal.node.server.cluster.shared_state.turns import TURN, TURN_KEY, Turns
 from shoal.node.server.cluster.shared_state.users import USER, SharedUsers
 from shoal.node.server.config.directive_types import DirectiveError
 from shoal.node.server.jobs.schedule import NEVER
@@ -48,6 +48,7 @@ Steps = Generator[None, None, None]
 UNCHANGED = "CLUSTERDOWN Nothing was changed, because no majority shares the state"
 UNCERTAIN = "ERR No majority has saved the change yet, but it may still spread"
 """Not TRYAGAIN, which tells a client that the command has not run."""
+OVERTAKEN = "ERR A change on another node has overtaken this one, which may still spread"
 
 
 class Change(NamedTuple):
@@ -78,7 +79,8 @@ class SharedState:
         self.libraries = SharedLibraries(context, functions, propagation)
         self.directives = SharedDirectives(context)
         appliers = {DIRECTIVE: self.directives.apply, USER: self.users.apply, LIBRARY: self.libraries.apply}
-        self.store = Store(context, appliers)
+        self.store = Store(context, {**appliers, TURN: self._follow_turn})
+        self._turns = Turns(self.store)
         self.is_on = self.has_caught_up = False
         self._was_primary = self._has_loaded = self._has_held_clients = False
         self._catch_up: Steps | None = None
@@ -126,7 +128,7 @@ class SharedState:
 
     def _begin(self) -> None:
         if self.store.owner not in (b"", self._view.myself.id.encode()):  # nodes.conf was lost
-            self.store.leave_cluster()
+            self.store.leave_cluster(keeping=[DIRECTIVE, USER, LIBRARY])
         self.store.owner = self._view.myself.id.encode()
         self._catch_up, self._was_primary = self._catching_up(), self._view.myself.is_primary
         self.follow_cluster()
@@ -136,7 +138,7 @@ class SharedState:
         if self._has_loaded:
             self.store.owner, self.has_caught_up = self._view.myself.id.encode(), False
             # A node that is out for good keeps no more libraries than its dataset has.
-            self.store.leave_cluster(dropping=[LIBRARY] if self._view.was_reset else [])
+            self.store.leave_cluster(keeping=[DIRECTIVE, USER, *([] if self._view.was_reset else [LIBRARY])])
             self.libraries.keep_only(self.store.drafts)
             self.peers.forget_all()
         if self.is_on:
@@ -157,6 +159,8 @@ class SharedState:
         self._update_gates()
         if self.store.save_error:
             self.store.save()
+        if not self._changes:
+            self._turns.end()  # one from before a restart
         if (self._catch_up is not None and self._view.size) or self.peers.has_work:
             self._wake()
 
@@ -177,6 +181,10 @@ class SharedState:
         elif gates.awaits_records and not (is_behind and self._view.size):
             gates.awaits_records, gates.records_due_ms = False, 0
             self._has_held_clients = True
+            self._wake()
+
+    def _follow_turn(self, claims: Sequence[Record]) -> None:
+        if self._changes:
             self._wake()
 
     def _wake(self) -> None:
@@ -257,6 +265,7 @@ class SharedState:
             reply = yield from self._changing(change, edit)
         except CommandError as error:
             reply = error
+        yield from self._ending_turn()
         if session.blocked is wait:
             if change.is_write:
                 session.write_offset = self._stream.history.offset
@@ -265,32 +274,73 @@ class SharedState:
                 session.close_after_reply()
 
     def _changing(self, change: Change, edit: Edit) -> Generator[None, None, Reply]:
-        store, records = self.store, self.store.records
-        if not (is_draft := change.is_local and self._is_alone):
-            # If each queued change waited again for a majority, the last could run long after it was sent.
-            since_ms = max(change.sent_ms, self._last_majority_ms)
-            yield from self._round((), lambda: records.version, since_ms, UNCHANGED)
-            if self._catch_up is not None:
-                self._end_catch_up()
+        store, claim = self.store, None
+        if not (change.is_local and self._is_alone):
+            claim = yield from self._taking_turn(change.sent_ms)
         if change.is_write and not self.libraries.may_write:
             raise CommandError("TRYAGAIN Nothing was changed, because this node takes no writes now")
         reply = change.plan(edit)
-        store.unrepeated -= {*edit.repeated, *edit.values}
-        if is_draft:
+        store.unrepeated -= edit.values.keys()
+        if claim is None:
             store.add_drafts(edit.records(0, DRAFT))
             if store.save_error:
                 raise CommandError(f"ERR The change is in force, but not saved: {store.save_error}")
         elif edit.values:
-            store.adopt(edit.records(records.counter + 1, store.owner))
-            version = records.version
-            yield from self._round(edit.values, lambda: version, self._context.keyspace.steady_ms, UNCERTAIN)
+            store.adopt(written := edit.records(claim.counter, claim.author))
+            version = store.records.version
+            yield from self._round(edit.values, self._context.keyspace.steady_ms, UNCERTAIN)
+            if self._turns.is_overtaken(claim, written):
+                raise CommandError(OVERTAKEN)
             if missing := self.peers.describe_missing(version):
                 self._context.log(Level.NOTICE, f"A shared change has not reached all nodes yet: {missing}")
         return reply
 
-    def _round(self, changed: Iterable[Key], version: Callable[[], int], since_ms: int, error: str) -> Steps:
-        """Wait until a majority has saved that version of the records, and all working nodes have it."""
-        keyspace, peers = self._context.keyspace, self.peers
+    def _taking_turn(self, sent_ms: int) -> Generator[None, None, Record]:
+        """The first round keeps a node without a majority from claiming."""
+        # If each queued change waited again for a majority, the last could run long after it was sent.
+        yield from self._round((), max(sent_ms, self._last_majority_ms), UNCHANGED)
+        losses = 0
+        while True:
+            if self._catch_up is not None:
+                self._end_catch_up()
+            while (other := self._turns.current) is not None:
+                yield from self._awaiting_end(other)
+                losses += 1
+                if self._turns.current == other:
+                    break
+            claim = self._turns.claim(losses)
+            yield from self._round([TURN_KEY], self._context.keyspace.steady_ms, UNCHANGED)
+            if self._turns.has_won(claim):
+                return claim
+            losses += 1
+
+    def _awaiting_end(self, claim: Record) -> Steps:
+        """Wait while its node answers, and at most as long as its two rounds can take."""
+        keyspace = self._context.keyspace
+        deadline_ms = keyspace.steady_ms + 2 * reply_timeout_ms(self._context)
+        while self._turns.current == claim and keyspace.steady_ms < deadline_ms:
+            if not self.peers.has_answered(claim.author):
+                return
+            if keyspace.steady_ms < self._last_majority_ms + POLL_MS:
+                yield
+            else:
+                yield from self._round((), keyspace.steady_ms, UNCHANGED)
+
+    def _ending_turn(self) -> Steps:
+        """Tell the working nodes, which may be waiting."""
+        if self._turns.end() and self.is_on:
+            keyspace, version = self._context.keyspace, self.store.records.version
+            deadline_ms = keyspace.steady_ms + STRAGGLER_MS
+            self.peers.begin_round([TURN_KEY])
+            while self.is_on and keyspace.steady_ms < deadline_ms:
+                self.peers.advance(is_in_round=True)
+                if not self.peers.awaits_stragglers(version):
+                    return
+                yield
+
+    def _round(self, changed: Iterable[Key], since_ms: int, error: str) -> Steps:
+        """Wait until a majority has saved the records that this node has now, and all working nodes too."""
+        keyspace, peers, version = self._context.keyspace, self.peers, self.store.records.version
         deadline_ms = since_ms + reply_timeout_ms(self._context)
         peers.begin_round(changed)
         while self.is_on:
@@ -298,11 +348,11 @@ class SharedState:
                 raise CommandError(f"{error}: this node has left the cluster")
             peers.advance(is_in_round=True)
             is_late = keyspace.steady_ms >= deadline_ms
-            if peers.has_majority_saved(version()):
-                if is_late or not peers.awaits_stragglers(version()):
+            if peers.has_majority_saved(version):
+                if is_late or not peers.awaits_stragglers(version):
                     self._last_majority_ms = keyspace.steady_ms
                     return
             elif is_late or not peers.may_get_majority():
                 break
             yield
-        raise CommandError(f"{error}: {peers.describe_missing(version())}")
+        raise CommandError(f"{error}: {peers.describe_missing(version)}")

@@ -109,12 +109,10 @@ class Store:
             self._context.log(Level.NOTICE, text)
         self.save()
 
-    def leave_cluster(self, dropping: Container[bytes] = ()) -> None:
-        """Turn the records into drafts, except those of some kinds."""
+    def leave_cluster(self, keeping: Container[bytes]) -> None:
+        """Turn the records of some kinds into drafts, and drop the others."""
         records = [entry.record._replace(counter=0, author=DRAFT) for entry in self.records.entries.values()]
-        self.drafts = {
-            each.key: each for each in (*records, *self.drafts.values()) if each.kind not in dropping
-        }
+        self.drafts = {each.key: each for each in (*records, *self.drafts.values()) if each.kind in keeping}
         self.records.clear()
         self.unrepeated.clear()
         self.save()
@@ -131,7 +129,6 @@ class Edit:
     def __init__(self, store: Store, cause: bytes) -> None:
         self._store, self._cause = store, cause
         self.values: dict[Key, tuple[bytes, ...]] = {}
-        self.repeated: set[Key] = set()
         self.had_no_effect: set[Key] = set()
         """The names for which the command must not count as a repetition on other nodes."""
 
@@ -150,9 +147,11 @@ class Edit:
 
         How it arises: cluster clients send FUNCTION LOAD or ACL DELUSER to one node after the other.
         Why it matters: the second node would reply that the library exists, or that the user does not.
-        The rule: each node lets that command succeed once, without an effect.
+        The rule: each node lets that command succeed once, without an effect. It writes the same value
+        again, because the first node may not have got a majority for it.
         """
         key, record = (kind, name), self._store.records.get((kind, name))
         if record is not None and record.cause == self._cause and key in self._store.unrepeated:
-            self.repeated.add(key)
-        return key in self.repeated
+            self.values[key] = record.value
+            return True
+        return False

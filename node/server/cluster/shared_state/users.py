@@ -63,7 +63,7 @@ class SharedUsers:
         repeated = {name for name in names if edit.repeats(USER, name)}
         existing = {name for name in names if name in self._acl.users}
         self._put({name: None for name in names if name not in repeated}, edit)
-        edit.had_no_effect = {(USER, name) for name in names if name not in existing}
+        edit.had_no_effect = {(USER, name) for name in names if name not in existing and name not in repeated}
         return len(repeated | existing)
 
     def replace_all(self, users: Mapping[bytes, User], edit: Edit) -> Reply:
