@@ -88,7 +88,7 @@ def register_client_hooks(
         (["proto-max-bulk-len", "client-query-buffer-limit"], lambda: _apply_input_limits(context)),
         (["client-output-buffer-limit"], limits.apply_config),
         (["notify-keyspace-events"], KeyspaceNotifier(context, pubsub).apply_config),
-        (["maxmemory-clients", "maxmemory"], eviction.apply_config),
+        (["maxmemory-clients", "maxmemory", "cluster-shared-state"], eviction.apply_config),
         (["tracking-table-max-keys"], tracking.limit_table),
     ]
     _register(context, hooks)

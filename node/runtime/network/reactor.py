@@ -418,15 +418,18 @@ class Reactor:
     ) -> Session | None:
         """`accept` for a socket that has its options. Below `maxclients`, this needs no full turn."""
         server = self.server
-        error_reply = server.client_limits.refusal(address)
+        error_reply = server.client_limits.refusal(address, may_use_reserve=kind is ServerSession)
         if error_reply is not None:
             with suppress(OSError):
                 sock.send(error_reply)
             sock.close()
             return None
-        if len(server.sessions) >= server.config.maxclients:  # another client has to make room
+        if is_full := server.client_limits.is_full:  # another client may have to make room
             self.finish_turn()
+            is_full = server.client_limits.is_full and server.gates.shares_state and kind is ServerSession
         session = server.connect(address, local_address, kind)
+        if is_full:
+            server.client_limits.reserve.admit(session, server.dispatcher.execute_here)
         self.add(adopt(sock, session))
         return session
 

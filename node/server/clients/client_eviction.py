@@ -12,6 +12,8 @@ from shoal.node.server.state.context import ServerContext
 from shoal.node.server.state.session import Session
 
 LARGE_COMMAND_BYTES = 64 * 1024
+MIN_SHARED_LIMIT = 128 * 1024
+"""With shared state. A lower limit would evict the connections that raise it."""
 
 EVICTED = "it takes the most memory of all clients, and together they exceed maxmemory-clients"
 
@@ -33,6 +35,8 @@ class ClientEviction:
         config = self._context.config
         limit = config.maxmemory_clients
         self.limit = limit if limit >= 0 else -limit * config.maxmemory // 100
+        if self.limit and config.cluster_shared_state:
+            self.limit = max(self.limit, MIN_SHARED_LIMIT)
         if self.limit:
             self.touched.update(self._context.sessions.values())
         else:

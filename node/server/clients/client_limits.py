@@ -7,13 +7,13 @@ from collections import OrderedDict
 from shoal.cluster.effects import Level
 from shoal.node.server.acl.users import User
 from shoal.node.server.clients.client_eviction import ClientEviction
+from shoal.node.server.clients.reserve import TOO_MANY_CLIENTS, Reserve
 from shoal.node.server.config.directive_syntax import BufferLimit
 from shoal.node.server.monitoring.monitor import Monitors
 from shoal.node.server.state.context import ServerContext
 from shoal.node.server.state.effects import CloseSession
 from shoal.node.server.state.session import CREDIT_BYTES, Session, is_local_address
 
-TOO_MANY_CLIENTS = b"-ERR max number of clients reached\r\n"
 PROTECTED = (
     b"-DENIED Shoal is running in protected mode: no password is set, so that only clients on this machine"
     b" are let in. To let others in, set a password with the requirepass directive, or, where nobody else"
@@ -35,6 +35,15 @@ def exceeds_unauthenticated_limit(session: Session) -> bool:
     return session.must_authenticate and session.out_bytes > UNAUTHENTICATED_MAX_UNSENT_BYTES
 
 
+def _may_lift_limits(session: Session) -> bool:
+    """Whether its output may be part of a shared change, which a shared limit must not keep out."""
+    name = session.last_entry.spec.name if session.last_entry is not None else ""
+    if name == "SHARED-SYNC" and session.no_evict:
+        return True
+    is_short = session.out_bytes <= UNAUTHENTICATED_MAX_UNSENT_BYTES
+    return is_short and name in ("AUTH", "HELLO", "LINK-PROOF", "CLUSTER|CONFIG-SET")
+
+
 class ClientLimits:
     """Checks all clients once a second, and a client with much unsent output whenever that grows."""
 
@@ -45,6 +54,7 @@ class ClientLimits:
         self._default_user = default_user
         self._client_eviction = client_eviction
         self._monitors = monitors
+        self.reserve = Reserve(context)
         self.next_ms = 0
         self.credit_bytes = CREDIT_BYTES
         """Unsent output up to this size cannot exceed any limit, so it needs no check."""
@@ -61,11 +71,16 @@ class ClientLimits:
         if session.must_authenticate:
             self._strangers[session] = None
 
-    def refusal(self, address: str) -> bytes | None:
+    @property
+    def is_full(self) -> bool:
+        return len(self._context.sessions) - len(self.reserve.sessions) >= self._context.config.maxclients
+
+    def refusal(self, address: str, *, may_use_reserve: bool = False) -> bytes | None:
         """The error for a connection that must be rejected, or None. Counts the rejection."""
-        config = self._context.config
         error: bytes | None = None
-        if len(self._context.sessions) >= config.maxclients and not self._close_oldest_stranger():
+        if self.is_full and not (
+            self._close_oldest_stranger() or (may_use_reserve and self.reserve.make_room())
+        ):
             error = TOO_MANY_CLIENTS
         elif self.is_protected_from(address):
             error = PROTECTED
@@ -83,7 +98,7 @@ class ClientLimits:
         connected_by_ms = self._context.keyspace.steady_ms - LOGIN_GRACE_MS
         while self._strangers and next(iter(self._strangers)).created_ms <= connected_by_ms:
             session, _ = self._strangers.popitem(last=False)
-            if session.must_authenticate:
+            if session.must_authenticate and session not in self.reserve.sessions:
                 self._context.drop(session, "it has not authenticated, and maxclients is reached")
                 return True
         return False
@@ -100,6 +115,7 @@ class ClientLimits:
         Without `timeout`, which is the default, only the few clients above their soft limit are visited.
         """
         self.next_ms = steady_ms + TICK_INTERVAL_MS
+        self.reserve.close_idle(steady_ms)
         if self._client_eviction.limit:
             self._client_eviction.touch_new_clients()
         for session in list(self._over_soft_limit_since):
@@ -151,6 +167,8 @@ class ClientLimits:
     def _limit_of(self, session: Session) -> BufferLimit:
         if session.is_link and session.subscriptions is None:  # it is read, and its clients have limits
             return _NO_LIMIT
+        if self._context.gates.shares_state and _may_lift_limits(session):
+            return _NO_LIMIT
         client_class = "normal" if session.subscriptions is None else "pubsub"
         return self._context.config.client_output_buffer_limit[client_class]
 
@@ -161,6 +179,7 @@ class ClientLimits:
     def forget(self, session: Session) -> None:
         self._over_soft_limit_since.pop(session, None)
         self._strangers.pop(session, None)
+        self.reserve.sessions.pop(session, None)
 
     def _is_idle(self, session: Session, since_ms: int) -> bool:
         listens = session.subscriptions is not None or session in self._monitors.sessions
