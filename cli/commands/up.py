@@ -19,7 +19,7 @@ from shoal.cli.errors import CliError, ConnectionLostError
 from shoal.cli.local.banner import Banner, read_banner
 from shoal.cli.local.certificates import FOLDER, LOCAL_NAMES
 from shoal.cli.local.choice import UpRequest, choose_cluster, choose_command, require_in_effect
-from shoal.cli.local.directives import effective_values, without_secrets
+from shoal.cli.local.directives import effective_values, groups_of, without_secrets
 from shoal.cli.local.failed_start import undoing_first_start
 from shoal.cli.local.hosts import Exposure, choose_host, explain_wildcard, move_nodes
 from shoal.cli.local.input_files import overridden
@@ -190,6 +190,7 @@ async def _start(
             save_state(directory, cluster)
             nodes.remember_node_timeout()
             starting.close()
+            _warn_of_shared_directives(command, banner, printer)
             # Set this before printing, so that a closed pipe does not stop the cluster.
             leave_running = detach
             banner.print(cluster, directory, trio.current_time() - began, printer, is_detached=detach)
@@ -197,6 +198,16 @@ async def _start(
         finally:
             if not leave_running:
                 await nodes.stop()
+
+
+def _warn_of_shared_directives(command: ServerCommand, banner: Banner, printer: Printer) -> None:
+    """A node shares a directive that has changed since its last start. An unchanged one undoes nothing."""
+    shared = ",".join(node.state.get("cluster_shared_overrides", "") for node in banner.view.nodes)
+    if names := sorted({name for name, _ in groups_of(command.directives)} & set(shared.split(","))):
+        printer.warning(
+            f"These keep the value that was set while the cluster ran: {', '.join(names)}. "
+            "Change them with CLUSTER CONFIG-SET, or with CONFIG SET on the plain port."
+        )
 
 
 def _with_directives(cluster: LocalCluster, command: ServerCommand) -> LocalCluster:

@@ -48,6 +48,8 @@ class AccessControl:
         self.catalog = current_catalog()
         self.default = default_user(self.rules)
         self.users = {DEFAULT: self.default}
+        self.has_lines_in_file = False
+        """Whether the ACL file was more than an empty one for ACL SAVE, when it was last read."""
         self.log = AclLog()
         self.reset_statistics()
 
@@ -196,6 +198,7 @@ class AccessControl:
             text = self.context.host.read_file(path)
         except OSError as error:
             raise AclError(f"Error loading ACLs, opening file '{path}': {error.strerror}") from None
+        self.has_lines_in_file = bool(text.strip())
         return read_acl_file(path, text, self.rules)
 
     def replace_all(self, users: dict[bytes, User], by: Session | None = None) -> None:

@@ -248,8 +248,9 @@ def acl_load(session: ServerSession) -> Reply:
     except AclError as error:
         raise CommandError(f"ERR {error}") from None
     if shared := session.shared_state:
-        return shared.change(session, partial(shared.users.replace_all, users))
+        return shared.change(session, partial(shared.configured.load_acl_file, users))
     session.server.acl.replace_all(users, session)
+    session.server.shared_state.configured.note_acl_file(users)
     return OK
 
 
@@ -271,6 +272,7 @@ def acl_save(session: ServerSession) -> Reply:
     except OSError as error:
         server.effects.append(LogLine(Level.WARNING, f"Writing ACL file for ACL SAVE: {error.strerror}"))
         raise CommandError(_CANNOT_SAVE) from None
+    server.shared_state.configured.note_acl_file(server.acl.users)
     return OK
 
 

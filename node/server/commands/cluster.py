@@ -67,6 +67,7 @@ def cluster_info_text(server: Server, cluster: ClusterMode) -> bytes:
     if (shared := server.shared_state).is_on:
         text += b"cluster_shared_state:%b\r\n" % (b"ok" if shared.has_caught_up else b"catching-up")
         text += b"cluster_shared_changes:%d\r\n" % shared.store.records.counter
+        text += b"cluster_shared_overrides:%b\r\n" % b",".join(shared.configured.overridden_directives())
     if server.config.cluster_whole_databases:
         text += b"cluster_whole_databases:1\r\n"
     if server.config.cluster_single_shard:

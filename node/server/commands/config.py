@@ -195,6 +195,7 @@ def rewrite_config(server: Server, *, with_defaults: bool = False) -> Reply:
         raise CommandError(f"ERR Rewriting config file: {error.strerror}") from None
     if server.cluster is not None and config.cluster_layout is not None:
         server.cluster.step(LayoutRewritten(config.cluster_layout))
+    server.shared_state.configured.note_rewrite(server.acl.users)
     for hint in hints_about(text):
         server.effects.append(LogLine(Level.NOTICE, f"{config.file} has {hint}."))
     if users:

@@ -6,7 +6,7 @@ from collections.abc import Sequence
 
 from shoal.cluster.effects import Level
 from shoal.node.resp.replies import OK, Reply
-from shoal.node.server.cluster.shared_state.records import Record
+from shoal.node.server.cluster.shared_state.records import Key, Record, Value
 from shoal.node.server.cluster.shared_state.store import Edit
 from shoal.node.server.config.config import DIRECTIVES, ChangeError
 from shoal.node.server.config.config_file import split_value
@@ -15,9 +15,27 @@ from shoal.node.server.state.context import ServerContext
 DIRECTIVE = b"directive"
 
 
+def _value_of(text: str) -> Value:
+    return (text.encode("utf-8", "surrogateescape"),)
+
+
+def is_default(name: bytes, value: Value) -> bool:
+    directive = DIRECTIVES[name.decode()]
+    return value == _value_of(directive.show(directive.default))
+
+
 class SharedDirectives:
     def __init__(self, context: ServerContext) -> None:
         self._context = context
+
+    def values(self) -> dict[Key, Value]:
+        """All that can be shared, as they are in force."""
+        in_force = vars(self._context.config)  # it lacks the directives that were declared after it was made
+        return {
+            (DIRECTIVE, each.name.encode()): _value_of(each.show(in_force.get(each.attribute, each.default)))
+            for each in DIRECTIVES.values()
+            if each.shareable
+        }
 
     def set_values(self, changes: Sequence[tuple[str, Sequence[str]]], edit: Edit) -> Reply:
         """Set the values here first, because only that shows whether they work. Raises ChangeError.
@@ -27,8 +45,7 @@ class SharedDirectives:
         config = self._context.config
         config.change(changes)
         for name, _ in changes:
-            text = config.shown(name).encode("utf-8", "surrogateescape")
-            edit.put(DIRECTIVE, DIRECTIVES[name].name.encode(), text)
+            edit.put(DIRECTIVE, DIRECTIVES[name].name.encode(), *_value_of(config.shown(name)))
         return OK
 
     def apply(self, records: Sequence[Record]) -> None:

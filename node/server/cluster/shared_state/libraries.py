@@ -13,7 +13,7 @@ from collections.abc import Container, Iterable, Sequence
 from shoal.cluster.effects import Level
 from shoal.node.resp.replies import OK, CommandError, Reply
 from shoal.node.scripting.library_header import split_header
-from shoal.node.server.cluster.shared_state.records import Key, Record
+from shoal.node.server.cluster.shared_state.records import Key, Record, Value
 from shoal.node.server.cluster.shared_state.store import Edit
 from shoal.node.server.scripting.functions import Functions
 from shoal.node.server.state.context import ServerContext
@@ -26,6 +26,8 @@ class SharedLibraries:
     def __init__(self, context: ServerContext, functions: Functions, propagation: Propagation) -> None:
         self._context, self._functions, self._propagation = context, functions, propagation
         self.records: dict[bytes, Record] = {}
+        self._copies: dict[bytes, bytes] = {}
+        """The code of other nodes' local libraries. One is loaded if its name is free."""
         self.are_current = False
         """Whether no record can be older than what this node has got as a replica."""
         self._matching: tuple[bytes, ...] | None = None
@@ -64,6 +66,18 @@ class SharedLibraries:
         self._matching = None
         self.match_records()
 
+    def values(self) -> dict[Key, Value]:
+        return {(LIBRARY, name): (each.code,) for name, each in self._functions.libraries.items()}
+
+    def set_copies(self, copies: dict[bytes, bytes]) -> None:
+        if copies != self._copies:
+            self._copies, self._matching = copies, None
+            self.match_records()
+
+    @property
+    def has_any(self) -> bool:
+        return bool(self.records or self._copies)
+
     def keep_only(self, keys: Container[Key]) -> None:
         """Forget the records that the store has dropped. Their libraries stay as local ones."""
         for name in [name for name in self.records if (LIBRARY, name) not in keys]:
@@ -87,7 +101,7 @@ class SharedLibraries:
         return self._matching is not self._context.keyspace.functions and self.may_write
 
     def match_records(self) -> None:
-        if not (self.records and self.is_due):
+        if not (self.has_any and self.is_due):
             return
         wanted, present = self._wanted(), self._functions.libraries
         self._delete(
@@ -95,6 +109,10 @@ class SharedLibraries:
         )
         if self._load([code for name, code in wanted.items() if name not in self._functions.libraries]):
             self._load_in_order(wanted)
+        taken = {*self.records, *self._functions.libraries}
+        copies = {name: code for name, code in self._copies.items() if name not in taken}
+        if self._load(list(copies.values())):
+            self._load_each(copies)
         self._propagation.propagate_recorded()
         self._matching = self._context.keyspace.functions
 
@@ -108,7 +126,10 @@ class SharedLibraries:
         own = {name: each.code for name, each in self._functions.libraries.items() if name not in wanted}
         self._functions.flush()
         self._propagate(b"FLUSH")
-        for name, code in (wanted | own).items():
+        self._load_each(wanted | own)
+
+    def _load_each(self, codes: dict[bytes, bytes]) -> None:
+        for name, code in codes.items():
             if error := self._load([code]):
                 self._context.log(Level.WARNING, f"The library {name!r} cannot be loaded: {error}")
 

@@ -7,6 +7,7 @@ nothing: only a restart loses records, and a node that starts asks all others.
 
 A *round* asks all peers at once. An answer counts for the rounds that began before its request left, and
 only if both nodes agree on who votes. Otherwise a new node that knows one voter would take it for a majority.
+But a new node never hears of the slots of a dead primary. So it may count by a peer's longer list of voters.
 """
 
 from __future__ import annotations
@@ -20,6 +21,7 @@ from typing import Any, NamedTuple
 import hiredis
 
 from shoal.cluster.effects import Level
+from shoal.cluster.slot_sets import ALL_SLOTS
 from shoal.cluster.state.view import ClusterView, Node
 from shoal.node.resp.replies import Reply
 from shoal.node.resp.writer import encode_command
@@ -30,7 +32,7 @@ from shoal.node.server.cluster.peer_links import (
     reply_timeout_ms,
 )
 from shoal.node.server.cluster.shard_queries.gathering import address_of
-from shoal.node.server.cluster.shared_state.records import Key, decode
+from shoal.node.server.cluster.shared_state.records import Key, Record, decode
 from shoal.node.server.cluster.shared_state.store import Store
 from shoal.node.server.cluster.shared_state.users import SYNC, Login, own_login
 from shoal.node.server.state.context import ServerContext
@@ -46,6 +48,9 @@ STRAGGLER_MS = 2000
 """How long a round waits for a working node that it does not need for a majority."""
 ANY_VERSION = -1
 """Of our table. Every peer that has answered holds it."""
+TELL_ALL = b"?"
+"""In place of a digest. The reply then also has the voters' ids and the local records, but not 0.3's."""
+Groups = Sequence[frozenset[str]]
 
 
 class Request(NamedTuple):
@@ -69,6 +74,10 @@ class Peer:
         self.lacks: set[Key] = set()
         self.voters: bytes | None = None
         """A digest of its voters. None if it takes no part, and so has nothing to tell."""
+        self.groups: Groups = ()
+        """Those voters, if it has named them."""
+        self.local: list[Record] | None = None
+        """Its users and libraries without a record, while this node wants them."""
         self.login: Login | None = None
         self.problem = ""
         """Why it does not count as having saved our records."""
@@ -77,9 +86,17 @@ class Peer:
 
 
 class Peers:
-    def __init__(self, context: ServerContext, view: ClusterView, links: PeerLinks, store: Store) -> None:
+    def __init__(
+        self,
+        context: ServerContext,
+        view: ClusterView,
+        links: PeerLinks,
+        store: Store,
+        local_records: Callable[[], list[Record]],
+    ) -> None:
         self._context, self._view, self._links, self._store = context, view, links, store
         self._peers: dict[Node, Peer] = {}
+        self._local_records, self.wants_local = local_records, False
         self._round = 0
         self._version, self._calm_at_ms = store.records.version, 0
 
@@ -87,9 +104,29 @@ class Peers:
     def logins(self) -> set[Login]:
         return {peer.login for peer in self._peers.values() if peer.login is not None}
 
+    def take_local(self) -> list[list[Record]]:
+        """The local records of each primary that has sent them, or else of each replica."""
+        offers = {node: peer.local for node, peer in self._peers.items() if peer.local is not None}
+        chosen = [node for node in offers if node.owns_slots] or [node for node in offers if node.is_replica]
+        if chosen:
+            self.wants_local = False
+            for peer in self._peers.values():
+                peer.local = None
+        return [offers[node] for node in chosen]
+
+    def _groups(self) -> Groups:
+        """Our voters, or those of a peer in this round that also counts nodes which we cannot reach."""
+        view, own = self._view, self._view.voter_groups
+        if view.voters.is_primaries and view.assigned_bits != ALL_SLOTS:
+            for peer in self._peers.values():
+                if peer.heard == self._round and len(peer.groups) == 1 and own[0] < peer.groups[0]:
+                    others = map(view.nodes.get, peer.groups[0] - own[0])
+                    if not any(node and view.is_in_touch(node) for node in others):
+                        return peer.groups
+        return own
+
     def _voters(self) -> bytes:
-        groups = "/".join(",".join(sorted(group)) for group in self._view.voter_groups)
-        return sha256(groups.encode()).digest()
+        return sha256(_encode_groups(self._groups())).digest()
 
     # --- rounds ------------------------------------------------------------------------------------
 
@@ -147,8 +184,9 @@ class Peers:
         return peer.heard == self._round and peer.holds >= version and not peer.problem
 
     def _is_majority(self, counts: Callable[[Peer], bool], *, counts_myself: bool = True) -> bool:
-        nodes = {node for node, peer in self._peers.items() if counts(peer)}
-        return self._view.is_majority_where(lambda node: counts_myself if node.is_myself else node in nodes)
+        ids = {node.id for node, peer in self._peers.items() if counts(peer)}
+        ids |= {self._view.myself.id} if counts_myself else set()
+        return all(2 * len(group & ids) > len(group) for group in self._groups())
 
     # --- exchanges ---------------------------------------------------------------------------------
 
@@ -209,7 +247,9 @@ class Peers:
         # Records go only to a node that has shown that it takes part. Others quote them in their error.
         lacking = self._first_part(records.encode(sorted(peer.lacks))) if peer.voters else ()
         ids = self._view.myself.id.encode(), peer.node.id.encode()
-        peer.link.send(encode_command((SYNC, *ids, records.digest, *lacking)))
+        lacks_groups = not peer.groups and self._view.assigned_bits != ALL_SLOTS
+        digest = TELL_ALL if lacks_groups or (self.wants_local and peer.local is None) else records.digest
+        peer.link.send(encode_command((SYNC, *ids, digest, *lacking)))
         peer.lacks.clear()
 
     def _first_part(self, encoded: Sequence[bytes]) -> Sequence[bytes]:
@@ -237,13 +277,18 @@ class Peers:
             self._take_error(peer, request, str(reply))
             return
         try:
-            voters, (user, password), save_error, body = reply
+            voters, (user, password), save_error, body, *more = reply
+            groups, local = (_decode_groups(more[0]), decode(more[1])) if more else ((), None)
             theirs = None if body is None else decode(body)
             login, problem = Login(user, password), save_error and f"cannot save: {printable(save_error)}"
-        except (TypeError, ValueError):
+        except (TypeError, ValueError, IndexError):
             self._fail(peer, "has sent an invalid answer")
             return
         peer.heard, peer.holds, peer.refuses = request.round, request.version, False
+        if more or voters != peer.voters:
+            peer.groups = groups
+        if more and self.wants_local:
+            peer.local = local
         peer.voters, peer.login, peer.problem = voters, login if user else None, problem or ""
         if theirs is not None:
             self._store.adopt(theirs)
@@ -274,9 +319,24 @@ class Peers:
         if receiver != view.myself.id.encode() or sender.decode("latin-1") not in view.nodes:
             raise ValueError("The nodes do not know each other")
         store.adopt(decode(b"".join(encoded)))
+        peer = self._peers.get(view.nodes[sender.decode("latin-1")])
+        if self.wants_local and peer is not None and peer.voters is None:  # it takes part now
+            peer.holds = ANY_VERSION
         body = None if digest == store.records.digest else b"".join(store.records.encode())
         login = own_login(self._context.config) or (b"", b"")
-        return [self._voters(), [*login], store.save_error.encode(), body]
+        voters = _encode_groups(view.voter_groups)
+        reply: list[Reply] = [sha256(voters).digest(), [*login], store.save_error.encode(), body]
+        if digest == TELL_ALL:
+            reply += [voters, b"".join(map(Record.encode, self._local_records()))]
+        return reply
+
+
+def _encode_groups(groups: Groups) -> bytes:
+    return "/".join(",".join(sorted(group)) for group in groups).encode()
+
+
+def _decode_groups(data: bytes) -> Groups:
+    return [frozenset(filter(None, group.split(","))) for group in str(data, "ascii").split("/")]
 
 
 def _is_reachable(node: Node) -> bool:

@@ -19,6 +19,15 @@ from shoal.node.resp.writer import encode_command
 
 Key = tuple[bytes, bytes]
 """A kind and a name."""
+Value = tuple[bytes, ...]
+_MOST_DESCRIBED = 20
+
+
+def describe(keys: Sequence[Key]) -> str:
+    """For the log."""
+    texts = [f"{kind.decode('latin-1')} {name.decode('utf-8', 'replace')!r}" for kind, name in keys]
+    more = len(texts) - _MOST_DESCRIBED
+    return ", ".join(texts[:_MOST_DESCRIBED]) + (f" and {more} more" if more > 0 else "")
 
 
 class Record(NamedTuple):
@@ -29,7 +38,7 @@ class Record(NamedTuple):
     """The id of the node that made the change."""
     cause: bytes
     """A digest of the command that made it."""
-    value: tuple[bytes, ...]
+    value: Value
     """Empty if the name is deleted."""
 
     @property

@@ -24,6 +24,8 @@ from shoal.node.server.acl.users import DEFAULT
 from shoal.node.server.clients.access import AccessControl
 from shoal.node.server.clients.blocked_clients import BlockedClients
 from shoal.node.server.cluster.peer_links import PeerLinks, reply_timeout_ms
+from shoal.node.server.cluster.shared_state.configured import RECEIPT, Configured
+from shoal.node.server.cluster.shared_state.copies import Copies
 from shoal.node.server.cluster.shared_state.directives import DIRECTIVE, SharedDirectives
 from shoal.node.server.cluster.shared_state.libraries import LIBRARY, SharedLibraries
 from shoal.node.server.cluster.shared_state.peers import ANY_VERSION, POLL_MS, STRAGGLER_MS, Peers
@@ -79,26 +81,32 @@ class SharedState:
         self.libraries = SharedLibraries(context, functions, propagation)
         self.directives = SharedDirectives(context)
         appliers = {DIRECTIVE: self.directives.apply, USER: self.users.apply, LIBRARY: self.libraries.apply}
-        self.store = Store(context, {**appliers, TURN: self._follow_turn})
+        self.store = Store(context, {**appliers, TURN: self._follow_turn, RECEIPT: self._follow_receipts})
         self._turns = Turns(self.store)
+        self.configured = Configured(context, self.store, self.users, self.directives)
+        self._copies = Copies(context, self.store, self.users, self.libraries, self.configured)
         self.is_on = self.has_caught_up = False
         self._was_primary = self._has_loaded = self._has_held_clients = False
         self._catch_up: Steps | None = None
         self._changes: deque[Steps] = deque()
         """Only the first is in progress."""
-        self._last_majority_ms = 0
+        self._last_majority_ms = self._edits_due_ms = 0
 
     # --- starting and stopping ---------------------------------------------------------------------
 
     def start(self) -> None:
         """Call this before any client is served or data is loaded. Raises DirectiveError."""
+        self.configured.read_users()
         if self._context.config.cluster_shared_state:
             self._turn_on()
             self._context.gates.awaits_records, self._context.gates.records_due_ms = True, NEVER
 
     def join(self, view: ClusterView, links: PeerLinks) -> None:
         """Call this once the cluster's state machine runs."""
-        self._view, self.peers = view, Peers(self._context, view, links, self.store)
+        self._view, self.peers = (
+            view,
+            Peers(self._context, view, links, self.store, self._copies.local_records),
+        )
         self._context.config.on_change(["cluster-shared-state"], self._apply_config)
         self._context.gates.awaits_records, self._context.gates.records_due_ms = False, 0
         if self.is_on:
@@ -109,6 +117,8 @@ class SharedState:
         try:
             if not self._has_loaded:
                 self.store.load()
+                self.store.apply_all(instead=self.configured.find_edits())
+                self._copies.apply()
         except (OSError, ValueError) as error:
             cure = "Delete it to fetch the shared state from the other nodes"
             raise DirectiveError(f"Cannot read {self.store.file}: {error}. {cure}") from None
@@ -129,9 +139,18 @@ class SharedState:
     def _begin(self) -> None:
         if self.store.owner not in (b"", self._view.myself.id.encode()):  # nodes.conf was lost
             self.store.leave_cluster(keeping=[DIRECTIVE, USER, LIBRARY])
+            self._forget_notes()
+        elif len(self._view.nodes) == 1 and not self._view.size:
+            self.configured.forget_edits()
         self.store.owner = self._view.myself.id.encode()
+        self.configured.save()
+        self.peers.wants_local = self._view.myself.is_primary and not self._view.myself.owns_slots
         self._catch_up, self._was_primary = self._catching_up(), self._view.myself.is_primary
         self.follow_cluster()
+
+    def _forget_notes(self) -> None:
+        self.configured.forget_edits()
+        self.libraries.set_copies({})
 
     def leave_cluster(self) -> None:
         """After a reset, which may keep the node's id."""
@@ -140,6 +159,7 @@ class SharedState:
             # A node that is out for good keeps no more libraries than its dataset has.
             self.store.leave_cluster(keeping=[DIRECTIVE, USER, *([] if self._view.was_reset else [LIBRARY])])
             self.libraries.keep_only(self.store.drafts)
+            self._forget_notes()
             self.peers.forget_all()
         if self.is_on:
             self._begin()
@@ -154,6 +174,10 @@ class SharedState:
         if is_primary and not was_primary:
             self._catch_up = self._catching_up()
         self._was_primary = is_primary
+        if self._catch_up is None and self.peers.wants_local:
+            if offers := self.peers.take_local():
+                self._copies.take(offers)
+            self.peers.wants_local &= is_primary and not self._view.myself.owns_slots
         self.libraries.are_current = is_primary and (self._catch_up is None or self._is_alone)
         self.libraries.match_records()
         self._update_gates()
@@ -161,6 +185,9 @@ class SharedState:
             self.store.save()
         if not self._changes:
             self._turns.end()  # one from before a restart
+            if self.configured.has_work and self._context.keyspace.steady_ms >= self._edits_due_ms:
+                self._changes.append(self._sharing_edits())
+                self._wake()
         if (self._catch_up is not None and self._view.size) or self.peers.has_work:
             self._wake()
 
@@ -186,6 +213,9 @@ class SharedState:
     def _follow_turn(self, claims: Sequence[Record]) -> None:
         if self._changes:
             self._wake()
+
+    def _follow_receipts(self, receipts: Sequence[Record]) -> None:
+        self._copies.apply()
 
     def _wake(self) -> None:
         self._context.effects.append(AdvanceMigrations())
@@ -227,6 +257,7 @@ class SharedState:
     def _end_catch_up(self) -> None:
         self.store.settle_drafts(is_founder=self._view.myself.owns_slots)
         self.libraries.keep_only(self.store.records.entries)
+        self.configured.review()
         self.has_caught_up, self._catch_up = True, None
         self.follow_cluster()
 
@@ -273,6 +304,19 @@ class SharedState:
             if wait.must_close:
                 session.close_after_reply()
 
+    def _sharing_edits(self) -> Steps:
+        keyspace = self._context.keyspace
+        change = Change(self.configured.share, is_write=False, sent_ms=keyspace.steady_ms, is_local=False)
+        try:
+            yield from self._changing(change, Edit(self.store, b""))
+        except CommandError as error:
+            if not self._edits_due_ms:
+                self._context.log(Level.WARNING, f"The edited configuration is not shared yet: {error}")
+            self._edits_due_ms = keyspace.steady_ms + reply_timeout_ms(self._context)
+        else:
+            self.configured.note_receipts()
+        yield from self._ending_turn()
+
     def _changing(self, change: Change, edit: Edit) -> Generator[None, None, Reply]:
         store, claim = self.store, None
         if not (change.is_local and self._is_alone):
@@ -293,6 +337,7 @@ class SharedState:
                 raise CommandError(OVERTAKEN)
             if missing := self.peers.describe_missing(version):
                 self._context.log(Level.NOTICE, f"A shared change has not reached all nodes yet: {missing}")
+        edit.on_success()
         return reply
 
     def _taking_turn(self, sent_ms: int) -> Generator[None, None, Record]:

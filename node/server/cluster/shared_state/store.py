@@ -19,6 +19,8 @@ from shoal.node.server.state.context import ServerContext
 HEADING = b"shoal-shared-state 1"
 DRAFT = b""
 """The author of a draft. Its counter is 0, so it loses to any change that a majority has seen."""
+_OWN = b"own "
+"""Before the kind of a note in the file. Shoal 0.3 reads it as a draft that has no effect."""
 
 
 class File(Protocol):
@@ -43,30 +45,39 @@ class Store:
         self._context, self._appliers = context, appliers
         self.records = Records()
         self.drafts: dict[Key, Record] = {}
+        self.notes: dict[Key, Record] = {}
+        """What this node keeps for itself, until it leaves its cluster."""
         self.owner = b""
         """The id of the node whose records these are."""
         self.unrepeated: set[Key] = set()
         """The names whose last change has not been sent to this node as a command. See `Edit.repeats`."""
         self.save_error = ""
 
-    # --- the file: a heading, the owner and a checksum, then the records and the drafts ------------
+    # --- the file: a heading, the owner and a checksum, then the records, drafts and notes ---------
 
     def load(self) -> None:
-        """Put the saved records in force. Raises OSError or ValueError, and then changes nothing."""
+        """Raises OSError or ValueError, and then changes nothing."""
         if (data := self.file.read()) is None:
             return
         heading, owner, checksum, size, body = [*data.split(b"\n", 4), b"", b"", b"", b""][:5]
         if heading != HEADING or checksum != sha256(body).hexdigest().encode():
             raise ValueError("it is damaged, or from a later version")
         saved, count = decode(body), int(size)
-        self.owner, self.drafts = owner, {draft.key: draft for draft in saved[count:]}
+        own = [each for each in saved[count:] if each.kind.startswith(_OWN)]
+        notes = (each._replace(kind=each.kind.removeprefix(_OWN)) for each in own)
+        self.owner, self.notes = owner, {note.key: note for note in notes}
+        self.drafts = {each.key: each for each in saved[count:] if not each.kind.startswith(_OWN)}
         for record in saved[:count]:
             self.records.add(record)
-        self._apply(list({record.key: record for record in saved}.values()))
+
+    def apply_all(self, instead: Iterable[Record]) -> None:
+        records = *(entry.record for entry in self.records.entries.values()), *self.drafts.values(), *instead
+        self.apply(list({record.key: record for record in records}.values()))
 
     def save(self) -> None:
         """After a failure the records stay in force, but this node does not count towards a majority."""
-        body = b"".join([*self.records.encode(), *map(Record.encode, self.drafts.values())])
+        notes = (note._replace(kind=_OWN + note.kind) for note in self.notes.values())
+        body = b"".join([*self.records.encode(), *map(Record.encode, (*self.drafts.values(), *notes))])
         head = HEADING, self.owner, sha256(body).hexdigest().encode(), b"%d\n" % len(self.records.entries)
         try:
             self.file.write([b"\n".join(head), body])
@@ -91,19 +102,24 @@ class Store:
                     self.unrepeated.add(record.key)
         if newer:
             self.save()
-            self._apply(newer)
+            self.apply(newer)
+
+    def add_notes(self, notes: Iterable[Record]) -> None:
+        if changed := {note.key: note for note in notes if self.notes.get(note.key) != note}:
+            self.notes |= changed
+            self.save()
 
     def add_drafts(self, drafts: Sequence[Record]) -> None:
         self.drafts |= {draft.key: draft for draft in drafts}
         self.save()
-        self._apply(drafts)
+        self.apply(drafts)
 
     def settle_drafts(self, *, is_founder: bool) -> None:
         drafts, self.drafts = self.drafts, {}
         if not drafts:
             return
         if is_founder:
-            self._apply([draft for draft in drafts.values() if self.records.add(draft)])
+            self.apply([draft for draft in drafts.values() if self.records.add(draft)])
         else:
             text = "This node has joined a cluster, so it does not share what was changed on it before"
             self._context.log(Level.NOTICE, text)
@@ -114,10 +130,11 @@ class Store:
         records = [entry.record._replace(counter=0, author=DRAFT) for entry in self.records.entries.values()]
         self.drafts = {each.key: each for each in (*records, *self.drafts.values()) if each.kind in keeping}
         self.records.clear()
+        self.notes.clear()
         self.unrepeated.clear()
         self.save()
 
-    def _apply(self, records: Sequence[Record]) -> None:
+    def apply(self, records: Sequence[Record]) -> None:
         for kind, apply in self._appliers.items():
             if of_kind := [record for record in records if record.kind == kind]:
                 apply(of_kind)
@@ -131,6 +148,7 @@ class Edit:
         self.values: dict[Key, tuple[bytes, ...]] = {}
         self.had_no_effect: set[Key] = set()
         """The names for which the command must not count as a repetition on other nodes."""
+        self.on_success: Callable[[], None] = lambda: None
 
     def put(self, kind: bytes, name: bytes, *value: bytes) -> None:
         """Without a value, delete the name."""

@@ -11,9 +11,9 @@ from shoal.node.commands.spec import CommandSpec
 from shoal.node.resp.replies import OK, CommandError, Reply
 from shoal.node.server.acl.description import describe_rules
 from shoal.node.server.acl.selectors import RuleError
-from shoal.node.server.acl.users import DEFAULT, User, digest_of
+from shoal.node.server.acl.users import DEFAULT, User, default_user, digest_of
 from shoal.node.server.clients.access import AccessControl
-from shoal.node.server.cluster.shared_state.records import Record
+from shoal.node.server.cluster.shared_state.records import Key, Record, Value
 from shoal.node.server.cluster.shared_state.store import Edit
 from shoal.node.server.config.config import ChangeError, Config
 from shoal.node.server.state.context import ServerContext
@@ -22,6 +22,8 @@ from shoal.node.server.state.link_login import own_credentials
 USER = b"user"
 SYNC = b"SHARED-SYNC"
 BETWEEN_NODES = (SYNC, b"PSYNC", b"REPLCONF")
+_ONLY_PASSWORD = b"resetpass"
+"""Begins the configured value of a default user that has only `requirepass`."""
 
 
 class Login(NamedTuple):
@@ -43,6 +45,19 @@ def _rule_for(requirepass: bytes) -> bytes:
     return b"#" + digest_of(requirepass).encode() if requirepass else b"nopass"
 
 
+def values_of(users: Mapping[bytes, User]) -> dict[Key, Value]:
+    return {(USER, name): tuple(describe_rules(user)) for name, user in users.items()}
+
+
+def edited_user(record: Record, configured: Value) -> Value:
+    """`requirepass` changes only the passwords, and only if it is a new one. Its removal opens nothing."""
+    if record.name != DEFAULT or (configured and configured[0] != _ONLY_PASSWORD):
+        return configured
+    if not configured or configured[-1] in record.value:
+        return record.value
+    return *(rule for rule in record.value if rule != b"nopass" and rule[:1] != b"#"), configured[-1]
+
+
 class SharedUsers:
     """`peer_logins` returns the logins that the other nodes have reported."""
 
@@ -50,6 +65,36 @@ class SharedUsers:
         self, context: ServerContext, acl: AccessControl, peer_logins: Callable[[], set[Login]]
     ) -> None:
         self._context, self._acl, self._peer_logins = context, acl, peer_logins
+
+    # --- users without a record --------------------------------------------------------------------
+
+    @property
+    def are_configured(self) -> bool:
+        return bool(self._context.config.users) or self._acl.has_lines_in_file
+
+    def configured(self) -> dict[Key, Value]:
+        """Only valid at the start."""
+        config, values = self._context.config, values_of(self._acl.users)
+        if not (config.aclfile or any(line.name == DEFAULT for line in config.users)):
+            values[USER, DEFAULT] = (_ONLY_PASSWORD, self._password_rule) if config.requirepass else ()
+        return values
+
+    def values(self) -> dict[Key, Value]:
+        """The users in force, except a default user that has nothing but `requirepass`."""
+        values = values_of(self._acl.users)
+        if values[USER, DEFAULT] == self._initial_default(self._password_rule):
+            del values[USER, DEFAULT]
+        return values
+
+    def may_replace_default(self, configured: Value, copy: Record) -> bool:
+        return configured == self._initial_default() or edited_user(copy, configured) == copy.value
+
+    def _initial_default(self, *rules: bytes) -> Value:
+        return tuple(describe_rules(default_user(self._acl.rules).with_rules(rules, self._acl.rules)))
+
+    @property
+    def _password_rule(self) -> bytes:
+        return _rule_for(self._context.config.requirepass.encode("utf-8", "surrogateescape"))
 
     # --- commands ----------------------------------------------------------------------------------
 
@@ -89,16 +134,37 @@ class SharedUsers:
         if default is not None and _rule_for(password) not in default.value:
             raise ChangeError("requirepass", "the default user is shared, so use ACL SETUSER default first")
 
+    def check_replacement(self, old: Record, new: Record) -> None:
+        """Raise if it would lock the nodes out. Neither needs to be in force."""
+        before, after = ({each.name: self._user_of(each) if each.value else None} for each in (old, new))
+        self._check_logins({**self._acl.users, **before}, after)
+
     def _put(self, changes: Mapping[bytes, User | None], edit: Edit) -> None:
-        before = self._acl.users
+        self._check_logins(self._acl.users, changes)
+        for name, user in changes.items():
+            edit.put(USER, name, *(describe_rules(user) if user else ()))
+
+    def _check_logins(
+        self, before: Mapping[bytes, User | None], changes: Mapping[bytes, User | None]
+    ) -> None:
+        old, new = before[DEFAULT], changes.get(DEFAULT)
+        if old and new and new.needs_no_password and not old.needs_no_password and self._is_protected:
+            raise CommandError(
+                "ERR This change would lock the nodes out of each other: without a password for the default"
+                " user, protected-mode refuses them. First turn that off on all of them"
+            )
         for login in filter(None, [own_login(self._context.config), *sorted(self._peer_logins())]):
             if self._abilities(login, before) - self._abilities(login, {**before, **changes}):
                 raise CommandError(
                     b"ERR This change would lock the nodes out of each other: they log in as '%b'."
                     b" First give all of them another masteruser and masterauth" % login.user
                 )
-        for name, user in changes.items():
-            edit.put(USER, name, *(describe_rules(user) if user else ()))
+
+    @property
+    def _is_protected(self) -> bool:
+        cluster = self._context.cluster
+        peers = cluster.view.others() if cluster is not None and self._context.config.protected_mode else ()
+        return any(node.ip and not node.ip.startswith(("127.", "::1")) for node in peers)
 
     def _abilities(self, login: Login, users: Mapping[bytes, User | None]) -> set[bytes]:
         """Which of the commands between nodes it may run. After a failed AUTH, it is the default user."""
