@@ -174,6 +174,10 @@ class ClusterMachine:
         """What this node expects to happen next for the layout."""
         return self._context.upkeep.plan
 
+    @property
+    def layout_warning(self) -> str:
+        return self._context.upkeep.warning
+
     def names_to_resolve(self, now_ms: int) -> set[str]:
         """The names that the driver should look up now."""
         names = hostnames.to_resolve(self.view, now_ms) if self.settings.resolve_hostnames else set()

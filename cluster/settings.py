@@ -122,6 +122,10 @@ class Dataset(Protocol):
         """Whether this node holds no key at all."""
         ...
 
+    def sizes(self) -> tuple[int, int]:
+        """The bytes of the data, and those above which keys are evicted, or else 0."""
+        ...
+
     def has_definitions(self) -> bool:
         """Whether this node holds something else that a full sync replaces, such as functions."""
         ...

@@ -65,6 +65,22 @@ def steps(inventory: Inventory, draining: Sequence[Group], newcomer: Group | Non
         )
 
 
+def shards_that_would_evict(inventory: Inventory) -> list[Group]:
+    """An estimate for the rest of the drain. It takes all slots that move to be of one size."""
+    draining = shards_to_drain(inventory)
+    if not (draining and inventory.covers_all_slots):
+        return []
+    surplus = _surplus(inventory, inventory.former_shards or (), draining)
+    moving_bytes = sum(shard.primary.status.data_bytes for shard in draining)
+    slot_bytes = moving_bytes / sum(shard.slots.bit_count() for shard in draining)
+
+    def would_evict(shard: Group) -> bool:
+        status, added_bytes = shard.primary.status, -surplus[shard.primary.id] * slot_bytes
+        return added_bytes > 0 and 0 < status.evicts_above < status.data_bytes + added_bytes
+
+    return list(filter(would_evict, inventory.shards))
+
+
 def _surplus(inventory: Inventory, former: Sequence[str], draining: Sequence[Group]) -> dict[str, int]:
     """How many slots each shard has too many. Shards that do not exist yet have their share set aside."""
     share = SLOT_COUNT // inventory.layout.shards

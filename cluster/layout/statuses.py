@@ -39,6 +39,7 @@ def own(context: Context) -> Status:
     has_open_slots = bool(
         view.migrating or view.importing or (view.handoffs and not _has_only_leftovers(context))
     )
+    data_bytes, evicts_above = _sizes(context)
     return Status(
         _primary_id(me),
         me.zone or me.ip,
@@ -54,8 +55,19 @@ def own(context: Context) -> Status:
         may_move=settings.allow_replica_migration,
         is_leaving=view.is_leaving,
         is_paused=settings.layout_paused,
+        data_bytes=data_bytes,
+        evicts_above=evicts_above,
         keeps=" ".join(sorted(_kept(context))) if me.is_primary and (me.slot_count or has_open_slots) else "",
     )
+
+
+def _sizes(context: Context) -> tuple[int, int]:
+    """Rounded up by at most 3%, or each write would make a new status."""
+    spec = context.view.spec
+    if spec is None or spec.former_shards is None or not context.myself.owns_slots:
+        return 0, 0
+    size, limit = context.dataset.sizes()
+    return size | ((1 << max(size.bit_length() - 6, 0)) - 1), limit
 
 
 def _has_only_leftovers(context: Context) -> bool:

@@ -5,7 +5,16 @@ from __future__ import annotations
 from shoal.cluster.effects import ExportSlots, LeaveCluster, Level
 from shoal.cluster.events import ExportEnded
 from shoal.cluster.failover import manual_failover
-from shoal.cluster.layout import calls, dismissal, inventory, planner, returning, specs, statuses
+from shoal.cluster.layout import (
+    calls,
+    dismissal,
+    eviction_warning,
+    inventory,
+    planner,
+    returning,
+    specs,
+    statuses,
+)
 from shoal.cluster.membership import gossip
 from shoal.cluster.slot_owners import ownership
 from shoal.cluster.state.context import AdminError, Context
@@ -35,6 +44,7 @@ def advance(context: Context) -> None:
         context.emit(LeaveCluster())
         return
     _update_plan(context, _look(context, view.spec, own))
+    eviction_warning.advance(context)
     step, obstacle, is_paused = state.plan
     if obstacle and 0 < state.obstacle_due_ms <= context.now_ms:
         state.obstacle_due_ms = 0

@@ -43,6 +43,9 @@ class Status(NamedTuple):
     is_paused: bool = False
     keeps: str = ""
     """On a primary with data: the ids of the replicas that it has not dismissed (see dismissal.py)."""
+    data_bytes: int = 0
+    evicts_above: int = 0
+    """0 if it never evicts. A primary reports both sizes only while the layout changes."""
 
     def encode(self) -> bytes:
         return "\n".join(value if isinstance(value, str) else str(int(value)) for value in self).encode()
@@ -50,17 +53,28 @@ class Status(NamedTuple):
     @classmethod
     def decode(cls, payload: bytes) -> Status:
         """Raises ValueError. Later versions may add lines."""
-        lines = [*payload.decode().split("\n"), ""][: len(cls._fields)]  # Shoal 0.3 lacks the last
+        lines = [*payload.decode().split("\n"), "", "0", "0"][: len(cls._fields)]  # Shoal 0.3 lacks these
         if len(lines) < len(cls._fields) or not all(map(str.isprintable, lines)):
             raise ValueError("invalid status")
         primary, zone, why_unfit, failure = (line[:MAX_TEXT_LENGTH] for line in lines[:4])
-        relies_on, slots, replicas, *flags, keeps = lines[4:]
+        relies_on, slots, replicas, *flags, keeps, size, limit = lines[4:]
         has_copy, has_keys, is_busy, may_lead, may_move, is_leaving, is_paused = (
             flag == "1" for flag in flags
         )
         truths = has_copy, has_keys, is_busy, may_lead, may_move, is_leaving, is_paused
         counts = parse_number(slots), parse_number(replicas)
-        return cls(primary, zone, why_unfit, failure, relies_on, *counts, *truths, keeps)
+        return cls(
+            primary,
+            zone,
+            why_unfit,
+            failure,
+            relies_on,
+            *counts,
+            *truths,
+            keeps,
+            parse_number(size),
+            parse_number(limit),
+        )
 
 
 class Action(Enum):
@@ -124,6 +138,7 @@ class Upkeep:
     retry_ms: int = 0
     obstacle_due_ms: int = 0
     """When to report the obstacle, or 0 if that is done."""
+    warning: str = ""
     is_exporting: bool = False
     failure: str = ""
     unknown_to: dict[str, int] = field(default_factory=dict)

@@ -512,7 +512,9 @@ class Server:
     ) -> ClusterMode:
         """Start the cluster state machine, from the contents of nodes.conf if there are any."""
         data_shard = self.replication.provenance.recorded_shard
-        machine = ClusterMachine(settings, rng, KeyCounts(self.keyspace), saved, now_ms, data_shard)
+        machine = ClusterMachine(
+            settings, rng, KeyCounts(self.keyspace, self.config), saved, now_ms, data_shard
+        )
         health = HealthCheck(self.context, self.aof, self.replication.markers, self.scripts)
         self.cluster = ClusterMode(
             self.context,

@@ -65,6 +65,9 @@ class Host:
     def count_keys_in_slot(self, slot: int) -> int:
         return self.keys.get(slot, 0)
 
+    def sizes(self) -> tuple[int, int]:
+        return 0, 0
+
     def is_empty(self) -> bool:
         return not self.keys
 

@@ -69,6 +69,7 @@ from shoal.node.server.cluster.single_shard.sentinel_failover import answer_fail
 from shoal.node.server.cluster.single_shard.single_shard import SingleShard, check_slots_may_move
 from shoal.node.server.cluster.slot_releases import SlotReleases
 from shoal.node.server.cluster.trial_login import TrialLogin
+from shoal.node.server.config.config import Config
 from shoal.node.server.replication import open_slot_encoding
 from shoal.node.server.replication.replication import Replication
 from shoal.node.server.state.context import ServerContext
@@ -84,14 +85,18 @@ _VIEW_CHANGES = frozenset({TopologyChanged, ClusterStateChanged})
 class KeyCounts:
     """The state machine's view of the dataset."""
 
-    def __init__(self, keyspace: Keyspace) -> None:
-        self._keyspace = keyspace
+    def __init__(self, keyspace: Keyspace, config: Config) -> None:
+        self._keyspace, self._config = keyspace, config
 
     def count_keys_in_slot(self, slot: int) -> int:
         return sum(database.count_belonging(slot) for database in self._keyspace.databases)
 
     def is_empty(self) -> bool:
         return not len(self._keyspace)
+
+    def sizes(self) -> tuple[int, int]:
+        evicts = self._config.maxmemory and self._config.maxmemory_policy != "noeviction"
+        return self._keyspace.data_bytes, max(self._keyspace.max_data_bytes, 1) if evicts else 0
 
     def has_definitions(self) -> bool:
         keyspace = self._keyspace

@@ -90,6 +90,7 @@ def _spec_info(cluster: ClusterMode) -> bytes:
         "cluster_layout_state": plan.state if spec else "",
         "cluster_layout_step": plan.step or "",
         "cluster_layout_obstacle": plan.obstacle.replace(":", ","),
+        "cluster_layout_warning": cluster.machine.layout_warning,
         "cluster_keepers": ",".join(sorted(cluster.view.record.keepers.ids)),
         "cluster_leaving": int(cluster.view.is_leaving),
         "cluster_founding_obstacle": cluster.machine.founding_obstacle.replace(":", "."),  # as below

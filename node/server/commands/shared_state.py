@@ -62,6 +62,8 @@ def shared_sync(
         raise CommandError(LOADING)
     session.propagated = []  # a changed library is propagated as a command of its own
     try:
-        return shared.peers.answer(sender, receiver, digest, records)
+        reply = shared.peers.answer(sender, receiver, digest, records)
     except ValueError as error:
         raise CommandError(f"ERR {error}") from None
+    session.no_evict = True  # a shared limit must not keep out the change that lifts it
+    return reply

@@ -28,6 +28,9 @@ class SomeKeys:
     def count_keys_in_slot(self, slot: int) -> int:
         return 1
 
+    def sizes(self) -> tuple[int, int]:
+        return 0, 0
+
     def is_empty(self) -> bool:
         return False
 
