@@ -309,3 +309,18 @@ def test_a_primary_without_an_address_times_out_after_the_others_have_restarted(
         node.start()
     cluster.run_until(lambda: others[0].view.myself.owns_slots, "its replica takes over")
     cluster.run_until(lambda: cluster.ask_all(others[0], [("GET", KEY)]) == ["value"], "it serves")
+
+
+def test_a_power_failure_brings_no_migrated_key_back_to_a_replica():
+    cluster = Cluster(0, (1, 0), appendonly=True, appendfsync="no")
+    source, replica = cluster.shards[0]
+    cluster.run(500)
+    assert cluster.ask_all(source, [("SET", KEY, "value"), ("WAIT", 1, 0)]) == ["OK", 1]
+    replica.fsync_aof()
+    cluster.ask(cluster.shards[1][0], "CLUSTER", "MIGRATION", "IMPORT", 0, 0)
+    cluster.run(2000)
+    source.kill()
+    replica.kill(loses_power=True)
+    replica.start()
+    cluster.run(100)
+    assert not len(replica.server.keyspace)

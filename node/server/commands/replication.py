@@ -26,6 +26,7 @@ from shoal.node.server.cluster.single_shard.outside_primary import check_may_fol
 from shoal.node.server.replication import marker_log, provenance
 from shoal.node.server.replication.failover import FailoverState
 from shoal.node.server.server_session import ServerSession
+from shoal.node.server.state.link_proof import require_member
 from shoal.node.server.writes import pop_log
 from shoal.node.server.writes.replica import Replica
 
@@ -217,6 +218,7 @@ def psync(session: ServerSession, replid: bytes, offset: bytes, *request: bytes)
         raise CommandError(_NOT_AN_INTEGER)
     replica, cluster = replication.psync_server.replica_of(session), session.server.cluster
     if cluster is not None and replication.stamps.must_yield_to(replica.timeline):
+        require_member(session.server.context, session, replica.node_id, "NOMASTERLINK")
         cluster.step(ReplicaAhead(replica.node_id))
     replication.stamps.advance()  # a snapshot needs the gap
     replication.psync_server.psync(session, name, number)

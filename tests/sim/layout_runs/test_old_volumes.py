@@ -130,3 +130,11 @@ def test_volumes_from_before_a_change_of_the_layout(mode, shards):
     write(fleet.settle(), "new")
     restart_all(fleet, put_back[fleet.owner_of(0)])
     assert final_value(fleet) == "new"
+
+
+def test_a_primary_yields_to_no_stranger():
+    fleet, primary, replica = start("aof")
+    restart_all(fleet, lambda: None)
+    claim = "REPLCONF", "set-cluster-node-id", replica.id, "capa", "stamp=99-1"
+    assert "cluster-secret" in str(fleet.settle().ask_all(primary, [claim, ("PSYNC", "?", -1)])[1])
+    assert fleet.ask(primary, "GET", KEY) == "old"

@@ -97,6 +97,8 @@ class Journal:
         if not self.is_published and self.view.myself.is_replica:
             if self.records.keys() - {record.name for record in records}:
                 self.on_primary_finished()
+                if self._aof.is_whole:  # or a power failure would bring the deleted copy back
+                    self._context.effects.append(FsyncAofInBackground())
             self._cluster.step(HandoffsCopied(records))
             self._cluster.update_gates()
 
