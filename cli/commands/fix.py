@@ -12,6 +12,7 @@ from shoal.cli.migration.key_mover import MigrateOptions
 from shoal.cli.migration.progress import progress_for
 from shoal.cli.network.addresses import Address
 from shoal.cli.network.client import Command, Credentials
+from shoal.cli.repair import lost_nodes
 from shoal.cli.repair.plan import (
     Repair,
     collect_facts,
@@ -57,15 +58,24 @@ async def run_fix(
     data.
     """
     async with open_cluster(seed, credentials) as cluster:
+        rescue = await _plan_rescue(cluster, printer) if with_unreachable else lost_nodes.Rescue()
+        if rescue.sentences and not dry_run:
+            if not confirm(printer, "Go on without the absent nodes?", assume_yes=yes):
+                printer.document(_document(cluster.view, check(cluster.view), [], 0))
+                return 1
+            await lost_nodes.carry_out(cluster, rescue)
         if stalled := await wait_for_migrations(cluster, printer, options.timeout_ms / 1000):
             details = [str(advise_on_migration(cluster.view, each)) for each in stalled]
             raise CliError("slots are being migrated, and only the nodes know which copy counts", details)
         await cluster.wait_for_agreement(_REJOIN_TIMEOUT)
         repairs = await _diagnose(cluster, printer, search_multiple_owners=search_multiple_owners)
         mistaken = mistaken_views(cluster.view)
-        if repairs and cluster.view.lost_primaries and not with_unreachable:
+        if repairs and lost_nodes.absent_owners(cluster.view) and not with_unreachable:
             _refuse_with_unreachable(cluster.view, printer, repairs)
             return 1
+        rescued = rescue.slots if dry_run else 0
+        repairs = [repair for repair in repairs if not rescued >> repair.slot & 1]
+        await lost_nodes.refuse_to_drop_keys(cluster, repairs)
         _show_plan(cluster.view, repairs, mistaken, printer)
         if dry_run or not (repairs or mistaken):
             health = check(cluster.view)
@@ -87,12 +97,23 @@ async def run_fix(
                 needs_consent = not yes and any(repair.claim for repair in left)
                 if not (left or failures) or needs_consent or cluster.view.unreachable:
                     break
+                await lost_nodes.refuse_to_drop_keys(cluster, left)
         finally:
             _report_conflicts(conflicts, printer)
         _report_left_open(cluster.view, [] if with_unreachable else left, printer)
         health = check(cluster.view)
         printer.document(_document(cluster.view, health, repairs, keys_moved, conflicts))
     return 0 if health.sound and not left and agreed and not failures else 1
+
+
+async def _plan_rescue(cluster: Cluster, printer: Printer) -> lost_nodes.Rescue:
+    await cluster.wait_for_agreement(_REJOIN_TIMEOUT)
+    rescue = await lost_nodes.plan_rescue(cluster)
+    if rescue.sentences:
+        printer.step("Plan for the absent nodes:")
+    for sentence in rescue.sentences:
+        printer.line(sentence)
+    return rescue
 
 
 async def _diagnose(cluster: Cluster, printer: Printer, *, search_multiple_owners: bool) -> list[Repair]:
@@ -111,7 +132,7 @@ async def _diagnose(cluster: Cluster, printer: Printer, *, search_multiple_owner
 
 
 def _refuse_with_unreachable(view: Topology, printer: Printer, repairs: Sequence[Repair]) -> None:
-    lost = view.lost_primaries
+    lost = lost_nodes.absent_owners(view)
     printer.error(
         f"{count(len(lost), 'primary')} {'does' if len(lost) == 1 else 'do'} not answer, and fixing "
         f"{count(len(repairs), 'slot')} without all primaries is dangerous: "

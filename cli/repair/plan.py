@@ -25,7 +25,7 @@ from dataclasses import dataclass, field, fields
 from shoal.cli.errors import CliError
 from shoal.cli.topology.databases import homes_among, keys_by_home_slot
 from shoal.cli.topology.key_counts import KeyCounts
-from shoal.cli.topology.views import Topology
+from shoal.cli.topology.views import LiveNode, Topology
 from shoal.cluster.slot_sets import ALL_SLOTS, bits_of, slots_of
 
 
@@ -65,6 +65,7 @@ class Repair:
     - `close` lists the other nodes with a mark to remove.
     - `lost` is unreachable and may have the only copy of some keys.
     - `rivals` have keys of the slot's whole database too, and would lose them.
+    - With `is_unused`, no primary claims the slot or has keys of it.
     """
 
     slot: int
@@ -76,6 +77,7 @@ class Repair:
     close: tuple[str, ...] = ()
     lost: str | None = None
     rivals: tuple[str, ...] = ()
+    is_unused: bool = field(default=False, compare=False)
 
     @property
     def shape(self) -> tuple[object, ...]:
@@ -125,8 +127,18 @@ def plan_repairs(view: Topology, facts: Iterable[SlotFacts]) -> list[Repair]:
     wrong = [each for each in facts if not each.is_healthy]
     epochs = {node.id: node.line.config_epoch for node in view.primaries}
     ownerless = [each.slot for each in wrong if not (each.claimants or each.keys or each.database_holders)]
-    spread = spread_slots(ownerless, {node.id: node.slot_count for node in view.primaries})
+    spread = spread_slots(ownerless, {node.id: node.slot_count for node in _receivers(view)})
     return [plan_repair(each, epochs, spread.get(each.slot)) for each in wrong]
+
+
+def _receivers(view: Topology) -> list[LiveNode]:
+    """With a layout, only one spare for each missing shard gets slots. The others become replicas."""
+    shards = view.nodes[0].state.get("cluster_layout", "").partition(" ")[0][:5]
+    if not shards.isdecimal():
+        return view.primaries
+    owners = [node for node in view.primaries if node.slot_count]
+    spares = sorted((node for node in view.primaries if not node.slot_count), key=lambda node: -node.keys)
+    return owners + spares[: max(int(shards) - len(owners), 0)]
 
 
 def plan_repair(facts: SlotFacts, epochs: Mapping[str, int], spare_owner: str | None) -> Repair:
@@ -162,6 +174,7 @@ def plan_repair(facts: SlotFacts, epochs: Mapping[str, int], spare_owner: str | 
         close=tuple(sorted(facts.marked - {*donors, *([owner] if is_migrated else [])})),
         lost=facts.lost,
         rivals=tuple(node for node in keepers if node != owner and node in (facts.database_holders or ())),
+        is_unused=not (candidates or keepers),
     )
 
 

@@ -36,6 +36,7 @@ from shoal.cli.migration.key_mover import KeyMover, MigrateOptions, route_betwee
 from shoal.cli.migration.progress import ProgressDisplay
 from shoal.cli.migration.slot_mover import SlotMover
 from shoal.cli.network.client import Command
+from shoal.cli.repair.lost_nodes import claim_unused
 from shoal.cli.repair.plan import Repair, find_uninformed
 from shoal.cli.tasks import for_each
 from shoal.cli.topology.discovery import Cluster
@@ -79,7 +80,8 @@ class Repairer:
         self._skip_split_databases(repairs)
         wanted, repairs = repairs, self._not_failed(repairs)
         claims = [repair for repair in repairs if repair.claim]
-        await self._assign(claims)
+        has_layout = self._cluster.view.nodes[0].keeps_layout
+        await self._assign(await claim_unused(self._cluster, claims) if has_layout else claims)
         if claims:
             await self._wait_until_serving()
         await self._finish_moves([repair for repair in repairs if repair.move_from is not None])

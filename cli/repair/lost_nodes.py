@@ -1,0 +1,158 @@
+"""What `shoal fix` does about nodes that are gone, before it looks at single slots.
+
+A replica that answers takes over from its lost primary, so its keys stay. A cluster with a layout also
+forgets the lost nodes, which may be most of its voters, and gets a new shard for each that it has lost.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import dataclass
+from itertools import chain
+
+from shoal.cli.errors import CliError, ReplyError
+from shoal.cli.network.client import Command
+from shoal.cli.repair.plan import Repair
+from shoal.cli.tasks import for_each
+from shoal.cli.topology.discovery import Cluster, expect_text
+from shoal.cli.topology.info_fields import parse_info
+from shoal.cli.topology.key_counts import keys_to_move
+from shoal.cli.topology.reports import format_ranges
+from shoal.cli.topology.views import LiveNode, Topology
+from shoal.cluster.slot_sets import ALL_SLOTS, bits_of, ranges_of, slots_of
+
+_AGREEMENT_TIMEOUT = 5.0
+
+
+@dataclass(frozen=True, slots=True)
+class Rescue:
+    """The replicas that take over, and the ids to forget."""
+
+    successors: Sequence[LiveNode] = ()
+    forgotten: Sequence[str] = ()
+
+    @property
+    def slots(self) -> int:
+        """The slot set that the successors get."""
+        return bits_of(slot for node in self.successors for slot in slots_of(_slots_of_primary(node)))
+
+    @property
+    def sentences(self) -> list[str]:
+        return [
+            *(f"Let {node.address} take over from {node.line.primary_id}" for node in self.successors),
+            *(f"Forget {node}" for node in self.forgotten),
+        ]
+
+
+def absent_owners(view: Topology) -> set[str]:
+    """The seed may have joined too late to know them, so all views count."""
+    free = ALL_SLOTS & ~view.claimed_bits
+    owners = {line.id for node in view.nodes for line in node.view if line.slot_bits & free}
+    return owners - {node.id for node in view.nodes}
+
+
+def _slots_of_primary(node: LiveNode) -> int:
+    return sum(line.slot_bits for line in node.view if line.id == node.line.primary_id)
+
+
+async def _read_info(cluster: Cluster) -> dict[str, Mapping[str, str]]:
+    async def read(node: LiveNode) -> tuple[str, Mapping[str, str]]:
+        return node.id, parse_info(expect_text(await cluster.connection(node.id).call("INFO")))
+
+    return dict(await for_each(cluster.view.nodes, read))
+
+
+async def plan_rescue(cluster: Cluster) -> Rescue:
+    """Of several replicas, the one with the latest write takes over."""
+    view = cluster.view
+    live, free = {node.id for node in view.nodes}, ALL_SLOTS & ~view.claimed_bits
+    orphans = [n for n in view.replicas if n.line.primary_id not in live and _slots_of_primary(n) & free]
+    info = await _read_info(cluster) if orphans else {}
+
+    def rank(node: LiveNode) -> tuple[bool, int, int]:
+        offset = info[node.id].get("slave_repl_offset", "")[:20]
+        return node.keys > 0, int(offset) if offset.isdecimal() else 0, node.keys
+
+    successors, taken = [], view.claimed_bits
+    for node in sorted(orphans, key=rank, reverse=True):
+        if not _slots_of_primary(node) & taken:  # otherwise its view is old, and it would win others' slots
+            successors.append(node)
+            taken |= _slots_of_primary(node)
+    return Rescue(successors, sorted(_in_the_way(view)) if view.nodes[0].keeps_layout else ())
+
+
+def _in_the_way(view: Topology) -> set[str]:
+    """The absent nodes that the cluster cannot replace by itself. One that a member reaches is not absent."""
+    lines = [line for node in view.nodes for line in node.view if "handshake" not in line.flags]
+    live = {line.id for line in lines if line.connected and not line.flags & {"fail", "fail?"}}
+    live |= {node.id for node in view.nodes}
+    groups = (node.listed_ids(name) for node in view.nodes for name in ("cluster_voters", "cluster_keepers"))
+    found = {each for group in groups if 2 * len(group & live) <= len(group) for each in group}
+    primaries = absent_owners(view) - live
+    primaries |= {n.id for n in view.primaries if not n.keys and n.state.get("cluster_state") == "fail"}
+    return (found | primaries | {line.id for line in lines if line.primary_id in primaries}) - live
+
+
+async def carry_out(cluster: Cluster, rescue: Rescue) -> None:
+    """A node may refuse to forget one that it does not know, or that it still follows. Gossip does that."""
+    for node in rescue.successors:
+        await cluster.connection(node.id).call("CLUSTER", "FAILOVER", "TAKEOVER")
+    if rescue.successors:
+        await cluster.wait_for_agreement(_AGREEMENT_TIMEOUT)
+    commands: list[Command] = [("CLUSTER", "FORGET", node) for node in rescue.forgotten]
+    for node in cluster.view.nodes if commands else ():
+        for reply in await cluster.connection(node.id).call_many(commands):
+            if isinstance(reply, ReplyError) and not any(
+                e in str(reply) for e in ("Unknown node", "my master")
+            ):
+                raise reply
+    await cluster.load()
+
+
+async def refuse_to_drop_keys(cluster: Cluster, repairs: Sequence[Repair]) -> None:
+    """A plan counts only the keys of primaries that have loaded their data."""
+    free = ALL_SLOTS & ~cluster.view.claimed_bits
+    if not free:
+        return
+    info = await _read_info(cluster)
+    for node in cluster.view.nodes:
+        if info[node.id].get("loading") == "1":
+            raise CliError(
+                f"{node.address} is loading, and may have keys of slots without an owner; wait for it"
+            )
+    primaries = {node.id for node in cluster.view.primaries}
+    for node in cluster.view.replicas:
+        is_orphan = node.line.primary_id not in primaries
+        slots = [each.slot for each in repairs if each.is_unused or (is_orphan and free >> each.slot & 1)]
+        counts = await keys_to_move(cluster, node.id, slots) if node.keys or "db0" in info[node.id] else []
+        if held := bits_of(slot for slot, keys in zip(slots, counts, strict=False) if keys):
+            raise CliError(
+                f"the replica {node.address} has keys of slots that have no owner",
+                [
+                    f"The slots: {format_ranges(ranges_of(held)):.200}",
+                    "Send CLUSTER FAILOVER TAKEOVER to the replica with the newest data, and run this again.",
+                ],
+            )
+
+
+async def claim_unused(cluster: Cluster, repairs: Sequence[Repair]) -> list[Repair]:
+    """Assign the slots that nobody has a trace of. Returns the other repairs.
+
+    A node that has joined a cluster without a majority refuses transactions until some node has slots.
+    """
+    known = 0
+    for line in chain.from_iterable(node.view for node in cluster.view.nodes):
+        known |= line.slot_bits
+    simple = {
+        each.slot: each.owner
+        for each in repairs
+        if each.is_unused and not (each.close or known >> each.slot & 1)
+    }
+
+    async def claim(owner: str) -> None:
+        ranges = ranges_of(bits_of(slot for slot, node in simple.items() if node == owner))
+        await cluster.connection(owner).call("CLUSTER", "BUMPEPOCH")
+        await cluster.connection(owner).call("CLUSTER", "ADDSLOTSRANGE", *chain.from_iterable(ranges))
+
+    await for_each(sorted(set(simple.values())), claim)
+    return [each for each in repairs if each.slot not in simple]
