@@ -6,7 +6,7 @@ from collections import Counter
 from collections.abc import Iterable
 from ipaddress import ip_address
 
-from shoal.cluster.durable import followers, terms
+from shoal.cluster.durable import followers
 from shoal.cluster.effects import AnswerAdmin, Level
 from shoal.cluster.events import (
     AddSlots,
@@ -114,9 +114,12 @@ def _forget(context: Context, node_id: str) -> None:
     """Forget a node. This succeeds for a recently forgotten node, since FORGET also spreads by gossip."""
     node = context.view.nodes.get(node_id)
     if node is None:
-        if gossip.is_forgotten(context, node_id):
-            return
-        raise AdminError(f"Unknown node {node_id}")
+        if node_id in context.view.voters.ids:  # it was lost before we joined
+            context.view.forgotten_voters |= {node_id}
+            context.persist(fsync=True)
+        elif not (gossip.is_forgotten(context, node_id) or node_id in context.view.record.keepers.ids):
+            raise AdminError(f"Unknown node {node_id}")
+        return
     if node.is_myself:
         raise AdminError("I tried hard but I can't forget myself...")
     if node is context.myself.primary:
@@ -266,8 +269,6 @@ def _failover(context: Context, mode: FailoverMode) -> None:
             raise AdminError("The cluster has forgotten me, please wait for cluster-blacklist-ttl")
         context.log(Level.WARNING, "Taking over the master (user request).")
         context.record_own(Kind.ELECTION, "received CLUSTER FAILOVER TAKEOVER")
-        epochs.set_own(context, epochs.next_epoch(context))
-        terms.begin_takeover(context)
-        election.replace_primary(context, primary)
+        election.take_over(context, primary)
         return
     manual_failover.request(context, force=mode is FailoverMode.FORCE)

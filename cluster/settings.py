@@ -79,6 +79,7 @@ class ClusterSettings:
     layout: Layout | None = None
     """This node's directive. The layout in force is in `ClusterView.spec`."""
     layout_paused: bool = False
+    allows_data_loss: bool = False
     awaits_records: bool = False
     """Whether this node has yet to catch up with the shared state. The server keeps it current."""
     tcp_port: int = 0

@@ -71,7 +71,7 @@ def _is_ok(context: Context) -> bool:
         if view.size:
             context.minority_seen_ms = context.now_ms
         return False
-    if view.awaiting_failover or context.awaits_majority:
+    if view.spares_replicas or context.awaits_majority:
         return False
     if not context.settings.require_full_coverage:
         return True

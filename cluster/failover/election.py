@@ -322,6 +322,13 @@ def _win(context: Context, primary: Node, epoch: int) -> None:
     replace_primary(context, primary)
 
 
+def take_over(context: Context, primary: Node) -> None:
+    """Replace our primary without votes."""
+    epochs.set_own(context, epochs.next_epoch(context))
+    terms.begin_takeover(context)
+    replace_primary(context, primary)
+
+
 def replace_primary(context: Context, primary: Node) -> None:
     """Take over the primary's slots and announce it. The caller must have set a winning config epoch."""
     context.election = Election()

@@ -16,6 +16,8 @@ Why it ends: if no replica with data has been heard for three node timeouts plus
 primary gives up. It may have been cut off itself, so it refuses PSYNC until it has reached a majority
 (`view.spares_replicas`). If a replica with data has turned up by then, the silence starts again. A replica
 that returns later saves its data aside before it syncs (see `last_copy.py` in the server).
+With a layout, only `cluster-allow-data-loss` gives up data. Without it, the primary ends its silence, but
+serves neither keys nor PSYNC until each replica has reported, is forgotten or has a new node in its place.
 
 A replica with data that may not run, as with `cluster-replica-no-failover`, keeps the shard down until an
 operator decides. Only a PONG clears FAIL, so this also works among Redis and Valkey nodes. The peers may not
@@ -58,9 +60,19 @@ def advance(context: Context) -> None:
     if context.view.awaiting_failover:
         _wait(context)
     elif context.view.spares_replicas and _could_serve(context):
-        context.view.spares_replicas = False
+        context.view.spares_replicas = bool(awaited_replicas(context))
         if any(node.data_received_ms >= context.silence.since_ms for node in _replicas_with_data(context)):
             start_silence_if_empty(context)
+
+
+def awaited_replicas(context: Context) -> list[Node]:
+    """The replicas that may have the last copy, and that a cluster with a layout does not give up."""
+    view, settings = context.view, context.settings
+    if not (view.spares_replicas and context.myself.owns_slots and settings.keeps_layout):
+        return []
+    unheard = [node for node in context.myself.replicas if not node.data_received_ms]
+    awaited = [node for node in unheard + _replicas_with_data(context) if not view.is_displaced(node)]
+    return [] if settings.allows_data_loss or context.terms is not None else awaited
 
 
 def _wait(context: Context) -> None:

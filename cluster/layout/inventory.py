@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
+from collections.abc import Mapping
 from typing import NamedTuple
 
-from shoal.cluster.layout import statuses
 from shoal.cluster.settings import Layout
 from shoal.cluster.slot_sets import ALL_SLOTS
 from shoal.cluster.state.context import Context
@@ -91,6 +91,7 @@ class Inventory(NamedTuple):
     """See `Spec`."""
     durable_replicas: int = 0
     has_record: bool = False
+    allows_data_loss: bool = False
 
     @property
     def shards(self) -> list[Group]:
@@ -111,14 +112,10 @@ class Inventory(NamedTuple):
         return "" if self.covers_all_slots else NO_OWNER
 
 
-def take(context: Context, spec: Spec, own: Status) -> Inventory | None:
-    """Returns None unless a majority of the voters has our spec, and is as we see it."""
+def of(context: Context, spec: Spec, known: Mapping[Node, Status]) -> Inventory:
+    """`known` has the nodes that have our spec, and are as we see them."""
     view = context.view
     nodes = sorted((node for node in view.nodes.values() if not node.handshake), key=lambda node: node.id)
-    known = {node: status for node in view.others() if (status := statuses.of(context, node)) is not None}
-    known[view.myself] = own
-    if not view.is_majority_where(known.__contains__):
-        return None
     primaries = sorted(
         (node for node in nodes if node.is_primary and node.shard_id),
         key=lambda node: (node.owns_slots, node in known, node.config_epoch),
@@ -139,10 +136,11 @@ def take(context: Context, spec: Spec, own: Status) -> Inventory | None:
     ]
     durable_replicas = context.settings.durable_replicas
     layout = Layout(spec.layout.shards, max(spec.layout.replicas, durable_replicas))
-    return Inventory(layout, tuple(groups), spec.former_shards, durable_replicas, keepers.is_in_force(view))
+    has_record, allows_loss = keepers.is_in_force(view), context.settings.allows_data_loss
+    return Inventory(layout, tuple(groups), spec.former_shards, durable_replicas, has_record, allows_loss)
 
 
-def _member(view: ClusterView, node: Node, known: dict[Node, Status]) -> Member:
+def _member(view: ClusterView, node: Node, known: Mapping[Node, Status]) -> Member:
     """Of three voters, a lost one stays: its return would let the shard survive the next failure."""
     if node in known:
         if not known[node].is_leaving:
@@ -155,14 +153,4 @@ def _member(view: ClusterView, node: Node, known: dict[Node, Status]) -> Member:
         return Member(node.id, known[node], holds_majority=is_about_to_resign or not may_go)
     is_lost = node.has_timed_out and (node.fail or node.noaddr)
     holds_majority = len(known) < FEWEST_VOTERS if view.votes(node) else node.id in view.record.keepers.ids
-    return Member(node.id, SILENT, is_lost, holds_majority, is_lost and _is_displaced(view, node))
-
-
-def _is_displaced(view: ClusterView, node: Node) -> bool:
-    """An announced name counts if it was the node's alone. Otherwise the address does."""
-    namesakes = [
-        other for other in view.nodes.values() if other.hostname == node.hostname and other is not node
-    ]
-    if node.hostname and len(namesakes) <= 1:
-        return any(other.has_joined_after(node, view.myself) for other in namesakes)
-    return node.noaddr and bool(node.taken_by)
+    return Member(node.id, SILENT, is_lost, holds_majority, is_lost and view.is_displaced(node))

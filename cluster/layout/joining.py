@@ -18,7 +18,7 @@ from shoal.cluster.bus.messages import Header, Module
 from shoal.cluster.effects import Level
 from shoal.cluster.events import MessageReceived
 from shoal.cluster.failover import data_age
-from shoal.cluster.layout import calls, founding, returning, seating, specs
+from shoal.cluster.layout import calls, founding, recovery, returning, seating, specs
 from shoal.cluster.membership import gossip, hostnames, links
 from shoal.cluster.settings import Seed
 from shoal.cluster.state.context import Context, ListChange
@@ -40,7 +40,7 @@ def is_seeking(context: Context) -> bool:
         return False
     if calls.is_alone(context.view):
         return not calls.why_aside(context)
-    return not all(node.is_working for node in context.view.others())
+    return not all(node.is_working for node in context.view.others()) or recovery.is_wanted(context)
 
 
 def advance(context: Context) -> None:
@@ -51,6 +51,10 @@ def advance(context: Context) -> None:
     else:
         state.proposal, state.obstacle = None, _obstacle(context, standing)
         wanted = _unknown_addresses(context) if is_seeking(context) else set()
+    if standing is Standing.JOINING and view.spec and recovery.has_joined_in_vain(context, view.spec):
+        context.log(Level.WARNING, f"cluster-allow-data-loss: cluster {view.spec.cluster_id} is gone.")
+        view.spec = None
+        context.persist(fsync=True)
     calls.keep_calling(context, wanted)
     state.next_log_ms = state.next_log_ms or context.now_ms + LOG_AFTER_MS
     if state.obstacle not in ("", state.logged) and context.now_ms >= state.next_log_ms:

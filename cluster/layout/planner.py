@@ -15,9 +15,9 @@ from __future__ import annotations
 
 from itertools import chain
 
-from shoal.cluster.layout import removal, resizing, staffing
+from shoal.cluster.layout import removal, resizing, spreading, staffing
 from shoal.cluster.layout.inventory import NO_OWNER, Inventory
-from shoal.cluster.state.upkeep import LayoutPlan, Step
+from shoal.cluster.state.upkeep import IF_GONE, LayoutPlan, Step
 
 
 def plan(inventory: Inventory) -> LayoutPlan:
@@ -25,13 +25,19 @@ def plan(inventory: Inventory) -> LayoutPlan:
     outcomes = list(
         chain(
             _lost_shards(inventory),
+            spreading.replica_steps(inventory),
             staffing.steps(inventory, draining),
             removal.steps(inventory, draining),
             resizing.steps(inventory, draining, staffing.next_shard(inventory)),
+            spreading.primary_steps(inventory),
         )
     )
     step = next((each for each in outcomes if isinstance(each, Step)), None)
     obstacle = next((each for each in outcomes if isinstance(each, str)), "")
+    return unless_paused(inventory, step, obstacle)
+
+
+def unless_paused(inventory: Inventory, step: Step | None, obstacle: str = "") -> LayoutPlan:
     for group in inventory.groups:
         for member in group.members:
             if member.status.is_paused:
@@ -40,10 +46,10 @@ def plan(inventory: Inventory) -> LayoutPlan:
 
 
 def _lost_shards(inventory: Inventory) -> list[str]:
-    """No rule gives their slots away. Only a replica's election or an operator does."""
+    """Only a replica's election, an operator or recovery.py gives their slots away."""
     lost = [
-        f"{shard.primary.id} has failed, and no replica has taken over its slots"
+        f"{shard.primary.id} has failed, and no replica has taken over its slots. {IF_GONE}"
         for shard in inventory.shards
         if shard.primary.is_lost
     ]
-    return lost or ([] if inventory.covers_all_slots else [NO_OWNER])
+    return lost or ([] if inventory.covers_all_slots else [f"{NO_OWNER}. {IF_GONE}"])

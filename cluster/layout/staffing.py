@@ -25,7 +25,7 @@ def steps(inventory: Inventory, draining: Sequence[Group]) -> Iterator[Step | st
         if (missing := size - _count_free_nodes(inventory)) > 0:
             yield f"a new shard needs {missing} more {'node' if missing == 1 else 'nodes'}"
         elif group is None:
-            yield Step(Action.RELEASE, _extras(inventory)[0].id)
+            yield Step(Action.RELEASE, extras(inventory)[0].id)
         elif len(group.seated) < size:
             yield _fill_seat(inventory, group) or f"the shard of {group.primary.id} needs another node"
 
@@ -50,7 +50,7 @@ def _fill_seat(inventory: Inventory, group: Group) -> Step | str | None:
         return f"{group.primary.id} {group.primary.status.why_unfit}"
     if group.primary.status.working_replicas > len(group.others):
         return f"{group.primary.id} has a replica that this node has yet to hear from"
-    for action, nodes in ((Action.REPLICATE, _spares(inventory)), (Action.RELEASE, _extras(inventory))):
+    for action, nodes in ((Action.REPLICATE, spares(inventory)), (Action.RELEASE, extras(inventory))):
         if candidates := [node for node in nodes if node not in group.members]:
             return Step(action, _choose(inventory, group, candidates).id, group.primary.id)
     return None
@@ -79,21 +79,20 @@ def _free_groups(inventory: Inventory) -> list[Group]:
     ]
 
 
-def _spares(inventory: Inventory) -> list[Member]:
+def spares(inventory: Inventory) -> list[Member]:
     return [
         group.primary for group in _free_groups(inventory) if group.primary.is_idle and not group.replicas
     ]
 
 
-def _extras(inventory: Inventory) -> list[Member]:
+def extras(inventory: Inventory) -> list[Member]:
     """The replicas of empty primaries, and those beyond the layout.
 
-    Those that stay are the first in an order that does not depend on who else is in sight. So replicas with
-    different inventories cannot all take themselves for the extra one.
+    Replicas with different inventories may each take themselves for the extra one. Their primary decides.
 
     A busy shard keeps its replicas, unless a durable one confirms nothing: a migration may wait for that.
     """
-    extras = [node for group in _free_groups(inventory) if group.primary.is_idle for node in group.seated[1:]]
+    nodes = [node for group in _free_groups(inventory) if group.primary.is_idle for node in group.seated[1:]]
     groups = (group for group in inventory.groups if group.has_data)
     is_urgent = any(len(group.replicas) < inventory.durable_replicas for group in groups)
 
@@ -102,14 +101,21 @@ def _extras(inventory: Inventory) -> list[Member]:
 
     for shard in inventory.shards:
         if is_free(shard.primary) and shard.primary.stays:
-            zone = shard.primary.status.zone
-            copies = sorted(shard.copies, key=lambda node: node.status.zone == zone)
-            beyond = copies[inventory.layout.replicas :]
-            extras += [node for node in beyond if node.status.may_move and not shard.relies_on(node)]
-    return list(filter(is_free, extras))
+            beyond = _zone_by_zone(shard)[inventory.layout.replicas :]
+            nodes += [node for node in beyond if node.status.may_move and not shard.relies_on(node)]
+    return list(filter(is_free, nodes))
+
+
+def _zone_by_zone(shard: Group) -> list[Member]:
+    """The copies, with each zone's first node before any zone's second."""
+    seen, turns = Counter([shard.primary.status.zone]), {}
+    for node in shard.copies:
+        turns[node] = seen[node.status.zone]
+        seen[node.status.zone] += 1
+    return sorted(turns, key=turns.__getitem__)
 
 
 def _count_free_nodes(inventory: Inventory) -> int:
     """The replicas of an idle group are among the extras."""
     sizes = [1 if group.primary.is_idle else len(group.seated) for group in _free_groups(inventory)]
-    return sum(sizes) + len(_extras(inventory))
+    return sum(sizes) + len(extras(inventory))

@@ -5,14 +5,14 @@ from __future__ import annotations
 from contextlib import suppress
 
 from shoal.cluster.bus.messages import Module
-from shoal.cluster.failover import cluster_state
+from shoal.cluster.failover import cluster_state, empty_restart
 from shoal.cluster.membership import exchange
 from shoal.cluster.membership.exchange import QUESTION, REPEAT_MS
 from shoal.cluster.slot_owners import handoffs
 from shoal.cluster.state.context import Context
 from shoal.cluster.state.handoff_records import YIELDING, Stage
 from shoal.cluster.state.health import Health
-from shoal.cluster.state.upkeep import MODULE_ID, Status
+from shoal.cluster.state.upkeep import IF_GONE, MODULE_ID, Status
 from shoal.cluster.state.view import Link, Node
 from shoal.cluster.voters import keepers
 
@@ -74,6 +74,8 @@ def _why_unfit(context: Context) -> str:
         return "has a disk error, or is stuck in a script"
     if context.health is not Health.OK:
         return "is loading, paused or in a long script"
+    if awaited := empty_restart.awaited_replicas(context):
+        return f"has restarted empty, and waits for its replica {awaited[0].id}. {IF_GONE}"
     if context.settings.awaits_records:
         return "has yet to catch up with the shared state"
     return "may have been replaced" if cluster_state.may_be_replaced(context, context.now_ms) else ""

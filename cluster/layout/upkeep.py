@@ -4,19 +4,21 @@ from __future__ import annotations
 
 from shoal.cluster.effects import ExportSlots, LeaveCluster, Level
 from shoal.cluster.events import ExportEnded
-from shoal.cluster.failover import manual_failover
-from shoal.cluster.layout import calls, dismissal, inventory, planner, returning, specs, statuses
+from shoal.cluster.failover import election, manual_failover
+from shoal.cluster.layout import calls, dismissal, inventory, planner, recovery, returning, specs, statuses
 from shoal.cluster.membership import gossip
 from shoal.cluster.slot_owners import ownership
 from shoal.cluster.state.context import AdminError, Context
 from shoal.cluster.state.health import Health
 from shoal.cluster.state.history import Kind, Note
 from shoal.cluster.state.spec import Spec
-from shoal.cluster.state.upkeep import MAX_TEXT_LENGTH, Action, LayoutPlan, Status, Step
+from shoal.cluster.state.upkeep import IF_GONE, MAX_TEXT_LENGTH, Action, LayoutPlan, Status, Step
 from shoal.cluster.voters import keepers
 
 SETTLE_MS = 200
 """A step must stay the next one for this long. By then, news of another node's step has usually arrived."""
+_PATIENT = (Action.SPREAD, Action.TAKE_OVER)
+"""These also wait a node timeout: for a node that has handed over to stop, or for an election."""
 RETRY_MS, MAX_RETRY_MS = 2000, 60_000
 REPORT_AFTER_MS = 2000
 """Most obstacles pass sooner, and are not worth a line in the log."""
@@ -29,7 +31,7 @@ def advance(context: Context) -> None:
         state.plan, state.planned_for = LayoutPlan(), None
         return
     returning.advance(context)
-    own = statuses.own(context)
+    own = statuses.own(context)._replace(consent=recovery.consent(context, view.spec))
     statuses.announce(context, own)
     if view.is_leaving and _is_dismissed(context):
         context.emit(LeaveCluster())
@@ -62,7 +64,13 @@ def _is_dismissed(context: Context) -> bool:
 
 
 def _look(context: Context, spec: Spec, own: Status) -> LayoutPlan:
-    state, seen = context.upkeep, inventory.take(context, spec, own)
+    view, state = context.view, context.upkeep
+    known = {node: status for node in view.others() if (status := statuses.of(context, node)) is not None}
+    known[view.myself] = own
+    if own.consent and (step := recovery.next_step(context, spec, known)):
+        state.planned_for = None
+        return planner.unless_paused(inventory.of(context, spec, known), step)
+    seen = inventory.of(context, spec, known) if view.is_majority_where(known.__contains__) else None
     is_same, state.planned_for = seen == state.planned_for, seen
     if seen is not None and (missing := keepers.why_no_majority(context.view)):
         state.planned_for = None
@@ -70,7 +78,7 @@ def _look(context: Context, spec: Spec, own: Status) -> LayoutPlan:
     if seen is not None:
         return state.plan if is_same else planner.plan(seen)
     if not returning.is_forgotten(context):
-        why = "has no contact with a majority of the voters, or their slots keep changing"
+        why = f"has no contact with a majority of the voters, or their slots keep changing. {IF_GONE}"
     elif context.myself.slot_count:
         why = "was forgotten, and stays out while it claims slots"
     elif returning.has_lost_slots_open(context):
@@ -85,10 +93,12 @@ def _update_plan(context: Context, plan: LayoutPlan) -> None:
     state = context.upkeep
     if (plan.step, plan.is_paused) != (state.plan.step, state.plan.is_paused):
         state.step_due_ms, state.step_offset = context.now_ms + SETTLE_MS, context.offset
+        if plan.step and plan.step.action in _PATIENT:
+            state.step_due_ms += context.settings.node_timeout_ms
     if plan.obstacle != state.plan.obstacle:
         state.obstacle_due_ms = context.now_ms + REPORT_AFTER_MS
     if plan.state == "ok":
-        state.failure = ""
+        state.failure, state.last_step = "", None
     state.plan = plan
 
 
@@ -113,7 +123,7 @@ def _take(context: Context, step: Step) -> None:
             ownership.become_replica(context, other)
         case Action.RELEASE:
             ownership.leave_shard(context)
-        case Action.HAND_OVER:
+        case Action.HAND_OVER | Action.SPREAD:
             manual_failover.ask_to_take_over(context, other)
         case Action.FORGET:
             gossip.forget_node(context, other, context.settings.blacklist_ttl_s)
@@ -123,6 +133,12 @@ def _take(context: Context, step: Step) -> None:
             context.emit(ExportSlots(step.slots, other.id))
         case Action.FINISH:
             specs.finish_resizing(context)
+        case Action.TAKE_OVER:
+            election.take_over(context, other)
+        case Action.GIVE_UP:
+            recovery.give_up(context)
+        case Action.CLAIM:
+            recovery.claim(context, step.slots)
 
 
 def _report(context: Context, text: str, slots: int = 0) -> None:

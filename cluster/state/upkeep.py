@@ -14,6 +14,7 @@ MODULE_ID = int.from_bytes(b"ShoalUpk")
 MAX_TEXT_LENGTH = 300
 IS_BUSY = "is in a migration or a failover"
 """The end of an obstacle that the tool recognizes."""
+IF_GONE = "If the absent nodes are gone for good, run shoal fix --fix-with-unreachable-primaries"
 
 
 class Status(NamedTuple):
@@ -43,6 +44,8 @@ class Status(NamedTuple):
     is_paused: bool = False
     keeps: str = ""
     """On a primary with data: the ids of the replicas that it has not dismissed (see dismissal.py)."""
+    consent: str = ""
+    """Set while it would give up the absent nodes (see recovery.py)."""
 
     def encode(self) -> bytes:
         return "\n".join(value if isinstance(value, str) else str(int(value)) for value in self).encode()
@@ -50,17 +53,17 @@ class Status(NamedTuple):
     @classmethod
     def decode(cls, payload: bytes) -> Status:
         """Raises ValueError. Later versions may add lines."""
-        lines = [*payload.decode().split("\n"), ""][: len(cls._fields)]  # Shoal 0.3 lacks the last
+        lines = [*payload.decode().split("\n"), "", ""][: len(cls._fields)]  # Shoal 0.3 lacks the last two
         if len(lines) < len(cls._fields) or not all(map(str.isprintable, lines)):
             raise ValueError("invalid status")
         primary, zone, why_unfit, failure = (line[:MAX_TEXT_LENGTH] for line in lines[:4])
-        relies_on, slots, replicas, *flags, keeps = lines[4:]
+        relies_on, slots, replicas, *flags, keeps, consent = lines[4:]
         has_copy, has_keys, is_busy, may_lead, may_move, is_leaving, is_paused = (
             flag == "1" for flag in flags
         )
         truths = has_copy, has_keys, is_busy, may_lead, may_move, is_leaving, is_paused
         counts = parse_number(slots), parse_number(replicas)
-        return cls(primary, zone, why_unfit, failure, relies_on, *counts, *truths, keeps)
+        return cls(primary, zone, why_unfit, failure, relies_on, *counts, *truths, keeps, consent)
 
 
 class Action(Enum):
@@ -72,6 +75,10 @@ class Action(Enum):
     FORGET = "{other} is forgotten"
     MIGRATE = "{actor} migrates slots to {other}"
     FINISH = "the change of the layout ends"
+    SPREAD = "{actor} hands over to its replica {other}, to spread the primaries over the zones"
+    TAKE_OVER = "{actor} takes over without an election, because {other} is gone"
+    GIVE_UP = "the nodes that are gone are forgotten"
+    CLAIM = "{actor} takes slots whose keys are lost"
 
 
 class Step(NamedTuple):

@@ -338,6 +338,13 @@ class ClusterView(Variables):
         """Whether a link on which `node` has sent a packet is still open. A proxy may accept in its place."""
         return node.is_myself or node.inbound_link in self.links or bool(node.link and node.link.has_input)
 
+    def is_displaced(self, node: Node) -> bool:
+        """Whether a new node has its name, if that was the node's alone, or else its address."""
+        namesakes = [n for n in self.nodes.values() if n.hostname == node.hostname and n is not node]
+        if node.hostname and len(namesakes) <= 1:
+            return any(other.has_joined_after(node, self.myself) for other in namesakes)
+        return node.noaddr and bool(node.taken_by)
+
     def count_voters(self) -> None:
         """Recompute `size`."""
         self.size = sum(node.owns_slots for node in self.nodes.values())

@@ -7,6 +7,7 @@ import pytest
 
 from shoal.cluster.settings import Layout
 from shoal.cluster.slots import key_slot
+from shoal.cluster.state.upkeep import IF_GONE
 from tests.sim.layout_runs.fleet import Fleet
 from tests.sim.layout_runs.writers import Writers
 from tests.sim.nodes.cluster import tag_of
@@ -141,7 +142,7 @@ def test_a_lost_shard_keeps_its_slots_and_its_nodes():
     for node in lost:
         node.kill()
     fleet.set_layout(Layout(2, 1))
-    assert obstacle(fleet) == f"{primary.id} has failed, and no replica has taken over its slots"
+    assert obstacle(fleet) == f"{primary.id} has failed, and no replica has taken over its slots. {IF_GONE}"
     assert not fleet.steps()
 
 

@@ -115,6 +115,7 @@ class ClusterDirectives:
     cluster_seeds = _Seeds((), origin="shoal")
     cluster_layout = _Layout(None, refused_while_loading=True, cluster_field="layout", origin="shoal")
     cluster_layout_paused = YesNo(False, cluster_field="layout_paused", shareable=True, origin="shoal")
+    cluster_allow_data_loss = YesNo(False, cluster_field="allows_data_loss", shareable=True, origin="shoal")
     cluster_shared_state = YesNo(False, origin="shoal")
     cluster_single_shard = YesNo(False, mutable=False, cluster_field="single_shard", origin="shoal")
     cluster_sentinel_name = Text("mymaster", _sentinel_name, cluster_field="sentinel_name", origin="shoal")
