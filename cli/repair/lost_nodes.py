@@ -6,7 +6,7 @@ forgets the lost nodes, which may be most of its voters, and gets a new shard fo
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from itertools import chain
 

@@ -68,11 +68,11 @@ def advance(context: Context) -> None:
 def awaited_replicas(context: Context) -> list[Node]:
     """The replicas that may have the last copy, and that a cluster with a layout does not give up."""
     view, settings = context.view, context.settings
-    if not (view.spares_replicas and context.myself.owns_slots and settings.keeps_layout):
+    is_empty = view.spares_replicas and context.myself.owns_slots and context.dataset.is_empty()
+    if not (is_empty and settings.keeps_layout) or settings.allows_data_loss or context.terms is not None:
         return []
     unheard = [node for node in context.myself.replicas if not node.data_received_ms]
-    awaited = [node for node in unheard + _replicas_with_data(context) if not view.is_displaced(node)]
-    return [] if settings.allows_data_loss or context.terms is not None else awaited
+    return [node for node in unheard + _replicas_with_data(context) if not view.is_displaced(node)]
 
 
 def _wait(context: Context) -> None:

@@ -112,8 +112,7 @@ def test_the_last_member_goes_before_it_admits_a_new_node():
 def test_a_minority_with_enough_spares_gives_up_nothing():
     fleet = filled(Layout(3, 0), True, spares=2)
     majority = [fleet.owner_of(slot) for slot in SLOTS[1:]]
-    for node in majority:
-        node.pause()
+    fleet.network.cut([node.host for node in majority], [n.host for n in fleet.nodes if n not in majority])
     fleet.run(PATIENCE_MS)
     assert not fleet.steps()
 

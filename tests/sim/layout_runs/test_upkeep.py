@@ -97,8 +97,11 @@ def test_a_single_shard_replaces_a_lost_primary():
 
 def test_a_spare_from_another_zone_takes_the_seat():
     fleet = three_shards(availability_zone="a")
+    fleet.ask(fleet.owner_of(0), "CONFIG", "SET", "cluster-layout-paused", "yes")  # all shards want it
     spares = [fleet.add(availability_zone=zone) for zone in "aba"]
-    replica_of(fleet.settle(), fleet.owner_of(0)).kill()
+    replica_of(fleet.form(), fleet.owner_of(0)).kill()
+    fleet.run(LONG_MS)
+    fleet.ask(fleet.owner_of(0), "CONFIG", "SET", "cluster-layout-paused", "no")
     assert replica_of(fleet.settle(), fleet.owner_of(0)) is spares[1]
 
 
