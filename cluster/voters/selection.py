@@ -33,9 +33,37 @@ def wanted_group(context: Context) -> Group:
     is_enough = len(nodes) >= FEWEST_VOTERS
     if not is_enough:
         nodes = [node for node in view.nodes.values() if node.owns_slots]
+    if view.spec is not None and (spread := _over_zones(view, nodes, current)) != nodes:
+        nodes, is_enough = spread, True
     if 2 * sum(node.is_working for node in nodes) <= len(nodes):
         return current
     return frozenset(node.id for node in nodes) if is_enough else PRIMARIES
+
+
+def _over_zones(view: ClusterView, usual: list[Node], current: Group) -> list[Node]:
+    """With three zones, none may have half of the votes. A missing zone gets one, the largest loses some."""
+
+    def rank(node: Node) -> tuple[bool, bool, bool, bool, str]:
+        is_spare = not (node.shard_primary.owns_slots or node.is_witness)
+        return node.has_timed_out, is_spare, not node.owns_slots, node.id not in current, node.id
+
+    seated = (node for node in view.others() if node.is_working and node.shard_primary.owns_slots)
+    if not (all(node.zone for node in usual) and all(node.voter_status for node in seated)):
+        return usual
+    zones: dict[str, list[Node]] = {}
+    for node in sorted(usual, key=rank):
+        zones.setdefault(node.zone, []).append(node)
+    for node in sorted(view.nodes.values(), key=rank):
+        takes_part = node.is_myself or (node.voter_status and node.is_working)
+        is_able = takes_part or (node.id in current and not node.has_timed_out)
+        if len(zones) < FEWEST_VOTERS and node.zone and is_able and not _is_leaving(view, node):
+            zones.setdefault(node.zone, [node])
+    if len(zones) < FEWEST_VOTERS:
+        return usual
+    *smaller, largest = sorted(zones.values(), key=len)
+    others = [node for zone in smaller for node in zone]
+    chosen = others + largest[: len(others) - 1]
+    return usual if set(chosen) == set(usual) else chosen
 
 
 def _should_all_vote(context: Context, current: Group) -> bool:

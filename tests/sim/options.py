@@ -218,7 +218,7 @@ def _add_layout(options: Options, rng: Random, *, most_shards: int) -> Options:
         has_spare=False,
         faults=(*options.faults, *["absence"] * rng.randint(0, 2)),
         operations=(*kept, *wishes),
-        directives=options.directives | directives,
+        directives=options.directives | directives | {"cluster_allow_data_loss": rng.random() < 0.3},
     )
 
 

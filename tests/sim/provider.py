@@ -87,9 +87,12 @@ class Provider(Operator):
         self._provide(needed)
 
     def tidy_up(self) -> None:
-        """The manual leaves one thing to an operator: the keys of a primary that has missed its drain."""
+        """The manual leaves these to an operator: a lost last copy, and a primary that missed its drain."""
         self.supply()
         for node in self._responsive():
+            replicas = {each.id for each in node.view.myself.replicas}
+            if node.view.spares_replicas and replicas - {each.id for each in self._world.nodes}:
+                self.scripts.send(node, "CONFIG", "SET", "cluster-allow-data-loss", "yes")
             is_kept_out = "stays out while it has keys" in info_of(node)["cluster_layout_obstacle"]
             shard = self._world.lineages.shard_of(node)
             if is_kept_out and not any(each.view.myself.slot_count for each in shard):
