@@ -7,6 +7,7 @@ import pytest
 
 from shoal.cluster.settings import Layout
 from shoal.cluster.slots import key_slot
+from shoal.cluster.state.upkeep import IF_GONE
 from tests.sim.layout_runs.fleet import Fleet
 from tests.sim.layout_runs.writers import Writers
 from tests.sim.nodes.cluster import tag_of
@@ -96,8 +97,11 @@ def test_a_single_shard_replaces_a_lost_primary():
 
 def test_a_spare_from_another_zone_takes_the_seat():
     fleet = three_shards(availability_zone="a")
+    fleet.ask(fleet.owner_of(0), "CONFIG", "SET", "cluster-layout-paused", "yes")  # all shards want it
     spares = [fleet.add(availability_zone=zone) for zone in "aba"]
-    replica_of(fleet.settle(), fleet.owner_of(0)).kill()
+    replica_of(fleet.form(), fleet.owner_of(0)).kill()
+    fleet.run(LONG_MS)
+    fleet.ask(fleet.owner_of(0), "CONFIG", "SET", "cluster-layout-paused", "no")
     assert replica_of(fleet.settle(), fleet.owner_of(0)) is spares[1]
 
 
@@ -141,7 +145,7 @@ def test_a_lost_shard_keeps_its_slots_and_its_nodes():
     for node in lost:
         node.kill()
     fleet.set_layout(Layout(2, 1))
-    assert obstacle(fleet) == f"{primary.id} has failed, and no replica has taken over its slots"
+    assert obstacle(fleet) == f"{primary.id} has failed, and no replica has taken over its slots. {IF_GONE}"
     assert not fleet.steps()
 
 
