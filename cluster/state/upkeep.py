@@ -66,8 +66,8 @@ class Status(NamedTuple):
         )
         truths = has_copy, has_keys, is_busy, may_lead, may_move, is_leaving, is_paused
         counts = parse_number(slots), parse_number(replicas)
-        added = keeps, parse_number(size), parse_number(limit), consent
-        return cls(primary, zone, why_unfit, failure, relies_on, *counts, *truths, *added)
+        status = cls(primary, zone, why_unfit, failure, relies_on, *counts, *truths, keeps, consent=consent)
+        return status._replace(data_bytes=parse_number(size), evicts_above=parse_number(limit))
 
 
 class Action(Enum):
