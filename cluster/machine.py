@@ -68,7 +68,7 @@ from shoal.cluster.failover import (
     resignation,
     shard_data,
 )
-from shoal.cluster.layout import calls, joining, specs, upkeep
+from shoal.cluster.layout import calls, joining, rollouts, specs, upkeep
 from shoal.cluster.membership import gossip, hostnames, links, newcomer, vacancies
 from shoal.cluster.sentinel import quorums, reports, requested_failover
 from shoal.cluster.settings import ClusterSettings, Dataset
@@ -163,6 +163,11 @@ class ClusterMachine:
     def founding_obstacle(self) -> str:
         """Why this node with `cluster-seeds` is not in a cluster yet, if anything is in the way."""
         return self._context.seeking.obstacle
+
+    @property
+    def rollout_obstacle(self) -> str:
+        """Why no other node should be stopped yet, as far as this one answers for that."""
+        return rollouts.why_wait(self._context)
 
     @property
     def stays_aside(self) -> bool:
@@ -271,7 +276,7 @@ class ClusterMachine:
             case LoginTried():
                 newcomer.on_login_tried(context, event)
             case DataLoaded(slots):
-                ownership.reconcile_with_dataset(context, slots)
+                ownership.reconcile_with_dataset(context, () if cluster_state.is_outside(context) else slots)
             case DatasetCopied():
                 shard_data.on_copied(context, event)
             case HealthChanged():
@@ -381,6 +386,7 @@ class ClusterMachine:
         keepers.follow_voters(context)
         keepers.spread(context)
         upkeep.advance(context)
+        rollouts.advance(context)
         links.expire_handshakes(context)
         links.recycle_stalled(context)
         links.connect_missing(context)

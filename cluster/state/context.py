@@ -181,6 +181,8 @@ class Context:
         self.sentinel = SentinelState()
         self.health, self.why_not_serving = Health.OK, ""
         self.resignation: Resignation | None = None
+        self.is_new = len(view.nodes) == 1
+        """Whether this node has yet to be ready in its cluster (see rollouts.py)."""
         self.terms = TermState(view.myself.shard_id) if settings.durable_replicas else None
         """None without durable mode."""
         self.marker: Marker | None = None

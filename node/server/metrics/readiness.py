@@ -35,7 +35,7 @@ def why_not_ready(server: Server) -> str | None:
     if not server.is_primary and server.aof.state is AofMode.WAITING:
         # If this replica took over now and then crashed, it would restart from outdated files.
         return "writing the AOF after a full sync"
-    return None
+    return (cluster and cluster.machine.rollout_obstacle) or None
 
 
 def why_not_primary(server: Server) -> str | None:

@@ -1,0 +1,1 @@
+"""Why a node does not serve: its probe, its handover and the diagnosis."""
