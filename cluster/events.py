@@ -98,6 +98,8 @@ class HealthChanged:
 
     health: Health = Health.OK
     why_not_serving: str = ""
+    is_unlinked: bool = False
+    """With CUT_OFF: no replica is linked. One may think so, because it has missed our restart."""
 
 
 @dataclass(frozen=True, slots=True)

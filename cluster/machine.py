@@ -68,7 +68,7 @@ from shoal.cluster.failover import (
     resignation,
     shard_data,
 )
-from shoal.cluster.layout import calls, joining, rollouts, specs, upkeep
+from shoal.cluster.layout import calls, joining, returning, rollouts, specs, upkeep
 from shoal.cluster.membership import gossip, hostnames, links, newcomer, vacancies
 from shoal.cluster.sentinel import quorums, reports, requested_failover
 from shoal.cluster.settings import ClusterSettings, Dataset
@@ -168,6 +168,10 @@ class ClusterMachine:
     def rollout_obstacle(self) -> str:
         """Why no other node should be stopped yet, as far as this one answers for that."""
         return rollouts.why_wait(self._context)
+
+    @property
+    def is_forgotten(self) -> bool:
+        return returning.is_forgotten(self._context)
 
     @property
     def stays_aside(self) -> bool:
@@ -276,7 +280,8 @@ class ClusterMachine:
             case LoginTried():
                 newcomer.on_login_tried(context, event)
             case DataLoaded(slots):
-                ownership.reconcile_with_dataset(context, () if cluster_state.is_outside(context) else slots)
+                if not cluster_state.is_outside(context.view, context.settings):
+                    ownership.reconcile_with_dataset(context, slots)
             case DatasetCopied():
                 shard_data.on_copied(context, event)
             case HealthChanged():
@@ -443,6 +448,8 @@ def _record_progress(context: Context, event: ReplicationProgress) -> None:
         context.primary_link_lost_ms, context.primary_link_lost_offset = context.now_ms, context.offset
     if has_input:
         data_age.record_sync(context)
+    if event.primary_link_up and not context.primary_link_up:
+        context.announced_offset = 0  # a new history may have begun
     context.primary_link_up = event.primary_link_up
     context.may_take_over_early = event.may_take_over_early
     context.primary_last_seen_ms = event.primary_last_seen_ms

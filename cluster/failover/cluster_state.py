@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from shoal.cluster.effects import ClusterStateChanged, Level
+from shoal.cluster.settings import ClusterSettings
 from shoal.cluster.slot_sets import ALL_SLOTS
 from shoal.cluster.state import changes
 from shoal.cluster.state.context import Context
@@ -64,7 +65,7 @@ def notice_suspension(context: Context, last_tick_ms: int) -> None:
         context.yields_until_ms = max(context.yields_until_ms, context.now_ms + MINIMUM_REJOIN_MS)
 
 
-def is_outside(context: Context) -> bool:
+def is_outside(view: ClusterView, settings: ClusterSettings) -> bool:
     """Whether this node is meant for the cluster behind its seeds, and is not in it.
 
     How it arises: a member loses nodes.conf, and starts with its keys. In Redis it would claim their slots.
@@ -72,8 +73,7 @@ def is_outside(context: Context) -> bool:
     The rule: it keeps its keys, claims no slot and serves nothing, even while no seed answers. Only an
     operator who gives it all slots makes it a cluster of its own.
     """
-    view = context.view
-    if not context.settings.seeds or len(view.nodes) > 1:
+    if not settings.seeds or len(view.nodes) > 1:
         return False
     return not view.assigned_bits or (view.spec is None and view.assigned_bits != ALL_SLOTS)
 
@@ -85,7 +85,7 @@ def _is_ok(context: Context) -> bool:
         if view.size:
             context.minority_seen_ms = context.now_ms
         return False
-    if view.awaiting_failover or context.awaits_majority or is_outside(context):
+    if view.awaiting_failover or context.awaits_majority or is_outside(view, context.settings):
         return False
     if not context.settings.require_full_coverage:
         return True

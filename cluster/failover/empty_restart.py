@@ -29,6 +29,7 @@ from shoal.cluster.effects import Level
 from shoal.cluster.failover import cluster_state, election
 from shoal.cluster.membership import links
 from shoal.cluster.state.context import Context, Silence
+from shoal.cluster.state.history import SERVES_EMPTY, Kind
 from shoal.cluster.state.view import Node
 
 GRACE_TIMEOUTS = 3
@@ -73,6 +74,7 @@ def _wait(context: Context) -> None:
         _serve(context)
     elif is_overdue and context.now_ms >= heard_ms + _grace_ms(context):
         _serve(context)
+        context.record_own(Kind.ROLE, SERVES_EMPTY)
         context.view.spares_replicas = context.awaits_majority = True
         context.silence = Silence(since_ms=context.now_ms)
     elif holders and (have_all_reported or is_overdue):

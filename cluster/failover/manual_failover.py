@@ -11,6 +11,7 @@ from __future__ import annotations
 from shoal.cluster.bus.messages import Header, ManualFailoverStart, MessageFlag
 from shoal.cluster.durable import followers
 from shoal.cluster.effects import Level, PauseWrites, ResumeWrites
+from shoal.cluster.failover import data_age
 from shoal.cluster.membership import gossip
 from shoal.cluster.sentinel import reports
 from shoal.cluster.state.context import Context, Election, ManualFailover, name_of
@@ -19,6 +20,7 @@ from shoal.cluster.state.history import Kind
 from shoal.cluster.state.view import Node
 
 PAUSE_FACTOR = 2
+_FAULTS = {Health.STUCK: "is stuck in a script", Health.CUT_OFF: "is cut off on the client ports"}
 
 
 def request(context: Context, *, force: bool) -> None:
@@ -47,21 +49,32 @@ def ask_to_take_over(context: Context, replica: Node) -> None:
 
 def take_over_if_safe(context: Context, *, force: bool) -> None:
     """On the replica that another node has chosen. Without the primary, only a term makes it safe."""
-    if context.myself.primary is None or context.manual.active:
-        return  # several nodes were asked
+    if context.myself.primary is None:
+        return
+    if context.manual.active:  # several nodes were asked, or our paused primary has nothing to send
+        if force and context.manual.primary_offset is not None and _needs_no_link(context):
+            _start(context)
+        return
     is_durable = context.terms is not None and context.terms.marker is not None
     may_lead = context.has_shard_data and not (followers.is_follower(context) or context.myself.nofailover)
-    if may_lead and (is_durable if force else context.primary_link_up):
+    if may_lead and (is_durable if force else context.primary_link_up or _needs_no_link(context)):
         _record_fault(context, context.myself.primary)
         request(context, force=force)
     else:
         context.log(Level.WARNING, "This node is not ready to take over, as another node asks.")
 
 
+def _needs_no_link(context: Context) -> bool:
+    """Whether our primary is cut off, and we have followed it as far as it has ever announced."""
+    is_cut_off = reports.health_of(context, context.myself.shard_primary) is Health.CUT_OFF
+    is_current = context.primary_last_seen_ms is not None and context.offset >= context.announced_offset
+    return is_cut_off and is_current and context.terms is None and not data_age.needs_check(context)
+
+
 def _record_fault(context: Context, primary: Node) -> None:
     """The primary's own history is lost if it exits."""
     if (health := reports.health_of(context, primary)).is_broken:
-        fault = "is stuck in a script" if health is Health.STUCK else "cannot write to its disk"
+        fault = _FAULTS.get(health, "cannot write to its disk")
         context.log(Level.WARNING, f"Taking over from {name_of(primary)}, which {fault}.")
         context.record_own(Kind.ROLE, f"is taking over from {primary.id}, which {fault}")
 
@@ -104,8 +117,10 @@ def announce(context: Context) -> None:
 
 
 def receive_offset(context: Context, sender: Node, header: Header) -> None:
-    """On the replica: record the first offset that the paused primary reports."""
+    """On the replica: record the primary's greatest offset, and the first one of its pause."""
     manual = context.manual
+    if sender is context.myself.primary:
+        context.announced_offset = max(context.announced_offset, header.replication_offset)
     if not manual.active or manual.replica is not None or sender is not context.myself.primary:
         return
     if manual.primary_offset is None and header.message_flags & MessageFlag.PAUSED:
@@ -118,10 +133,14 @@ def receive_offset(context: Context, sender: Node, header: Header) -> None:
 
 
 def _start_when_caught_up(context: Context) -> None:
-    manual = context.manual
-    if manual.can_start or manual.primary_offset is None or manual.primary_offset != context.offset:
+    if context.manual.primary_offset == context.offset:
+        _start(context)
+
+
+def _start(context: Context) -> None:
+    if context.manual.can_start:
         return
-    manual.can_start = True
+    context.manual.can_start = True
     context.election = Election()
     context.log(Level.WARNING, "All master replication stream processed, manual failover can start.")
 

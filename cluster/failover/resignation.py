@@ -1,18 +1,21 @@
 """A primary that cannot serve hands its slots to a healthy replica.
 
-How it arises: the primary's disk fails, or a script never ends. It still answers pings, so no node suspects
-it.
+How it arises: the primary's disk fails, a script never ends, or it has another password than its peers. It
+still answers pings, so no node suspects it.
 Why it matters: its shard takes no writes until an operator steps in, although a replica could.
 The rule: after a node timeout in such a state, the primary asks a replica for a manual failover, which loses
 no write and marks no node as failed. It does so only if
 - the replica may fail over, reports no problem of its own, is linked and has every accepted write;
 - a majority of the voters is connected. A node that cannot save nodes.conf does not count;
-- in durable mode, enough nodes are left to confirm the replica's writes. Otherwise even reads would stop.
-In durable mode, the primary's state may itself keep replicas from linking: it cannot save its term, or
-answers BUSY. The failover is then forced, and the term shows that the replica has every acknowledged write.
+- in durable mode, enough nodes or spares are left to confirm the replica's writes. Otherwise even reads would
+  stop for good.
+The primary's state may itself keep replicas from linking. In durable mode the failover is then forced, and
+the term shows that the replica has every acknowledged write. Without that mode, the primary must have served
+nothing since its start, and hear from all its replicas. It pauses writes, and asks the one with most data.
+That one declines if it knows of a write that it lacks.
 Why it ends: a node reports its problem for as long as that lasts, so the role never returns to it. If all
 nodes have one, the primary stays and serves reads. An attempt that fails is repeated, with another replica
-if there is one.
+if there is one. A successor to which no replica has ever linked stays, because the next would fare no better.
 
 Other servers and earlier releases send no reports, so they are never asked. They vote as in any manual
 failover.
@@ -29,6 +32,7 @@ from shoal.cluster.state.health import Health, Resignation
 from shoal.cluster.state.history import Kind
 from shoal.cluster.state.sentinel_state import Report
 from shoal.cluster.state.view import Node
+from shoal.cluster.voters import keepers
 
 DISK_TESTS = 3
 """A handover saves a promise, a vote and a role. On a full disk, the reserve may last for only one."""
@@ -36,17 +40,23 @@ DISK_TESTS = 3
 
 def record_health(context: Context, event: HealthChanged) -> None:
     context.health, context.why_not_serving = event.health, event.why_not_serving
+    context.is_unlinked = event.is_unlinked
 
 
 def advance(context: Context) -> None:
     """Runs in every tick."""
+    me = context.myself
+    if me.is_replica or context.is_untried:
+        context.is_untried = me.is_replica or not any(node.reports_sync for node in me.replicas)
     if not (context.why_not_serving and context.myself.owns_slots):
         context.resignation = None
         return
     if (state := context.resignation) is None:
-        due_ms = context.now_ms + context.settings.node_timeout_ms
-        state = context.resignation = Resignation(due_ms, context.offset)
-    if context.now_ms < state.next_attempt_ms or context.manual.active:
+        state = context.resignation = Resignation(context.now_ms, context.offset)
+    if context.manual.offset_is_final:
+        _waive_link(context, state)
+    due_ms = max(state.since_ms + context.settings.node_timeout_ms, state.next_attempt_ms)
+    if context.now_ms < due_ms or context.manual.active:
         return
     able = [node for node in quorums.reachable(context) if _can_commit(context, node)]
     if isinstance(choice := _choose(context, state, able), str):
@@ -57,6 +67,24 @@ def advance(context: Context) -> None:
         context.persist()
     else:
         _ask(context, state, choice)
+
+
+def _waive_link(context: Context, state: Resignation) -> None:
+    """Writes are paused now, so we accept none even if we catch up before the replica has won."""
+    successor = context.manual.replica
+    if successor is not None and successor.id in state.asked and successor in _heirs(context):
+        requested_failover.ask_to_force(context, successor, context.myself)
+
+
+def _heirs(context: Context) -> list[Node]:
+    """Without durable mode, the replicas that may take over although none can link."""
+    replicas = context.myself.replicas
+    if context.terms is not None or not (context.is_unlinked and context.settings.awaits_records):
+        return []
+    if not all(node.is_working and reports.of(context, node) for node in replicas):
+        return []
+    offset = max(node.replication_offset for node in (context.myself, *replicas))
+    return [node for node in replicas if node.replication_offset == offset]
 
 
 def _depends_on_our_saves(context: Context, state: Resignation, able: list[Node]) -> bool:
@@ -76,16 +104,37 @@ def _choose(context: Context, state: Resignation, able: list[Node]) -> Node | st
     }
     offset = min(state.offset, context.offset)  # a new history starts again at 1
     linked = {
-        node: each for node, each in healthy.items() if each.has_link and node.replication_offset >= offset
+        node: each
+        for node, each in healthy.items()
+        if _is_linked(context, node) and node.replication_offset >= offset
     }
     if not (candidates := linked or _kept_from_linking(context, healthy)):
         return "no replica is healthy"
     if missing := quorums.what_is_missing(context, able):
         return "too few voters can vote" if missing == quorums.NO_MAJORITY else "too few nodes have its data"
-    if len(replicas) - 1 + (context.myself in able) < context.settings.durable_replicas:
+    left = len(replicas) - 1 + (context.myself in able) + _count_spares(context, able)
+    if left < context.settings.durable_replicas:
         return "too few nodes could confirm the writes of a new primary"
     untried = {node: report for node, report in candidates.items() if node.id not in state.asked}
     return reports.best_replica(untried or candidates, is_forced=not linked)
+
+
+def _count_spares(context: Context, able: list[Node]) -> int:
+    """Those that the layout would give to our successor. Only the cluster record lets them stand in."""
+    view = context.view
+    links = (view.links.get(node.inbound_link) for node in able)
+    known = [link.status for link in links if link is not None and link.status is not None]
+    if context.settings.layout_paused or any(status.is_paused for status in known):
+        return 0
+    if not (keepers.is_in_force(view) and keepers.is_majority_where(view, able.__contains__)):
+        return 0
+    free = (each for each in known if not (each.primary or each.slot_count or each.has_stray_keys))
+    return sum(not (each.why_unfit or each.is_busy or each.is_leaving) for each in free)
+
+
+def _is_linked(context: Context, replica: Node) -> bool:
+    report = reports.of(context, replica)
+    return report is not None and report.has_link and not context.is_unlinked
 
 
 def _can_commit(context: Context, node: Node) -> bool:
@@ -94,9 +143,14 @@ def _can_commit(context: Context, node: Node) -> bool:
 
 
 def _kept_from_linking(context: Context, healthy: dict[Node, Report]) -> dict[Node, Report]:
-    if context.terms is None or context.health not in (Health.STUCK, Health.UNSAVED):
+    if context.terms is None:
+        return {node: healthy[node] for node in _heirs(context) if node in healthy}
+    is_to_blame = context.is_unlinked and (context.settings.awaits_records or not context.is_untried)
+    if not (is_to_blame or context.health in (Health.STUCK, Health.UNSAVED)):
         return {}
-    return {node: report for node, report in healthy.items() if report.members and not report.has_link}
+    return {
+        node: report for node, report in healthy.items() if report.members and not _is_linked(context, node)
+    }
 
 
 def _stay(context: Context, state: Resignation, reason: str) -> None:
@@ -115,7 +169,7 @@ def _ask(context: Context, state: Resignation, successor: Node) -> None:
     state.asked = {successor.id} if successor.id in state.asked else {successor.id, *state.asked}
     context.log(Level.WARNING, f"This primary asks replica {successor.id} to take over, because {why}.")
     context.record_own(Kind.ROLE, f"asked {successor.id} to take over, because {why}")
-    if (report := reports.of(context, successor)) is not None and report.has_link:
+    if context.terms is None or _is_linked(context, successor):
         manual_failover.ask_to_take_over(context, successor)
     else:
         requested_failover.ask_to_force(context, successor, context.myself)

@@ -28,6 +28,8 @@ def of(context: Context, node: Node) -> Report | None:
 
 
 def health_of(context: Context, node: Node) -> Health:
+    if node.is_myself:
+        return context.health
     report = of(context, node)
     return Health.OK if report is None else report.health
 
@@ -57,7 +59,7 @@ def _own(context: Context) -> Report:
         settings.replica_priority if settings.single_shard else DEFAULT_PRIORITY,
         settings.replica_announced,
         has_link,
-        may_lead=context.has_shard_data and not followers.is_follower(context),
+        may_lead=context.has_shard_data and not (followers.is_follower(context) or settings.awaits_records),
         is_complete=terms is not None and terms.is_complete,
         link_down_ms=max(down_ms, 0) if me.is_replica and not has_link else 0,
         sentinel_port=settings.sentinel_port,
@@ -67,7 +69,10 @@ def _own(context: Context) -> Report:
 
 
 def announce(context: Context) -> None:
-    """Runs in every tick. In a cluster of several shards, only the node's own shard needs its report."""
+    """Runs in every tick. In a cluster of several shards, only the node's own shard needs its report.
+
+    With a layout, all nodes must know of a replica that confirms no write, so that a spare takes its seat.
+    """
     state, view = context.sentinel, context.view
     has_broken_node = _has_broken_node(context)
     if not (context.settings.single_shard or has_broken_node or state.had_broken_node):
@@ -75,7 +80,7 @@ def announce(context: Context) -> None:
     state.had_broken_node, report = has_broken_node, _own(context)
     state.reports = {node: heard for node, heard in state.reports.items() if node in view.nodes}
     for node in view.others():
-        if view.size <= 1 or node.is_in_shard_of(view.myself):
+        if view.size <= 1 or (view.spec and context.terms) or node.is_in_shard_of(view.myself):
             news = report._replace(link_down_ms=0), node.inbound_link
             exchange.tell(context, node, MODULE_ID, report, every_ms=REPEAT_MS, news=news)
 

@@ -179,8 +179,12 @@ class Context:
         self.election = Election()
         self.manual = ManualFailover()
         self.sentinel = SentinelState()
-        self.health, self.why_not_serving = Health.OK, ""
+        self.health, self.why_not_serving, self.is_unlinked = Health.OK, "", False
         self.resignation: Resignation | None = None
+        self.announced_offset = 0
+        """The greatest offset that our primary has announced since our link to it last came up."""
+        self.is_untried = False
+        """Whether this node was a replica, and has not had one in sync since."""
         self.is_new = len(view.nodes) == 1
         """Whether this node has yet to be ready in its cluster (see rollouts.py)."""
         self.terms = TermState(view.myself.shard_id) if settings.durable_replicas else None

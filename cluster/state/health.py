@@ -9,7 +9,7 @@ from shoal.lazy_dataclasses import dataclass
 
 
 class Health(IntEnum):
-    """If several apply, a node has the last one. The values travel in its reports."""
+    """If several apply, a node has the last one up to UNSAVED. The values travel in its reports."""
 
     OK = 0
     DELAYED = 1
@@ -22,6 +22,8 @@ class Health(IntEnum):
     """It cannot write its AOF, or its snapshots fail and that stops writes."""
     UNSAVED = 5
     """It cannot save nodes.conf, so it neither votes nor promises a term."""
+    CUT_OFF = 6
+    """It is a primary without a fault of its own, but cannot work with the others on the client ports."""
 
     @property
     def is_broken(self) -> bool:
@@ -32,9 +34,10 @@ class Health(IntEnum):
 class Resignation:
     """A primary's attempts to hand over, from the moment that it stopped serving."""
 
-    next_attempt_ms: int
+    since_ms: int
     offset: int
     """The end of the writes that it has accepted."""
+    next_attempt_ms: int = 0
     disk_tests: int = 0
     """How often it has saved nodes.conf to prepare the next attempt."""
     asked: set[str] = field(default_factory=set)

@@ -41,6 +41,9 @@ class Kind(StrEnum):
 
 OUTDATED = "its master went on without it for longer than allowed"
 """A reason for VOTE_REFUSED that the tool recognizes."""
+SERVES_EMPTY = "restarted without data, and has given up waiting for its replicas"
+EVICTS_FOR_SLOTS = "evicts keys to make room for slots"
+"""The tool warns of these two."""
 REPEATING = frozenset({Kind.SLOTS, Kind.NO_ELECTION, Kind.BUS, Kind.REPLICATION, Kind.DISK, Kind.LAYOUT})
 """These can occur many times per second. A repetition updates its entry, so that it displaces no other."""
 

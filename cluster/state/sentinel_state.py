@@ -34,7 +34,7 @@ class Report(NamedTuple):
     has_link: bool
     """Whether it is a replica that has synced with its primary and still gets its stream."""
     may_lead: bool
-    """False if it lacks its shard's data, or the directive of a durable shard."""
+    """False if it lacks its shard's data, the shared state, or the directive of a durable shard."""
     is_complete: bool
     link_down_ms: int
     sentinel_port: int

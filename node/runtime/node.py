@@ -67,6 +67,7 @@ from shoal.node.runtime.rest import Rest
 from shoal.node.runtime.shutdown import ShutdownSequence
 from shoal.node.runtime.system import SYSTEM, System
 from shoal.node.server.cluster.settings import apply_config
+from shoal.node.server.cluster.single_shard.sentinel_view import recall_shard
 from shoal.node.server.config.directive_types import DirectiveError
 from shoal.node.server.server import Server
 from shoal.node.server.state.effects import (
@@ -161,6 +162,7 @@ class NodeRuntime:
 
             exit_with_owner()
         self.server.begin_loading()
+        recall_shard(self.server.context, saved)
         async with trio.open_nursery() as unguarded:
             self.nursery = nursery = cast(trio.Nursery, GuardedNursery(unguarded, self.server.context.stop))
             self.reactor = Reactor(self.server, self, nursery)

@@ -32,6 +32,7 @@ from shoal.node.server.state.session import Session
 from shoal.node.server.state.transaction import keys_of
 
 LOADING = "LOADING Redis is loading the dataset in memory"
+NOT_CAUGHT_UP = "CLUSTERDOWN This node has not caught up with the shared state"
 LOGINS = frozenset({"AUTH", "HELLO"})
 
 _WRITE, _MAY_WRITE = int(Flag.WRITE), int(Flag.WRITE | Flag.MAY_REPLICATE)
@@ -117,6 +118,16 @@ class GateChecks:
         if is_held := self._context.keyspace.steady_ms < self._gates.records_due_ms:
             self._blocked.block(session, Blocked(BlockReason.PAUSE, self._gates.records_due_ms, argv))
         return is_held
+
+    def check_repair(self, session: Session, entry: CommandEntry, argv: Arguments, flags: int) -> None:
+        """A node may be unable to catch up until slots have an owner, or its outdated keys are gone.
+
+        So a transaction without keys passes, and so does FLUSHALL on a node that was forgotten.
+        """
+        cluster = self._context.cluster
+        is_out = cluster is not None and cluster.is_forgotten and not cluster.view.myself.slot_count
+        if not (len(argv) == 1 if entry.spec.name == "EXEC" else is_out):
+            raise CommandError(NOT_CAUGHT_UP)
 
     def hold_for_outage(self, session: Session, entry: CommandEntry, argv: Arguments, flags: int) -> bool:
         if not waits_for_outage(self._context, session, entry, argv, may_write=bool(flags & _MAY_WRITE)):

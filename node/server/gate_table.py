@@ -2,6 +2,7 @@
 
 Clients' commands, queued commands and scripts' commands all pass this table, in both builds. A replay does
 not. `Gate` explains the columns. Compiled code leaves a command to Python if any gate closes it.
+A gate that keeps a node from serving takes its condition from `reasons/table.py`, so that operators see it.
 """
 
 from __future__ import annotations
@@ -14,7 +15,8 @@ from shoal.node.server.clients.handing_back import NO_PRIMARY
 from shoal.node.server.clients.own_database import MAY_LEAVE_DATABASE
 from shoal.node.server.cluster.single_shard.command_check import uses_keys
 from shoal.node.server.durable.command_check import is_about_keys, uses_data
-from shoal.node.server.gate_checks import LOADING, LOGINS, GateChecks
+from shoal.node.server.gate_checks import LOADING, LOGINS, NOT_CAUGHT_UP, GateChecks
+from shoal.node.server.reasons import table as reasons
 from shoal.node.server.scripting.checks import ScriptChecks
 from shoal.node.server.state.client_state import ReplyMode
 from shoal.node.server.state.command_entry import SUBSCRIPTIONS, CommandEntry
@@ -43,6 +45,7 @@ SHARED_CHANGES = frozenset(
     {"ACL|SETUSER", "ACL|DELUSER", "ACL|LOAD", "CLUSTER|CONFIG-SET"}
     | {"FUNCTION|LOAD", "FUNCTION|DELETE", "FUNCTION|FLUSH", "FUNCTION|RESTORE"}
 )
+REPAIRS = frozenset({"EXEC", "FLUSHALL"})
 
 OOM = "OOM command not allowed when used memory > 'maxmemory'."
 CANNOT_SAVE = (
@@ -95,7 +98,7 @@ GATES = (
          when=lambda g: g.is_durable, script=None,
          client=lambda c: c.skips_confirmation or c.has_silent_command or c.reply_mode is not ReplyMode.ON),
     Gate("data in doubt", ALL, GateChecks.check_durable,
-         when=lambda g: g.durability_problem, script=None),
+         when=reasons.IN_DOUBT.when, script=None),
 
     Gate(SLOT, lambda command: command.uses_database or command.writes_any_key, GateChecks.check_slot,
          when=lambda g: g.served, script=InScript(ScriptChecks.check_slots), is_compiled=True),
@@ -105,13 +108,15 @@ GATES = (
     Gate("slots of a link", lambda command: command.spec.name in ("PLAIN-KEYS", "PLAIN-FLUSH"),
          GateChecks.check_covered, when=lambda g: g.served, client=lambda c: c.is_link, script=None),
 
-    Gate("not caught up", uses_keys, "CLUSTERDOWN This node has not caught up with the shared state",
-         when=lambda g: g.awaits_records and not g.loading, script=None),
+    Gate("not caught up", lambda command: uses_keys(command) and command.spec.name not in REPAIRS,
+         NOT_CAUGHT_UP, when=reasons.CATCHING_UP.when, script=None),
+    Gate("repair before catching up", lambda command: command.spec.name in REPAIRS, GateChecks.check_repair,
+         when=reasons.CATCHING_UP.when, script=None),
 
     Gate("eviction", ALL, GateChecks.make_room,
          when=lambda g: g.config.maxmemory and not g.is_script_suspended, script=None, is_compiled=True),
     Gate("out of memory", having(Flag.DENYOOM), OOM,
-         when=lambda g: g.is_out_of_memory,
+         when=reasons.MEMORY_FULL.when,
          script=InScript(SAME, "OOM allow-oom flag is not set on the script, can not run it when used memory"
                                " > 'maxmemory'",
                          lambda run: not (run.wrote or run.script.flags & ScriptFlag.ALLOW_OOM), rank=6)),
@@ -123,13 +128,13 @@ GATES = (
          CANNOT_SAVE + "Commands that may modify the data set are disabled, because this instance is"
          " configured to report errors during writes if RDB snapshotting fails (stop-writes-on-bgsave-error"
          " option). Please check the Redis logs for details about the RDB error.",
-         when=lambda g: g.is_primary and g.cannot_save,
+         when=lambda g: g.is_primary and reasons.FAILED_SNAPSHOT.when(g),
          script=until_first_write(
              CANNOT_SAVE + "Writable scripts are blocked. Use 'no-writes' flag for read only scripts.")),
     Gate("failed AOF", WRITES, "MISCONF Errors writing to the AOF file: {gates.aof_error}",
-         when=lambda g: g.is_primary and g.aof_error is not None, script=until_first_write()),
+         when=lambda g: g.is_primary and reasons.FAILED_AOF.when(g), script=until_first_write()),
     Gate("too few replicas", WRITES, "NOREPLICAS Not enough good replicas to write.",
-         when=lambda g: g.is_primary and (g.lacks_durable_replicas or g.lacks_good_replicas),
+         when=reasons.TOO_FEW_REPLICAS.when,
          script=until_first_write()),
     Gate("unconfirmed read", is_about_keys, "NOREPLICAS Not enough good replicas to confirm a read.",
          when=lambda g: g.lacks_durable_replicas and g.has_linearizable_reads, script=None),
@@ -138,23 +143,23 @@ GATES = (
          client=lambda c: c.subscriptions is not None, script=None),
     Gate("stale replica", lacking(Flag.STALE),
          "MASTERDOWN Link with MASTER is down and replica-serve-stale-data is set to 'no'.",
-         when=lambda g: g.is_stale_replica,
+         when=lambda g: reasons.NOT_IN_SYNC.when(g) and not g.config.replica_serve_stale_data,
          script=InScript("ERR Can not execute the command on a stale replica", SAME, rank=1)),
     Gate("loading", lacking(Flag.LOADING), LOADING,
-         when=lambda g: g.loading, script=None),
+         when=reasons.LOADING.when, script=None),
     Gate("loading beside the old data", having(Flag.NO_ASYNC_LOADING), LOADING,
          when=lambda g: g.async_loading and not g.loading, script=None),
     Gate("replica's link", having(Flag.READONLY | Flag.WRITE | Flag.MAY_REPLICATE),
          "ERR Replica can't interact with the keyspace",
          client=lambda c: c.is_replica_link, script=None),
     Gate("busy script", lacking(Flag.ALLOW_BUSY), GateChecks.check_busy,
-         when=lambda g: g.is_script_suspended, script=None),
+         when=reasons.BUSY.when, script=None),
 
     # Unlike in Redis, an operator can end a pause that is too long.
     Gate("pause", all_but("CLIENT|UNPAUSE"), GateChecks.hold_for_pause,
          when=lambda g: g.pause.until_ms, client=lambda c: not c.is_replica_link, script=None),
     Gate("handoff", ALL, GateChecks.hold_leaving,
-         when=lambda g: g.paused_slots, script=None),
+         when=reasons.HANDOFF.when, script=None),
     Gate("keys in flight", lambda command: command.is_write or command.writes_any_key,
          GateChecks.hold_leaving,
          when=lambda g: g.migrating_keys, script=None),

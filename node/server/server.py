@@ -31,7 +31,6 @@ from shoal.node.server.clients.postponed import PostponedCommands
 from shoal.node.server.clients.replies import Replies
 from shoal.node.server.clients.tracking import Tracking
 from shoal.node.server.cluster.cluster_mode import ClusterMode, KeyCounts
-from shoal.node.server.cluster.health_check import HealthCheck
 from shoal.node.server.cluster.imported_keys import ImportedKeys
 from shoal.node.server.cluster.layout_steps import LayoutSteps
 from shoal.node.server.cluster.migrate import KeysInFlight
@@ -61,6 +60,9 @@ from shoal.node.server.monitoring.monitor import Monitors
 from shoal.node.server.monitoring.traffic import Traffic
 from shoal.node.server.persistence.aof_state import AofState
 from shoal.node.server.persistence.rdb_state import AfterFlushAll, RdbState
+from shoal.node.server.reasons import health_check
+from shoal.node.server.reasons.reporting import ReasonLog
+from shoal.node.server.reasons.table import REASONS
 from shoal.node.server.replay import Replay
 from shoal.node.server.replication import open_slot_encoding
 from shoal.node.server.replication.failover import FailoverState
@@ -135,6 +137,7 @@ class Server:
         )
         self._plain_ports: list[PlainPort] = []
         """Empty until the plain port opens."""
+        self._reason_log = ReasonLog(self)
         self.jobs = Schedule(self.gates, self._list_jobs())
         self._queues = self.runnable, self.blocked_on_keys.ready, self.stepping.sessions
         add_subscribers(self.keyspace)
@@ -350,6 +353,7 @@ class Server:
         self.memory.tick()
         self.context.active_clients.tick()
         self.replication.tick(steady_ms)
+        self._reason_log.tick(steady_ms)
         if self.cluster is not None:
             self._follow_cluster()
 
@@ -513,7 +517,7 @@ class Server:
         """Start the cluster state machine, from the contents of nodes.conf if there are any."""
         data_shard = self.replication.provenance.recorded_shard
         machine = ClusterMachine(settings, rng, KeyCounts(self.keyspace), saved, now_ms, data_shard)
-        health = HealthCheck(self.context, self.aof, self.replication.markers, self.scripts)
+        health = partial(health_check.check, [each for each in REASONS if each.health], self)
         self.cluster = ClusterMode(
             self.context,
             machine,

@@ -3,7 +3,6 @@
 - `cluster_mode` feeds events to the state machine and applies its effects to the server. Start there.
 - `served_slots` maintains the table of slots that the compiled dispatcher reads.
 - `settings` turns directives into the state machine's settings.
-- `health_check` tells the state machine whether this node can serve.
 - `migrate` is the source's side of MIGRATE, and `imported_keys` is the target's.
 - `outage.py` decides how long clients wait for a primary that cannot serve.
 - `single_shard/` serves plain clients and answers as a Sentinel.

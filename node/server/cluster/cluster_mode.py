@@ -58,7 +58,6 @@ from shoal.node.resp.replies import OK, CommandError, Reply, Status
 from shoal.node.server.clients.blocked_on_keys import BlockedOnKeys
 from shoal.node.server.clients.postponed import PostponedCommands
 from shoal.node.server.clients.pubsub import PubSub
-from shoal.node.server.cluster.health_check import HealthCheck
 from shoal.node.server.cluster.home_slots import check_no_database_stays
 from shoal.node.server.cluster.host_problems import HostProblems
 from shoal.node.server.cluster.outage import Outage
@@ -110,7 +109,7 @@ class ClusterMode:
         blocked_on_keys: BlockedOnKeys,
         postponed: PostponedCommands,
         pubsub: PubSub,
-        health_check: HealthCheck,
+        health_check: Callable[[], HealthChanged],
         sentinel_pubsub: PubSub,
     ) -> None:
         self._context = context
@@ -231,7 +230,7 @@ class ClusterMode:
             self._context.effects += self._step(progress)
 
     def _report_health(self) -> None:
-        if (health := self._health_check.run(self.machine, self.save_error)) != self._health:
+        if (health := self._health_check()) != self._health:
             self._health = health
             self._context.effects += self._step(health)
 

@@ -9,6 +9,7 @@ from shoal.node.resp.replies import Reply, Verbatim
 from shoal.node.server.commands.info_sections import info_text, plain_info_text, sentinel_info_text
 from shoal.node.server.commands.plug_in_info import plug_in_sections
 from shoal.node.server.monitoring.keysizes import keysizes_section
+from shoal.node.server.reasons import reporting
 from shoal.node.server.server_session import ServerSession
 
 
@@ -33,6 +34,8 @@ def info(session: ServerSession, *sections: bytes) -> Reply:
         text = (plain_info_text if session.is_plain else info_text)(session.server, wanted)
         if wanted:
             text = "\r\n".join(filter(None, [text, *plug_in_sections(session, wanted)]))
+        if "reasons" in map(str.lower, wanted):
+            text = "\r\n".join(filter(None, [text, f"# Reasons\r\n{reporting.info_lines(session.server)}"]))
         if "keysizes" in map(str.lower, wanted) and not session.server.loading:
             return session.run_in_steps(_with_keysizes(session, text))
     return _reply(text)

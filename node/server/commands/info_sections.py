@@ -15,7 +15,7 @@ from shoal.cluster.state.names import safe_zone
 from shoal.node import implementation
 from shoal.node.commands.registry import PLUG_IN_VERSIONS, PLUG_INS
 from shoal.node.server.acl.permissions import Reason
-from shoal.node.server.cluster.single_shard.sentinel_view import SentinelView
+from shoal.node.server.cluster.single_shard.sentinel_view import SentinelView, known_view
 from shoal.node.server.commands.info_constants import constant_fields
 from shoal.node.server.commands.job_accounts import ACCOUNTS, held_by_jobs
 from shoal.node.server.config.versions import REDIS_VERSION
@@ -471,7 +471,7 @@ def _cluster(server: Server) -> str:
 
 
 def _sentinel(server: Server, session: ServerSession | None = None) -> str:
-    shard = SentinelView(server.context, session) if server.cluster is not None else None
+    shard = SentinelView(server.context, session) if known_view(server.context) else None
     if shard is None or shard.primary is None:
         return "sentinel_masters:0\r\nsentinel_tilt:0\r\n"
     primary = shard.primary

@@ -20,6 +20,7 @@ from shoal.node.replication.psync_client import (
 )
 from shoal.node.resp.replies import NO_REPLY, OK, CommandError, Reply, Status
 from shoal.node.server.cluster.single_shard.outside_primary import check_may_follow
+from shoal.node.server.cluster.single_shard.sentinel_view import known_view
 from shoal.node.server.replication import marker_log, provenance
 from shoal.node.server.replication.failover import FailoverState
 from shoal.node.server.server_session import ServerSession
@@ -168,8 +169,8 @@ def _failover_options(args: list[bytes]) -> tuple[tuple[str, int] | None, int | 
 )
 def role(session: ServerSession) -> Reply:
     if session.is_on_sentinel_port:
-        cluster, name = session.server.cluster, session.server.config.cluster_sentinel_name
-        return [b"sentinel", [name.encode()] if cluster is not None and sole_owner(cluster.view) else []]
+        view, name = known_view(session.server.context), session.server.config.cluster_sentinel_name
+        return [b"sentinel", [name.encode()] if view is not None and sole_owner(view) else []]
     replication = session.server.replication
     primary_link, offset = replication.primary_link, replication.history.offset
     if primary_link is not None:

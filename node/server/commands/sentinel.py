@@ -14,10 +14,11 @@ from shoal.node.commands.help import help_command
 from shoal.node.commands.registry import command, container
 from shoal.node.commands.spec import Arg, Flag, Handler
 from shoal.node.dataset.algorithms.glob import compile_glob
-from shoal.node.resp.replies import NULL_ARRAY, CommandError, Reply, Status
+from shoal.node.resp.replies import NO_REPLY, NULL_ARRAY, CommandError, Reply, Status
 from shoal.node.server.cluster.single_shard.sentinel_failover import await_failover
-from shoal.node.server.cluster.single_shard.sentinel_view import Fields, SentinelView
+from shoal.node.server.cluster.single_shard.sentinel_view import Fields, SentinelView, known_view
 from shoal.node.server.commands.cluster import cluster_of
+from shoal.node.server.gate_checks import LOADING
 from shoal.node.server.server_session import ServerSession
 
 DISABLED = "ERR unknown command 'SENTINEL': a node is a Sentinel only with cluster-single-shard yes"
@@ -52,8 +53,8 @@ def _subcommand(
 def _shard(session: ServerSession) -> SentinelView:
     if not session.server.config.cluster_single_shard:
         raise CommandError(DISABLED)
-    if session.server.cluster is None:
-        raise CommandError("LOADING Redis is loading the dataset in memory")
+    if known_view(session.server.context) is None:
+        raise CommandError(LOADING)
     return SentinelView(session.server.context, session)
 
 
@@ -92,8 +93,12 @@ def sentinel_get_master_addr_by_name(session: ServerSession, name: bytes) -> Rep
     """Many clients ask only the first Sentinel that answers, so a node names a primary that it cannot reach.
 
     The reply is null only where the address is known to be of no use: another node has taken it, or this node
-    is the primary and cannot serve.
+    is the primary and cannot serve. A node that loads and knows no primary hangs up, as if it were down.
     """
+    context = session.server.context
+    if context.config.cluster_single_shard and known_view(context) is None and session.can_wait:
+        context.drop(session)
+        return NO_REPLY
     shard = _shard(session)
     primary = shard.primary
     if primary is None or name != shard.name.encode() or not shard.has_address(primary):
@@ -124,15 +129,15 @@ def sentinel_sentinels(session: ServerSession, name: bytes) -> Reply:
 
 @_subcommand("MYID", "Returns this node's ID.", argument="", since="6.2.0")
 def sentinel_myid(session: ServerSession) -> Reply:
-    _shard(session)
-    return cluster_of(session).view.myself.id.encode()
+    return _shard(session).myself.id.encode()
 
 
 @_subcommand("CKQUORUM", "Checks that enough nodes are reachable to replace the primary.")
 def sentinel_ckquorum(session: ServerSession, name: bytes) -> Reply:
     shard, _ = _named(session, name)
     usable = f"{shard.usable_sentinels} usable Sentinels."
-    cluster = cluster_of(session)
+    if (cluster := session.server.cluster) is None:
+        raise CommandError(LOADING)
     is_too_small = len(cluster.view.voter_ids) <= shard.quorum
     if missing := NO_MAJORITY if is_too_small else cluster.machine.why_no_quorum():
         raise CommandError(f"NOQUORUM {usable} {missing}")

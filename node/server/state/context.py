@@ -13,6 +13,7 @@ from typing import NoReturn
 from shoal.cluster.effects import Level, LogLine
 from shoal.cluster.machine import ClusterMachine
 from shoal.cluster.state.history import Kind, Note
+from shoal.cluster.state.view import ClusterView
 from shoal.node.dataset.keyspace import Keyspace
 from shoal.node.dataset.types.compact_encodings import EncodingLimits
 from shoal.node.server.config.config import Config
@@ -63,6 +64,8 @@ class ServerContext:
         self.statistics = Statistics()
         self.cluster: ClusterMachine | None = None
         """Set once the node has joined its cluster. Parts only read it; `ClusterMode` drives it."""
+        self.saved_view: ClusterView | None = None
+        """What nodes.conf said at the start. A single shard answers from it as a Sentinel while it loads."""
 
         self.sessions: dict[int, Session] = {}
         """The connected clients, by ID."""

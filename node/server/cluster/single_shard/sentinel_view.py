@@ -6,7 +6,10 @@ Source: Redis documentation, "High availability with Redis Sentinel", "Sentinel 
 from __future__ import annotations
 
 from shoal.cluster.routing import port_of, sole_owner
-from shoal.cluster.state.view import Node
+from shoal.cluster.state.restoring import restore_view
+from shoal.cluster.state.saved import SavedConfig
+from shoal.cluster.state.sentinel_state import DEFAULT_PRIORITY, Report
+from shoal.cluster.state.view import ClusterView, Node
 from shoal.node.server.cluster.single_shard.command_check import why_unavailable
 from shoal.node.server.state.context import ServerContext
 from shoal.node.server.state.session import Session
@@ -17,17 +20,32 @@ UNKNOWN_ADDRESS = ("?", 0, 0)
 """What Sentinel shows for a primary that a replica has not named yet."""
 
 
+def recall_shard(context: ServerContext, saved: SavedConfig | None) -> None:
+    """Like a Sentinel that restarts, a node that loads names the primary that it knew last.
+
+    If that was the node itself, it cannot tell who has taken over.
+    """
+    if saved is not None and context.config.cluster_single_shard:
+        view = restore_view(saved, context.keyspace.steady_ms)
+        context.saved_view = None if sole_owner(view) in (None, view.myself) else view
+
+
+def known_view(context: ServerContext) -> ClusterView | None:
+    return context.saved_view if context.cluster is None else context.cluster.view
+
+
 class SentinelView:
     """What one client is told. Its connection decides between TLS and plain ports."""
 
     def __init__(
         self, context: ServerContext, session: Session | None = None, *, on_sentinel_port: bool = False
     ) -> None:
-        assert context.cluster is not None
-        self._context, self._session, self._view = context, session, context.cluster.view
+        view = known_view(context)
+        assert view is not None
+        self._context, self._session, self._view = context, session, view
         self._cluster = context.cluster
         self._on_sentinel_port = session.is_on_sentinel_port if session else on_sentinel_port
-        self.name = context.config.cluster_sentinel_name
+        self.name, self.myself = context.config.cluster_sentinel_name, view.myself
         self.primary = sole_owner(self._view)
         """None unless one node owns all slots."""
 
@@ -37,11 +55,14 @@ class SentinelView:
         others = [node for node in self._view.others() if node.ip and not node.handshake]
         return [node for node in others if self.sentinel_address(node)]
 
+    def _report_of(self, node: Node) -> Report | None:
+        return None if self._cluster is None else self._cluster.report_of(node)
+
     def sentinel_address(self, node: Node) -> tuple[str, int] | None:
         host, port = self.address(node)
         if not self._on_sentinel_port:
             return host, port
-        report = self._cluster.report_of(node)
+        report = self._report_of(node)
         return (host, report.sentinel_port) if report is not None and report.sentinel_port else None
 
     @property
@@ -55,6 +76,8 @@ class SentinelView:
 
     def is_down(self, node: Node) -> bool:
         """Whether clients should avoid a node. One that is out of touch cannot vouch for the primary."""
+        if self._cluster is None:
+            return node.is_failing or node.is_myself
         if node is not self.primary:
             return node.is_failing
         if node.is_myself:
@@ -66,7 +89,7 @@ class SentinelView:
         return node.is_myself or bool(node.ip)
 
     def is_announced(self, replica: Node) -> bool:
-        report = self._cluster.report_of(replica)
+        report = self._report_of(replica)
         return self.has_address(replica) and (report is None or report.is_announced)
 
     def address(self, node: Node) -> tuple[str, int]:
@@ -103,14 +126,14 @@ class SentinelView:
             "master-link-status": "ok" if has_link else "err",
             "master-host": host,
             "master-port": port,
-            "slave-priority": self._cluster.priority_of(replica),
+            "slave-priority": self._cluster.priority_of(replica) if self._cluster else DEFAULT_PRIORITY,
             "slave-repl-offset": replica.replication_offset,
             "replica-announced": 1,
         }
 
     def _link_of(self, replica: Node) -> tuple[bool, int]:
         """Whether its primary link is up, and for how long it has been down."""
-        report = self._cluster.report_of(replica)
+        report = self._report_of(replica)
         if report is not None and not replica.is_failing:
             return report.has_link, report.link_down_ms
         if replica.is_failing:
@@ -138,7 +161,7 @@ class SentinelView:
             "s_down": node.is_failing if role == "sentinel" else self.is_down(node),
             "o_down": node.fail and role == "master",
             role: True,
-            "disconnected": not node.connected,
+            "disconnected": self._cluster is not None and not node.connected,
         }
         return {
             "name": name,
