@@ -13,13 +13,15 @@ from shoal.cli.settings.differences import Comparison, Difference, compare
 from shoal.cli.settings.eviction import eviction_risks
 from shoal.cli.tasks import for_each
 from shoal.cli.topology.advice import advise, advise_on_migration
-from shoal.cli.topology.discovery import Cluster, open_cluster
+from shoal.cli.topology.discovery import Cluster, expect_text, open_cluster
 from shoal.cli.topology.durability import States, find_durable_problems
 from shoal.cli.topology.health import check
+from shoal.cli.topology.info_fields import parse_info
 from shoal.cli.topology.key_counts import count_everywhere
 from shoal.cli.topology.lost_nodes import lost_node_warnings
 from shoal.cli.topology.migrations import running_migrations
 from shoal.cli.topology.readiness import read_state
+from shoal.cli.topology.reasons import reasons_in
 from shoal.cli.topology.reports import describe, describe_health, print_summary, report
 from shoal.cli.topology.single_shard import failover_warnings
 from shoal.cli.topology.views import Topology
@@ -37,7 +39,7 @@ async def run_check(
 ) -> int:
     """Print the health report. Returns 0 if the cluster is sound, which it can be while a node is down.
 
-    With `strict`, all nodes must also answer, replicate and have the same settings.
+    With `strict`, all nodes must also answer, serve, replicate and have the same settings.
     """
     async with open_cluster(seed, credentials) as cluster:
         view = cluster.view
@@ -66,6 +68,7 @@ async def run_check(
             )
         if view.unreachable:
             printer.warning("Not all nodes answer. Start them, or remove them with shoal del-node.")
+        reasons = _check_reasons(view, states, printer, strict=strict)
         absences = list(_absences(view, states)) if strict else []
         for text in absences:
             printer.error(text)
@@ -81,6 +84,7 @@ async def run_check(
             {
                 "sound": sound,
                 "problems": problems,
+                "reasons": reasons,
                 "durable": findings,
                 "availability": list(warnings),
                 "differences": [each.describe() for each in differences],
@@ -88,7 +92,7 @@ async def run_check(
                 "nodes": describe(view),
             }
         )
-    return 0 if sound and not (strict and (absences or differences)) else 1
+    return 0 if sound and not (strict and (absences or reasons or differences)) else 1
 
 
 async def _read_states(cluster: Cluster) -> States:
@@ -97,9 +101,24 @@ async def _read_states(cluster: Cluster) -> States:
     async def read(node_id: str) -> None:
         with suppress(CliError):  # the user may not be allowed to run INFO
             states[node_id] = await read_state(cluster.connection(node_id))
+            states[node_id] |= parse_info(
+                expect_text(await cluster.connection(node_id).call("INFO", "reasons"))
+            )
 
     await for_each([node.id for node in cluster.view.nodes], read)
     return states
+
+
+def _check_reasons(view: Topology, states: States, printer: Printer, *, strict: bool) -> list[Json]:
+    """Print each node's first reason not to serve or to be ready. `_absences` has the unlinked replicas."""
+    found: list[Json] = []
+    for node in view.nodes:
+        reasons = reasons_in(states.get(node.id, {}))
+        for reason in [each for each in reasons if each.stops != "upkeep" and each.name != "not-in-sync"][:1]:
+            summary = reason.about(node.address)
+            (printer.error if strict else printer.warning)(f"{summary} See shoal why {node.address}")
+            found.append({"cause": reason.name, "summary": summary, "advice": reason.cure})
+    return found
 
 
 def _absences(view: Topology, states: States) -> Iterator[str]:

@@ -9,11 +9,11 @@ from shoal.cli.commands.watching import local_nodes, watching
 from shoal.cli.console.output import Json, Printer
 from shoal.cli.diagnosis.clients import MIN_ROUNDS, may_be_refusing, refused_earlier
 from shoal.cli.diagnosis.finding import Finding
-from shoal.cli.diagnosis.reachability import restart_advice
+from shoal.cli.diagnosis.reachability import cure_for_refusal, restart_advice
 from shoal.cli.diagnosis.rules import Diagnosis, with_sentences
 from shoal.cli.diagnosis.settings import examine_settings
 from shoal.cli.diagnosis.subjects import find_subject
-from shoal.cli.errors import ConnectionLostError
+from shoal.cli.errors import CliError, ConnectionLostError
 from shoal.cli.network.addresses import Address
 from shoal.cli.network.client import Credentials
 from shoal.cli.observe.databases import database_rows
@@ -81,12 +81,14 @@ async def _investigate(seed: Address, credentials: Credentials) -> tuple[Observe
                     break
                 await observer.next_round(inf)
                 diagnosis.update(observer.survey)
-    except* ConnectionLostError as lost:
+    except* CliError as lost:
         failure = lost.exceptions[0]
         if local_nodes(seed) and "Connection refused" in str(failure):
             raise ConnectionLostError(
                 f"{seed} is down: its process is not running.", [restart_advice(seed)]
             ) from None
+        if cure := cure_for_refusal(str(failure)):
+            raise CliError(f"{seed} does not serve: {failure}", [cure]) from None
         raise
     survey = observer.survey
     others = [*refused_earlier(survey, diagnosis.lasting), *await examine_settings(survey, credentials)]

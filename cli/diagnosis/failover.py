@@ -38,6 +38,8 @@ def lost_majority(survey: Survey) -> Iterator[Finding]:
     advice = f"Bring the missing {noun} back." if down else "Restore the cluster bus."
     if heirs:
         advice += f" If they are gone for good, send CLUSTER FAILOVER TAKEOVER to {listing(heirs)}."
+    if any(voter.slots and not best_replica(survey, voter) for voter in down):
+        advice += f" To give up the keys of the shards that have no node left: {survey.give_up_command}"
     evidence = [
         rule,
         f"No node reaches more than {max(reached.values())}",
@@ -50,13 +52,17 @@ def lost_majority(survey: Survey) -> Iterator[Finding]:
 def lone_primaries(survey: Survey) -> Iterator[Finding]:
     """Running without any replica is a choice. So this needs a sign that there were some."""
     members = survey.members.values()
+    if survey.root.fields.get("cluster_layout", "").endswith(" 0"):
+        return
     if not any(each.line.primary_id or (each.reading is None and not each.slots) for each in members):
         return
     usable = {each.shard for each in members if each.line.primary_id and _is_in_sync(survey, each)}
     if lone := [each for each in survey.primaries if each.reading is not None and each.id not in usable]:
         slots = sum(each.slots for each in lone)
         others = [replica for each in lone for replica in survey.replicas_of(each)]
-        way = "shoal add-node" if survey.is_cluster else "REPLICAOF"
+        way = f"add a replica with {'shoal add-node' if survey.is_cluster else 'REPLICAOF'}"
+        if survey.keeps_layout:
+            way = "start a new node with the same directives. It takes the seat by itself"
         yield Finding(
             "last-copy",
             f"{listing(lone)} {'has' if len(lone) == 1 else 'have'} no working replica.",
@@ -64,7 +70,7 @@ def lone_primaries(survey: Survey) -> Iterator[Finding]:
                 f"After one more failure, no node can take over{f' {slot_names(slots)}' if slots else ''}",
                 f"Not in sync: {listing(others)}" if others else "",
             ],
-            f"Bring the missing nodes back, or add a replica with {way}.",
+            f"Bring the missing nodes back, or {way}.",
             [each.id for each in lone],
             is_warning=True,
         )
@@ -86,16 +92,19 @@ def durable_shards(survey: Survey) -> Iterator[Finding]:
 def stalled_failovers(survey: Survey) -> Iterator[Finding]:
     for primary in survey.owners:
         peers = survey.peers_of(primary).values()
-        if not any(peer.has_flagged(primary.id, ["fail"]) and peer.silence(primary.id) > 0 for peer in peers):
+        is_displaced = primary.reading is None and "noaddr" in primary.line.flags  # it gets no more pings
+        has_failed = (
+            peer.has_flagged(primary.id, ["fail"]) and peer.silence(primary.id) > 0 for peer in peers
+        )
+        if not (any(has_failed) or (is_displaced and not best_replica(survey, primary))):
             continue
         replicas = [replica for replica in survey.replicas_of(primary) if not is_down(survey, replica)]
         if not replicas:
-            fix = f"shoal fix {survey.topology.seed} --fix-with-unreachable-primaries"
             yield Finding(
                 "no-replica",
                 f"{primary} is marked as failed, and has no running replica.",
                 [f"No other node can serve {slot_names(primary.slots)}"],
-                f"Bring it back. To give up its keys instead: {fix}"
+                f"Bring it back. To give up its keys instead: {survey.give_up_command}"
                 if is_down(survey, primary)
                 else "Reconnect it.",
                 [primary.id],

@@ -39,6 +39,8 @@ def disk_errors(survey: Survey) -> Iterator[Finding]:
         else:
             cause, summary = "disk-error", f"{member} cannot write to its disk."
             advice = "Check the free space and the permissions of its data directory. Its log has the error."
+        if reading.fields.get("rdb_last_bgsave_status") == "err":
+            advice += " Then send it BGSAVE."
         withholds_votes = any("nodes.conf" in text for text in evidence)
         yield Finding(cause, summary, evidence, advice, [member.id], can_stop_cluster=withholds_votes)
 

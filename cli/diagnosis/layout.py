@@ -35,14 +35,15 @@ def unmet_layout(survey: Survey) -> Iterator[Finding]:
         if outsiders := _outsiders(survey):
             evidence = [f"{member} takes no part in the layout" for member in outsiders] + evidence
             advice = "Run Shoal 0.3 or later on all nodes. Until then, the others count these as silent."
+        elif full := [text for text in (obstacle, *_last_failures(survey)) if "(OOM)" in text]:
+            summary, evidence = _STATES["waiting"][0], [*evidence, f"Waiting: {full[0]}"]
+            advice = "Raise maxmemory on the target, or set the former layout. It retries within a minute."
         elif obstacle.endswith(IS_BUSY) and _is_migrating(survey):
             summary, advice = _STATES["changing"]
             evidence = [f"{job.source} migrates slots to {job.target}" for job in survey.migrations]
         elif obstacle.startswith("too few keepers"):
             summary = "No migration can end, and no durable shard can fail over."
             advice = "Start the missing keepers. If they are gone for good, remove each with shoal del-node."
-        elif "(OOM)" in obstacle:
-            advice = "Raise maxmemory on the target, or set the former layout. It retries within a minute."
         yield Finding(
             "layout", summary.format(layout), evidence, advice, list(survey.members), is_warning=True
         )
@@ -63,14 +64,11 @@ def _is_migrating(survey: Survey) -> bool:
     return bool(jobs) and all({job.source, job.target} <= live and not job.message for job in jobs)
 
 
-def unfounded(survey: Survey) -> Iterator[Finding]:
-    for member, reading in survey.live.items():
-        if obstacle := reading.fields.get("cluster_founding_obstacle"):
-            yield Finding(
-                "no-cluster-yet",
-                f"{member} is not in a cluster yet.",
-                [f"Waiting: {obstacle}"],
-                "Remove that obstacle. The node then founds a cluster, or joins one, by itself.",
-                [member.id],
-                can_stop_cluster=True,
-            )
+def _last_failures(survey: Survey) -> list[str]:
+    """While a migration is repeated, the plan no longer says why the last attempt has failed."""
+    ended = [job for reading in survey.live.values() for job in reading.migrations if job.state == "failed"]
+    return [
+        job.message
+        for job in ended
+        if any(job.target == each.target and job.slots & each.slots for each in survey.migrations)
+    ]

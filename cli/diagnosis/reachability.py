@@ -14,6 +14,11 @@ from shoal.cli.observe.wording import duration, listing
 from shoal.cluster.state.history import Kind
 
 _LOGIN_ERROR = re.compile("NOAUTH|WRONGPASS|NOPERM|Unable to AUTH")
+_REFUSALS = {
+    "LOADING": "Wait until it has loaded.",
+    "BUSY": "Wait for its script, or send SCRIPT KILL or FUNCTION KILL.",
+    "max number of clients": "Close a connection to it. Then raise maxclients there with CONFIG SET.",
+}
 
 
 def is_down(survey: Survey, member: Member) -> bool:
@@ -89,10 +94,16 @@ def unreadable_nodes(survey: Survey) -> Iterator[Finding]:
                 "node-unreadable",
                 f"{member} seems to run, but does not serve this tool.",
                 [_symptom(member)],
-                "Wait if it is loading or runs a long command. Otherwise give it the same passwords and TLS "
-                "settings as the other nodes.",
+                cure_for_refusal(str(member.failure))
+                or "Wait if it is loading, paused or runs a long command. Otherwise give it the same "
+                "passwords and TLS settings as the other nodes.",
                 [member.id],
             )
+
+
+def cure_for_refusal(error: str) -> str:
+    """In these states, a node cannot be asked for its reasons."""
+    return next((cure for symptom, cure in _REFUSALS.items() if symptom in error), "")
 
 
 def restart_advice(local: Address) -> str:
@@ -104,7 +115,11 @@ def _node_down(survey: Survey, member: Member) -> Finding:
     flagged = [peer for peer, reading in peers.items() if reading.has_flagged(member.id)]
     silence = max((reading.silence(member.id) for reading in peers.values()), default=0)
     has_exited = is_gone(survey, member)
-    if not has_exited:
+    state = "its process is not running" if has_exited else "it hangs or is cut off"
+    if member.stranger or "noaddr" in member.line.flags:
+        state = "another node has taken its address"
+        advice = "If its files still exist, start a node with them."
+    elif not has_exited:
         advice = "Check its process, its host and the network."
     elif member.is_local:
         advice = restart_advice(member.announced)
@@ -113,10 +128,11 @@ def _node_down(survey: Survey, member: Member) -> Finding:
     if not survey.is_cluster and member.line.is_primary and (heir := best_replica(survey, member)):
         advice += f" No replica takes over by itself. To promote one, send REPLICAOF NO ONE to {heir}."
     if peers and not member.slots:
+        advice += " A spare replaces it by itself while a majority runs." if survey.keeps_layout else ""
         advice += f" If it is gone for good: shoal call {survey.topology.seed} CLUSTER FORGET {member.id}"
     return Finding(
         "node-down",
-        f"{member} is down: {'its process is not running' if has_exited else 'it hangs or is cut off'}.",
+        f"{member} is down: {state}.",
         [
             _symptom(member),
             f"It has not answered on the cluster bus for {duration(silence)}" if silence > 0 else "",

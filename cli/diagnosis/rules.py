@@ -5,14 +5,14 @@ from __future__ import annotations
 from collections import deque
 from dataclasses import replace
 
-from shoal.cli.diagnosis import clients, failover, hosts, layout, reachability, slots
+from shoal.cli.diagnosis import clients, failover, hosts, layout, losses, reachability, slots
 from shoal.cli.diagnosis.finding import Finding
+from shoal.cli.diagnosis.own_reasons import with_own_reasons
 from shoal.cli.observe.survey import Survey
 
 # Causes come before their consequences.
 _RULES = (
     hosts.disk_errors,
-    layout.unfounded,
     reachability.wrong_addresses,
     reachability.broken_bus_links,
     failover.lost_majority,
@@ -28,6 +28,8 @@ _RULES = (
     hosts.full_memory,
     hosts.wrong_clocks,
     failover.lone_primaries,
+    losses.lost_keys,
+    losses.crowded_zones,
     layout.unmet_layout,
     clients.refused_now,
 )
@@ -36,7 +38,7 @@ _AROUND_A_RESTART = ("wrong-address", "bus-blocked")
 
 
 def diagnose(survey: Survey) -> list[Finding]:
-    findings = [finding for rule in _RULES for finding in rule(survey)]
+    findings = with_own_reasons(survey, [finding for rule in _RULES for finding in rule(survey)])
     if not any(finding.can_stop_cluster for finding in findings):
         findings += failover.not_serving(survey)
     return [with_sentences(finding, survey) for finding in findings]

@@ -45,12 +45,27 @@ def uncovered_slots(survey: Survey) -> Iterator[Finding]:
             "uncovered-slot",
             f"No node owns {slot_names(survey.uncovered)}.",
             ["Clients get CLUSTERDOWN for these keys, and with cluster-require-full-coverage for all keys"],
-            f"Assign an owner: shoal fix {survey.topology.seed}"
-            if survey.owners
-            else "Form a cluster with shoal create, or join one with shoal add-node.",
+            _how_to_cover(survey),
             slots=survey.uncovered,
             can_stop_cluster=True,
         )
+
+
+def _how_to_cover(survey: Survey) -> str:
+    """`shoal fix` looks for keys only on primaries."""
+    owners = {owner.id for owner in survey.owners}
+    replicas = (each for each, reading in survey.live.items() if each.line.primary_id and reading.node.keys)
+    fix = f"shoal fix {survey.topology.seed}"
+    if holders := [each for each in replicas if each.shard not in owners and survey.live[each].is_link_down]:
+        return (
+            f"Their keys may be on {listing(holders)}. First send CLUSTER FAILOVER TAKEOVER to the one with "
+            f"the newest data. Only then: {fix}"
+        )
+    if survey.keeps_layout and (not owners or len(survey.live) < len(survey.members)):
+        return f"Start the nodes that had them. To give up their keys instead: {survey.give_up_command}"
+    if owners:
+        return f"Assign an owner: {fix}"
+    return "Form a cluster with shoal create, or join one with shoal add-node."
 
 
 def open_routes(survey: Survey) -> dict[tuple[str, str], int]:

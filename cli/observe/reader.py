@@ -27,7 +27,7 @@ from shoal.cluster.slots import key_slot
 from shoal.cluster.state.history import CAPACITY
 
 SETTINGS_SECONDS = 10
-_SECTIONS = "clients memory persistence stats replication cpu commandstats errorstats keyspace"
+_SECTIONS = "clients memory persistence stats replication cpu commandstats errorstats keyspace reasons"
 _DIRECTIVES = (
     CLUSTER_MODE,
     "cluster-node-timeout",

@@ -91,6 +91,15 @@ class Survey:
             if member.id in self.root.node.listed_ids("cluster_voters")
         ]
 
+    @property
+    def keeps_layout(self) -> bool:
+        return self.root.node.keeps_layout
+
+    @property
+    def give_up_command(self) -> str:
+        """Gives the slots of lost shards to the nodes that are left."""
+        return f"shoal fix {self.topology.seed} --fix-with-unreachable-primaries"
+
     def role_of(self, member: Member) -> str:
         if member.id in self.root.node.listed_ids("cluster_witnesses"):
             return "witness"
@@ -130,6 +139,10 @@ def _find_member(
     root: Reading,
     results: Mapping[Address, Reading | CliError | None],
 ) -> Member:
+    if "noaddr" in line.flags and not line.host:  # the seed's host would lead to some other node
+        if reading is None:
+            return Member(line, Address("", line.port), None)
+        line = reading.node.line
     member = Member(
         line if reading is None else reading.node.line, node_address(line, root.node.address), reading
     )

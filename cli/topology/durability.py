@@ -81,11 +81,12 @@ def _missing_replicas(node: LiveNode, state: Mapping[str, str]) -> Iterator[Dura
     if status in ("no-replicas", "unconfirmed") and not state.get("durable_obstacle"):
         refused = "writes" if status == "no-replicas" else "reads and writes"
         replace = ", and spares take their seats." if node.keeps_layout else f", and run: {add}"
+        spare = ", or start a spare" if node.state.get("cluster_keepers") else ""
         yield DurableProblem(
             "durable-no-replicas",
             f"{node.address} refuses {refused}, because too few replicas confirm its writes. "
             f"It needs {needed}.",
-            f"Start or reconnect its replicas. Or remove the lost ones with shoal del-node{replace}",
+            f"Start or reconnect its replicas{spare}. Or remove the lost ones with shoal del-node{replace}",
             [node.id],
             is_outage=True,
         )

@@ -64,6 +64,10 @@ def lost_node_warnings(view: Topology) -> Iterator[str]:
     for line in view.displaced:
         if line.ranges:
             advice = _takeover_advice(line)
+        elif any(node.keeps_layout for node in view.nodes):
+            advice = (
+                f"A spare replaces it by itself. To go on without one: shoal del-node {view.seed} {line.id}"
+            )
         elif view.single_shard is not None:
             advice = (
                 f"An empty node there replaces it by itself, or the log of {view.single_shard.address} says "

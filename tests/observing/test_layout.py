@@ -50,3 +50,14 @@ def test_missing_keepers_stop_more_than_the_layout():
     view = SimpleNamespace(nodes={}, record=Record(keepers=VoterList(groups=(frozenset(["a" * 40]),))))
     (finding,) = unmet_layout(waiting_for(keepers.why_no_majority(view)))
     assert "no durable shard can fail over" in finding.summary
+
+
+def test_a_full_target_is_also_named_while_the_migration_is_repeated():
+    survey = waiting_for(f"a node {IS_BUSY}")
+    source, target = survey.owners
+    source.reading.migrations = [
+        Migration("second", 1, source.id, target.id, "sending", "", 0, 0),
+        Migration("first", 1, source.id, target.id, "failed", "Ran out of memory (OOM)", 0, 0),
+    ]
+    (finding,) = unmet_layout(survey)
+    assert "Raise maxmemory" in finding.advice

@@ -91,7 +91,7 @@ def run_tool(
 
     clock = _Clock(cluster)
     host, port = (first or cluster.alive[0]).address
-    options, out = _parser().parse([command, f"{host}:{port}", *map(str, arguments)]), io.StringIO()
+    options, out = _parser().parse([*command.split(), f"{host}:{port}", *map(str, arguments)]), io.StringIO()
     if command != "create":
         (options.seed,) = options.seeds
     trio._core._run._r.seed(cluster.rng.random())  # trio shuffles its tasks; this is its hook for Hypothesis

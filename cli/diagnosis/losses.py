@@ -1,0 +1,61 @@
+"""Warnings for a cluster that serves, but has lost keys or could not survive the loss of a zone."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from shoal.cli.diagnosis.finding import Finding
+from shoal.cli.observe.survey import Survey
+from shoal.cli.topology.zones import zone_warnings
+from shoal.cluster.state.history import EVICTS_FOR_SLOTS, SERVES_EMPTY, Kind
+
+MEMORY_SECONDS = 24 * 3600
+_EVENTS = (
+    (
+        "lost-keys",
+        Kind.ROLE,
+        SERVES_EMPTY,
+        "Start its former replicas with their files. They keep their keys aside, for shoal restore.",
+    ),
+    (
+        "evicted-for-slots",
+        Kind.MIGRATION,
+        EVICTS_FOR_SLOTS,
+        "Raise its maxmemory before more slots arrive, or keep more shards.",
+    ),
+)
+
+
+def lost_keys(survey: Survey) -> Iterator[Finding]:
+    for member, reading in survey.live.items():
+        for cause, kind, predicate, advice in _EVENTS:
+            if notes := [
+                text for text in reading.recent(kind, member.id, MEMORY_SECONDS) if predicate in text
+            ]:
+                summary = f"The shard of {member} may have lost keys in the last 24 hours."
+                yield Finding(cause, summary, notes[-1:], advice, [member.id], is_warning=True)
+        if reading.number("rdb_kept_copies"):
+            yield Finding(
+                "kept-copy",
+                f"{member} has kept keys aside that its primary may lack.",
+                ["They are in its data directory, in a file such as dump.rdb.kept-1"],
+                f"To bring them back: shoal restore {survey.topology.seed} FILE. Then delete the file.",
+                [member.id],
+                is_warning=True,
+            )
+
+
+def crowded_zones(survey: Survey) -> Iterator[Finding]:
+    """A node that is down does not tell its zone. And to use only one zone is a choice."""
+    zones = {each.node.address: each.fields.get("availability_zone", "") for each in survey.live.values()}
+    zones = {address: zone for address, zone in zones.items() if zone}
+    is_spread = survey.is_cluster and len(zones) == len(survey.members) and len(set(zones.values())) > 1
+    if is_spread and (risks := list(zone_warnings(survey.topology, zones))):
+        yield Finding(
+            "zone",
+            "The loss of one zone would stop a shard or the cluster.",
+            risks,
+            "Use three zones. To move a primary, send CLUSTER FAILOVER to its replica in another zone.",
+            list(survey.members),
+            is_warning=True,
+        )

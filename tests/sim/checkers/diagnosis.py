@@ -1,0 +1,100 @@
+"""Whenever a slot is not served, `shoal why` for that slot reports a problem.
+
+The gates say what is served. The readings come from the nodes' memory, so that looking changes no run.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from shoal.cli.diagnosis.rules import diagnose
+from shoal.cli.diagnosis.subjects import find_subject
+from shoal.cli.errors import ConnectionLostError
+from shoal.cli.network.addresses import Address
+from shoal.cli.observe.events import NodeEvent
+from shoal.cli.observe.reading import Reading
+from shoal.cli.observe.survey import Survey, cluster_members
+from shoal.cli.topology.info_fields import parse_info
+from shoal.cli.topology.views import LiveNode, parse_cluster_nodes
+from shoal.cluster.reports import cluster_nodes
+from shoal.cluster.slot_sets import ALL_SLOTS, slots_of
+from shoal.node.server.commands.cluster import cluster_info_text
+from shoal.node.server.commands.info_sections import info_text
+from shoal.node.server.gate_table import MARKER_FOR_A_READ, MARKER_FOR_A_WRITE, SLOT
+from shoal.node.server.reasons import reporting
+from tests.sim.checkers import Checker, Violation
+from tests.sim.nodes.node import PORT, Node
+
+ROUTINE = {SLOT, MARKER_FOR_A_READ, MARKER_FOR_A_WRITE, "eviction", "keys in flight", "handoff"}
+SHORT_WAITS = {"outage of writes", "outage"}
+"""If one lasts, another gate closes. All other gates count, also those that are added later."""
+
+
+def served_slots(node: Node) -> int:
+    gates, entry = node.server.gates, node.server.table.find([b"SET", b"key", b"value"])
+    refusing = gates.mask(
+        lambda gate: gate.refusal and not gate.client and gate.name not in ROUTINE | SHORT_WAITS
+    )
+    is_closed = refusing & gates.closed_now() & gates.closing(entry, entry.flag_bits)
+    if is_closed or gates.pause.until_ms or not node.view.state_ok:
+        return 0
+    is_late = node.server.keyspace.steady_ms >= gates.handoff_deadline_ms
+    return node.view.myself.slot_bits & ~(gates.paused_slots if is_late else 0)
+
+
+def read(node: Node) -> Reading:
+    server, keyspace = node.server, node.server.keyspace
+    view = tuple(parse_cluster_nodes(cluster_nodes(node.view, tls=False).decode()))
+    state = parse_info(cluster_info_text(server, node.cluster).decode())
+    fields = parse_info(info_text(server, ["persistence", "replication"]) + reporting.info_lines(server))
+    fields["cluster-node-timeout"] = str(server.config.cluster_node_timeout)
+    live = LiveNode(
+        next(line for line in view if line.is_myself), Address(*node.address), len(keyspace), view, state
+    )
+    history = node.cluster.machine.history.since(0)
+    events = [NodeEvent(each.note, each.first_ms / 1000, each.last_ms / 1000) for each in history]
+    return Reading(live, fields | state, keyspace.steady_ms / 1000, 0, keyspace.now_ms / 1000, events=events)
+
+
+def survey_of(nodes: Sequence[Node]) -> Survey:
+    """As asked at the node that knows most others."""
+    readings = {Address(*node.address): read(node) for node in nodes}
+    silent = {
+        Address(peer.ip, PORT): ConnectionLostError("it did not answer")
+        for node in nodes
+        for peer in node.view.others()
+    }
+    root = max(readings.values(), key=lambda each: len(each.lines))
+    return Survey(root, cluster_members(root, silent | readings), 0)
+
+
+class OutagesAreExplained(Checker):
+    """Looks once per node timeout from the first fault on. Like the tool, it must see an outage twice."""
+
+    _has_begun, _unserved = False, 0
+
+    def review(self) -> None:
+        if not self._has_begun:
+            self._has_begun = True
+            self._look()
+
+    def _look(self) -> None:
+        world, unserved = self.world, ALL_SLOTS
+        world.scheduler.after(world.options.node_timeout_ms, self._look)
+        nodes = [node for node in world.nodes if node.is_responsive and node.server.cluster is not None]
+        for node in nodes:
+            unserved &= ~served_slots(node)
+        lasting, self._unserved = unserved & self._unserved, unserved
+        if lasting and nodes:
+            world.counts["outages explained"] += 1
+            check_explained(nodes, lasting)
+
+
+def check_explained(nodes: Sequence[Node], unserved: int) -> None:
+    survey = survey_of(nodes)
+    problems = [each for each in diagnose(survey) if not (each.is_warning or each.cause.startswith("clock"))]
+    for slots in (survey.uncovered, *(owner.slots for owner in survey.owners)):
+        if slots & unserved:
+            subject = find_subject(survey, str(slot := next(slots_of(slots & unserved))), "slot")
+            if not any(subject.is_affected(each, survey) for each in problems):
+                raise Violation(f"slot {slot} is not served, and the diagnosis names no reason")

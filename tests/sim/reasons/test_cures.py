@@ -1,0 +1,329 @@
+"""Each reason is provoked. The node and `shoal why` report it, and after the printed cure all is served.
+
+A scenario yields its cluster and the node, and gets the printed advice. Then it does what that says.
+"""
+
+import re
+
+import pytest
+
+from shoal.cli.errors import CliError
+from shoal.cluster.settings import Layout
+from shoal.node.server.metrics.readiness import why_not_ready
+from shoal.node.server.reasons.reason import Stops
+from shoal.node.server.reasons.reporting import current
+from shoal.node.server.reasons.table import REASONS
+from tests.sim.layout_runs.fleet import Fleet
+from tests.sim.layout_runs.test_returning import without_successor
+from tests.sim.layout_runs.test_upkeep import three_shards
+from tests.sim.nodes.cluster import Cluster, tag_of
+from tests.sim.nodes.node import PORT
+from tests.sim.reasons.asking import why
+from tests.sim.reasons.test_rollouts import filled, replicas
+from tests.sim.test_durable import KEY, cut_replication, send
+from tests.sim.test_resignation import ENDLESS, break_nodes_conf, fill_disks, logged, run_script, start
+
+SCENARIOS = []
+
+
+def provokes(*names, shown_as="", advice=""):
+    """`shown_as` is the cause in `shoal why`, if a rule says more than the node. `advice` must be printed."""
+
+    def register(scenario):
+        SCENARIOS.append(pytest.param(scenario, names, shown_as or names[0], advice, id=scenario.__name__))
+
+    return register
+
+
+def obey(cluster, node, advice):
+    """Send the command that the advice spells out."""
+    command = re.search(r"(?:send|send it|one with) ([A-Z]{2}.*?)(?:[.,]| or | to )", advice)[1]
+    cluster.ask(node, *command.split())
+
+
+def lone(**directives):
+    return start(0, (), **directives)
+
+
+@provokes("loading", advice="Wait")
+def loading():
+    cluster, node = lone()
+    node.server.begin_loading()
+    yield cluster, node
+    node.server.end_loading()
+
+
+@provokes("shutting-down")
+def shutdown_that_waits_for_a_replica():
+    cluster, node, replica = start(1, (), shutdown_timeout=60)
+    cut_replication(cluster, node, replica)
+    send(cluster, node, ("SET", KEY, 1), ("SHUTDOWN",))
+    obey(cluster, node, (yield cluster, node))
+
+
+@provokes("busy-script")
+def endless_script():
+    cluster, node = lone()
+    run_script(cluster, node, ("EVAL", ENDLESS, 0))
+    obey(cluster, node, (yield cluster, node))
+
+
+def lose_nodes_conf(node):
+    node.kill()
+    del node.storage.files[node.nodes_conf.NAME]
+    node.start()
+
+
+@provokes("no-cluster-yet", advice="move its folder aside")
+def member_without_nodes_conf():
+    fleet = filled(Layout(1, 2))
+    lose_nodes_conf(node := replicas(fleet)[0])
+    yield fleet, node
+    fleet.wipe(node)
+
+
+@provokes("no-cluster-yet")
+def only_node_without_nodes_conf():
+    fleet = filled(Layout(1, 0), cluster_shared_state=True)
+    lose_nodes_conf(node := fleet.nodes[0])
+    obey(fleet, node, (yield fleet, node))
+    assert fleet.settle().ask(node, "GET", tag_of(0)) == "value"
+
+
+@provokes("no-cluster-yet")
+def node_that_has_left():
+    fleet = filled(Layout(1, 0))
+    node = fleet.add()
+    fleet.settle().ask(node, "CLUSTER", "LEAVE")
+    fleet.run_until(lambda: node.view.was_reset, "it has left")
+    obey(fleet, node, (yield fleet, node))
+
+
+@provokes("forgotten", "catching-up")
+def primary_that_has_missed_its_drain():
+    fleet = three_shards(cluster_shared_state=True)
+    node = without_successor(fleet)
+    assert "shoal fix" not in str(why(fleet, node))
+    obey(fleet, node, (yield fleet, node))
+
+
+@provokes("empty-primary")
+def empty_primary_whose_replica_may_not_fail_over():
+    cluster, node, replica = start(1, appendonly=False, cluster_replica_no_failover=True)
+    node.kill()
+    node.start()
+    obey(cluster, replica, (yield cluster, node))
+
+
+@provokes("cluster-down", shown_as="majority-lost", advice="Bring the missing primaries back")
+def lost_majority():
+    cluster, node = start(0, (0,))
+    cluster.nodes[1].kill()
+    yield cluster, node
+    cluster.nodes[1].start()
+
+
+@provokes("no-contact", advice="Start the missing nodes")
+def first_node_to_start():
+    cluster, node = start(0, (0,), cluster_node_timeout=30_000, cluster_fast_failover="no")
+    for each in cluster.nodes:
+        each.kill()
+    node.start()
+    yield cluster, node
+    cluster.nodes[1].start()
+
+
+@provokes("catching-up", advice="Set masteruser and masterauth to a login")
+def login_without_permission():
+    fleet = Fleet(0, 2, Layout(2, 0), masteruser="repl", masterauth="r")
+    for node in fleet.nodes:
+        fleet.ask(node, "ACL", "SETUSER", "repl", "on", ">r", "+psync")
+        fleet.ask(node, "CONFIG", "SET", "cluster-shared-state", "yes")
+    assert "NOPERM" in (yield fleet.form(), node)
+    for node in fleet.nodes:
+        fleet.ask(node, "CONFIG", "SET", "masteruser", "default")
+
+
+@provokes("not-sharing", advice="repeat the change")
+def login_that_blocks_a_change():
+    cluster, node = start(0, (0,), cluster_shared_state=True)
+    cluster.ask(node, "ACL", "SETUSER", "repl", "on", ">r", "+psync")
+    cluster.ask(node, "CONFIG", "SET", "masteruser", "repl", "masterauth", "r")
+    cluster.run(1000)
+    cluster.ask_all(node, [("ACL", "SETUSER", "app")])
+    yield cluster, node
+    cluster.ask(node, "CONFIG", "SET", "masteruser", "default")
+    cluster.ask(node, "ACL", "SETUSER", "app")
+
+
+@provokes("no-primary", advice="Start the missing nodes")
+def replica_whose_primary_has_lost_its_address():
+    cluster, primary, node = start(1, ())
+    primary.kill()
+    stranger = cluster.add_node(primary.host)
+    cluster.run(2000)
+    node.kill()
+    node.start()
+    yield cluster, node
+    stranger.kill()
+    primary.start()
+
+
+@provokes("recovering", "data-in-doubt", shown_as="durable-waiting", advice="Start or reconnect")
+def durable_primary_after_a_power_failure():
+    cluster, node, replica = start(1, (), cluster_durable_replicas=1)
+    replica.kill()
+    node.kill(loses_power=True)
+    node.start()
+    yield cluster, node
+    replica.start()
+
+
+@provokes("not-in-sync", shown_as="wrong-password", advice="Set masterauth")
+def replica_with_a_wrong_password():
+    cluster, primary, node = start(1, ())
+    cluster.ask(node, "CONFIG", "SET", "masteruser", "nobody", "masterauth", "wrong")
+    cluster.ask(primary, "CLIENT", "KILL", "TYPE", "replica")
+    yield cluster, node
+    cluster.ask(node, "CONFIG", "SET", "masteruser", "default")
+
+
+@provokes("writing-aof", "failed-rewrite", shown_as="disk-full", advice="Free space")
+def replica_without_room_for_its_aof():
+    cluster, primary, node = start(1, ())
+    node.storage.free_bytes = 0
+    primary.kill()
+    primary.start()
+    yield cluster, node
+    node.storage.free_bytes = None
+
+
+@provokes("rollout", advice="end the layout's pause")
+def replacement_during_a_pause():
+    fleet = filled(Layout(1, 2))
+    fleet.ask(fleet.owner_of(0), "CONFIG", "SET", "cluster-layout-paused", "yes")
+    fleet.wipe(node := replicas(fleet)[0])
+    yield fleet, node
+    fleet.ask(fleet.owner_of(0), "CONFIG", "SET", "cluster-layout-paused", "no")
+
+
+@provokes("failed-aof", shown_as="disk-full", advice="Free space")
+def full_disk():
+    cluster, node = lone()
+    fill_disks(cluster, node)
+    yield cluster, node
+    node.storage.free_bytes = None
+
+
+@provokes("failed-snapshot", shown_as="disk-full", advice="Free space")
+def no_room_for_a_snapshot():
+    cluster, node = lone(appendonly=False, save=((3600, 1),))
+    node.storage.free_bytes = 0
+    cluster.ask(node, "BGSAVE")
+    advice = yield cluster, node
+    node.storage.free_bytes = None
+    obey(cluster, node, advice)
+
+
+@provokes("failed-nodes-conf", shown_as="disk-error", advice="permissions")
+def broken_nodes_conf():
+    cluster, node = lone()
+    break_nodes_conf(cluster, node)
+    yield cluster, node
+    node.nodes_conf.error = None
+
+
+@provokes("memory-full", advice="Raise maxmemory")
+def no_key_may_be_evicted():
+    cluster, node = lone(maxmemory_policy="volatile-lru")
+    cluster.ask(node, "CONFIG", "SET", "maxmemory", 1)
+    yield cluster, node
+    cluster.ask(node, "CONFIG", "SET", "maxmemory", "1gb")
+
+
+@provokes("max-clients", advice="Close a connection")
+def too_many_clients():
+    cluster, node = lone()
+    client = send(cluster, node, ("CONFIG", "SET", "maxclients", 1))
+    yield cluster, node
+    client.socket.close()
+    cluster.run(20)
+    cluster.ask(node, "CONFIG", "SET", "maxclients", 100)
+
+
+@provokes("too-few-replicas")
+def min_replicas_to_write():
+    cluster, node = lone()
+    cluster.ask(node, "CONFIG", "SET", "min-replicas-to-write", 1)
+    obey(cluster, node, (yield cluster, node))
+
+
+@provokes("too-few-replicas", shown_as="durable-no-replicas", advice="start a spare")
+def durable_shard_without_its_replica():
+    fleet = filled(Layout(1, 1), cluster_durable_replicas=1)
+    replicas(fleet)[0].kill()
+    yield fleet, fleet.owner_of(0)
+    assert "add-node" not in str(why(fleet, fleet.owner_of(0)))
+    fleet.add()
+
+
+@provokes("outside-primary")
+def single_shard_that_follows_another_server():
+    cluster = Cluster(0, (0,), cluster_single_shard=True)
+    cluster.ask(node := cluster.nodes[0], "REPLICAOF", "10.0.9.9", PORT)
+    obey(cluster, node, (yield cluster, node))
+
+
+@provokes("paused")
+def client_pause():
+    cluster, node = lone()
+    cluster.ask(node, "CLIENT", "PAUSE", 3_600_000, "WRITE")
+    obey(cluster, node, (yield cluster, node))
+
+
+@provokes("handing-over", advice="Wait")
+def manual_failover_to_a_replica_that_lags():
+    cluster, node, replica = start(1, (), cluster_manual_failover_timeout=12_000)
+    cut_replication(cluster, node, replica)
+    cluster.ask(node, "SET", KEY, "last")
+    cluster.ask(replica, "CLUSTER", "FAILOVER")
+    yield cluster, node
+
+
+@provokes("handoff", shown_as="stalled-migration", advice="back")
+def target_that_dies_in_a_handoff():
+    cluster, node = start(0, cluster_require_full_coverage=False)
+    target = cluster.nodes[1]
+    cluster.ask(node, "CLUSTER", "MIGRATESLOTS", "SLOTSRANGE", 0, 0, "NODE", target.id)
+    cluster.run_until(lambda: target.view.myself.slot_bits & 1, "the target takes the slot", every_ms=1)
+    target.kill(loses_power=True)
+    yield cluster, node
+    target.start()
+
+
+def test_each_reason_has_a_scenario():
+    assert {name for each in SCENARIOS for name in each.values[1]} == {reason.name for reason in REASONS}
+
+
+@pytest.mark.parametrize(("scenario", "names", "cause", "advice"), SCENARIOS)
+def test_the_printed_cure_works(scenario, names, cause, advice):
+    steps = scenario()
+    cluster, node = next(steps)
+    cluster.run_until(
+        lambda: all(logged(cluster, f"{node} Not in full service ({n})") for n in names), "it logs"
+    )
+    reasons = {reason.name: reason.stops for reason, _ in current(node.server)}
+    assert reasons.keys() >= set(names)
+    assert bool(why_not_ready(node.server)) == bool({Stops.KEYS, Stops.ROLLOUT} & set(reasons.values()))
+    try:
+        printed = why(cluster, node)[cause]["advice"]
+    except* CliError as refusals:
+        (printed,) = refusals.exceptions[0].details
+    assert advice in printed
+    with pytest.raises(StopIteration):
+        steps.send(printed)
+    cluster.run_until(
+        lambda: not any(any(current(each.server)) for each in cluster.alive), "no reason is left"
+    )
+    for slot in (0, 8000, 16383):
+        assert cluster.ask(cluster.owner_of(slot), "SET", tag_of(slot), "after") == "OK"

@@ -1,0 +1,112 @@
+"""What the tool says about states that look like others, or like none."""
+
+import pytest
+
+from shoal.cli.diagnosis import rules
+from shoal.cluster.settings import Layout
+from shoal.cluster.slot_sets import ALL_SLOTS
+from shoal.node.server.jobs.memory_usage import EMPTY_SERVER_BYTES
+from shoal.node.server.reasons import reporting
+from tests.sim.checkers import Violation
+from tests.sim.checkers.diagnosis import check_explained, served_slots
+from tests.sim.layout_runs.test_returning import without_successor
+from tests.sim.layout_runs.test_upkeep import three_shards
+from tests.sim.nodes.cluster import tag_of
+from tests.sim.nodes.tool import run_tool
+from tests.sim.reasons.asking import why
+from tests.sim.reasons.test_handovers import restart_cut_off, sharing
+from tests.sim.reasons.test_rollouts import filled, replicas
+from tests.sim.test_durable import KEY
+from tests.sim.test_resignation import logged, start
+
+GIVE_UP = "--fix-with-unreachable-primaries"
+
+
+def catching_up():
+    cluster, node = sharing(replicas=0)
+    restart_cut_off(cluster, node)
+    cluster.run(3000)
+    return cluster, node
+
+
+def test_a_node_that_serves_no_key_fails_a_strict_check():
+    cluster, _ = catching_up()
+    status, document = run_tool(cluster, "check", "--strict")
+    assert (status, [each["cause"] for each in document["reasons"]]) == (1, ["catching-up"])
+
+
+def test_a_member_that_has_not_caught_up_runs_a_repair_but_nothing_on_keys():
+    cluster, node = catching_up()
+    assert cluster.ask_all(node, [("MULTI",), ("CLUSTER", "SETSLOT", 0, "STABLE"), ("EXEC",)])[-1] == ["OK"]
+    for commands in ([("FLUSHALL",)], [("MULTI",), ("GET", KEY)], [("MULTI",), ("EXEC", "XX", KEY)]):
+        assert "has not caught up" in str(cluster.ask_all(node, commands)[-1])
+
+
+def test_the_checker_notices_a_diagnosis_that_ignores_the_nodes(monkeypatch):
+    cluster, _ = catching_up()
+    unserved = ALL_SLOTS - sum(map(served_slots, cluster.nodes))
+    check_explained(cluster.nodes, unserved)
+    monkeypatch.setattr(rules, "with_own_reasons", lambda survey, findings: findings)
+    with pytest.raises(Violation, match="names no reason"):
+        check_explained(cluster.nodes, unserved)
+
+
+def test_the_reasons_of_an_earlier_release_come_from_cluster_info(monkeypatch):
+    monkeypatch.setattr(reporting, "info_lines", lambda parts: "")
+    assert "catching-up" in why(*catching_up())
+    fleet = three_shards()
+    found = why(fleet, without_successor(fleet))
+    assert "FLUSHALL" in found["forgotten"]["advice"] and "open-slot" not in found
+
+
+def test_a_wiped_node_is_not_looked_for_at_the_address_of_the_seed():
+    fleet = filled(Layout(1, 2))
+    fleet.ask(primary := fleet.owner_of(0), "CONFIG", "SET", "cluster-layout-paused", "yes")
+    fleet.wipe(replicas(fleet)[0])
+    fleet.run(3000)
+    finding = why(fleet, primary)["node-down"]
+    assert f"answers at {primary.host}" not in str(finding) and "start it again" not in finding["advice"]
+    assert "another node has taken its address" in finding["summary"]
+
+
+@pytest.mark.parametrize("moves", [False, True])
+@pytest.mark.parametrize("lost", [1, 2])
+def test_each_node_names_the_command_that_gives_up_lost_shards(lost, moves):
+    fleet = filled(Layout(3, 0))
+    for node in fleet.nodes[:lost]:
+        fleet.wipe(node, moves=moves)
+    fleet.run(5000)
+    for node in fleet.nodes:
+        found = str(why(fleet, node))
+        assert GIVE_UP in found and "shoal create" not in found
+
+
+def test_a_zone_with_most_voters_gets_a_warning():
+    fleet = filled(Layout(1, 2))
+    for zones in ("abc", "aaa", "aab"):
+        for node, zone in zip(fleet.nodes, zones, strict=True):
+            fleet.ask(node, "CONFIG", "SET", "availability-zone", zone)
+        assert ("zone" in why(fleet, node)) == (zones == "aab")
+
+
+def test_a_primary_that_serves_without_its_keys_gets_a_warning_and_so_does_their_copy():
+    cluster, primary, replica = start(1)
+    replica.kill()
+    primary.kill()
+    primary.storage.erase(keep=[primary.nodes_conf.NAME])
+    primary.start()
+    cluster.run_until(cluster.is_settled, "it gives up")
+    assert "lost-keys" in why(cluster, primary)
+    replica.start()
+    cluster.run_until(lambda: logged(cluster, "They are kept in"), "the replica keeps its keys")
+    assert "shoal restore" in why(cluster, primary)["kept-copy"]["advice"]
+
+
+def test_a_drain_that_evicts_gets_a_warning():
+    fleet = filled(Layout(2, 0), maxmemory_policy="allkeys-random")
+    for slot in (0, 16383):
+        node = fleet.owner_of(slot)
+        fleet.ask_all(node, [("SET", f"{tag_of(slot)}{n}", "v" * 10_000) for n in range(20)])
+        fleet.ask(node, "CONFIG", "SET", "maxmemory", EMPTY_SERVER_BYTES + 350_000)
+    fleet.set_layout(Layout(1, 0))
+    assert "evicted-for-slots" in why(fleet.settle(), node)
