@@ -449,7 +449,7 @@ def _record_progress(context: Context, event: ReplicationProgress) -> None:
     if has_input:
         data_age.record_sync(context)
     if event.primary_link_up and not context.primary_link_up:
-        context.announced_offset = 0  # a new history may have begun
+        context.service.announced_offset = 0  # a new history may have begun
     context.primary_link_up = event.primary_link_up
     context.may_take_over_early = event.may_take_over_early
     context.primary_last_seen_ms = event.primary_last_seen_ms

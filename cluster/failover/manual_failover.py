@@ -67,7 +67,9 @@ def take_over_if_safe(context: Context, *, force: bool) -> None:
 def _needs_no_link(context: Context) -> bool:
     """Whether our primary is cut off, and we have followed it as far as it has ever announced."""
     is_cut_off = reports.health_of(context, context.myself.shard_primary) is Health.CUT_OFF
-    is_current = context.primary_last_seen_ms is not None and context.offset >= context.announced_offset
+    is_current = (
+        context.primary_last_seen_ms is not None and context.offset >= context.service.announced_offset
+    )
     return is_cut_off and is_current and context.terms is None and not data_age.needs_check(context)
 
 
@@ -120,7 +122,7 @@ def receive_offset(context: Context, sender: Node, header: Header) -> None:
     """On the replica: record the primary's greatest offset, and the first one of its pause."""
     manual = context.manual
     if sender is context.myself.primary:
-        context.announced_offset = max(context.announced_offset, header.replication_offset)
+        context.service.announced_offset = max(context.service.announced_offset, header.replication_offset)
     if not manual.active or manual.replica is not None or sender is not context.myself.primary:
         return
     if manual.primary_offset is None and header.message_flags & MessageFlag.PAUSED:

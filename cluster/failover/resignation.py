@@ -39,16 +39,16 @@ DISK_TESTS = 3
 
 
 def record_health(context: Context, event: HealthChanged) -> None:
-    context.health, context.why_not_serving = event.health, event.why_not_serving
-    context.is_unlinked = event.is_unlinked
+    context.health, context.service.why_not_serving = event.health, event.why_not_serving
+    context.service.is_unlinked = event.is_unlinked
 
 
 def advance(context: Context) -> None:
     """Runs in every tick."""
     me = context.myself
-    if me.is_replica or context.is_untried:
-        context.is_untried = me.is_replica or not any(node.reports_sync for node in me.replicas)
-    if not (context.why_not_serving and context.myself.owns_slots):
+    if me.is_replica or context.service.is_untried:
+        context.service.is_untried = me.is_replica or not any(node.reports_sync for node in me.replicas)
+    if not (context.service.why_not_serving and context.myself.owns_slots):
         context.resignation = None
         return
     if (state := context.resignation) is None:
@@ -79,7 +79,7 @@ def _waive_link(context: Context, state: Resignation) -> None:
 def _heirs(context: Context) -> list[Node]:
     """Without durable mode, the replicas that may take over although none can link."""
     replicas = context.myself.replicas
-    if context.terms is not None or not (context.is_unlinked and context.settings.awaits_records):
+    if context.terms is not None or not (context.service.is_unlinked and context.settings.awaits_records):
         return []
     if not all(node.is_working and reports.of(context, node) for node in replicas):
         return []
@@ -134,7 +134,7 @@ def _count_spares(context: Context, able: list[Node]) -> int:
 
 def _is_linked(context: Context, replica: Node) -> bool:
     report = reports.of(context, replica)
-    return report is not None and report.has_link and not context.is_unlinked
+    return report is not None and report.has_link and not context.service.is_unlinked
 
 
 def _can_commit(context: Context, node: Node) -> bool:
@@ -145,7 +145,9 @@ def _can_commit(context: Context, node: Node) -> bool:
 def _kept_from_linking(context: Context, healthy: dict[Node, Report]) -> dict[Node, Report]:
     if context.terms is None:
         return {node: healthy[node] for node in _heirs(context) if node in healthy}
-    is_to_blame = context.is_unlinked and (context.settings.awaits_records or not context.is_untried)
+    is_to_blame = context.service.is_unlinked and (
+        context.settings.awaits_records or not context.service.is_untried
+    )
     if not (is_to_blame or context.health in (Health.STUCK, Health.UNSAVED)):
         return {}
     return {
@@ -158,12 +160,14 @@ def _stay(context: Context, state: Resignation, reason: str) -> None:
     context.record_own(Kind.NO_ELECTION, f"cannot resign: {reason}")
     if reason != state.logged:
         state.logged = reason
-        context.log(Level.WARNING, f"This primary stays although {context.why_not_serving}: {reason}.")
+        context.log(
+            Level.WARNING, f"This primary stays although {context.service.why_not_serving}: {reason}."
+        )
 
 
 def _ask(context: Context, state: Resignation, successor: Node) -> None:
     """The next attempt waits until the voters may vote for another replica."""
-    settings, why = context.settings, context.why_not_serving
+    settings, why = context.settings, context.service.why_not_serving
     wait_ms = settings.manual_failover_timeout_ms + voting.REVOTE_FACTOR * settings.node_timeout_ms
     state.next_attempt_ms, state.disk_tests, state.logged = context.now_ms + wait_ms, 0, ""
     state.asked = {successor.id} if successor.id in state.asked else {successor.id, *state.asked}

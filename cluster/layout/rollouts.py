@@ -26,9 +26,9 @@ from shoal.cluster.voters import keepers, selection
 def advance(context: Context) -> None:
     """Runs in each tick."""
     if calls.is_alone(context.view) or context.upkeep.is_returning:
-        context.is_new = True
-    elif context.is_new and not why_wait(context):
-        context.is_new = False
+        context.service.is_new = True
+    elif context.service.is_new and not why_wait(context):
+        context.service.is_new = False
 
 
 def why_wait(context: Context) -> str:
@@ -39,13 +39,15 @@ def why_wait(context: Context) -> str:
     if spec is None:
         return _counts_on(view.replaces)
     is_spare = not (me.shard_primary.owns_slots or me.is_witness)
-    if not (is_spare or context.is_new):
+    if not (is_spare or context.service.is_new):
         return ""
     known = {node: status for node in view.others() if (status := statuses.of(context, node))}
     known[me] = statuses.own(context)
     if not is_spare and _needs_more_nodes(context, spec, known):
         return ""
-    return _missing_copy(context, spec, known) or (_unsettled(context, known) if context.is_new else "")
+    return _missing_copy(context, spec, known) or (
+        _unsettled(context, known) if context.service.is_new else ""
+    )
 
 
 def _replicas(context: Context, spec: Spec) -> int:

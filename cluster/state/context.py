@@ -28,7 +28,7 @@ from shoal.cluster.bus.messages import (
 from shoal.cluster.effects import Effect, Level, LogLine, PersistConfig, Send
 from shoal.cluster.settings import ClusterSettings, Dataset
 from shoal.cluster.state.changes import Outline, differences
-from shoal.cluster.state.health import Health, Resignation
+from shoal.cluster.state.health import Health, Resignation, Service
 from shoal.cluster.state.history import History, Kind, Note
 from shoal.cluster.state.markers import Marker
 from shoal.cluster.state.replacements import Replacing
@@ -179,14 +179,8 @@ class Context:
         self.election = Election()
         self.manual = ManualFailover()
         self.sentinel = SentinelState()
-        self.health, self.why_not_serving, self.is_unlinked = Health.OK, "", False
+        self.health, self.service = Health.OK, Service(is_new=len(view.nodes) == 1)
         self.resignation: Resignation | None = None
-        self.announced_offset = 0
-        """The greatest offset that our primary has announced since our link to it last came up."""
-        self.is_untried = False
-        """Whether this node was a replica, and has not had one in sync since."""
-        self.is_new = len(view.nodes) == 1
-        """Whether this node has yet to be ready in its cluster (see rollouts.py)."""
         self.terms = TermState(view.myself.shard_id) if settings.durable_replicas else None
         """None without durable mode."""
         self.marker: Marker | None = None

@@ -31,6 +31,21 @@ class Health(IntEnum):
 
 
 @dataclass(slots=True)
+class Service:
+    """What decides about a handover and a rollout, beside the health. None of this is saved."""
+
+    why_not_serving: str = ""
+    is_unlinked: bool = False
+    """See `HealthChanged`."""
+    is_untried: bool = False
+    """Whether this node was a replica, and has not had one in sync since."""
+    announced_offset: int = 0
+    """The greatest offset that our primary has announced since our link to it last came up."""
+    is_new: bool = False
+    """Whether this node has yet to be ready in its cluster (see rollouts.py)."""
+
+
+@dataclass(slots=True)
 class Resignation:
     """A primary's attempts to hand over, from the moment that it stopped serving."""
 

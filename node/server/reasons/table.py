@@ -69,7 +69,7 @@ REASONS = (
         "data-in-doubt", Stops.SOME, texts.in_doubt, texts.cure_replicas,
         when=lambda g: g.durability_problem, health=health.without_replicas)),
     (TOO_FEW_REPLICAS := Reason(
-        "too-few-replicas", Stops.SOME, "too few replicas are in sync to accept writes", texts.cure_replicas,
+        "too-few-replicas", Stops.SOME, texts.too_few_replicas, texts.cure_replicas,
         when=lambda g: g.is_primary and (g.lacks_durable_replicas or g.lacks_good_replicas))),
 
     Reason(

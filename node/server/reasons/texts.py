@@ -134,6 +134,13 @@ def in_doubt(parts: Parts) -> str:
     return problem[0].lower() + problem[1:]
 
 
+def too_few_replicas(parts: Parts) -> str:
+    """A spare or a witness gets no writes."""
+    view = parts.cluster.view if parts.cluster is not None else None
+    gets_writes = view is None or view.myself.slot_count or view.importing or view.handoffs
+    return "too few replicas are in sync to accept writes" if gets_writes else ""
+
+
 def cure_replicas(parts: Parts) -> str:
     config = parts.context.config
     if parts.gates.is_durable and not config.cluster_durable_replicas:
