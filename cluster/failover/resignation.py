@@ -81,7 +81,9 @@ def _heirs(context: Context) -> list[Node]:
     replicas = context.myself.replicas
     if context.terms is not None or not (context.service.is_unlinked and context.settings.awaits_records):
         return []
-    if not all(node.is_working and reports.of(context, node) for node in replicas):
+    if not all(
+        node.is_working and (each := reports.of(context, node)) and each.is_complete for node in replicas
+    ):
         return []
     offset = max(node.replication_offset for node in (context.myself, *replicas))
     return [node for node in replicas if node.replication_offset == offset]

@@ -60,7 +60,7 @@ def _own(context: Context) -> Report:
         settings.replica_announced,
         has_link,
         may_lead=context.has_shard_data and not (followers.is_follower(context) or settings.awaits_records),
-        is_complete=terms is not None and terms.is_complete,
+        is_complete=terms.is_complete if terms is not None else context.primary_last_seen_ms is not None,
         link_down_ms=max(down_ms, 0) if me.is_replica and not has_link else 0,
         sentinel_port=settings.sentinel_port,
         health=context.health,

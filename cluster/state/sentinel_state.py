@@ -36,6 +36,7 @@ class Report(NamedTuple):
     may_lead: bool
     """False if it lacks its shard's data, the shared state, or the directive of a durable shard."""
     is_complete: bool
+    """Without durable mode: whether it has synced since its start, so that its offset is exact."""
     link_down_ms: int
     sentinel_port: int
     health: Health

@@ -38,11 +38,14 @@ def test_a_primary_that_cannot_catch_up_hands_over_every_confirmed_write(durable
     assert_replaced(cluster, replicas, "last")
 
 
-def test_it_stays_while_a_replica_is_down_that_may_have_confirmed_a_write():
+@pytest.mark.parametrize("returns", [False, True])
+def test_it_stays_if_a_replica_has_crashed_that_may_have_confirmed_a_write(returns):
     cluster, primary, lagging, ahead = sharing()
     cut_replication(cluster, primary, lagging)
     cluster.ask_all(primary, [("SET", KEY, "last"), ("WAIT", 1, 0)])
     restart_cut_off(cluster, primary, ahead.kill)
+    if returns:
+        ahead.start()
     assert_nothing_happens(cluster, primary)
 
 
