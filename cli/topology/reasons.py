@@ -35,7 +35,7 @@ def _of_earlier_release(fields: Mapping[str, str]) -> Iterator[Reason]:
         cure = "Remove that obstacle. The node then founds a cluster, or joins one, by itself."
         if "CLUSTER LEAVE" in obstacle:
             cure = "Stop it. To use it again, send it CLUSTER RESET HARD."
-        yield Reason("no-cluster-yet", "keys", f"not in a cluster yet: {obstacle}", cure)
+        yield Reason("no-cluster-yet", "keys", f"outside any cluster: {obstacle}", cure)
     elif cure := fields.get("cluster_layout_obstacle", "").partition(" was forgotten, and ")[2]:
         yield Reason("forgotten", "keys", "the cluster has forgotten this node", f"It {cure}.")
     elif fields.get("cluster_shared_state") == "catching-up" and fields.get("cluster_size") != "0":

@@ -30,7 +30,7 @@ def outside(parts: Parts, cluster: ClusterMode) -> str:
     if not is_outside(cluster.view, cluster.settings):
         return ""
     obstacle = "it has slots" if cluster.view.myself.slot_count else cluster.machine.founding_obstacle
-    return f"not in a cluster yet: {obstacle or 'it asks its seeds'}"
+    return f"outside any cluster: {obstacle or 'it asks its seeds'}"
 
 
 @in_cluster

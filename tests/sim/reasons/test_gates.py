@@ -1,5 +1,7 @@
 """No gate refuses every client without a reason in the list."""
 
+import pytest
+
 from shoal.node.dataset.keyspace import Keyspace
 from shoal.node.server.config.config import Config
 from shoal.node.server.gate_table import GATES
@@ -10,6 +12,7 @@ BY_ROLE = {"read-only replica", "unconfirmed read", "loading beside the old data
 """A replica takes no writes. The other two close only together with too-few-replicas and not-in-sync."""
 
 
+@pytest.mark.smoke
 def test_each_gate_with_an_error_closes_only_while_a_reason_holds():
     refusing = [gate for gate in GATES if isinstance(gate.refusal, str) and not gate.client]
     conditions = [name for name, value in vars(Gates).items() if value in (None, True, False, "")]
