@@ -5,9 +5,11 @@ from __future__ import annotations
 from typing import NamedTuple
 
 from shoal.cluster.layout import statuses
+from shoal.cluster.sentinel import reports
 from shoal.cluster.settings import Layout
 from shoal.cluster.slot_sets import ALL_SLOTS
 from shoal.cluster.state.context import Context
+from shoal.cluster.state.health import Health
 from shoal.cluster.state.spec import Spec
 from shoal.cluster.state.upkeep import IS_BUSY, Status
 from shoal.cluster.state.view import ClusterView, Node
@@ -91,6 +93,8 @@ class Inventory(NamedTuple):
     """See `Spec`."""
     durable_replicas: int = 0
     has_record: bool = False
+    unsaved: frozenset[str] = frozenset()
+    """The nodes that cannot save nodes.conf, and so confirm no write."""
 
     @property
     def shards(self) -> list[Group]:
@@ -139,7 +143,9 @@ def take(context: Context, spec: Spec, own: Status) -> Inventory | None:
     ]
     durable_replicas = context.settings.durable_replicas
     layout = Layout(spec.layout.shards, max(spec.layout.replicas, durable_replicas))
-    return Inventory(layout, tuple(groups), spec.former_shards, durable_replicas, keepers.is_in_force(view))
+    unsaved = frozenset(node.id for node in nodes if reports.health_of(context, node) is Health.UNSAVED)
+    has_record = keepers.is_in_force(view)
+    return Inventory(layout, tuple(groups), spec.former_shards, durable_replicas, has_record, unsaved)
 
 
 def _member(view: ClusterView, node: Node, known: dict[Node, Status]) -> Member:

@@ -18,7 +18,8 @@ def steps(inventory: Inventory, draining: Sequence[Group]) -> Iterator[Step | st
     counts = {shard: len(shard.seated) for shard in inventory.groups if shard.has_data}
     counts |= {shard: 1 + len(shard.replicas) for shard in draining}
     for shard in sorted(counts, key=counts.__getitem__):
-        if counts[shard] < size:
+        able = sum(node.id not in inventory.unsaved for node in shard.replicas)
+        if counts[shard] < size or able < inventory.durable_replicas:
             yield _fill_seat(inventory, shard) or f"the shard of {shard.primary.id} needs another node"
     if _wants_shard(inventory):
         group = next_shard(inventory)

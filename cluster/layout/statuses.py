@@ -70,6 +70,8 @@ def _why_unfit(context: Context) -> str:
         return "is a witness"
     if not context.settings.keeps_layout:
         return "lacks cluster-layout"
+    if context.health is Health.CUT_OFF:
+        return "cannot work with the other nodes on the client ports"
     if context.health.is_broken:
         return "has a disk error, or is stuck in a script"
     if context.health is not Health.OK:

@@ -25,6 +25,7 @@ from tests.sim.checkers import Checker, Step, Violation
 from tests.sim.checkers.availability import Availability, Copies
 from tests.sim.checkers.confirmations import OnePrimaryConfirms
 from tests.sim.checkers.convergence import check_structures, disagreements, unfinished, wrong_layout
+from tests.sim.checkers.diagnosis import OutagesAreExplained
 from tests.sim.checkers.elections import OneVotePerEpoch, OneWinnerPerEpoch
 from tests.sim.checkers.epochs import EpochsNeverDecrease
 from tests.sim.checkers.fast_failover import PrimariesWithAnAofAreAwaited
@@ -106,6 +107,7 @@ class World(Cluster):
             self.writes,
             self.copies,
             self.jobs,
+            OutagesAreExplained(self),
         ]
         if options.is_small:
             self._checkers += [MajoritiesOverlap(self), VotersForgetNothing(self), VotesFollowTheList(self)]

@@ -151,6 +151,8 @@ class Confirmations(Tally):
             return None
         holders, in_shard = self._holders(marker, at), nodes_in_shard(self._view, state)
         alive = {node for node in in_shard if node in nodes and not nodes[node].is_failing}
+        if (cluster := self._context.cluster) is not None:  # a broken disk may keep a member from confirming
+            alive = {node for node in alive if node in holders or not cluster.is_broken(nodes[node])}
         for members in marker.members:
             has_stand_ins = len(members.ids & alive) < members.copies <= len(holders)
             if not (
