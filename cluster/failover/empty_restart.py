@@ -31,6 +31,7 @@ from shoal.cluster.effects import Level
 from shoal.cluster.failover import cluster_state, election
 from shoal.cluster.membership import links
 from shoal.cluster.state.context import Context, Silence
+from shoal.cluster.state.history import SERVES_EMPTY, Kind
 from shoal.cluster.state.view import Node
 
 GRACE_TIMEOUTS = 3
@@ -71,6 +72,8 @@ def advance(context: Context) -> None:
         context.view.spares_replicas = bool(awaited_replicas(context))
         if any(node.data_received_ms >= context.silence.since_ms for node in _replicas_with_data(context)):
             start_silence_if_empty(context)
+        elif not context.view.spares_replicas and context.dataset.is_empty():
+            context.record_own(Kind.ROLE, SERVES_EMPTY)
 
 
 def awaited_replicas(context: Context) -> list[Node]:

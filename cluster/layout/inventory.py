@@ -5,9 +5,11 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import NamedTuple
 
+from shoal.cluster.sentinel import reports
 from shoal.cluster.settings import Layout
 from shoal.cluster.slot_sets import ALL_SLOTS
 from shoal.cluster.state.context import Context
+from shoal.cluster.state.health import Health
 from shoal.cluster.state.spec import Spec
 from shoal.cluster.state.upkeep import IS_BUSY, Status
 from shoal.cluster.state.view import ClusterView, Node
@@ -92,6 +94,8 @@ class Inventory(NamedTuple):
     durable_replicas: int = 0
     has_record: bool = False
     allows_data_loss: bool = False
+    unsaved: frozenset[str] = frozenset()
+    """The nodes that cannot save nodes.conf, and so confirm no write."""
 
     @property
     def shards(self) -> list[Group]:
@@ -136,8 +140,11 @@ def of(context: Context, spec: Spec, known: Mapping[Node, Status]) -> Inventory:
     ]
     durable_replicas = context.settings.durable_replicas
     layout = Layout(spec.layout.shards, max(spec.layout.replicas, durable_replicas))
+    unsaved = frozenset(node.id for node in nodes if reports.health_of(context, node) is Health.UNSAVED)
     has_record, allows_loss = keepers.is_in_force(view), context.settings.allows_data_loss
-    return Inventory(layout, tuple(groups), spec.former_shards, durable_replicas, has_record, allows_loss)
+    return Inventory(
+        layout, tuple(groups), spec.former_shards, durable_replicas, has_record, allows_loss, unsaved
+    )
 
 
 def _member(view: ClusterView, node: Node, known: Mapping[Node, Status]) -> Member:

@@ -28,7 +28,7 @@ from shoal.cluster.bus.messages import (
 from shoal.cluster.effects import Effect, Level, LogLine, PersistConfig, Send
 from shoal.cluster.settings import ClusterSettings, Dataset
 from shoal.cluster.state.changes import Outline, differences
-from shoal.cluster.state.health import Health, Resignation
+from shoal.cluster.state.health import Health, Resignation, Service
 from shoal.cluster.state.history import History, Kind, Note
 from shoal.cluster.state.markers import Marker
 from shoal.cluster.state.replacements import Replacing
@@ -181,7 +181,7 @@ class Context:
         self.election = Election()
         self.manual = ManualFailover()
         self.sentinel = SentinelState()
-        self.health, self.why_not_serving = Health.OK, ""
+        self.health, self.service = Health.OK, Service(is_new=len(view.nodes) == 1)
         self.resignation: Resignation | None = None
         self.terms = TermState(view.myself.shard_id) if settings.durable_replicas else None
         """None without durable mode."""
