@@ -48,8 +48,8 @@ class AccessControl:
         self.catalog = current_catalog()
         self.default = default_user(self.rules)
         self.users = {DEFAULT: self.default}
-        self.has_lines_in_file = False
-        """Whether the ACL file was more than an empty one for ACL SAVE, when it was last read."""
+        self.file_lines: dict[bytes, str] = {}
+        """Each user's line in the ACL file, when that was last read."""
         self.log = AclLog()
         self.reset_statistics()
 
@@ -164,13 +164,13 @@ class AccessControl:
 
     # --- changes -----------------------------------------------------------------------------------
 
-    def with_rules(self, name: bytes, args: Sequence[bytes]) -> User:
-        """Return the user that ACL SETUSER would make."""
+    def with_rules(self, name: bytes, args: Sequence[bytes], base: User | None = None) -> User:
+        """Return the user that ACL SETUSER would make of `base`, or else of the one in force."""
         if has_spaces(name):
             raise CommandError("ERR Usernames can't contain spaces or null characters")
         rules = self.rules
         try:
-            return (self.users.get(name) or User(name, rules)).with_rules(join_selectors(args), rules)
+            return (base or self.users.get(name) or User(name, rules)).with_rules(join_selectors(args), rules)
         except UnmatchedParenthesis as error:
             raise CommandError(f"ERR Unmatched parenthesis in acl selector starting at '{error}'.") from None
         except RuleError as error:
@@ -198,8 +198,10 @@ class AccessControl:
             text = self.context.host.read_file(path)
         except OSError as error:
             raise AclError(f"Error loading ACLs, opening file '{path}': {error.strerror}") from None
-        self.has_lines_in_file = bool(text.strip())
-        return read_acl_file(path, text, self.rules)
+        users = read_acl_file(path, text, self.rules)
+        lines = filter(None, (line.strip(" \t\r") for line in text.split("\n")))
+        self.file_lines = {line.split(" ")[1].encode("utf-8", "surrogateescape"): line for line in lines}
+        return users
 
     def replace_all(self, users: dict[bytes, User], by: Session | None = None) -> None:
         self.update(users, [name for name in self.users if name not in users], by)

@@ -67,6 +67,7 @@ class SharedState:
 
     _view: ClusterView
     peers: Peers
+    configured: Configured
 
     def __init__(
         self,
@@ -77,7 +78,9 @@ class SharedState:
         blocked: BlockedClients,
     ) -> None:
         self._context, self._blocked, self._stream = context, blocked, propagation.stream
-        self.users = SharedUsers(context, acl, lambda: self.peers.logins)
+        self.users = SharedUsers(
+            context, acl, lambda: self.peers.logins, lambda key: self.configured.newer_edit(key)
+        )
         self.libraries = SharedLibraries(context, functions, propagation)
         self.directives = SharedDirectives(context)
         appliers = {DIRECTIVE: self.directives.apply, USER: self.users.apply, LIBRARY: self.libraries.apply}

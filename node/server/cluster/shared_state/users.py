@@ -10,8 +10,9 @@ from shoal.node.commands.registry import find
 from shoal.node.commands.spec import CommandSpec
 from shoal.node.resp.replies import OK, CommandError, Reply
 from shoal.node.server.acl.description import describe_rules
+from shoal.node.server.acl.lines import AclError, configured_users, read_acl_file
 from shoal.node.server.acl.selectors import RuleError
-from shoal.node.server.acl.users import DEFAULT, User, default_user, digest_of
+from shoal.node.server.acl.users import DEFAULT, RuleContext, User, default_user, digest_of
 from shoal.node.server.clients.access import AccessControl
 from shoal.node.server.cluster.shared_state.records import Key, Record, Value
 from shoal.node.server.cluster.shared_state.store import Edit
@@ -59,25 +60,43 @@ def edited_user(record: Record, configured: Value) -> Value:
 
 
 class SharedUsers:
-    """`peer_logins` returns the logins that the other nodes have reported."""
+    """`peer_logins` returns the logins that the other nodes have reported. See `Configured.newer_edit`."""
 
     def __init__(
-        self, context: ServerContext, acl: AccessControl, peer_logins: Callable[[], set[Login]]
+        self,
+        context: ServerContext,
+        acl: AccessControl,
+        peer_logins: Callable[[], set[Login]],
+        newer_edit: Callable[[Key], Record | None],
     ) -> None:
-        self._context, self._acl, self._peer_logins = context, acl, peer_logins
+        self._context, self._acl, self._peer_logins, self._newer_edit = context, acl, peer_logins, newer_edit
 
     # --- users without a record --------------------------------------------------------------------
 
     @property
     def are_configured(self) -> bool:
-        return bool(self._context.config.users) or self._acl.has_lines_in_file
+        return bool(self._context.config.users or self._acl.file_lines)
 
     def configured(self) -> dict[Key, Value]:
         """Only valid at the start."""
         config, values = self._context.config, values_of(self._acl.users)
         if not (config.aclfile or any(line.name == DEFAULT for line in config.users)):
             values[USER, DEFAULT] = (_ONLY_PASSWORD, self._password_rule) if config.requirepass else ()
+        elif config.aclfile and DEFAULT not in self._acl.file_lines:
+            values[USER, DEFAULT] = ()  # a missing line must not open all nodes
         return values
+
+    def read_again(self, name: bytes, pubsub_default: bytes) -> Value:
+        """A user's line, as another `acl-pubsub-default` reads it. Empty if it is missing or invalid."""
+        rules = RuleContext(self._acl.catalog, pubsub_default == b"allchannels")
+        try:
+            if name in self._acl.file_lines:
+                users = read_acl_file("", self._acl.file_lines[name], rules)
+            else:
+                users = configured_users([u for u in self._context.config.users if u.name == name], rules)
+        except AclError:
+            return ()
+        return values_of(users).get((USER, name), ())
 
     def values(self) -> dict[Key, Value]:
         """The users in force, except a default user that has nothing but `requirepass`."""
@@ -100,8 +119,16 @@ class SharedUsers:
 
     def set_user(self, name: bytes, rules: Sequence[bytes], edit: Edit) -> Reply:
         if not edit.repeats(USER, name):
-            self._put({name: self._acl.with_rules(name, rules)}, edit)
+            self._put({name: self._acl.with_rules(name, rules, self._as_edited(name))}, edit)
         return OK
+
+    def _as_edited(self, name: bytes) -> User | None:
+        """A local user as the rollout of a file will leave it. A record of the old line would undo that."""
+        if (receipt := self._newer_edit((USER, name))) is None:
+            return None
+        user = self._acl.users.get(name)
+        own = receipt._replace(kind=USER, name=name, value=tuple(describe_rules(user)) if user else ())
+        return self._user_of(own._replace(value=edited_user(own, receipt.value)))
 
     def delete(self, names: Sequence[bytes], edit: Edit) -> Reply:
         """A user that this node lacks is deleted too, because another may have it from its configuration."""
