@@ -17,7 +17,8 @@ _LOGIN_ERROR = re.compile("NOAUTH|WRONGPASS|NOPERM|Unable to AUTH")
 _REFUSALS = {
     "LOADING": "Wait until it has loaded.",
     "BUSY": "Wait for its script, or send SCRIPT KILL or FUNCTION KILL.",
-    "max number of clients": "Close a connection to it. Then raise maxclients there with CONFIG SET.",
+    "max number of clients": "Close a connection to it. Then raise maxclients there with CONFIG SET."
+    " With shared state, it accepts CLUSTER CONFIG-SET maxclients even now.",
 }
 
 
@@ -104,6 +105,11 @@ def unreadable_nodes(survey: Survey) -> Iterator[Finding]:
 def cure_for_refusal(error: str) -> str:
     """In these states, a node cannot be asked for its reasons."""
     return next((cure for symptom, cure in _REFUSALS.items() if symptom in error), "")
+
+
+def is_refusal(error: str) -> bool:
+    """Whether the error comes from a node that runs."""
+    return bool(cure_for_refusal(error) or _LOGIN_ERROR.search(error) or "password" in error)
 
 
 def restart_advice(local: Address) -> str:
