@@ -114,7 +114,8 @@ class Client:
         while len(self._ready) < count:
             data = await self._stream.receive_some(_RECEIVE_BYTES)
             if not data:
-                raise ConnectionLostError(f"{self.address} closed the connection")
+                why = "".join(f": {last}" for last in self._ready[-1:] if isinstance(last, ReplyError))
+                raise ConnectionLostError(f"{self.address} closed the connection{why}")
             self._ready += self._parser.feed(bytes(data))
         replies, self._ready = self._ready[:count], self._ready[count:]
         return replies

@@ -1,0 +1,16 @@
+"""A full node with shared state takes the login, and refuses the pipeline that follows."""
+
+from functools import partial
+
+from tests.sim.nodes import tool
+from tests.sim.reasons.asking import why
+from tests.sim.shared_state.sharing import Sharing
+
+
+def test_the_tool_names_maxclients(monkeypatch):
+    monkeypatch.setattr(tool, "Credentials", partial(tool.Credentials, password="pw"))
+    cluster = Sharing(requirepass="pw")
+    cluster.connect(cluster.nodes[1]).send(("AUTH", "pw"), ("CONFIG", "SET", "maxclients", 1))
+    cluster.run(100)
+    assert "maxclients" in why(cluster, cluster.nodes[0])["node-unreadable"]["advice"]
+    assert "shoal fix" not in str(tool.run_tool(cluster, "check"))
