@@ -17,7 +17,7 @@ from shoal.cli.console.output import Json, Printer
 from shoal.cli.errors import CliError
 from shoal.cli.local.choice import find_server
 from shoal.cli.tasks import first_of
-from shoal.cli.torture.options import OVERLAPPING_FAULTS, SINGLE_FAULTS, SYNC_FAULTS, FaultKind
+from shoal.cli.torture.options import MOVING_FAULTS, OVERLAPPING_FAULTS, SYNC_FAULTS, UPKEEP_FAULTS, FaultKind
 from shoal.cli.torture.plan import Settings
 from shoal.cli.torture.report import describe_round, print_counts, print_round, save_round
 from shoal.cli.torture.results import Incident, Round
@@ -35,37 +35,44 @@ def _read_shape(options: Namespace) -> tuple[int, int]:
     return 1, options.replicas or 2
 
 
+def _read_faults(options: Namespace, primaries: int, replicas: int) -> list[FaultKind]:
+    """By default, all kinds that the other options allow."""
+    needs = (
+        (SYNC_FAULTS, "--maxmemory and replicas", options.maxmemory and replicas),
+        (OVERLAPPING_FAULTS, "--durable", options.durable),
+        (UPKEEP_FAULTS, "--self-managing", options.self_managing),
+        (MOVING_FAULTS, "several shards", primaries > 1),
+    )
+    unmet = {kind: need for kinds, need, is_met in needs if not is_met for kind in kinds}
+    for kind in options.faults or ():
+        if kind in unmet:
+            raise CliError(f"the fault {kind} needs {unmet[kind]}")
+    return options.faults or [kind for kind in FaultKind if kind not in unmet]
+
+
 def read_settings(options: Namespace) -> Settings:
     primaries, replicas = _read_shape(options)
     if (options.durable or options.wait) and not replicas:
         raise CliError("--durable and --wait need replicas; leave out --replicas 0")
     if options.linearizable_reads and not options.durable:
         raise CliError("--linearizable-reads needs --durable")
-    can_stall_syncs = bool(options.maxmemory and replicas)
-    faults = options.faults or [
-        *(kind for kind in SINGLE_FAULTS if primaries > 1 or kind is not FaultKind.RESHARD),
-        *(OVERLAPPING_FAULTS if options.durable else ()),
-        *(SYNC_FAULTS if can_stall_syncs else ()),
-    ]
-    for kind in faults:
-        if kind in SYNC_FAULTS and not can_stall_syncs:
-            raise CliError(f"the fault {kind} needs --maxmemory and replicas")
-        if kind is FaultKind.RESHARD and primaries == 1:
-            raise CliError(f"the fault {kind} needs several shards")
-        if kind in OVERLAPPING_FAULTS and not options.durable:
-            raise CliError(f"the fault {kind} needs --durable")
+    if options.self_managing and not replicas:
+        raise CliError("--self-managing needs replicas; leave out --replicas 0")
+    if options.self_managing and (options.wait or options.maxmemory):
+        raise CliError("--wait and --maxmemory need shards that keep their size; leave out --self-managing")
     return Settings(
         program=find_server(options.server),
         directives=options.directives,
         primaries=primaries,
         replicas=replicas,
         node_timeout_ms=options.node_timeout,
+        self_managing=options.self_managing,
         plain=options.plain,
         durable=options.durable,
         linearizable_reads=options.linearizable_reads,
         seconds=options.seconds,
         interval=options.interval,
-        faults=faults,
+        faults=_read_faults(options, primaries, replicas),
         clients=options.clients,
         rate=options.rate,
         wait=options.wait,

@@ -5,6 +5,7 @@
 - plan.py, faults.py: choose the faults and inject them.
 - testbed.py, proxies.py, clients.py: the processes, the network between them and their load.
 - filler.py, full_nodes.py: keep the nodes at `maxmemory`.
+- spared_node.py, footprints.py: look for leaks on a node that is never killed.
 - convergence.py: waits for the cluster to recover, and reads its data.
 - results.py, report.py: judge a round and print it.
 """

@@ -31,6 +31,17 @@ async def wait_for_recovery(testbed: Testbed) -> Topology:
     return await _retry(testbed, lambda links: _read_healthy(testbed, links))
 
 
+async def wait_until_layout_is_known(testbed: Testbed) -> None:
+    """Until then, the new layout could be lost with the node that was told. Raises CliError."""
+
+    async def attempt(links: Links) -> None:
+        for node in testbed.nodes:
+            if (await read_state(links[node.address])).get("cluster_layout") != str(testbed.layout):
+                raise CliError(f"{node.name} has not learned the layout {testbed.layout}")
+
+    await _retry(testbed, attempt)
+
+
 async def read_final_lists(testbed: Testbed, final: dict[bytes, list[bytes] | None]) -> None:
     """Fill in `final` from the primaries, and wait until their replicas hold the same data.
 
@@ -85,6 +96,9 @@ async def _read_healthy(testbed: Testbed, links: Links) -> Topology:
             len(testbed.nodes)
         ):
             raise CliError(f"{name} does not count all nodes as voters")
+        if testbed.settings.self_managing and state.get("cluster_layout_state") != "ok":
+            reason = state.get("cluster_layout_obstacle") or state.get("cluster_layout_step")
+            raise CliError(f"{name} has not reached the layout: {reason or 'it gives no reason'}")
         node = await read_node(link)
         if node.line.migrating or node.line.importing:
             raise CliError(f"{name} has open slots")
@@ -98,7 +112,18 @@ async def _read_healthy(testbed: Testbed, links: Links) -> Topology:
     view = Topology(nodes[0].address, tuple(nodes))
     if not {node.line.primary_id for node in view.replicas} <= {node.id for node in view.primaries}:
         raise CliError("a replica follows another replica")
+    if testbed.settings.self_managing:
+        _require_layout(testbed, view)
     return view
+
+
+def _require_layout(testbed: Testbed, view: Topology) -> None:
+    """The nodes say that they have reached it. This checks their word."""
+    replicas = [len(view.replicas_of(node.id)) for node in view.primaries if node.line.slot_bits]
+    if len(replicas) != testbed.layout.shards or min(replicas) < testbed.layout.replicas:
+        raise CliError(f"the shards have {replicas} replicas, but the layout is {testbed.layout}")
+    if any(len(node.view) > len(view.nodes) for node in view.nodes):
+        raise CliError("a lost node has not been forgotten")
 
 
 async def _count_expiring(link: Client) -> int:

@@ -7,6 +7,7 @@ from collections.abc import Awaitable, Callable, Sequence
 from contextlib import redirect_stderr
 from functools import partial
 from math import inf
+from typing import NamedTuple
 
 import trio
 
@@ -14,8 +15,10 @@ from shoal.cli.console.output import Printer
 from shoal.cli.errors import CliError
 from shoal.cli.migration.key_mover import MigrateOptions
 from shoal.cli.migration.plan_runner import move_slots
+from shoal.cli.network.client import connected
 from shoal.cli.topology.discovery import open_cluster
 from shoal.cli.topology.views import LiveNode, Topology
+from shoal.cli.torture.convergence import wait_until_layout_is_known
 from shoal.cli.torture.options import OVERLAPPING_FAULTS, SYNC_FAULTS, FaultKind
 from shoal.cli.torture.overlapping_faults import (
     empty_primary,
@@ -29,14 +32,20 @@ from shoal.cli.torture.proxies import Direction
 from shoal.cli.torture.testbed import NO_LOGIN, Node, Testbed
 from shoal.cluster.plans import Move
 
-Injection = tuple[str, Callable[[], Awaitable[None]]]
-"""The description of a fault, and a function that returns when the fault has ended."""
-
 RESHARD_SLOTS = 8
 _SLOW_READ_SECONDS = 0.05
 """A slow sync runs at about a megabyte per second."""
+_CHANGE_MS = 2000
+"""A change of the layout takes at least about this long."""
 _ELECTION_TIMEOUTS = 3
 """An overlapping fault lasts at least this many node timeouts, so that the wrong node has time to win."""
+
+
+class Injection(NamedTuple):
+    description: str
+    run: Callable[[], Awaitable[None]]
+    """Returns when the fault has ended."""
+    kills: Node | None = None
 
 
 def owner_of(view: Topology, slot: int) -> LiveNode:
@@ -48,6 +57,8 @@ def prepare(testbed: Testbed, view: Topology, fault: Fault) -> Injection:
     primary = owner_of(view, fault.slot)
     if fault.kind is FaultKind.RESHARD:
         return _prepare_reshard(testbed, view, primary, fault)
+    if fault.kind is FaultKind.LAYOUT:
+        return _prepare_layout(testbed, fault)
     shard = [testbed.by_port[each.address.port] for each in (primary, *view.replicas_of(primary.id))]
     node, *replicas = shard
     if fault.kind in OVERLAPPING_FAULTS:
@@ -59,9 +70,12 @@ def prepare(testbed: Testbed, view: Topology, fault: Fault) -> Injection:
         node = replicas[fault.choice % len(replicas)]
         victim = f"replica {node.name}"
     if fault.kind is FaultKind.KILL:
-        return f"kill {victim}", partial(_kill, testbed, node, fault.seconds)
+        return Injection(f"kill {victim}", partial(_kill, testbed, node, fault.seconds), node)
+    if fault.kind in (FaultKind.WIPE, FaultKind.LAYOUT_WIPE):
+        wipe = Injection(f"wipe {victim}", partial(_wipe, testbed, node, fault.seconds), node)
+        return wipe if fault.kind is FaultKind.WIPE else _during(_prepare_layout(testbed, fault), wipe, fault)
     if fault.kind is FaultKind.PAUSE:
-        return f"pause {victim}", partial(_pause, node, fault.seconds)
+        return Injection(f"pause {victim}", partial(_pause, node, fault.seconds))
     peers, others = (shard, "its shard") if fault.is_within_shard and replicas else (testbed.nodes, "all")
     outbound = [(node.source_ip, peer.source_ip) for peer in peers]
     inbound = [(peer.source_ip, node.source_ip) for peer in peers]
@@ -69,7 +83,7 @@ def prepare(testbed: Testbed, view: Topology, fault: Fault) -> Injection:
         arrow, directions = "<->", outbound + inbound
     else:
         arrow, directions = ("->", outbound) if fault.is_outbound else ("<-", inbound)
-    return f"cut {victim} {arrow} {others}", partial(_cut, testbed, directions, fault.seconds)
+    return Injection(f"cut {victim} {arrow} {others}", partial(_cut, testbed, directions, fault.seconds))
 
 
 def _prepare_overlap(testbed: Testbed, primary: Node, replicas: list[Node], fault: Fault) -> Injection:
@@ -90,7 +104,8 @@ def _prepare_overlap(testbed: Testbed, primary: Node, replicas: list[Node], faul
         await wait_for_members([primary, chosen, *replicas], seconds)
         await inject(testbed, primary, [chosen, *replicas], seconds)
 
-    return description, inject_when_ready
+    kills_replica = fault.kind in (FaultKind.STALE_REPLICA, FaultKind.EMPTY_REPLICA)
+    return Injection(description, inject_when_ready, chosen if kills_replica else primary)
 
 
 def _prepare_sync(testbed: Testbed, primary: Node, replicas: list[Node], fault: Fault) -> Injection:
@@ -108,11 +123,41 @@ def _prepare_sync(testbed: Testbed, primary: Node, replicas: list[Node], fault: 
         await trio.sleep(fault.seconds)
         testbed.network.heal()
 
-    return f"{'slow' if is_slow else 'stalled'} full sync from {primary.name} to {replica.name}", inject
+    description = f"{'slow' if is_slow else 'stalled'} full sync from {primary.name} to {replica.name}"
+    return Injection(description, inject, replica)
+
+
+def _prepare_layout(testbed: Testbed, fault: Fault) -> Injection:
+    others = [each for each in testbed.settings.layouts if each.shards != testbed.layout.shards]
+    layout, node = others[fault.choice % len(others)], testbed.nodes[fault.choice % len(testbed.nodes)]
+
+    async def inject() -> None:
+        async with connected(node.address, NO_LOGIN) as link:
+            await link.call("CONFIG", "SET", "cluster-layout", str(layout))
+        testbed.layout = layout
+        await wait_until_layout_is_known(testbed)
+
+    return Injection(f'set layout "{layout}"', inject)
+
+
+def _during(change: Injection, wipe: Injection, fault: Fault) -> Injection:
+    async def inject() -> None:
+        await change.run()
+        await trio.sleep(fault.choice % _CHANGE_MS / 1000)
+        await wipe.run()
+
+    return Injection(f"{change.description}, {wipe.description}", inject, wipe.kills)
 
 
 async def _kill(testbed: Testbed, node: Node, seconds: float) -> None:
     await testbed.kill(node)
+    await trio.sleep(seconds)
+    await testbed.start([node])
+
+
+async def _wipe(testbed: Testbed, node: Node, seconds: float) -> None:
+    await testbed.kill(node)
+    node.wipe()
     await trio.sleep(seconds)
     await testbed.start([node])
 
@@ -130,14 +175,13 @@ async def _cut(testbed: Testbed, directions: Sequence[Direction], seconds: float
 
 
 def _prepare_reshard(testbed: Testbed, view: Topology, source: LiveNode, fault: Fault) -> Injection:
-    targets = sorted(
-        (node for node in view.primaries if node is not source), key=lambda node: node.line.ranges
-    )
+    others = (node for node in view.primaries if node is not source and node.line.slot_bits)
+    targets = sorted(others, key=lambda node: node.line.ranges)
     target = targets[fault.choice % len(targets)]
     slots = tuple(slot for slot in source.slots if 0 <= slot - fault.slot < RESHARD_SLOTS)
     route = " to ".join(testbed.by_port[node.address.port].name for node in (source, target))
     move = Move(source.id, target.id, slots)
-    return f"move {len(slots)} slots from {route}", partial(_reshard, testbed, move)
+    return Injection(f"move {len(slots)} slots from {route}", partial(_reshard, testbed, move))
 
 
 async def _reshard(testbed: Testbed, move: Move) -> None:

@@ -14,6 +14,7 @@ _EXAMPLES = """examples:
   shoal torture --durable --rounds 10
   shoal torture --single-shard --durable
   shoal torture --plain --durable
+  shoal torture --self-managing --plain --durable
   shoal torture --maxmemory 32
   shoal torture --server redis-server --faults cut --wait
   shoal torture --seed 7 -- --appendonly no        extra directives for every node"""
@@ -31,6 +32,9 @@ class FaultKind(StrEnum):
     EMPTY_PRIMARY = "empty-primary"
     SLOW_SYNC = "slow-sync"
     STALLED_SYNC = "stalled-sync"
+    WIPE = "wipe"
+    LAYOUT = "layout"
+    LAYOUT_WIPE = "layout-wipe"
 
 
 OVERLAPPING_FAULTS = (
@@ -42,7 +46,13 @@ OVERLAPPING_FAULTS = (
 """Only durable mode promises to survive these."""
 SYNC_FAULTS = (FaultKind.SLOW_SYNC, FaultKind.STALLED_SYNC)
 """These need a dataset that does not fit into the buffers of a connection."""
-SINGLE_FAULTS = tuple(kind for kind in FaultKind if kind not in (*OVERLAPPING_FAULTS, *SYNC_FAULTS))
+UPKEEP_FAULTS = (FaultKind.WIPE, FaultKind.LAYOUT, FaultKind.LAYOUT_WIPE)
+"""Only a cluster that manages itself recovers from these without a command."""
+SINGLE_FAULTS = tuple(
+    kind for kind in FaultKind if kind not in (*OVERLAPPING_FAULTS, *SYNC_FAULTS, *UPKEEP_FAULTS)
+)
+MOVING_FAULTS = (FaultKind.RESHARD, FaultKind.LAYOUT, FaultKind.LAYOUT_WIPE)
+"""These move slots between shards."""
 
 
 def add_torture_command(
@@ -63,6 +73,11 @@ def add_torture_command(
         action="store_true",
         help="test one shard whose nodes all vote; with one replica, a witness is the third node",
     )
+    add(
+        "--self-managing",
+        action="store_true",
+        help="let the nodes form and repair the cluster, and check one that is never killed for leaks",
+    )
     add("--plain", action="store_true", help="let the clients use the plain port of any node")
     add("--durable", action="store_true", help="turn on Shoal's durable mode, and allow no lost write")
     add(
@@ -79,6 +94,7 @@ def add_torture_command(
         metavar="LIST",
         help=f"kinds of faults (default {', '.join(SINGLE_FAULTS)}; "
         f"with --durable also {', '.join(OVERLAPPING_FAULTS)}; "
+        f"with --self-managing also {', '.join(UPKEEP_FAULTS)}; "
         f"with --maxmemory also {', '.join(SYNC_FAULTS)})",
     )
     add(
@@ -87,6 +103,15 @@ def add_torture_command(
         metavar="MB",
         help="keep the primaries full at this many megabytes, and check how many keys they evict",
     )
+    _add_numbers(parser)
+    add("--seed", type=natural, help="selects the faults; each round adds one (default: random)")
+    add("--logs", metavar="DIR", help="keep the files of all rounds here (default: keep only failed rounds)")
+    add("directives", nargs="*", metavar="-- --DIRECTIVE VALUE", help="passed to every node")
+    return parser
+
+
+def _add_numbers(parser: argparse.ArgumentParser) -> None:
+    add = parser.add_argument
     add(
         "--primaries",
         type=partial(integer, minimum=3, maximum=16),
@@ -108,10 +133,6 @@ def add_torture_command(
         ("--rate", natural, 400, "requests per second of all clients together; 0: no limit"),
     ):
         add(name, type=parse, default=default, metavar="N", help=f"{text} (default {default})")
-    add("--seed", type=natural, help="selects the faults; each round adds one (default: random)")
-    add("--logs", metavar="DIR", help="keep the files of all rounds here (default: keep only failed rounds)")
-    add("directives", nargs="*", metavar="-- --DIRECTIVE VALUE", help="passed to every node")
-    return parser
 
 
 def _fault_kinds(text: str) -> list[FaultKind]:

@@ -10,6 +10,7 @@ from random import Random
 
 from shoal.cli.torture.options import FaultKind
 from shoal.cli.torture.workload import spread_tags
+from shoal.cluster.settings import Layout
 from shoal.cluster.slots import key_slot
 
 
@@ -22,6 +23,7 @@ class Settings:
     primaries: int
     replicas: int
     node_timeout_ms: int
+    self_managing: bool
     plain: bool
     durable: bool
     linearizable_reads: bool
@@ -48,6 +50,13 @@ class Settings:
         return max(3 - self.data_nodes, 0)
 
     @property
+    def layouts(self) -> list[Layout]:
+        """The first layout, and those with one shard fewer. Its nodes become spares, or more replicas."""
+        fewer = max(self.primaries - 1, 1)
+        smaller = (Layout(fewer, replicas) for replicas in range(self.replicas, self.data_nodes // fewer))
+        return [Layout(self.primaries, self.replicas), *smaller]
+
+    @property
     def tags(self) -> list[bytes]:
         """The hash tags in use. Two clients compete for each."""
         return spread_tags(ceil(self.clients / 2))
@@ -71,7 +80,7 @@ class Fault:
     is_outbound: bool
     """The direction of a one-way cut."""
     choice: int
-    """Selects one of several replicas, or the target of a reshard."""
+    """Selects one of several replicas, the target of a reshard, or a layout."""
 
 
 def plan_faults(settings: Settings, seed: int) -> list[Fault]:

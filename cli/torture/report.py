@@ -3,16 +3,18 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from dataclasses import asdict
 from pathlib import Path
 
 from shoal.cli.console.output import Json, Printer
 from shoal.cli.torture.checkers import Anomaly, Finding
+from shoal.cli.torture.footprints import MEGABYTE, Footprint
 from shoal.cli.torture.history import Outcome
 from shoal.cli.torture.results import Incident, Round
 
 _OPERATIONS_PER_EXAMPLE = 2
+_FOOTPRINT_ROWS = 13
 _TITLES = {
     Anomaly.LOST: "lost writes",
     Anomaly.PHANTOM: "phantom writes",
@@ -40,6 +42,8 @@ def print_round(result: Round, printer: Printer) -> None:
     ]
     printer.table(["time", "fault", "lasted", "recovery", "promoted", "outage", "lost"], rows)
     printer.line()
+    if result.footprints:
+        _print_footprints(result.footprints, printer)
     print_counts(result.counts, result.availability, printer)
     for finding in _examples(result):
         verdict = "a violation" if result.is_violation(finding) else "allowed with these settings"
@@ -54,6 +58,24 @@ def print_round(result: Round, printer: Printer) -> None:
             f"The machine was busy and stalled the network for {result.longest_stall:.1f} s. This can cause "
             "extra failovers. Lower --rate or raise --node-timeout."
         )
+
+
+def _print_footprints(footprints: Sequence[Footprint], printer: Printer) -> None:
+    """Print the first, the last, and some at even distances between them."""
+    shown = {row * (len(footprints) - 1) // (_FOOTPRINT_ROWS - 1) for row in range(_FOOTPRINT_ROWS)}
+    rows = [
+        [
+            _seconds(each.time),
+            each.role,
+            f"{each.resident_bytes / MEGABYTE:.1f} MB",
+            f"{each.data_bytes / MEGABYTE:.1f} MB",
+            str(each.descriptors or "-"),
+        ]
+        for number, each in enumerate(footprints)
+        if number in shown
+    ]
+    printer.table(["time", "spared node", "memory", "data", "descriptors"], rows)
+    printer.line()
 
 
 def print_counts(counts: Mapping[str, int], availability: float, printer: Printer) -> None:
@@ -84,6 +106,7 @@ def describe_round(result: Round) -> dict[str, Json]:
             {**asdict(each), "outage": result.longest_outage(each), "lost": lost[each]}
             for each in result.incidents
         ],
+        "spared_node": [asdict(each) for each in result.footprints],
         "examples": [
             {"anomaly": each.anomaly, "violation": result.is_violation(each), "text": str(each)}
             for each in _examples(result)

@@ -10,6 +10,7 @@ from itertools import pairwise
 
 from shoal.cli.torture.checkers import Anomaly, Finding
 from shoal.cli.torture.filler import MAX_EVICTED_SHARE
+from shoal.cli.torture.footprints import Footprint, find_leaks
 from shoal.cli.torture.history import REDIRECTS, History, Outcome
 from shoal.cli.torture.options import FaultKind
 from shoal.cli.torture.plan import Settings
@@ -64,6 +65,7 @@ class Round:
     final: dict[bytes, list[bytes] | None] = field(default_factory=dict)
     findings: list[Finding] = field(default_factory=list)
     evictions: list[Evictions] = field(default_factory=list)
+    footprints: list[Footprint] = field(default_factory=list)
     problems: list[str] = field(default_factory=list)
     """What went wrong outside the history, such as a crash or a replica with different data."""
 
@@ -96,6 +98,7 @@ class Round:
             for each in self.evictions
             if each.is_excessive(self.settings.maxmemory)
         ]
+        reasons += [f"the spared node grew by {leak}" for leak in find_leaks(self.footprints, self.settings)]
         return reasons
 
     @cached_property

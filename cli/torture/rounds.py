@@ -17,9 +17,10 @@ from shoal.cli.torture.clients import Clock, running_clients
 from shoal.cli.torture.convergence import read_final_lists, wait_for_recovery
 from shoal.cli.torture.faults import owner_of, prepare
 from shoal.cli.torture.full_nodes import FullNodes
-from shoal.cli.torture.options import FaultKind
+from shoal.cli.torture.options import MOVING_FAULTS, FaultKind
 from shoal.cli.torture.plan import Fault, Settings, plan_faults
 from shoal.cli.torture.results import Evictions, Incident, Round
+from shoal.cli.torture.spared_node import divert, measure
 from shoal.cli.torture.testbed import Testbed, open_testbed
 
 _STALL_PROBE_SECONDS = 0.1
@@ -80,9 +81,11 @@ async def _inject_faults(
 ) -> None:
     """Each fault starts in a recovered cluster, because no server keeps its data if all copies fail."""
     await trio.sleep(_CALM_SECONDS)
-    for number, fault in enumerate(plan_faults(result.settings, result.seed), 1):
+    spared = testbed.nodes[0] if result.settings.self_managing else None
+    for number, planned in enumerate(plan_faults(result.settings, result.seed), 1):
         before = await wait_for_recovery(testbed)
-        description, inject = prepare(testbed, before, fault)
+        fault = planned if spared is None else divert(testbed, before, planned, spared)
+        description, inject, _ = prepare(testbed, before, fault)
         incident = Incident(fault.kind, description, began=clock())
         result.incidents.append(incident)
         announce(incident)
@@ -92,11 +95,13 @@ async def _inject_faults(
             after = await wait_for_recovery(testbed)
             incident.recovered = clock()
             owner = owner_of(after, fault.slot)
-            if fault.kind is not FaultKind.RESHARD and owner.id != owner_of(before, fault.slot).id:
+            if fault.kind not in MOVING_FAULTS and owner.id != owner_of(before, fault.slot).id:
                 incident.promoted = testbed.by_port[owner.address.port].name
             if full_nodes is not None:
                 full_nodes.view = after
             await trio.sleep(_CALM_SECONDS + max(0, number * result.settings.interval - clock()))
+        if spared is not None:
+            result.footprints.append(await measure(spared, after, clock()))
 
 
 @asynccontextmanager

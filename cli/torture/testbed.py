@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 import os
+import secrets
 import shutil
 import signal
 import socket
 from collections.abc import AsyncIterator, Sequence
 from contextlib import ExitStack, asynccontextmanager, suppress
+from math import ceil
 from pathlib import Path
 
 import trio
@@ -27,6 +29,8 @@ from shoal.cli.torture.proxies import Network
 
 NO_LOGIN = Credentials()
 _START_TIMEOUT = 60.0
+_BAN_TIMEOUTS = 5
+"""A node that was replaced during a fault may return after this many node timeouts, instead of a minute."""
 
 
 class Node:
@@ -40,6 +44,7 @@ class Node:
         self.address = Address(LOCAL_HOST, port)
         self.announced = Address(LOCAL_HOST, proxy_port)
         self.proxies = {proxy_port: port, bus_proxy_port: bus_port}
+        self.seed = f"{self.announced}@{bus_proxy_port}"
         self.process: Child | None = None
         self.fixed_directives = {
             "--bind": LOCAL_HOST,
@@ -78,6 +83,11 @@ class Node:
             elif path.name not in (CONFIG_FILE, LOG_FILE, SETTINGS_FILE):
                 path.unlink()
 
+    def wipe(self) -> None:
+        """Delete its identity too, as the loss of a volume does."""
+        self.delete_data()
+        (self.home / CONFIG_FILE).unlink()
+
     def end(self) -> None:
         if self.process is not None:
             self.send_signal(signal.SIGKILL)
@@ -94,10 +104,14 @@ class Testbed:
         self.nodes = nodes
         self.network = network
         self.by_port = {address.port: node for node in nodes for address in (node.address, node.announced)}
+        self.layout = settings.layouts[0]
+        """What a self-managing cluster was last told to be."""
 
     async def form(self) -> None:
-        """Start all nodes and join them into a cluster."""
+        """Start all nodes and join them into a cluster, unless they do that themselves."""
         await self.start(self.nodes)
+        if self.settings.self_managing:
+            return
         addresses = [node.address for node in self.nodes]
         async with open_links(addresses, NO_LOGIN) as links:
             await form_cluster(
@@ -142,12 +156,22 @@ async def open_testbed(settings: Settings, directory: Path) -> AsyncIterator[Tes
         nodes = [Node(number, directory, cleanup, is_plain=settings.plain) for number in range(1, count + 1)]
         for witness in nodes[settings.data_nodes :]:
             witness.fixed_directives["--cluster-witness"] = "yes"
+        common = _self_managing_directives(settings, nodes) if settings.self_managing else {}
         for node in nodes:
+            node.fixed_directives |= common
             _prepare(node, settings)
             cleanup.callback(node.end)
         async with trio.open_nursery() as nursery:
             yield Testbed(settings, directory, nodes, Network(nursery))
             nursery.cancel_scope.cancel()
+
+
+def _self_managing_directives(settings: Settings, nodes: Sequence[Node]) -> dict[str, str]:
+    return {
+        "--cluster-seeds": " ".join(node.seed for node in nodes),
+        "--cluster-layout": str(settings.layouts[0]),
+        "--cluster-secret": secrets.token_hex(24),
+    }
 
 
 def _prepare(node: Node, settings: Settings) -> None:
@@ -168,6 +192,9 @@ def _prepare(node: Node, settings: Settings) -> None:
     directives["appendonly"] = "yes"
     if settings.is_single_shard:
         directives |= {"cluster-single-shard": "yes", "cluster-replicas-vote": "yes"}
+    if settings.self_managing:
+        directives["cluster-shared-state"] = "yes"
+        directives["cluster-blacklist-ttl"] = str(ceil(_BAN_TIMEOUTS * settings.node_timeout_ms / 1000))
     if settings.plain:
         directives["cluster-require-full-coverage"] = "no"
     if settings.durable:
