@@ -1,12 +1,21 @@
-"""A node that lacks one rule of durable mode. Usage: broken_server.py RULE [ARGUMENTS OF THE SERVER]."""
+"""A node with one planted bug. Usage: broken_server.py BUG [ARGUMENTS OF THE SERVER]."""
 
+import os
 import sys
 from unittest.mock import patch
 
 from shoal.node.runtime.main import main
+from shoal.node.runtime.process.memory import resident_bytes
 
 TERMS = "shoal.cluster.durable.terms"
 TERM_STATE = "shoal.cluster.state.term_state.TermState"
+LEAKED = []
+
+
+def leak_and_measure(_):
+    LEAKED.append((b"x" * (8 << 20), [os.dup(0) for _ in range(30)]))
+    return resident_bytes()
+
 
 # `patch` fails if a name is gone, so a renamed function cannot leave the server intact.
 PLANTED_BUGS = {
@@ -19,6 +28,7 @@ PLANTED_BUGS = {
         f"{TERM_STATE}.nodes_ahead": property(lambda _: []),
     },
     "a-restarted-node-is-complete": {f"{TERM_STATE}.is_complete": property(lambda _: True)},
+    "info-leaks": {"shoal.node.runtime.host.RealHost.resident_bytes": leak_and_measure},
 }
 
 if __name__ == "__main__":

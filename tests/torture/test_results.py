@@ -8,7 +8,7 @@ from shoal.cli.arguments import build_parser
 from shoal.cli.commands.torture import read_settings
 from shoal.cli.errors import CliError
 from shoal.cli.torture.checkers import Anomaly, check
-from shoal.cli.torture.options import SINGLE_FAULTS, SYNC_FAULTS, FaultKind
+from shoal.cli.torture.options import SINGLE_FAULTS, SYNC_FAULTS, UPKEEP_FAULTS, FaultKind
 from shoal.cli.torture.plan import plan_faults
 from shoal.cli.torture.report import describe_round
 from shoal.cli.torture.results import Evictions, Incident, Round
@@ -44,12 +44,12 @@ def test_the_seed_selects_the_faults():
 
 
 def test_a_durable_round_has_the_overlapping_faults_too():
-    assert {fault.kind for fault in plan_faults(settings_of("--durable"), 1)} == set(FaultKind) - set(
-        SYNC_FAULTS
-    )
-    assert {fault.kind for fault in plan_faults(settings_of("--durable", "--maxmemory", "8"), 1)} == set(
-        FaultKind
-    )
+    def kinds(*options):
+        return {fault.kind for fault in plan_faults(settings_of("--durable", *options), 1)}
+
+    assert kinds() == set(FaultKind) - {*SYNC_FAULTS, *UPKEEP_FAULTS}
+    assert kinds("--maxmemory", "8") == kinds() | set(SYNC_FAULTS)
+    assert kinds("--self-managing") == kinds() | set(UPKEEP_FAULTS)
 
 
 @pytest.mark.parametrize("option", ["--linearizable-reads", "--faults=kill,empty-primary"])
