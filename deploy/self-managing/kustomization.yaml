@@ -7,9 +7,13 @@ resources:
 patches:
   - target: {kind: StatefulSet, name: shoal}
     patch: |-
+      # Keep the number of pods here. After `kubectl scale`, an apply without --server-side goes back to it.
       - {op: replace, path: /spec/replicas, value: 6}
       - {op: add, path: /spec/template/spec/containers/0/args/-, value: --cluster-layout 3 1}
-      - {op: add, path: /spec/template/spec/containers/0/args/-, value: "--cluster-seeds shoal-nodes:6379"}
+      # The service omits pods that have no address. While one of the named pods is missing, no cluster is founded.
+      - op: add
+        path: /spec/template/spec/containers/0/args/-
+        value: --cluster-seeds shoal-nodes:6379 shoal-0.shoal-nodes:6379 shoal-1.shoal-nodes:6379 shoal-2.shoal-nodes:6379
       - {op: add, path: /spec/template/spec/containers/0/args/-, value: --cluster-shared-state yes}
       - {op: add, path: /spec/template/spec/containers/0/args/-, value: --cluster-whole-databases yes}
       - {op: add, path: /spec/template/spec/containers/0/args/-, value: --cluster-databases 16}
@@ -19,6 +23,16 @@ patches:
       - {op: add, path: /spec/template/spec/containers/0/ports/-, value: {name: plain, containerPort: 6380}}
   - target: {kind: NetworkPolicy, name: shoal}
     patch: |-
-      - {op: add, path: /spec/ingress/0/ports/-, value: {port: 6380}}
+      - {op: replace, path: /spec/ingress/0/ports/0/port, value: 6380}
+      # Nodes also talk on the client port, and a clone in another namespace knows these pods from its copied volumes.
+      - op: add
+        path: /spec/ingress/-
+        value:
+          ports: [{port: 6379}]
+          from:
+            - podSelector: {}
+            - namespaceSelector: {}
+              podSelector:
+                matchExpressions: [{key: app.kubernetes.io/name, operator: NotIn, values: [shoal]}]
   - patch: |-
       {$patch: delete, apiVersion: batch/v1, kind: Job, metadata: {name: shoal-create}}
