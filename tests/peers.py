@@ -34,6 +34,8 @@ EXPORTER_DASHBOARD = (
     / "monitoring/usr/share/doc/prometheus-redis-exporter/examples/grafana_prometheus_redis_dashboard.json"
 )
 
+KUBERNETES = ROOT / "kubernetes" / "bin"
+
 REDIS7_FILE = ROOT / "suite7" / "redis.conf"
 REDIS8_FILE = ROOT / "redis8" / "root" / "etc" / "redis" / "redis.conf"
 VALKEY8_FILE = ROOT / "valkey8" / "root" / "etc" / "valkey" / "valkey.conf"

@@ -90,6 +90,18 @@ def _launch_arguments(container: dict[str, Any], fields: dict[str, str]) -> tupl
     return [re.sub(r"\$\((\w+)\)", lambda match: env[match[1]], word) for word in words], env
 
 
+def replace_name_server(directory: Path) -> Path:
+    """Return an empty hosts file, which is now the only source of names."""
+    assert os.getpid() == 1, "this changes mounts, so it must run under ISOLATED"
+    hosts, switch = directory / "hosts", directory / "nsswitch.conf"
+    hosts.touch()
+    switch.write_text("hosts: files\n")
+    (several := directory / "host.conf").write_text("multi on\n")
+    for file in (hosts, switch, several):
+        subprocess.run(["mount", "--bind", file, f"/etc/{file.name}"], check=True)
+    return hosts
+
+
 class Pod:
     process: subprocess.Popen[bytes]
     ip: str
@@ -150,13 +162,7 @@ class Pods:
     """The network and the pods of the StatefulSet."""
 
     def __init__(self, directory: Path, objects: dict[tuple[str, str], dict[str, Any]]) -> None:
-        assert os.getpid() == 1, "this changes mounts and network devices, so it must run under ISOLATED"
-        self._hosts, switch = directory / "hosts", directory / "nsswitch.conf"
-        self._hosts.touch()
-        switch.write_text("hosts: files\n")
-        (several := directory / "host.conf").write_text("multi on\n")
-        for file in (self._hosts, switch, several):
-            subprocess.run(["mount", "--bind", file, f"/etc/{file.name}"], check=True)
+        self._hosts = replace_name_server(directory)
         subprocess.run(["mount", "-t", "tmpfs", "none", "/run"], check=True)
         namespaces.ip(
             "link set lo up",
