@@ -49,6 +49,8 @@ FOREIGN = {
     *_ERROR_CODES.split(),
     *(
         "kubectl",
+        "--server-side",
+        "--force-conflicts",
         "podman-compose",
         "systemd-analyze",
         "prometheus-redis-exporter",

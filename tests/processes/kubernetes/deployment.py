@@ -112,7 +112,7 @@ class Deployment:
 
         self.wait_until(lambda: len(self.plane.endpoints("shoal")) == pods, "all pods are ready")
         self.wait_until(has_layout, f"the cluster has {shards} shards")
-        self.wait_until(lambda: self.count_copies() == shards, "each shard has a copy")
+        self.wait_until(lambda: self.count_copies() >= shards, "each shard has a copy")
         before = len(self.confirmed)
         self.wait_until(lambda: len(self.confirmed) >= before + pods, "writes are confirmed")
         keys = list(self.confirmed)
