@@ -10,7 +10,7 @@ from shoal.cli.torture.plan import Settings
 
 MEGABYTE = 1 << 20
 _WARM_UP_BYTES = 8 * MEGABYTE
-"""A node imports some code and starts some threads only when it first needs them."""
+"""A node imports some code only when it first needs it, and its caches of migrations fill slowly."""
 
 
 @dataclass(frozen=True, slots=True)
