@@ -6,6 +6,7 @@ from collections.abc import Sequence
 
 from shoal.cli.console.output import Json, Printer, confirm, text_of
 from shoal.cli.console.wording import count
+from shoal.cli.diagnosis.reachability import is_refusal
 from shoal.cli.errors import CliError
 from shoal.cli.migration.conflicts import PREFIX, Conflict
 from shoal.cli.migration.key_mover import MigrateOptions
@@ -108,6 +109,12 @@ async def run_fix(
 
 async def _plan_rescue(cluster: Cluster, printer: Printer) -> lost_nodes.Rescue:
     await cluster.wait_for_agreement(_REJOIN_TIMEOUT)
+    for lost in cluster.view.lost_primaries:
+        if is_refusal(lost.reason):
+            raise CliError(
+                f"the primary {lost.line.id} runs, and only refuses this tool: {lost.reason}",
+                [f"See shoal why {cluster.view.seed}. To give up its keys, stop it first."],
+            )
     rescue = await lost_nodes.plan_rescue(cluster)
     if rescue.sentences:
         printer.step("Plan for the absent nodes:")

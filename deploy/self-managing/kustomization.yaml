@@ -23,16 +23,6 @@ patches:
       - {op: add, path: /spec/template/spec/containers/0/ports/-, value: {name: plain, containerPort: 6380}}
   - target: {kind: NetworkPolicy, name: shoal}
     patch: |-
-      - {op: replace, path: /spec/ingress/0/ports/0/port, value: 6380}
-      # Nodes also talk on the client port, and a clone in another namespace knows these pods from its copied volumes.
-      - op: add
-        path: /spec/ingress/-
-        value:
-          ports: [{port: 6379}]
-          from:
-            - podSelector: {}
-            - namespaceSelector: {}
-              podSelector:
-                matchExpressions: [{key: app.kubernetes.io/name, operator: NotIn, values: [shoal]}]
+      - {op: add, path: /spec/ingress/0/ports/-, value: {port: 6380}}
   - patch: |-
       {$patch: delete, apiVersion: batch/v1, kind: Job, metadata: {name: shoal-create}}

@@ -82,14 +82,6 @@ def test_the_self_managing_set_ups_lead_to_a_port_like_that_of_up_plain() -> Non
         assert config.cluster_plain_port == port != config.port
 
 
-def test_the_overlay_closes_the_client_port_to_the_nodes_of_other_namespaces() -> None:
-    rules = overlay_resources(SELF_MANAGING)["NetworkPolicy", "shoal"]["spec"]["ingress"]
-    (rule,) = (rule for rule in rules if {"port": 6379} in rule["ports"])
-    ((label, value),) = NODES["spec"]["template"]["metadata"]["labels"].items()
-    no_nodes = {"matchExpressions": [{"key": label, "operator": "NotIn", "values": [value]}]}
-    assert rule["from"] == [{"podSelector": {}}, {"namespaceSelector": {}, "podSelector": no_nodes}]
-
-
 def test_the_kustomization_uses_every_file() -> None:
     kustomization = yaml.safe_load((MANIFESTS / "kustomization.yaml").read_text())
     used = {*kustomization["resources"], *kustomization["configMapGenerator"][0]["files"]}

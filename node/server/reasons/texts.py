@@ -11,6 +11,7 @@ from shoal.node.server.cluster.shared_state.peers import ANY_VERSION
 from shoal.node.server.persistence.aof_state import AofMode
 from shoal.node.server.reasons.reason import Parts
 from shoal.node.server.state.link_login import DENIED
+from shoal.node.server.state.link_proof import DIFFERENT
 
 _START_EMPTY = "move its folder aside and restart it"
 PEER_LOGIN = (
@@ -107,7 +108,10 @@ def rollout(parts: Parts, cluster: ClusterMode) -> str:
 @in_cluster
 def cure_catching_up(parts: Parts, cluster: ClusterMode) -> str:
     missing = parts.shared_state.peers.describe_missing(ANY_VERSION)
-    return f"It needs a majority of the voters ({missing}). Start those that are down. {PEER_LOGIN}"
+    cure = "Give it their cluster-secret." if DIFFERENT in missing else PEER_LOGIN
+    if DENIED in missing:
+        cure += " If its password is the new one, add that on another node with ACL SETUSER."
+    return f"It needs a majority of the voters ({missing}). Start those that are down. {cure}"
 
 
 @in_cluster

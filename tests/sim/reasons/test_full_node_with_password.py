@@ -2,6 +2,9 @@
 
 from functools import partial
 
+import pytest
+
+from shoal.cli.errors import CliError
 from tests.sim.nodes import tool
 from tests.sim.reasons.asking import why
 from tests.sim.shared_state.sharing import Sharing
@@ -14,3 +17,5 @@ def test_the_tool_names_maxclients(monkeypatch):
     cluster.run(100)
     assert "maxclients" in why(cluster, cluster.nodes[0])["node-unreadable"]["advice"]
     assert "shoal fix" not in str(tool.run_tool(cluster, "check"))
+    with pytest.raises(CliError, match="only refuses"):
+        tool.run_tool(cluster, "fix", "--yes", "--fix-with-unreachable-primaries")
