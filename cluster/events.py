@@ -158,6 +158,7 @@ class ReplicaAhead:
     """A replica has newer data than the files from which this primary has started."""
 
     node: str
+    stamp: tuple[int, int]
 
 
 @dataclass(frozen=True, slots=True)

@@ -289,8 +289,8 @@ class ClusterMachine:
                     ownership.reconcile_with_dataset(context, slots)
             case DatasetCopied():
                 shard_data.on_copied(context, event)
-            case ReplicaAhead(node):
-                empty_restart.yield_to(context, node)
+            case ReplicaAhead(node, stamp):
+                empty_restart.yield_to(context, node, stamp)
             case HealthChanged():
                 resignation.record_health(context, event)
             case WritesPaused(offset):

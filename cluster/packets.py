@@ -96,6 +96,8 @@ def _on_other(context: Context, event: MessageReceived, header: Header, link: Li
             voting.grant_or_deny_vote(context, sender, header, link)
         case FailoverAuthAck():
             election.receive_vote(context, sender, header)
+        case Update() as update if update.node == context.myself.id:
+            old_files.receive_own_update(context, update)
         case Update() as update:
             ownership.receive_update(context, update)
         case ManualFailoverStart(header) if header.message_flags & MessageFlag.FORCE_ACK:

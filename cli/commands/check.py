@@ -72,7 +72,7 @@ async def run_check(
             )
         if len(view.unreachable) > len(refusing):
             printer.warning("Not all nodes answer. Start them, or remove them with shoal del-node.")
-        reasons = _check_reasons(view, states, printer, strict=strict)
+        reasons = _check_reasons(view, states, printer, strict=strict) if sound else []
         absences = list(_absences(view, states)) if strict else []
         for text in absences:
             printer.error(text)

@@ -69,9 +69,13 @@ async def plan_rescue(cluster: Cluster) -> Rescue:
     orphans = [n for n in view.replicas if n.line.primary_id not in live and _slots_of_primary(n) & free]
     info = await _read_info(cluster) if orphans else {}
 
-    def rank(node: LiveNode) -> tuple[bool, int, int]:
-        offset = info[node.id].get("slave_repl_offset", "")[:20]
-        return node.keys > 0, int(offset) if offset.isdecimal() else 0, node.keys
+    has_stamps = all("cluster_data_stamp" in node.state for node in orphans if node.keys)
+
+    def rank(node: LiveNode) -> list[int]:
+        """An AOF brings back a stamp, but no offset."""
+        epoch, _, at_ms = node.state.get("cluster_data_stamp", "").partition("-")
+        texts = *((epoch, at_ms) if has_stamps else ()), info[node.id].get("slave_repl_offset", "")
+        return [node.keys > 0, *(int(text[:20]) if text.isdecimal() else 0 for text in texts), node.keys]
 
     successors, taken = [], view.claimed_bits
     for node in sorted(orphans, key=rank, reverse=True):

@@ -286,7 +286,7 @@ def _request_votes(context: Context, primary: Node, is_forced: bool) -> None:
     wait_ms = REPEAT_DELAY_MS << len(election.votes)
     election.repeat_at_ms = context.now_ms + wait_ms + context.rng.randrange(wait_ms)
     election.requested_ms = election.requested_ms or context.now_ms
-    election.epoch, election.votes[epoch] = epoch, context.own_vote
+    election.epoch, election.votes[epoch] = epoch, context.own_vote | old_files.vote_of(context, primary)
     election.claim = primary.config_epoch, primary.slot_bits
     context.log(Level.NOTICE, f"Starting a failover election for epoch {epoch}.")
     context.record_own(Kind.ELECTION, f"asked for votes to replace {primary.id} in epoch {epoch}")

@@ -26,16 +26,19 @@ know the primary's address, so it also asks them (see probes.py).
 
 from __future__ import annotations
 
-from shoal.cluster.bus.messages import Fail
+from shoal.cluster.bus.messages import Fail, Module
 from shoal.cluster.effects import Level
 from shoal.cluster.failover import cluster_state, election
 from shoal.cluster.membership import links
 from shoal.cluster.state.context import Context, Silence
 from shoal.cluster.state.history import SERVES_EMPTY, Kind
+from shoal.cluster.state.sentinel_state import MODULE_ID, MessageKind
 from shoal.cluster.state.view import Node
 
 GRACE_TIMEOUTS = 3
 QUIET_TIMEOUTS = 2
+STAMPS_MS = 1200
+"""Within this time, each running replica tries to sync, and so shows its stamp."""
 
 
 def start_silence_if_empty(context: Context) -> None:
@@ -49,17 +52,19 @@ def start_silence_if_empty(context: Context) -> None:
     _start_silence(context, "owns slots and has replicas, but came back without data")
 
 
-def yield_to(context: Context, node_id: str) -> None:
+def yield_to(context: Context, node_id: str, stamp: tuple[int, int]) -> None:
     """Files that are older than a replica's data count like none (see `stamps.py` in the server)."""
-    is_ours = context.view.nodes.get(node_id) in context.myself.replicas
-    if is_ours and context.terms is None and not context.view.awaiting_failover:
-        _start_silence(context, f"came back with older data than {node_id} has", node_id)
+    if context.view.nodes.get(node_id) not in context.myself.replicas:
+        return  # it tries again, and we meet it meanwhile
+    if not context.view.awaiting_failover:
+        _start_silence(context, f"came back with older data than {node_id} has")
+    context.silence.newer[node_id] = stamp
 
 
-def _start_silence(context: Context, reason: str, newer_replica: str = "") -> None:
+def _start_silence(context: Context, reason: str) -> None:
     links.close_all(context)
     context.view.awaiting_failover = context.view.spares_replicas = True
-    context.silence = Silence(since_ms=context.now_ms, newer_replica=newer_replica)
+    context.silence = Silence(since_ms=context.now_ms)
     text = f"This primary {reason}: staying silent so that a replica that has the data can take over."
     context.log(Level.WARNING, text)
 
@@ -82,6 +87,8 @@ def awaited_replicas(context: Context) -> list[Node]:
     is_empty = view.spares_replicas and context.myself.owns_slots and context.dataset.is_empty()
     if not (is_empty and settings.keeps_layout) or settings.allows_data_loss or context.terms is not None:
         return []
+    if settings.has_aof and context.data_shard:
+        return []  # the AOF shows that the keys were deleted
     unheard = [node for node in context.myself.replicas if not node.data_received_ms]
     return [node for node in unheard + _replicas_with_data(context) if not view.is_displaced(node)]
 
@@ -98,6 +105,8 @@ def _wait(context: Context) -> None:
         _serve(context)
         context.view.spares_replicas = context.awaits_majority = True
         context.silence = Silence(since_ms=context.now_ms)
+    elif context.silence.newer and not is_overdue:
+        _name_successor(context)
     elif holders and (have_all_reported or is_overdue):
         _resign(context)
         _renew_quiet_links(context, holders)
@@ -110,8 +119,8 @@ def _grace_ms(context: Context) -> int:
 
 
 def _replicas_with_data(context: Context) -> list[Node]:
-    newer, replicas = context.silence.newer_replica, context.myself.replicas
-    return [each for each in replicas if each.id == newer or each.replication_offset > context.offset]
+    newer, replicas = context.silence.newer, context.myself.replicas
+    return [each for each in replicas if each.id in newer or each.replication_offset > context.offset]
 
 
 def _could_serve(context: Context) -> bool:
@@ -133,6 +142,21 @@ def _resign(context: Context) -> None:
         if link_id not in silence.resigned_on:
             context.send(link, Fail(context.header(), context.myself.id), despite_silence=True)
     silence.resigned_on = frozenset(inbound)
+
+
+def _name_successor(context: Context) -> None:
+    """Replicas rank each other by offsets, which a restart makes vague. Only we have seen their stamps."""
+    silence, me = context.silence, context.myself
+    ahead = [node for node in me.replicas if node.id in silence.newer]
+    if not ahead or (ahead != me.replicas and context.now_ms < silence.since_ms + STAMPS_MS):
+        return
+    best = max(ahead, key=lambda node: (silence.newer[node.id], node.replication_offset))
+    link = context.view.links.get(best.inbound_link)
+    if link is not None and not silence.resigned_on & context.view.links.keys():
+        silence.resigned_on = frozenset([link.id])
+        request = Module(context.header(), MODULE_ID, MessageKind.TAKE_OVER, me.id.encode())
+        for message in (Fail(context.header(), me.id), request):
+            context.send(link, message, despite_silence=True)
 
 
 def _renew_quiet_links(context: Context, replicas: list[Node]) -> None:

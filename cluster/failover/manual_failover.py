@@ -48,7 +48,7 @@ def ask_to_take_over(context: Context, replica: Node) -> None:
 
 
 def take_over_if_safe(context: Context, *, force: bool) -> None:
-    """On the replica that another node has chosen. Without the primary, only a term makes it safe."""
+    """On the replica that another node has chosen. Force needs a term, or a primary that has resigned."""
     if context.myself.primary is None:
         return
     if context.manual.active:  # several nodes were asked, or our paused primary has nothing to send
@@ -56,8 +56,9 @@ def take_over_if_safe(context: Context, *, force: bool) -> None:
             _start(context)
         return
     is_durable = context.terms is not None and context.terms.marker is not None
+    is_safe_alone = is_durable or context.myself.primary.has_resigned
     may_lead = context.has_shard_data and not (followers.is_follower(context) or context.myself.nofailover)
-    if may_lead and (is_durable if force else context.primary_link_up or _needs_no_link(context)):
+    if may_lead and (is_safe_alone if force else context.primary_link_up or _needs_no_link(context)):
         _record_fault(context, context.myself.primary)
         request(context, force=force)
     else:

@@ -7,15 +7,16 @@ The rule: while a node has slots and replicas in our view, we ignore these repor
 - It is a replica in the same shard, but its primary has no greater config epoch, as a successor would.
 - With a layout: it lacks slots, and has a smaller config epoch or is in another shard. A node leaves a shard
   only when others have claimed all its slots.
-Once such a report is certainly not a late packet, its replicas run for election.
+Once such a report is certainly not a late packet, its replicas run for election. With a layout, if they
+are all gone for good and the node has data of the same shard, it is told to take its slots again.
 Why it ends: the winner's claim takes the slots, or the claim that we had missed. Then the node's word counts.
 """
 
 from __future__ import annotations
 
-from shoal.cluster.bus.messages import Ping
+from shoal.cluster.bus.messages import Ping, Update
 from shoal.cluster.effects import Level
-from shoal.cluster.slot_owners import ownership
+from shoal.cluster.slot_owners import epochs, ownership
 from shoal.cluster.slot_sets import bitmap_to_bits
 from shoal.cluster.state.context import Context, name_of
 from shoal.cluster.state.view import ClusterView, Link, Node
@@ -23,7 +24,11 @@ from shoal.cluster.state.view import ClusterView, Link, Node
 
 def contradicts_ownership(context: Context, sender: Node, message: Ping, link: Link) -> bool:
     """Whether to ignore the role and the claim in this packet."""
-    if not (sender.owns_slots and sender.replicas and _is_impossible(context.view, sender, message)):
+    view = context.view
+    may_resume = (
+        view.spec and message.header.replica_of and message.extensions.shard_id in (sender.shard_id, None)
+    )
+    if not (sender.owns_slots and (sender.replicas or may_resume) and _is_impossible(view, sender, message)):
         sender.doubted_epoch, sender.has_old_files = 0, False
         return False
     if sender.doubted_epoch != sender.config_epoch:
@@ -32,6 +37,11 @@ def contradicts_ownership(context: Context, sender: Node, message: Ping, link: L
     if not (sender.has_old_files or ownership.may_be_stale(context, sender, link)):
         sender.has_old_files = True
         context.log(Level.WARNING, f"Node {name_of(sender)} does not know its slots. Its files may be old.")
+    is_last = sender.has_old_files and all(
+        node.is_failing and view.is_displaced(node) for node in sender.replicas
+    )
+    if is_last and may_resume and message.extensions.shard_id:
+        context.send(link, Update(context.header(), sender.config_epoch, sender.id, sender.bitmap))
     return True
 
 
@@ -51,3 +61,23 @@ def must_be_replaced(primary: Node | None) -> bool:
     if primary is None or not primary.has_old_files:
         return False
     return primary.owns_slots and primary.doubted_epoch == primary.config_epoch
+
+
+def vote_of(context: Context, primary: Node) -> set[str]:
+    """It does not know that it votes. Its only replica has no rival, and may count that vote if it must."""
+    if not must_be_replaced(primary) or primary.replicas != [context.myself]:
+        return set()
+    return set() if context.view.is_majority_where(lambda node: node is not primary) else {primary.id}
+
+
+def receive_own_update(context: Context, update: Update) -> None:
+    """Only old files make another node know a greater config epoch of ours than we do."""
+    me = context.myself
+    is_news = me.config_epoch < update.config_epoch >= me.shard_primary.config_epoch
+    if is_news and me.is_replica and context.view.spec is not None and context.has_shard_data:
+        context.log(
+            Level.WARNING, "This node's files are old, but no other has its slots. It takes them again."
+        )
+        ownership.become_primary(context)
+        epochs.set_own(context, update.config_epoch)
+        context.view.assign(bitmap_to_bits(update.slots), me)

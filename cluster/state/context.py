@@ -125,8 +125,8 @@ class Silence:
     """When the silence began or, afterward, when it ended."""
     resigned_on: frozenset[int] = frozenset()
     """The open links on which we have sent FAIL about ourselves."""
-    newer_replica: str = ""
-    """Set if our files are old, and not empty."""
+    newer: dict[str, tuple[int, int]] = field(default_factory=dict)
+    """If our files are only old: the stamps of the replicas that are ahead of them."""
     has_warned: bool = False
 
 

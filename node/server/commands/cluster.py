@@ -68,10 +68,14 @@ def cluster_info_text(server: Server, cluster: ClusterMode) -> bytes:
         text += b"cluster_shared_state:%b\r\n" % (b"ok" if shared.has_caught_up else b"catching-up")
         text += b"cluster_shared_changes:%d\r\n" % shared.store.records.counter
         text += b"cluster_shared_overrides:%b\r\n" % b",".join(shared.configured.overridden_directives())
+    if stamp := server.replication.history.timeline.stamp:
+        text += b"cluster_data_stamp:%d-%d\r\n" % stamp
     if server.config.cluster_whole_databases:
         text += b"cluster_whole_databases:1\r\n"
     if server.config.cluster_single_shard:
         return text + _single_shard_info(server)
+    if stamp := server.replication.history.timeline.stamp:
+        text += b"cluster_data_stamp:%d-%d\r\n" % stamp
     if server.config.cluster_whole_databases:
         text += b"cluster_databases:%d\r\n" % server.config.cluster_databases
     return text

@@ -218,9 +218,10 @@ def psync(session: ServerSession, replid: bytes, offset: bytes, *request: bytes)
         replication.psync_server.log_wrong_offset(session)
         raise CommandError(_NOT_AN_INTEGER)
     replica, cluster = replication.psync_server.replica_of(session), session.server.cluster
-    if cluster is not None and replication.stamps.must_yield_to(replica.timeline):
+    if cluster and replica.timeline.stamp and replication.stamps.must_yield_to(replica.timeline):
         require_member(session.server.context, session, replica.node_id, "NOMASTERLINK")
-        cluster.step(ReplicaAhead(replica.node_id))
+        cluster.step(ReplicaAhead(replica.node_id, replica.timeline.stamp))
+        raise CommandError("NOMASTERLINK Can't SYNC: the replica has newer data than my files")
     replication.stamps.advance()  # a snapshot needs the gap
     replication.psync_server.psync(session, name, number)
     return NO_REPLY

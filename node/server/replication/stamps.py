@@ -36,18 +36,27 @@ class Stamps:
 
     def files_loaded(self) -> None:
         """A node without keys begins a new dataset."""
-        keyspace = self._context.keyspace
-        if not len(keyspace):
+        if not len(self._context.keyspace):
             self._history.timeline = Timeline()
-        self._stamped_changes = keyspace.changes
+        self._stamped_changes = self._changes
         self._is_from_files = self._history.timeline.stamp is not None
 
     def synced(self) -> None:
         self._is_from_files = False
 
     def must_yield_to(self, replica: Timeline) -> bool:
-        is_unchanged = self._is_from_files and self._stamped_changes == self._context.keyspace.changes
-        return is_unchanged and self._is_stamping and replica.is_ahead_of(self._history.timeline)
+        is_unchanged = self._is_from_files and self._changes == self._stamped_changes
+        is_durable = self._context.gates.is_durable
+        return (
+            is_unchanged
+            and self._is_stamping
+            and not is_durable
+            and replica.is_ahead_of(self._history.timeline)
+        )
+
+    @property
+    def _changes(self) -> int:
+        return self._context.keyspace.changes - self._stream.shared_changes
 
     @property
     def _is_stamping(self) -> bool:
@@ -65,9 +74,9 @@ class Stamps:
             return
         if self._is_from_files and timeline.stamp and (is_promotion or not self._has_gap):
             timeline, self._has_gap = timeline.with_gap(keyspace.now_ms), True
-        if is_promotion or keyspace.changes != self._stamped_changes:
+        if is_promotion or self._changes != self._stamped_changes:
             timeline = timeline.with_stamp(cluster.view.myself.config_epoch, keyspace.now_ms)
-            self._stamped_changes, self._is_from_files = keyspace.changes, False
+            self._stamped_changes, self._is_from_files = self._changes, False
         if (commands := self._record(timeline)) and self._stream.is_recording:
             self._stream.forward(commands)
 

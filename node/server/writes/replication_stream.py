@@ -37,6 +37,8 @@ class ReplicationStream:
         """On a replica, returns the database that its primary has selected. None on a primary."""
         self._selector = DatabaseSelector()
         self._acks_requested_at = -1
+        self.shared_changes = 0
+        """The keyspace's changes that came from the shared state. Any successor would make them too."""
 
         # Durable mode
         self.marker: Marker | None = None

@@ -10,14 +10,15 @@ from shoal.cluster.settings import Layout
 from tests.sim.layout_runs.fleet import Fleet
 from tests.sim.layout_runs.test_record import DURABLE, KEY, final_value, kill, spares
 from tests.sim.layout_runs.test_upkeep import LONG_MS, replica_of
+from tests.sim.nodes.tool import run_tool
 
 MODES = {"durable": {"appendonly": True, **DURABLE}, "aof": {"appendonly": True}, "snapshots": {}}
 in_each_mode = pytest.mark.parametrize("mode", MODES)
 
 
-def start(mode, layout=None, spare=0):
+def start(mode, layout=None, spare=0, **directives):
     layout = layout or Layout(3, 1)
-    fleet = Fleet(0, layout.nodes + spare, layout, **MODES[mode]).settle()
+    fleet = Fleet(0, layout.nodes + spare, layout, **MODES[mode], **directives).settle()
     fleet.ask(fleet.owner_of(0), "SET", f"{KEY}expires", 1, "PX", 2000)
     write(fleet, "old")
     return fleet, fleet.owner_of(0), replica_of(fleet, fleet.owner_of(0))
@@ -99,7 +100,7 @@ def test_a_peer_that_comes_too_late_keeps_its_data_aside(mode):
 
 
 @in_each_mode
-@pytest.mark.parametrize("layout", [Layout(3, 1), Layout(1, 2)], ids=str)
+@pytest.mark.parametrize("layout", [Layout(3, 1), Layout(1, 2), Layout(1, 1)], ids=str)
 def test_a_primary_whose_files_call_it_a_replica_is_replaced(mode, layout):
     fleet, _, replica = start(mode, layout)
     put_back = copy_volume(replica)
@@ -138,3 +139,76 @@ def test_a_primary_yields_to_no_stranger():
     claim = "REPLCONF", "set-cluster-node-id", replica.id, "capa", "stamp=99-1"
     assert "cluster-secret" in str(fleet.settle().ask_all(primary, [claim, ("PSYNC", "?", -1)])[1])
     assert fleet.ask(primary, "GET", KEY) == "old"
+
+
+@pytest.mark.parametrize("newest", [0, 1])
+def test_the_replica_with_the_newest_data_takes_over(newest):
+    fleet, primary, _ = start("aof", Layout(1, 2))
+    older = [node for node in fleet.nodes if node is not primary][1 - newest]
+    put_back = copy_volume(primary)
+    write(fleet, "newer")
+    put_back_too = copy_volume(older)
+    write(fleet, "newest")
+    restart_all(fleet, lambda: (put_back(), put_back_too()))
+    assert final_value(fleet) == "newest" and not kept(fleet)
+
+
+@pytest.mark.parametrize("newest", [0, 1])
+def test_a_repair_promotes_the_replica_with_the_newest_data(newest):
+    fleet, primary, _ = start("aof", Layout(1, 2))
+    put_back = copy_volume([node for node in fleet.nodes if node is not primary][1 - newest])
+    write(fleet, "new")
+    for node in fleet.nodes:
+        node._directives["cluster_replica_no_failover"] = True
+    restart_all(fleet, put_back, but=primary)
+    fleet.run(LONG_MS)
+    run_tool(fleet, "fix", "--yes", "--fix-with-unreachable-primaries")
+    fleet.add()
+    assert final_value(fleet) == "new"
+
+
+def test_a_shared_library_is_no_write_that_ends_the_yielding():
+    fleet, primary, replica = start("aof", cluster_shared_state=True)
+    put_back = copy_volume(primary)
+    fleet.ask(primary, "FUNCTION", "LOAD", "#!lua name=a\nredis.register_function('f', function() end)")
+    write(fleet, "new")
+    restart_all(fleet, put_back, but=replica)
+    fleet.run(3000)
+    assert final_value(fleet, replica) == "new"
+
+
+def test_a_whole_shard_goes_back_to_before_its_primary_was_replaced():
+    fleet, primary, replica = start("aof", cluster_blacklist_ttl=3)
+    put_back = copy_volume(primary), copy_volume(replica)
+    fleet.wipe(primary)
+    write(fleet.settle(), "new")
+    for node, each in zip(kill(primary, replica), put_back, strict=True):
+        each()
+        fleet.restart(node)
+    assert final_value(fleet) == "old"
+
+
+def test_a_primary_yields_to_a_replica_that_its_files_do_not_know():
+    fleet, primary, replica = start("aof", Layout(1, 1))
+    put_back = copy_volume(primary)
+    fleet.wipe(replica)
+    write(fleet.settle(), "new")
+    restart_all(fleet, put_back)
+    assert final_value(fleet) == "new"
+
+
+def test_a_primary_does_not_wait_for_a_replica_that_is_down_before_it_yields():
+    fleet, primary, replica = start("snapshots", Layout(1, 2))
+    kill(replica)
+    fleet.ask(primary, "SET", KEY, "new")
+    fleet.run(200)
+    fleet.restart(primary)
+    fleet.run(3000)
+    assert fleet.ask(fleet.owner_of(0), "GET", KEY) == "new"
+
+
+def test_a_shard_whose_keys_were_deleted_takes_a_spare():
+    fleet, primary, replica = start("aof", spare=1)
+    fleet.ask(primary, "FLUSHALL")
+    kill(replica)
+    assert final_value(fleet, primary) is None

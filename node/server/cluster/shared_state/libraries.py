@@ -103,6 +103,7 @@ class SharedLibraries:
     def match_records(self) -> None:
         if not (self.has_any and self.is_due):
             return
+        changes = self._context.keyspace.changes
         wanted, present = self._wanted(), self._functions.libraries
         self._delete(
             [name for name in present if name in self.records and present[name].code != wanted.get(name)]
@@ -114,6 +115,7 @@ class SharedLibraries:
         if self._load(list(copies.values())):
             self._load_each(copies)
         self._propagation.propagate_recorded()
+        self._propagation.stream.shared_changes += self._context.keyspace.changes - changes
         self._matching = self._context.keyspace.functions
 
     def _wanted(self) -> dict[bytes, bytes]:
