@@ -148,7 +148,8 @@ def _name_successor(context: Context) -> None:
     """Replicas rank each other by offsets, which a restart makes vague. Only we have seen their stamps."""
     silence, me = context.silence, context.myself
     ahead = [node for node in me.replicas if node.id in silence.newer]
-    if not ahead or (ahead != me.replicas and context.now_ms < silence.since_ms + STAMPS_MS):
+    wait_ms = min(STAMPS_MS, context.settings.node_timeout_ms // 2)  # or the usual election comes first
+    if not ahead or (ahead != me.replicas and context.now_ms < silence.since_ms + wait_ms):
         return
     best = max(ahead, key=lambda node: (silence.newer[node.id], node.replication_offset))
     link = context.view.links.get(best.inbound_link)

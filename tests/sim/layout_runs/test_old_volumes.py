@@ -212,3 +212,11 @@ def test_a_shard_whose_keys_were_deleted_takes_a_spare():
     fleet.ask(primary, "FLUSHALL")
     kill(replica)
     assert final_value(fleet, primary) is None
+
+
+def test_a_replica_that_was_replaced_beats_the_spare_that_has_copied_the_old_data():
+    fleet, primary, replica = start("aof", spare=1, cluster_blacklist_ttl=3)
+    put_back = copy_volume(primary)
+    write(fleet, "new")
+    restart_all(fleet, put_back, but=replica)
+    assert final_value(fleet.settle(), replica) == "new"
