@@ -291,7 +291,7 @@ def _request_votes(context: Context, primary: Node, is_forced: bool) -> None:
     context.log(Level.NOTICE, f"Starting a failover election for epoch {epoch}.")
     context.record_own(Kind.ELECTION, f"asked for votes to replace {primary.id} in epoch {epoch}")
     agreement.introduce_candidate(context)
-    if primary.fail:
+    if primary.fail and not (is_forced and primary.has_resigned):  # its choice needs no rivals
         context.broadcast(Fail(context.header(), primary.id))
     election.needs_check = not is_forced and data_age.needs_check(context)
     flags = MessageFlag.FORCE_ACK if is_forced else MessageFlag.NONE
