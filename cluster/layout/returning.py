@@ -58,7 +58,7 @@ def has_forgotten_us(context: Context, node: Node) -> bool:
 def is_forgotten(context: Context) -> bool:
     if not context.upkeep.unknown_to:
         return False
-    owners = [node for node in context.view.others() if node.owns_slots and node.is_working]
+    owners = [n for n in context.view.others() if n.owns_slots and n.is_working and not n.has_old_files]
     return bool(owners) and all(has_forgotten_us(context, node) for node in owners)
 
 

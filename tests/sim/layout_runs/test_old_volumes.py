@@ -177,14 +177,15 @@ def test_a_shared_library_is_no_write_that_ends_the_yielding():
     assert final_value(fleet, replica) == "new"
 
 
-def test_a_whole_shard_goes_back_to_before_its_primary_was_replaced():
+@pytest.mark.parametrize("moves", [False, True])
+def test_a_whole_shard_goes_back_to_before_its_primary_was_replaced(moves):
     fleet, primary, replica = start("aof", cluster_blacklist_ttl=3)
     put_back = copy_volume(primary), copy_volume(replica)
     fleet.wipe(primary)
     write(fleet.settle(), "new")
     for node, each in zip(kill(primary, replica), put_back, strict=True):
         each()
-        fleet.restart(node)
+        fleet.restart(node, moves=moves)
     assert final_value(fleet) == "old"
 
 
