@@ -100,7 +100,7 @@ class CompleteNodesForgetNothing(Checker):
 
     def started(self, node: Node) -> None:
         state, (shard, position) = node.cluster.machine.terms, self._counted.pop(node, ("", NO_POSITION))
-        if state is None or state.shard != shard or state.won:  # a lone node wins a term at once
+        if state is None or state.shard != shard or len(state.nodes) == 1:  # a spare confirms no write
             return
         if state.is_complete and state.position < position:
             raise Violation(f"{node} restarted as complete at {state.position}, but confirmed {position}")
