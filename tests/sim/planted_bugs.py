@@ -22,7 +22,7 @@ from shoal.cluster.failover import (
 from shoal.cluster.machine import ClusterMachine
 from shoal.cluster.membership import vacancies
 from shoal.cluster.settings import ClusterSettings
-from shoal.cluster.slot_owners import epochs, open_slots, ownership
+from shoal.cluster.slot_owners import epochs, old_files, open_slots, ownership
 from shoal.cluster.slot_sets import slots_of
 from shoal.cluster.state.markers import Keeping
 from shoal.cluster.state.unsaved import Unsaved
@@ -366,6 +366,7 @@ def believe_late_packets(patch: MonkeyPatch) -> None:
         "may_be_stale",
         lambda context, owner, link: owner.claimed_on in context.view.links and doubt(context, owner, link),
     )
+    patch.setattr(old_files, "contradicts_ownership", _do_nothing)
     for name in "recognize_successor", "follow_successor":
         patch.setattr(ownership, name, unless_demoted(getattr(ownership, name)))
 
@@ -421,7 +422,7 @@ def invite_no_empty_node(patch: MonkeyPatch) -> None:
 
 @bug("wiped the last copy", story="absent_replicas")
 def keep_no_copy_aside(patch: MonkeyPatch) -> None:
-    patch.setattr(LastCopy, "_is_needed", lambda *arguments: False)
+    patch.setattr(LastCopy, "holds_back", lambda *arguments: False)
 
 
 @bug("wiped the last copy", story="old_snapshots")

@@ -54,6 +54,7 @@ def test_a_durable_shard_takes_a_spare(layout, role):
 def test_a_replaced_node_does_not_take_over(monkeypatch, has_rule):
     if not has_rule:
         monkeypatch.setattr(terms, "_is_barred", lambda context, state: False)
+        monkeypatch.setattr(terms, "_doubts_files", lambda context, state: False)  # it would save this write
     fleet = three_shards(1, **DURABLE)
     primary = fleet.owner_of(0)
     (old,) = kill(replica_of(fleet, primary))

@@ -114,7 +114,7 @@ def test_a_drain_that_evicts_keys_says_so_once_for_each_migration():
     fleet.set_layout(Layout(1, 0))
     target = fleet.settle().owner_of(0)
     assert fleet.ask(target, "DBSIZE") < 200
-    assert str(fleet.ask(target, "CLUSTER", "EVENTS")).count("evicts keys") == 1
+    assert str(fleet.ask(target, "CLUSTER", "EVENTS")).count("evicts keys to make room") == 1
 
 
 def test_a_drain_goes_on_when_the_lost_replica_of_a_target_is_forgotten():
