@@ -127,7 +127,8 @@ class VotesFollowTheList(Checker):
         primary_id, epoch, until_ms = self._bound.get(node, ("", 0, 0))
         known = node.view.nodes.get(primary_id)
         is_same_failure = primary_id == predecessor.id and known is not None and known.config_epoch <= epoch
-        if is_same_failure and self.world.scheduler.now < until_ms:
+        is_voter = node.id in node.view.voters.ids  # otherwise it has not counted a vote of its own
+        if is_same_failure and is_voter and self.world.scheduler.now < until_ms:
             raise Violation(f"{node} wins against the sibling that it has voted for")
 
 
