@@ -58,8 +58,17 @@ class MajoritiesOverlap(Checker):
     def _is_live(self, holder: Node) -> bool:
         view = holder.view
         willing = [each for each in self._lists if self._held_by(each) <= view.voters.version]
+        if view.voters.is_primaries:  # with a replaced one, two of their majorities never needed to overlap
+            willing = [each for each in willing if not self._is_replaced(each)]
         ids = {each.id for each in willing if each.view.votes(each.view.myself)}
         return view.is_majority(ids & view.voter_ids)
+
+    def _is_replaced(self, node: Node) -> bool:
+        me, others = node.view.myself, (each.view.myself for each in self._lists)
+        return any(
+            each.owns_slots and each.shard_id == me.shard_id and each.config_epoch > me.config_epoch
+            for each in others
+        )
 
 
 class VotersForgetNothing(Checker):
