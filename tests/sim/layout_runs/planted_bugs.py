@@ -57,3 +57,4 @@ def delete_a_copy_before_leaving(patch: MonkeyPatch) -> None:
 @bug("too few copies|lost:", feature="layout durable", story="old_nodes_first", cluster_layout=Layout(3, 1))
 def bar_no_node(patch: MonkeyPatch) -> None:
     patch.setattr(terms, "_is_barred", lambda context, state: False)
+    patch.setattr(terms, "_doubts_files", lambda context, state: False)
