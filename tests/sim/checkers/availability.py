@@ -48,6 +48,7 @@ class Copies(Checker):
         """For a replica, a time at which its primary had nothing that it lacks now."""
         self.failed_ms: dict[Node, int] = {}
         self._complete: set[Node] = set()
+        self._copied_ms: dict[Node, int] = {}
         self._shard_ids: dict[Node, str] = {}
         self._held: dict[Node, set[Append]] = {}
 
@@ -76,6 +77,7 @@ class Copies(Checker):
 
     def replacing_dataset(self, node: Node, source: Node) -> None:
         self._complete.discard(node)
+        self._copied_ms[node] = self.world.scheduler.now
         self.in_sync_ms.pop(node, None)
 
     def ended(self, node: Node, ending: Ending) -> None:
@@ -85,7 +87,9 @@ class Copies(Checker):
         if not (has_snapshot or has_current_aof(node, loses_power=False)):
             self.in_sync_ms.pop(node, None)
         could_save = not node.cluster.save_error and node.storage.free_bytes is None
-        if self.is_complete(node) and has_files and could_save:
+        # After a full sync, only the next tick notes that the new AOF is whole.
+        had_tick = self.world.scheduler.now > self._copied_ms.get(node, 0) + self.world.options.tick_ms
+        if self.is_complete(node) and has_files and could_save and had_tick:
             self._complete.add(node)
         else:
             self._complete.discard(node)
