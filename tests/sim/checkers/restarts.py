@@ -100,8 +100,8 @@ class CompleteNodesForgetNothing(Checker):
 
     def started(self, node: Node) -> None:
         state, (shard, position) = node.cluster.machine.terms, self._counted.pop(node, ("", NO_POSITION))
-        if state is None or state.shard != shard or len(state.nodes) == 1:  # a spare confirms no write
-            return
+        if state is None or state.shard != shard or state.won or len(state.nodes) == 1:
+            return  # a lone node confirms no write, and a term makes it complete
         if state.is_complete and state.position < position:
             raise Violation(f"{node} restarted as complete at {state.position}, but confirmed {position}")
 
