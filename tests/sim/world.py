@@ -51,7 +51,7 @@ from tests.sim.nodes.process import running
 from tests.sim.nodes.storage import File
 from tests.sim.operator import Operator
 from tests.sim.options import Options
-from tests.sim.provider import Provider
+from tests.sim.provider import Provider, layout_of
 from tests.sim.shared_state.sharing import FILE as SHARED_FILE
 from tests.sim.shortcuts import shortcuts
 from tests.sim.stories import Stories
@@ -258,6 +258,15 @@ class World(Cluster):
             self.run(QUIET_MS)
             return ["equal nodes still exchange records"] * (b"SHARED-SYNC" in b"".join(sent))
 
+        def list_steps() -> list[str]:
+            first = len(self.log)
+            self.run(QUIET_MS + self.options.node_timeout_ms)
+            return [line for line in self.log[first:] if "For the layout, " in line]
+
+        if self.options.layout and any(
+            len(node.view.myself.replicas) > layout_of(node).replicas for node in self.alive
+        ):
+            self.converge(list_steps)  # the layout is met between two steps of an exchange over the zones
         sent, lines, self.network.max_delay_ms = [], len(self.log), 3
         self.network.on_send = lambda socket, item: isinstance(item, bytes) and sent.append(item)
         self.converge(list_activities)
