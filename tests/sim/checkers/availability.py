@@ -212,7 +212,7 @@ class Availability:
         groups = [group for voter in voters for group in voter.view.voter_groups]
         if self._world.options.durable_replicas:
             groups += [group for voter in voters for group in voter.view.record.keepers.groups if group]
-        return bool(shard) and all(2 * len(group & ids) > len(group) for group in groups)
+        return bool(shard and voters) and all(2 * len(group & ids) > len(group) for group in groups)
 
     def _has_data(self, owner: Node) -> bool:
         world, nodes = self._world, self._nodes_of(owner)
