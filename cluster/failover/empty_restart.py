@@ -1,4 +1,4 @@
-"""A primary that restarts empty stands aside, so that a replica with the data can take over.
+"""A primary that restarts empty, or with old data, stands aside, so that a replica can take over.
 
 How it arises: a supervisor restarts a primary that has no persistence, or has lost its disk, within the node
 timeout. The primary still owns its slots but has no keys. This may hit most or all primaries at once.
@@ -11,6 +11,7 @@ The rule:
   And once a replica reports a greater offset than its own, it *resigns*: it sends a FAIL message about
   itself, which needs no majority. It first waits for all replicas to report, so that the best one wins.
 - A replica whose primary has resigned runs for election however old its data is.
+- With old data, the silence begins when a replica shows a later stamp, and the primary names its successor.
 - The silence ends when every replica has reported that it has nothing to save.
 Why it ends: if no replica with data has been heard for three node timeouts plus the time for an election, the
 primary gives up. It may have been cut off itself, so it refuses PSYNC until it has reached a majority
@@ -18,6 +19,7 @@ primary gives up. It may have been cut off itself, so it refuses PSYNC until it 
 that returns later saves its data aside before it syncs (see `last_copy.py` in the server).
 With a layout, only `cluster-allow-data-loss` gives up data. Without it, the primary ends its silence, but
 serves neither keys nor PSYNC until each replica has reported, is forgotten or has a new node in its place.
+It need not wait if its AOF shows that the keys were deleted.
 
 A replica with data that may not run, as with `cluster-replica-no-failover`, keeps the shard down until an
 operator decides. Only a PONG clears FAIL, so this also works among Redis and Valkey nodes. The peers may not
@@ -26,13 +28,14 @@ know the primary's address, so it also asks them (see probes.py).
 
 from __future__ import annotations
 
-from shoal.cluster.bus.messages import Fail, Module
+from shoal.cluster.bus.messages import Fail
 from shoal.cluster.effects import Level
 from shoal.cluster.failover import cluster_state, election
 from shoal.cluster.membership import links
+from shoal.cluster.sentinel import requested_failover
 from shoal.cluster.state.context import Context, Silence
 from shoal.cluster.state.history import SERVES_EMPTY, Kind
-from shoal.cluster.state.sentinel_state import MODULE_ID, MessageKind
+from shoal.cluster.state.sentinel_state import MessageKind
 from shoal.cluster.state.view import Node
 
 GRACE_TIMEOUTS = 3
@@ -155,7 +158,7 @@ def _name_successor(context: Context) -> None:
     link = context.view.links.get(best.inbound_link)
     if link is not None and not silence.resigned_on & context.view.links.keys():
         silence.resigned_on = frozenset([link.id])
-        request = Module(context.header(), MODULE_ID, MessageKind.TAKE_OVER, me.id.encode())
+        request = requested_failover.message_about(context, MessageKind.TAKE_OVER, me)
         for message in (Fail(context.header(), me.id), request):
             context.send(link, message, despite_silence=True)
 

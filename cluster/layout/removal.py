@@ -18,7 +18,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 
 from shoal.cluster.layout.inventory import SILENT, Group, Inventory, Member
-from shoal.cluster.state.upkeep import IF_GONE, Action, Step
+from shoal.cluster.state.upkeep import Action, Step
 
 
 def steps(inventory: Inventory, draining: Sequence[Group]) -> Iterator[Step | str]:
@@ -42,7 +42,7 @@ def _remove(inventory: Inventory, group: Group, node: Member, *, is_drained: boo
         return Step(Action.RELEASE, idle[0].id) if idle else f"{node.id} still has replicas"
     if node is primary and node.is_lost and (short := _short_shard(inventory, node)):
         return f"{node.id} stays until the shard of {short.primary.id} is complete"
-    if group.slots and IF_GONE in primary.status.why_unfit:  # this node may have the last copy
+    if group.slots and primary.status.awaits_replica:  # this node may have the last copy
         return f"{primary.id} {primary.status.why_unfit}"
     copies = group.in_sync if is_drained else group.copies
     wanted = inventory.layout.replicas + (not (primary.stays or is_drained))

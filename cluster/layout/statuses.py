@@ -57,6 +57,7 @@ def own(context: Context) -> Status:
         is_paused=settings.layout_paused,
         data_bytes=data_bytes,
         evicts_above=evicts_above,
+        awaits_replica=bool(empty_restart.awaited_replicas(context)),
         keeps=" ".join(sorted(_kept(context))) if me.is_primary and (me.slot_count or has_open_slots) else "",
     )
 

@@ -51,7 +51,7 @@ def begin(context: Context, primary: Node) -> AnswerAdmin:
         return AnswerAdmin(refusal, is_error=True)
     state.request = FailoverRequest(primary, context.now_ms + ANSWER_MS)
     _note_wish(context, primary.id).was_asked_here = True
-    context.broadcast(_message(context, MessageKind.QUESTION, primary))
+    context.broadcast(message_about(context, MessageKind.QUESTION, primary))
     return AnswerAdmin()
 
 
@@ -135,7 +135,7 @@ def _choose_when_answered(context: Context, request: FailoverRequest) -> None:
     elif reports.of(context, primary) is None:
         manual_failover.ask_to_take_over(context, choice)
     else:
-        context.send(primary.link, _message(context, MessageKind.HAND_OVER, choice))
+        context.send(primary.link, message_about(context, MessageKind.HAND_OVER, choice))
 
 
 def _choose(context: Context, primary: Node, present: list[Node]) -> Node | str:
@@ -165,8 +165,8 @@ def _hand_over(context: Context, replica: Node) -> None:
 
 
 def ask_to_force(context: Context, replica: Node, primary: Node) -> None:
-    context.send(replica.link, _message(context, MessageKind.TAKE_OVER, primary))
+    context.send(replica.link, message_about(context, MessageKind.TAKE_OVER, primary))
 
 
-def _message(context: Context, kind: MessageKind, node: Node) -> Module:
+def message_about(context: Context, kind: MessageKind, node: Node) -> Module:
     return Module(context.header(), MODULE_ID, kind, node.id.encode())

@@ -8,7 +8,7 @@ The rule: while a node has slots and replicas in our view, we ignore these repor
 - With a layout: it lacks slots, and has a smaller config epoch or is in another shard. A node leaves a shard
   only when others have claimed all its slots.
 Once such a report is certainly not a late packet, its replicas run for election. With a layout, if they
-are all gone for good and the node has data of the same shard, it is told to take its slots again.
+are all gone for good and the node has data of the same shard, an UPDATE gives it its slots again.
 Why it ends: the winner's claim takes the slots, or the claim that we had missed. Then the node's word counts.
 """
 

@@ -49,6 +49,8 @@ class Status(NamedTuple):
     """0 if it never evicts. A primary reports both sizes only while the layout changes."""
     consent: str = ""
     """Set while it would give up the absent nodes (see recovery.py)."""
+    awaits_replica: bool = False
+    """Whether it has restarted empty, and a replica may have the last copy."""
 
     def encode(self) -> bytes:
         return "\n".join(value if isinstance(value, str) else str(int(value)) for value in self).encode()
@@ -56,18 +58,21 @@ class Status(NamedTuple):
     @classmethod
     def decode(cls, payload: bytes) -> Status:
         """Raises ValueError. Later versions may add lines."""
-        lines = [*payload.decode().split("\n"), "", "0", "0", ""][: len(cls._fields)]  # Shoal 0.3 lacks these
+        lacking = "", "0", "0", "", "0"  # in Shoal 0.3
+        lines = [*payload.decode().split("\n"), *lacking][: len(cls._fields)]
         if len(lines) < len(cls._fields) or not all(map(str.isprintable, lines)):
             raise ValueError("invalid status")
         primary, zone, why_unfit, failure = (line[:MAX_TEXT_LENGTH] for line in lines[:4])
-        relies_on, slots, replicas, *flags, keeps, size, limit, consent = lines[4:]
+        relies_on, slots, replicas, *flags, keeps, size, limit, consent, awaits = lines[4:]
         has_copy, has_keys, is_busy, may_lead, may_move, is_leaving, is_paused = (
             flag == "1" for flag in flags
         )
         truths = has_copy, has_keys, is_busy, may_lead, may_move, is_leaving, is_paused
         counts = parse_number(slots), parse_number(replicas)
         status = cls(primary, zone, why_unfit, failure, relies_on, *counts, *truths, keeps, consent=consent)
-        return status._replace(data_bytes=parse_number(size), evicts_above=parse_number(limit))
+        return status._replace(
+            data_bytes=parse_number(size), evicts_above=parse_number(limit), awaits_replica=awaits == "1"
+        )
 
 
 class Action(Enum):

@@ -120,6 +120,7 @@ class ClusterMode:
         self._context = context
         self.machine = machine
         self._replication = replication
+        replication.psync_server.tell_cluster = self.step
         self._propagation = propagation
         self._blocked_on_keys, self._postponed = blocked_on_keys, postponed
         self._pubsub = pubsub

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from shoal.cluster.events import ReplicaAhead
 from shoal.cluster.routing import sole_owner
 from shoal.cluster.state.markers import parse_term
 from shoal.node.commands.registry import command
@@ -27,7 +26,6 @@ from shoal.node.server.cluster.single_shard.sentinel_view import known_view
 from shoal.node.server.replication import marker_log, provenance
 from shoal.node.server.replication.failover import FailoverState
 from shoal.node.server.server_session import ServerSession
-from shoal.node.server.state.link_proof import require_member
 from shoal.node.server.writes import pop_log
 from shoal.node.server.writes.replica import Replica
 
@@ -217,12 +215,6 @@ def psync(session: ServerSession, replid: bytes, offset: bytes, *request: bytes)
     if number is None:
         replication.psync_server.log_wrong_offset(session)
         raise CommandError(_NOT_AN_INTEGER)
-    replica, cluster = replication.psync_server.replica_of(session), session.server.cluster
-    if cluster and replica.timeline.stamp and replication.stamps.must_yield_to(replica.timeline):
-        require_member(session.server.context, session, replica.node_id, "NOMASTERLINK")
-        cluster.step(ReplicaAhead(replica.node_id, replica.timeline.stamp))
-        raise CommandError("NOMASTERLINK Can't SYNC: the replica has newer data than my files")
-    replication.stamps.advance()  # a snapshot needs the gap
     replication.psync_server.psync(session, name, number)
     return NO_REPLY
 

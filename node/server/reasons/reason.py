@@ -56,7 +56,7 @@ class Reason(NamedTuple):
     when: Callable[[Gates], object] = lambda gates: True
     """Its gates close by this condition."""
     health: Callable[[Parts], HealthChanged] | None = None
-    """What the shard is told, and whether a primary hands over. None if a successor would be no better."""
+    """What the node reports, and whether a primary hands over. None if a successor would be no better."""
 
     def describe(self, parts: Parts) -> str:
         """An empty string unless it holds."""

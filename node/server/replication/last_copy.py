@@ -57,7 +57,7 @@ class LastCopy:
         if self._saving is None:
             self._saving = position
             is_cache = not (context.config.save or context.config.appendonly)
-            is_optional = is_cache or self._expects_other_data or not is_unrelated
+            is_optional = is_cache or self._expects_other_data
             context.effects.append(
                 KeepDataset(is_optional, "unrelated to" if is_unrelated else "from older files than")
             )

@@ -35,6 +35,7 @@ from shoal.node.server.replication.full_sync_receiver import FullSyncReceiver
 from shoal.node.server.replication.last_copy import LastCopy
 from shoal.node.server.replication.marker_log import MarkerLog
 from shoal.node.server.replication.psync_server import PsyncServer
+from shoal.node.server.replication.stamps import Stamps
 from shoal.node.server.state.context import ServerContext
 from shoal.node.server.state.effects import (
     ClosePrimaryLink,
@@ -78,14 +79,14 @@ class PrimaryLink:
         aof: AofState,
         markers: MarkerLog,
         last_copy: LastCopy,
-        on_synced: Callable[[], None],
+        stamps: Stamps,
         replay: Replay,
         new_receiver: Callable[[str, int], FullSyncReceiver],
         link_ids: Iterator[int],
     ) -> None:
         self._context, self._stream, self._psync_server = context, stream, psync_server
         self._failover, self._aof = failover, aof
-        self._markers, self._last_copy, self._on_synced = markers, last_copy, on_synced
+        self._markers, self._last_copy, self._stamps = markers, last_copy, stamps
         self._term = markers.promised
         """In durable mode, the term of the current connection."""
         self._new_receiver, self._link_ids = new_receiver, link_ids
@@ -389,6 +390,7 @@ class PrimaryLink:
                 self._begin_partial_resync(replid)
             case Failed(reason, refused_sync):
                 if refused_sync:
+                    self._stamps.sync_refused(reason)
                     self._failover.refused()
                 if self.link_id:  # otherwise this node is a primary again
                     self.drop(reason)
@@ -409,7 +411,7 @@ class PrimaryLink:
         if self._context.gates.first_sync_ms is None:
             self._context.gates.first_sync_ms = self._context.keyspace.steady_ms
         self._last_copy.synced()
-        self._on_synced()
+        self._stamps.synced()
         self._retry_ms = FIRST_RETRY_MS
         self.last_seen_ms = self._context.keyspace.steady_ms
         self.acknowledge()

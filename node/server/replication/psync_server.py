@@ -2,7 +2,10 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
+
 from shoal.cluster.effects import Level
+from shoal.cluster.events import ReplicaAhead
 from shoal.cluster.state.markers import Term
 from shoal.cluster.state.view import Node
 from shoal.node.persistence.rdb_writer import has_expiring_fields, has_newer_types, needs_redis_8_8
@@ -11,6 +14,7 @@ from shoal.node.replication.stream import (
 )
 from shoal.node.resp.replies import CommandError, Reply
 from shoal.node.server.replication.full_sync_sender import FullSyncSender
+from shoal.node.server.replication.stamps import REPLICA_IS_AHEAD, Stamps
 from shoal.node.server.state.command_entry import CommandEntry
 from shoal.node.server.state.context import ServerContext
 from shoal.node.server.state.link_proof import is_expelled, require_member
@@ -22,8 +26,11 @@ from shoal.node.server.writes.replication_stream import ReplicationStream
 class PsyncServer:
     """Manages replicas from their first REPLCONF until they disconnect."""
 
-    def __init__(self, context: ServerContext, stream: ReplicationStream, full_sync: FullSyncSender) -> None:
-        self._context, self._stream, self._full_sync = context, stream, full_sync
+    def __init__(
+        self, context: ServerContext, stream: ReplicationStream, full_sync: FullSyncSender, stamps: Stamps
+    ) -> None:
+        self._context, self._stream, self._full_sync, self._stamps = context, stream, full_sync, stamps
+        self.tell_cluster: Callable[[ReplicaAhead], None] = lambda event: None
         self._by_session_id: dict[int, Replica] = {}
         self._last_ping_ms = context.keyspace.steady_ms
         self.alone_since_ms = context.keyspace.steady_ms
@@ -48,6 +55,7 @@ class PsyncServer:
         """Start a partial resync at `offset` if possible, otherwise a full sync."""
         replica, history = self.replica_of(session), self._stream.history
         self._check_can_serve(replica)
+        self._stamps.advance()  # a snapshot needs the gap
         if history.continues(replid, offset):
             reply = b"+CONTINUE %b" % history.replid.encode() if replica.knows_second_id else b"+CONTINUE"
             self._attach(replica)
@@ -68,7 +76,7 @@ class PsyncServer:
         self._begin_full_sync(replica)
 
     def _check_can_serve(self, replica: Replica) -> None:
-        """The four checks after the first protect what may be the last copy of a shard's data.
+        """The five checks after the first protect what may be the last copy of a shard's data.
 
         A full sync would replace it if this node has inherited the address of the replica's primary, was
         reset or moved to another shard in the replica's absence, or restarted with less data.
@@ -76,6 +84,9 @@ class PsyncServer:
         cluster, expected = self._context.cluster, replica.expected_primary
         if replica.node_id or replica.term is not None:  # any other replica is outside the cluster
             require_member(self._context, replica.session, replica.node_id, "NOMASTERLINK")
+        if replica.timeline.stamp and self._stamps.must_yield_to(replica.timeline):
+            self.tell_cluster(ReplicaAhead(replica.node_id, replica.timeline.stamp))
+            raise CommandError(REPLICA_IS_AHEAD)
         if expected and (cluster is None or cluster.view.myself.id != expected):
             raise CommandError(f"NOMASTERLINK Can't SYNC: node {expected} is no longer at this address")
         if cluster is not None and replica.expected_shard not in ("", cluster.view.myself.shard_id):

@@ -67,7 +67,7 @@ class Replication:
         self.stamps = Stamps(context, stream, aof)
         self.last_copy = LastCopy(context, self.history, rdb)
         self.full_sync = FullSyncSender(context, stream, rdb, aof)
-        self.psync_server = PsyncServer(context, stream, self.full_sync)
+        self.psync_server = PsyncServer(context, stream, self.full_sync, self.stamps)
         self.failover = CoordinatedFailover(
             context, stream, blocked, self.follow_primary, self.become_primary
         )
@@ -228,7 +228,7 @@ class Replication:
             aof=self._aof,
             markers=self.markers,
             last_copy=self.last_copy,
-            on_synced=self.stamps.synced,
+            stamps=self.stamps,
             replay=self._replay,
             new_receiver=self._new_receiver,
             link_ids=self._link_ids,

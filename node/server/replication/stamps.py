@@ -8,8 +8,9 @@ The rule, with a layout or in durable mode:
   stream. That is its config epoch and the time. Stamps only grow, and snapshots carry the last one.
 - A primary that has taken no write since its start yields to a replica with a greater stamp. In durable mode,
   the terms see to that.
-- A node that leads from its files records a *gap*, from their stamp until now. A peer whose stamp lies in a
-  gap has writes that the shard has lost. It saves them aside before it syncs (see last_copy.py).
+- A node that leads from its files, or in place of such a primary, records a *gap*, from its stamp until now.
+  A peer whose stamp lies in a gap has writes that the shard has lost. It saves them aside before it syncs
+  (see last_copy.py).
 
 Elsewhere, files that are put into a primary's folder replace the shard's data, as in Redis. Stamps travel
 like the values of provenance.py.
@@ -23,6 +24,8 @@ from shoal.node.server.replication.provenance import as_commands
 from shoal.node.server.state.context import ServerContext
 from shoal.node.server.writes.replication_stream import ReplicationStream
 
+REPLICA_IS_AHEAD = "NOMASTERLINK Can't SYNC: the replica has newer data than my files"
+
 
 class Stamps:
     """Keeps `History.timeline` in step with the dataset."""
@@ -32,7 +35,7 @@ class Stamps:
         self._stamped_changes = 0
         self._is_from_files = False
         """Whether this node has neither synced nor added a stamp since its start."""
-        self._has_gap = False
+        self._has_gap = self._is_ahead_of_primary = False
 
     def files_loaded(self) -> None:
         """A node without keys begins a new dataset."""
@@ -42,7 +45,10 @@ class Stamps:
         self._is_from_files = self._history.timeline.stamp is not None
 
     def synced(self) -> None:
-        self._is_from_files = False
+        self._is_from_files = self._is_ahead_of_primary = False
+
+    def sync_refused(self, reason: str) -> None:
+        self._is_ahead_of_primary |= reason.endswith(REPLICA_IS_AHEAD)
 
     def must_yield_to(self, replica: Timeline) -> bool:
         is_unchanged = self._is_from_files and self._changes == self._stamped_changes
@@ -72,11 +78,13 @@ class Stamps:
             return
         if cluster.view.spares_replicas or (cluster.terms is not None and cluster.terms.leading is None):
             return
-        if self._is_from_files and timeline.stamp and (is_promotion or not self._has_gap):
+        may_lack_writes = self._is_from_files or self._is_ahead_of_primary
+        if may_lack_writes and timeline.stamp and (is_promotion or not self._has_gap):
             timeline, self._has_gap = timeline.with_gap(keyspace.now_ms), True
         if is_promotion or self._changes != self._stamped_changes:
             timeline = timeline.with_stamp(cluster.view.myself.config_epoch, keyspace.now_ms)
-            self._stamped_changes, self._is_from_files = self._changes, False
+            self._stamped_changes = self._changes
+            self._is_from_files = self._is_ahead_of_primary = False
         if (commands := self._record(timeline)) and self._stream.is_recording:
             self._stream.forward(commands)
 

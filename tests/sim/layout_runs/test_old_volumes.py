@@ -11,6 +11,7 @@ from tests.sim.layout_runs.fleet import Fleet
 from tests.sim.layout_runs.test_record import DURABLE, KEY, final_value, kill, spares
 from tests.sim.layout_runs.test_upkeep import LONG_MS, replica_of
 from tests.sim.nodes.tool import run_tool
+from tests.sim.test_durable import cut_replication
 
 MODES = {"durable": {"appendonly": True, **DURABLE}, "aof": {"appendonly": True}, "snapshots": {}}
 in_each_mode = pytest.mark.parametrize("mode", MODES)
@@ -221,3 +222,36 @@ def test_a_replica_that_was_replaced_beats_the_spare_that_has_copied_the_old_dat
     write(fleet, "new")
     restart_all(fleet, put_back, but=replica)
     assert final_value(fleet.settle(), replica) == "new"
+
+
+def test_a_successor_that_has_lagged_does_not_overwrite_a_replica_that_was_away():
+    fleet, primary, lagging = start("aof", Layout(1, 2))
+    (away,) = set(fleet.nodes) - {primary, lagging}
+    put_back = copy_volume(primary)
+    write(fleet, "newer")
+    cut_replication(fleet, primary, lagging)
+    fleet.ask(primary, "SET", KEY, "newest")
+    fleet.run(300)
+    kill(primary, away)
+    fleet.ask(lagging, "CLIENT", "KILL", "TYPE", "master")
+    fleet.network.heal()
+    put_back()
+    fleet.restart(primary)
+    fleet.run(LONG_MS)
+    assert final_value(fleet, away) == "newer"
+    assert [b"newest" in file.data for file in kept(fleet)] == [True]
+
+
+def test_newer_data_are_not_overwritten_for_lack_of_a_free_name():
+    fleet, primary, replica = start("aof", Layout(1, 1), replica_kept_copies=1)
+    for value in ("first", "second"):
+        put_back = copy_volume(primary)
+        write(fleet.settle(), value)
+        restart_all(fleet, put_back, but=replica)
+        fleet.run(LONG_MS)
+        write(fleet, "new")
+        fleet.restart(replica)
+        fleet.run(LONG_MS)
+    assert fleet.ask_all(replica, [("READONLY",), ("GET", KEY)])[1] == "second"
+    fleet.ask(replica, "CONFIG", "SET", "replica-kept-copies", 2)
+    assert final_value(fleet) == "new" and len(kept(fleet)) == 2
