@@ -127,10 +127,10 @@ class TopologyChanged:
 
 @dataclass(frozen=True, slots=True)
 class DeliverPublish:
-    """Deliver a Pub/Sub message from another node to local subscribers."""
+    """Deliver Pub/Sub messages from another node to local subscribers."""
 
-    channel: bytes
-    payload: bytes
+    messages: list[tuple[bytes, bytes]]
+    """The channel and the payload of each."""
     sharded: bool
 
 

@@ -127,10 +127,10 @@ class WritesPaused:
 
 @dataclass(frozen=True, slots=True)
 class PublishToCluster:
-    """A client published a message. Forward it to all nodes, or to this shard if `sharded`."""
+    """Clients have published messages. Forward them to all nodes, or to this shard if `sharded`."""
 
-    channel: bytes
-    payload: bytes
+    messages: list[tuple[bytes, bytes]]
+    """The channel and the payload of each."""
     sharded: bool = False
 
 

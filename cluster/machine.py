@@ -467,15 +467,15 @@ def _record_progress(context: Context, event: ReplicationProgress) -> None:
 
 
 def _publish(context: Context, event: PublishToCluster) -> None:
-    """Forward a Pub/Sub message to all nodes, or to our shard.
+    """Forward Pub/Sub messages to all nodes, or to our shard.
 
     Nodes that support it get the light header: 16 bytes instead of 2,256. That header has no sender id.
     Valkey drops the message and closes the link, unless it got a full header on that link while it already
-    knew the sender. Our first PING may have arrived before that. So each link carries one more message with a
+    knew the sender. Our first PING may have arrived before that. So each link carries one more batch with a
     full header after the node has shown that it knows us.
     """
     full: Publish | None = None
-    light = Publish(None, event.channel, event.payload, event.sharded)
+    light = Publish(None, event.messages, event.sharded)
     primary = context.myself.shard_primary
     members = (primary, *primary.replicas) if event.sharded else context.view.nodes.values()
     for node in members:
@@ -484,7 +484,7 @@ def _publish(context: Context, event: PublishToCluster) -> None:
             if node.light_header_publish and link.is_identified:
                 context.send(link, light)
             else:
-                full = full or Publish(context.header(), event.channel, event.payload, event.sharded)
+                full = full or Publish(context.header(), event.messages, event.sharded)
                 context.send(link, full)
             link.is_identified = node.knows_us
 

@@ -29,7 +29,7 @@ from shoal.cluster.membership import gossip, links, newcomer, probes, vacancies
 from shoal.cluster.sentinel import requested_failover
 from shoal.cluster.slot_owners import epochs, old_files, ownership
 from shoal.cluster.state import record, sentinel_state, spec, term_state, upkeep, voter_list
-from shoal.cluster.state.context import Context, message_type
+from shoal.cluster.state.context import Context, message_type, packet_count
 from shoal.cluster.state.view import Link, Node
 from shoal.cluster.voters import agreement, keepers
 
@@ -42,7 +42,7 @@ def receive(context: Context, event: MessageReceived) -> None:
     message = event.message
     kind = message_type(message)
     if kind is not None:
-        context.view.messages_received[kind] += 1
+        context.view.messages_received[kind] += packet_count(message)
     link = _link_of(context, event.link)
     link.has_input = True
     header = message.header
@@ -82,15 +82,15 @@ def _receive_light(context: Context, event: MessageReceived, link: Link) -> None
     """
     message, sender = event.message, link.node or context.view.nodes.get(link.sender_id)
     if isinstance(message, Publish) and sender is not None and not sender.handshake:
-        context.emit(DeliverPublish(message.channel, message.payload, message.sharded))
+        context.emit(DeliverPublish(message.messages, message.sharded))
 
 
 def _on_other(context: Context, event: MessageReceived, header: Header, link: Link, sender: Node) -> None:
     match event.message:
         case Fail(_, node_id):
             failure_detection.receive_fail(context, sender, node_id)
-        case Publish(_, channel, payload, sharded):
-            context.emit(DeliverPublish(channel, payload, sharded))
+        case Publish(_, messages, sharded):
+            context.emit(DeliverPublish(messages, sharded))
         case FailoverAuthRequest():
             election.record_rival(context, header)
             voting.grant_or_deny_vote(context, sender, header, link)

@@ -163,19 +163,19 @@ class Fail:
 
 @dataclass(frozen=True, slots=True)
 class Publish:
-    """A Pub/Sub message for all nodes, or for one shard if `sharded`.
+    """Pub/Sub messages for all nodes, or for one shard if `sharded`. Each is a packet of its own.
 
     `header` is None for Valkey's light header, which has no sender id.
     """
 
     header: Header | None
-    channel: bytes
-    payload: bytes
+    messages: list[tuple[bytes, bytes]]
+    """The channel and the payload of each."""
     sharded: bool = False
 
 
 def is_light_publish(message: Message) -> bool:
-    """Such a message says nothing about the cluster. So it triggers no rule, and may go with others."""
+    """Such a message says nothing about the cluster. So it triggers no rule."""
     return type(message) is Publish and message.header is None
 
 

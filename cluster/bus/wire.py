@@ -65,6 +65,7 @@ _HEADER = Struct(">4sIHHHHQQQ40s2048s40s46sH30sHHHBBH")
 _LIGHT_HEADER = Struct(">4sIHHHH")
 _GOSSIP = Struct(">40sII46sHHHHH")
 _PUBLISH = Struct(">II")
+_LIGHT_PUBLISH = Struct(_LIGHT_HEADER.format + "II")
 _UPDATE = Struct(">Q40s2048s")
 _MODULE = Struct(">QIB")
 
@@ -75,6 +76,7 @@ _NO_ID = bytes(40)
 _NO_EXTENSIONS = Extensions()
 _is_text = re.compile(rb"[^\x00-\x1f]{0,45}").fullmatch
 _PING_KINDS = (MessageType.PING, MessageType.PONG, MessageType.MEET)
+_IS_SHARDED = {MessageType.PUBLISH | LIGHT_TYPE_BIT: False, MessageType.PUBLISHSHARD | LIGHT_TYPE_BIT: True}
 _EXT_DATA = int(MessageFlag.EXT_DATA)
 _KNOWN_NODE_FLAGS = int(~NodeFlag(0))
 _KNOWN_MESSAGE_FLAGS = int(~MessageFlag(0))
@@ -94,10 +96,8 @@ def encode(message: Message) -> bytes:
     match message:
         case Ping():
             return _encode_ping(message)
-        case Publish(header, channel, payload, sharded):
-            kind = MessageType.PUBLISHSHARD if sharded else MessageType.PUBLISH
-            lengths = _PUBLISH.pack(len(channel), len(payload))
-            return _pack_either(kind, header, b"".join((lengths, channel, payload)))
+        case Publish():
+            return _encode_publish(message)
         case Module(header, module, module_kind, payload):
             body = _MODULE.pack(module, len(payload), module_kind) + payload
             return _pack_either(MessageType.MODULE, header, body)
@@ -142,6 +142,20 @@ def _pack(kind: int, header: Header, body: bytes = b"", gossip_count: int = 0, e
         message_flags >> 8,
     )
     return head + body
+
+
+def _encode_publish(publish: Publish) -> bytes:
+    kind = MessageType.PUBLISHSHARD if publish.sharded else MessageType.PUBLISH
+    pack, size, light_kind = _LIGHT_PUBLISH.pack, _LIGHT_PUBLISH.size, kind | LIGHT_TYPE_BIT
+    parts: list[bytes] = []
+    for channel, payload in publish.messages:
+        first, second = len(channel), len(payload)
+        if publish.header is None:
+            head = pack(SIGNATURE, size + first + second, VERSION, 0, light_kind, 0, first, second)
+            parts += head, channel, payload
+        else:
+            parts.append(_pack(kind, publish.header, _PUBLISH.pack(first, second) + channel + payload))
+    return b"".join(parts)
 
 
 def _encode_ping(message: Ping) -> bytes:
@@ -348,7 +362,7 @@ def _decode_publish(packet: bytes, offset: int, header: Header | None, kind: int
     channel_bytes, payload_bytes = _PUBLISH.unpack_from(packet, offset)
     _require_length(len(packet) - start, channel_bytes + payload_bytes)
     middle = start + channel_bytes
-    return Publish(header, packet[start:middle], packet[middle:], kind == MessageType.PUBLISHSHARD)
+    return Publish(header, [(packet[start:middle], packet[middle:])], kind == MessageType.PUBLISHSHARD)
 
 
 def _decode_module(packet: bytes, offset: int, header: Header | None) -> Module:
@@ -358,6 +372,24 @@ def _decode_module(packet: bytes, offset: int, header: Header | None) -> Module:
     module, body_bytes, kind = _MODULE.unpack_from(packet, offset)
     _require_length(len(packet) - start, body_bytes)
     return Module(header, module, kind, packet[start:])
+
+
+def _light_publishes(data: bytes, max_packet_bytes: int) -> tuple[Publish, int] | None:
+    """The valid packets of one kind at the start, and where they end. A busy link carries little else."""
+    unpack, size, available = _LIGHT_PUBLISH.unpack_from, _LIGHT_PUBLISH.size, len(data)
+    wanted = unpack(data)[4] if available >= size else 0
+    if (sharded := _IS_SHARDED.get(wanted)) is None:
+        return None
+    messages, at = [], 0
+    while (start := at + size) <= available:
+        signature, total, version, _, kind, _, first, second = unpack(data, at)
+        if signature != SIGNATURE or version != VERSION or kind != wanted or total != size + first + second:
+            break
+        if total > max_packet_bytes or at + total > available:
+            break
+        at += total
+        messages.append((data[start : start + first], data[start + first : at]))
+    return (Publish(None, messages, sharded), at) if messages else None
 
 
 class PacketReader:
@@ -387,6 +419,21 @@ class PacketReader:
                 position += length
         finally:
             del buffer[:position]
+
+    def decode(self, data: bytes) -> Iterator[Message]:
+        """`feed` and `decode`, without malformed packets. Leading light Pub/Sub packets are joined."""
+        if len(self._buffer) <= len(data):  # a long packet must not be copied at each read
+            data = bytes(self._buffer) + data
+            self._buffer.clear()
+            if (run := _light_publishes(data, self.max_packet_bytes)) is not None:
+                yield run[0]
+                data = data[run[1] :]
+        for packet in self.feed(data):
+            try:
+                message = decode(packet)
+            except MalformedPacket:
+                continue
+            yield message
 
     def _packet_length(self, position: int) -> int:
         """The length of the packet that starts here, or 0 while its header has not arrived."""

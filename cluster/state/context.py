@@ -60,6 +60,10 @@ def message_type(message: Message) -> MessageType | None:
     return _TYPE_OF.get(type(message))
 
 
+def packet_count(message: Message) -> int:
+    return len(message.messages) if type(message) is Publish else 1
+
+
 class AdminError(Exception):
     """A CLUSTER subcommand was refused and changed nothing. The message is the reply without `ERR `."""
 
@@ -333,7 +337,7 @@ class Context:
             return
         kind = message_type(message)
         if kind is not None:
-            self.view.messages_sent[kind] += 1
+            self.view.messages_sent[kind] += packet_count(message)
         link.pings += kind in (MessageType.PING, MessageType.MEET)
         self.effects.append(Send(link.id, message))
 

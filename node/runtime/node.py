@@ -16,7 +16,6 @@ from typing import cast
 
 import trio
 
-from shoal.cluster.bus.messages import is_light_publish
 from shoal.cluster.effects import (
     CloseLink,
     Connect,
@@ -27,6 +26,7 @@ from shoal.cluster.effects import (
     Send,
     TopologyChanged,
 )
+from shoal.cluster.events import PublishToCluster
 from shoal.cluster.machine import ClusterMachine
 from shoal.cluster.settings import ClusterSettings
 from shoal.cluster.state.saved import SavedConfig
@@ -104,7 +104,7 @@ from shoal.node.server.state.session import Session
 CRON_SECONDS = 0.1
 RESTING_CRON_SECONDS = 1.05
 """In a cluster, the tick of the state machine comes a little earlier, and both share one wake-up."""
-ROUTINE_EFFECTS = frozenset({Send, SendToPrimary})
+ROUTINE_EFFECTS = frozenset({Send, SendToPrimary, PublishToCluster})
 """Those of a resting node."""
 
 
@@ -281,25 +281,14 @@ class NodeRuntime:
             self.cluster_driver.reschedule(cluster.machine.next_deadline(is_resting=self.rest.is_resting))
 
     def _perform_all(self, effects: list[ServerEffect]) -> None:
-        """Consecutive Pub/Sub messages for other nodes are sent together."""
         saves = self.config_saves
-        publishes: list[Send] = []
         for effect in effects:
             if type(effect) not in ROUTINE_EFFECTS:
                 self.rest.was_disturbed = True
-            needs_save = saves is not None and saves.must_be_durable
-            if type(effect) is Send and is_light_publish(effect.message) and not needs_save:
-                publishes.append(effect)
-                continue
-            if publishes:
-                self.bus.send_all(publishes)
-                publishes = []
-            if saves is None or not needs_save:
+            if saves is None or not saves.must_be_durable:
                 self._perform(effect)
             elif (admitted := saves.admit(effect)) is not None:
                 self._perform(admitted)
-        if publishes:
-            self.bus.send_all(publishes)
 
     def _perform(self, effect: ServerEffect) -> None:
         match effect:
@@ -309,7 +298,7 @@ class NodeRuntime:
                 self.primary_connection.send(effect)
             case Send():
                 self.bus.send(effect)
-            case DeliverPublish() | TopologyChanged() | ReplicateOpenSlots():
+            case PublishToCluster() | DeliverPublish() | TopologyChanged() | ReplicateOpenSlots():
                 self._apply_to_cluster(effect)  # listed early, because each PUBLISH or SETSLOT has them
             case LogLine(level, text):
                 self.log.write(level, text)

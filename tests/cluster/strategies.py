@@ -80,8 +80,7 @@ pings = st.builds(
 publishes = st.builds(
     Publish,
     header=headers,
-    channel=st.binary(max_size=50),
-    payload=st.binary(max_size=200),
+    messages=st.tuples(st.binary(max_size=50), st.binary(max_size=200)).map(lambda pair: [pair]),
     sharded=st.booleans(),
 )
 modules = st.builds(

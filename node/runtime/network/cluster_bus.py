@@ -18,9 +18,8 @@ from typing import TYPE_CHECKING, Protocol
 
 import trio
 
-from shoal.cluster.bus.extensions import MalformedPacket
 from shoal.cluster.bus.messages import Message, is_light_publish
-from shoal.cluster.bus.wire import MAX_PACKET_BYTES, FramingError, PacketReader, decode, encode
+from shoal.cluster.bus.wire import MAX_PACKET_BYTES, FramingError, PacketReader, encode
 from shoal.cluster.effects import CloseLink, Connect, Send
 from shoal.cluster.events import Event, LinkClosed, LinkConnected, MessageReceived
 from shoal.cluster.reports import LinkBuffer
@@ -127,14 +126,6 @@ class Bus:
     def send(self, effect: Send) -> None:
         """Send what the socket accepts now, before the next effect, and buffer the rest."""
         self._send_packets(effect.link, self._encoded(effect.message))
-
-    def send_all(self, effects: Iterable[Send]) -> None:
-        """`send` with one system call for each link."""
-        packets: dict[int, list[bytes]] = {}
-        for effect in effects:
-            packets.setdefault(effect.link, []).append(self._encoded(effect.message))
-        for link_id, of_link in packets.items():
-            self._send_packets(link_id, b"".join(of_link))
 
     def _encoded(self, message: Message) -> bytes:
         if message is not self._last_message:  # a publish goes to every node
@@ -302,7 +293,7 @@ class Bus:
             except (OSError, FramingError):
                 return
             publishes: list[MessageReceived] = []
-            for message in _decoded(reader.feed(data), link):
+            for message in _until_error(reader.decode(data), link):
                 link.cancel_scope.deadline = math.inf
                 event = MessageReceived(link.id, message, peer_ip, local_ip)
                 if is_light_publish(message):
@@ -343,14 +334,8 @@ class Bus:
                 del link.unsent[:sent]
 
 
-def _decoded(packets: Iterator[bytes], link: BusLink) -> Iterator[Message]:
-    """Skips a malformed packet, and closes the link at a framing error."""
+def _until_error(messages: Iterator[Message], link: BusLink) -> Iterator[Message]:
     try:
-        for packet in packets:
-            try:
-                message = decode(packet)
-            except MalformedPacket:
-                continue
-            yield message
+        yield from messages
     except FramingError:
         link.close()

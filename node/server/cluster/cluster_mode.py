@@ -292,10 +292,12 @@ class ClusterMode:
         return OK
 
     def publish(self, channel: bytes, message: bytes, *, sharded: bool) -> None:
-        """Forward a message to all other nodes, or to those of this shard."""
-        me = self.view.myself
-        if me.is_replica or (me.replicas if sharded else len(self.view.nodes) > 1):
-            self.relay(PublishToCluster(channel, message, sharded))
+        """Forward a message to all other nodes, or to those of this shard. Consecutive ones go together."""
+        effects = self._context.effects
+        if effects and type(last := effects[-1]) is PublishToCluster and last.sharded == sharded:
+            last.messages.append((channel, message))
+        elif (me := self.view.myself).is_replica or (me.replicas if sharded else len(self.view.nodes) > 1):
+            effects.append(PublishToCluster([(channel, message)], sharded))
 
     def relay(self, event: PublishToCluster | MessageReceived) -> None:
         """A cheaper `step` for Pub/Sub. See `ClusterMachine.relay`."""
@@ -307,7 +309,10 @@ class ClusterMode:
         match effect:
             case DeliverPublish():
                 publish = self._pubsub.publish_sharded if effect.sharded else self._pubsub.publish
-                publish(effect.channel, effect.payload)
+                for channel, payload in effect.messages:
+                    publish(channel, payload)
+            case PublishToCluster():
+                self.relay(effect)
             case TopologyChanged() | ClusterStateChanged():
                 if not self._is_topology_stale:
                     return  # one update covers all steps of a turn, which may move thousands of slots

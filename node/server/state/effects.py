@@ -9,6 +9,7 @@ from collections.abc import Container
 from typing import TypeAlias
 
 from shoal.cluster.effects import Effect
+from shoal.cluster.events import PublishToCluster
 from shoal.cluster.state.view import Node
 from shoal.lazy_dataclasses import dataclass
 from shoal.node.persistence.restore_keys_payload import MovingKey
@@ -271,6 +272,7 @@ class ClosePlainLink:
 
 ServerEffect: TypeAlias = (
     Effect
+    | PublishToCluster
     | AppendToAof
     | FsyncAof
     | RewriteAof

@@ -80,7 +80,7 @@ def test_a_message_without_a_header_uses_the_light_header(message: Publish | Mod
         (Ping(MessageType.MEET, HEADER), 2256),
         (Ping(MessageType.PING, HEADER, (ENTRY, ENTRY)), 2256 + 2 * 104),
         (Fail(HEADER, OTHER), 2256 + 40),
-        (Publish(HEADER, b"news", b"hello"), 2256 + 8 + 9),
+        (Publish(HEADER, [(b"news", b"hello")]), 2256 + 8 + 9),
         (Module(HEADER, 1, 2, b"hello"), 2256 + 13 + 5),
         (Update(HEADER, 9, OTHER, bytes(2048)), 2256 + 2096),
     ],
@@ -240,7 +240,7 @@ def test_a_stream_cut_anywhere_gives_the_same_packets(stream: list[Message], dat
 
 
 def test_a_stream_fed_byte_by_byte_gives_the_same_packets() -> None:
-    packets = [encode(PING), encode(Publish(None, b"c", b"p"))]
+    packets = [encode(PING), encode(Publish(None, [(b"c", b"p")]))]
     reader = PacketReader()
     whole = b"".join(packets)
     assert [p for at in range(len(whole)) for p in reader.feed(whole[at : at + 1])] == packets
@@ -268,7 +268,16 @@ def test_a_broken_stream_gives_the_packets_before_it_then_ends(bad: bytes) -> No
 
 
 def test_the_longest_packet_is_bounded() -> None:
-    packet = encode(Publish(HEADER, b"c", bytes(1000)))
+    packet = encode(Publish(HEADER, [(b"c", bytes(1000))]))
     assert list(PacketReader(len(packet)).feed(packet)) == [packet]
     with pytest.raises(FramingError):
         list(PacketReader(len(packet) - 1).feed(packet[:16]))
+
+
+@given(st.lists(st.tuples(st.binary(max_size=9), st.binary(max_size=40)), min_size=1), st.integers(1, 200))
+def test_messages_that_travel_together_arrive_alike_however_they_are_cut(messages, size) -> None:
+    sent = Publish(None, messages), Publish(None, messages, sharded=True), PING, Publish(HEADER, messages)
+    data, reader = b"".join(map(encode, sent)), PacketReader()
+    received = [each for at in range(0, len(data), size) for each in reader.decode(data[at : at + size])]
+    assert b"".join(map(encode, received)) == data
+    assert [decode(each).messages[0] for each in PacketReader().feed(encode(sent[0]))] == messages

@@ -174,32 +174,32 @@ def test_gossip_includes_suspects_but_neither_sender_nor_receiver() -> None:
 
 def test_a_publish_reaches_every_member() -> None:
     stage = Stage(B)
-    stage.step(ev.PublishToCluster(b"news", b"hello"))
+    stage.step(ev.PublishToCluster([(b"news", b"hello")]))
     assert len(stage.sent(Publish)) == 4
 
 
 def test_a_sharded_publish_reaches_the_shard_alone() -> None:
     stage = Stage(D)
-    stage.step(ev.PublishToCluster(b"news", b"hello", sharded=True))
+    stage.step(ev.PublishToCluster([(b"news", b"hello")], sharded=True))
     assert len(stage.sent(Publish)) == 2
     assert stage.sent(Publish, to=A) and stage.sent(Publish, to=E)
 
 
 def test_only_a_publish_from_a_known_node_is_delivered() -> None:
     stage = Stage(B)
-    stage.receive(A, Publish(stage.header(A), b"news", b"hello"))
-    assert stage.emitted(fx.DeliverPublish) == [fx.DeliverPublish(b"news", b"hello", False)]
+    stage.receive(A, Publish(stage.header(A), [(b"news", b"hello")]))
+    assert stage.emitted(fx.DeliverPublish) == [fx.DeliverPublish([(b"news", b"hello")], False)]
     stage.members[F] = member(F)
-    stage.receive(F, Publish(stage.header(F), b"news", b"hello"))
+    stage.receive(F, Publish(stage.header(F), [(b"news", b"hello")]))
     assert not stage.emitted(fx.DeliverPublish)
 
 
 def test_a_light_publish_is_delivered_only_on_the_link_of_a_known_node() -> None:
     stage = Stage(B)
-    stage.step(ev.MessageReceived(-8, Publish(None, b"news", b"hello"), "10.0.0.1"))
+    stage.step(ev.MessageReceived(-8, Publish(None, [(b"news", b"hello")]), "10.0.0.1"))
     assert not stage.emitted(fx.DeliverPublish)
     stage.receive(A, stage.ping(A), inbound=True)
-    stage.step(ev.MessageReceived(-1, Publish(None, b"news", b"hello"), "10.0.0.1"))
+    stage.step(ev.MessageReceived(-1, Publish(None, [(b"news", b"hello")]), "10.0.0.1"))
     assert stage.emitted(fx.DeliverPublish)
 
 
@@ -208,13 +208,13 @@ def test_a_light_publish_is_delivered_on_a_link_opened_before_the_handshake() ->
     stage = lone()
     stage.receive(A, stage.ping(A, MessageType.MEET), inbound=True)
     (connect,) = stage.emitted(fx.Connect)
-    light = ev.MessageReceived(-1, Publish(None, b"news", b"hello"), "10.0.0.1")
+    light = ev.MessageReceived(-1, Publish(None, [(b"news", b"hello")]), "10.0.0.1")
     stage.step(light)
     assert not stage.emitted(fx.DeliverPublish)
     stage.step(ev.LinkConnected(connect.link))
     stage.step(ev.MessageReceived(connect.link, stage.ping(A, MessageType.PONG), "10.0.0.1"))
     stage.step(light)
-    assert stage.emitted(fx.DeliverPublish) == [fx.DeliverPublish(b"news", b"hello", False)]
+    assert stage.emitted(fx.DeliverPublish) == [fx.DeliverPublish([(b"news", b"hello")], False)]
 
 
 def test_a_saved_configuration_restores_the_same_view() -> None:
@@ -253,8 +253,8 @@ def test_a_light_publish_goes_only_to_nodes_that_support_it_and_know_us() -> Non
     stage.receive(A, stage.ping(A, flags=reader), inbound=True)
     stage.receive(C, stage.ping(C, flags=reader), inbound=True)
     stage.view.nodes[C].knows_us = False
-    stage.step(ev.PublishToCluster(b"news", b"identifies the links"))
-    stage.step(ev.PublishToCluster(b"news", b"hello"))
+    stage.step(ev.PublishToCluster([(b"news", b"identifies the links")]))
+    stage.step(ev.PublishToCluster([(b"news", b"hello")]))
     assert [message.header is None for message in stage.sent(Publish, to=A)] == [True]
     assert [message.header is None for message in stage.sent(Publish, to=C)] == [False]
     assert [message.header is None for message in stage.sent(Publish, to=D)] == [False]
@@ -269,7 +269,7 @@ def test_each_link_carries_a_full_header_after_the_peer_knows_us_and_before_any_
     def publish_twice() -> list[str]:
         headers = []
         for _ in range(2):
-            stage.step(ev.PublishToCluster(b"news", b"hello"))
+            stage.step(ev.PublishToCluster([(b"news", b"hello")]))
             headers += ["full" if message.header else "light" for message in stage.sent(Publish, to=A)]
         return headers
 

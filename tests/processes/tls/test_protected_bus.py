@@ -46,7 +46,7 @@ def is_fooled(
         cluster_ok=True,
     )
     with suppress(OSError), connect(victim.port + BUS_OFFSET, tls, session) as link:
-        link.sendall(prefix + encode(Publish(header, b"channel", b"forged")))
+        link.sendall(prefix + encode(Publish(header, [(b"channel", b"forged")])))
         socket.socket.shutdown(link, socket.SHUT_WR)
         read_to_end(link)
     return int(victim.cluster_info()["cluster_current_epoch"]) >= EPOCH

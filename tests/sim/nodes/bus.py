@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from itertools import count
 
-from shoal.cluster.bus.wire import decode, encode
+from shoal.cluster.bus.wire import PacketReader, decode, encode
 from shoal.cluster.effects import CloseLink, Connect, Send
 from shoal.cluster.events import Event, LinkClosed, LinkConnected, MessageReceived
 from tests.sim.nodes.network import Network, Socket
@@ -45,11 +45,9 @@ class Bus:
 
     def send(self, effect: Send) -> None:
         if socket := self.links.get(effect.link):
-            socket.send(decode(encode(effect.message)) if self._network.encodes_bus else effect.message)
-
-    def send_all(self, effects: list[Send]) -> None:
-        for effect in effects:
-            self.send(effect)
+            is_encoded = self._network.encodes_bus
+            for message in PacketReader().decode(encode(effect.message)) if is_encoded else [effect.message]:
+                socket.send(message)
 
     def send_heartbeat(self, packet: bytes) -> None:
         for link, socket in self.links.items():

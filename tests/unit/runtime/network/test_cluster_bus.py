@@ -17,7 +17,7 @@ from tests.patience import DEADLINE_SECONDS
 
 LIMIT = 500_000
 MEMBER, STRANGER = "a" * 40, "b" * 40
-MESSAGE = Publish(None, b"channel", b"x" * 100_000)
+MESSAGE = Publish(None, [(b"channel", b"x" * 100_000)])
 
 
 class RecordingHandler:
@@ -56,7 +56,7 @@ def from_node(node_id: str, payload_size: int) -> bytes:
     header = Header(
         node_id, 1, 1, 0, bytes(2048), None, "", 7000, 17000, 0, NodeFlag.PRIMARY, cluster_ok=True
     )
-    return encode(Publish(header, b"channel", bytes(payload_size)))
+    return encode(Publish(header, [(b"channel", bytes(payload_size))]))
 
 
 async def until(fact: Callable[[], bool]) -> None:
@@ -87,7 +87,7 @@ async def test_a_link_over_the_limit_is_counted_and_closed(configured: int) -> N
             sent = 0
             while not handler.dropped and sent < 100 * LIMIT:
                 bus.send(Send(link, MESSAGE))
-                sent += len(MESSAGE.payload)
+                sent += len(MESSAGE.messages[0][1])
             assert handler.dropped == 1
             excess = bus.link_buffer(link).used - (configured or INBOUND_SEND_BUFFER_BYTES)
             assert 0 < excess <= len(encode(MESSAGE))
@@ -130,25 +130,27 @@ async def test_publishes_that_arrive_together_share_a_turn_and_keep_their_order(
     async with trio.open_nursery() as nursery:
         handler = RecordingHandler()
         bus = Bus(handler, nursery)
-        light = [encode(Publish(None, b"channel", b"%d" % number)) for number in range(4)]
+        light = [encode(Publish(None, [(b"channel", b"%d" % number)])) for number in range(4)]
         packets = [*light[:2], from_node(MEMBER, 0), *light[2:]]
         with accept(bus) as member:
             (link,) = bus.links
             member.sendall(b"".join(packets) + b"no packet")
             await until(lambda: LinkClosed(link) in handler.events)
-        assert [
-            encode(event.message) for event in handler.events if isinstance(event, MessageReceived)
-        ] == packets
+        assert [encode(event.message) for event in handler.events if isinstance(event, MessageReceived)] == [
+            light[0] + light[1],
+            *packets[2:],
+        ]
         assert handler.turns == 2
 
 
 async def test_each_link_gets_its_own_messages_of_a_batch_in_order() -> None:
     async with trio.open_nursery() as nursery:
         bus = Bus(RecordingHandler(), nursery)
-        one, two = Publish(None, b"channel", b"1"), Publish(None, b"channel", b"2", sharded=True)
+        one, two = Publish(None, [(b"channel", b"1")]), Publish(None, [(b"channel", b"2")], sharded=True)
         with accept(bus) as replica, accept(bus) as other:
             first, second = bus.links
             await until(lambda: all(link.socket for link in bus.links.values()))
-            bus.send_all([Send(first, one), Send(second, one), Send(99, one), Send(first, two)])
+            for effect in [Send(first, one), Send(second, one), Send(99, one), Send(first, two)]:
+                bus.send(effect)
             assert replica.recv(1000) == encode(one) + encode(two)
             assert other.recv(1000) == encode(one)

@@ -18,7 +18,7 @@ def test_packets_of_a_type_are_lost_while_the_filter_is_set() -> None:
     world = World(cluster_enabled=True, enable_debug_command="yes")
     world.server.join_cluster(ClusterSettings(), Random(7), None, NOW_MS)
     client, received = world.client(), world.server.cluster.view.messages_received
-    publish = MessageReceived(-1, Publish(None, b"channel", b"message", False), "127.0.0.1", "127.0.0.1")
+    publish = MessageReceived(-1, Publish(None, [(b"channel", b"message")], False), "127.0.0.1", "127.0.0.1")
     client("DEBUG", "DROP-CLUSTER-PACKET-FILTER", int(MessageType.PUBLISH))
     world.server.cluster.step(publish)
     assert received[MessageType.PUBLISH] == 0

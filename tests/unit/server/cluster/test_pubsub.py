@@ -9,7 +9,7 @@ import pytest
 
 from shoal.cluster.bus.messages import NodeFlag, Publish
 from shoal.cluster.effects import DeliverPublish, Send, TopologyChanged
-from shoal.cluster.events import LinkConnected, Tick
+from shoal.cluster.events import LinkConnected, PublishToCluster, Tick
 from shoal.cluster.settings import ClusterSettings
 from shoal.cluster.slots import key_slot
 from shoal.cluster.state.saved import SavedConfig
@@ -54,6 +54,9 @@ class Member(World):
 
     def publications(self) -> list[tuple[str, Publish]]:
         """Each publish sent, and to which node."""
+        for effect in [each for each in self.server.effects if isinstance(each, PublishToCluster)]:
+            self.server.effects.remove(effect)
+            self.cluster.apply(effect)
         links = {node.link.id: node.id for node in self.cluster.view.others() if node.link is not None}
         return [
             (links[effect.link], effect.message)
@@ -122,7 +125,7 @@ def test_a_message_goes_to_every_node_and_a_sharded_one_to_the_shard(primary: Me
     client("PUBLISH", "a", "m")
     sent = primary.publications()
     assert [node for node, _ in sent] == [node.id for node in primary.cluster.view.others()]
-    assert all((message.channel, message.payload) == (b"a", b"m") for _, message in sent)
+    assert all(message.messages == [(b"a", b"m")] for _, message in sent)
     primary.server.effects.clear()
     client("SPUBLISH", channel_of(primary, A), "m")
     sent = primary.publications()
@@ -136,8 +139,8 @@ def test_a_message_from_the_bus_reaches_the_listeners_of_its_kind(primary: Membe
     plain("SUBSCRIBE", channel)
     pattern("PSUBSCRIBE", "*")
     sharded("SSUBSCRIBE", channel)
-    primary.cluster.apply(DeliverPublish(channel.encode(), b"1", False))
-    primary.cluster.apply(DeliverPublish(channel.encode(), b"2", True))
+    primary.cluster.apply(DeliverPublish([(channel.encode(), b"1")], False))
+    primary.cluster.apply(DeliverPublish([(channel.encode(), b"2")], True))
     assert plain.received() == [["message", channel, "1"]]
     assert pattern.received() == [["pmessage", "*", channel, "1"]]
     assert sharded.received() == [["smessage", channel, "2"]]
