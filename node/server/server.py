@@ -382,7 +382,7 @@ class Server:
         port = PlainPort(self.context, *parts, PubSub(self.client_eviction))
         self._plain_ports.append(port)
         if self.native_input is not None:
-            self.native_input.forward_to(self.acl, port.forwarding.routes.owners, port.is_simple)
+            self.native_input.forward_to(self.acl, port.forwarding, port.is_simple)
         return port
 
     def _prepare_plain_port(self) -> None:

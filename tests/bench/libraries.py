@@ -7,7 +7,6 @@ from __future__ import annotations
 
 import subprocess
 import sys
-from argparse import Namespace
 from contextlib import ExitStack
 from importlib.util import find_spec
 from statistics import median
@@ -27,16 +26,17 @@ class Application:
     """A process that runs one round for each line of its input."""
 
     def __init__(self, library: str, server: Server, stack: ExitStack) -> None:
-        command = [sys.executable, "-W", "ignore", "-m", libraries_users.__name__, library, str(server.port)]
+        url = f"redis://127.0.0.1:{server.port}/{server.database}"
+        command = [sys.executable, "-W", "ignore", "-m", libraries_users.__name__, library, url]
         process = subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True)
-        self._process, self._pid = stack.enter_context(process), server.pid
+        self._process, self._pids = stack.enter_context(process), server.pids
 
     def cpu_us(self, jobs: int) -> float:
-        before = cpu_seconds(self._pid)
+        before = sum(map(cpu_seconds, self._pids))
         print(jobs, file=self._process.stdin, flush=True)
         if self._process.stdout.readline() != "done\n":
             raise RuntimeError("the application has failed")
-        return (cpu_seconds(self._pid) - before) / jobs * 1e6
+        return (sum(map(cpu_seconds, self._pids)) - before) / jobs * 1e6
 
 
 def main() -> int:
@@ -48,18 +48,16 @@ def main() -> int:
         parser.error(f"not installed: {', '.join(missing)}")
     table = Table("CPU µs per job", options.servers, ".0f", reference=REFERENCE)
     for library in options.cases:
-        table.add(library, measure(library, options), at_most=TARGET)
+        with all_started(options.servers) as servers:
+            table.add(library, measure(library, servers, options.rounds, options.jobs), at_most=TARGET)
     return exit_status(table)
 
 
-def measure(library: str, options: Namespace) -> dict[str, float]:
-    with all_started(options.servers) as servers, ExitStack() as stack:
+def measure(library: str, servers: dict[str, Server], rounds: int, jobs: int) -> dict[str, float]:
+    with ExitStack() as stack:
         applications = {name: Application(library, server, stack) for name, server in servers.items()}
-        rounds = [
-            {name: application.cpu_us(options.jobs) for name, application in applications.items()}
-            for _ in range(1 + options.rounds)
-        ]
-    return {name: median(figures[name] for figures in rounds[1:]) for name in options.servers}
+        costs = [{name: each.cpu_us(jobs) for name, each in applications.items()} for _ in range(1 + rounds)]
+    return {name: median(figures[name] for figures in costs[1:]) for name in servers}
 
 
 if __name__ == "__main__":

@@ -1,4 +1,4 @@
-"""The applications of `libraries.py`. Each takes a port and the number of jobs of each round.
+"""The applications of `libraries.py`. Each takes a URL and the number of jobs of each round.
 
 It yields when a round is done. The libraries keep their default settings.
 """
@@ -12,7 +12,7 @@ from collections.abc import Iterable, Iterator
 ORDER = {"customer": "c-1042", "items": [{"sku": f"sku-{number}", "price": 9.99} for number in range(4)]}
 
 
-def use_rq(port: int, rounds: Iterable[int]) -> Iterator[None]:
+def use_rq(url: str, rounds: Iterable[int]) -> Iterator[None]:
     import redis
     import rq
 
@@ -21,7 +21,7 @@ def use_rq(port: int, rounds: Iterable[int]) -> Iterator[None]:
             """rq would also join its listener, which may just have begun a wait of 60 s."""
             self.pubsub.unsubscribe()
 
-    client = redis.Redis(port=port)
+    client = redis.Redis.from_url(url)
     queue = rq.Queue(connection=client)
     for count in rounds:
         jobs = [queue.enqueue(len, ORDER) for _ in range(count)]
@@ -30,11 +30,10 @@ def use_rq(port: int, rounds: Iterable[int]) -> Iterator[None]:
         yield
 
 
-def use_celery(port: int, rounds: Iterable[int]) -> Iterator[None]:
+def use_celery(url: str, rounds: Iterable[int]) -> Iterator[None]:
     import celery
     from celery.contrib.testing.worker import start_worker
 
-    url = f"redis://127.0.0.1:{port}/0"
     app = celery.Celery("orders", broker=url, backend=url)
 
     @app.task
@@ -48,14 +47,14 @@ def use_celery(port: int, rounds: Iterable[int]) -> Iterator[None]:
             yield
 
 
-def use_bullmq(port: int, rounds: Iterable[int]) -> Iterator[None]:
+def use_bullmq(url: str, rounds: Iterable[int]) -> Iterator[None]:
     from bullmq import Queue, Worker
 
     async def measure(job, token):
         return len(job.data)
 
     async def start():
-        options = {"connection": f"redis://127.0.0.1:{port}"}
+        options = {"connection": url}
         return Queue("orders", options), Worker("orders", measure, options), asyncio.Queue()
 
     async def run(count):
@@ -74,7 +73,7 @@ def use_bullmq(port: int, rounds: Iterable[int]) -> Iterator[None]:
         runner.run(queue.close())
 
 
-def use_django(port: int, rounds: Iterable[int]) -> Iterator[None]:
+def use_django(url: str, rounds: Iterable[int]) -> Iterator[None]:
     """Each job is a request with a session, a rate limit, and cached parts of a page."""
     from django.conf import settings
     from django.contrib.sessions.backends.cache import SessionStore
@@ -82,7 +81,7 @@ def use_django(port: int, rounds: Iterable[int]) -> Iterator[None]:
 
     backend = {
         "BACKEND": "django.core.cache.backends.redis.RedisCache",
-        "LOCATION": f"redis://127.0.0.1:{port}",
+        "LOCATION": url,
     }
     settings.configure(CACHES={"default": backend}, SECRET_KEY="benchmark")
     for count in rounds:
@@ -103,5 +102,5 @@ def use_django(port: int, rounds: Iterable[int]) -> Iterator[None]:
 USERS = {"rq": use_rq, "celery": use_celery, "bullmq": use_bullmq, "django": use_django}
 
 if __name__ == "__main__":
-    for _ in USERS[sys.argv[1]](int(sys.argv[2]), map(int, sys.stdin)):
+    for _ in USERS[sys.argv[1]](sys.argv[2], map(int, sys.stdin)):
         print("done", file=sys.__stdout__, flush=True)

@@ -35,6 +35,11 @@ class Program(NamedTuple):
 class Server(NamedTuple):
     port: int
     pid: int
+    database = 0
+
+    @property
+    def pids(self) -> list[int]:
+        return [self.pid]
 
 
 SHOAL = (sys.executable, "-m", "shoal.node.runtime.main")

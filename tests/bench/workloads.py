@@ -80,6 +80,8 @@ class Application:
 
     def _connect(self, count: int, login: Sequence[Command]) -> list[Client]:
         clients = [self._stack.enter_context(closing(Client(self._server.port))) for _ in range(count)]
+        if self._server.database:
+            login = [("SELECT", self._server.database), *login]
         for client in clients:
             client.send(pack(login))
             client.read(len(login))
@@ -87,14 +89,14 @@ class Application:
 
     def cpu_us(self, waves: Sequence[Wave]) -> float:
         """The server's CPU time per step."""
-        before = cpu_seconds(self._server.pid)
+        before = sum(map(cpu_seconds, self._server.pids))
         for wave in waves:
             if self._workload.reconnects:
                 with ExitStack() as stack:
                     self._run(wave, [stack.enter_context(closing(Client(self._server.port))) for _ in wave])
             else:
                 self._run(wave, self._clients)
-        return (cpu_seconds(self._server.pid) - before) / (len(waves) * CLIENTS) * 1e6
+        return (sum(map(cpu_seconds, self._server.pids)) - before) / (len(waves) * CLIENTS) * 1e6
 
     def _run(self, wave: Wave, clients: Sequence[Client]) -> None:
         for worker in self._workers:

@@ -61,8 +61,8 @@ cdef class NativeInput:
         self.replay_in_place = StreamInput(self.dispatcher, self._transactions).run
         self._acknowledgments = Acknowledgments(server, self.dispatcher)
 
-    def forward_to(self, acl, owners, is_simple):
-        self._forwarder = Forwarder(self.dispatcher, acl, owners, is_simple)
+    def forward_to(self, acl, forwarding, is_simple):
+        self._forwarder = Forwarder(self.dispatcher, acl, forwarding, is_simple)
 
     # --- bytes -------------------------------------------------------------------------------------
 

@@ -1,21 +1,45 @@
 cimport cython
 
-from shoal.node.resp.native.buffer cimport Slice
+from shoal.node.resp.native.buffer cimport Buffer, Slice
+from shoal.node.server.native cimport pipelines
 from shoal.node.server.native.commands cimport Command
-from shoal.node.server.native.dispatch cimport MAX_NESTED_ARGUMENTS, NativeDispatcher
+from shoal.node.server.native.dispatch cimport NativeDispatcher
 from shoal.node.server.native.requests cimport Request, Share
+from shoal.node.server.native.splitting cimport Splitter
+
+cdef enum Way:
+    UNKNOWN
+    BY_PYTHON
+    SIMPLE
+    SPLIT  # if its keys are in several slots
+    POP  # which `at-least-once-pops` may have to remember
+    MESSAGE
+    BY_BODY  # a script
+    BY_DIGEST
+    BEGIN  # MULTI
+    END  # EXEC
 
 
 @cython.final
 cdef class Forwarder:
     cdef NativeDispatcher _dispatcher
-    cdef object _acl, _is_simple
+    cdef Splitter _splitter
+    cdef object _acl, _is_simple, _config, _routes, _scripts
     cdef list _owners
-    cdef bytearray _simple  # by `Command.index`
-    cdef Slice[MAX_NESTED_ARGUMENTS] _arguments
+    cdef bytearray _ways  # by `Command.index`
+    cdef Buffer _arguments
+
+    # The command that was read last
+    cdef Request _request
+    cdef Command _command
 
     cdef bint forward(self, session, pipeline, Share* share) except -1
     cdef int receive(self, link, Slice data) except -1
-
-    cdef bint _may_forward(self, Command command, Py_ssize_t argc) except -1
-    cdef int _slot(self, session, Command command, const Request* request, int home_slot) except -2
+    cdef bint _forward_next(self, pipelines.ClientPipeline client, Share* share) except -1
+    cdef bint _forward_transaction(self, pipelines.ClientPipeline client, Share* share, Share ahead) except -1
+    cdef Way _read(self, Share* share) except UNKNOWN
+    cdef Way _way_of(self, Command command) except UNKNOWN
+    cdef int _slot(self, pipelines.ClientPipeline client) except -2
+    cdef int _slot_by_declaration(self, pipelines.ClientPipeline client) except -2
+    cdef object _link(self, pipelines.ClientPipeline client, int slot)
+    cdef bint _has_script(self, link, Way way) except -1

@@ -1,101 +1,244 @@
-"""The compiled counterpart of `plain/plain_port.py`, for commands that go to one primary as they are.
+"""The compiled counterpart of `plain/plain_port.py`, for the commands that applications send all the time.
 
-Like the compiled dispatcher, it can only allow a command. Python takes one that is refused, has to be split,
-needs a new link or has to wait.
+Like the compiled dispatcher, it can only allow a command. Python takes one that is refused, needs a new link
+or has to wait, and every request that comes back.
 """
 
 cimport cython
+from libc.stdint cimport int64_t
 
 from shoal.node.dataset.native.slots cimport slot_of
-from shoal.node.resp.native.buffer cimport to_bytes
-from shoal.node.server.native cimport pipelines
+from shoal.node.resp.native.buffer cimport parse_integer, release, reserve, to_bytes
+from shoal.node.resp.native.parser cimport parse_header
 from shoal.node.server.native.attributes cimport Attribute, attribute, load, store
-from shoal.node.server.native.commands cimport HANDLER
+from shoal.node.server.native.commands cimport EXEC, HANDLER, MULTI, SCRIPT
+from shoal.node.server.native.dispatch cimport MAX_REQUEST_BYTES
 from shoal.node.server.native.permissions cimport Permissions
-from shoal.node.server.native.requests cimport REFUSED, read
+from shoal.node.server.native.requests cimport REFUSED, arguments_of, read, trim, unread
 
-from shoal.node.resp.writer import encode_command
+from shoal.node.resp.writer import encode_commands
+from shoal.node.server.state import command_entry, transaction
 from shoal.node.server.state.session import Session
+from shoal.node.server.writes.pop_log import POPS
 
 cdef Attribute USER = attribute(Session, "_user")
 cdef Attribute RESTRICTED = attribute(Session, "restricted")
 cdef Attribute LAST_ENTRY = attribute(Session, "last_entry")
 
+cdef int ANY_SLOT = command_entry.ANY_SLOT, SEVERAL_SLOTS = command_entry.SEVERAL_SLOTS
+cdef Py_ssize_t BYTES_PER_ARGUMENT = transaction.BYTES_PER_ARGUMENT
+cdef bytes OK = b"+OK\r\n", QUEUED = b"+QUEUED\r\n"
+cdef dict WAYS = {
+    "EVAL": BY_BODY, "EVAL_RO": BY_BODY, "EVALSHA": BY_DIGEST, "EVALSHA_RO": BY_DIGEST,
+    "FCALL": SIMPLE, "FCALL_RO": SIMPLE, "MULTI": BEGIN, "EXEC": END, "PUBLISH": MESSAGE,
+}
+
 cdef enum:
-    UNKNOWN, SIMPLE, NOT_SIMPLE
+    FIRST_KEY = 3  # of a script
 
 
 @cython.final
 cdef class Forwarder:
-    def __cinit__(self, NativeDispatcher dispatcher not None, acl, list owners not None, is_simple):
-        self._dispatcher, self._acl, self._owners, self._is_simple = dispatcher, acl, owners, is_simple
-        self._simple = bytearray()
+    def __cinit__(self, NativeDispatcher dispatcher not None, acl, forwarding, is_simple):
+        self._dispatcher, self._acl, self._is_simple = dispatcher, acl, is_simple
+        self._config, self._scripts = forwarding.context.config, forwarding.scripts
+        self._routes, self._owners = forwarding.routes, forwarding.routes.owners
+        self._ways, self._splitter = bytearray(), Splitter(self._owners)
+
+    def __dealloc__(self):
+        release(&self._arguments)
 
     cdef bint forward(self, session, pipeline, Share* share) except -1:
         """Forward the next commands. Returns whether there were any that it could."""
         cdef pipelines.ClientPipeline client = <pipelines.ClientPipeline?>pipeline
-        cdef pipelines.Request sent
-        cdef Share ahead = share[0]
-        cdef Request request
-        cdef Command command, last = None
-        cdef int slot
+        cdef Command last = None
         while client.links is not None and not pipelines.ClientPipeline.is_full(client):
-            if not read(&ahead, &request, self._arguments, MAX_NESTED_ARGUMENTS):
+            if not self._forward_next(client, share):
                 break
-            if not self._dispatcher.identify(&request):
-                break
-            command = <Command>request.command
-            if not self._may_forward(command, request.argc):
-                break
-            slot = self._slot(session, command, &request, client.home_slot)
-            if slot == REFUSED or (link := client.links.get(self._owners[slot])) is None:
-                break
-            sent = pipelines.Request.__new__(pipelines.Request)
-            if share.parsed is NULL:
-                sent.data = to_bytes(request.encoded)
-            else:
-                sent.data = encode_command((<object>share.parsed)[share.count])
-            sent.slot, sent.may_write, sent.count = slot, command.is_write, 1
-            pipelines.ClientPipeline.add(client, sent)
-            pipelines.LinkPipeline.send(<pipelines.LinkPipeline?>link, sent)
-            share[0], last = ahead, command
+            last = self._command
         if last is not None:
             store(session, LAST_ENTRY, last.entry)
+        trim(&self._arguments)
         return last is not None
 
     cdef int receive(self, link, Slice data) except -1:
         if pipelines.LinkPipeline.receive(<pipelines.LinkPipeline?>link, to_bytes(data)):
             self._dispatcher.has_called_python = True
 
-    cdef bint _may_forward(self, Command command, Py_ssize_t argc) except -1:
-        if command.index >= len(self._simple):
-            self._simple += bytes(command.index + 1 - len(self._simple))
-        if self._simple[command.index] == UNKNOWN:
-            is_simple = command.kind == HANDLER and self._is_simple(command.entry)
-            self._simple[command.index] = SIMPLE if is_simple else NOT_SIMPLE
-        return self._simple[command.index] == SIMPLE and command.min_args <= argc <= command.max_args
+    cdef bint _forward_next(self, pipelines.ClientPipeline client, Share* share) except -1:
+        cdef Share ahead = share[0]
+        cdef Way way = self._read(&ahead)
+        if way == BY_PYTHON or way == END or (way == POP and self._config.at_least_once_pops):
+            return False
+        cdef int slot = self._slot(client)
+        if way == BEGIN:
+            return slot != REFUSED and self._forward_transaction(client, share, ahead)
+        if slot == SEVERAL_SLOTS:
+            if way != SPLIT or client.only_slot >= 0 or not self._splitter.send(client, &self._request):
+                return False
+            share[0] = ahead
+            return True
+        cdef bint has_keys = slot != ANY_SLOT
+        if not has_keys:  # it must neither overtake a command nor be overtaken
+            slot = REFUSED if client.requests and client.only_slot < 0 else self._routes.nearest_slot
+        if (link := self._link(client, slot)) is None or not self._has_script(link, way):
+            return False
+        _send(client, link, slot, self._command.is_write, share, &ahead)
+        if not has_keys:
+            client.only_slot = slot
+        return True
 
-    cdef int _slot(self, session, Command command, const Request* request, int home_slot) except -2:
+    cdef bint _forward_transaction(
+        self, pipelines.ClientPipeline client, Share* share, Share ahead
+    ) except -1:
+        """MULTI has been read. If all the rest has arrived, nothing has to be queued."""
+        cdef int slot, common = REFUSED
+        cdef Py_ssize_t queued_bytes = 0
+        cdef bint may_write = False
+        cdef Way way
+        link = None
+        if client.watch is not None:
+            return False
+        while (way := self._read(&ahead)) != END:
+            if way == BY_PYTHON or way == BEGIN:
+                return False
+            slot = self._slot(client)
+            if link is None:
+                common, link = slot, self._link(client, slot)
+            if slot != common or link is None or not self._has_script(link, way):
+                return False
+            may_write |= self._command.is_write
+            queued_bytes += self._request.encoded.size + BYTES_PER_ARGUMENT * self._request.argc
+        if link is None or queued_bytes > MAX_REQUEST_BYTES:
+            return False
+        if self._request.argc > 1 or self._slot(client) == REFUSED:
+            return False
+        _send(client, link, common, may_write, share, &ahead).finish = _finish_transaction
+        return True
+
+    cdef Way _read(self, Share* share) except UNKNOWN:
+        """Go past the next command, and make it `_request`."""
+        cdef Py_ssize_t argc = _argument_count(share)
+        if not argc:
+            return BY_PYTHON
+        cdef Slice* argv = <Slice*>reserve(&self._arguments, argc * sizeof(Slice))
+        if not (read(share, &self._request, argv, argc) and self._dispatcher.identify(&self._request)):
+            return BY_PYTHON
+        command = self._command = <Command>self._request.command
+        if command.index >= len(self._ways):
+            self._ways += bytes(command.index + 1 - len(self._ways))
+        if not self._ways[command.index]:
+            self._ways[command.index] = <int>self._way_of(command)
+        cdef int way = self._ways[command.index]
+        return <Way>way if command.min_args <= argc <= command.max_args else BY_PYTHON
+
+    cdef Way _way_of(self, Command command) except UNKNOWN:
+        from shoal.node.server.plain.splitting import may_split  # only an entry loads it
+        name = command.entry.spec.name
+        if command.kind not in (HANDLER, SCRIPT, MULTI, EXEC):
+            return BY_PYTHON
+        if name in WAYS:
+            return WAYS[name]
+        if not self._is_simple(command.entry):
+            return BY_PYTHON
+        if name in POPS:
+            return POP
+        is_built_in = command.run is not NULL or name == "JSON.MGET"  # their replies show how to merge them
+        return SPLIT if is_built_in and may_split(command.entry) and not command.is_irregular else SIMPLE
+
+    cdef int _slot(self, pipelines.ClientPipeline client) except -2:
         """Also checks the ACL rules. In a whole database, only those need the keys."""
-        cdef bint is_restricted = load(session, RESTRICTED)
-        if home_slot >= 0 and not is_restricted:
-            return home_slot
-        if command.is_irregular:
-            return REFUSED
-        cdef const Slice* keys = request.argv + command.first_key
-        cdef Py_ssize_t span = command.key_count or request.argc - command.first_key - command.after_keys
-        cdef Py_ssize_t position = command.key_step
+        cdef bint is_restricted = load(client.session, RESTRICTED)
+        if client.home_slot >= 0 and not is_restricted:
+            return client.home_slot
+        cdef Command command = self._command
+        if command.is_irregular and (is_restricted or command.has_keys):
+            return self._slot_by_declaration(client)
+        cdef const Slice* keys = self._request.argv + command.first_key
+        cdef int64_t span = 0, step = command.key_step or 1, position = step
+        if command.kind == SCRIPT:
+            keys = self._request.argv + FIRST_KEY
+            if not (parse_integer(keys[-1], &span) and 0 <= span <= self._request.argc - FIRST_KEY):
+                return REFUSED
+        elif command.has_keys:
+            span = command.key_count or self._request.argc - command.first_key - command.after_keys
         if is_restricted:
-            user = load(session, USER)
+            user = load(client.session, USER)
             if user.compiled is None:
                 user.compiled = Permissions(user, self._acl.catalog, self._dispatcher.commands.all)
-            if not (<Permissions?>user.compiled).allows(command, keys, span, command.key_step or 1):
+            if not (<Permissions?>user.compiled).allows(command, keys, span, step):
                 return REFUSED
-        if home_slot >= 0:
-            return home_slot
-        cdef int slot = slot_of(keys[0])
-        while 0 < position < span:
+        if client.home_slot >= 0:
+            return client.home_slot
+        cdef int slot = slot_of(keys[0]) if span else ANY_SLOT
+        while position < span:
             if slot_of(keys[position]) != slot:
-                return REFUSED
-            position += command.key_step
+                return SEVERAL_SLOTS
+            position += step
         return slot
+
+    cdef int _slot_by_declaration(self, pipelines.ClientPipeline client) except -2:
+        entry, argv = self._command.entry, arguments_of(self._request.argv, self._request.argc)
+        if load(client.session, RESTRICTED):
+            if self._acl.denial(load(client.session, USER), entry.spec, argv) is not None:
+                return REFUSED
+        return client.home_slot if client.home_slot >= 0 else entry.slot(argv)
+
+    cdef object _link(self, pipelines.ClientPipeline client, int slot):
+        if not 0 <= slot < ANY_SLOT or client.only_slot not in (-1, slot):
+            return None
+        return client.links.get(self._owners[slot])
+
+    cdef bint _has_script(self, link, Way way) except -1:
+        """Whether `KnownScripts` has nothing to do but to note the use."""
+        if way != BY_BODY and way != BY_DIGEST:
+            return True
+        digest = to_bytes(self._request.argv[1])
+        if way == BY_BODY:
+            digest = (<dict?>self._scripts.digests).get(digest)
+        if digest in (from_eval := self._scripts.from_eval):
+            from_eval.move_to_end(digest)
+        return digest is not None if way == BY_BODY else digest in link.scripts
+
+
+cdef Py_ssize_t _argument_count(const Share* share) except -1:
+    """That of the next command, or 0 if it cannot be complete."""
+    cdef Slice rest = unread(share)
+    cdef Py_ssize_t count = 0
+    if share.count == share.max_count:
+        return 0
+    if share.parsed is not NULL:
+        return len((<object>share.parsed)[share.count])
+    if parse_header(rest.data, rest.data + rest.size, c'*', &count) is NULL or count > rest.size:
+        return 0
+    return count
+
+
+cdef pipelines.Request _send(
+    pipelines.ClientPipeline client, link, int slot, bint may_write, Share* share, const Share* end
+):
+    """Send the commands up to `end` as one request, and go past them."""
+    cdef pipelines.Request sent = pipelines.Request.__new__(pipelines.Request)
+    cdef Py_ssize_t index
+    if share.parsed is NULL:
+        sent.data = to_bytes(Slice(share.data.data + share.size, end.size - share.size))
+    else:
+        parsed = <object>share.parsed
+        sent.data = encode_commands([parsed[index] for index in range(share.count, end.count)])
+    sent.slot, sent.may_write, sent.count = slot, may_write, end.count - share.count
+    pipelines.ClientPipeline.add(client, sent)
+    pipelines.LinkPipeline.send(<pipelines.LinkPipeline?>link, sent)
+    share[0] = end[0]
+    return sent
+
+
+def _finish_transaction(pipelines.Request request not None):
+    """After an error, the replies are those of a transaction that the entry has queued."""
+    cdef bytes replies = request.reply
+    cdef Py_ssize_t at = 0, end = len(OK) + (request.count - 2) * len(QUEUED)
+    while at < end < len(replies) and replies[at] == c'+':
+        at += len(QUEUED) if at else len(OK)
+    if at == end and replies[at] != c'-':
+        return replies
+    from shoal.node.server.plain.transactions import outcome_of  # only an entry loads it
+    return OK + QUEUED * (request.count - 2) + outcome_of(replies)

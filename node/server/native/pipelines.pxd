@@ -32,9 +32,9 @@ cpdef list split_values(bytes data, Py_ssize_t at=*)
 cdef class Request:
     cdef public ClientPipeline client
     cdef public LinkPipeline link
-    cdef public object operation
+    cdef public object operation, finish
     cdef public bytes data, reply
-    cdef public int slot
+    cdef public int slot, key_position
     cdef public Py_ssize_t count
     cdef public bint may_write
 
@@ -46,7 +46,7 @@ cdef class ClientPipeline:
     cdef public bint is_paused
     cdef public set written
     cdef public dict links
-    cdef public int home_slot
+    cdef public int home_slot, only_slot
 
     cpdef bint is_full(self) except -1
     cpdef add(self, Request request)

@@ -14,7 +14,8 @@ from shoal.node.resp.parser import Arguments
 from shoal.node.resp.writer import encode_command
 from shoal.node.server.plain import merges
 from shoal.node.server.plain.chosen_pipelines import Request
-from shoal.node.server.plain.operation import Merge, Operation
+from shoal.node.server.plain.merges import Merge
+from shoal.node.server.plain.operation import Operation
 from shoal.node.server.plain.routes import Routes, first_slot
 
 

@@ -32,7 +32,7 @@ from shoal.node.server.plain.chosen_pipelines import ClientPipeline, LinkPipelin
 from shoal.node.server.plain.forwarding import Forwarding
 from shoal.node.server.plain.link import Identity, Incarnation, Link, Refusal
 from shoal.node.server.plain.link_pool import LinkSet
-from shoal.node.server.plain.operation import Operation, PartlyDone
+from shoal.node.server.plain.operation import Operation
 from shoal.node.server.plain.receipts import Receipts
 from shoal.node.server.state.client_state import Blocked, BlockReason, ReplyMode
 from shoal.node.server.state.session import Session
@@ -190,13 +190,9 @@ class PlainClient(ClientPipeline):
             operation.requests = requests
             self.start(operation)
             return
-        try:
-            reply = operation.merge(replies)
-        except PartlyDone as error:
-            self.lose_track(str(error))
-        else:
-            if not operation.is_silent:
-                self.session.send_bytes(reply)
+        reply = operation.merge(replies)
+        if not operation.is_silent:
+            self.session.send_bytes(reply)
 
     # --- pausing -----------------------------------------------------------------------------------
 

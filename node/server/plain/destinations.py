@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from shoal.node.commands.spec import Flag
 from shoal.node.server.plain import merges
-from shoal.node.server.plain.operation import Merge
+from shoal.node.server.plain.merges import Merge
 from shoal.node.server.state.command_entry import CommandEntry
 
 _NO_CLUSTER = "ERR This instance has cluster support disabled"

@@ -22,35 +22,41 @@ class KnownScripts:
     """It keeps what `ScriptCache` would."""
 
     def __init__(self) -> None:
-        self._loaded: dict[bytes, bytes] = {}
-        self._from_eval: OrderedDict[bytes, bytes] = OrderedDict()
+        self.loaded: dict[bytes, bytes] = {}
+        self.from_eval: OrderedDict[bytes, bytes] = OrderedDict()
+        self.digests: dict[bytes, bytes] = {}
+        """Those of `from_eval`, by body. The compiled loop holds all three."""
 
     def note(self, name: str, argv: Arguments) -> list[bytes]:
         """Learn from a command. Returns the digests of the scripts that it needs."""
         if name in ("EVALSHA", "EVALSHA_RO"):
             return [bytes(argv[1]).lower()]
         if name == "SCRIPT|LOAD":
-            self._loaded[_digest_of(argv[2])] = argv[2]
+            self.loaded[_digest_of(argv[2])] = argv[2]
         elif name in ("EVAL", "EVAL_RO"):
-            digest = _digest_of(argv[1])
-            self._from_eval[digest] = argv[1]
-            self._from_eval.move_to_end(digest)
-            if len(self._from_eval) > KEPT_FROM_EVAL:
-                self._from_eval.popitem(last=False)
+            self.learn(bytes(argv[1]))
         return []
+
+    def learn(self, body: bytes) -> None:
+        digest = self.digests.get(body) or _digest_of(body)
+        self.from_eval[digest], self.digests[body] = body, digest
+        self.from_eval.move_to_end(digest)
+        if len(self.from_eval) > KEPT_FROM_EVAL:
+            del self.digests[self.from_eval.popitem(last=False)[1]]
 
     def provide(self, link: Link, digests: Iterable[bytes]) -> None:
         for digest in digests:
-            if digest in self._from_eval:
-                self._from_eval.move_to_end(digest)
-            body = self._loaded.get(digest) or self._from_eval.get(digest)
+            if digest in self.from_eval:
+                self.from_eval.move_to_end(digest)
+            body = self.loaded.get(digest) or self.from_eval.get(digest)
             if body is not None and digest not in link.scripts:
                 link.scripts.add(digest)
                 link.send_aside(b"SCRIPT", b"LOAD", body)
 
     def flush(self, links: Iterable[Link]) -> None:
-        self._loaded.clear()
-        self._from_eval.clear()
+        self.loaded.clear()
+        self.from_eval.clear()
+        self.digests.clear()
         for link in links:
             link.scripts.clear()
 

@@ -15,7 +15,8 @@ from shoal.node.server.clients.handing_back import FENCE, HANDED_BACK
 from shoal.node.server.cluster.peer_links import client_address_of, printable
 from shoal.node.server.cluster.shard_queries.gathering import address_of
 from shoal.node.server.config.config import Config
-from shoal.node.server.plain.chosen_pipelines import LinkPipeline, Request
+from shoal.node.server.plain.chosen_pipelines import LinkPipeline, Request, split_values
+from shoal.node.server.plain.splitting import take_apart
 from shoal.node.server.state.context import ServerContext
 from shoal.node.server.state.effects import ClosePlainLink
 from shoal.node.server.state.link_login import DENIALS, DENIED, LinkLogin
@@ -193,11 +194,14 @@ class Link(LinkPipeline):
 
     def _fence(self, replies: bytes) -> None:
         """The first request has not run, and the other node skips those behind it."""
-        node_id, _, error = replies.splitlines()[-1].removeprefix(HANDED_BACK).partition(b" ")
+        *earlier, line = split_values(replies)
+        node_id, _, error = line.rstrip().removeprefix(HANDED_BACK).partition(b" ")
         assert self._context.cluster is not None
         node = self._context.cluster.view.nodes.get(node_id.decode("latin-1"))
         self.write(_FENCE)
         self.scripts.clear()
+        if self.requests:
+            self.requests.extendleft(reversed(take_apart(self.requests.popleft(), earlier)))
         refused = self.requests[0] if self.requests else None  # its client may have gone
         for request in self._take_requests():
             refusal = Refusal(error, node if request is refused else None)
@@ -205,7 +209,7 @@ class Link(LinkPipeline):
 
     def _take_requests(self) -> Iterator[Request]:
         """Those that a client still waits for. It may end because of an earlier one."""
-        requests = list(self.requests)
+        requests = [part for request in self.requests for part in take_apart(request, [])]
         self.requests.clear()
         return (request for request in requests if request.client is not None)
 

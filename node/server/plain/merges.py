@@ -6,8 +6,11 @@ from collections.abc import Callable
 from random import Random
 
 from shoal.node.server.plain.chosen_pipelines import split_values
-from shoal.node.server.plain.operation import Merge, PartlyDone
 
+Merge = Callable[[list[bytes]], bytes]
+"""Makes the client's reply from those of the requests."""
+
+_PARTLY_DONE = b"-ERR The command has run only in part. A shard has refused the rest: "
 _NULLS = (b"$-1\r\n", b"_\r\n")
 
 
@@ -28,12 +31,12 @@ def array(values: list[bytes]) -> bytes:
 
 
 def unless_failed(merge: Merge, *, is_write: bool) -> Merge:
-    """An error would say that a write has done nothing. So it is the reply only if all parts have failed."""
+    """A shard's own error would say that a write has done nothing, and a client might send it again."""
 
     def checked(replies: list[bytes]) -> bytes:
         errors = list(filter(is_error, replies))
         if is_write and 0 < len(errors) < len(replies):
-            raise PartlyDone(errors[0][1:-2].decode("utf-8", "replace"))
+            return _PARTLY_DONE + errors[0][1:].removeprefix(b"ERR ")
         return errors[0] if errors else merge(replies)
 
     return checked

@@ -7,13 +7,7 @@ from collections.abc import Callable, Sequence
 from shoal.lazy_dataclasses import dataclass
 from shoal.node.server.plain.chosen_pipelines import Request
 from shoal.node.server.plain.link_pool import LinkSet
-
-Merge = Callable[[list[bytes]], bytes]
-"""Makes the client's reply from those of the requests."""
-
-
-class PartlyDone(Exception):  # noqa: N818
-    """Some parts of a write have run and others have failed, so that any reply would be wrong."""
+from shoal.node.server.plain.merges import Merge
 
 
 @dataclass(frozen=True, slots=True)

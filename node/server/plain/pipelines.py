@@ -11,6 +11,7 @@ otherwise each call would look for an override.
 from __future__ import annotations
 
 from collections import deque
+from collections.abc import Callable
 
 from shoal.node.server.plain import output
 from shoal.node.server.state.session import Session
@@ -91,7 +92,18 @@ def split_values(data: bytes, at: int = 0) -> list[bytes]:
 class Request:
     """Commands that go to one primary together. Without a link and a reply, it waits to be sent."""
 
-    __slots__ = ("client", "count", "data", "link", "may_write", "operation", "reply", "slot")
+    __slots__ = (
+        "client",
+        "count",
+        "data",
+        "finish",
+        "key_position",
+        "link",
+        "may_write",
+        "operation",
+        "reply",
+        "slot",
+    )
 
     def __init__(self, data: bytes, slot: int, may_write: bool, count: int = 1) -> None:
         self.data, self.slot, self.may_write, self.count = data, slot, may_write, count
@@ -99,6 +111,10 @@ class Request:
         """None if nobody needs the reply."""
         self.operation: object = None
         """None if the reply is all that the client gets."""
+        self.finish: Callable[[Request], bytes | None] | None = None
+        """Makes the client's reply, if there is no operation. It returns None while parts are missing."""
+        self.key_position = 0
+        """If its commands are for several slots: where each has its first key. See `splitting.py`."""
         self.link: LinkPipeline | None = None
         self.reply: bytes | None = None
         """The replies of all `count` commands."""
@@ -126,6 +142,8 @@ class ClientPipeline:
         """By primary. None if the client is in a state that only Python knows."""
         self.home_slot = -1
         """That of its database, if it is a whole one."""
+        self.only_slot = -1
+        """That of its requests, if no command for another may overtake them."""
 
     def is_full(self) -> bool:
         return len(self.requests) >= self.window or self.request_bytes >= MAX_REQUEST_BYTES
@@ -145,10 +163,14 @@ class ClientPipeline:
             self._take_first()
             self.request_bytes -= len(request.data)
             if request.operation is None:
-                has_called |= output.send_bytes(self.session, request.reply)
+                reply = request.reply if request.finish is None else request.finish(request)
+                if reply is not None:
+                    has_called |= output.send_bytes(self.session, reply)
             else:
                 has_called = True
                 self.part_answered(request)
+        if not requests:
+            self.only_slot = -1
         if self.is_paused and not self.in_flight:
             has_called = True
             self.fell_quiet()

@@ -30,7 +30,8 @@ from shoal.node.server.plain.client import PlainClient
 from shoal.node.server.plain.destinations import FOR_ALL_SHARDS, FOR_THE_DATABASE, FUNCTION_WRITES
 from shoal.node.server.plain.forwarding import Forwarding
 from shoal.node.server.plain.link import Link
-from shoal.node.server.plain.operation import Merge, Operation
+from shoal.node.server.plain.merges import Merge
+from shoal.node.server.plain.operation import Operation
 from shoal.node.server.plain.splitting import Parts, parts_of
 from shoal.node.server.plain.subscriber import Subscriber
 from shoal.node.server.runner import CommandRunner
@@ -76,7 +77,9 @@ class PlainPort:
         entry = self._dispatcher.table.look_up(argv)
         is_alone = entry is None or not self._may_overlap(session, entry, argv)
         identity = client.new_identity()
-        if client.requests and (is_alone or identity is not None or client.is_full()):
+        if client.requests and (
+            is_alone or identity is not None or client.is_full() or client.only_slot >= 0
+        ):
             client.pause(argv)
             return
         if identity is not None:

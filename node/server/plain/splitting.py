@@ -4,13 +4,15 @@ from __future__ import annotations
 
 from collections import defaultdict
 from functools import partial
+from itertools import zip_longest
 from typing import NamedTuple
 
 from shoal.cluster.slots import key_slot
 from shoal.node.resp.parser import Arguments
 from shoal.node.resp.replies import CommandError
 from shoal.node.server.plain import merges
-from shoal.node.server.plain.operation import Merge
+from shoal.node.server.plain.chosen_pipelines import Request, split_values
+from shoal.node.server.plain.merges import Merge
 from shoal.node.server.state.command_entry import ANY_SLOT, SEVERAL_SLOTS, CommandEntry
 
 CROSS_SLOT = (
@@ -26,15 +28,18 @@ class Parts(NamedTuple):
     merge: Merge = merges.first
 
 
+def may_split(entry: CommandEntry) -> bool:
+    is_declared = "request_policy:multi_shard" in entry.spec.tips
+    return entry.key_slice is not None and (is_declared or entry.spec.name in ("JSON.MGET", "FT.MGET"))
+
+
 def parts_of(entry: CommandEntry, argv: Arguments) -> Parts:
     """Raises CommandError if the command has to be atomic across slots."""
     slot = entry.slot(argv) if entry.names_keys else ANY_SLOT
     if slot != SEVERAL_SLOTS:
         return Parts({slot: argv})
     keys = entry.key_slice
-    if keys is None or not (
-        "request_policy:multi_shard" in entry.spec.tips or entry.spec.name in ("JSON.MGET", "FT.MGET")
-    ):
+    if keys is None or not may_split(entry):
         raise CommandError(CROSS_SLOT)
     start, end, step = keys.indices(len(argv))
     if (end - start) % step:
@@ -54,3 +59,29 @@ def parts_of(entry: CommandEntry, argv: Arguments) -> Parts:
 def _in_order_of_keys(positions: list[int], replies: list[bytes]) -> bytes:
     values = [value for reply in replies for value in merges.elements(reply)]
     return merges.array([value for _, value in sorted(zip(positions, values, strict=True))])
+
+
+def take_apart(request: Request, replies: list[bytes]) -> list[Request]:
+    """Replace a request that has come back with one for each slot. Returns those that have not run.
+
+    The compiled loop sends all parts for a shard as one request. Their slots may have several owners by now,
+    and the primary has run as many of them as there are `replies`.
+    """
+    client, link = request.client, request.link
+    if not request.key_position or client is None or link is None:
+        return [request]
+    parts = []
+    for command, reply in zip_longest(split_values(request.data), replies):
+        key = merges.text(merges.elements(command)[request.key_position])
+        part = Request(command, key_slot(key), request.may_write)
+        part.client, part.link, part.finish, part.reply = client, link, request.finish, reply
+        parts.append(part)
+    position = client.requests.index(request)
+    client.requests.rotate(-position)
+    client.requests.popleft()
+    client.requests.extendleft(reversed(parts))
+    client.requests.rotate(position)
+    client.in_flight += len(parts) - len(replies) - 1
+    if replies and request.may_write:
+        client.written.add(link.incarnation)
+    return parts[len(replies) :]

@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 from collections import defaultdict
+from collections.abc import Iterator
 from functools import partial
+from itertools import repeat
 from typing import cast
 
 from shoal.cluster.slots import key_slot
@@ -22,6 +24,8 @@ from shoal.node.server.state.transaction import Transaction, keys_of
 
 _OK = b"+OK\r\n"
 _DISCARDED = b"-EXECABORT Transaction discarded because of"
+_LASTING = (b"OOM ", b"MISCONF ", b"NOPERM ", b"NOREPLICAS ")
+"""After another code, such as LOADING, a client may send the whole transaction again."""
 
 
 def watch(client: PlainClient, entry: CommandEntry, argv: Arguments) -> None:
@@ -92,7 +96,7 @@ def _operation_for(
     if len(slots) <= 1:
         slot = next(iter(slots), client.nearest_slot)
         request = _request(config, slot, transaction.queued, argv)
-        return Operation([request], lambda replies: _outcome(replies[0]))
+        return Operation([request], lambda replies: outcome_of(replies[0]))
     if not config.cluster_plain_split_transactions or client.watch is not None or len(argv) > 1:
         raise CommandError(CROSS_SLOT)
     return _split(config, transaction, argv)
@@ -105,7 +109,7 @@ def _request(
     return Request(data, slot, any(entry.is_write for entry, _ in queued), len(queued) + 2)
 
 
-def _outcome(replies: bytes) -> bytes:
+def outcome_of(replies: bytes) -> bytes:
     """The reply of EXEC. The client has seen QUEUED, so it must learn here what the primary has refused."""
     *earlier, last = split_values(replies)
     error = next(filter(merges.is_error, [*earlier, last]), None)
@@ -125,11 +129,20 @@ def _split(config: Config, transaction: Transaction, exec_: Arguments) -> Operat
         for slot, part in commands[index].by_slot.items():
             queued[slot].append((entry, part))
     requests = [_request(config, slot, some, exec_) for slot, some in queued.items()]
-    is_write = any(request.may_write for request in requests)
-    merge = merges.unless_failed(partial(_join, commands, list(queued)), is_write=is_write)
-    return Operation(requests, lambda replies: merge(list(map(_outcome, replies))))
+    return Operation(requests, partial(_join, commands, list(queued)))
 
 
-def _join(commands: list[Parts], slots: list[int], outcomes: list[bytes]) -> bytes:
-    replies = {slot: iter(merges.elements(outcome)) for slot, outcome in zip(slots, outcomes, strict=True)}
-    return merges.array([parts.merge([next(replies[slot]) for slot in parts.by_slot]) for parts in commands])
+def _join(commands: list[Parts], slots: list[int], replies: list[bytes]) -> bytes:
+    """If only some slots have refused their transaction, each of their commands gets the reason."""
+    outcomes = list(map(outcome_of, replies))
+    if all(map(merges.is_error, outcomes)):
+        return outcomes[0]
+    results = dict(zip(slots, map(_results, outcomes), strict=True))
+    return merges.array([parts.merge([next(results[slot]) for slot in parts.by_slot]) for parts in commands])
+
+
+def _results(outcome: bytes) -> Iterator[bytes]:
+    if not merges.is_error(outcome):
+        return iter(merges.elements(outcome))
+    reason = outcome.removeprefix(_DISCARDED).lstrip(b": ")
+    return repeat((b"-" if reason.startswith(_LASTING) else b"-ERR ") + reason)

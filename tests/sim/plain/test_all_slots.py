@@ -6,7 +6,7 @@ from shoal.cluster.slot_sets import ALL_SLOTS, bits_to_bitmap
 from shoal.cluster.slots import home_slot, key_slot
 from tests.sim.nodes.node import PORT
 from tests.sim.plain.plain_cluster import KEYS, A, B, C, PlainCluster
-from tests.sim.single_shard.shard import CLOSED, Connection
+from tests.sim.single_shard.shard import Connection
 
 SLOT = key_slot(A.encode())
 
@@ -66,7 +66,7 @@ def test_a_slot_that_stays_open_gets_no_wrong_reply(cluster):
     counter, flusher = cluster.plain(), cluster.plain()
     cluster.ask(cluster.owner(A), "CLUSTER", "SETSLOT", SLOT, "MIGRATING", cluster.owner(B).id)
     counter.send("DBSIZE")
-    assert flusher("FLUSHDB") == CLOSED
+    assert "only in part" in flusher("FLUSHDB")
     assert counter.receive() == f"TRYAGAIN Slot {SLOT} is moving or down"
 
 

@@ -11,7 +11,7 @@ from shoal.node.server.plain.pipelines import MAX_REQUESTS
 from tests.sim.nodes.client import Client
 from tests.sim.nodes.node import PLAIN_PORT
 from tests.sim.plain.plain_cluster import KEYS, A, B, C, PlainCluster, PlainConnection
-from tests.sim.single_shard.shard import CLOSED, Shard
+from tests.sim.single_shard.shard import Shard
 
 
 @pytest.fixture
@@ -99,10 +99,10 @@ def test_swapdb_is_refused_with_the_reason(cluster, database):
     assert "another shard" in cluster.plain(database)("SWAPDB", 0, 1)
 
 
-def test_a_split_write_that_fails_in_part_has_no_reply(cluster):
+def test_a_split_write_that_fails_in_part_says_so(cluster):
     cluster.ask(cluster.owner(A), "CONFIG", "SET", "maxmemory", 1)
     assert cluster.plain()("MSET", A, 1, "{a}x", 2).startswith("OOM")
-    assert cluster.plain()("MSET", A, 1, B, 2) == CLOSED
+    assert cluster.plain()("MSET", A, 1, B, 2).startswith("ERR The command has run only in part")
 
 
 def test_commands_on_the_database_cover_all_shards_and_no_other_database(cluster):

@@ -4,7 +4,6 @@ import pytest
 
 from shoal.cluster.slots import key_slot
 from tests.sim.plain.plain_cluster import A, B, C, PlainCluster
-from tests.sim.single_shard.shard import CLOSED
 
 pytestmark = pytest.mark.smoke
 
@@ -44,10 +43,12 @@ def test_a_split_transaction_splits_its_commands_too():
     assert client("DBSIZE") == 0
 
 
-def test_a_split_transaction_that_one_shard_refuses_has_no_reply():
+def test_a_split_transaction_that_one_shard_refuses_reports_each_command():
     cluster = PlainCluster(cluster_plain_split_transactions=True)
     cluster.ask(cluster.owner(A), "CONFIG", "SET", "maxmemory", 1)
-    assert outcome(cluster.plain(), f"SET {A} 1", f"SET {B} 1") == CLOSED
+    refused, done, both = outcome(cluster.plain(), f"INCR {A}", f"INCR {B}", f"MSET {A} 1 {C} 1")
+    assert str(refused).startswith("OOM") and done == 1 and "only in part" in str(both)
+    assert cluster.plain()("MGET", A, B, C) == [None, "1", "1"]
 
 
 def test_exec_names_what_the_owner_has_refused(cluster):

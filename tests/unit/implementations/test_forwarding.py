@@ -11,8 +11,9 @@ from tests.sim.plain.plain_cluster import PlainCluster
 pytestmark = pytest.mark.skipif(not IS_COMPILED, reason="needs the compiled implementation")
 
 USUAL = """SET s v EX 100; GET s; INCR n; EXPIRE n 100; TTL n; EXISTS s; HSET h f v; HGETALL h; LPUSH l a;
-    RPOP l; SADD m a; SMEMBERS m; ZADD z 1 a; ZRANGE z 0 -1; XADD x * f v; MGET {t}1 {t}2; DEL {t}1 {t}2"""
-INTERRUPTIONS = ["PING", "MULTI; GET s; EXEC", "BLPOP l 0.001", "MGET a b", "EVAL return(1) 0", "NOSUCH"]
+    RPOP l; SADD m a; SMEMBERS m; ZADD z 1 a; ZRANGE z 0 -1; XADD x * f v; MGET {t}1 {t}2; DEL {t}1 {t}2;
+    MSET a 1 b 2; MGET a b c; DEL a b; MULTI; INCR n; EXPIRE n 9; EXEC; EVAL return(1) 1 s"""
+INTERRUPTIONS = ["PING", "WATCH s; MULTI; GET s; EXEC", "BLPOP l 0.001", "EVAL return(2) 0", "NOSUCH"]
 
 
 @pytest.fixture
@@ -40,7 +41,7 @@ def test_they_do_once_the_links_are_open_and_again_after_other_commands(in_pytho
     for lines in INTERRUPTIONS:
         client.pipeline(*lines.split(";"))
         in_python.clear()
-        assert client.pipeline(*USUAL.split(";") * 10)[-17:-15] == ["OK", "v"]
+        assert client.pipeline(*USUAL.split(";") * 5)[:2] == ["OK", "v"]
         assert in_python == [], lines
 
 
@@ -51,3 +52,12 @@ def test_in_a_whole_database_they_do_with_keys_in_several_slots(in_python):
     lines = ("MSET a 1 b 2", "MGET a b", "RPUSH l x", "LMOVE l m LEFT LEFT", "DEL a b m")
     assert client.pipeline(*lines) == ["OK", ["1", "2"], 1, "x", 3]
     assert in_python == []
+
+
+@pytest.mark.parametrize("database", [0, 1])
+def test_messages_and_cached_scripts_do(in_python, database):
+    client = PlainCluster(replicas=0).plain(database)
+    lines = ["PUBLISH news a", "PUBLISH news b", f"EVALSHA {client('SCRIPT', 'LOAD', 'return 7')} 0"]
+    client.pipeline(*lines)
+    in_python.clear()
+    assert client.pipeline(*lines) == [0, 0, 7] and in_python == []
