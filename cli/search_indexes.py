@@ -7,6 +7,7 @@ SKIPINITIALSCAN sees only later writes.
 from __future__ import annotations
 
 import secrets
+from collections.abc import Iterable
 from contextlib import aclosing, suppress
 from pathlib import Path
 from tempfile import TemporaryDirectory
@@ -34,9 +35,12 @@ class Name(NamedTuple):
     command: bytes
     name: bytes
     group: bytes = b""
+    database: int = 0
+    """That of the target."""
 
     def __str__(self) -> str:
-        return _TITLES[self.command] + text_of(self.name)
+        where = f" in database {self.database}" if self.database else ""
+        return _TITLES[self.command] + text_of(self.name) + where
 
 
 Definitions: TypeAlias = dict[Name, list[bytes]]
@@ -57,8 +61,21 @@ async def read_definitions(link: Client) -> Definitions:
     return definitions
 
 
+async def databases_with_definitions(link: Client) -> list[int]:
+    """Those above 0 with indexes or dictionaries of their own. The others show those of database 0."""
+    (numbers,) = await link.call_many([("FT._DATABASES",)])
+    return [each for each in numbers if isinstance(each, int)] if isinstance(numbers, list) else []
+
+
+def _in_database(definitions: Definitions, database: int) -> Definitions:
+    return {name._replace(database=database): words for name, words in definitions.items()}
+
+
 class IndexCopier:
-    """Copies definitions into the cluster, and records what it could not copy."""
+    """Copies definitions into the cluster, and records what it could not copy.
+
+    The methods read the source's selected database, and select `database` in the cluster.
+    """
 
     def __init__(self, cluster: Cluster, printer: Printer, *, replace: bool, dry_run: bool = False) -> None:
         self._cluster = cluster
@@ -66,44 +83,64 @@ class IndexCopier:
         self._replace = replace
         self._dry_run = dry_run
         self._seen: Definitions = {}
-        self._copied_words: dict[bytes, set[bytes]] = {}
+        self._copied_words: dict[Name, set[bytes]] = {}
         self._conflicts: set[Name] = set()
         self._failures: dict[Name, str] = {}
         self._has_missed_some = False
 
-    async def copy(self, definitions: Definitions) -> None:
-        """One primary takes them to all others."""
+    async def copy(self, definitions: Definitions, database: int = 0) -> None:
+        definitions = _in_database(definitions, database)
         definitions = {name: words for name, words in definitions.items() if self._seen.get(name) != words}
         if not definitions:
             return
         self._seen |= definitions
-        await self._cluster.select(0)
-        target = self._cluster.connection(self._cluster.view.primaries[0].id)
+        if (target := await self._target(database, definitions)) is None:
+            return
         synonyms = {name: definitions.pop(name) for name in list(definitions) if name.command == _SYNONYMS}
-        await self._copy_indexes(definitions, target)
+        await self._copy_indexes(definitions, target, database)
         if not self._dry_run:
             await self._copy_synonyms(synonyms, target)
+
+    async def _target(self, database: int, names: Iterable[Name]) -> Client | None:
+        """In database 0, one primary takes them to all others. With None, the names have failed."""
+        cluster = self._cluster
+        if database and not await cluster.has_database(database):
+            self._failures |= dict.fromkeys(names, f"{cluster.seed} lacks database {database}")
+            return None
+        await cluster.select(database)
+        if not database:
+            return cluster.connection(cluster.view.primaries[0].id)
+        target = cluster.key_connection(cluster.key_owners()[0][0])
+        try:
+            await target.call("FT._DATABASES")
+            if not self._dry_run:
+                await target.call("FT._SEPARATE")
+        except ReplyError as error:
+            self._failures |= dict.fromkeys(names, f"a database above 0 needs Shoal 0.4 for them: {error}")
+            return None
+        return target
 
     async def _copy_synonyms(self, synonyms: Definitions, target: Client) -> None:
         """They join those that the index has. Another index of the same name gets none."""
         for name, words in synonyms.items():
-            index = Name(_CREATE, name.name)
+            index = name._replace(command=_CREATE, group=b"")
             if index not in self._conflicts and index not in self._failures:
                 try:
                     await target.call("FT.SYNUPDATE", name.name, name.group, *words)
                 except ReplyError as error:
-                    self._failures[Name(_SYNONYMS, name.name)] = str(error)
+                    self._failures[name._replace(group=b"")] = str(error)
 
-    async def _copy_indexes(self, definitions: Definitions, target: Client) -> None:
+    async def _copy_indexes(self, definitions: Definitions, target: Client, database: int) -> None:
         try:
-            present = await read_definitions(target)
+            has_some = not database or database in await databases_with_definitions(target)
+            present = _in_database(await read_definitions(target), database) if has_some else {}
         except ReplyError as error:
-            if len(self._cluster.view.primaries) == 1:
+            if len(self._cluster.view.primaries) == 1 and not database:
                 await self._copy_to_redis(definitions, target)
             else:
                 self._failures |= dict.fromkeys(definitions, str(error))
             return
-        shards = [present, *await self._read_other_shards()]
+        shards = [present] if database else [present, *await self._read_other_shards()]
         for name, words in definitions.items():
             differs = any(shard.get(name, words) != words for shard in shards)
             if name in present and not differs:
@@ -146,31 +183,33 @@ class IndexCopier:
                 if isinstance(reply, ReplyError):
                     self._failures[name] = str(reply)
 
-    async def copy_from_server(self, source: Client, credentials: Credentials) -> None:
+    async def copy_from_server(self, source: Client, credentials: Credentials, database: int = 0) -> None:
         try:
             definitions = await read_definitions(source)
         except ReplyError:
             definitions = await self._read_from_redis(source, credentials)
-        await self.copy(definitions)
-        await self.copy_dictionaries(source)
+        await self.copy(definitions, database)
+        await self.copy_dictionaries(source, database)
 
-    async def copy_dictionaries(self, source: Client) -> None:
+    async def copy_dictionaries(self, source: Client, database: int = 0) -> None:
         """The words join those that the cluster has. Only Shoal can list its dictionaries."""
         (names,) = await source.call_many([("FT._DICTLIST",)])
         if not isinstance(names, list) or self._dry_run:
             return
-        target = self._cluster.connection(self._cluster.view.primaries[0].id)
-        for name in (name for name in names if isinstance(name, bytes)):
+        wanted = [Name(_DICTIONARY, name, database=database) for name in names if isinstance(name, bytes)]
+        if not wanted or (target := await self._target(database, wanted)) is None:
+            return
+        for name in wanted:
             try:
-                listed = expect_list(await source.call("FT.DICTDUMP", name), "reading a dictionary")
+                listed = expect_list(await source.call("FT.DICTDUMP", name.name), "reading a dictionary")
                 # The empty word creates a dictionary without words.
                 words = {b"", *(word for word in listed if isinstance(word, bytes))}
                 new = sorted(words - self._copied_words.setdefault(name, set()))
                 for start in range(0, len(new), _WORDS_AT_ONCE):
-                    await target.call(_DICTIONARY, name, *new[start : start + _WORDS_AT_ONCE])
+                    await target.call(_DICTIONARY, name.name, *new[start : start + _WORDS_AT_ONCE])
                 self._copied_words[name] |= words
             except ReplyError as error:
-                self._failures[Name(_DICTIONARY, name)] = str(error)
+                self._failures[name] = str(error)
 
     async def _read_from_redis(self, source: Client, credentials: Credentials) -> Definitions:
         """Only its snapshot has whole definitions. FT.INFO omits the aliases and some options."""

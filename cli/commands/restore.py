@@ -28,7 +28,7 @@ from shoal.cli.migration.value_comparison import find_differing
 from shoal.cli.network.addresses import Address
 from shoal.cli.network.blocking import BlockingClient
 from shoal.cli.network.client import Client, Command, Credentials, connected
-from shoal.cli.search_indexes import IndexCopier, read_definitions
+from shoal.cli.search_indexes import IndexCopier, databases_with_definitions, read_definitions
 from shoal.cli.snapshot_server import loaded, read_formats
 from shoal.cli.topology.discovery import Cluster, expect_integer, expect_ok
 from shoal.cli.topology.health import check
@@ -237,8 +237,7 @@ class Restorer:
         with loaded(part.snapshot.path, password) as (address, source, skipped_indexes):
             await self._copy_libraries(source)
             async with connected(address, Credentials(password=password)) as link:
-                await self.indexes.copy(await read_definitions(link))
-                await self.indexes.copy_dictionaries(link)
+                await self._copy_indexes(link, slots)
                 if skipped_indexes:
                     self.indexes.note_missed(
                         f"Any search indexes in {part.snapshot.path.name} are left out, because Shoal cannot "
@@ -253,6 +252,13 @@ class Restorer:
                     await self._copy_keys(source, link, index, _slots_in(index, slots))
                     if not self._dry_run:
                         await self._copy_split_rules(link)
+
+    async def _copy_indexes(self, source: Client, slots: int) -> None:
+        whole = [each for each in await databases_with_definitions(source) if _slots_in(each, slots)]
+        for database in (0, *whole):
+            await source.select(database)
+            await self.indexes.copy(await read_definitions(source), database)
+            await self.indexes.copy_dictionaries(source, database)
 
     async def _copy_split_rules(self, source: Client) -> None:
         """The payloads carry the other compaction rules."""

@@ -13,7 +13,7 @@ from shoal.node.dataset.database import Database
 from shoal.node.dataset.keyspace import Keyspace
 from shoal.node.dataset.subscriptions import IndexFactory
 from shoal.node.dataset.types.compact_encodings import EncodingLimits
-from shoal.node.dataset.types.module_values import DATA_CLASSES, ModuleData
+from shoal.node.dataset.types.module_values import DATA_CLASSES, OWN_DATA, ModuleData
 from shoal.node.resp.limits import MAX_BULK_BYTES
 from shoal.node.resp.replies import NULL_ARRAY, CommandError, Reply
 
@@ -74,7 +74,7 @@ class Call:
     original is propagated if it changed anything.
     """
 
-    __slots__ = ("db", "encoding_limits", "keyspace", "propagated", "rng")
+    __slots__ = ("db", "encoding_limits", "keyspace", "propagated", "replays_own_data", "rng")
 
     def __init__(self, keyspace: Keyspace, rng: Random, encoding_limits: EncodingLimits) -> None:
         self.keyspace = keyspace
@@ -82,6 +82,7 @@ class Call:
         self.rng = rng
         self.encoding_limits = encoding_limits
         self.propagated: list[tuple[bytes, ...]] | None = None
+        self.replays_own_data = False
 
     @property
     def now_ms(self) -> int:
@@ -156,8 +157,28 @@ class Call:
         limit: int = self.directive_values.get("proto_max_bulk_len", MAX_BULK_BYTES)
         return limit
 
+    @property
+    def has_own_data(self) -> bool:
+        """Whether the command uses its database's own `ModuleData`. See `server/commands/own_data.py`."""
+        return self.replays_own_data if self.keyspace.is_replaying else self.db.has_own_data
+
+    def check_replicas_keep_own_data(self) -> None:
+        """Call this before a database gets such data. Raises CommandError if a failover would lose it."""
+
+    def propagate_data(self, *args: bytes) -> None:
+        """`propagate` a change to data that `is_per_database`."""
+        self.propagate(*((OWN_DATA, *args) if self.has_own_data else args))
+
     def module_data(self, cls: type[D]) -> D:
         """Return a plug-in's data that belongs to no key. Do not keep it: a full sync replaces it."""
+        if not (cls.is_per_database and self.has_own_data):
+            return self.shared_data(cls)
+        if cls not in self.keyspace.own_data.get(self.db.index, ()):
+            self.db.add_own_data(cls())
+        return cast(D, self.keyspace.own_data[self.db.index][cls])
+
+    def shared_data(self, cls: type[D]) -> D:
+        """`module_data` as in database 0."""
         if cls not in self.keyspace.module_data:
             if cls not in DATA_CLASSES.values():
                 raise TypeError(f"{cls.__qualname__} is not a registered type")
@@ -181,7 +202,7 @@ class Call:
 
     def refill_index(self, factory: IndexFactory) -> None:
         """Give the index of each database all keys again, after a change to what it takes from them."""
-        for database in self.keyspace.databases:
+        for database in self.databases_with(factory):
             database.fill_index(factory)
 
     def may_answer_with(self, elements: int) -> bool:

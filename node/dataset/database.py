@@ -145,6 +145,7 @@ class Database(StoredKeys):
                 self.keyspace.discarded.append(old.store.discard())
                 for index in old.indexes.by_factory.values():
                     self.keyspace.discarded_values.add_index(index, self.keyspace.data_bytes)
+        self.drop_own_data()
         self.keyspace.changes += removed
         self.flushes += 1
         return removed

@@ -94,9 +94,17 @@ class Keyspace(KeyspaceState):
         for database in self.databases:
             database.build_indexes()
 
+    def all_module_data(self) -> list[ModuleData]:
+        """That of the dataset, and that of single databases."""
+        return [data for each in (self.module_data, *self.own_data.values()) for data in each.values()]
+
+    def databases_with_definitions(self) -> list[Database]:
+        databases = [self.databases[index] for index in sorted(self.own_data)]
+        return [database for database in databases if database.has_definitions]
+
     def empty_copy(self) -> Keyspace:
         """Return an empty keyspace like this one, to load data for `adopt` or `merge`. See `close`."""
-        copy = Keyspace(len(self.databases))
+        copy = Keyspace(len(self.databases), are_whole=bool(self.whole_databases))
         copy.now_ms, copy.steady_ms = self.now_ms, self.steady_ms
         copy.lfu_settings, copy.discarded = self.lfu_settings, self.discarded
         copy.discarded_values = self.discarded_values
@@ -112,6 +120,7 @@ class Keyspace(KeyspaceState):
         """
         self.flush(lazily=True)
         self.databases.clear()
+        self.whole_databases.clear()
         del self.unix_us
 
     def flush(self, *, lazily: bool = False, cause: str = "reset") -> int:
@@ -130,6 +139,9 @@ class Keyspace(KeyspaceState):
 
     def merge(self, other: Keyspace) -> None:
         """Add all keys of `other`, replacing existing ones. Each key keeps its last access."""
+        while other.own_data:  # or `other.close` would flush it
+            index, data = other.own_data.popitem()
+            self.own_data.setdefault(index, {}).update(data)
         self.set_module_data(self.module_data | other.module_data)
         for mine, theirs in zip(self.databases, other.databases, strict=True):
             for key, value in theirs.items():
@@ -143,6 +155,7 @@ class Keyspace(KeyspaceState):
             database.drop_all(lazily=True)
         self.local_expiries.clear()
         self.functions, self.module_data = other.functions, other.module_data
+        self.own_data, other.own_data = other.own_data, {}
         self.value_types |= other.value_types
         for mine, theirs in zip(self.databases, other.databases, strict=True):
             mine.exchange_keys(theirs)
@@ -167,6 +180,9 @@ class Keyspace(KeyspaceState):
             for watcher in watchers
         ]
         a.exchange_keys(b)
+        if a.has_own_data or b.has_own_data:  # definitions keep their number, like clients
+            a.build_indexes()
+            b.build_indexes()
         for watcher in touched:
             watcher.watched_key_changed()
         self.changes += 1

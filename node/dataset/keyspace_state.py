@@ -78,6 +78,8 @@ class KeyspaceState:
         self.observers = Observers()
         self.module_data: dict[type[ModuleData], ModuleData] = {}
         """The data of plug-ins that belongs to no key. Like the functions, it survives a flush."""
+        self.own_data: dict[int, dict[type[ModuleData], ModuleData]] = {}
+        """The same for single databases, by number. See `ModuleData.is_per_database`."""
         self.module_data_changes = 0
         self.index_factories: list[IndexFactory] = []
         """Each store has one index from each. See `Keyspace.add_index`."""

@@ -15,6 +15,7 @@ from shoal.node.dataset.observers import KeyIndex
 from shoal.node.dataset.structures.extendible_hashing import CURSOR_BITS
 from shoal.node.dataset.structures.long_calls import BATCH_SIZE
 from shoal.node.dataset.subscriptions import IndexFactory
+from shoal.node.dataset.types.module_values import ModuleData
 from shoal.node.dataset.types.values import Value
 from shoal.node.implementation import IS_COMPILED
 
@@ -34,7 +35,7 @@ class StoredKeys(KeyAccess):
     """The part of `Database` that uses its store and its indexes as a whole."""
 
     def __init__(self, keyspace: KeyspaceState, index: int) -> None:
-        super().__init__(keyspace, index, Indexes(keyspace, _index_factories(keyspace)))
+        super().__init__(keyspace, index, Indexes(keyspace, _index_factories(keyspace, None)))
         self.hidden_bits = 0
         self.home_slot: int | None = None
         """Set for a whole database: the slot of the cluster that all its keys belong to."""
@@ -61,6 +62,31 @@ class StoredKeys(KeyAccess):
     def data_bytes(self) -> int:
         """The memory of the keys and their indexes."""
         return self.store.data_bytes + self.indexes.data_bytes
+
+    # --- the data of modules -----------------------------------------------------------------------
+
+    @property
+    def has_own_data(self) -> bool:
+        """Whether it has its own search indexes: it is whole, or was loaded from a whole one with some."""
+        return self.home_slot is not None or self.index in self.keyspace.own_data
+
+    def own_data(self) -> list[ModuleData]:
+        return list(self.keyspace.own_data.get(self.index, {}).values())
+
+    @property
+    def has_definitions(self) -> bool:
+        """Whether any of its own data would be saved."""
+        return not all(data.is_empty() for data in self.own_data())
+
+    def add_own_data(self, data: ModuleData) -> None:
+        self.keyspace.own_data.setdefault(self.index, {})[type(data)] = data
+        self.build_indexes()
+
+    def drop_own_data(self) -> None:
+        if self.has_own_data:
+            for data in self.keyspace.own_data.pop(self.index, {}).values():
+                self.keyspace.changes += data.flushed()
+            self.build_indexes()
 
     # --- indexes -----------------------------------------------------------------------------------
 
@@ -90,7 +116,8 @@ class StoredKeys(KeyAccess):
     def build_indexes(self) -> None:
         """Bring the indexes in line with the keyspace's factories."""
         indexes = self.indexes
-        wanted = dict.fromkeys(_index_factories(self.keyspace) + indexes.on_demand)
+        own = self.own_data() if self.has_own_data else None
+        wanted = dict.fromkeys(_index_factories(self.keyspace, own) + indexes.on_demand)
         for factory, index in indexes.by_factory.items():
             if factory not in wanted:
                 indexes.drop(factory)
@@ -284,8 +311,9 @@ class StoredKeys(KeyAccess):
         return None
 
 
-def _index_factories(keyspace: KeyspaceState) -> list[IndexFactory]:
-    defined = [factory for data in keyspace.module_data.values() for factory in data.indexes()]
+def _index_factories(keyspace: KeyspaceState, own: list[ModuleData] | None) -> list[IndexFactory]:
+    shared = [data for data in keyspace.module_data.values() if own is None or not data.is_per_database]
+    defined = [factory for data in shared + (own or []) for factory in data.indexes()]
     return [ExpiringHashes, *keyspace.index_factories, *defined]
 
 

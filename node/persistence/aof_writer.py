@@ -7,7 +7,7 @@ from itertools import chain
 
 from shoal.node.dataset.copies import PART_BYTES
 from shoal.node.dataset.eviction.last_access import AccessInfo
-from shoal.node.dataset.types.module_values import Command, ModuleData
+from shoal.node.dataset.types.module_values import OWN_DATA, Command, ModuleData
 from shoal.node.dataset.types.values import Value
 from shoal.node.persistence.codecs import codec_of
 from shoal.node.persistence.dump_payload import dump
@@ -37,6 +37,11 @@ class AofWriter:
                 self._after_keys.append(argv)
             else:
                 self._write(0, argv)
+
+    def own_data(self, database: int, data: ModuleData) -> None:
+        """Write that of one database."""
+        for argv in data.commands():
+            self._write(database, (OWN_DATA, *argv))
 
     def end(self) -> None:
         for argv in self._after_keys:

@@ -31,6 +31,8 @@ from shoal.node.persistence.rdb_source import MAX_STRING_BYTES, RdbSource
 END, SIGNED, UNSIGNED, FLOAT, DOUBLE, STRING = range(6)
 """The kinds of item. Redis writes signed integers as UNSIGNED too."""
 BEFORE_KEYS, AFTER_KEYS = 1, 2
+IN_DATABASE = 4
+"""Shoal's own. See `encode_own`."""
 
 PIECE_BYTES = 32 * 1024
 PIECE_ITEMS = 1000
@@ -69,6 +71,15 @@ def encode_saved(saved: Saved, string: StringEncoder, first: Iterable[Item] = ()
     """Encode the id and the items in pieces. An empty piece is a pause."""
     head = encode_id(saved.type_name, saved.saved_version())
     return _pieces(head, chain(first, started(saved.save())), string)
+
+
+def encode_own(saved: Saved, string: StringEncoder, database: int, when: int) -> Iterator[bytes]:
+    """Encode the data of one database: IN_DATABASE, its number, the version, and then the usual items.
+
+    The id has version 0. So earlier releases skip the data, and name its type in the log and in a restore.
+    """
+    first = IN_DATABASE, database, saved.saved_version(), when
+    return _pieces(encode_id(saved.type_name, 0), chain(first, saved.save()), string)
 
 
 def _pieces(head: bytes, items: Iterable[Item], string: StringEncoder) -> Iterator[bytes]:

@@ -15,6 +15,7 @@ from shoal.node.persistence.rdb_reader import (
     EntryBatch,
     Event,
     FunctionLibrary,
+    OwnData,
     RdbEntry,
     RdbReader,
     SkippedData,
@@ -67,6 +68,8 @@ class RdbLoader:
                 self.empty_keys.append(event.key)
             elif type(event) is SkippedData:
                 self.warnings.append(f"{_SKIPPING} {event.type_name}, which no loaded plug-in supports")
+            elif type(event) is OwnData:
+                self._database(event.database).add_own_data(event.data)
             elif isinstance(event, ModuleData):
                 self.warnings += [f"{_SKIPPING} {event.type_name} {part}" for part in event.left_out]
                 self._keyspace.set_module_data(self._keyspace.module_data | {type(event): event})

@@ -17,7 +17,7 @@ from shoal.node.implementation import IS_COMPILED
 from shoal.node.persistence import rdb_format as rdb
 from shoal.node.persistence.crc64 import crc64
 from shoal.node.persistence.errors import NeedMore, RdbError, UnknownModuleError
-from shoal.node.persistence.module_encoding import AFTER_KEYS, SavedReader, decode_id, skip_item
+from shoal.node.persistence.module_encoding import AFTER_KEYS, IN_DATABASE, SavedReader, decode_id, skip_item
 from shoal.node.persistence.rdb_source import RdbSource
 from shoal.node.persistence.rdb_values import ValueReader, load_type
 
@@ -107,9 +107,17 @@ class SkippedData:
     type_name: str
 
 
+@dataclass(frozen=True, slots=True)
+class OwnData:
+    """A module's data that belongs to one database."""
+
+    database: int
+    data: ModuleData
+
+
 Event: TypeAlias = (
     RdbEntry | EntryBatch | Auxiliary | FunctionLibrary | ModuleData | ExpectedSize | EmptyKey | SkippedKey
-    | SkippedData
+    | SkippedData | OwnData
 )  # fmt: skip
 
 
@@ -139,6 +147,8 @@ class RdbReader:
         self._key = b""
         self._value: ValueReader | None = None
         self._data: SavedReader[ModuleData] | None = None
+        self._data_owner = 0
+        """The database that it belongs to, or 0 for the whole dataset."""
         self._is_skipping = False
         """Whether the next bytes are items of an unknown module."""
         self._reset_attributes()
@@ -180,7 +190,7 @@ class RdbReader:
             self._read_value(source, self._value)
             return
         if self._data is not None:
-            self._events.append(self._data.read(source))
+            self._add_data(self._data.read(source))
             self._data = None
             return
         if self._is_skipping:
@@ -302,15 +312,21 @@ class RdbReader:
         try:
             self._begin_module_data(source)
             if self._data is not None:
-                self._events.append(self._data.read(source))
+                self._add_data(self._data.read(source))
         except NeedMore:
             raise RdbError("a module's data ends too early") from None
         self._data, self._is_skipping = None, False
+
+    def _add_data(self, data: ModuleData) -> None:
+        self._events.append(OwnData(self._data_owner, data) if self._data_owner else data)
 
     def _begin_module_data(self, source: RdbSource) -> None:
         """Data of an unknown module is skipped, because the keys can be used without it."""
         name, version = decode_id(source.length())
         _, when = source.length(), source.length()
+        self._data_owner = 0
+        if when == IN_DATABASE:
+            _, self._data_owner, _, version, _, when = [source.length() for _ in range(6)]
         load_type(name)
         cls = DATA_CLASSES.get((name, when == AFTER_KEYS))
         if cls is None or (cls.skips_other_versions and version not in cls.versions):

@@ -22,7 +22,7 @@ from shoal.node.implementation import IS_COMPILED
 from shoal.node.persistence import rdb_format as rdb
 from shoal.node.persistence.codecs import Dialect, codec_of
 from shoal.node.persistence.crc64 import crc64
-from shoal.node.persistence.module_encoding import AFTER_KEYS, BEFORE_KEYS, encode_saved
+from shoal.node.persistence.module_encoding import AFTER_KEYS, BEFORE_KEYS, encode_own, encode_saved
 from shoal.node.persistence.rdb_primitives import (
     StringEncoder,
     encode_compressed,
@@ -93,6 +93,12 @@ class RdbWriter:
             parts += (_AUX, encode_string(rdb.OPTIONAL_DATA), encode_string(b"".join(encoded)))
         else:
             parts += (_MODULE_AUX, *encoded)
+
+    def own_data(self, database: int, data: ModuleData) -> None:
+        """Write that of one database. Redis must skip it, or it would index database 0."""
+        when = AFTER_KEYS if data.follows_keys else BEFORE_KEYS
+        encoded = b"".join(encode_own(data, self._dialect.string, database, when))
+        self._parts += (_AUX, encode_string(rdb.OPTIONAL_DATA), encode_string(encoded))
 
     def add_batch(self, database: int, strings: StringBatch) -> int:
         """Like `add` for each key, but faster."""

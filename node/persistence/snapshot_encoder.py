@@ -34,6 +34,10 @@ class SnapshotEncoder:
             for data in keyspace.module_data.values():
                 if not data.is_empty():
                     writer.module_data(data)
+            for database in keyspace.databases_with_definitions():
+                for data in database.own_data():
+                    if not data.is_empty():
+                        writer.own_data(database.index, data)
         self._iterator = SnapshotIterator(keyspace, writer, slots)
 
     @classmethod

@@ -33,6 +33,8 @@ HAS_DATABASES = b"databases="
 """The same for the replica's `cluster-databases`, if that is not 1."""
 HAS_WHOLE_DATABASES = b"whole-databases"
 """The capability of a replica with `cluster-whole-databases yes`."""
+READS_OWN_DATA = b"own-data"
+"""The capability of a cluster node that keeps the search indexes of whole databases."""
 HAS_STAMP = b"stamp="
 """The prefix of a capability with the last stamp of the replica's data."""
 TRIES_LOGIN = b"trial-login"
@@ -234,6 +236,7 @@ def _handshake_commands(introduction: Introduction) -> list[tuple[bytes, ...]]:
         commands.append((b"REPLCONF", b"capa", expected, b"capa", shard, b"set-cluster-node-id", node_id))
         if introduction.cluster_databases > 1:
             commands[-1] += (b"capa", HAS_DATABASES + b"%d" % introduction.cluster_databases)
+            commands[-1] += (b"capa", READS_OWN_DATA)
         if introduction.has_whole_databases:
             commands[-1] += (b"capa", HAS_WHOLE_DATABASES)
         if introduction.stamp:

@@ -115,6 +115,13 @@ class ServerSession(Session):
         slot = self.db.home_slot
         return None if slot is None or (self.server.gates.has_databases and not self.client.is_link) else slot
 
+    def check_replicas_keep_own_data(self) -> None:
+        for replica in () if self.is_replay else self.server.propagation.stream.attached:
+            if replica.loses_own_data:
+                raise CommandError(
+                    f"ERR Search in database {self.db.index} needs Shoal 0.4 on the replica {replica.name}"
+                )
+
     def may_cross_slots(self, command: str) -> bool:
         if self.home_slot is not None:
             return True

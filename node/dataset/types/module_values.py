@@ -39,6 +39,10 @@ Item: TypeAlias = int | float | bytes | bytearray | memoryview | list[bytes] | l
 
 Command: TypeAlias = tuple[bytes, ...]
 
+OWN_DATA = b"OWN-DATA"
+"""Precedes a propagated command that changes the `ModuleData` of one database."""
+DELETE_OWN_DATA = OWN_DATA, b"DELETE"
+
 Loading: TypeAlias = Generator[int, None, T]
 """A generator that returns a `T`. It is suspended whenever it needs bytes that have not arrived."""
 
@@ -173,6 +177,11 @@ class ModuleData(Saved):
     """Whether a file with an unknown version of it loads without this data. Otherwise it is refused."""
     is_optional: ClassVar[bool] = False
     """Whether to save it as an auxiliary field, which Redis skips. It refuses the data of unknown modules."""
+    is_per_database: ClassVar[bool] = False
+    """For built-in modules: whether a database that `has_own_data` gets an instance of its own.
+
+    That moves with the database, and ends with its flush. Its changes need `Call.propagate_data`.
+    """
     left_out: Sequence[str] = ()
     """What `load` could not read. Each goes to the log, after the name of the type."""
 
@@ -194,6 +203,10 @@ class ModuleData(Saved):
     def held_bytes(self) -> int:
         """Return the memory of its unfinished work, such as cursors. `used_memory` counts it."""
         return 0
+
+    def delays_move(self) -> bool:
+        """Whether its database must not move yet, because of work that `commands` does not describe."""
+        return False
 
     def flushed(self) -> bool:
         """Called after FLUSHALL, and after FLUSHDB in database 0. Return True if the data has changed."""

@@ -22,7 +22,7 @@ from shoal.node.modules.search.aggregation.grouping import Group, Subtotals
 from shoal.node.modules.search.aggregation.pipeline import Stage, run_stages, total_after
 from shoal.node.modules.search.aggregation.sorting import Arrange
 from shoal.node.modules.search.aggregation.values import Value
-from shoal.node.modules.search.catalog import Catalog
+from shoal.node.modules.search.catalog import Catalog, is_spread
 from shoal.node.modules.search.cluster.rows import Answer, FormerAnswer, read_answer, unpacked
 from shoal.node.modules.search.declarations import MAX_AGGREGATE_MEMORY
 from shoal.node.modules.search.index.parts import Ids
@@ -72,7 +72,7 @@ class Aggregation(QueryRequest):
 
     def __init__(self, call: Call, name: bytes, words: Sequence[bytes]) -> None:
         """`words` are the query and the options."""
-        began_ns, memory = call.clock_ns(), call.module_data(Catalog).cursors.memory
+        began_ns, memory = call.clock_ns(), call.shared_data(Catalog).cursors.memory
         memory.limit = _memory_limit(call)
         budget = QueryBudget(memory)
         options = self.options = self._parse(call, words)
@@ -248,7 +248,7 @@ class Aggregation(QueryRequest):
         answers: list[Answer | FormerAnswer] = []
         ask = Ask(())
         while True:
-            if self.call.is_clustered:
+            if is_spread(self.call):
                 yield ask
             if ask.answers is None:
                 rows = self.own_rows(set_aside := list[bytes](), oldest_first=self._needs_order)

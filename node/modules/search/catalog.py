@@ -1,4 +1,7 @@
-"""The definitions and aliases of a dataset. They are saved, replicated and, unlike the indexes, data."""
+"""The definitions and aliases. They are saved, replicated and, unlike the indexes, data.
+
+A whole database has a catalog of its own. All other databases share that of database 0.
+"""
 
 from __future__ import annotations
 
@@ -13,6 +16,7 @@ from shoal.node.modules.search.index.search_index import SearchIndex
 from shoal.node.modules.search.index.synonyms import Synonyms
 from shoal.node.modules.search.newer_forms import read_definitions
 from shoal.node.modules.search.stored_form import NEWER_VERSIONS, VERSION, load_definition, save_definition
+from shoal.node.modules.search.words import shown
 from shoal.node.modules.vector_graph import Backlog
 from shoal.plugin import Call, CommandError, Execute, Item, Items, Loading, ModuleData, data_type
 
@@ -31,7 +35,7 @@ class Entry:
 @data_type("ft_index0", version=VERSION, also_loads=NEWER_VERSIONS)
 class Catalog(ModuleData):
     skips_other_versions = True  # the keys in an older snapshot must still load
-    is_built_in = True
+    is_built_in = is_per_database = True
 
     def __init__(self) -> None:
         self.entries: dict[bytes, Entry] = {}
@@ -68,6 +72,9 @@ class Catalog(ModuleData):
         for name in names:
             self.drop(name)
         return bool(names)
+
+    def delays_move(self) -> bool:
+        return bool(self.drops)
 
     def held_bytes(self) -> int:
         return self.cursors.memory.size + sum([entry.synonyms.memory for entry in self.entries.values()])
@@ -112,9 +119,48 @@ def named_entry(call: Call, name: bytes, error: str = "Unknown Index name") -> E
     return entry
 
 
-def extend_graphs(call: Call, execute: Execute) -> bool:
-    catalog = call.module_data(Catalog)
+def is_spread(call: Call) -> bool:
+    """Whether other shards have the same definitions, and some of the documents."""
+    return call.is_clustered and not call.has_own_data
 
+
+def propagate_if_own(call: Call, *command: bytes) -> None:
+    """For a command that is otherwise propagated as typed, or as records."""
+    if call.has_own_data:
+        call.propagate_data(*command)
+
+
+def check_shared(call: Call) -> None:
+    if call.has_own_data:
+        raise CommandError("ERR This command is only for the definitions of database 0")
+
+
+def lacks_known_documents(call: Call, entry: Entry) -> bool:
+    """Whether a database's own index is being built, although clients may have seen it complete.
+
+    That follows a failover or a move soon after FT.CREATE. For spread ones, see `check_caught_up`.
+    """
+    db = call.db
+    return call.has_own_data and db.index_progress(entry) < 1 and not db.index_of(entry).is_first_build
+
+
+def check_built(call: Call, entry: Entry) -> None:
+    if lacks_known_documents(call, entry):
+        raise CommandError(f"TRYAGAIN a shard is still building the index {shown(entry.definition.name)}")
+
+
+def each_catalog(call: Call) -> Iterator[Catalog]:
+    """For a timer: select each database with a catalog in turn."""
+    for number in (0, *call.keyspace.own_data):
+        call.db = call.keyspace.databases[number]
+        yield call.module_data(Catalog)
+
+
+def extend_graphs(call: Call, execute: Execute) -> bool:
+    return any(_extend_graphs(call, catalog) for catalog in each_catalog(call))
+
+
+def _extend_graphs(call: Call, catalog: Catalog) -> bool:
     def recount(name: bytes) -> None:
         if entry := catalog.entries.get(name):  # a dropped index lives until it is freed
             for db in call.databases_with(entry):

@@ -6,7 +6,7 @@ from collections.abc import Callable, Sequence
 from functools import partial
 
 from shoal.node.modules.search.aggregating import Aggregation
-from shoal.node.modules.search.catalog import Catalog, named_entry
+from shoal.node.modules.search.catalog import Catalog, check_built, named_entry
 from shoal.node.modules.search.cluster.parts import PART, answer_at_once, answer_in_steps
 from shoal.node.modules.search.cluster.queries import InSteps, ask_shards, check_caught_up, check_version
 from shoal.node.modules.search.definition import TAG
@@ -70,6 +70,10 @@ def ft_definitions(call: Call) -> Reply:
     return [list(command) for command in call.module_data(Catalog).commands()]
 
 
+def ft_databases(call: Call) -> Reply:
+    return [database.index for database in call.keyspace.databases_with_definitions()]
+
+
 def ft_info(call: Call, name: bytes) -> Reply:
     entry = named_entry(call, name, "Unknown index name")
     part, merge = partial(info_part, call, entry), partial(merge_info, call, entry.definition)
@@ -82,6 +86,7 @@ def ft_tagvals(call: Call, name: bytes, field: bytes) -> Reply:
         raise CommandError("No such field")
     if entry.definition.by_name[field].kind != TAG:
         raise CommandError("Not a tag field")
+    check_built(call, entry)
 
     def part() -> list[bytes]:
         index = call.db.index_of(entry)

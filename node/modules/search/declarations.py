@@ -193,6 +193,10 @@ _declare("FT._DICTLIST", 1, _READ, "spelling.commands.ft_dictlist", "O(N) for N 
          "Returns the names of all dictionaries.")
 _declare("FT._DEFINITIONS", 1, _READ, "commands.ft_definitions", "O(N) for N definitions.",
          "Returns the commands that create all indexes and aliases.")
+_declare("FT._DATABASES", 1, _READ, "commands.ft_databases", "O(N) for N databases.",
+         "Returns this node's databases that have indexes or dictionaries of their own.")
+_declare("FT._SEPARATE", 1, _WRITE, "defining.ft_separate", _CONSTANT,
+         "Lets a database above 0 have indexes and dictionaries of its own.")
 _declare("FT._RESTORE", -4, _GROW, "cluster.spreading.ft_restore",
          "O(1). Existing keys are indexed in the background.", "Creates an index, or replaces it.")
 

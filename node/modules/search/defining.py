@@ -5,7 +5,14 @@ from __future__ import annotations
 from dataclasses import replace
 
 from shoal.node.modules.search import dropping
-from shoal.node.modules.search.catalog import Catalog, Entry, named_entry
+from shoal.node.modules.search.catalog import (
+    Catalog,
+    Entry,
+    check_built,
+    lacks_known_documents,
+    named_entry,
+    propagate_if_own,
+)
 from shoal.node.modules.search.create_arguments import has_newer_words, parse_definition, with_fields
 from shoal.node.modules.search.definition import Definition
 from shoal.node.modules.search.documents import usual_path
@@ -17,7 +24,7 @@ MAX_INDEXES = 1024
 
 def ft_create(call: Call, *arguments: bytes) -> Reply:
     catalog = call.module_data(Catalog)
-    if call.db.index != 0 and not call.is_replaying:
+    if call.db.index != 0 and not (call.is_replaying or call.has_own_data):
         raise CommandError("Cannot create index on db != 0")
     if arguments[0] in catalog.entries:
         raise CommandError("Index already exists")
@@ -25,8 +32,8 @@ def ft_create(call: Call, *arguments: bytes) -> Reply:
     typed = parse_definition(arguments, is_strict=not call.is_replaying)
     definition = with_usual_paths(call, typed, 0)
     create_index(call, definition)
-    if definition != typed or has_newer_words(arguments):
-        call.propagate(b"FT.CREATE", *definition.arguments())
+    if definition != typed or has_newer_words(arguments) or call.has_own_data:
+        call.propagate_data(b"FT.CREATE", *definition.arguments())
     return OK
 
 
@@ -36,6 +43,16 @@ def ft_restore(call: Call, *arguments: bytes) -> Reply:
     if definition.name not in catalog.entries:
         _check_room(call)
     create_index(call, definition)
+    propagate_if_own(call, b"FT._RESTORE", *arguments)
+    return OK
+
+
+def ft_separate(call: Call) -> Reply:
+    """For a restore into a standalone server. Replicas learn of it with the first definition."""
+    if not call.db.index:
+        raise CommandError("ERR This command needs a database above 0")
+    if not call.db.has_own_data:
+        call.db.add_own_data(Catalog())
     return OK
 
 
@@ -48,6 +65,8 @@ def with_usual_paths(call: Call, definition: Definition, kept: int) -> Definitio
 
 
 def _check_room(call: Call) -> None:
+    if call.has_own_data:
+        call.check_replicas_keep_own_data()
     if len(call.module_data(Catalog).entries) >= MAX_INDEXES and not call.is_replaying:
         raise CommandError(f"Maximum number of indexes ({MAX_INDEXES}) reached")
 
@@ -55,6 +74,8 @@ def _check_room(call: Call) -> None:
 def create_index(call: Call, definition: Definition) -> None:
     call.module_data(Catalog).add(definition)
     call.module_data_changed()
+    if call.has_own_data:
+        call.db.index_of(named_entry(call, definition.name)).is_first_build = not call.is_replaying
 
 
 def ft_alter(call: Call, name: bytes, *arguments: bytes) -> Reply:
@@ -69,18 +90,20 @@ def ft_alter(call: Call, name: bytes, *arguments: bytes) -> Reply:
     typed, kept = with_fields(entry.definition, words, not call.is_replaying), len(entry.definition.fields)
     definition = with_usual_paths(call, typed, kept)
     extend_index(call, entry, definition, reads_keys)
-    if definition != typed or has_newer_words(arguments):
+    if definition != typed or has_newer_words(arguments) or call.has_own_data:
         head = arguments[: 2 if reads_keys else 3]
         added = (word for field in definition.fields[kept:] for word in field.arguments())
-        call.propagate(b"FT.ALTER", name, *head, *added)
+        call.propagate_data(b"FT.ALTER", name, *head, *added)
     return OK
 
 
 def extend_index(call: Call, entry: Entry, definition: Definition, reads_keys: bool = True) -> None:
     """Give an index further fields. Queries on the others stay complete while the keys are read again."""
     entry.definition = definition
-    for db in call.keyspace.databases:
+    is_first_build = not (call.is_replaying or lacks_known_documents(call, entry))
+    for db in call.databases_with(entry):
         db.index_of(entry).extend(definition)
+        db.index_of(entry).is_first_build = is_first_build
     if reads_keys:
         call.refill_index(entry)
     call.module_data_changed()
@@ -93,13 +116,15 @@ def ft_dropindex(call: Call, name: bytes, *options: bytes) -> Reply:
         raise CommandError("ERR wrong number of arguments for 'FT.DROPINDEX' command")
     if modes not in ([], [b"DD"], [b"_FORCEKEEPDOCS"]):
         raise CommandError(f"Unknown argument `{shown(options[-1])}`")
+    if modes == [b"DD"]:
+        check_built(call, entry)
     in_steps = modes == [b"DD"] and dropping.needs_steps(call, entry)
     keys = list(call.db.index_of(entry).ids) if modes == [b"DD"] and not in_steps else []
     if in_steps:
         dropping.begin(call, entry, call.now_ms)
     catalog.drop(entry.definition.name)
     call.module_data_changed()
-    call.propagate(b"FT.DROPINDEX", entry.definition.name)
+    call.propagate_data(b"FT.DROPINDEX", entry.definition.name)
     dropping.delete_documents(call, keys)
     return call.run_in_steps(dropping.until_deleted(call)) if in_steps else OK
 
@@ -121,6 +146,7 @@ def ft_aliasupdate(call: Call, alias: bytes, name: bytes) -> Reply:
         raise CommandError("Unknown index name (or name is an alias itself)")
     catalog.aliases[alias] = name
     call.module_data_changed()
+    propagate_if_own(call, b"FT.ALIASUPDATE", alias, name)
     return OK
 
 
@@ -128,6 +154,7 @@ def ft_aliasdel(call: Call, alias: bytes) -> Reply:
     if call.module_data(Catalog).aliases.pop(alias, None) is None:
         raise CommandError("Alias does not exist")
     call.module_data_changed()
+    propagate_if_own(call, b"FT.ALIASDEL", alias)
     return OK
 
 

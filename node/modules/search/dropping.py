@@ -14,7 +14,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 from contextlib import suppress
 
-from shoal.node.modules.search.catalog import Catalog, Entry
+from shoal.node.modules.search.catalog import Catalog, Entry, each_catalog
 from shoal.node.modules.search.index.doomed import Drop
 from shoal.node.modules.search.words import Words
 from shoal.plugin import OK, Call, CommandError, Database, Execute, Reply, Steps
@@ -57,20 +57,22 @@ def begin(call: Call, entry: Entry, began_ms: int) -> None:
     call.db.index_of(drop).keys = index.ids.copy()
     call.propagated = call.propagated or []
     if drop.permits is None:
-        call.propagate(*CARRIER, BEGIN, entry.definition.name, b"%d" % began_ms)
+        call.propagate_data(*CARRIER, BEGIN, entry.definition.name, b"%d" % began_ms)
 
 
 def end(call: Call) -> None:
     call.module_data(Catalog).drops.clear()
     call.module_data_changed()
-    call.propagate(*CARRIER, END)
+    call.propagate_data(*CARRIER, END)
 
 
 def follow(call: Call, words: Words) -> Reply:
     """Apply a `BEGIN` or an `END` of the stream."""
     if words.choice("the step", (BEGIN, END)) == END:
         end(call)
-    elif entry := call.module_data(Catalog).entries.get(words.take("the index")):
+        return OK
+    entry = call.module_data(Catalog).entries.get(words.take("the index"))
+    if entry and call.db in call.databases_with(entry):  # Shoal 0.3 has shared indexes in whole databases
         begin(call, entry, words.count("the time"))
     return OK
 
@@ -96,8 +98,10 @@ def until_deleted(call: Call) -> Steps:
 
 def go_on(call: Call, execute: Execute) -> bool:
     """The timer. A step is refused while writes are paused, and is then tried again."""
-    if not call.module_data(Catalog).drops:
-        return False
+    return any(_take_step(call, execute) for catalog in each_catalog(call) if catalog.drops)
+
+
+def _take_step(call: Call, execute: Execute) -> bool:
     for drop, db in _unfinished(call):
         is_private = drop.permits is not None and not call.is_primary  # the new primary knows nothing of it
         if is_private or call.now_ms > drop.active_ms + RESUMES_WITHIN_MS:

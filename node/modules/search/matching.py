@@ -7,7 +7,7 @@ from dataclasses import dataclass
 
 import numpy as np
 
-from shoal.node.modules.search.catalog import Catalog
+from shoal.node.modules.search.catalog import Catalog, check_built
 from shoal.node.modules.search.declarations import (
     DEFAULT_DIALECT,
     MAX_EXPANSIONS,
@@ -44,6 +44,7 @@ class QueryRequest:
         found = call.module_data(Catalog).find(name)
         if found is None:
             raise CommandError(f"{shown(name)}: no such index")
+        check_built(call, found)
         self.entry, self.db = found, call.db
         self.definition: Definition = found.definition
         self.dialect = options.dialect or DEFAULT_DIALECT(call)

@@ -29,14 +29,14 @@ _SETTINGS = {
 
 
 def sections(call: Call) -> Mapping[str, Mapping[str, object]]:
-    by_type = {data.type_name: data for data in call.keyspace.module_data.values()}
-    catalog = cast("Catalog | None", by_type.get("ft_index0"))
-    entries = list(catalog.entries.values()) if catalog else []
+    data = call.keyspace.all_module_data()
+    catalogs = [cast("Catalog", each) for each in data if each.type_name == "ft_index0"]
+    entries = [entry for catalog in catalogs for entry in catalog.entries.values()]
     indexes = [db.index_of(entry) for entry in entries for db in call.databases_with(entry)]
     memory = sum(index.memory_bytes() for index in indexes)
-    cursors = len(catalog.cursors.by_id) if catalog else 0
+    cursors = sum(len(catalog.cursors.by_id) for catalog in catalogs)
     dialects, version = {dialect for index in indexes for dialect in index.uses}, declarations.VERSION
-    missing = ",".join(catalog.missing_extras()) if catalog else ""
+    missing = ",".join(sorted({name for catalog in catalogs for name in catalog.missing_extras()}))
     return {
         "version": {"version": f"{version // 10_000}.{version // 100 % 100}.{version % 100}"},
         "index": {"number_of_indexes": len(entries), **({"missing_extras": missing} if missing else {})},

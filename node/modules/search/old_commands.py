@@ -7,7 +7,7 @@ from typing import Any
 
 from shoal.node.modules.search import special_fields
 from shoal.node.modules.search.aggregation.expressions import parse_expression
-from shoal.node.modules.search.catalog import Catalog, Entry, named_entry
+from shoal.node.modules.search.catalog import Catalog, Entry, check_built, named_entry
 from shoal.node.modules.search.cluster.spreading import ft_dropindex
 from shoal.node.modules.search.declarations import MAX_AGGREGATE_MEMORY, MAX_TIMEOUT
 from shoal.node.modules.search.definition import LANGUAGES, NUMERIC, Definition
@@ -54,6 +54,7 @@ def ft_mget(call: Call, name: bytes, *keys: bytes) -> Reply:
 
 
 def _content(call: Call, entry: Entry, key: bytes) -> list[bytes] | None:
+    check_built(call, entry)
     definition, is_indexed = entry.definition, key in call.db.index_of(entry).ids
     document = read_document(call.db, key, definition.is_json) if is_indexed else None
     if document is None:

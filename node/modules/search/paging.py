@@ -11,7 +11,7 @@ from shoal.node.modules.search.aggregation.batches import Batch, rows_per_batch
 from shoal.node.modules.search.aggregation.cursors import Cursor
 from shoal.node.modules.search.aggregation.output import PART_BYTES, Output, spliced
 from shoal.node.modules.search.aggregation.values import as_reply
-from shoal.node.modules.search.catalog import Catalog
+from shoal.node.modules.search.catalog import Catalog, each_catalog
 from shoal.node.modules.search.cluster.queries import PARTIAL_WARNING, InSteps, ask_shards
 from shoal.node.modules.search.row_replies import items_per_row, write_rows
 from shoal.node.modules.search.searching import result_map
@@ -96,9 +96,15 @@ class Pager:
         """Let FT.CURSOR read on. Returns the cursor's id."""
         cursors, name = call.module_data(Catalog).cursors, self._query.definition.name
         assert self._query.options.cursor is not None
-        id_ = id_ or cursors.new_id(name, call.rng)
+        if not id_:
+            check_room_for_cursors(call, name, 1)
+            id_ = cursors.new_id(call.rng)
         cursors.by_id[id_] = Cursor(name, self.read, call.now_ms + self._query.options.cursor[1])
         return id_
+
+
+def check_room_for_cursors(call: Call, index: bytes, count: int) -> None:
+    call.module_data(Catalog).cursors.check_room(index, count, call.shared_data(Catalog).cursors.memory)
 
 
 def _pages(query: Aggregation) -> Generator[Any, None, None]:
@@ -163,4 +169,5 @@ def _page_size(options: Sequence[bytes]) -> int:
 
 
 def drop_idle_cursors(call: Call, execute: Execute) -> None:
-    call.module_data(Catalog).cursors.drop_idle(call.now_ms)
+    for catalog in each_catalog(call):
+        catalog.cursors.drop_idle(call.now_ms)

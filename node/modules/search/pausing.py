@@ -16,7 +16,7 @@ MAX_PAUSED = 32
 
 def with_pauses(call: Call, parse: Callable[[], Search], attempt: Callable[[Search], Reply]) -> Reply:
     search = parse()
-    if not call.can_wait or call.module_data(Catalog).paused_searches >= MAX_PAUSED:
+    if not call.can_wait or call.shared_data(Catalog).paused_searches >= MAX_PAUSED:
         return attempt(search)
     began_ns = call.clock_ns()
     search.progress.begin_attempt()
@@ -40,7 +40,7 @@ def _go_on(
     Only its own time counts for its timeout, without the usual length of each further attempt that gives up.
     """
     index, timeout_ns = search.db.index_of(search.entry), search.timeout_ms * 1_000_000
-    catalog = call.module_data(Catalog)
+    catalog = call.shared_data(Catalog)
     catalog.paused_searches += 1
     try:
         while True:

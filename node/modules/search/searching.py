@@ -8,6 +8,7 @@ from typing import Any, TypeAlias
 
 import numpy as np
 
+from shoal.node.modules.search.catalog import is_spread
 from shoal.node.modules.search.declarations import MAX_AGGREGATE_MEMORY
 from shoal.node.modules.search.definition import NUMERIC
 from shoal.node.modules.search.documents import JsonDocument, read_document, source_of, stored_document
@@ -72,10 +73,10 @@ class Search(QueryRequest):
         options = self.options
         wanted = options.offset + self.limit if self.limit else 0
         needs_scores = wanted > 0 and (options.with_scores or options.sort_by is None)
-        is_clustered = call.is_clustered
+        has_shards = is_spread(call)
         matches = find_matches(call, self, options, needs_scores)
-        total, skipped = len(matches.ids), 0 if is_clustered else options.offset
-        if self.nearest is not None and is_clustered:
+        total, skipped = len(matches.ids), 0 if has_shards else options.offset
+        if self.nearest is not None and has_shards:
             wanted = total  # only the merge knows which of them are among the nearest
         if not total or not wanted:
             return [total, []]

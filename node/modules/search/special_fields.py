@@ -1,6 +1,6 @@
 """The fields in which FT.ADD stores a document's score, language and payload.
 
-As in Redis, an index that names no such field gets one when it is first needed. A cluster refuses that:
+As in Redis, an index that names no such field gets one when it is first needed. A spread one does not:
 two shards could extend the definition at once, and only one change would win.
 """
 
@@ -10,7 +10,7 @@ from collections.abc import Mapping
 from dataclasses import replace
 from typing import Any
 
-from shoal.node.modules.search.catalog import Catalog, Entry
+from shoal.node.modules.search.catalog import Catalog, Entry, is_spread
 from shoal.node.modules.search.defining import extend_index
 from shoal.node.modules.search.dropping import CARRIER
 from shoal.node.modules.search.words import Words
@@ -27,7 +27,7 @@ def pairs_for(call: Call, entry: Entry, values: Mapping[bytes, bytes]) -> list[b
         if role not in values:
             continue
         if getattr(entry.definition, attribute) is None:
-            if not call.is_clustered:
+            if not is_spread(call):
                 _add_field(call, entry, role)
             elif role == b"SCORE" and float(values[role]) == entry.definition.score:
                 continue
@@ -40,7 +40,7 @@ def pairs_for(call: Call, entry: Entry, values: Mapping[bytes, bytes]) -> list[b
 def _add_field(call: Call, entry: Entry, role: bytes) -> None:
     added: dict[str, Any] = {_ATTRIBUTES[role]: b"__" + role.lower()}
     extend_index(call, entry, replace(entry.definition, **added), reads_keys=False)
-    call.propagate(*CARRIER, ADD_FIELD, entry.definition.name, role)
+    call.propagate_data(*CARRIER, ADD_FIELD, entry.definition.name, role)
 
 
 def follow(call: Call, words: Words) -> Reply:

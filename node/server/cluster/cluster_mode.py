@@ -99,7 +99,7 @@ class KeyCounts:
 
     def has_definitions(self) -> bool:
         keyspace = self._keyspace
-        return bool(keyspace.functions) or not all(data.is_empty() for data in keyspace.module_data.values())
+        return bool(keyspace.functions) or not all(data.is_empty() for data in keyspace.all_module_data())
 
 
 class ClusterMode:

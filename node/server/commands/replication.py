@@ -15,6 +15,7 @@ from shoal.node.replication.psync_client import (
     HAS_STAMP,
     HAS_WHOLE_DATABASES,
     PROMISED_TERM,
+    READS_OWN_DATA,
     READS_PADDED,
     READS_REDIS_8,
     READS_REDIS_8_8,
@@ -302,6 +303,7 @@ def _set_replica_option(replica: Replica, name: bytes, value: bytes, option: byt
         replica.reads_redis_8_8 |= value.lower() == READS_REDIS_8_8
         replica.reads_both_listpacks |= value.lower() == READS_PADDED
         replica.has_whole_databases |= value.lower() == HAS_WHOLE_DATABASES
+        replica.reads_own_data |= value.lower() == READS_OWN_DATA
         if value.startswith(EXPECTS_PRIMARY):
             replica.expected_primary = _node_id(value.removeprefix(EXPECTS_PRIMARY))
         elif value.startswith(EXPECTS_SHARD):

@@ -52,7 +52,7 @@ class MemoryUsage:
             if replica.is_online:
                 for_replicas = max(for_replicas, output_bytes(replica.session))  # the chunks are shared
         held = self._keyspace.copies.held_bytes + self._context.pops.memory_bytes
-        for data in self._keyspace.module_data.values():
+        for data in self._keyspace.all_module_data():
             held += data.held_bytes()
         return for_replicas + self._aof.unwritten_bytes + held
 

@@ -41,6 +41,12 @@ def outlasts_input(session: Session) -> bool:
     return (entry.names_keys or entry.is_write or session.has_input) and Flag.ASKING not in entry.spec.flags
 
 
+def _start_over() -> Preparation:
+    """Replaces a read whose whole database has moved, and would look empty. The gates hand it back."""
+    yield from ()
+    return lambda: CommandError("TRYAGAIN The database has moved during the command")
+
+
 class Stepping:
     """Each turn runs one slice of one command, and the commands take turns."""
 
@@ -78,6 +84,8 @@ class Stepping:
         runner, session = self._runner, next(iter(self.sessions.values()))
         paused, entry = self._blocked.forget(session), session.last_entry
         assert isinstance(paused, Paused) and entry is not None
+        if session.db.is_hidden_copy and entry.uses_database and not entry.is_write:
+            paused.steps = _start_over()
         changes, began_ns = self._context.keyspace.changes, self._context.clock_ns()
         try:
             reply = runner.plug_ins.call(session, lambda: self._run_slice(session, paused.steps))

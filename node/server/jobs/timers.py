@@ -73,11 +73,12 @@ class Timers:
     def _is_awake(self, timer: Timer) -> bool:
         if not timer.for_types:
             return not isinstance(timer.function, LazyFunction) or timer.function.is_imported
-        values, data = self._keyspace.value_types, self._keyspace.module_data
+        keyspace = self._keyspace
         for name in timer.for_types:
-            if name.encode() in values:
+            if name.encode() in keyspace.value_types:
                 return True
-        return bool(data) and any(cls.type_name in timer.for_types for cls in data)
+        has_data = bool(keyspace.module_data or keyspace.own_data)
+        return has_data and any(data.type_name in timer.for_types for data in keyspace.all_module_data())
 
     def _call(self, timer: Timer) -> bool:
         self._session.db, self._changes = self._keyspace.databases[0], self._keyspace.changes

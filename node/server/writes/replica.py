@@ -45,7 +45,7 @@ class Replica:
         """The IDs of the cluster node that it means to follow and of its shard, if it sent them."""
         self.timeline = Timeline()
         self.cluster_databases = 1
-        self.has_whole_databases = False
+        self.has_whole_databases = self.reads_own_data = False
         self.term: Term | None = None
         """The term that it has promised, if it is in durable mode."""
         self.knows_end_mark = False
@@ -108,6 +108,11 @@ class Replica:
     def needs_valkey_form(self) -> bool:
         """Whether it needs Valkey 9's encoding of expiring hash fields instead of Redis 8's."""
         return self.valkey_version >= _FIELDS_EXPIRE_SINCE and not self.reads_redis_8
+
+    @property
+    def loses_own_data(self) -> bool:
+        """Whether it could take over without the indexes of whole databases."""
+        return bool(self.expected_primary) and not self.reads_own_data
 
     @property
     def reads_expiring_fields(self) -> bool:

@@ -60,18 +60,18 @@ class Cursors:
         self.by_id: dict[int, Cursor] = {}
         """A cursor is not among them while it is being read."""
         self.memory = SharedMemory()
+        """Only that of database 0 is used, because its limit is for the node."""
 
     def count_of(self, index: bytes) -> int:
         return sum(cursor.index == index for cursor in self.by_id.values())
 
-    def check_room(self, index: bytes, count: int) -> None:
+    def check_room(self, index: bytes, count: int, memory: SharedMemory) -> None:
         if self.count_of(index) + count > MAX_CURSORS:
             raise CommandError("Too many cursors allocated for index")
-        if self.memory.is_used_up:
+        if memory.is_used_up:
             raise CommandError(NO_MEMORY)
 
-    def new_id(self, index: bytes, rng: Random) -> int:
-        self.check_room(index, 1)
+    def new_id(self, rng: Random) -> int:
         while (id_ := rng.randrange(1, 1 << 48)) in self.by_id:  # small enough for JavaScript
             pass
         return id_

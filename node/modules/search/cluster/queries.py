@@ -6,7 +6,7 @@ from collections.abc import Callable, Sequence
 from dataclasses import replace
 from typing import Any, NamedTuple
 
-from shoal.node.modules.search.catalog import Catalog, Entry
+from shoal.node.modules.search.catalog import Catalog, Entry, is_spread
 from shoal.node.modules.search.cluster.versions import INDEX, Versions
 from shoal.node.modules.search.options import Options
 from shoal.node.modules.search.words import Words, shown
@@ -41,7 +41,7 @@ def ask_shards(
     in_steps: InSteps | None = None,
 ) -> Reply:
     """`command` lacks the name of the index."""
-    if not call.is_clustered:
+    if not is_spread(call):
         return merge(Answers([part()]))
 
     def merge_and_warn(answers: Answers) -> Reply:

@@ -11,7 +11,7 @@ from collections.abc import Callable, Iterable, Sequence
 from functools import partial
 
 from shoal.node.modules.search import defining, dropping, special_fields
-from shoal.node.modules.search.catalog import Catalog, Entry
+from shoal.node.modules.search.catalog import Catalog, Entry, check_shared, is_spread
 from shoal.node.modules.search.cluster.queries import check_caught_up, check_version, version_words
 from shoal.node.modules.search.cluster.versions import (
     ALIAS,
@@ -48,7 +48,7 @@ COMPARE_EVERY_MS, COMPARE_MS_PER_SHARD = 1000, 100
 
 def _define(change: Callable[..., Reply], call: Call, *arguments: bytes) -> Reply:
     """Run a command of `defining.py`, and spread what it has changed."""
-    if not call.is_clustered or call.is_replaying:
+    if not is_spread(call) or call.is_replaying:
         return change(call, *arguments)
     before = contents(call)
     change(call, *arguments)
@@ -88,6 +88,7 @@ def _send(
 
 
 def ft_sync(call: Call, *arguments: bytes) -> Reply:
+    check_shared(call)
     words = Words(arguments)
     mode = words.choice("the mode", MODES)
     records, versions = list(read_records(words)), call.module_data(Versions)
@@ -103,7 +104,7 @@ def ft_sync(call: Call, *arguments: bytes) -> Reply:
 
 def ft_dropindex(call: Call, name: bytes, *options: bytes) -> Reply:
     entry, drop = call.module_data(Catalog).find(name), partial(_define, defining.ft_dropindex, call, name)
-    if entry is None or defining.modes_of(options) != [b"DD"] or not call.is_clustered or call.is_replaying:
+    if entry is None or defining.modes_of(options) != [b"DD"] or not is_spread(call) or call.is_replaying:
         return drop(*options)
     command = b"FT._DELETEDOCS", *version_words(call, entry)
     if not call.can_wait:  # a single shard, or an error
@@ -162,7 +163,7 @@ def _await_deletions(call: Call) -> Reply:
 
 
 def compare_with_shards(call: Call, execute: Execute) -> None:
-    if not call.is_clustered:
+    if not is_spread(call):
         return
     versions, now_ms = call.module_data(Versions), call.steady_ms
     if call.is_primary and not call.has_slots:
@@ -197,7 +198,7 @@ def ft_digest(call: Call) -> Reply:
 
 def ft_create(call: Call, *arguments: bytes) -> Reply:
     """An index that came back amid a flush of all shards is no obstacle, even before the timer drops it."""
-    name, may_ask = arguments[0], call.is_clustered and call.can_wait and not call.db.index
+    name, may_ask = arguments[0], is_spread(call) and call.can_wait and not call.db.index
     if not (may_ask and name in call.module_data(Catalog).entries and is_flushed(call, (INDEX, name))):
         return _define(defining.ft_create, call, *arguments)
 

@@ -11,7 +11,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from functools import partial
 
-from shoal.node.modules.search.catalog import Catalog, Entry, named_entry
+from shoal.node.modules.search.catalog import Catalog, Entry, is_spread, named_entry
 from shoal.node.modules.search.cluster.spreading import (
     COMPARE_EVERY_MS,
     COMPARE_MS_PER_SHARD,
@@ -40,7 +40,7 @@ def ft_synupdate(call: Call, name: bytes, group: bytes, *arguments: bytes) -> Re
     if not call.is_replaying:
         _check_limits(entry, group, words)
     _add(call, entry, group, words, skips)
-    if not call.is_clustered or call.is_replaying:
+    if not is_spread(call) or call.is_replaying:
         return OK
     name = entry.definition.name
     return _send(
@@ -59,7 +59,7 @@ def _check_limits(entry: Entry, group: bytes, words: Sequence[bytes]) -> None:
 
 
 def _add(call: Call, entry: Entry, group: bytes, words: Sequence[bytes], skips: bool) -> None:
-    index = call.keyspace.databases[0].index_of(entry)  # whichever database the client has selected
+    index = call.databases_with(entry)[0].index_of(entry)  # whichever database the client has selected
     new = entry.synonyms.add(group, map(lowered, words))
     if not new and (skips or not words or not index.late_synonyms):
         return
@@ -69,7 +69,7 @@ def _add(call: Call, entry: Entry, group: bytes, words: Sequence[bytes], skips: 
         index.skip_documents(group, present)
     call.module_data_changed(keeps_indexes=True)
     name, listed = entry.definition.name, new or [lowered(words[0])]
-    call.propagate(*update_command(name, group, [_SKIP, *listed] if skips else listed))
+    call.propagate_data(*update_command(name, group, [_SKIP, *listed] if skips else listed))
 
 
 def ft_syndump(call: Call, name: bytes) -> Reply:
@@ -110,7 +110,7 @@ def ft_syndigest(call: Call) -> list[list[bytes | int]]:
 
 
 def compare_with_shards(call: Call, execute: Execute) -> None:
-    if not (call.is_clustered and call.is_primary):
+    if not (is_spread(call) and call.is_primary):
         return
     versions, entries, now_ms = call.module_data(Versions), call.module_data(Catalog).entries, call.steady_ms
     if now_ms < versions.next_synonyms_ms or not any(entry.synonyms.count for entry in entries.values()):

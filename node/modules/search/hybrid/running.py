@@ -12,14 +12,13 @@ from shoal.node.modules.search.aggregating import Aggregation, Found
 from shoal.node.modules.search.aggregation.batches import Stream
 from shoal.node.modules.search.aggregation.pipeline import run_stages, total_after
 from shoal.node.modules.search.aggregation.sorting import Arrange
-from shoal.node.modules.search.catalog import Catalog
 from shoal.node.modules.search.cluster.parts import answer_in_steps
 from shoal.node.modules.search.cluster.queries import PARTIAL_WARNING
 from shoal.node.modules.search.declarations import DEFAULT_DIALECT
 from shoal.node.modules.search.hybrid.clauses import HybridOptions
 from shoal.node.modules.search.hybrid.fusion import DISTANCE, SEARCH, TEXT_SCORE, VSIM
 from shoal.node.modules.search.matching import QueryRequest, find_matches
-from shoal.node.modules.search.paging import Page, Pager
+from shoal.node.modules.search.paging import Page, Pager, check_room_for_cursors
 from shoal.node.modules.search.query.nodes import And, Everything, Maybe, Node, Not, Or, Similar, Tags
 from shoal.node.modules.search.query.planner import query_vector
 from shoal.node.modules.search.ranking import first_by_number
@@ -135,7 +134,7 @@ def ft_hybrid(call: Call, name: bytes, *words: bytes) -> Reply:
     query = Hybrid(call, name, words)
     if query.options.cursor is None:
         return call.run_in_steps(_FusedPager(query).read(call))
-    call.module_data(Catalog).cursors.check_room(query.definition.name, 2)
+    check_room_for_cursors(call, query.definition.name, 2)
     cursors: dict[bytes, Reply] = {}
     for clause, each in ((SEARCH, query), (VSIM, Hybrid(call, name, words))):
         each.options.fusion.only = clause

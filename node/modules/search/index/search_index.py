@@ -81,6 +81,8 @@ class SearchIndex(KeyIndex):
         self.uses: Counter[int] = Counter()
         """The number of queries in each dialect."""
         self.writes = 0
+        self.is_first_build = False
+        """Whether a client of this node has started its scan, and so expects partial results meanwhile."""
         self.readers: list[Callable[[int, bytes], None]] = []
         """Queries in progress. Each gets the id and key of a document that changes or leaves."""
         self.rewrite_readers: set[Callable[[int], None]] = set()

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 
+from shoal.node.modules.search.catalog import is_spread, propagate_if_own
 from shoal.node.modules.search.index.loops import suggestion_loops as loops
 from shoal.node.modules.search.spelling.dictionaries import ITSELF, Dictionaries
 from shoal.node.modules.search.spelling.spreading import spread
@@ -20,18 +21,22 @@ def ft_dictadd(call: Call, name: bytes, *arguments: bytes) -> Reply:
     new = [word for word in words if not dictionaries.has(name, word)]
     if not call.is_replaying:
         _check_room(dictionaries, name, new)
-        if call.is_clustered:
+        if call.has_own_data:
+            call.check_replicas_keep_own_data()
+        if is_spread(call):
             return spread(call, name, [ITSELF, *words], False, len(new))
-    _change(call, dictionaries.add, name, new if name in dictionaries.by_name else [ITSELF, *new])
+    _change(
+        call, b"FT.DICTADD", dictionaries.add, name, new if name in dictionaries.by_name else [ITSELF, *new]
+    )
     return len(new)
 
 
 def ft_dictdel(call: Call, name: bytes, *arguments: bytes) -> Reply:
     dictionaries, words = call.module_data(Dictionaries), _valid_words(call, name, arguments)
     present = [word for word in words if dictionaries.has(name, word)]
-    if call.is_clustered and not call.is_replaying:
+    if is_spread(call) and not call.is_replaying:
         return spread(call, name, words, True, len(present))
-    _change(call, dictionaries.remove, name, present)
+    _change(call, b"FT.DICTDEL", dictionaries.remove, name, present)
     return len(present)
 
 
@@ -60,15 +65,18 @@ def _check_room(dictionaries: Dictionaries, name: bytes, new: list[bytes]) -> No
             raise CommandError(f"More than {MAX_SPELLINGS} words differ only in case")
 
 
-def _change(call: Call, change: Callable[[bytes, bytes], bool], name: bytes, words: list[bytes]) -> None:
+def _change(
+    call: Call, command: bytes, change: Callable[[bytes, bytes], bool], name: bytes, words: list[bytes]
+) -> None:
     """The words lose any stamps from a time in a cluster."""
     stamps = call.module_data(Stamps)
     for word in words:
         change(name, word)
-    for word in () if stamps.is_empty() else words:
+    for word in () if stamps.is_empty() or call.has_own_data else words:
         stamps.put((name, word), 0)
     if words:
         call.module_data_changed(keeps_indexes=True)
+        propagate_if_own(call, command, name, *words)
 
 
 def ft_dictdump(call: Call, name: bytes) -> Reply:

@@ -32,7 +32,7 @@ class Dictionary:
 
 @data_type("scdtype00", version=1)
 class Dictionaries(ModuleData):
-    follows_keys = skips_other_versions = is_built_in = True
+    follows_keys = skips_other_versions = is_built_in = is_per_database = True
 
     def __init__(self) -> None:
         self.by_name: dict[bytes, Dictionary] = {}

@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Sequence
 from functools import partial
 
+from shoal.node.modules.search.catalog import check_shared
 from shoal.node.modules.search.cluster.spreading import (
     COMPARE_EVERY_MS,
     COMPARE_MS_PER_SHARD,
@@ -49,6 +50,7 @@ def _send(
 
 
 def ft_dictsync(call: Call, *arguments: bytes) -> Reply:
+    check_shared(call)
     words, records = Words(arguments), []
     mode = words.choice("the mode", MODES)
     if mode == FORGET:

@@ -17,6 +17,7 @@ from shoal.node.dataset.database import Database
 from shoal.node.server.cluster.migration import peer_calls, protocol, valkey_outcome
 from shoal.node.server.cluster.migration.job import AT_ONCE, WAIT, Job, MigrationError, State, Steps
 from shoal.node.server.cluster.migration.journal import Journal
+from shoal.node.server.cluster.migration.slot_loader import delete_own_data
 from shoal.node.server.cluster.migration.snapshots import Snapshots
 from shoal.node.server.cluster.peer_links import PeerLink, PeerLinks
 from shoal.node.server.state.context import ServerContext
@@ -90,6 +91,8 @@ class Completion:
         if record.is_export and self._snapshots.are_needed:
             yield from self._wait_for_snapshot_of_target(job, record)
         for database in self._context.keyspace.moving_with(record.slots):
+            if database.is_hidden_copy:  # first, so that no index has to follow the deletions
+                delete_own_data(database, self._propagation)
             yield from self._delete_hidden(database, record.slots)
             pops = self._context.pops.in_database(database.index)
             if pops and record.is_export and database.is_hidden_copy:  # the target has their elements

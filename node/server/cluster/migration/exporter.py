@@ -13,6 +13,7 @@ from shoal.cluster.state.view import Node
 from shoal.node.dataset.copies import PART_BYTES, CopyJob
 from shoal.node.dataset.database import Database
 from shoal.node.dataset.types.lists import ListValue
+from shoal.node.dataset.types.module_values import OWN_DATA
 from shoal.node.resp.writer import encode_command
 from shoal.node.server.cluster.migration import peer_calls, protocol
 from shoal.node.server.cluster.migration.job import WAIT, Job, MigrationError, State, Steps
@@ -56,6 +57,8 @@ class Exporter(Transfer):
         """Set once the target has agreed."""
         self._is_shoal = False
         self._writes: deque[bytes] = deque()
+        self._has_new_definitions = False
+        """Whether any are among the writes. They are short, but the target may need long for an index."""
         self._selection = protocol.Selection()
         self._requests: deque[bytes] = deque()
         self._snapshot: SlotSnapshot | None = None
@@ -156,18 +159,26 @@ class Exporter(Transfer):
         self._enter(State.STREAMING)
         yield from self._expect(protocol.REQUEST_PAUSE)
         for _ in range(MAX_ROUNDS):
+            while self._has_unfinished_work():
+                yield WAIT
             yield from self._journal.wait_for_replicas()
             allowed = self._context.config.slot_migration_max_failover_repl_bytes
-            if allowed < 0 or self.job.buffered_bytes <= max(allowed, PAUSE_BELOW_BYTES):
+            is_close = allowed < 0 or self.job.buffered_bytes <= max(allowed, PAUSE_BELOW_BYTES)
+            if is_close and not self._has_new_definitions:
                 break
+            self._has_new_definitions = False
             yield from self._send_writes(link)
             if self._is_shoal:
                 self._send(protocol.CATCH_UP)
                 yield from self._expect(protocol.REQUEST_PAUSE)
 
+    def _has_unfinished_work(self) -> bool:
+        """Such as the deletions of FT.DROPINDEX DD, which the target could not complete."""
+        return any(data.delays_move() for database in self._databases for data in database.own_data())
+
     def _hand_off(self, link: PeerLink) -> Steps:
         job, view, target = self.job, self._view, self._peer
-        while self._context.gates.migrating_keys or not target.shard_id:
+        while self._context.gates.migrating_keys or not target.shard_id or self._has_unfinished_work():
             yield WAIT  # MIGRATE has yet to delete its keys, or the target has only just joined
         # Valkey takes a new epoch only if its own is not the greatest, so we cannot expect one.
         epoch = view.current_epoch if self._is_shoal else view.myself.config_epoch
@@ -201,6 +212,7 @@ class Exporter(Transfer):
         if self.job.state in (State.SNAPSHOTTING, State.STREAMING):
             self._writes.append(self._selection.change_to(database) + encode_command(argv))
             self.job.buffered_bytes += len(self._writes[-1])
+            self._has_new_definitions |= argv[0] == OWN_DATA
 
     def _undo_pops(self, database: Database) -> None:
         """Push the elements of remembered pops back, but only in the target's copy. No pop follows this.

@@ -54,7 +54,7 @@ class Importer(Transfer):
     def attach(self, session: Session, databases: int) -> None:
         """Accept the source's connection. The record is saved before the reply lets any key arrive."""
         self._session = session
-        self._loader.databases = {each.index for each in self._databases if each.index < databases}
+        self._loader.begin(each for each in self._databases if each.index < databases)
         session.no_evict = True
         session.parser.limit(ULONG_MAX, ULONG_MAX)
         self._start(State.RECEIVING)
@@ -68,6 +68,8 @@ class Importer(Transfer):
         self._enter(State.CATCHING_UP)
         yield from self._snapshots.save_or_fail()
         while self._messages.popleft()[0] != protocol.PAUSED:
+            while any(database.indexes.filling for database in self._databases[1:]):
+                yield WAIT  # an index was created meanwhile, and its queries would get TRYAGAIN
             yield from self._journal.confirm_data()
             self._send(protocol.REQUEST_PAUSE)
             yield from self._expect(protocol.CATCH_UP, protocol.PAUSED)

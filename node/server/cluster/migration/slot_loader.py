@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Sequence
 from itertools import groupby
 
 from shoal.node.dataset.algorithms.numbers import parse_integer
+from shoal.node.dataset.database import Database
+from shoal.node.dataset.types.module_values import DELETE_OWN_DATA, OWN_DATA
 from shoal.node.persistence.aof_writer import commands_for, with_expiry
 from shoal.node.persistence.codecs import codec_of
 from shoal.node.persistence.errors import RdbError
@@ -17,6 +19,7 @@ from shoal.node.resp.replies import CommandError
 from shoal.node.resp.writer import encode_commands
 from shoal.node.server.cluster.migration.job import MigrationError
 from shoal.node.server.replay import Replay
+from shoal.node.server.state.command_entry import CommandEntry
 from shoal.node.server.state.command_table import CommandTable
 from shoal.node.server.state.context import ServerContext
 from shoal.node.server.writes.propagation import Propagation
@@ -48,6 +51,12 @@ class SlotLoader:
     @property
     def is_from_shoal(self) -> bool:
         return bool(self._rdb.reader.version)
+
+    def begin(self, databases: Iterable[Database]) -> None:
+        """Definitions may be left from a time when this node had a database, and lost it by force."""
+        for database in databases:
+            self.databases.add(database.index)
+            delete_own_data(database, self._propagation)
 
     def load(self, part: bytes) -> int:
         """Load the next part of the snapshot, and return its number of keys."""
@@ -84,7 +93,7 @@ class SlotLoader:
             if (
                 not entry.changes_data
                 or entry.spec.name == "MIGRATE"
-                or not self._slots >> entry.slot_in(self._session.db, argv) & 1
+                or not self._slots >> slot_of_write(entry, self._session.db, argv) & 1
             ):
                 raise CommandError(
                     "it is not a write to the migrating slots of database 0 or to a whole database"
@@ -95,6 +104,21 @@ class SlotLoader:
         except Exception as error:
             name = argv[0][:64].decode("utf-8", "replace")
             raise MigrationError(f"Failed to process {name!r} during slot migration: {error}") from None
+
+
+def slot_of_write(entry: CommandEntry, database: Database, argv: Sequence[bytes]) -> int:
+    """The slot with which a write moves. Other writes without keys are for the node."""
+    if argv[0] == OWN_DATA and database.home_slot is not None:
+        return database.home_slot
+    return entry.slot_in(database, argv)
+
+
+def delete_own_data(database: Database, propagation: Propagation) -> None:
+    """Nothing is propagated unless it has definitions, because a replica may be too old for that."""
+    if database.has_definitions and propagation.is_wanted:
+        propagation.add(database.index, DELETE_OWN_DATA)
+        propagation.propagate_each()
+    database.drop_own_data()
 
 
 def _commands(

@@ -26,7 +26,7 @@ from shoal.node.server.cluster.migration.exporter import Exporter
 from shoal.node.server.cluster.migration.importer import Importer
 from shoal.node.server.cluster.migration.job import WAIT, Job, MigrationError, State, Steps
 from shoal.node.server.cluster.migration.journal import Journal
-from shoal.node.server.cluster.migration.slot_loader import SlotLoader
+from shoal.node.server.cluster.migration.slot_loader import SlotLoader, slot_of_write
 from shoal.node.server.cluster.migration.snapshots import Snapshots
 from shoal.node.server.cluster.migration.transfer import Transfer
 from shoal.node.server.cluster.peer_links import PeerLinks, reply_timeout_ms
@@ -347,7 +347,7 @@ class SlotMigrations:
         entry = self._table.look_up(argv) or self._original_table.look_up(argv)
         if entry is None or not entry.changes_data:
             return None
-        return entry.slot_in(self._context.keyspace.databases[database], argv)
+        return slot_of_write(entry, self._context.keyspace.databases[database], argv)
 
     @cached_property
     def _original_table(self) -> CommandTable:

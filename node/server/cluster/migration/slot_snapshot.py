@@ -3,6 +3,7 @@
 Small values go to a Shoal node in RDB format, which is fastest. A large value becomes a series of commands,
 so that neither the target nor its replicas have to handle it in one turn. Valkey accepts only commands.
 A large value of a plug-in's type that has no such commands goes in RDB format too, in pieces.
+A whole database's definitions precede its keys, so that the target's indexes are complete when the keys are.
 """
 
 from __future__ import annotations
@@ -15,7 +16,7 @@ from shoal.node.dataset.copies import PART_BYTES
 from shoal.node.dataset.keyspace import Keyspace
 from shoal.node.dataset.snapshot import SnapshotIterator
 from shoal.node.dataset.storage.records import NO_ACCESS_INFO, AccessInfo
-from shoal.node.dataset.types.module_values import Command
+from shoal.node.dataset.types.module_values import OWN_DATA, Command
 from shoal.node.dataset.types.sizes import value_bytes
 from shoal.node.dataset.types.values import Value, copy_value, effort_of
 from shoal.node.implementation import IS_COMPILED
@@ -41,6 +42,10 @@ class SlotSnapshot:
     def __init__(self, keyspace: Keyspace, slots: int, *, as_rdb: bool) -> None:
         self._commands = _CommandSink()
         self._rdb = _RdbSink(self._commands) if as_rdb else None
+        for database in keyspace.moving_with(slots)[1:]:
+            for data in database.own_data():
+                self._commands.add_own_data(database.index, data.commands())
+        self._definitions = self._commands.take()
         self._iterator = SnapshotIterator(keyspace, self._rdb or self._commands, slots_of(slots))
         self.total_keys = self._iterator.total
 
@@ -51,7 +56,7 @@ class SlotSnapshot:
 
     @property
     def done(self) -> bool:
-        return self._iterator.done and not self._commands.postponed
+        return self._iterator.done and not (self._commands.postponed or self._definitions)
 
     @property
     def keys_written(self) -> int:
@@ -71,7 +76,8 @@ class SlotSnapshot:
                 break
         data = b"" if self._rdb is None else self._rdb.take()
         parts = (data[start : start + MAX_MESSAGE_BYTES] for start in range(0, len(data), MAX_MESSAGE_BYTES))
-        return b"".join([*(protocol.message(protocol.RDB, part) for part in parts), commands])
+        first, self._definitions = self._definitions, b""
+        return b"".join([first, *(protocol.message(protocol.RDB, part) for part in parts), commands])
 
     def _write(self, budget: int) -> None:
         if self._rdb is not None:
@@ -114,6 +120,10 @@ class _CommandSink:
     ) -> Iterator[int]:
         commands = _pieces(key, value, expiry_ms) or commands_for(key, value, expiry_ms)
         return self.write_in_pieces(database, commands)
+
+    def add_own_data(self, database: int, commands: Iterator[Command]) -> None:
+        for argv in commands:
+            self._write(database, (OWN_DATA, *argv))
 
     def write_in_pieces(self, database: int, commands: Iterator[Command]) -> Iterator[int]:
         for argv in commands:

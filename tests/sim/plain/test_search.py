@@ -1,0 +1,154 @@
+"""A whole database has its own search indexes, and they go wherever its keys go."""
+
+from __future__ import annotations
+
+import pytest
+
+from shoal.cluster.slots import home_slot
+from shoal.node.replication import psync_client
+from tests.sim.plain.plain_cluster import PlainCluster, PlainConnection
+
+DEFINE = (
+    "FT.CREATE i SCHEMA t TEXT v VECTOR HNSW 6 TYPE UINT8 DIM 1 DISTANCE_METRIC L2",
+    "HSET a t tea g x v 1",
+    "FT.ALTER i SCHEMA ADD g TAG",
+    "FT.ADD i b 0.5 FIELDS t chai g y v 9",
+    "FT.SYNUPDATE i drinks tea chai",
+    *("FT.ALIASADD alias i", "FT.ALIASADD gone i", "FT.ALIASDEL gone"),
+    *("FT.DICTADD words ward wurd", "FT.DICTDEL words wurd"),
+    *("FT._RESTORE old PREFIX 1 old SCHEMA t TEXT", "HSET old t x", "FT.DROPINDEX old DD"),
+    *("TS.CREATE raw LABELS l x", "TS.CREATE sum LABELS l x", "TS.CREATERULE raw sum AGGREGATION sum 10"),
+    "TS.MADD raw 1 2 raw 2 3 raw 11 4",
+    *("JSON.SET j $ [1]", "BF.ADD f x", "VADD s VALUES 1 1 x", "FT.SUGADD typed word 1"),
+)
+ANSWERS = {
+    "FT._LIST": ["i"],
+    "FT.SEARCH alias tea NOCONTENT SORTBY g": [2, "a", "b"],
+    "FT.SEARCH gone tea": "gone: no such index",
+    "FT.SEARCH i @g:{y} NOCONTENT WITHSCORES SCORER DOCSCORE": [1, "b", "0.5"],
+    "FT.AGGREGATE i * GROUPBY 0 REDUCE COUNT 0 AS n": [1, ["n", "2"]],
+    "FT.TAGVALS i g": ["x", "y"],
+    "FT.SPELLCHECK i wird TERMS INCLUDE words": [["TERM", "wird", [["0", "ward"]]]],
+    "TS.MRANGE - 1 FILTER l=x": [["raw", [], [[1, "2"]]], ["sum", [], [[0, "5"]]]],
+    "JSON.MGET j none $": ["[[1]]", None],
+    "BF.EXISTS f x": 1,
+    "VSIM s VALUES 1 1": ["x"],
+    "FT.SUGGET typed w": ["word"],
+}
+
+
+def define(cluster: PlainCluster) -> PlainConnection:
+    client = cluster.plain(1)
+    assert {type(reply) for reply in client.pipeline(*DEFINE) if reply != "OK"} == {int, list}
+    return client
+
+
+def assert_works(cluster: PlainCluster) -> None:
+    client = cluster.plain(1)
+    assert dict(zip(ANSWERS, client.pipeline(*ANSWERS), strict=True)) == ANSWERS
+    assert "b" in client(*"FT.HYBRID i SEARCH none VSIM @v 9 KNN 2 K 1".split())[3][0]
+    assert client.pipeline("TS.ADD raw 21 1 ON_DUPLICATE LAST", "TS.GET sum") == [21, [10, "4"]]
+    assert cluster.plain(0).pipeline("FT._LIST", "FT._DICTLIST") == [[], []]
+
+
+def holders(cluster: PlainCluster) -> list[object]:
+    return [node for node in cluster.alive if cluster.ask(node, "FT._DATABASES")]
+
+
+def test_all_works_while_another_shard_is_dead_also_in_transactions_and_scripts():
+    cluster = PlainCluster(0)
+    cluster.shards[2][0].kill()
+    began_ms, client = cluster.scheduler.now, cluster.plain(1)
+    replies = client.pipeline("MULTI", *DEFINE, *ANSWERS, "EXEC")[-1]
+    assert list(map(str, replies[len(DEFINE) :])) == list(map(str, ANSWERS.values()))
+    assert_works(cluster)
+    assert client("EVAL", "return redis.call('FT.SEARCH','i','@g:{x}','NOCONTENT')", 0) == [1, "a"]
+    (_, first), cursor = client(*"FT.AGGREGATE i * LOAD 1 g WITHCURSOR COUNT 1".split())
+    (_, second), end = cluster.plain(1, cluster.home(1))("FT.CURSOR", "READ", "i", cursor)
+    assert (sorted([first, second]), end) == ([["g", "x"], ["g", "y"]], 0)
+    assert cluster.scheduler.now - began_ms < 2000
+
+
+def test_each_database_has_its_own_names_and_a_flush_drops_only_those():
+    cluster = PlainCluster()
+    cluster.move(home_slot(2), cluster.home(1))
+    clients = [cluster.plain(number) for number in range(3)]
+    for n, client in enumerate(clients):
+        lines = f"FT.CREATE i SCHEMA f{n} TAG", f"HSET k f{n} {n}", f"FT.DICTADD d w{n}"
+        assert client.pipeline(*lines) == ["OK", 1, 1]
+    for n, client in enumerate(clients):
+        assert client.pipeline(f"FT.TAGVALS i f{n}", "FT.DICTDUMP d") == [[f"{n}"], [f"w{n}"]]
+    clients[1]("FLUSHDB")
+    assert [client("FT._LIST") + client("FT._DICTLIST") for client in clients] == [["i", "d"], [], ["i", "d"]]
+    clients[0]("FLUSHDB")
+    assert [client("FT._LIST") for client in clients] == [[], [], ["i"]]
+    clients[0]("FLUSHALL")
+    cluster.run(100)
+    assert not holders(cluster)
+
+
+def test_definitions_follow_the_stream_a_full_sync_and_a_move():
+    cluster = PlainCluster()
+    define(cluster)
+    first, second = cluster.shards[1]
+    cluster.fail_over(first)
+    assert_works(cluster)
+    first.kill()
+    first.storage.files.pop("dump.rdb", None)
+    first.start()
+    cluster.run_until(cluster.is_settled, "it has synced")
+    cluster.fail_over(second)
+    assert_works(cluster)
+    cluster.move(home_slot(1), cluster.shards[2][0])
+    assert holders(cluster) == cluster.shards[2]
+    assert_works(cluster)
+    cluster.fail_over(cluster.home(1))
+    assert_works(cluster)
+
+
+@pytest.mark.parametrize(
+    ("command", "directives"),
+    [
+        ("SAVE", {}),
+        ("PING", {"appendonly": True}),
+        ("BGREWRITEAOF", {"appendonly": True}),
+        ("BGREWRITEAOF", {"appendonly": True, "aof_use_rdb_preamble": False}),
+    ],
+)
+def test_after_a_move_and_a_restart_only_the_target_has_the_definitions(command, directives):
+    cluster = PlainCluster(0, **directives)
+    define(cluster)
+    cluster.move(home_slot(1), cluster.nodes[2])
+    for node in cluster.nodes[1:]:
+        cluster.ask(node, command)
+        cluster.run(300)
+        node.kill()
+        node.start()
+    cluster.run_until(cluster.is_settled, "both are back")
+    assert holders(cluster) == [cluster.nodes[2]]
+    assert_works(cluster)
+
+
+def test_key_patterns_and_maxmemory_apply():
+    cluster = PlainCluster(0)
+    client = define(cluster)
+    client.pipeline("ACL SETUSER ada on nopass +@all ~a", "AUTH ada x")
+    assert client("FT.SEARCH", "i", "tea", "NOCONTENT") == [1, "a"]
+    cluster.ask(cluster.home(1), "CONFIG", "SET", "maxmemory", 1)
+    assert client("FT.CREATE", "j", "SCHEMA", "t", "TEXT").startswith("OOM")
+    assert client.pipeline("FT.DROPINDEX i DD", "EXISTS a") == ["OK", 0]
+    assert cluster.plain(1)("EXISTS", "b") == 1
+
+
+def test_no_replica_of_an_earlier_release_can_take_over_without_the_definitions(monkeypatch):
+    monkeypatch.setattr(psync_client, "READS_OWN_DATA", b"unknown")
+    cluster = PlainCluster()
+    client, replica = cluster.plain(1), cluster.shards[1][1]
+    for reply in client.pipeline(DEFINE[0], "FT.DICTADD d w"):
+        assert "needs Shoal 0.4 on the replica" in reply
+    replica.kill()
+    cluster.run(100)
+    assert client(*DEFINE[0].split()) == "OK"
+    replica.start()
+    cluster.run(2000)
+    assert "master_link_status:down" in cluster.ask(replica, "INFO", "replication")
