@@ -57,6 +57,8 @@ class KeyAccess:
         self.watchers: dict[bytes, list[Watcher]] = {}
         self._hidden: frozenset[int] = frozenset()
         """See `StoredKeys.hide_slots`."""
+        self._held: frozenset[int] = frozenset()
+        """The slots in which no key is deleted when it is due: hidden and paused ones."""
 
     # --- reading -----------------------------------------------------------------------------------
 
@@ -346,7 +348,7 @@ class KeyAccess:
             return None
         if self.keyspace.is_replaying:
             return self.store.get(key)
-        if self.keyspace.deletes_expired:
+        if self.keyspace.deletes_expired and not (self._held and key_slot(key) in self._held):
             self._expire(key)
         return None
 

@@ -53,11 +53,12 @@ class Keyspace(KeyspaceState):
         """The databases that a migration of these slots concerns: database 0, and whole ones."""
         return [self.databases[0], *(each for each in self.whole_databases if each.filed_under(slots))]
 
-    def hide_slots(self, slots: int) -> None:
-        """Hide the keys that would move with these slots, and no others."""
+    def hide_slots(self, slots: int, paused: int = 0) -> None:
+        """Hide the keys that would move with these slots, and no others. See `Database.hide_slots`."""
         for database in (self.databases[0], *self.whole_databases):
-            if (bits := database.filed_under(slots)) != database.hidden_bits:
-                database.hide_slots(bits)
+            bits = database.filed_under(slots), database.filed_under(paused & ~slots)
+            if bits != (database.hidden_bits, database.paused_bits):
+                database.hide_slots(*bits)
 
     def expire_local_keys(self, limit: int) -> None:
         """Check up to `limit` of `local_expiries`: delete the expired keys and queue the others again.

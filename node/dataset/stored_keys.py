@@ -36,7 +36,7 @@ class StoredKeys(KeyAccess):
 
     def __init__(self, keyspace: KeyspaceState, index: int) -> None:
         super().__init__(keyspace, index, Indexes(keyspace, _index_factories(keyspace, None)))
-        self.hidden_bits = 0
+        self.hidden_bits = self.paused_bits = 0
         self.home_slot: int | None = None
         """Set for a whole database: the slot of the cluster that all its keys belong to."""
         self.flushes = 0
@@ -52,7 +52,7 @@ class StoredKeys(KeyAccess):
         for database in (self, other):
             database.store.keyspace = database.indexes.account = database.keyspace
             database.keyspace.fills_indexes |= bool(database.indexes.filling)
-            if self._hidden != other._hidden:
+            if self._held or other._held:
                 database._apply_hidden()
 
     def __len__(self) -> int:
@@ -203,14 +203,18 @@ class StoredKeys(KeyAccess):
 
     # --- without hidden slots ----------------------------------------------------------------------
 
-    def hide_slots(self, bits: int) -> None:
+    def hide_slots(self, bits: int, paused: int = 0) -> None:
         """Set the hidden slots, one bit for each. A node hides the slots that it is importing.
 
         Their keys are saved and can be reached by name. But clients cannot list or count them, and neither
         active expiry nor eviction picks them.
+
+        The keys of `paused` slots are being handed off. The target would not learn of their expiry, and would
+        announce it again. So that is left to the node that has the slots afterwards.
         """
-        self.hidden_bits = bits
-        self._hidden = frozenset(bitmap_to_slots(bits.to_bytes(SLOT_COUNT // 8, "little")))
+        self.hidden_bits, self.paused_bits = bits, paused
+        self._hidden = _as_set(bits)
+        self._held = _as_set(bits | paused) if paused else self._hidden
         self._apply_hidden()
 
     @property
@@ -223,9 +227,11 @@ class StoredKeys(KeyAccess):
         return self.home_slot is not None and self.has_hidden_slots
 
     def _apply_hidden(self) -> None:
-        self.store.pause_expiry(self._hidden)
+        self.store.pause_expiry(self._held)
         for index in self.indexes.by_factory.values():
             index.slots_hidden(self._hidden)
+        if self.paused_bits:
+            self.expiring_hashes.pause(self._held)
 
     def is_visible(self, key: bytes) -> bool:
         return self.store.get(key) is not None and not self.is_hidden(key)
@@ -240,7 +246,7 @@ class StoredKeys(KeyAccess):
             yield from keys
 
     def may_have_expired_keys(self) -> bool:
-        return bool(self._hidden) or self.store.next_expiry(self.keyspace.now_ms) is not None
+        return bool(self._held) or self.store.next_expiry(self.keyspace.now_ms) is not None
 
     def expired_keys(self, limit: int) -> list[bytes] | None:
         """Return the visible keys that have expired and are still stored, or None if there are too many.
@@ -315,6 +321,10 @@ def _index_factories(keyspace: KeyspaceState, own: list[ModuleData] | None) -> l
     shared = [data for data in keyspace.module_data.values() if own is None or not data.is_per_database]
     defined = [factory for data in shared + (own or []) for factory in data.indexes()]
     return [ExpiringHashes, *keyspace.index_factories, *defined]
+
+
+def _as_set(slots: int) -> frozenset[int]:
+    return frozenset(bitmap_to_slots(slots.to_bytes(SLOT_COUNT // 8, "little")))
 
 
 def _reverse_bits(position: int) -> int:

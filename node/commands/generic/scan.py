@@ -78,11 +78,11 @@ def keys(call: Call, pattern: bytes) -> Reply:
     tips=("request_policy:all_shards", "response_policy:special", "nondeterministic_output"),
 )
 def randomkey(call: Call) -> Reply:
-    """A primary deletes the expired keys it picks. A replica only hides them, so it limits its attempts."""
+    """A primary deletes the expired keys it picks. On a replica or in a handoff they stay, so it gives up."""
     db, attempts = call.db, 0
     key = db.random_key(call.rng)
     while key is not None and db.peek(key) is None and attempts < RANDOM_KEY_ATTEMPTS:
-        attempts += call.keyspace.hides_expired
+        attempts += db.stored(key) is not None
         key = db.random_key(call.rng)
     return key
 

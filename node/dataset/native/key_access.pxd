@@ -5,7 +5,7 @@ from shoal.node.dataset.native cimport keyspace_state
 
 cdef class KeyAccess:
     cdef public keyspace_state.KeyspaceState keyspace
-    cdef public object index, store, indexes, _hidden
+    cdef public object index, store, indexes, _hidden, _held
     cdef readonly dict watchers
 
     cpdef read(self, key)

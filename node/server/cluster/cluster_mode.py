@@ -73,6 +73,7 @@ from shoal.node.server.replication import open_slot_encoding
 from shoal.node.server.replication.replication import Replication
 from shoal.node.server.state.context import ServerContext
 from shoal.node.server.state.effects import ServerEffect
+from shoal.node.server.state.session import Session
 from shoal.node.server.writes.propagation import Propagation
 
 NOT_SAVED = "ERR Nothing was changed: nodes.conf cannot be saved"
@@ -316,6 +317,7 @@ class ClusterMode:
                     self._blocked_on_keys.redirect_clients()
                 self._postponed.retry_soon()
                 self._pubsub.leave_slots(self._is_ours)
+                self._break_watches()
                 self.releases.end_waits()
                 self._publish_sentinel_events()
                 for watcher in self.topology_watchers:
@@ -359,10 +361,17 @@ class ClusterMode:
         paused, hidden = paused_slots(self.view), hidden_slots(self.view)
         if paused & ~gates.paused_slots:
             gates.handoff_deadline_ms = keyspace.steady_ms + self.settings.node_timeout_ms
-        gates.paused_slots = paused
-        if hidden != self.hidden_slots:
-            self.hidden_slots = hidden
-            keyspace.hide_slots(hidden)
+        if (hidden, paused) != (self.hidden_slots, gates.paused_slots):
+            self.hidden_slots, gates.paused_slots = hidden, paused
+            keyspace.hide_slots(hidden, paused)
+
+    def _break_watches(self) -> None:
+        """A key whose slot has left may change unseen, and the slot may be back before EXEC."""
+        for database in self._context.keyspace.databases:
+            for key, watchers in database.watchers.items():
+                for watcher in watchers:
+                    if isinstance(watcher, Session) and not self._is_ours(database.slot_of(key)):
+                        watcher.watched_key_changed()
 
     def _is_ours(self, slot: int) -> bool:
         """Whether this shard owns or is importing a slot, so that its channels can be subscribed here."""

@@ -23,6 +23,7 @@ from shoal.node.server.cluster.migration.transfer import Transfer
 from shoal.node.server.cluster.peer_links import PeerLink, PeerLinks, reply_timeout_ms
 from shoal.node.server.state.context import ServerContext
 from shoal.node.server.state.copy_limit import CopyLimit
+from shoal.node.server.writes.propagation import Propagation
 
 SLICE_NS = 2_000_000
 """How long one turn encodes keys."""
@@ -48,11 +49,12 @@ class Exporter(Transfer):
         context: ServerContext,
         journal: Journal,
         links: PeerLinks,
+        propagation: Propagation,
         job: Job,
         target: Node,
     ) -> None:
         super().__init__(context, journal, job, target)
-        self._links = links
+        self._links, self._propagation = links, propagation
         self._link: PeerLink | None = None
         """Set once the target has agreed."""
         self._is_shoal = False
@@ -207,7 +209,7 @@ class Exporter(Transfer):
     def collect(self, database: int, argv: Sequence[bytes]) -> None:
         """Keep a write to one of the slots.
 
-        During the pause, only expiry and eviction write. The target will do both by itself.
+        During the pause, only eviction writes. The target will do that by itself.
         """
         if self.job.state in (State.SNAPSHOTTING, State.STREAMING):
             self._writes.append(self._selection.change_to(database) + encode_command(argv))
@@ -222,12 +224,12 @@ class Exporter(Transfer):
         The rule: the move repeats the element, as a failover would. The records stay until the copy here is
         deleted, so nothing has changed if the migration fails.
         """
-        pops, now_ms = self._context.pops.in_database(database.index), self._context.keyspace.now_ms
-        expired = {pop.key for pop in pops if (database.expiry(pop.key) or now_ms + 1) <= now_ms}
-        for key in sorted(expired):  # the target's copy does not expire while it is hidden
-            self.collect(database.index, (b"DEL", key))
+        pops = self._context.pops.in_database(database.index)
+        for pop in pops:  # the target's copy does not expire while it is hidden
+            database.expire_if_due(pop.key)
+        self._propagation.propagate_each()
         for pop in reversed(pops):
-            if pop.key in expired or isinstance(database.stored(pop.key), ListValue | None):
+            if isinstance(database.stored(pop.key), ListValue | None):
                 self.collect(database.index, pop.undo)
 
     def _send_writes(self, link: PeerLink) -> Steps:

@@ -100,7 +100,7 @@ class SlotMigrations:
     ) -> Job:
         job = self._add_job(name, slots, target.id, is_export=True)
         job.credentials = credentials
-        exporter = Exporter(self._context, self.journal, self.links, job, target)
+        exporter = Exporter(self._context, self.journal, self.links, self._propagation, job, target)
         self._exporters[job] = exporter
         self._observe_writes()
         self._run(job, self._migrate(exporter))
