@@ -39,6 +39,8 @@ class StoredKeys(KeyAccess):
         self.hidden_bits = self.paused_bits = 0
         self.home_slot: int | None = None
         """Set for a whole database: the slot of the cluster that all its keys belong to."""
+        self.departures = 0
+        """Grows when a whole database becomes hidden, so that a long read can tell that it has moved."""
         self.flushes = 0
         """How often it was flushed."""
 
@@ -213,6 +215,7 @@ class StoredKeys(KeyAccess):
         announce it again. So that is left to the node that has the slots afterwards.
         """
         self.hidden_bits, self.paused_bits = bits, paused
+        self.departures += self.home_slot is not None and bits != 0
         self._hidden = _as_set(bits)
         self._held = _as_set(bits | paused) if paused else self._hidden
         self._apply_hidden()

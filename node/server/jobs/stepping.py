@@ -28,6 +28,7 @@ class Paused(Blocked):
 
     steps: Steps | Preparation
     spent_ns: int = 0
+    departures: int = 0
 
 
 def outlasts_input(session: Session) -> bool:
@@ -76,7 +77,7 @@ class Stepping:
         except StopIteration as end:
             reply: Reply | Callable[[], Reply] = end.value
             return reply
-        self._blocked.block(session, Paused(BlockReason.STEPS, steps=steps))
+        self._blocked.block(session, Paused(BlockReason.STEPS, steps=steps, departures=session.db.departures))
         return NO_REPLY
 
     def run(self) -> None:
@@ -84,7 +85,7 @@ class Stepping:
         runner, session = self._runner, next(iter(self.sessions.values()))
         paused, entry = self._blocked.forget(session), session.last_entry
         assert isinstance(paused, Paused) and entry is not None
-        if session.db.is_hidden_copy and entry.uses_database and not entry.is_write:
+        if session.db.departures != paused.departures and entry.uses_database and not entry.is_write:
             paused.steps = _start_over()
         changes, began_ns = self._context.keyspace.changes, self._context.clock_ns()
         try:

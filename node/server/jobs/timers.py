@@ -68,7 +68,14 @@ class Timers:
     def execute_in(self, database: Database, *args: bytes) -> Reply:
         """Run a command of the server's own under the same rule. Raises CommandError for an error reply."""
         self._session.db, self._changes = database, self._keyspace.changes
-        return self._execute(*args)
+        try:
+            return self._execute(*args)
+        finally:
+            self._leave_database()
+
+    def _leave_database(self) -> None:
+        """The merge of a timer's query runs later in this session. It needs the data of database 0."""
+        self._session.db = self._keyspace.databases[0]
 
     def _is_awake(self, timer: Timer) -> bool:
         if not timer.for_types:
@@ -81,7 +88,7 @@ class Timers:
         return has_data and any(data.type_name in timer.for_types for data in keyspace.all_module_data())
 
     def _call(self, timer: Timer) -> bool:
-        self._session.db, self._changes = self._keyspace.databases[0], self._keyspace.changes
+        self._changes = self._keyspace.changes
         has_more = False
         try:
             has_more = timer.function(self._session, self._execute) is True
@@ -89,6 +96,7 @@ class Timers:
             self._context.stop("a plug-in's timer", error)
         except Exception:
             self._context.log(Level.WARNING, f"A plug-in's timer has failed\n{format_exc()}")
+        self._leave_database()
         self._end_reading()
         return has_more
 

@@ -46,7 +46,7 @@ def define(cluster: PlainCluster) -> PlainConnection:
 def assert_works(cluster: PlainCluster) -> None:
     client = cluster.plain(1)
     assert dict(zip(ANSWERS, client.pipeline(*ANSWERS), strict=True)) == ANSWERS
-    assert "b" in client(*"FT.HYBRID i SEARCH none VSIM @v 9 KNN 2 K 1".split())[3][0]
+    assert "b" in client(*["FT.HYBRID", "i", "SEARCH", "none", "VSIM", "@v", "9", "KNN", "2", "K", "1"])[3][0]
     assert client.pipeline("TS.ADD raw 21 1 ON_DUPLICATE LAST", "TS.GET sum") == [21, [10, "4"]]
     assert cluster.plain(0).pipeline("FT._LIST", "FT._DICTLIST") == [[], []]
 
@@ -63,7 +63,7 @@ def test_all_works_while_another_shard_is_dead_also_in_transactions_and_scripts(
     assert list(map(str, replies[len(DEFINE) :])) == list(map(str, ANSWERS.values()))
     assert_works(cluster)
     assert client("EVAL", "return redis.call('FT.SEARCH','i','@g:{x}','NOCONTENT')", 0) == [1, "a"]
-    (_, first), cursor = client(*"FT.AGGREGATE i * LOAD 1 g WITHCURSOR COUNT 1".split())
+    (_, first), cursor = client(*["FT.AGGREGATE", "i", "*", "LOAD", "1", "g", "WITHCURSOR", "COUNT", "1"])
     (_, second), end = cluster.plain(1, cluster.home(1))("FT.CURSOR", "READ", "i", cursor)
     assert (sorted([first, second]), end) == ([["g", "x"], ["g", "y"]], 0)
     assert cluster.scheduler.now - began_ms < 2000
@@ -76,7 +76,10 @@ def test_each_database_has_its_own_names_and_a_flush_drops_only_those():
     for n, client in enumerate(clients):
         lines = f"FT.CREATE i SCHEMA f{n} TAG", f"HSET k f{n} {n}", f"FT.DICTADD d w{n}"
         assert client.pipeline(*lines) == ["OK", 1, 1]
+        client("FT.SYNUPDATE", "i", "g", f"s{n}")
+    cluster.run(3000)  # the shards compare the definitions of database 0
     for n, client in enumerate(clients):
+        assert client("FT.SYNDUMP", "i") == [f"s{n}", ["g"]]
         assert client.pipeline(f"FT.TAGVALS i f{n}", "FT.DICTDUMP d") == [[f"{n}"], [f"w{n}"]]
     clients[1]("FLUSHDB")
     assert [client("FT._LIST") + client("FT._DICTLIST") for client in clients] == [["i", "d"], [], ["i", "d"]]
