@@ -54,7 +54,7 @@ NOT_RUN = {
     "SUBSCRIBE PSUBSCRIBE SSUBSCRIBE UNSUBSCRIBE PUNSUBSCRIBE SUNSUBSCRIBE": "they reply per channel",
     "PLAIN-FLUSH PLAIN-KEYS PLAIN-XREAD": "they are for the entry of a plain client",
     "PLAIN-LINK PLAIN-RECEIVED PLAIN-SCAN PLAIN-UNBLOCK": "they are for the entry of a plain client",
-    "DEBUG LINK-PROOF RESTORE-KEYS SHARD-SCOPE SHARED-SYNC": "they are not for clients",
+    "DEBUG LINK-PROOF OWN-DATA RESTORE-KEYS SHARD-SCOPE SHARED-SYNC": "they are not for clients",
     "MIGRATE": "it blocks even in a transaction",
     "PFSELFTEST": "it takes seconds",
     "SCRIPT|DEBUG": "Redis refuses it in a pipeline before checking its arguments",

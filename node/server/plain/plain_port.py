@@ -272,6 +272,8 @@ class PlainPort:
 
 def _may_write(entry: CommandEntry) -> bool:
     """Whether it must not run twice."""
+    if entry.spec.name == "FT.CURSOR":  # a second run would skip a page
+        return True
     return entry.is_write or (bool(entry.flag_bits & Flag.ADMIN) and entry.spec.name != "CONFIG|GET")
 
 

@@ -102,7 +102,8 @@ def _request(
     config: Config, slot: int, queued: list[tuple[CommandEntry, Arguments]], exec_: Arguments
 ) -> Request:
     data = encode_commands([renamed(config, b"MULTI"), *[argv for _, argv in queued], exec_])
-    return Request(data, slot, any(entry.is_write for entry, _ in queued), len(queued) + 2)
+    may_write = any(entry.is_write or entry.spec.name == "FT.CURSOR" for entry, _ in queued)
+    return Request(data, slot, may_write, len(queued) + 2)
 
 
 def _outcome(replies: bytes) -> bytes:

@@ -91,6 +91,8 @@ class PsyncServer:
             raise CommandError(f"NOMASTERLINK Can't SYNC: the replica needs cluster-databases {databases}")
         if self._would_mix_databases(replica):
             raise CommandError("NOMASTERLINK Can't SYNC: the replica needs cluster-whole-databases yes")
+        if replica.loses_own_data and self._context.keyspace.databases_with_definitions():
+            raise CommandError("NOMASTERLINK Can't SYNC: search in a whole database needs Shoal 0.4")
         if self._context.gates.is_primary_link_down:
             raise CommandError("NOMASTERLINK Can't SYNC while not connected with my master")
         if not replica.wants_everything and not replica.knows_end_mark:

@@ -6,6 +6,7 @@ import pytest
 
 from shoal.cluster.slots import home_slot
 from shoal.node.replication import psync_client
+from shoal.node.resp.replies import NO_REPLY
 from tests.sim.plain.plain_cluster import PlainCluster, PlainConnection
 
 DEFINE = (
@@ -130,6 +131,22 @@ def test_after_a_move_and_a_restart_only_the_target_has_the_definitions(command,
     cluster.run_until(cluster.is_settled, "both are back")
     assert holders(cluster) == [cluster.nodes[2]]
     assert_works(cluster)
+
+
+def test_a_page_of_a_cursor_is_not_skipped_when_a_link_breaks():
+    cluster = PlainCluster(0)
+    _, cursor = (client := define(cluster)).pipeline("FT.AGGREGATE i * LOAD 1 g WITHCURSOR COUNT 1")[0]
+    runs = []
+
+    def break_link(session, *arguments):
+        runs.append(arguments)
+        session.close_after_reply()
+        return NO_REPLY
+
+    cluster.home(1).server.table.entries[b"ft.cursor"].handler = break_link
+    client.send("FT.CURSOR", "READ", "i", cursor)
+    cluster.run(1000)
+    assert len(runs) == 1
 
 
 def test_key_patterns_and_maxmemory_apply():
