@@ -15,6 +15,7 @@ from shoal.node.dataset.observers import KeyIndex
 from shoal.node.dataset.structures.extendible_hashing import CURSOR_BITS
 from shoal.node.dataset.structures.long_calls import BATCH_SIZE
 from shoal.node.dataset.subscriptions import IndexFactory
+from shoal.node.dataset.types.module_values import ModuleData
 from shoal.node.dataset.types.values import Value
 from shoal.node.implementation import IS_COMPILED
 
@@ -34,10 +35,12 @@ class StoredKeys(KeyAccess):
     """The part of `Database` that uses its store and its indexes as a whole."""
 
     def __init__(self, keyspace: KeyspaceState, index: int) -> None:
-        super().__init__(keyspace, index, Indexes(keyspace, _index_factories(keyspace)))
-        self.hidden_bits = 0
+        super().__init__(keyspace, index, Indexes(keyspace, _index_factories(keyspace, None)))
+        self.hidden_bits = self.paused_bits = 0
         self.home_slot: int | None = None
         """Set for a whole database: the slot of the cluster that all its keys belong to."""
+        self.departures = 0
+        """Grows when a whole database becomes hidden, so that a long read can tell that it has moved."""
         self.flushes = 0
         """How often it was flushed."""
 
@@ -51,7 +54,7 @@ class StoredKeys(KeyAccess):
         for database in (self, other):
             database.store.keyspace = database.indexes.account = database.keyspace
             database.keyspace.fills_indexes |= bool(database.indexes.filling)
-            if self._hidden != other._hidden:
+            if self._held or other._held:
                 database._apply_hidden()
 
     def __len__(self) -> int:
@@ -61,6 +64,31 @@ class StoredKeys(KeyAccess):
     def data_bytes(self) -> int:
         """The memory of the keys and their indexes."""
         return self.store.data_bytes + self.indexes.data_bytes
+
+    # --- the data of modules -----------------------------------------------------------------------
+
+    @property
+    def has_own_data(self) -> bool:
+        """Whether it has its own search indexes: it is whole, or was loaded from a whole one with some."""
+        return self.home_slot is not None or self.index in self.keyspace.own_data
+
+    def own_data(self) -> list[ModuleData]:
+        return list(self.keyspace.own_data.get(self.index, {}).values())
+
+    @property
+    def has_definitions(self) -> bool:
+        """Whether any of its own data would be saved."""
+        return not all(data.is_empty() for data in self.own_data())
+
+    def add_own_data(self, data: ModuleData) -> None:
+        self.keyspace.own_data.setdefault(self.index, {})[type(data)] = data
+        self.build_indexes()
+
+    def drop_own_data(self) -> None:
+        if self.has_own_data:
+            for data in self.keyspace.own_data.pop(self.index, {}).values():
+                self.keyspace.changes += data.flushed()
+            self.build_indexes()
 
     # --- indexes -----------------------------------------------------------------------------------
 
@@ -90,7 +118,8 @@ class StoredKeys(KeyAccess):
     def build_indexes(self) -> None:
         """Bring the indexes in line with the keyspace's factories."""
         indexes = self.indexes
-        wanted = dict.fromkeys(_index_factories(self.keyspace) + indexes.on_demand)
+        own = self.own_data() if self.has_own_data else None
+        wanted = dict.fromkeys(_index_factories(self.keyspace, own) + indexes.on_demand)
         for factory, index in indexes.by_factory.items():
             if factory not in wanted:
                 indexes.drop(factory)
@@ -176,14 +205,19 @@ class StoredKeys(KeyAccess):
 
     # --- without hidden slots ----------------------------------------------------------------------
 
-    def hide_slots(self, bits: int) -> None:
+    def hide_slots(self, bits: int, paused: int = 0) -> None:
         """Set the hidden slots, one bit for each. A node hides the slots that it is importing.
 
         Their keys are saved and can be reached by name. But clients cannot list or count them, and neither
         active expiry nor eviction picks them.
+
+        The keys of `paused` slots are being handed off. The target would not learn of their expiry, and would
+        announce it again. So that is left to the node that has the slots afterwards.
         """
-        self.hidden_bits = bits
-        self._hidden = frozenset(bitmap_to_slots(bits.to_bytes(SLOT_COUNT // 8, "little")))
+        self.hidden_bits, self.paused_bits = bits, paused
+        self.departures += self.home_slot is not None and bits != 0
+        self._hidden = _as_set(bits)
+        self._held = _as_set(bits | paused) if paused else self._hidden
         self._apply_hidden()
 
     @property
@@ -196,9 +230,11 @@ class StoredKeys(KeyAccess):
         return self.home_slot is not None and self.has_hidden_slots
 
     def _apply_hidden(self) -> None:
-        self.store.pause_expiry(self._hidden)
+        self.store.pause_expiry(self._held)
         for index in self.indexes.by_factory.values():
             index.slots_hidden(self._hidden)
+        if self.paused_bits:
+            self.expiring_hashes.pause(self._held)
 
     def is_visible(self, key: bytes) -> bool:
         return self.store.get(key) is not None and not self.is_hidden(key)
@@ -213,7 +249,7 @@ class StoredKeys(KeyAccess):
             yield from keys
 
     def may_have_expired_keys(self) -> bool:
-        return bool(self._hidden) or self.store.next_expiry(self.keyspace.now_ms) is not None
+        return bool(self._held) or self.store.next_expiry(self.keyspace.now_ms) is not None
 
     def expired_keys(self, limit: int) -> list[bytes] | None:
         """Return the visible keys that have expired and are still stored, or None if there are too many.
@@ -284,9 +320,14 @@ class StoredKeys(KeyAccess):
         return None
 
 
-def _index_factories(keyspace: KeyspaceState) -> list[IndexFactory]:
-    defined = [factory for data in keyspace.module_data.values() for factory in data.indexes()]
+def _index_factories(keyspace: KeyspaceState, own: list[ModuleData] | None) -> list[IndexFactory]:
+    shared = [data for data in keyspace.module_data.values() if own is None or not data.is_per_database]
+    defined = [factory for data in shared + (own or []) for factory in data.indexes()]
     return [ExpiringHashes, *keyspace.index_factories, *defined]
+
+
+def _as_set(slots: int) -> frozenset[int]:
+    return frozenset(bitmap_to_slots(slots.to_bytes(SLOT_COUNT // 8, "little")))
 
 
 def _reverse_bits(position: int) -> int:

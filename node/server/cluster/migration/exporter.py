@@ -13,6 +13,7 @@ from shoal.cluster.state.view import Node
 from shoal.node.dataset.copies import PART_BYTES, CopyJob
 from shoal.node.dataset.database import Database
 from shoal.node.dataset.types.lists import ListValue
+from shoal.node.dataset.types.module_values import OWN_DATA
 from shoal.node.resp.writer import encode_command
 from shoal.node.server.cluster.migration import peer_calls, protocol
 from shoal.node.server.cluster.migration.job import WAIT, Job, MigrationError, State, Steps
@@ -22,6 +23,7 @@ from shoal.node.server.cluster.migration.transfer import Transfer
 from shoal.node.server.cluster.peer_links import PeerLink, PeerLinks, reply_timeout_ms
 from shoal.node.server.state.context import ServerContext
 from shoal.node.server.state.copy_limit import CopyLimit
+from shoal.node.server.writes.propagation import Propagation
 
 SLICE_NS = 2_000_000
 """How long one turn encodes keys."""
@@ -47,15 +49,18 @@ class Exporter(Transfer):
         context: ServerContext,
         journal: Journal,
         links: PeerLinks,
+        propagation: Propagation,
         job: Job,
         target: Node,
     ) -> None:
         super().__init__(context, journal, job, target)
-        self._links = links
+        self._links, self._propagation = links, propagation
         self._link: PeerLink | None = None
         """Set once the target has agreed."""
         self._is_shoal = False
         self._writes: deque[bytes] = deque()
+        self._has_new_definitions = False
+        """Whether any are among the writes. They are short, but the target may need long for an index."""
         self._selection = protocol.Selection()
         self._requests: deque[bytes] = deque()
         self._snapshot: SlotSnapshot | None = None
@@ -156,18 +161,26 @@ class Exporter(Transfer):
         self._enter(State.STREAMING)
         yield from self._expect(protocol.REQUEST_PAUSE)
         for _ in range(MAX_ROUNDS):
+            while self._has_unfinished_work():
+                yield WAIT
             yield from self._journal.wait_for_replicas()
             allowed = self._context.config.slot_migration_max_failover_repl_bytes
-            if allowed < 0 or self.job.buffered_bytes <= max(allowed, PAUSE_BELOW_BYTES):
+            is_close = allowed < 0 or self.job.buffered_bytes <= max(allowed, PAUSE_BELOW_BYTES)
+            if is_close and not self._has_new_definitions:
                 break
+            self._has_new_definitions = False
             yield from self._send_writes(link)
             if self._is_shoal:
                 self._send(protocol.CATCH_UP)
                 yield from self._expect(protocol.REQUEST_PAUSE)
 
+    def _has_unfinished_work(self) -> bool:
+        """Such as the deletions of FT.DROPINDEX DD, which the target could not complete."""
+        return any(data.delays_move() for database in self._databases for data in database.own_data())
+
     def _hand_off(self, link: PeerLink) -> Steps:
         job, view, target = self.job, self._view, self._peer
-        while self._context.gates.migrating_keys or not target.shard_id:
+        while self._context.gates.migrating_keys or not target.shard_id or self._has_unfinished_work():
             yield WAIT  # MIGRATE has yet to delete its keys, or the target has only just joined
         # Valkey takes a new epoch only if its own is not the greatest, so we cannot expect one.
         epoch = view.current_epoch if self._is_shoal else view.myself.config_epoch
@@ -196,11 +209,12 @@ class Exporter(Transfer):
     def collect(self, database: int, argv: Sequence[bytes]) -> None:
         """Keep a write to one of the slots.
 
-        During the pause, only expiry and eviction write. The target will do both by itself.
+        During the pause, only eviction writes. The target will do that by itself.
         """
         if self.job.state in (State.SNAPSHOTTING, State.STREAMING):
             self._writes.append(self._selection.change_to(database) + encode_command(argv))
             self.job.buffered_bytes += len(self._writes[-1])
+            self._has_new_definitions |= argv[0] == OWN_DATA
 
     def _undo_pops(self, database: Database) -> None:
         """Push the elements of remembered pops back, but only in the target's copy. No pop follows this.
@@ -210,12 +224,12 @@ class Exporter(Transfer):
         The rule: the move repeats the element, as a failover would. The records stay until the copy here is
         deleted, so nothing has changed if the migration fails.
         """
-        pops, now_ms = self._context.pops.in_database(database.index), self._context.keyspace.now_ms
-        expired = {pop.key for pop in pops if (database.expiry(pop.key) or now_ms + 1) <= now_ms}
-        for key in sorted(expired):  # the target's copy does not expire while it is hidden
-            self.collect(database.index, (b"DEL", key))
+        pops = self._context.pops.in_database(database.index)
+        for pop in pops:  # the target's copy does not expire while it is hidden
+            database.expire_if_due(pop.key)
+        self._propagation.propagate_each()
         for pop in reversed(pops):
-            if pop.key in expired or isinstance(database.stored(pop.key), ListValue | None):
+            if isinstance(database.stored(pop.key), ListValue | None):
                 self.collect(database.index, pop.undo)
 
     def _send_writes(self, link: PeerLink) -> Steps:
