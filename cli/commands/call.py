@@ -23,6 +23,7 @@ async def run_call(
     printer: Printer,
     command: Sequence[str],
     *,
+    database: int,
     only_primaries: bool,
     only_replicas: bool,
 ) -> int:
@@ -33,10 +34,19 @@ async def run_call(
         nodes = view.replicas if only_replicas else view.primaries if only_primaries else list(view.nodes)
         if only_primaries and not nodes:
             raise CliError(f"{seed} is not a primary, and no primary answers; name one")
+        await cluster.require_database(database)
+        if database in view.whole_databases and view.single_shard is None:
+            if only_replicas:
+                raise CliError(f"only its primary serves database {database}; leave out --only-replicas")
+            await cluster.select(database)
+            nodes = [view.find(cluster.home_of(database))]
+            covers_all_keys = False  # the plain port follows keys that move, or gives an error
 
         async def call(node: LiveNode) -> Reply:
             try:
-                return await cluster.connection(node.id).call(*command)
+                link = cluster.key_connection(node.id)
+                await link.select(database)
+                return await link.call(*command)
             except CliError as failure:
                 return ReplyError(str(failure))
 

@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
+from typing import NamedTuple
 
 from shoal.cli.compaction_rules import RuleCopier, printed_if_interrupted, read_rules
 from shoal.cli.console.output import Printer, text_of
 from shoal.cli.console.wording import count
 from shoal.cli.errors import CliError, ReplyError
+from shoal.cli.function_libraries import copy_libraries
 from shoal.cli.migration.arrivals import Arrivals, Tally, open_arrivals, print_result
 from shoal.cli.migration.importer import Importer
 from shoal.cli.migration.key_mover import MigrateOptions
@@ -16,6 +18,7 @@ from shoal.cli.migration.room import Room
 from shoal.cli.network.addresses import Address
 from shoal.cli.network.client import Client, Credentials, connected
 from shoal.cli.search_indexes import IndexCopier
+from shoal.cli.topology.databases import name_databases
 from shoal.cli.topology.discovery import Cluster, expect_text
 from shoal.cli.topology.health import check
 from shoal.cli.topology.info_fields import keys_by_database, parse_info
@@ -29,6 +32,14 @@ _UNCONFIRMED = "the target refuses EXISTS for them, so it may not hold them."
 _NO_SCRIPTS = "a move into a cache needs EVAL, DUMP, PTTL and DEL there: "
 
 
+class Transfer(NamedTuple):
+    """A database to import, with its number on each side."""
+
+    source: int
+    target: int
+    keys: int
+
+
 async def run_import(
     seed: Address,
     credentials: Credentials,
@@ -37,6 +48,8 @@ async def run_import(
     *,
     source: Address,
     source_credentials: Credentials,
+    source_database: int | None,
+    target_database: int | None,
     copy: bool,
     force: bool,
 ) -> int:
@@ -48,21 +61,26 @@ async def run_import(
         _check_both_ends(cluster, info, printer)
         if "shoal_version" in info:
             await refuse_plain_port(link)
-        all_sizes = {0: 0, **keys_by_database(info)}
-        sizes = {index: size for index, size in all_sizes.items() if await cluster.has_database(index)}
+        wanted = _choose_databases(source, keys_by_database(info), source_database, target_database)
+        await cluster.require_database(wanted[0].target)
+        transfers = [each for each in wanted if await cluster.has_database(each.target)]
+        await _select(cluster, link, transfers[0])
         room = Room(cluster, replace=options.replace)
         if await room.read_limits():
-            for index in sizes:
-                await room.measure(link, index)
+            for each in transfers:
+                await room.measure(link, each.source, into=each.target)
         room.require(printer, force=force)
-        await _select(cluster, link, 0)
+        has_functions = await copy_libraries(link, cluster, printer, replace=options.replace)
         indexes, rules = IndexCopier(cluster, printer, replace=options.replace), RuleCopier(cluster)
-        await indexes.copy_from_server(link, source_credentials)
+        if transfers[0].source == 0:
+            await _select(cluster, link, transfers[0])
+            await indexes.copy_from_server(link, source_credentials)
         with open_arrivals(cluster) as arrivals:
             importer = Importer(cluster, link, arrivals, options, copy=copy)
-            linked = await _send(cluster, link, importer, rules, sizes, printer, copy=copy)
+            linked = await _send(cluster, link, importer, rules, transfers, printer, copy=copy)
             tally, why_kept = await _finish(importer, arrivals, linked)
-        left = sum(size for index, size in keys_by_database(await _read_info(link)).items() if index in sizes)
+        sizes = keys_by_database(await _read_info(link))
+    left = sum(sizes.pop(each.source, 0) for each in transfers)
     _report_conflicts(importer.conflicts, kind, printer)
     rules.report(printer)
     tally.report(printer)
@@ -76,17 +94,34 @@ async def run_import(
         )
     elif written:
         printer.warning(f"{source} got {count(written, 'key')} meanwhile; run this again to import the rest.")
-    skipped = {f"db{index}": size for index, size in all_sizes.items() if index not in sizes}
+    skipped = {f"db{index}": size for index, size in sizes.items() if source_database is None}
     result = f"Imported {count(tally.held, 'key')}{indexes.report()}."
     if skipped:
-        printer.warning(f"{source} has keys in {', '.join(skipped)}; {_database_limit(cluster)}: these stay.")
+        limit = _database_limit(cluster) if target_database is None else "the target's URL names one database"
+        printer.warning(f"{source} has keys in {', '.join(skipped)}; {limit}: these stay.")
         printer.line(f"{result} Left out {count(sum(skipped.values()), 'key')} of other databases.")
     else:
         print_result(printer, result)
     conflicts = [text_of(key) for key in importer.conflicts]
     fields = {"written_meanwhile": written, "skipped_keys": sum(skipped.values()), **tally.fields()}
     printer.document({"imported_keys": tally.held, "conflicts": conflicts, **fields})
-    return 1 if conflicts or rules.failures or indexes.has_failed or tally.missing else 0
+    return 1 if conflicts or rules.failures or indexes.has_failed or tally.missing or not has_functions else 0
+
+
+def _choose_databases(
+    address: Address, sizes: Mapping[int, int], source: int | None, target: int | None
+) -> list[Transfer]:
+    """All of them, unless a URL has a number."""
+    if source is not None:
+        return [Transfer(source, source if target is None else target, sizes.get(source, 0))]
+    if target is None:
+        return [Transfer(index, index, keys) for index, keys in {0: 0, **sizes}.items()]
+    if target and sizes.keys() - {0}:
+        raise CliError(
+            f"{address} has keys in {name_databases(sizes)}; say which one goes into database {target}, "
+            f"as in --from redis://{address}/{min(sizes)}"
+        )
+    return [Transfer(0, target, sizes.get(0, 0))]
 
 
 async def _read_info(link: Client) -> dict[str, str]:
@@ -110,9 +145,12 @@ def _check_both_ends(cluster: Cluster, source_info: Mapping[str, str], printer: 
         raise CliError("The source node should not be a cluster node. Name a standalone server in --from.")
 
 
-async def _select(cluster: Cluster, link: Client, database: int) -> None:
-    await link.select(database)
-    await cluster.select(database)
+async def _select(cluster: Cluster, link: Client, transfer: Transfer) -> None:
+    try:
+        await link.select(transfer.source)
+    except ReplyError as error:
+        raise CliError(f"{link.address} does not serve database {transfer.source}: {error}") from error
+    await cluster.select(transfer.target)
 
 
 async def _send(
@@ -120,7 +158,7 @@ async def _send(
     link: Client,
     importer: Importer,
     copier: RuleCopier,
-    sizes: Mapping[int, int],
+    transfers: Sequence[Transfer],
     printer: Printer,
     *,
     copy: bool,
@@ -128,16 +166,17 @@ async def _send(
     """Send all databases. Returns the keys that compaction rules link, each with its database."""
     linked: set[tuple[int, bytes]] = set()
     await importer.begin()
-    for index, size in sizes.items():
-        printer.line(f"*** Importing {size} keys from DB {index}")
+    for each in transfers:
+        into = f" into DB {each.target}" if each.target != each.source else ""
+        printer.line(f"*** Importing {each.keys} keys from DB {each.source}{into}")
     with progress_for(printer) as progress:
-        progress.begin(0, sum(sizes.values()))
-        for index in sizes:
-            await _select(cluster, link, index)
+        progress.begin(0, sum(each.keys for each in transfers))
+        for each in transfers:
+            await _select(cluster, link, each)
             rules = await read_rules(link)
-            linked.update((index, key) for rule in rules for key in (rule.source, rule.destination))
+            linked.update((each.target, key) for rule in rules for key in (rule.source, rule.destination))
             with printed_if_interrupted(() if copy else rules, printer):
-                await copier.copy(rules, await importer.send(index, progress))
+                await copier.copy(rules, await importer.send(each.source, each.target, progress))
     return linked
 
 

@@ -6,7 +6,7 @@ import argparse
 from collections.abc import Sequence
 from fractions import Fraction
 
-from shoal.cli.network.addresses import Address, Seeds, parse_seeds
+from shoal.cli.network.addresses import Address, Seeds, join_seeds, parse_seeds
 from shoal.cluster.slots import SLOT_COUNT
 
 OMITTED_SEED = "\0"
@@ -103,6 +103,17 @@ def percentage(text: str) -> float:
     return value
 
 
+def apply_url(url: Seeds, options: argparse.Namespace) -> None:
+    """Set the options for all that a URL has besides its address."""
+    options.tls |= url.tls
+    if url.database or options.database is None:  # /0 does not override -n
+        options.database = url.database
+    if url.password is not None:
+        options.user, options.password = url.user, url.password
+    for option, path in url.tls_files.items():
+        setattr(options, option, getattr(options, option) or path)
+
+
 class SeedAction(argparse.Action):
     """Parses seed addresses, including redis-cli's `HOST PORT` form. A URL may also set the credentials."""
 
@@ -116,19 +127,13 @@ class SeedAction(argparse.Action):
         args = [values] if isinstance(values, str) else [str(arg) for arg in values or ()]
         if len(args) == 2 and args[1].isdecimal() and _is_bare_host(args[0]):
             args = [":".join(args)]
-        addresses: list[Address] = []
-        for arg in args if values != OMITTED_SEED else ():
-            try:
-                seeds = parse_seeds(arg)
-            except ValueError as problem:
-                parser.error(str(problem))
-            addresses += seeds.addresses
-            namespace.tls |= seeds.tls
-            if seeds.database:
-                namespace.database = seeds.database
-            if seeds.password is not None:
-                namespace.user, namespace.password = seeds.user, seeds.password
-        setattr(namespace, self.dest, self.value(addresses))
+        try:
+            is_given = args and values != OMITTED_SEED
+            seeds = join_seeds(list(map(parse_seeds, args))) if is_given else Seeds(())
+        except ValueError as problem:
+            parser.error(str(problem))
+        apply_url(seeds, namespace)
+        setattr(namespace, self.dest, self.value(seeds.addresses))
 
     def value(self, addresses: Sequence[Address]) -> object:
         return tuple(addresses)

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, TypeAlias
 
 from shoal._systems import CAN_RUN_NODES, NEEDS_POSIX
 from shoal.cli.console.output import Printer
-from shoal.cli.console.terminal import ask_password
+from shoal.cli.console.terminal import ask_password, print_stderr
 from shoal.cli.declarations.shared_options import add_login_options
 from shoal.cli.errors import CliError
 
@@ -39,6 +39,8 @@ class Command(Declaration):
     summary: str
     examples: str
     starts_nodes = False
+    reads_database = False
+    """Whether `bind` obeys or refuses `options.database`, the number in a URL. It must if it changes keys."""
 
     def add_options(self, parser: ArgumentParser) -> None:
         raise NotImplementedError
@@ -59,6 +61,7 @@ class Command(Declaration):
             formatter_class=argparse.RawDescriptionHelpFormatter,
         )
         parser.add_argument("--json", action="store_true", help="print one JSON document instead of lines")
+        parser.set_defaults(database=None)
         add_login_options(parser)
         self.add_options(parser)
         return parser
@@ -74,6 +77,8 @@ class Command(Declaration):
         from shoal.cli.tls_choice import choose_tls
 
         self.prepare(options)
+        if options.database is not None and not self.reads_database:
+            print_stderr(f"shoal {self.name} covers all databases, not only database {options.database}.")
         password = ask_password("") if options.askpass else options.password
         credentials = Credentials(options.user, password, tls=choose_tls(options))
         if "seeds" in options:

@@ -24,10 +24,14 @@ def _add_force(parser: ArgumentParser) -> None:
 
 class Import(Command):
     name = "import"
+    reads_database = True
     summary = "move or copy the keys of a standalone server into a cluster or another server"
     examples = (
-        "  shoal import 127.0.0.1:7000 --from 127.0.0.1:6379             moves every key of database 0\n"
-        "  shoal import 127.0.0.1:7000 --from 127.0.0.1:6379 --copy      leaves them there as well\n"
+        "  shoal import 7000 --from OLD:6379             moves every database that the target also has\n"
+        "  shoal import 7000 --from OLD:6379 --copy      leaves the keys there as well\n"
+        "  shoal import 7000 --from redis://OLD/2        moves only database 2\n"
+        "  shoal import redis://NEW/1 --from redis://OLD/0      moves only database 0, into database 1\n"
+        "Function libraries and search indexes are copied.\n"
         "A key the cluster already has is reported and skipped, unless the values are equal or --replace\n"
         "is given. The source may be in use meanwhile. If the target evicts, the source keeps its keys."
     )
@@ -40,7 +44,7 @@ class Import(Command):
             type=one_server,
             required=True,
             metavar="HOST:PORT",
-            help="the server with the keys",
+            help="the server with the keys; a URL with a number means only that database",
         )
         add_option(parser, "from-user", help="user name for the source server")
         add_option(parser, "from-pass", metavar="PASSWORD", help="password for the source server")
@@ -55,8 +59,6 @@ class Import(Command):
         from shoal.cli.network.tls import TlsOptions
 
         url = getattr(options, "from")
-        if url.database:
-            raise CliError(f"shoal import reads only database 0; leave /{url.database} out of --from")
         (source,) = url.addresses
         tls = credentials.tls or (TlsOptions() if url.tls else None)
         password = ask_password(f" of {source}") if options.from_askpass else options.from_pass
@@ -74,6 +76,8 @@ class Import(Command):
             migrate_options(options),
             source=source,
             source_credentials=login,
+            source_database=url.database,
+            target_database=options.database,
             copy=options.copy,
             force=options.force,
         )
@@ -113,6 +117,7 @@ class Backup(Command):
 
 class Restore(Command):
     name = "restore"
+    reads_database = True
     summary = "load a backup or a snapshot into a cluster or a standalone server"
     examples = (
         "  shoal restore 127.0.0.1:7000 /var/backups/cluster\n"
@@ -136,6 +141,8 @@ class Restore(Command):
     def bind(self, options: Namespace, credentials: Credentials, printer: Printer) -> Work:
         from shoal.cli.commands.restore import run_restore
 
+        if options.database is not None:
+            raise CliError(f"shoal restore loads all databases; leave /{options.database} out of the URL")
         return partial(
             run_restore,
             options.seed,

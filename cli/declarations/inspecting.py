@@ -76,10 +76,12 @@ class Info(Command):
 
 class Call(Command):
     name = "call"
+    reads_database = True
     summary = "send one command to every node, or to a standalone server and its replicas"
     examples = (
         "  shoal call 127.0.0.1:7000 DBSIZE\n"
-        "  shoal call --only-primaries 127.0.0.1:7000 CONFIG SET maxmemory 1gb"
+        "  shoal call --only-primaries 127.0.0.1:7000 CONFIG SET maxmemory 1gb\n"
+        "  shoal call redis://127.0.0.1:6379/5 FLUSHDB       in a whole database, it runs once"
     )
 
     def add_options(self, parser: ArgumentParser) -> None:
@@ -105,6 +107,7 @@ class Call(Command):
             credentials,
             printer,
             argv,
+            database=options.database or 0,
             only_primaries=options.only_primaries,
             only_replicas=options.only_replicas,
         )

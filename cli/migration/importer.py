@@ -47,7 +47,7 @@ _UNKNOWN = Memory(1, 1, "unknown")
 class Importer:
     """Call `begin`, `send` for each database, and `delete_copied` if `deletes_later`.
 
-    `conflicts` lists the keys with another value on the target.
+    `conflicts` lists the keys with another value on the target. A database is named by its number there.
     """
 
     def __init__(
@@ -61,6 +61,8 @@ class Importer:
         self._reached: dict[Address, str] = {}
         """The addresses that the source has reached, each with the id of its primary."""
         self._database = 0
+        self._origins: dict[int, int] = {}
+        """The number of each database on the source."""
         self.conflicts: list[bytes] = []
         self.deletes_later = False
         self.script_refusal = ""
@@ -77,9 +79,9 @@ class Importer:
                 has_policy and await can_delete(self._source)
             )
 
-    async def send(self, database: int, progress: ProgressDisplay) -> set[bytes]:
+    async def send(self, origin: int, database: int, progress: ProgressDisplay) -> set[bytes]:
         """Send the database that is selected on both sides. Returns its conflicts."""
-        self._database = database
+        self._database, self._origins[database] = database, origin
         owners = self._cluster.key_owners()
         conflicts: set[bytes] = set()
         async for keys in Scan(self._source):
@@ -222,7 +224,7 @@ class Importer:
 
     async def _delete(self, database: int, keys: Sequence[Sent]) -> dict[bytes, bytes]:
         """Return the fingerprints of the hashes and sets that stay."""
-        await self._source.select(database)
+        await self._source.select(self._origins[database])
         prints, started = {sent.key: sent.fingerprint for sent in keys}, trio.current_time()
         unordered = await delete_unchanged(self._source, prints, self._timeout)
         self._batch.adapt(len(keys), trio.current_time() - started)

@@ -64,9 +64,12 @@ class Room:
                 self._failure = str(error)
         return bool(self._limited)
 
-    async def measure(self, source: Client, database: int, slots: int = ALL_SLOTS) -> None:
+    async def measure(
+        self, source: Client, database: int, slots: int = ALL_SLOTS, *, into: int | None = None
+    ) -> None:
+        """`into` is the database on the target, if it has another number there."""
         await source.select(database)
-        await self._cluster.select(database)
+        await self._cluster.select(database if into is None else into)
         self._owners = self._cluster.key_owners()
         loads: dict[str, _Load] = defaultdict(_Load)
         try:

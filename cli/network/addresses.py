@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 import re
-from dataclasses import dataclass, replace
+from collections.abc import Iterable, Mapping, Sequence
+from dataclasses import dataclass, field
 from ipaddress import IPv6Address, ip_address
-from urllib.parse import unquote, urlsplit
+from urllib.parse import parse_qsl, unquote, urlsplit
 
 MAX_PORT = 65535
 BUS_PORT_OFFSET = 10000
@@ -13,6 +14,8 @@ LOCAL_HOST = "127.0.0.1"
 DEFAULT_PORT = 6379
 _PLAIN_SCHEMES = ("redis", "valkey")
 _TLS_SCHEMES = ("rediss", "valkeys")
+_TLS_FILES = {"ssl_ca_certs": "cacert", "ssl_certfile": "cert", "ssl_keyfile": "key"}
+"""redis-py's parameters of a URL, each with the option of the same meaning."""
 _SEED = re.compile(r"\s*\w+://[^/]*@[^,]*|[^,]+")
 """An item of a list. The password in a URL may contain commas."""
 _NAME = re.compile(r"[^\s:/,@\\]+")
@@ -37,7 +40,9 @@ class Seeds:
     user: str | None = None
     password: str | None = None
     tls: bool = False
-    database: int = 0
+    database: int | None = None
+    """None if no URL has a number, which is not the same as /0."""
+    tls_files: Mapping[str, str] = field(default_factory=dict)
 
 
 def parse_address(text: str) -> Address:
@@ -69,14 +74,32 @@ def is_ip(host: str) -> bool:
 def parse_seeds(text: str) -> Seeds:
     """Parse comma-separated addresses and URLs. Raises ValueError with a usage hint."""
     parts = [part.strip() for part in _SEED.findall(text) or [text]]
-    found = [_parse_url(part) if "://" in part else Seeds((parse_address(part),)) for part in parts]
+    return join_seeds(
+        [_parse_url(part) if "://" in part else Seeds((parse_address(part),)) for part in parts]
+    )
+
+
+def join_seeds(found: Sequence[Seeds]) -> Seeds:
+    """Raises ValueError if they name different databases."""
     login = next((each for each in found if each.password is not None), found[0])
-    addresses = tuple(each.addresses[0] for each in found)
-    return replace(login, addresses=addresses, tls=any(each.tls for each in found))
+    return Seeds(
+        tuple(address for each in found for address in each.addresses),
+        login.user,
+        login.password,
+        any(each.tls for each in found),
+        _one_database(each.database for each in found if each.database is not None),
+        {option: path for each in found for option, path in each.tls_files.items()},
+    )
+
+
+def _one_database(numbers: Iterable[int]) -> int | None:
+    if len(named := sorted(set(numbers))) > 1:
+        raise ValueError(f"the address names both database {named[0]} and database {named[1]}; give one")
+    return named[0] if named else None
 
 
 def _parse_url(text: str) -> Seeds:
-    """`redis://[[USER]:PASSWORD@]HOST[:PORT][/DATABASE]`."""
+    """`redis://[[USER]:PASSWORD@]HOST[:PORT][/DATABASE]`. As in redis-py, `?db=` also names the database."""
     try:
         parts = urlsplit(text)
         port = parts.port or DEFAULT_PORT
@@ -85,10 +108,14 @@ def _parse_url(text: str) -> Seeds:
     if parts.scheme not in _PLAIN_SCHEMES + _TLS_SCHEMES or not is_host(parts.hostname or ""):
         raise ValueError(f"{text!r} is not a URL of a server: write redis://HOST:PORT")
     user, password = (unquote(part) if part else None for part in (parts.username, parts.password))
-    database = int(found[1]) if (found := re.fullmatch(r"/(\d{1,9})/?", parts.path)) else 0
-    return Seeds(
-        (Address(parts.hostname or "", port),), user, password, parts.scheme in _TLS_SCHEMES, database
-    )
+    query, tls = parse_qsl(parts.query), parts.scheme in _TLS_SCHEMES
+    numbers = [value for name, value in (("db", parts.path.strip("/")), *query) if name == "db" and value]
+    for number in numbers:
+        if not re.fullmatch(r"[0-9]{1,9}", number):
+            raise ValueError(f"{number!r} is not the number of a database: write redis://HOST:PORT/1")
+    files = {_TLS_FILES[name]: value for name, value in query if tls and name in _TLS_FILES}
+    address = Address(parts.hostname or "", port)
+    return Seeds((address,), user, password, tls, _one_database(map(int, numbers)), files)
 
 
 def _is_port(text: str) -> bool:

@@ -55,6 +55,12 @@ async def read_settings(link: Client) -> Settings:
     )
 
 
+async def read_libraries(link: Client, *selection: str | bytes) -> dict[bytes, bytes]:
+    """The code of each function library. Raises ReplyError."""
+    reply = await link.call(*_QUESTIONS["functions"], *selection)
+    return dict(map(_library, reply if isinstance(reply, list) else ()))
+
+
 async def read_all(links: Mapping[str, Client]) -> dict[str, Settings]:
     """Both have node ids as keys. A node that has just gone down tells nothing."""
 

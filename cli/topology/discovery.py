@@ -9,7 +9,13 @@ from dataclasses import replace
 import trio
 
 from shoal.cli.console.output import text_of
-from shoal.cli.errors import CliError, ConnectionLostError, NotInClusterModeError, ReplyError
+from shoal.cli.errors import (
+    CliError,
+    ConnectionLostError,
+    NotInClusterModeError,
+    ReplyError,
+    UnavailableError,
+)
 from shoal.cli.network.addresses import Address
 from shoal.cli.network.client import CONNECT_TIMEOUT, Client, Credentials, connect
 from shoal.cli.network.replies import Reply
@@ -87,13 +93,19 @@ class Cluster:
         if (primary := self.view.single_shard) is not None:
             await self.connection(primary.id).select(database)
         elif database:
-            slot = home_slot(database)
-            home = self.view.owners(among=1 << slot)[slot][0]
+            home = self.home_of(database)
             if home not in self._plain_connections:
                 address = await find_plain_port(self.connection(home), self.credentials)
                 self._plain_connections[home] = await connect(address, self.credentials)
             await self._plain_connections[home].select(database)
             self._home = home
+
+    def home_of(self, database: int) -> str:
+        """The id of the primary of a whole database."""
+        slot = home_slot(database)
+        if not (owners := self.view.owners(among=1 << slot).get(slot)):
+            raise UnavailableError(f"no primary of database {database} answers; see shoal why db{database}")
+        return owners[0]
 
     def key_owners(self) -> Mapping[int, tuple[str, ...]]:
         """Map each slot to the primaries that claim its keys in the selected database."""
@@ -105,6 +117,10 @@ class Cluster:
 
     async def has_database(self, database: int) -> bool:
         return database < self.view.databases
+
+    async def require_database(self, database: int) -> None:
+        if not await self.has_database(database):
+            raise CliError(f"{self.seed} does not serve database {database}, so nothing was changed")
 
     async def aclose(self) -> None:
         for connection in (*self._connections.values(), *self._plain_connections.values()):

@@ -24,12 +24,20 @@ def test_urls_and_lists_are_read() -> None:
     assert parse_seeds("127.0.0.1:1,[::1]:2, 3") == Seeds(
         (Address("127.0.0.1", 1), Address("::1", 2), Address("127.0.0.1", 3))
     )
-    assert parse_seeds("redis://h") == parse_seeds("valkey://h:6379/0") == Seeds((Address("h", 6379),))
+    assert parse_seeds("redis://h") == parse_seeds("valkey://h:6379/") == Seeds((Address("h", 6379),))
     assert parse_seeds("redis://ada:p%40ss@[::1]:7000") == Seeds((Address("::1", 7000),), "ada", "p@ss")
     assert parse_seeds("redis://:secret@h:1") == Seeds((Address("h", 1),), None, "secret")
     assert parse_seeds("rediss://h:1") == Seeds((Address("h", 1),), tls=True)
     for wrong, reason in (("http://h:1", "redis://"), ("redis://h:x", "redis://")):
         with pytest.raises(ValueError, match=reason):
+            parse_seeds(wrong)
+
+
+def test_a_database_is_read_exactly_or_refused() -> None:
+    for text, number in (("redis://h/0", 0), ("redis://h?db=5", 5), ("redis://:p@h,redis://i/2/", 2)):
+        assert parse_seeds(text).database == number
+    for wrong in ("redis://h/5x", "redis://h/-1", "redis://h/1?db=2", "redis://h/0,redis://i/1"):
+        with pytest.raises(ValueError, match="database"):
             parse_seeds(wrong)
 
 
