@@ -6,7 +6,8 @@ replies has consumed more bytes than that, so we can write again, and then we re
 
 A Shoal target accepts many keys in one RESTORE-KEYS, which is safe to repeat. COMMAND INFO on each new
 connection shows whether the target has that command. The keys of a rejected batch are resent one by one, so
-that each gets its own reply and the acceptable ones are stored.
+that each gets its own reply and the acceptable ones are stored. A plain port lists the command too, but
+refuses it, and then gets RESTORE.
 
 A connection may break after the target has stored keys but before it confirms them. The keys would then exist
 on both nodes, clients would keep writing to them here, and the right values would be unknown. So unconfirmed
@@ -36,6 +37,7 @@ READ_SIZE = 64 * 1024
 KEYS_PER_BATCH = 64
 """Limits the size of one command, so that the target can serve other clients in between."""
 _NOTHING = object()
+_NOT_ON_PLAIN_PORT = "is not available on the plain port"
 
 
 class TargetFailed(Exception):  # noqa: N818
@@ -56,6 +58,8 @@ class _Batch(NamedTuple):
 
     keys: Sequence[MovingKey]
     has_valkey_form: bool = False
+    is_packed: bool = True
+    """Whether the command is RESTORE-KEYS."""
 
 
 class _ValueCheck(NamedTuple):
@@ -78,6 +82,7 @@ class TargetLink:
         """The selected database."""
         self.has_restore_keys: bool | None = None
         """Whether the target has RESTORE-KEYS; None until known."""
+        self.is_plain_port = False
         self.reads_valkey_form = False
         """Whether the target rejected Redis's encoding of hashes with expiring fields."""
 
@@ -190,10 +195,10 @@ class Exchange:
     def _encode_singly(self, keys: Sequence[MovingKey]) -> Iterable[bytes]:
         """Encode one command per key. Targets other than Shoal get RESTORE, which every version has."""
         assert self.link is not None
-        command = b"RESTORE-ASKING" if self.is_cluster else b"RESTORE"
+        command = b"RESTORE-ASKING" if self.is_cluster and not self.link.is_plain_port else b"RESTORE"
         for_valkey, replace = self.link.reads_valkey_form, self.request.replace
         for moving in keys:
-            self._awaited.append(_Batch((moving,), for_valkey))
+            self._awaited.append(_Batch((moving,), for_valkey, bool(self.link.has_restore_keys)))
             if self.link.has_restore_keys:
                 yield encode_command(pack((moving,), replace=replace))
             else:
@@ -263,14 +268,18 @@ class Exchange:
         elif isinstance(sent, _Batch):
             if not self._setup_failed:
                 self.restored += [moving.key for moving in sent.keys]
-        elif is_error:
+        elif is_error and sent is not _Control.ASKING:  # a target without cluster mode needs none
             self._error = self._error or str(reply)
             self._setup_failed = True
         elif sent is _Control.SELECT:
             self.link.database = self.request.database
 
     def _handle_refusal(self, batch: _Batch, refusal: str) -> None:
-        if len(batch.keys) > 1 or self._wants_other_form(batch, refusal):
+        assert self.link is not None
+        if batch.is_packed and _NOT_ON_PLAIN_PORT in refusal:
+            self.link.is_plain_port, self.link.has_restore_keys = True, False
+            self._refused += batch.keys
+        elif len(batch.keys) > 1 or self._wants_other_form(batch, refusal):
             self._refused += batch.keys
         elif self.is_retry and refusal.startswith("BUSYKEY"):
             self._present.append(_ValueCheck(batch.keys[0], refusal))
