@@ -10,11 +10,16 @@ from shoal.cli.local.membership import seed_addresses
 from shoal.cli.local.selection import to_connect
 from shoal.cli.network.addresses import Address, obvious_address
 from shoal.cli.network.client import Credentials, connected
+from shoal.cli.topology.usual_ports import usual_address
 
 
 async def choose_seed(given: Sequence[Address], credentials: Credentials) -> Address:
-    """Return the first reachable address, by default of the local cluster. Raises CliError if none is."""
-    candidates = given or _find_local()
+    """Return a usual port, by default of the local cluster. So no command needs to know of plain ports."""
+    seed = await _first_reachable(given or _find_local(), credentials)
+    return await usual_address(seed, credentials) if given else seed
+
+
+async def _first_reachable(candidates: Sequence[Address], credentials: Credentials) -> Address:
     if len(candidates) == 1:
         return candidates[0]
     first: ConnectionLostError | None = None

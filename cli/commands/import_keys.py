@@ -22,9 +22,10 @@ from shoal.cli.topology.databases import name_databases
 from shoal.cli.topology.discovery import Cluster, expect_text
 from shoal.cli.topology.health import check
 from shoal.cli.topology.info_fields import keys_by_database, parse_info
-from shoal.cli.topology.plain_ports import refuse_plain_port
+from shoal.cli.topology.plain_ports import has_cluster_directive
 from shoal.cli.topology.reports import report
 from shoal.cli.topology.standalone import StandaloneGroup, open_any
+from shoal.cli.topology.usual_ports import has_process
 
 _KEYS_NAMED = 10
 _FULL = "the target is full."
@@ -59,8 +60,7 @@ async def run_import(
         printer.step(f"Importing data from {source} to {kind} {seed}")
         info = await _read_info(link)
         _check_both_ends(cluster, info, printer)
-        if "shoal_version" in info:
-            await refuse_plain_port(link)
+        await _refuse_cluster_as_source(cluster, link, info)
         wanted = _choose_databases(source, keys_by_database(info), source_database, target_database)
         await cluster.require_database(wanted[0].target)
         transfers = [each for each in wanted if await cluster.has_database(each.target)]
@@ -141,7 +141,20 @@ def _check_both_ends(cluster: Cluster, source_info: Mapping[str, str], printer: 
             raise CliError(
                 "Please fix your cluster problems before importing: see the report above, and shoal fix"
             )
-    if source_info.get("cluster_enabled") == "1":
+
+
+async def _refuse_cluster_as_source(cluster: Cluster, link: Client, info: Mapping[str, str]) -> None:
+    """From the target's own plain port, keys would move onto themselves. Its user may lack CONFIG GET."""
+    if (
+        "shoal_version" in info
+        and info.get("cluster_enabled") == "0"
+        and (await has_cluster_directive(link) or await has_process(cluster, info.get("run_id", "")))
+    ):
+        raise CliError(
+            f"{link.address} is the plain port of a cluster; name a standalone server in --from, or use "
+            "shoal backup and shoal restore"
+        )
+    if info.get("cluster_enabled") == "1":
         raise CliError("The source node should not be a cluster node. Name a standalone server in --from.")
 
 

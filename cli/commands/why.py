@@ -26,12 +26,20 @@ _MAX_ROUNDS = MIN_ROUNDS + 2
 
 
 async def run_why(
-    seed: Address, credentials: Credentials, printer: Printer, *, text: str, kind: str | None
+    seed: Address,
+    credentials: Credentials,
+    printer: Printer,
+    *,
+    text: str | None,
+    kind: str | None,
+    database: int,
 ) -> int:
-    """Returns 1 if a problem affects the subject."""
+    """Returns 1 if a problem affects the subject. Without a `text`, that is the database."""
     observer, findings = await _investigate(seed, credentials)
     survey = observer.survey
-    subject = find_subject(survey, text, kind)
+    if text is None:
+        text = f"db{database}" if database and survey.topology.whole_databases else "cluster"
+    subject = find_subject(survey, text, kind, database)
     relevant = [finding for finding in findings if subject.is_affected(finding, survey)]
     problems, cautions = (
         [each for each in relevant if each.is_warning == wanted] for wanted in (False, True)

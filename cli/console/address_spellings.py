@@ -8,11 +8,11 @@ its meaning, so `shoal dashboard --port` is the port of the page. Without a host
 from __future__ import annotations
 
 import re
-from argparse import REMAINDER, Action, ArgumentParser
+from argparse import REMAINDER, Action, ArgumentParser, ArgumentTypeError
 from collections.abc import Sequence
 
-from shoal.cli.console.argument_values import OMITTED_SEED, SeedAction
-from shoal.cli.network.addresses import DEFAULT_PORT, LOCAL_HOST, is_host, parse_address
+from shoal.cli.console.argument_values import OMITTED_SEED, SeedAction, one_server
+from shoal.cli.network.addresses import DEFAULT_PORT, LOCAL_HOST, Seeds, is_host, parse_address
 
 ADDRESS = re.compile(r"\w+://.*|([^/]*[:,])?\d{1,5}")
 _PARTS = {"-h": "host", "--host": "host", "-p": "port", "--port": "port"}
@@ -26,6 +26,21 @@ def respell_address(command: ArgumentParser, args: Sequence[str]) -> list[str]:
     if "--port" in command._option_string_actions:
         return _as_options(command, list(args))
     return list(args)
+
+
+def take_url(command: ArgumentParser, args: list[str]) -> Seeds | None:
+    """Reduce a URL to its address, for a command that finds a local server by `--port`. Returns the URL."""
+    if command._option_string_actions.keys() & {"--port", "--host", "--user"} != {"--port", "--user"}:
+        return None
+    found = _positional_indexes(command, args)
+    if not found or "://" not in args[found[0]]:
+        return None
+    try:
+        url = one_server(args[found[0]])
+    except ArgumentTypeError as problem:
+        command.error(str(problem))
+    args[found[0]] = str(url.addresses[0])
+    return url
 
 
 def option_names(command: ArgumentParser) -> list[str]:

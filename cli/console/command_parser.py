@@ -8,7 +8,8 @@ from collections.abc import Collection, Sequence
 from difflib import get_close_matches
 from typing import NoReturn
 
-from shoal.cli.console.address_spellings import option_names, respell_address
+from shoal.cli.console.address_spellings import option_names, respell_address, take_url
+from shoal.cli.console.argument_values import apply_url
 
 _SYNONYMS = {
     "start": "up", "run": "up", "serve": "up", "shutdown": "down", "ps": "status", "list": "ls",
@@ -58,11 +59,16 @@ class SubcommandParser(argparse.ArgumentParser):
         if not args:
             self.print_help(sys.stderr)
             self.exit(2)
+        url = None
         if not args[0].startswith("-"):
-            args[1:] = respell_address(self.find(args[0]), args[1:])
+            command, rest = self.find(args[0]), args[1:]
+            url = take_url(command, rest)
+            args[1:] = respell_address(command, rest)
         options, unknown = self.parse_known_args(args)
         if unknown:
             self._refuse(self._known[options.command], unknown)
+        if url is not None:
+            apply_url(url, options)
         return options
 
     def find(self, name: str) -> argparse.ArgumentParser:

@@ -3,13 +3,15 @@
 from __future__ import annotations
 
 from argparse import ArgumentParser, Namespace
+from contextlib import suppress
 from functools import partial
 from typing import TYPE_CHECKING
 
-from shoal.cli.console.argument_values import natural, port_or_zero
+from shoal.cli.console.argument_values import apply_url, natural, port_or_zero
 from shoal.cli.console.output import Printer
 from shoal.cli.declarations.command import Command, Work
 from shoal.cli.declarations.shared_options import add_seed
+from shoal.cli.network.addresses import Address, parse_seeds
 
 if TYPE_CHECKING:
     from shoal.cli.network.client import Credentials
@@ -39,7 +41,6 @@ class Dashboard(Command):
 
     def bind(self, options: Namespace, credentials: Credentials, printer: Printer) -> Work:
         from shoal.cli.commands.dashboard import run_dashboard
-        from shoal.cli.network.addresses import Address
 
         listen = Address(options.host, options.port)
         return partial(
@@ -91,6 +92,7 @@ class Events(Command):
 
 class Why(Command):
     name = "why"
+    reads_database = True
     summary = "explain a cluster, node, slot, database or key; exit status 1 if it has a problem"
     examples = (
         "  shoal why                             all problems of what shoal up started\n"
@@ -98,6 +100,7 @@ class Why(Command):
         "  shoal why user:1000 10.0.0.1:7000     why is this key redirected or refused?\n"
         "  shoal why 7001 --as slot\n"
         "  shoal why db1                         where does this whole database live?\n"
+        "  shoal why redis://HOST:6379/1         does this URL's database work?\n"
         "  shoal why cluster 10.0.0.1:7000       all problems of that cluster"
     )
 
@@ -119,10 +122,22 @@ class Why(Command):
     def prepare(self, options: Namespace) -> None:
         from shoal.cli.seeds import seeds_for_subject
 
+        if not options.seeds and options.kind is None and "://" in options.subject:
+            with suppress(ValueError):  # a key such as https://example.org
+                apply_url(url := parse_seeds(options.subject), options)
+                options.seeds, options.subject = url.addresses, None
         if not options.seeds and options.kind in (None, "node"):
             options.seeds = seeds_for_subject(options.subject)
 
     def bind(self, options: Namespace, credentials: Credentials, printer: Printer) -> Work:
         from shoal.cli.commands.why import run_why
 
-        return partial(run_why, options.seed, credentials, printer, text=options.subject, kind=options.kind)
+        return partial(
+            run_why,
+            options.seed,
+            credentials,
+            printer,
+            text=options.subject,
+            kind=options.kind,
+            database=options.database or 0,
+        )

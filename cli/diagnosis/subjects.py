@@ -47,8 +47,10 @@ class Subject:
         return has_node or bool(slots & self.slots) or self.kind == "cluster"
 
 
-def find_subject(survey: Survey, text: str, kind: str | None) -> Subject:
+def find_subject(survey: Survey, text: str, kind: str | None, database: int = 0) -> Subject:
     """Without a kind, `text` is the first that fits: the cluster, a node, a slot, a database or a key."""
+    if survey.is_cluster and database >= survey.root.node.databases:
+        raise CliError(f"{survey.topology.seed} does not serve database {database}")
     is_number = text.isascii() and text.isdigit() and len(text) <= 5
     is_slot = survey.is_cluster and is_number and int(text) < SLOT_COUNT
     if kind is None and text == "cluster":
@@ -76,6 +78,13 @@ def find_subject(survey: Survey, text: str, kind: str | None) -> Subject:
         raise CliError(f"{text!r} is not a slot; give a number from 0 to {SLOT_COUNT - 1}")
     if is_slot and kind != "key":
         return _slot_subject(survey, "slot", int(text), [])
+    return _key_subject(survey, text, database)
+
+
+def _key_subject(survey: Survey, text: str, database: int) -> Subject:
+    if database in survey.topology.whole_databases:
+        home = _database_subject(survey, str(database))
+        return replace(home, kind="key", facts=[f'The key "{text}" lives with its database.', *home.facts])
     slot = key_slot(os.fsencode(text))
     where = " In database 0, that decides its shard." if survey.topology.whole_databases else ""
     return _slot_subject(survey, "key", slot, [f'The key "{text}" belongs to slot {slot}.{where}'])

@@ -10,7 +10,7 @@ from shoal.cli.live.workload import missing_data
 from shoal.cli.observe.fields import as_text
 from shoal.cli.observe.reading import Reading
 from shoal.cli.observe.survey import Member, Survey
-from shoal.cluster.slots import SLOT_COUNT, key_slot
+from shoal.cluster.slots import SLOT_COUNT, home_slot, key_slot
 
 HOT_SHOWN = 6
 
@@ -44,7 +44,9 @@ def hot_keys(survey: Survey) -> list[Hot]:
     keys = [
         Hot(
             escape(as_text(key.name)),
-            key_slot(key.name),
+            home_slot(key.database)
+            if key.database in survey.topology.whole_databases
+            else key_slot(key.name),
             str(member),
             key.rate,
             f"{key.rate:,.0f} {key.unit}",

@@ -26,6 +26,7 @@ class HotKey:
     name: bytes
     rate: float
     unit: str
+    database: int = 0
 
 
 def parse_hot_keys(reply: Reply) -> list[HotKey] | None:
@@ -36,7 +37,7 @@ def parse_hot_keys(reply: Reply) -> list[HotKey] | None:
     if entries and b"tracking-active" in entries[0]:
         return _parse_session(entries[0])
     return [
-        HotKey(name, as_number(entry.get(b"qps")), SAMPLED_UNIT)
+        HotKey(name, as_number(entry.get(b"qps")), SAMPLED_UNIT, int(as_number(entry.get(b"db"))))
         for entry in entries
         if isinstance(name := entry.get(b"key"), bytes)
     ]
@@ -73,16 +74,16 @@ class KeyMeter:
             as_number(settings.get(name)) or 1
             for name in ("hotkeys-sampling-percentage", "hotkeys-window-seconds")
         )
-        sums: Counter[bytes] = Counter()
-        seen: Counter[bytes] = Counter()
+        sums: Counter[tuple[bytes, int]] = Counter()
+        seen: Counter[tuple[bytes, int]] = Counter()
         for window in self._windows:
-            seen.update({key.name for key in window})
+            seen.update({(key.name, key.database) for key in window})
             for key in window:
-                sums[key.name] += int(key.rate)
+                sums[key.name, key.database] += int(key.rate)
         return [
-            HotKey(name, total / len(self._windows), SAMPLED_UNIT)
-            for name, total in sums.most_common(BUSIEST)
-            if seen[name] > 1 and round(total * seconds * percent / 100) >= MIN_SAMPLES
+            HotKey(name, total / len(self._windows), SAMPLED_UNIT, database)
+            for (name, database), total in sums.most_common(BUSIEST)
+            if seen[name, database] > 1 and round(total * seconds * percent / 100) >= MIN_SAMPLES
         ]
 
 

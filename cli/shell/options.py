@@ -11,6 +11,7 @@ from shoal.cli.console.argument_values import SeedAction, natural, port, positiv
 
 _EXAMPLES = """examples:
   shoal cli                              a prompt for the server of shoal up; if it has made none, port 6379
+  shoal cli -n 1 DBSIZE                  the application's database, after shoal up --plain
   shoal cli -p 6380 SET greeting hello
   shoal cli -u redis://:PASSWORD@HOST:6379/1 --scan --pattern 'user:*'
 Without an address, KEYS, SCAN, DBSIZE and FLUSHALL go to all primaries of the cluster of shoal up."""
@@ -53,7 +54,7 @@ def add_shell_command(
     add("-s", dest="socket", help="path of a Unix socket")
     add("-u", dest="seeds", action=SeedAction, metavar="URL", help="URLs or addresses, separated by commas")
     add("--no-auth-warning", action="store_true", help=argparse.SUPPRESS)
-    add("-n", dest="database", type=natural, default=0, help="number of the database")
+    add("-n", dest="database", type=natural, help="number of the database")
     add("-t", dest="timeout", type=seconds, help="seconds to wait for a connection")
     add("-2", dest="resp3", action="store_false", default=False, help="use RESP2 (the default)")
     add("-3", dest="resp3", action="store_true", help="use RESP3")

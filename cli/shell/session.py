@@ -11,14 +11,23 @@ from shoal.cli.console.output import escape
 from shoal.cli.console.terminal import ask_password, print_stderr
 from shoal.cli.errors import CliError, ConnectionLostError, ReplyError
 from shoal.cli.local.membership import read_membership, seed_addresses
+from shoal.cli.local.ports import plain_port
 from shoal.cli.local.selection import to_connect
 from shoal.cli.local.state import LocalCluster, load_state
 from shoal.cli.network.addresses import DEFAULT_PORT, LOCAL_HOST, Address, parse_address
 from shoal.cli.network.blocking import BlockingClient, Command, Frame
-from shoal.cli.shell.shards import is_for_all_shards, open_shards, run_on_shards
+from shoal.cli.shell.shards import (
+    READS_ALL_KEYS,
+    Shard,
+    is_for_all_shards,
+    note_other_databases,
+    open_shards,
+    run_on_shards,
+)
 from shoal.cli.tls_choice import choose_tls
 
 _MAX_REDIRECTS = 16
+_ONLY_DATABASE_0 = b"ERR SELECT is not allowed in cluster mode"
 _DEFAULT_ADDRESS = Address(LOCAL_HOST, DEFAULT_PORT)
 
 
@@ -35,7 +44,9 @@ class Session:
         self._tls = choose_tls(options)
         self._timeout: float | None = options.timeout
         self._client: BlockingClient | None = None
-        self._database: int = options.database
+        self._database: int = options.database or 0
+        self._has_chosen_database = options.database is not None
+        self._uses_plain_port = False
         self._is_in_transaction = False
         self._greetings: dict[bytes, Command] = {}
         if password := ask_password("") if options.askpass else options.password:
@@ -66,6 +77,7 @@ class Session:
         """The connections that together reach all keys: to each local primary, or to the named server."""
         if self._cluster_seeds:
             with open_shards(self._cluster_seeds, self._open) as shards:
+                self._note_other_databases(shards)
                 yield [shard.client for shard in shards]
         else:
             yield [self.connection()]
@@ -75,6 +87,8 @@ class Session:
         if self._cluster_seeds and not self._is_in_transaction and is_for_all_shards(command):
             try:
                 with open_shards(self._cluster_seeds, self._open) as shards:
+                    if command[0].upper() in READS_ALL_KEYS:
+                        self._note_other_databases(shards)
                     return run_on_shards(shards, command)
             except ReplyError as error:  # such as NOAUTH
                 return Frame("-", str(error).encode())
@@ -84,6 +98,9 @@ class Session:
             reply = client.receive()
             while reply.kind == ">" and not command[0].upper().endswith(b"SUBSCRIBE"):
                 reply = client.receive()  # skip the invalidations of CLIENT TRACKING
+            if command[0].upper() == b"SELECT" and self._turns_to_plain_port(reply, client.address):
+                client = self._connect(client.address)
+                continue
             target = self._redirect_target(reply, client.address)
             if target is None:
                 self._remember(command, reply)
@@ -104,20 +121,46 @@ class Session:
         return self._client
 
     def _open(self, address: Address | str, timeout: float | None = None) -> BlockingClient:
+        client = self._log_in(address, timeout)
+        if self._local and _is_stranger(client, self._local):
+            client.close()
+            raise ConnectionLostError(f"node {address} is not running, and another server uses its port")
+        if self._uses_plain_port and (entry := self._plain_address(address)):
+            client.close()
+            client = self._log_in(entry, timeout)
+        if self._database:
+            client.send(("SELECT", self._database))
+            if (reply := client.receive()).is_error:
+                client.close()
+                if self._turns_to_plain_port(reply, address):
+                    return self._open(address, timeout)
+                raise CliError(f"cannot select database {self._database}: {reply.text}")
+        return client
+
+    def _log_in(self, address: Address | str, timeout: float | None) -> BlockingClient:
         client = BlockingClient(address, timeout=timeout, connect_timeout=self._timeout, tls=self._tls)
         for name, greeting in sorted(self._greetings.items()):
             client.send(greeting)
             if (reply := client.receive()).is_error:  # as in redis-cli, the command still runs
                 print_stderr(f"{name.decode()} failed: {escape(reply.text)}")
-        if self._local and _is_stranger(client, self._local):
-            client.close()
-            raise ConnectionLostError(f"node {address} is not running, and another server uses its port")
-        if self._database:
-            client.send(("SELECT", self._database))
-            if (reply := client.receive()).is_error:
-                client.close()
-                raise CliError(f"cannot select database {self._database}: {reply.text}")
         return client
+
+    def _plain_address(self, node: Address | str) -> Address | None:
+        if self._local is None or not isinstance(node, Address) or node.port not in self._local.ports:
+            return None
+        return Address(node.host, port) if (port := plain_port(self._local, node.port)) else None
+
+    def _turns_to_plain_port(self, reply: Frame, node: Address | str) -> bool:
+        """Once the local cluster refuses a database, use its plain ports. They also cover all shards."""
+        is_refused = reply.is_error and reply.data == _ONLY_DATABASE_0 and not self._is_in_transaction
+        if not is_refused or self._uses_plain_port or self._plain_address(node) is None:
+            return False
+        self._uses_plain_port, self._cluster_seeds = True, []
+        return True
+
+    def _note_other_databases(self, shards: Sequence[Shard]) -> None:
+        if not self._has_chosen_database:
+            note_other_databases(shards)
 
     def _redirect_target(self, reply: Frame, current: Address | str) -> Address | None:
         """A transaction is not redirected, because the command would run outside of it."""
@@ -140,7 +183,7 @@ class Session:
         if name == b"MULTI":
             self._is_in_transaction = True
         elif name == b"SELECT" and command[-1].isdigit():
-            self._database = int(command[-1])
+            self._database, self._has_chosen_database = int(command[-1]), True
         elif name in (b"AUTH", b"HELLO") and len(command) > 1:
             self._greetings[name] = command
         elif name == b"RESET":

@@ -8,20 +8,24 @@ from __future__ import annotations
 
 import random
 import zlib
+from collections import Counter
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import ExitStack, closing, contextmanager, suppress
 from typing import NamedTuple
 
 from shoal.cli.console.terminal import print_stderr
+from shoal.cli.console.wording import count
 from shoal.cli.errors import CliError, ConnectionLostError
 from shoal.cli.network.addresses import Address
 from shoal.cli.network.blocking import BlockingClient, Frame
+from shoal.cli.topology.info_fields import other_databases, parse_info
 from shoal.cli.topology.views import NodeEntry, node_address, parse_cluster_nodes
 from shoal.cluster.slot_sets import ALL_SLOTS, ranges_to_bits
 
 Connect = Callable[[Address, float], BlockingClient]
 """Opens a connection that is logged in, and has this timeout in seconds."""
 
+READS_ALL_KEYS = (b"DBSIZE", b"KEYS")
 _ANSWER_SECONDS = 5.0
 _MARKS = 10_000
 _MAX_CURSOR_DIGITS = 40
@@ -84,6 +88,17 @@ def run_on_shards(shards: Sequence[Shard], command: Sequence[bytes]) -> Frame:
         return error
     where = f" (on {shard.client.address}; {len(shards) - len(failed)} of {len(shards)} primaries ran it)"
     return Frame("-", error.data + where.encode())
+
+
+def note_other_databases(shards: Sequence[Shard]) -> None:
+    """Otherwise a cluster whose application uses database 1 looks empty, and FLUSHALL looks harmless."""
+    sizes = Counter[int]()
+    for shard in shards:
+        shard.client.send(("INFO", "keyspace"))
+        sizes.update(other_databases(parse_info(shard.client.receive().text)))
+    if sizes:
+        others = ", ".join(f"-n {number} has {count(keys, 'key')}" for number, keys in sorted(sizes.items()))
+        print_stderr(f"This is only database 0; {others}.")
 
 
 def _name(command: Sequence[bytes]) -> bytes:

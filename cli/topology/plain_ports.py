@@ -19,12 +19,14 @@ async def find_plain_port(node: Client, credentials: Credentials) -> Address:
     raise CliError(f"{node.address} has no plain port, which a whole database needs; set its {directive}")
 
 
-async def refuse_plain_port(server: Client) -> None:
-    """Call this for a server that says it is standalone. A plain port says so too, except in its directives.
+async def has_cluster_directive(server: Client) -> bool:
+    """For a server that says it is standalone. A plain port says so too, except in its directives."""
+    return await server.call_many([("CONFIG", "GET", CLUSTER_MODE)]) == [[CLUSTER_MODE.encode(), b"yes"]]
 
-    Its INFO and its snapshot would show one shard. An import from it could move keys onto themselves.
-    """
-    if await server.call_many([("CONFIG", "GET", CLUSTER_MODE)]) == [[CLUSTER_MODE.encode(), b"yes"]]:
+
+async def refuse_plain_port(server: Client) -> None:
+    """For an address that must be one node or one server. A plain port stands for a whole cluster."""
+    if await has_cluster_directive(server):
         raise plain_port_error(server.address)
 
 

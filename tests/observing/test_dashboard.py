@@ -88,7 +88,7 @@ def call(node, *command):
 def test_each_primary_is_listed_with_its_whole_databases(browser):
     with (
         Cluster(plain=True, primaries=2, replicas=0, config=PATIENT) as cluster,
-        dashboard(cluster.url) as url,
+        dashboard(f"redis://{HOST}:{cluster.plain_node.plain_port}/1") as url,
     ):
         with cluster.plain_client(1) as client:
             client.mset({"a": 1, "b": 2})
@@ -96,6 +96,9 @@ def test_each_primary_is_listed_with_its_whole_databases(browser):
         page = Page(browser)
         page.wait_for("#databases", f"{HOST}:{cluster.primary_of_database(1).port}db1 2db3db5")
         assert not page.evaluate("document.getElementById('homes').hidden")
+        page.press("/", "b")
+        home, owner = cluster.primary_of_database(1).port, cluster.nodes[0].port
+        assert page.text("#route") == f"In db1: Slot 8192 → {HOST}:{home}In db0: Slot 3300 → {HOST}:{owner}"
         browser.get("about:blank")  # or its failing requests would show in the log of the next test
         assert browser.get_log("browser") == []
 

@@ -69,12 +69,21 @@ function drawChoice() {
   fill(byId("ring"), { "aria-valuenow": slot, "aria-valuetext": `Slot ${slot}, ${owner}` });
 }
 
+// A whole database has all its keys in its home slot. The page does not know which database has a key.
+const usedDatabases = () => overview.databases.filter(({ keys }) => keys !== 0);
+
+function route(label, slot) {
+  const owner = ownerOf(slot);
+  const node = owner ? element("button", { "data-node": owner.id }, dot(owner), owner.address) : "no owner";
+  return element("div", {}, label, element("b", {}, slot), " → ", node);
+}
+
 function drawRoute() {
   const key = byId("key").value;
   if (!key) return show("route", element("small", {}, "Keys with the same {tag} share a slot."));
-  const owner = ownerOf(keySlot(key));
-  const node = owner ? element("button", { "data-node": owner.id }, dot(owner), owner.address) : "no owner";
-  show("route", hashTag(key) ? `Tag ${hashTag(key)} → slot ` : "Slot ", element("b", {}, keySlot(key)), " → ", node);
+  const homes = usedDatabases().map(({ number, slot }) => route(`In db${number}: Slot `, slot));
+  const label = hashTag(key) ? `Tag ${hashTag(key)} → slot ` : "Slot ";
+  show("route", homes, route(overview.databases.length ? `In db0: ${label}` : label, keySlot(key)));
 }
 
 function slotAt(event) {
@@ -118,7 +127,7 @@ export function listenToRing() {
     if (pointed !== before) drawChoice();
   });
   byId("key").addEventListener("input", ({ target }) => {
-    choose(target.value ? keySlot(target.value) : null);
+    choose(target.value ? (usedDatabases()[0]?.slot ?? keySlot(target.value)) : null);
     drawRoute();
   });
 }

@@ -1,0 +1,95 @@
+"""Find a cluster's usual ports from one of its plain ports, which hides the cluster on purpose.
+
+INFO there still has the listeners and the run id of one node, but not its host. A tunnel or a load balancer
+may also stand in between. So an address counts only if its cluster has the node with that run id.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from contextlib import suppress
+
+from shoal.cli.console.output import text_of
+from shoal.cli.errors import CliError
+from shoal.cli.network.addresses import Address, parse_address
+from shoal.cli.network.client import Client, Credentials, connected
+from shoal.cli.tasks import for_each
+from shoal.cli.topology.discovery import Cluster, open_cluster
+from shoal.cli.topology.info_fields import parse_info
+from shoal.cli.topology.plain_ports import has_cluster_directive
+from shoal.cli.topology.standalone import StandaloneNode
+
+
+async def usual_address(address: Address, credentials: Credentials) -> Address:
+    """Return any address but a plain port as it is, also one that fails: the command explains that."""
+    try:
+        async with connected(address, credentials) as link:
+            info = await _read_info(link, "server")
+            if not await _is_plain_port(link, info):
+                return address
+            candidates = await _candidates(link, info, "tcp" if credentials.tls is None else "tls")
+    except CliError:
+        return address
+    failures = []
+    for candidate in candidates:
+        try:
+            if await _leads_to(candidate, credentials, info.get("run_id", "")):
+                return candidate
+            failures.append(f"{candidate} does not lead to the same cluster")
+        except CliError as failure:
+            failures.append(str(failure))
+    raise CliError(
+        f"{address} is the plain port of a cluster, and this command must also reach its usual ports",
+        [*failures, "Give a node's usual port, or run this where the nodes are. shoal cli needs neither."],
+    )
+
+
+async def has_process(cluster: Cluster, run_id: str) -> bool:
+    """Whether one of the nodes that answer has this run id."""
+    infos = await for_each(cluster.view.nodes, lambda node: _read_info(cluster.connection(node.id), "server"))
+    return any(info.get("run_id") == run_id for info in infos)
+
+
+async def _leads_to(address: Address, credentials: Credentials, run_id: str) -> bool:
+    async with connected(address, credentials) as link:
+        info = await _read_info(link, "server")
+    if info.get("redis_mode") != "cluster":
+        return False
+    if info.get("run_id") == run_id:  # then a node that hangs costs no time
+        return True
+    async with open_cluster(address, credentials) as cluster:
+        return await has_process(cluster, run_id)
+
+
+async def _is_plain_port(link: Client, info: Mapping[str, str]) -> bool:
+    """The ports tell without CONFIG GET, unless INFO is that of a primary which has no plain port itself."""
+    if "shoal_version" not in info or info.get("redis_mode") != "standalone":
+        return False
+    ports = _usual_ports(info).values()
+    return (bool(ports) and info.get("tcp_port") not in ports) or await has_cluster_directive(link)
+
+
+async def _candidates(link: Client, info: Mapping[str, str], listener: str) -> list[Address]:
+    """That port on the given host and on the entry's own. The entry may also be a replica with another."""
+    (client,) = await link.call_many([("CLIENT", "INFO")])
+    own = _fields(text_of(client), " ").get("laddr", "") if isinstance(client, bytes) else ""
+    found = []
+    for host in (link.address.host, own.rpartition(":")[0]):
+        with suppress(ValueError):
+            found.append(parse_address(f"{host}:{_usual_ports(info).get(listener)}"))
+    replicas = StandaloneNode(link.address, await _read_info(link, "replication")).replicas
+    return list(dict.fromkeys((*found, *(replica.address for replica in replicas))))
+
+
+def _usual_ports(info: Mapping[str, str]) -> dict[str, str]:
+    listeners = [_fields(line, ",") for name, line in info.items() if name.startswith("listener")]
+    return {each.get("name", ""): each["port"] for each in listeners if "port" in each}
+
+
+def _fields(text: str, separator: str) -> dict[str, str]:
+    return dict(field.partition("=")[::2] for field in text.split(separator))
+
+
+async def _read_info(link: Client, section: str) -> dict[str, str]:
+    (reply,) = await link.call_many([("INFO", section)])
+    return parse_info(text_of(reply)) if isinstance(reply, bytes) else {}
