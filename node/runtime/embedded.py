@@ -17,6 +17,7 @@ import select
 from collections.abc import Mapping
 from contextlib import suppress
 from threading import Thread
+from typing import TYPE_CHECKING
 
 import trio
 
@@ -28,6 +29,9 @@ from shoal.node.runtime.process import clock
 from shoal.node.runtime.system import SYSTEM
 from shoal.node.server.jobs.schedule import NOW
 from shoal.node.server.server import Server
+
+if TYPE_CHECKING:
+    from shoal.node.runtime.network.shared_port.shared_port import SharedPort
 
 _CHANNEL = 0
 _WATCH_MS = 500
@@ -51,12 +55,18 @@ class ControlChannel:
     """Applies the conditions that the owner sends."""
 
     def __init__(
-        self, server: Server, reactor: Reactor, cluster: ClusterDriver, primary: PrimaryConnection
+        self,
+        server: Server,
+        reactor: Reactor,
+        cluster: ClusterDriver,
+        primary: PrimaryConnection,
+        shared_port: SharedPort | None,
     ) -> None:
         self._server = server
         self._reactor = reactor
         self._cluster = cluster
         self._primary = primary
+        self._shared_port = shared_port
         self._ahead_ms = 0
 
     async def run(self) -> None:
@@ -71,7 +81,9 @@ class ControlChannel:
                     return
                 conditions = json.loads(line)
                 host.is_asleep = conditions["paused"]
-                self._partition(conditions["unreachable"])
+                self._partition(unreachable := conditions["unreachable"])
+                if self._shared_port is not None:
+                    self._shared_port.note_faults(is_paused=host.is_asleep, unreachable=len(unreachable))
                 if not host.is_asleep:
                     self._set_clock(conditions["ahead_ms"])
                 channel.write(b"\n")

@@ -12,7 +12,7 @@ from collections import deque
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from functools import partial
-from typing import cast
+from typing import TYPE_CHECKING, cast
 
 import trio
 
@@ -54,6 +54,7 @@ from shoal.node.runtime.network.plain_links import PlainLinks
 from shoal.node.runtime.network.primary_connection import PrimaryConnection
 from shoal.node.runtime.network.reactor import Reactor
 from shoal.node.runtime.network.resolver import Resolver
+from shoal.node.runtime.network.shared_port.request import sharing_request
 from shoal.node.runtime.network.sockets import Sockets
 from shoal.node.runtime.network.tls.certificates import Certificates
 from shoal.node.runtime.network.tls.clients import TlsClients
@@ -100,6 +101,9 @@ from shoal.node.server.state.effects import (
     Shutdown,
 )
 from shoal.node.server.state.session import Session
+
+if TYPE_CHECKING:
+    from shoal.node.runtime.network.shared_port.shared_port import SharedPort
 
 CRON_SECONDS = 0.1
 RESTING_CRON_SECONDS = 1.05
@@ -186,6 +190,7 @@ class NodeRuntime:
             self.log.notice("Server initialized")
             systemd.report(self.server.config.supervised, systemd.LOADING)
             self._start_shared_state()
+            shared_port = await self._share_port(tls)
             await load_at_startup(self.server, self.log, self.append_only, saved)
             if self.nodes_file is not None:
                 machine = self._join_cluster(saved, sockets.bus)
@@ -201,9 +206,18 @@ class NodeRuntime:
             systemd.report(self.server.config.supervised, systemd.READY)
             if is_embedded:
                 await ControlChannel(
-                    self.server, self.reactor, self.cluster_driver, self.primary_connection
+                    self.server, self.reactor, self.cluster_driver, self.primary_connection, shared_port
                 ).run()
         return self.exit_status
+
+    async def _share_port(self, tls: TlsClients) -> SharedPort | None:
+        if (request := sharing_request()) is None:
+            return None
+        from shoal.node.runtime.network.shared_port.shared_port import SharedPort  # only for local clusters
+
+        shared_port = SharedPort(request, self.reactor, tls, self.log)
+        await shared_port.start()
+        return shared_port
 
     def _serve_http(self, listening: list[socket.socket]) -> None:
         from shoal.node.runtime.http.routes import build_http_server  # most nodes never need it

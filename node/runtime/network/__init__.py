@@ -2,6 +2,7 @@
 
 - Clients: start with `reactor.py`, the event loop. It uses `connection.py` and `without_epoll.py`.
 - Listening: `sockets.py` opens the configured addresses with `listener.py`; `client_listeners.py` rebinds.
+  `shared_port/` is the one plain port that all nodes of a local cluster hold.
 - Cluster bus: `cluster_bus.py`, and `heartbeat.py` for the time during a long command.
   `bus_guard.py` authenticates a link, with `secret_handshake.py`.
 - Replication: `primary_connection.py`. On the primary, a replica is an ordinary client.

@@ -17,6 +17,7 @@ from shoal.node.runtime.network.listener import (
     set_client_options,
 )
 from shoal.node.runtime.network.reactor import Reactor
+from shoal.node.runtime.network.shared_port.request import unshared_port
 from shoal.node.runtime.network.sockets import ListeningFailed, Sockets, listen_for_clients
 from shoal.node.runtime.network.tls.clients import TlsClients
 from shoal.node.server.server_session import PlainSession, SentinelSession, ServerSession
@@ -40,12 +41,12 @@ class ClientListeners:
             ("cluster_plain_tls_port", sockets.plain_tls, partial(self._start_task, self._accept_plain_tls)),
         ):
             self._ports[name] = _Port(reactor, start_accepting)
-            self._ports[name].serve(listening, config.bind, getattr(config, name))
+            self._ports[name].serve(listening, config.bind, unshared_port(config, name))
 
     def rebind(self) -> None:
         """Listen on the configured addresses, or raise ListeningFailed and keep the old ones."""
         config = self._config
-        moves = [(port, getattr(config, name)) for name, port in self._ports.items()]
+        moves = [(port, unshared_port(config, name)) for name, port in self._ports.items()]
         wanted = {number for _, number in moves if number}
         moves.sort(key=lambda move: move[0].number not in wanted)  # one may have to give up its number first
         with ExitStack() as undo:

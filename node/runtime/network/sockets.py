@@ -11,6 +11,7 @@ from pathlib import Path
 
 from shoal.lazy_dataclasses import dataclass
 from shoal.node.runtime.network.listener import listen_tcp, listen_unix
+from shoal.node.runtime.network.shared_port.request import unshared_port
 from shoal.node.server.cluster.settings import bus_port_of
 from shoal.node.server.config.config import Config
 
@@ -74,8 +75,10 @@ def open_sockets(config: Config) -> Sockets:
         sockets.clients += listen_for_clients(config, config.bind, config.port)
         sockets.tls += listen_for_clients(config, config.bind, config.tls_port)
         sockets.sentinel += listen_for_clients(config, config.bind, config.cluster_sentinel_port)
-        sockets.plain += listen_for_clients(config, config.bind, config.cluster_plain_port)
-        sockets.plain_tls += listen_for_clients(config, config.bind, config.cluster_plain_tls_port)
+        sockets.plain += listen_for_clients(config, config.bind, unshared_port(config, "cluster_plain_port"))
+        sockets.plain_tls += listen_for_clients(
+            config, config.bind, unshared_port(config, "cluster_plain_tls_port")
+        )
         if config.unixsocket:
             sockets.clients.append(_listen_unix(config))
             path = Path(config.unixsocket).absolute()

@@ -1,0 +1,63 @@
+"""Decides which node accepts on the shared port: of those that run, the one with the lowest rank.
+
+The nodes append their ranks to one file, and the system says which processes run. So a kill or a pause counts
+at once, whoever has caused it, and the cluster need not agree on anything.
+"""
+
+from __future__ import annotations
+
+import os
+import sys
+from contextlib import suppress
+from pathlib import Path
+
+Rank = tuple[int, ...]
+
+
+class Roster:
+    def __init__(self, descriptor: int) -> None:
+        self._descriptor = descriptor
+        self._myself = os.getpid(), _running_since(os.getpid()) or 0
+        self._ranks: dict[tuple[int, int], Rank] = {}
+        """By the pid and the start of a process, because pids are reused."""
+        self._offset = 0
+
+    def enter(self, rank: Rank) -> None:
+        """On a full disk, the old rank stays, so that all nodes still see the same order."""
+        self._read()
+        if self._ranks.get(self._myself) != rank:
+            with suppress(OSError):
+                os.write(self._descriptor, f"[{' '.join(map(str, (*self._myself, *rank)))}]".encode())
+
+    def is_my_turn(self) -> bool:
+        self._read()
+        for pid, started in sorted(self._ranks, key=self._ranks.__getitem__):
+            if (pid, started) == self._myself:
+                break
+            if _running_since(pid) == started:
+                return False
+        return True
+
+    def _read(self) -> None:
+        """The brackets tell a whole record from one that was cut short."""
+        unread = os.fstat(self._descriptor).st_size - self._offset
+        for record in os.pread(self._descriptor, unread, self._offset).split(b"]")[:-1]:
+            self._offset += len(record) + 1
+            pid, started, *rank = map(int, record.rpartition(b"[")[2].split())
+            self._ranks[pid, started] = tuple(rank)
+
+
+def _running_since(pid: int) -> int | None:
+    """When a process started, or None if it is paused or has ended."""
+    if sys.platform == "linux":
+        with suppress(OSError):
+            fields = Path(f"/proc/{pid}/stat").read_bytes().rpartition(b")")[2].split()
+            return None if fields[0] in b"TtZX" else int(fields[19])
+    else:
+        import psutil  # installed only on systems without /proc
+
+        with suppress(psutil.Error, OSError):
+            process = psutil.Process(pid)
+            if process.status() not in (psutil.STATUS_STOPPED, psutil.STATUS_ZOMBIE):
+                return int(process.create_time())
+    return None

@@ -1,0 +1,118 @@
+"""Gets the sockets of the shared port, passes them on, and accepts clients when it is this node's turn."""
+
+from __future__ import annotations
+
+import os
+import socket
+from functools import partial
+
+import trio
+
+from shoal.node.runtime.disk.loading import LoadingFailed
+from shoal.node.runtime.network.listener import RETRY_AFTER_S, accept_forever, accept_some
+from shoal.node.runtime.network.reactor import Reactor
+from shoal.node.runtime.network.shared_port.descriptors import fetch, offer
+from shoal.node.runtime.network.shared_port.request import SharingRequest
+from shoal.node.runtime.network.shared_port.roster import Roster
+from shoal.node.runtime.network.sockets import ListeningFailed, listen_for_clients
+from shoal.node.runtime.network.tls.clients import TlsClients
+from shoal.node.runtime.process.log import Log
+from shoal.node.server.server_session import PlainSession
+
+_START_SECONDS = 3.0
+"""Ample time for a node that has just bound the port to offer it."""
+
+
+class SharedPort:
+    def __init__(self, request: SharingRequest, reactor: Reactor, tls_clients: TlsClients, log: Log) -> None:
+        self._request, self._log = request, log
+        self._server, self._nursery = reactor.server, reactor.nursery
+        self._is_tls = request.attribute == "cluster_plain_tls_port"
+        self._admit = partial(tls_clients.accept if self._is_tls else reactor.accept, kind=PlainSession)
+        # The path of a Unix socket has at most 104 bytes.
+        self._path = min(request.path, os.path.relpath(os.path.realpath(request.path)), key=len)
+        self._roster: Roster | None = None
+        self._faults = (False, 0)
+        self._refusal = ""
+
+    async def start(self) -> None:
+        """Raises LoadingFailed if a stranger has the port, and it is this node's own.
+
+        Any other node keeps trying, because the holder may be a first node of an earlier release.
+        """
+        done = trio.Event()
+        self._nursery.start_soon(self._join, done)
+        with trio.move_on_after(_START_SECONDS):
+            await done.wait()
+            return
+        if self._refusal and self._own_port == self._request.port:
+            raise LoadingFailed(self._refusal)
+        reason = self._refusal or "the other nodes do not answer"
+        self._log.warning(f"Still waiting for the shared port {self._request.port}: {reason}")
+
+    def note_faults(self, *, is_paused: bool, unreachable: int) -> None:
+        """Let the nodes with fewer simulated faults go first."""
+        self._faults = is_paused, unreachable
+        self._enter_rank()
+
+    async def _join(self, done: trio.Event) -> None:
+        while True:
+            self._refusal = ""
+            try:
+                listening = await self._get_sockets()
+                break
+            except ListeningFailed as error:
+                self._refusal = str(error)
+            await trio.sleep(RETRY_AFTER_S)
+        for sock in listening:
+            self._nursery.start_soon(self._accept_in_turn, sock)
+        done.set()
+
+    async def _get_sockets(self) -> list[socket.socket]:
+        config, port = self._server.config, self._request.port
+        if (shared := await fetch(self._path)) is None:
+            listening = listen_for_clients(config, config.bind, port)
+            try:
+                shared = offer(self._path, listening)
+            except OSError as error:  # some file systems have no sockets
+                self._log.warning(f"The nodes cannot share port {port} through {self._request.path}: {error}")
+                while listening and self._own_port != port:
+                    listening.pop().close()
+                return listening
+        self._roster = Roster(shared.roster)
+        self._nursery.start_soon(accept_forever, shared.meeting, shared.send_to)
+        return shared.listening
+
+    async def _accept_in_turn(self, listening: socket.socket) -> None:
+        """A node that is fit sleeps until a client connects. Any other polls, to report its recovery."""
+        while True:
+            if self._enter_rank():
+                await trio.lowlevel.wait_readable(listening)
+            is_fit = self._enter_rank()
+            if not (self._accept(listening) and is_fit):
+                await trio.sleep(RETRY_AFTER_S)
+
+    def _accept(self, listening: socket.socket) -> bool:
+        """Returns False if it is another node's turn, or if descriptors or memory ran out."""
+        if self._roster is not None and not self._roster.is_my_turn():
+            return False
+        config = self._server.config
+        limit = (
+            config.max_new_tls_connections_per_cycle if self._is_tls else config.max_new_connections_per_cycle
+        )
+        return accept_some(listening, self._admit if self._own_port else socket.socket.close, limit)
+
+    def _enter_rank(self) -> bool:
+        """Returns whether this node is fit: it has loaded, is in the cluster, and takes plain clients."""
+        cluster, own = self._server.cluster, self._own_port
+        is_member = cluster is not None and (len(cluster.view.nodes) > 1 or cluster.view.myself.owns_slots)
+        is_fit = bool(is_member and own and not self._server.loading)
+        is_paused, unreachable = self._faults
+        if self._roster is not None:
+            distance = abs(own - self._request.port)
+            self._roster.enter((int(is_paused), int(not is_fit), unreachable, distance))
+        return is_fit
+
+    @property
+    def _own_port(self) -> int:
+        return int(getattr(self._server.config, self._request.attribute))
