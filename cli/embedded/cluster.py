@@ -16,8 +16,10 @@ from shoal.cli.embedded.health import find_problem, own_entry, read_view
 from shoal.cli.embedded.node import Node, login_in_url
 from shoal.cli.embedded.ports import reserve_port
 from shoal.cli.embedded.process import NodeProcess
+from shoal.cli.local.shared_port import sharing_variables
 from shoal.cli.network.addresses import LOCAL_HOST, Address
 from shoal.cli.topology.databases import FIRST_DATABASE, PLAIN_DIRECTIVES, PLAIN_PORT
+from shoal.cli.topology.slot_plans import SAFE_PRIMARIES
 from shoal.cli.topology.views import NodeEntry
 from shoal.cluster.slots import SLOT_COUNT, home_slot, key_slot
 
@@ -57,6 +59,7 @@ class ClusterNodes(NodeGroup):
             raise ValueError(f"config cannot set {PLAIN_PORT}; each node gets a free port")
         super().__init__(password, config)
         self._is_plain = plain
+        self._shared_port = 0
         self._primary_count = primaries
         self._replica_count = replicas
         self._data_node_count = primaries * (replicas + 1)
@@ -66,24 +69,22 @@ class ClusterNodes(NodeGroup):
 
     @property
     def plain_node(self) -> Node:
-        """The node of `plain_url`: the last of those that faults affect least. It starts as a replica."""
+        """The node that gets the new clients of `plain_url`: the last of those that faults affect least."""
         if not self._is_plain:
             raise Error(f"this {type(self).__name__} has no plain ports; create it with plain=True")
         return self._least_affected(self._processes[::-1])
 
     def plain_url(self, db: int = FIRST_DATABASE) -> str:
-        """Return the URL of a database for any client, with the password if there is one."""
-        return f"redis://{login_in_url(self.password)}{LOCAL_HOST}:{self.plain_node.plain_port}/{db}"
+        """Return the URL of a database for any client, with the password. It works while any node does."""
+        return f"redis://{login_in_url(self.password)}{self.plain_node.host}:{self._shared_port}/{db}"
 
     def plain_client(self, db: int = FIRST_DATABASE, **options: Any) -> redis.Redis:
         """Return a new redis-py client without cluster support. The options are those of `redis.Redis`."""
-        node = self.plain_node
-        return node.client(**{"port": node.plain_port, "db": db, **options})
+        return self.plain_node.client(**{"port": self._shared_port, "db": db, **options})
 
     def async_plain_client(self, db: int = FIRST_DATABASE, **options: Any) -> redis.asyncio.Redis:
         """Like `plain_client`, for asyncio."""
-        node = self.plain_node
-        return node.async_client(**{"port": node.plain_port, "db": db, **options})
+        return self.plain_node.async_client(**{"port": self._shared_port, "db": db, **options})
 
     # --- roles -------------------------------------------------------------------------------------
 
@@ -219,17 +220,23 @@ class ClusterNodes(NodeGroup):
         return process
 
     def _create(self, root: Path, cleanup: ExitStack) -> list[NodeProcess]:
-        processes = []
-        for number in range(self._data_node_count + self._witness_count):
+        processes, count = [], self._data_node_count + self._witness_count
+        # In this order, the last node's port is closest to the shared one.
+        *plain_ports, self._shared_port = sorted(
+            reserve_port(cleanup) if self._is_plain else 0 for _ in range(count + 1)
+        )
+        for number, plain_port in enumerate(plain_ports):
             port, bus_port = reserve_port(cleanup), reserve_port(cleanup)
             defaults = {**_DEFAULTS, "cluster-port": bus_port}
             if number >= self._data_node_count:
                 defaults["cluster-witness"] = True
-            plain_port = reserve_port(cleanup) if self._is_plain else 0
+            if self._primary_count < SAFE_PRIMARIES <= count:  # the primaries alone have no majority
+                defaults["cluster-replicas-vote"] = True
             if plain_port:
                 defaults |= {**PLAIN_DIRECTIVES, PLAIN_PORT: plain_port}
             process = self._new_process(root / str(port), Address(LOCAL_HOST, port), defaults)
             process.plain_port = plain_port
+            process.variables = sharing_variables(PLAIN_PORT, self._shared_port, root) if plain_port else {}
             processes.append(process)
         return processes
 
@@ -241,6 +248,8 @@ class ClusterNodes(NodeGroup):
             process.id = process.call("CLUSTER", "MYID").text
         form(self._processes, self._replica_count, self._data_node_count)
         self.wait_ok()
+        for process in self._processes:
+            process.apply()  # so that `plain_node` has told the others that it is ready
 
     def _flush(self) -> None:
         NodeProcess.call_all(self._processes[: self._primary_count], "FLUSHALL")
@@ -253,7 +262,7 @@ class Cluster(ClusterNodes):
     returns. Call `wait_ok` to wait for the cluster's reaction.
 
     Args:
-        primaries: The number of shards. An automatic failover needs at least three.
+        primaries: The number of shards. An automatic failover needs three nodes in all.
         replicas: The number of replicas of each primary.
         plain: Whether each node also has a port for clients without cluster support. See `plain_url`.
         password: The password that clients need.

@@ -48,6 +48,8 @@ class NodeProcess:
         self.password = password
         self.id = ""
         self.plain_port = 0
+        self.variables: Mapping[str, str] = {}
+        """For the environment. They are the same for all nodes of a group."""
         self.ahead_ms = 0
         self.is_paused = False
         self.unreachable: set[NodeProcess] = set()
@@ -89,7 +91,7 @@ class NodeProcess:
         """Start the processes. Call `wait_ready` on each afterwards."""
         with public_errors(), ExitStack() as node_ends:
             launches = [process._prepare(node_ends) for process in processes]
-            children = spawn(own_server(), launches, {"SHOAL_EMBEDDED": "1"})
+            children = spawn(own_server(), launches, {"SHOAL_EMBEDDED": "1", **processes[0].variables})
         for process, child in zip(processes, children, strict=True):
             process._child = child
 

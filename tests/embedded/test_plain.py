@@ -51,6 +51,29 @@ def test_a_plain_client_follows_its_database_through_a_crash_and_a_move() -> Non
                 cluster.primary_of_database(db)
 
 
+def test_the_url_leads_to_the_plain_node_after_each_fault() -> None:
+    with shoal.Cluster(primaries=2, plain=True) as cluster:
+        url = cluster.plain_url()
+
+        def check() -> None:
+            with redis.Redis.from_url(url, socket_timeout=DEADLINE_SECONDS) as client:
+                address = client.client_info()["addr"]
+                with cluster.plain_node.client() as entry:
+                    assert address in [each["addr"] for each in entry.client_list()]
+            assert cluster.plain_url() == url
+
+        check()
+        for fault in (cluster.partition, cluster.pause, cluster.kill):
+            fault(cluster.plain_node)
+            check()
+        cluster.reset()
+        cluster.kill(cluster.primary_of_database())
+        cluster.wait_ok(DEADLINE_SECONDS)  # two shards fail over
+        for _ in range(2):
+            cluster.kill(cluster.plain_node)
+            check()
+
+
 def test_a_witness_is_the_entry_of_its_single_shard() -> None:
     with shoal.SingleShard(replicas=0, witnesses=1, plain=True) as shard:
         assert shard.plain_node is shard.nodes[1]
