@@ -7,8 +7,10 @@ from pathlib import Path
 
 from shoal.cli.console.output import Printer
 from shoal.cli.errors import CliError
+from shoal.cli.local.descriptions import configured_values
+from shoal.cli.local.membership import claimants_of
 from shoal.cli.local.nodes import kill_processes, stop_processes
-from shoal.cli.local.ports import require_free_ports
+from shoal.cli.local.ports import node_at, require_free_ports
 from shoal.cli.local.single_nodes import require_restartable, start_node
 from shoal.cli.local.state import LocalCluster, ProcessIdentity, locked, require_state
 from shoal.cli.local.unsaved import require_aofs_in_use
@@ -16,27 +18,36 @@ from shoal.cli.network.addresses import LOCAL_HOST, Address
 from shoal.cli.network.client import Credentials
 from shoal.cli.node_names import resolve
 from shoal.cli.tasks import until
+from shoal.cluster.slots import home_slot
 
 _DONE = {"stop": "Stopped", "kill": "Killed", "pause": "Paused", "resume": "Resumed", "restart": "Restarted"}
 
 
 async def run_on_node(
-    action: str, directory: Path, node: Address, credentials: Credentials, printer: Printer
+    action: str,
+    directory: Path,
+    node: Address,
+    credentials: Credentials,
+    printer: Printer,
+    *,
+    database: int | None,
 ) -> int:
     """Perform one of the five actions, and return when it has taken effect."""
     with locked(directory):
         cluster = require_state(directory)
-        await _require_node(cluster, node)
-        address, process = Address(cluster.host, node.port), cluster.process_of(node.port)
+        port = await _find_node(cluster, node)
+        if database is not None and port != node.port:  # a plain port leads to all nodes
+            port = _node_of_database(action, directory, cluster, database)
+        address, process = Address(cluster.host, port), cluster.process_of(port)
         done = f"{_DONE[action]} node {address}."
         if action in ("stop", "restart"):
-            require_aofs_in_use(directory, cluster, [node.port])
+            require_aofs_in_use(directory, cluster, [port])
         if action == "restart":
             require_restartable(cluster)
             await _stop(directory, process, printer)
-            process = await start_node(directory, cluster, node.port, credentials)
+            process = await start_node(directory, cluster, port, credentials)
         elif action == "stop" and not process.is_alive():
-            require_free_ports(cluster, [node.port], ())  # otherwise the user means another server
+            require_free_ports(cluster, [port], ())  # otherwise the user means another server
             done = f"Node {address} was not running."
         elif not process.is_alive():
             raise _not_running(address)
@@ -51,12 +62,28 @@ async def run_on_node(
     return 0
 
 
-async def _require_node(cluster: LocalCluster, node: Address) -> None:
+async def _find_node(cluster: LocalCluster, node: Address) -> int:
     if not cluster.formed:
         raise CliError(f"the {cluster.kind} has not finished its first start; run shoal up")
     own = await resolve(cluster.host) | {LOCAL_HOST}  # a port alone has this host
-    if node.port not in cluster.ports or not own & await resolve(node.host):
+    if not (port := node_at(cluster, node.port)) or not own & await resolve(node.host):
         raise CliError(f"no node {node} in this cluster; give one of {', '.join(map(str, cluster.ports))}")
+    return port
+
+
+def _node_of_database(action: str, directory: Path, cluster: LocalCluster, database: int) -> int:
+    """Its primary. `resume` and `restart` undo a fault, so they prefer a former one that is still out."""
+    databases = configured_values(directory, cluster).get("cluster-databases", "1")
+    is_whole = databases.isdecimal() and 0 < database < int(databases)
+    if not is_whole or not (ports := claimants_of(home_slot(database), directory, cluster)):
+        raise CliError(
+            f"database {database} names no single node; give one of {', '.join(map(str, cluster.ports))}"
+        )
+    for port in ports if action in ("resume", "restart") else ():
+        process = cluster.process_of(port)
+        if process.is_paused() or (action == "restart" and not process.is_alive()):
+            return port
+    return ports[0]
 
 
 async def _stop(directory: Path, process: ProcessIdentity, printer: Printer) -> None:

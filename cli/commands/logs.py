@@ -10,6 +10,7 @@ import trio
 from shoal.cli.console.output import Printer
 from shoal.cli.errors import CliError
 from shoal.cli.local.log_files import LogLine, files_of, merged
+from shoal.cli.local.ports import node_at, url_port
 from shoal.cli.local.state import load_state, require_state
 
 _POLL_SECONDS = 0.2
@@ -18,6 +19,8 @@ _POLL_SECONDS = 0.2
 async def run_logs(directory: Path, printer: Printer, *, port: int | None, count: int, follow: bool) -> int:
     """Print the last lines of one node, or of all. Following ends when the cluster is deleted."""
     cluster = require_state(directory)
+    if port is not None:  # all nodes share the port of the URL
+        port = None if port == url_port(cluster, cluster.directives) else node_at(cluster, port) or port
     if port not in (None, *cluster.ports):
         raise CliError(f"no node {port} in {directory}; give one of {', '.join(map(str, cluster.ports))}")
     files = {each: files_of(directory, cluster, each) for each in cluster.ports if port in (None, each)}

@@ -6,6 +6,7 @@ from collections.abc import Sequence
 from itertools import groupby
 
 from shoal.cli.console.output import Json, Printer
+from shoal.cli.local.descriptions import url_of
 from shoal.cli.local.inventory import LocalServer
 from shoal.cli.local.membership import read_membership
 from shoal.cli.local.selection import select
@@ -14,6 +15,7 @@ from shoal.cli.local.selection import select
 async def run_ls(printer: Printer) -> int:
     selection = select()
     servers = selection.inventory.servers
+    urls = [url_of(server.directory, server.cluster) for server in servers]
     rows = [
         [
             "*" if server is selection.server else "",
@@ -22,11 +24,12 @@ async def run_ls(printer: Printer) -> int:
             _state_of(server),
             ",".join(str(process.pid) for process in server.cluster.alive) or "-",
             f"{server.directory}{' (gone)' if server.is_lost else ''}",
+            *[url or "-"] * any(urls),
         ]
-        for server in servers
+        for server, url in zip(servers, urls, strict=True)
     ]
     if rows:
-        printer.table(["", "kind", "ports", "state", "pids", "folder"], rows)
+        printer.table(["", "kind", "ports", "state", "pids", "folder", *["URL"] * any(urls)], rows)
     else:
         printer.line("There is no local server. Start one with shoal up.")
     if selection.server and len(servers) > 1:
@@ -62,6 +65,7 @@ def _describe(server: LocalServer, *, is_default: bool) -> Json:
         "state": _state_of(server),
         "pids": [process.pid for process in server.cluster.alive],
         "default": is_default,
+        **({"url": url} if (url := url_of(server.directory, server.cluster)) else {}),
     }
 
 

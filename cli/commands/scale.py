@@ -30,6 +30,7 @@ from shoal.cli.local.membership import read_membership, seed_addresses
 from shoal.cli.local.single_nodes import discard_node, require_growable, unused_port
 from shoal.cli.local.startup import when_ready
 from shoal.cli.local.state import LocalCluster, locked, require_state, save_state
+from shoal.cli.local.voting import let_replicas_vote, majority_warnings
 from shoal.cli.migration.capacity import warn_if_too_large
 from shoal.cli.migration.key_mover import MigrateOptions
 from shoal.cli.migration.plan_runner import move_slots
@@ -37,13 +38,12 @@ from shoal.cli.migration.preparation import require_movable, resumed_moves
 from shoal.cli.network.addresses import Address
 from shoal.cli.network.client import Credentials
 from shoal.cli.tasks import POLL_SECONDS
-from shoal.cli.topology.creation import all_vote
 from shoal.cli.topology.databases import moving_databases
 from shoal.cli.topology.discovery import Cluster, expect_ok, open_cluster
 from shoal.cli.topology.durability import needed_replicas
 from shoal.cli.topology.readiness import SERVING_TIMEOUT, read_state
-from shoal.cli.topology.single_shard import check_may_split, failover_warnings
-from shoal.cli.topology.slot_plans import SAFE_PRIMARIES, plan_rebalance
+from shoal.cli.topology.single_shard import check_may_split
+from shoal.cli.topology.slot_plans import plan_rebalance
 from shoal.cli.topology.views import LiveNode, Topology
 from shoal.cluster.plans import Move
 
@@ -108,6 +108,7 @@ async def run_scale(
             raise
         local = replace(require_state(directory), primaries=wanted, replicas=replicas)
         save_state(directory, local)
+        await scaler.set_voters()
         _report(local, await scaler.read_when_ready(), printer)
     return 0
 
@@ -133,11 +134,8 @@ def _report(local: LocalCluster, view: Topology, printer: Printer) -> None:
         f"The cluster has {count(local.primaries, 'shard')} with {count(local.replicas, 'replica')} each."
     )
     described = print_nodes(local, sorted(view.nodes, key=lambda node: node.address.port), printer)
-    for text in failover_warnings(view):
+    for text in majority_warnings(view):
         printer.warning(text)
-    lacks_voters = local.primaries < SAFE_PRIMARIES and not all_vote(view.nodes)
-    if local.replicas and lacks_voters and view.single_shard is None:
-        printer.warning(f"Automatic failover needs {SAFE_PRIMARIES} primaries.")
     printer.document({"primaries": local.primaries, "replicas": local.replicas, "nodes": described})
 
 
@@ -217,6 +215,11 @@ class Scaler:
             if (node := cluster.view.nodes[0]).keeps_layout:
                 command = "CONFIG", "SET", "cluster-layout", f"{primaries} {replicas}"
                 expect_ok(await cluster.connection(node.id).call(*command), "changing the layout")
+
+    async def set_voters(self) -> None:
+        async with self.open() as cluster:
+            links = [cluster.connection(node.id) for node in cluster.view.nodes]
+            await let_replicas_vote(self.directory, require_state(self.directory), links)
 
     async def _require_room(self, cluster: Cluster, moves: Sequence[Move]) -> None:
         """A node with `maxmemory` may evict keys to make room for slots."""

@@ -10,7 +10,7 @@ from typing import TypeVar
 
 from shoal.cli.console.output import Json, Printer
 from shoal.cli.errors import CliError, ConnectionLostError
-from shoal.cli.local.descriptions import describe_extra_ports, describe_standalone, read_info, role_of
+from shoal.cli.local.descriptions import describe_extra_ports, describe_standalone, read_info, role_of, url_of
 from shoal.cli.local.membership import read_membership
 from shoal.cli.local.state import NO_PROCESS, LocalCluster, ProcessIdentity, require_state
 from shoal.cli.network.addresses import Address
@@ -97,9 +97,18 @@ async def run_status(directory: Path, credentials: Credentials, printer: Printer
     cluster = require_state(directory)
     show = _show_standalone if cluster.standalone else _show_cluster
     described = await show(directory, cluster, credentials, printer)
+    if url := url_of(directory, cluster):
+        printer.line(f"URL: {url}")
     for reason in printer.errors:
         printer.line(reason)
-    printer.document({"directory": str(directory), "standalone": cluster.standalone, "nodes": described})
+    printer.document(
+        {
+            "directory": str(directory),
+            "standalone": cluster.standalone,
+            **({"url": url} if url else {}),
+            "nodes": described,
+        }
+    )
     return 1 if printer.errors else 0
 
 

@@ -30,6 +30,7 @@ from shoal.cli.local.single_nodes import require_restartable, start_node
 from shoal.cli.local.startup import when_ready
 from shoal.cli.local.state import LocalCluster, load_state, locked, node_directory, require_state, save_state
 from shoal.cli.local.storage_switch import switch
+from shoal.cli.local.voting import let_replicas_vote
 from shoal.cli.local.watchdog import watching
 from shoal.cli.network.addresses import Address
 from shoal.cli.network.client import Credentials
@@ -182,7 +183,7 @@ async def _start(
             cluster = cluster.with_processes(nodes.start(members.ports))
             save_state(directory, cluster)
             banner: Banner = await first_of(
-                lambda: _bring_up(cluster, members, credentials, nodes, printer),
+                lambda: _bring_up(cluster, directory, members, credentials, nodes, printer),
                 nodes.fail_on_first_exit,
                 lambda: _fail_on_signal(signals),
             )
@@ -226,7 +227,12 @@ async def _fail_on_signal(signals: AsyncIterator[int]) -> NoReturn:
 
 
 async def _bring_up(
-    cluster: LocalCluster, members: Membership, credentials: Credentials, nodes: LocalNodes, printer: Printer
+    cluster: LocalCluster,
+    directory: Path,
+    members: Membership,
+    credentials: Credentials,
+    nodes: LocalNodes,
+    printer: Printer,
 ) -> Banner:
     """If a connection is lost because a node exited, report the exit."""
     try:
@@ -235,6 +241,8 @@ async def _bring_up(
                 state = "on" if wanted.uses_aof else "off"
                 printer.step(f"Turning the AOF of node {port} {state}, with its data")
                 await switch(links[Address(cluster.host, port)], wanted)
+            if not cluster.formed:
+                await let_replicas_vote(directory, cluster, list(links.values()))
             return await read_banner(cluster, links, credentials)
     except ConnectionLostError:
         with trio.move_on_after(_EXIT_WAIT_SECONDS):

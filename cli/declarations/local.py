@@ -48,7 +48,7 @@ class Up(Command):
         parser.add_argument(
             "--plain",
             action="store_true",
-            help="create the cluster with ports for clients without cluster support",
+            help="add a URL for clients without cluster support, also to a stopped cluster",
         )
         parser.add_argument(
             "--plain-port",
@@ -168,6 +168,11 @@ class Down(Command):
     def prepare(self, options: Namespace) -> None:
         from shoal.cli.local.selection import to_delete
 
+        if options.delete and options.database is not None:
+            raise CliError(
+                f"--delete erases all databases, not only database {options.database}; nothing was deleted",
+                ["To empty one, use FLUSHDB. To erase the server, give its --dir from shoal ls."],
+            )
         options.meant = (
             to_delete(_given_directory(options), options.port) if options.delete else _choose(options)
         )
@@ -261,7 +266,7 @@ class Logs(Command):
     )
 
     def add_options(self, parser: ArgumentParser) -> None:
-        parser.add_argument("--port", type=port, help="show only this node")
+        _add_port(parser, "show only this node")
         parser.add_argument("--all", action="store_true", help="also show the other nodes of its cluster")
         parser.add_argument(
             "-n", "--lines", type=natural, default=100, metavar="N", help="how many lines (default 100)"
@@ -284,11 +289,18 @@ class Logs(Command):
 class OnNode(Command):
     """The commands that act on one node differ only in their names."""
 
+    reads_database = True
+
     def __init__(self, name: str, summary: str) -> None:
         self.name, self.summary, self.examples = name, summary, f"  shoal {name} 7001"
 
     def add_options(self, parser: ArgumentParser) -> None:
-        parser.add_argument("node", action=NodeAction, metavar="NODE", help="port or address of the node")
+        parser.add_argument(
+            "node",
+            action=NodeAction,
+            metavar="NODE",
+            help="port or address of the node, or the URL of a database for its primary",
+        )
         parser.add_argument("--dir", type=path_name, help="the --dir of shoal up, if it had one")
 
     def prepare(self, options: Namespace) -> None:
@@ -299,7 +311,9 @@ class OnNode(Command):
     def bind(self, options: Namespace, credentials: Credentials, printer: Printer) -> Work:
         from shoal.cli.commands.local_node import run_on_node
 
-        return partial(run_on_node, self.name, options.dir, options.node, credentials, printer)
+        return partial(
+            run_on_node, self.name, options.dir, options.node, credentials, printer, database=options.database
+        )
 
 
 NODE_COMMANDS = (
@@ -311,8 +325,8 @@ NODE_COMMANDS = (
 )
 
 
-def _add_port(parser: ArgumentParser) -> None:
-    parser.add_argument("--port", type=port, help="port of a node (default: what shoal ls marks)")
+def _add_port(parser: ArgumentParser, text: str = "port of a node (default: what shoal ls marks)") -> None:
+    parser.add_argument("--port", type=port, help=text)
 
 
 def _add_directory(parser: ArgumentParser) -> None:

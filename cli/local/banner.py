@@ -10,30 +10,38 @@ from pathlib import Path
 from shoal.cli.console.output import Json, Printer
 from shoal.cli.console.wording import count
 from shoal.cli.local.certificates import client_files
+from shoal.cli.local.choice import REPLICAS_WITH_SPARE
 from shoal.cli.local.client_settings import plain_settings, plain_url, print_settings, sentinel_settings
-from shoal.cli.local.descriptions import describe_extra_ports, describe_standalone, read_info, role_of
+from shoal.cli.local.descriptions import (
+    configured_values,
+    describe_extra_ports,
+    describe_standalone,
+    read_info,
+    role_of,
+)
 from shoal.cli.local.directives import without_secrets
-from shoal.cli.local.ports import SENTINEL_PORT, extra_port, metrics_port, plain_port
+from shoal.cli.local.ports import SENTINEL_PORT, extra_port, metrics_port, plain_port, url_port
 from shoal.cli.local.selection import select
-from shoal.cli.local.state import LocalCluster
+from shoal.cli.local.state import FIRST_PORT, LocalCluster
+from shoal.cli.local.voting import majority_warnings
 from shoal.cli.network.addresses import Address
 from shoal.cli.network.client import Credentials, Links
 from shoal.cli.tasks import for_each
 from shoal.cli.topology.databases import FIRST_DATABASE
 from shoal.cli.topology.discovery import read_node
+from shoal.cli.topology.durability import durable_replicas
 from shoal.cli.topology.reports import describe_local, slots_or_primary
-from shoal.cli.topology.single_shard import failover_warnings
 from shoal.cli.topology.views import LiveNode, Topology
 
 _REDIS_PY_TLS = ", ssl=True, ssl_ca_certs={cacert!r}, ssl_certfile={cert!r}, ssl_keyfile={key!r}"
 _CLUSTER_CLIENTS = (
     "Only cluster clients work here. For redis.Redis(), Celery, rq or Django's cache, run",
-    "shoal up --standalone (one server) or shoal up --plain --port 7100 (a cluster).",
+    "shoal up --standalone (one server), or stop this cluster and start it with --plain.",
 )
 _PLAIN_CLIENTS = ("Any client works on a plain port. Cluster clients use the seeds.",)
 _WHOLE_DATABASES = (
     "Give each application its own database from 1 to {last}, which lives on one shard.",
-    "Database 0 is spread over all shards, for large caches.",
+    "Database 0 is spread over all shards: for large caches, not for queues.",
 )
 _SHARD_CLIENTS = (
     "Sentinel and cluster clients follow a failover. Other clients must connect to the primary.",
@@ -68,7 +76,7 @@ class Banner:
             what = cluster.kind if cluster.standalone else f"cluster of {count(len(nodes), 'node')}"
             printer.ok(f"A {what} is ready after {seconds:.1f} s.")
         described = self._print_nodes(cluster, printer)
-        for text in failover_warnings(self.view):
+        for text in majority_warnings(self.view):
             printer.warning(text)
         implementation = self.info.get("shoal_implementation")
         if implementation == "python":
@@ -82,9 +90,10 @@ class Banner:
         sentinels = [str(Address(cluster.host, port)) for port in ports if port]
         lines |= {"sentinels": [",".join(sentinels)]} if sentinels else {}
         lines |= {"data": [str(directory)]}
-        plain = _plain_addresses(cluster, seeds)
+        plain = Address(cluster.host, port) if (port := url_port(cluster, cluster.directives)) else None
         if plain:
-            lines |= self._plain_lines(plain[0], files)
+            lines |= self._plain_lines(plain, files)
+            lines |= self._queue_lines(cluster, directory, is_alone=is_alone)
         else:
             lines |= self._client_lines(seeds, files, is_alone=is_alone)
         lines |= {
@@ -102,7 +111,7 @@ class Banner:
                 "directives": list(without_secrets(cluster.directives)),
                 **({"sentinel_name": self.shard.sentinel_name} if self.shard else {}),
                 **({"sentinels": [*sentinels]} if sentinels else {}),
-                **({"url": self._url(plain[0], files)} if plain else {}),
+                **({"url": self._url(plain, files)} if plain else {}),
                 **({"tls": {**files}} if files else {}),
                 "nodes": described,
             }
@@ -133,6 +142,23 @@ class Banner:
             "redis-cli": [f"redis-cli{options}"],
             "shoal cli": [f"shoal cli{options}"],
         }
+
+    def _queue_lines(self, cluster: LocalCluster, directory: Path, *, is_alone: bool) -> dict[str, list[str]]:
+        """The commands that give this cluster what it lacks for that. They keep its keys and its URL."""
+        values = configured_values(directory, cluster)
+        is_usual = is_alone and directory.name == str(FIRST_PORT)
+        where = "" if is_usual else f" --dir {shlex.quote(str(directory))}"
+        options = where + " --askpass" * self.has_password
+        steps, directives = [], ""
+        if values.get("cluster-durable-replicas", "0") == "0":
+            if cluster.replicas < REPLICAS_WITH_SPARE:
+                steps.append(f"shoal scale{options} --replicas {REPLICAS_WITH_SPARE}")
+            needed = durable_replicas(max(cluster.replicas, REPLICAS_WITH_SPARE))
+            directives += f" --cluster-durable-replicas {needed} --appendonly yes"
+        if values.get("at-least-once-pops", "").lower() != "yes":
+            directives += " --at-least-once-pops yes"
+        steps += [f"shoal down{where}", f"shoal up{options} --detach --{directives}"]
+        return {"queues": [f"To lose no job in a failover: {' && '.join(steps)}"]} if directives else {}
 
     def _cli_options(self, address: Address, files: Mapping[str, str]) -> str:
         options = f" -h {address.host} -p {address.port}{' --askpass' * self.has_password}"
@@ -176,10 +202,6 @@ async def read_banner(cluster: LocalCluster, links: Links, credentials: Credenti
     return Banner(
         await read_info(first), Topology(first.address, tuple(nodes)), credentials.password is not None
     )
-
-
-def _plain_addresses(cluster: LocalCluster, nodes: Sequence[Address]) -> list[Address]:
-    return [Address(cluster.host, port) for node in nodes if (port := plain_port(cluster, node.port))]
 
 
 def print_nodes(cluster: LocalCluster, nodes: Sequence[LiveNode], printer: Printer) -> list[Json]:

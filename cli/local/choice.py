@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import shlex
 import shutil
 from collections.abc import Sequence
 from dataclasses import dataclass, replace
@@ -15,6 +16,7 @@ from shoal.cli.local.certificates import FOLDER
 from shoal.cli.local.directives import NODE_TIMEOUT, are_same, effective_values, merge, require_names
 from shoal.cli.local.folders import require_own, require_unused
 from shoal.cli.local.input_files import choose_include_folder, with_absolute_files
+from shoal.cli.local.membership import read_membership
 from shoal.cli.local.nodes import ServerCommand
 from shoal.cli.local.ports import find_free_ports
 from shoal.cli.local.processes import own_server
@@ -143,7 +145,25 @@ def _require_match(request: UpRequest, wanted: LocalCluster, recorded: LocalClus
     if request.tls and not recorded.tls:
         raise CliError(f"{holds} a {recorded.kind} without TLS; {anew}")
     if request.plain and recorded.formed and not recorded.plain_port:
-        raise CliError(f"{holds} a cluster without --plain; {anew}")
+        _require_convertible(request, recorded)
+
+
+def _require_convertible(request: UpRequest, cluster: LocalCluster) -> None:
+    """All nodes must get the directives of --plain at once, and only Shoal starts with them."""
+    directory = Path(cluster.directory)
+    if cluster.alive:
+        raise CliError(
+            "the cluster is running without --plain; "
+            f"to convert it with its keys, first run shoal down --dir {shlex.quote(cluster.directory)}"
+        )
+    if outsiders := read_membership(directory, cluster).outsiders:
+        raise CliError(
+            f"--plain cannot convert node {next(iter(outsiders))}, which shoal up did not start; "
+            "first remove it with shoal del-node"
+        )
+    program = find_server(request.server)
+    if program != own_server() and Path(program[0]).name != "shoal-server":
+        raise CliError(f"--plain needs shoal-server, not {program[0]}; leave out --server and SHOAL_SERVER")
 
 
 def choose_command(

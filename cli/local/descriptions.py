@@ -3,11 +3,17 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
+from pathlib import Path
 
 from shoal.cli.console.output import Json
-from shoal.cli.local.ports import metrics_port, plain_port
-from shoal.cli.local.state import LocalCluster
+from shoal.cli.local.certificates import client_files
+from shoal.cli.local.client_settings import plain_url
+from shoal.cli.local.directives import effective_values
+from shoal.cli.local.ports import metrics_port, plain_port, url_port
+from shoal.cli.local.state import LocalCluster, node_directory
+from shoal.cli.network.addresses import Address
 from shoal.cli.network.client import Client
+from shoal.cli.topology.databases import FIRST_DATABASE
 from shoal.cli.topology.discovery import expect_text
 from shoal.cli.topology.info_fields import parse_info
 
@@ -18,6 +24,26 @@ async def read_info(link: Client) -> dict[str, str]:
 
 def role_of(info: Mapping[str, str]) -> str:
     return "replica" if info.get("role") == "slave" else "primary"
+
+
+def configured_values(directory: Path, cluster: LocalCluster) -> dict[str, str]:
+    """The directives with which the first node starts."""
+    home = node_directory(directory, cluster.ports[0])
+    return effective_values(home, cluster.directives, cluster.include_folder)
+
+
+def url_of(directory: Path, cluster: LocalCluster) -> str | None:
+    """The URL that `shoal up` prints for a plain port. It comes from the files, so no node must answer."""
+    if (port := url_port(cluster, cluster.directives)) is None:
+        return None
+    values = configured_values(directory, cluster)
+    databases = values.get("cluster-databases", "16" if cluster.plain_port else "1")
+    return plain_url(
+        Address(cluster.host, port),
+        0 if databases == "1" else FIRST_DATABASE,
+        has_password=bool(values.get("requirepass")),
+        tls_files=client_files(directory) if cluster.tls else {},
+    )
 
 
 def describe_standalone(cluster: LocalCluster, info: Mapping[str, str]) -> dict[str, Json]:

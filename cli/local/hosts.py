@@ -15,7 +15,7 @@ from shoal.cli.console.output import Printer
 from shoal.cli.errors import CliError
 from shoal.cli.local.directives import effective_values, given_values
 from shoal.cli.local.membership import Membership
-from shoal.cli.local.settings import change_setting
+from shoal.cli.local.settings import change_settings
 from shoal.cli.local.state import SETTINGS_FILE, LocalCluster, node_directory, writing_to
 from shoal.cli.local.storage import Storage
 from shoal.cli.network.addresses import LOCAL_HOST, Address, is_ip
@@ -122,7 +122,7 @@ def move_nodes(directory: Path, old: LocalCluster, host: str, announced: str, me
             nodes_file = Storage.of(home, old.directives).nodes_file
             _replace_file(nodes_file, _SAVED_ADDRESS.sub(moved, nodes_file.read_bytes()))
             if effective_values(home, ()).get(ANNOUNCE) == old.host:  # CONFIG REWRITE has saved it
-                change_setting(home / SETTINGS_FILE, ANNOUNCE, '""')
+                change_settings(home / SETTINGS_FILE, {ANNOUNCE: '""'})
 
 
 def _replace_file(path: Path, data: bytes) -> None:

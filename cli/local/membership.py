@@ -68,6 +68,17 @@ def seed_addresses(cluster: LocalCluster) -> list[Address]:
     return [Address(cluster.host, port) for port in responsive or ports]
 
 
+def claimants_of(slot: int, directory: Path, cluster: LocalCluster) -> list[int]:
+    """The members whose files claim a slot: its primary, and then those that missed their replacement."""
+    epochs = {
+        port: line.config_epoch
+        for port in read_membership(directory, cluster).ports
+        for line in _read_view(node_directory(directory, port), cluster.directives)
+        if line.is_myself and line.slot_bits >> slot & 1
+    }
+    return sorted(epochs, key=epochs.__getitem__, reverse=True)
+
+
 def _read_view(home: Path, directives: Sequence[str]) -> list[NodeEntry]:
     """Empty if the file is missing or damaged. The node is then started, and says what is wrong."""
     values = effective_values(home, directives)

@@ -17,9 +17,10 @@ from shoal.cli.local.certificates import create_certificates, node_directives
 from shoal.cli.local.directives import NODE_TIMEOUT, effective_values, values_of
 from shoal.cli.local.hosts import announcement
 from shoal.cli.local.input_files import keeping_place
-from shoal.cli.local.ports import EXTRA_PORTS, extra_port
+from shoal.cli.local.ports import EXTRA_PORTS, extra_port, plain_directive, url_port
 from shoal.cli.local.processes import Child, Launch, spawn
-from shoal.cli.local.settings import change_setting, write_settings
+from shoal.cli.local.settings import change_settings, write_settings
+from shoal.cli.local.shared_port import remove_unused_socket, sharing_variables
 from shoal.cli.local.state import (
     CONFIG_FILE,
     LOG_FILE,
@@ -38,6 +39,7 @@ from shoal.cli.local.state import (
 from shoal.cli.local.storage import Storage, plan_switch, start_directives
 from shoal.cli.local.unsaved import explain_unsaved, find_unsaved
 from shoal.cli.tasks import POLL_SECONDS, until
+from shoal.cli.topology.databases import PLAIN_DIRECTIVES
 
 STOP_TIMEOUT = 15.0
 EXIT_SECONDS = 3.0
@@ -72,10 +74,11 @@ class LocalNodes:
         with writing_to(self._directory):
             launches = [self._prepare(port) for port in ports]
         python_path = os.pathsep.join(self._command.python_path)
+        variables = {"PYTHONPATH": python_path} if python_path else {}
+        if shared := url_port(self._cluster, self._command.directives):
+            variables |= sharing_variables(plain_directive(self._cluster), shared, self._directory)
         try:
-            children = spawn(
-                self._command.program, launches, {"PYTHONPATH": python_path} if python_path else {}
-            )
+            children = spawn(self._command.program, launches, variables)
         except OSError as problem:
             raise CliError(
                 f"cannot run {self._command.program[0]} ({problem.strerror}); "
@@ -94,6 +97,8 @@ class LocalNodes:
         # A file left by an interrupted first start may have different settings, so replace it.
         if not (self._cluster.formed and settings.exists()):
             write_settings(settings, self._command.settings)
+        if self._cluster.plain_port:
+            _convert_to_plain(home)
         values = effective_values(home, self._command.directives, self._command.include_folder)
         old = Storage.of(home, self._cluster.directives, self._cluster.include_folder)
         if self._cluster.formed and (wanted := plan_switch(old, Storage.from_values(home, values))):
@@ -124,8 +129,8 @@ class LocalNodes:
         if timeout := values_of(self._command.directives).get(NODE_TIMEOUT):
             with writing_to(self._directory):
                 for port in self._children:
-                    change_setting(
-                        node_directory(self._directory, port) / SETTINGS_FILE, NODE_TIMEOUT, timeout
+                    change_settings(
+                        node_directory(self._directory, port) / SETTINGS_FILE, {NODE_TIMEOUT: timeout}
                     )
 
     def exited(self) -> dict[int, int]:
@@ -169,6 +174,17 @@ class LocalNodes:
         return []
 
 
+def _convert_to_plain(home: Path) -> None:
+    """Give a node the directives of --plain, unless it has them. Values that the user has saved stay.
+
+    The record changes first, and each node follows when it starts. So any start finishes a conversion.
+    """
+    saved = effective_values(home, ())
+    if "cluster-whole-databases" not in saved:
+        missing = {name: value for name, value in PLAIN_DIRECTIVES.items() if name not in saved}
+        change_settings(home / SETTINGS_FILE, missing)
+
+
 async def stop_processes(
     directory: Path, processes: Sequence[ProcessIdentity], *, needs_data: bool = True
 ) -> int:
@@ -184,6 +200,7 @@ async def stop_processes(
     await kill_processes([process for process in hanging if process not in unsaved.values()])
     if unsaved:
         raise explain_unsaved(directory, unsaved)
+    remove_unused_socket(directory)
     return len(hanging)
 
 

@@ -11,6 +11,7 @@ from contextlib import suppress
 from shoal.cli.errors import CliError
 from shoal.cli.local.directives import values_of
 from shoal.cli.local.inventory import LocalServer, take_inventory
+from shoal.cli.local.shared_port import is_sharing
 from shoal.cli.local.state import LocalCluster
 from shoal.cli.network.addresses import BUS_PORT_OFFSET, DEFAULT_PORT, MAX_PORT
 from shoal.cli.topology.databases import PLAIN_PORT, PLAIN_TLS_PORT
@@ -34,16 +35,33 @@ def metrics_port(cluster: LocalCluster, directives: Sequence[str], port: int) ->
 
 
 def plain_port(cluster: LocalCluster, port: int) -> int | None:
-    return extra_port(_plain_directive(cluster), cluster, cluster.directives, port)
+    return extra_port(plain_directive(cluster), cluster, cluster.directives, port)
 
 
-def _plain_directive(cluster: LocalCluster) -> str:
+def url_port(cluster: LocalCluster, directives: Sequence[str]) -> int | None:
+    """The plain port of the first node. The others share it, and stand in for that node."""
+    return extra_port(plain_directive(cluster), cluster, directives, cluster.ports[0])
+
+
+def node_at(cluster: LocalCluster, port: int) -> int | None:
+    """The node that has this port, as its usual or its plain one."""
+    return next((own for own in cluster.ports if port in (own, plain_port(cluster, own))), None)
+
+
+def is_open(cluster: LocalCluster, port: int) -> bool:
+    """Whether a running node has this port now."""
+    if port == url_port(cluster, cluster.directives) and is_sharing(cluster):
+        return True
+    return (node := node_at(cluster, port)) is not None and cluster.process_of(node).is_alive()
+
+
+def plain_directive(cluster: LocalCluster) -> str:
     return PLAIN_TLS_PORT if cluster.tls else PLAIN_PORT
 
 
 def extra_port(directive: str, cluster: LocalCluster, directives: Sequence[str], port: int) -> int | None:
     """The first node gets the port of the directives. The others count on, like their own ports."""
-    recorded = cluster.plain_port if directive == _plain_directive(cluster) else 0
+    recorded = cluster.plain_port if directive == plain_directive(cluster) else 0
     first = values_of(directives).get(directive, str(recorded))
     if not (first.isdecimal() and len(first) <= 5 and int(first)):
         return None  # the node refuses an invalid value
@@ -67,7 +85,7 @@ def find_free_ports(host: str, count: int, *, away_from: int = 0) -> int:
 
 def require_free_ports(cluster: LocalCluster, ports: Iterable[int], directives: Sequence[str]) -> None:
     """Raise CliError if one of these nodes could not listen on all of its ports."""
-    host = cluster.listens_on
+    host, shared = cluster.listens_on, url_port(cluster, directives)
     for port in ports:
         if not cluster.standalone and port + BUS_PORT_OFFSET > MAX_PORT:
             raise CliError(
@@ -91,7 +109,10 @@ def require_free_ports(cluster: LocalCluster, ports: Iterable[int], directives: 
                     f"node {port} would get {use} {extra}, which the cluster needs for itself; "
                     f"choose a --port and a {option} that are further apart"
                 )
-            _require_free(host, extra, use, _extra_advice(extra, option), option)
+            if not (extra == shared and is_sharing(cluster)):
+                _require_free(host, extra, use, _extra_advice(extra, option), option)
+    if shared and not cluster.alive:  # whichever node starts first opens it
+        _require_free(host, shared, "plain port", _extra_advice(shared, "--plain-port"), "--plain-port")
 
 
 def require_free_socket(values: Mapping[str, str]) -> None:
@@ -124,12 +145,7 @@ def _extra_advice(port: int, option: str) -> str:
 
 def _holder_of(port: int) -> LocalServer | None:
     """The local server that has this port now, as a usual port or as a plain one."""
-    for server in take_inventory().servers:
-        cluster = server.cluster
-        for own in cluster.ports:
-            if port in (own, plain_port(cluster, own)) and cluster.process_of(own).is_alive():
-                return server
-    return None
+    return next((server for server in take_inventory().servers if is_open(server.cluster, port)), None)
 
 
 def _require_free(host: str, port: int, use: str, advice: str, option: str = "--port") -> None:

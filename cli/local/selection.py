@@ -1,6 +1,6 @@
 """The rule that says which local server a command means. All commands ask here.
 
-1. `--dir` or the port of a node names a server.
+1. `--dir` or the port of a node names a server. A plain port does too, and so the printed URL.
 2. Otherwise it is the one that runs in a default folder. If none runs there, it is the stopped one.
 3. If that leaves several, the usual one is a guess: the cluster on port 7000, or the standalone server on
    port 6379. Commands that may change keys refuse a guess.
@@ -17,6 +17,7 @@ from pathlib import Path
 
 from shoal.cli.errors import CliError
 from shoal.cli.local.inventory import Inventory, LocalServer, is_same_folder, take_inventory
+from shoal.cli.local.ports import is_open, node_at
 from shoal.cli.local.state import FIRST_PORT, default_directory, default_root, load_state
 from shoal.cli.network.addresses import DEFAULT_PORT, LOCAL_HOST
 
@@ -36,13 +37,17 @@ class Selection:
         return [server for server in self.inventory.servers if server is not self.server]
 
 
-def select(directory: Path | None = None, port: int | None = None) -> Selection:
-    """Apply the rule. Raises CliError if the record in `directory` cannot be read."""
+def select(directory: Path | None = None, port: int | None = None, *, usual_first: bool = False) -> Selection:
+    """Apply the rule. Raises CliError if the record in `directory` cannot be read.
+
+    With `usual_first`, even a stopped server with this usual port goes before one with this plain port.
+    """
     inventory = take_inventory()
     if directory is not None:
         candidates = _in_folder(inventory.servers, directory, port)
     elif port is not None:
-        candidates = _with_port(inventory.servers, port)
+        usual = [server for server in inventory.servers if usual_first and port in server.cluster.ports]
+        candidates = _with_port(usual or inventory.servers, port)
     else:
         candidates = _prefer(list(filter(_has_default_folder, inventory.servers)), _is_running)
     if len(candidates) == 1:
@@ -65,7 +70,7 @@ def to_delete(directory: Path | None, port: int | None) -> LocalServer:
     So a script whose `shoal up` failed on a taken port does not delete the server that has the port. A bare
     `shoal up` and `shoal down --delete` work beside other servers, unless one of these was started later.
     """
-    selection = select(directory, port)
+    selection = select(directory, port, usual_first=True)
     if not (server := selection.server):
         raise _not_found(selection, directory, port, "down --delete")
     is_sure = is_same_folder(server.directory, directory or default_directory(port or FIRST_PORT))
@@ -145,8 +150,9 @@ def _in_folder(servers: Sequence[LocalServer], directory: Path, port: int | None
 
 
 def _with_port(servers: Sequence[LocalServer], port: int) -> list[LocalServer]:
-    found = [server for server in servers if port in server.cluster.ports]
-    found = _prefer(found, lambda server: server.cluster.process_of(port).is_alive())
+    found = [server for server in servers if node_at(server.cluster, port)]
+    found = _prefer(found, lambda server: is_open(server.cluster, port))
+    found = _prefer(found, lambda server: port in server.cluster.ports)
     found = _prefer(found, lambda server: _is_default_of(server, port))
     return _prefer(_prefer(found, _is_running), _has_default_folder)
 

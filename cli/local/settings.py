@@ -85,12 +85,13 @@ def write_settings(path: Path, settings: Mapping[str, str]) -> None:
         file.writelines(f"{name} {value}\n" for name, value in settings.items())
 
 
-def change_setting(path: Path, name: str, value: str) -> None:
-    """Set one directive in a configuration file, and keep all else. Raises OSError."""
-    kept = re.sub(rf"(?mi)^{name}\s.*\n?", "", read_text(path)).rstrip("\n")
+def change_settings(path: Path, settings: Mapping[str, str]) -> None:
+    """Set directives in a configuration file in one step, and keep all else. Raises OSError."""
+    kept = re.sub(rf"(?mi)^({'|'.join(settings)})\s.*\n?", "", read_text(path)).rstrip("\n")
+    added = "".join(f"{name} {value}\n" for name, value in settings.items())
     temporary = path.with_name(f"{path.name}.{os.getpid()}.tmp")
     temporary.touch(0o600)
-    temporary.write_text(f"{kept}\n{name} {value}\n", "utf-8", "surrogateescape")
+    temporary.write_text(f"{kept}\n{added}", "utf-8", "surrogateescape")
     temporary.replace(path)
 
 

@@ -88,7 +88,6 @@ def test_the_folder_of_an_earlier_release_opens_and_stays_without_plain_ports(lo
     local.succeeds("up", *ALONE)
     local.succeeds("down")
     local.downgrade_record(LATER_FIELDS)
-    assert "holds a cluster without --plain" in local.fails("up", "--plain", "--detach")
     assert "Only cluster clients work" in local.succeeds("up", "--detach")
     assert require_state(local.directory).plain_port == 0
 

@@ -1,0 +1,48 @@
+"""Lets a local cluster of one or two shards fail over. Its primaries alone would have no majority."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from pathlib import Path
+
+import trio
+
+from shoal.cli.errors import ReplyError
+from shoal.cli.local.directives import effective_values
+from shoal.cli.local.settings import change_settings
+from shoal.cli.local.state import SETTINGS_FILE, LocalCluster, node_directory, writing_to
+from shoal.cli.network.client import Client
+from shoal.cli.topology.creation import JOIN_TIMEOUT, wait_for_voters
+from shoal.cli.topology.single_shard import SAFE_NODES, TWO_NODES, failover_warnings
+from shoal.cli.topology.slot_plans import SAFE_PRIMARIES
+from shoal.cli.topology.views import Topology
+
+_DIRECTIVE = "cluster-replicas-vote"
+
+
+async def let_replicas_vote(directory: Path, cluster: LocalCluster, links: Sequence[Client]) -> None:
+    """Turn the directive on where the shape needs it, unless the user has chosen a value."""
+    if not cluster.primaries < SAFE_PRIMARIES <= len(links):
+        return
+    for link in links:
+        home = node_directory(directory, link.address.port)
+        if _DIRECTIVE in effective_values(home, cluster.directives, cluster.include_folder):
+            continue
+        try:
+            await link.call("CONFIG", "SET", _DIRECTIVE, "yes")
+        except ReplyError:  # --server may name one that would not start with it
+            return
+        with writing_to(directory):
+            change_settings(home / SETTINGS_FILE, {_DIRECTIVE: "yes"})
+    with trio.move_on_after(JOIN_TIMEOUT):  # `majority_warnings` then reports it
+        await wait_for_voters(links)
+
+
+def majority_warnings(view: Topology) -> Iterator[str]:
+    """Why the replicas of this cluster would not take over by themselves."""
+    if view.single_shard is not None:
+        yield from failover_warnings(view)
+    elif view.replicas and len(view.nodes[0].view) < SAFE_NODES:
+        yield TWO_NODES
+    elif view.replicas and len(view.voter_ids) < SAFE_NODES:
+        yield f"Automatic failover needs {SAFE_PRIMARIES} primaries, or {_DIRECTIVE} yes on all nodes."
