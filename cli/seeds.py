@@ -6,9 +6,11 @@ from collections.abc import Sequence
 from contextlib import suppress
 
 from shoal.cli.errors import CliError, ConnectionLostError
+from shoal.cli.local.inventory import LocalServer
 from shoal.cli.local.membership import seed_addresses
-from shoal.cli.local.selection import to_connect
-from shoal.cli.network.addresses import Address, obvious_address
+from shoal.cli.local.ports import is_open
+from shoal.cli.local.selection import select, to_connect
+from shoal.cli.network.addresses import LOCAL_HOST, Address, obvious_address
 from shoal.cli.network.client import Credentials, connected
 from shoal.cli.topology.usual_ports import usual_address
 
@@ -43,6 +45,22 @@ def seeds_for_subject(subject: str) -> Sequence[Address]:
             return () if address is None or address in server.cluster.addresses else (address,)
     address = address or obvious_address(f"localhost:{subject}")
     return () if address is None else (address,)
+
+
+def local_owner(plain: Address) -> LocalServer | None:
+    """The running local cluster that has this plain port, even if the port is down."""
+    server = select(port=plain.port).server
+    if server is None or not server.is_running or plain.port in server.cluster.ports:
+        return None
+    return (
+        server if server.cluster.host == (LOCAL_HOST if plain.host == "localhost" else plain.host) else None
+    )
+
+
+def seeds_behind(plain: Address, owner: LocalServer) -> Sequence[Address]:
+    """For `shoal why`, which cannot rely on a plain port. Another server may have taken a closed one."""
+    nodes = seed_addresses(owner.cluster)
+    return nodes if is_open(owner.cluster, plain.port) else (plain, *nodes)
 
 
 def _find_local() -> Sequence[Address]:

@@ -17,7 +17,7 @@ from shoal.cli.migration.progress import progress_for
 from shoal.cli.migration.room import Room
 from shoal.cli.network.addresses import Address
 from shoal.cli.network.client import Client, Credentials, connected
-from shoal.cli.search_indexes import IndexCopier
+from shoal.cli.search_indexes import IndexCopier, databases_with_definitions
 from shoal.cli.topology.databases import name_databases
 from shoal.cli.topology.discovery import Cluster, expect_text
 from shoal.cli.topology.health import check
@@ -72,9 +72,11 @@ async def run_import(
         room.require(printer, force=force)
         has_functions = await copy_libraries(link, cluster, printer, replace=options.replace)
         indexes, rules = IndexCopier(cluster, printer, replace=options.replace), RuleCopier(cluster)
-        if transfers[0].source == 0:
-            await _select(cluster, link, transfers[0])
-            await indexes.copy_from_server(link, source_credentials)
+        indexed = (0, *await databases_with_definitions(link)) if "shoal_version" in info else (0,)
+        for each in transfers:
+            if each.source in indexed:
+                await _select(cluster, link, each)
+                await indexes.copy_from_server(link, source_credentials, each.target)
         with open_arrivals(cluster) as arrivals:
             importer = Importer(cluster, link, arrivals, options, copy=copy)
             linked = await _send(cluster, link, importer, rules, transfers, printer, copy=copy)

@@ -6,7 +6,7 @@ from contextlib import AbstractAsyncContextManager, suppress
 
 from shoal.cli.errors import CliError
 from shoal.cli.local.selection import folder_of_node
-from shoal.cli.local.state import require_state
+from shoal.cli.local.state import LocalCluster, require_state
 from shoal.cli.network.addresses import LOCAL_HOST, Address
 from shoal.cli.network.client import Credentials
 from shoal.cli.observe.observer import Observer, observing
@@ -20,8 +20,12 @@ def watching(
 
 def local_nodes(seed: Address) -> list[Address]:
     """The nodes that `shoal logs` and `shoal restart` can find, if the seed is one of them."""
+    return [seed, *cluster.addresses] if (cluster := local_cluster(seed)) else []
+
+
+def local_cluster(seed: Address) -> LocalCluster | None:
     with suppress(CliError):
-        addresses = require_state(folder_of_node(seed.port)).addresses
-        if Address(LOCAL_HOST if seed.host == "localhost" else seed.host, seed.port) in addresses:
-            return [seed, *addresses]
-    return []
+        cluster = require_state(folder_of_node(seed.port))
+        if Address(LOCAL_HOST if seed.host == "localhost" else seed.host, seed.port) in cluster.addresses:
+            return cluster
+    return None

@@ -5,10 +5,11 @@ from __future__ import annotations
 from dataclasses import asdict
 from math import inf
 
-from shoal.cli.commands.watching import local_nodes, watching
+from shoal.cli.commands.watching import local_cluster, local_nodes, watching
 from shoal.cli.console.output import Json, Printer
 from shoal.cli.diagnosis.clients import MIN_ROUNDS, may_be_refusing, refused_earlier
 from shoal.cli.diagnosis.finding import Finding
+from shoal.cli.diagnosis.plain_ports import closed_plain_ports
 from shoal.cli.diagnosis.reachability import cure_for_refusal, restart_advice
 from shoal.cli.diagnosis.rules import Diagnosis, with_sentences
 from shoal.cli.diagnosis.settings import examine_settings
@@ -33,10 +34,13 @@ async def run_why(
     text: str | None,
     kind: str | None,
     database: int,
+    plain_port: int | None,
 ) -> int:
     """Returns 1 if a problem affects the subject. Without a `text`, that is the database."""
     observer, findings = await _investigate(seed, credentials)
     survey = observer.survey
+    if local := local_cluster(seed):
+        findings += (with_sentences(each, survey) for each in closed_plain_ports(survey, local, plain_port))
     if text is None:
         text = f"db{database}" if database and survey.topology.whole_databases else "cluster"
     subject = find_subject(survey, text, kind, database)

@@ -61,6 +61,8 @@ class Import(Command):
         url = getattr(options, "from")
         (source,) = url.addresses
         tls = credentials.tls or (TlsOptions() if url.tls else None)
+        if files := url.tls_files:
+            tls = TlsOptions(cacert=files.get("cacert"), cert=files.get("cert"), key=files.get("key"))
         password = ask_password(f" of {source}") if options.from_askpass else options.from_pass
         login = Credentials(
             options.from_user or url.user,

@@ -11,7 +11,7 @@ from shoal.cli.console.argument_values import apply_url, natural, port_or_zero
 from shoal.cli.console.output import Printer
 from shoal.cli.declarations.command import Command, Work
 from shoal.cli.declarations.shared_options import add_seed
-from shoal.cli.network.addresses import Address, parse_seeds
+from shoal.cli.network.addresses import Address, obvious_address, parse_seeds
 
 if TYPE_CHECKING:
     from shoal.cli.network.client import Credentials
@@ -90,6 +90,10 @@ class Events(Command):
         )
 
 
+def _address_in(subject: str) -> Address | None:
+    return obvious_address(subject) or obvious_address(f"localhost:{subject}")
+
+
 class Why(Command):
     name = "why"
     reads_database = True
@@ -120,18 +124,32 @@ class Why(Command):
         )
 
     def prepare(self, options: Namespace) -> None:
-        from shoal.cli.seeds import seeds_for_subject
+        from shoal.cli.seeds import local_owner, seeds_behind, seeds_for_subject
 
         if not options.seeds and options.kind is None and "://" in options.subject:
             with suppress(ValueError):  # a key such as https://example.org
                 apply_url(url := parse_seeds(options.subject), options)
                 options.seeds, options.subject = url.addresses, None
         if not options.seeds and options.kind in (None, "node"):
-            options.seeds = seeds_for_subject(options.subject)
+            address = _address_in(options.subject)
+            if address and local_owner(address):
+                options.seeds, options.subject = (address,), None
+            else:
+                options.seeds = seeds_for_subject(options.subject)
+        options.plain_port = None
+        if len(options.seeds) == 1 and (owner := local_owner(plain := options.seeds[0])):
+            options.plain_port, options.seeds = plain.port, seeds_behind(plain, owner)
+            options.local_dir = owner.directory  # for its certificates
 
     def bind(self, options: Namespace, credentials: Credentials, printer: Printer) -> Work:
         from shoal.cli.commands.why import run_why
 
+        if (
+            options.subject
+            and options.seed not in options.seeds
+            and _address_in(options.subject) in options.seeds
+        ):
+            options.subject = None  # it names the plain port, which is no node
         return partial(
             run_why,
             options.seed,
@@ -140,4 +158,5 @@ class Why(Command):
             text=options.subject,
             kind=options.kind,
             database=options.database or 0,
+            plain_port=options.plain_port,
         )

@@ -213,19 +213,6 @@ def test_import_brings_all_databases_of_a_standalone_server(running, tmp_path, p
     assert contents(running) == FILLED
 
 
-def test_the_tool_does_not_take_a_plain_port_for_a_standalone_server(cluster, tmp_path):
-    entry = f"{HOST}:{cluster.plain_node.plain_port}"
-    for command in (
-        ("import", cluster.port, "--from", entry, "--replace"),
-        ("backup", entry, tmp_path),
-        ("check", entry),
-        ("why", "cluster", entry),
-    ):
-        refused = shoal(*command)
-        assert refused.status == 1 and f"{entry} is the plain port of a cluster" in refused.err, refused
-    assert contents(cluster) == FILLED
-
-
 def test_check_warns_of_a_node_on_which_a_cache_can_evict_a_queue(cluster):
     def warned() -> list[str]:
         return [

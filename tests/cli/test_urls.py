@@ -2,14 +2,19 @@
 
 from __future__ import annotations
 
+import io
 from collections.abc import Iterator
 
 import pytest
 
 from shoal import Server
+from shoal.cli.arguments import build_parser
 from shoal.cli.errors import CliError
+from shoal.cli.main import main
 from shoal.cli.migration.importer import Importer
-from tests.cli.conftest import HOST, shoal
+from shoal.cli.running import parse_arguments
+from tests.cli.conftest import HOST, shoal, shoal_process
+from tests.cli.mock_server import mock_server, nodes_reply
 from tests.cli.test_plain import FILLED, KEYS, contents, plain
 from tests.cli.test_plain import cluster as cluster
 from tests.cli.test_plain import running as running
@@ -119,3 +124,129 @@ def test_import_copies_function_libraries_and_replaces_one_only_on_request(clust
     assert "library shop is left out" in refusal(*command) and prices() == {1}
     succeeds(*command, "--replace")
     assert prices() == {2} and plain(old).fcall("price", 0) == 2
+
+
+def test_search_indexes_go_with_their_database(cluster, old):
+    plain(old, 0).execute_command("FT.CREATE", "books", "SKIPINITIALSCAN", "SCHEMA", "title", "TEXT")
+    plain(old, 0).hset("book", "title", "tides")
+    assert "Imported 40 keys." in succeeds("import", url(cluster.port, 4), "--from", url(old, 5))
+    entry = cluster.plain_node.plain_port
+    assert "and 1 search index" in succeeds("import", url(entry, 6), "--from", url(old, 0))
+    assert [each.id for each in plain(entry, 6).ft("books").search("tides").docs] == ["book"]
+    assert not plain(entry, 0).execute_command("FT._LIST")
+
+
+def test_a_cluster_is_not_imported_into_itself_even_without_config_get(cluster):
+    entry = cluster.plain_node.plain_port
+    plain(entry).execute_command("ACL", "SETUSER", "app", "on", ">pw", "~*", "+@all", "-config")
+    for source in (entry, url(entry, 1), f"redis://app:pw@{HOST}:{entry}/1"):
+        for target in (cluster.port, url(entry, 1), url(entry, 2)):
+            assert "is the plain port of a cluster" in refusal(
+                "import", target, "--from", source, "--replace"
+            )
+    assert contents(cluster) == FILLED
+
+
+# --- all commands --------------------------------------------------------------------------------------
+
+WITHOUT_A_SERVER = {"up", "ls", "check-rdb", "check-aof", "torture", "completion", "help", "version"}
+FOR_ONE_DATABASE = {
+    **dict.fromkeys(("stop", "kill", "pause", "resume", "restart"), "URL"),
+    "cli": "URL",
+    "call": "URL PING",
+    "why": "key URL",
+    "restore": "URL backup",
+    "import": "URL --from 1",
+}
+FOR_ALL_DATABASES = {
+    **dict.fromkeys(
+        ("down", "status", "logs", "scale", "check", "info", "dashboard", "top", "events"), "URL"
+    ),
+    **dict.fromkeys(("create", "reshard", "rebalance", "fix"), "URL"),
+    "add-node": "1 URL",
+    "del-node": "URL 1",
+    "set-timeout": "URL 100",
+    "backup": "URL backup",
+}
+
+
+def test_each_declaration_gets_the_whole_url_and_has_decided_about_its_database():
+    parser, lines = build_parser(), FOR_ONE_DATABASE | FOR_ALL_DATABASES
+    assert parser._known.keys() == WITHOUT_A_SERVER | lines.keys()
+    for name, line in lines.items():
+        words = line.replace("URL", f"rediss://ada:pw@{HOST}:6379/0?ssl_ca_certs=/a%20b").split()
+        options = parse_arguments(parser, [name, *words])
+        assert (options.database, options.user, options.password, options.cacert) == (0, "ada", "pw", "/a b")
+        assert name == "cli" or options.declaration.reads_database == (name in FOR_ONE_DATABASE), name
+
+
+def test_the_commands_for_a_cluster_find_it_behind_any_plain_port(cluster, tmp_path):
+    for node in cluster.nodes:
+        assert shoal("info", node.plain_port, "--json").document["keys"] == 4 * 41
+    entry = url(cluster.plain_node.plain_port, 1)
+    move = ("reshard", "--databases", 1, "--to", cluster.nodes[0].port, "--dry-run")
+    for name, *rest in (("check",), ("events",), ("top",), ("fix",), ("backup", tmp_path), move):
+        done = shoal(name, entry, *rest)
+        assert (done.status, done.err) == (0, f"shoal {name} covers all databases, not only database 1.\n")
+    assert len(list(tmp_path.glob("*.rdb"))) == 3
+
+
+def test_a_tunnel_to_a_plain_port_does_not_lead_to_another_cluster_with_its_usual_port(cluster):
+    info = ("shoal_version:0.3.0", "redis_mode:standalone", "run_id:elsewhere", "tcp_port:6379")
+    with mock_server(
+        nodes_reply("\r\n".join((f"listener0:name=tcp,port={cluster.port}", *info, "")))
+    ) as tunnel:
+        assert "does not lead to the same cluster" in refusal("call", tunnel, "FLUSHALL")
+    assert contents(cluster) == FILLED
+
+
+def test_why_looks_for_a_key_in_the_database_of_its_url(cluster):
+    entry = cluster.plain_node.plain_port
+    home = f"Database 1 lives on {HOST}:{cluster.primary_of_database(1).port}"
+    assert succeeds("why", url(entry, 1)).startswith(home)
+    assert home in succeeds("why", "b", url(entry, 1))
+    assert "3 of 3 nodes answer" in succeeds("why", f"{HOST}:{entry}")
+    assert "does not serve database 16" in refusal("why", "b", url(entry, 16))
+
+
+# --- the cluster of shoal up ---------------------------------------------------------------------------
+
+
+@pytest.fixture
+def up(tmp_path, monkeypatch):
+    """The JSON document of two shards with TLS, in a default folder."""
+    monkeypatch.setenv("XDG_STATE_HOME", str(tmp_path))
+    options = ("--plain", "--tls", "--port", 0, "--primaries", 2, "--replicas", 0)
+    yield shoal_process("up", "--detach", "--json", *options).document
+    shoal("down")
+
+
+def test_the_shell_reaches_a_whole_database_and_says_when_it_leaves_one_out(up, capsysbinary, monkeypatch):
+    def cli(*arguments: object, input: bytes = b"") -> tuple[list[str], str]:
+        monkeypatch.setattr("sys.stdin", io.TextIOWrapper(io.BytesIO(input)))
+        assert main(["cli", *map(str, arguments)]) == 0
+        out, err = capsysbinary.readouterr()
+        return out.decode().split(), err.decode()
+
+    assert cli("DBSIZE") == (["0"], "")
+    cli(up["url"], "MSET", "a", 1, "b", 2)
+    assert cli("-n", 1, "GET", "b") == cli("-n", 1, "DBSIZE") == (["2"], "")
+    assert sorted(cli("-n", 1, "--scan")[0]) == ["a", "b"]
+    assert cli("DBSIZE") == (["0"], "This is only database 0; -n 1 has 2 keys.\n")
+    assert cli("-n", 0, "DBSIZE") == (["0"], "")
+    lines = b"SET a 0\nSELECT 1\nFLUSHDB\nDBSIZE\nSELECT 0\nDBSIZE\n"
+    assert cli(input=lines) == (["OK", "OK", "OK", "0", "OK", "1"], "")
+
+
+def test_why_names_a_plain_port_that_is_down(up):
+    def causes(kind: str, *subject: object) -> list[str]:
+        return [each["cause"] for each in shoal("why", *subject, "--json").document[kind]]
+
+    first, second = sorted(up["nodes"], key=lambda node: node["plain_port"])
+    succeeds("check", up["url"])
+    succeeds("kill", second["address"])
+    assert causes("cautions").count("plain-port-down") == 1
+    assert causes("findings", up["url"].replace("/1?", "/2?")).count("plain-port-down") == 0
+    closed = up["url"].replace(f"{first['plain_port']}/1", f"{second['plain_port']}/2")
+    assert "plain-port-down" in causes("findings", closed)
+    assert "plain-port-down" in causes("findings", second["plain_port"])
