@@ -3,6 +3,7 @@
 - views.py: CLUSTER NODES as values. Start here.
 - discovery.py, key_counts.py, migrations.py, readiness.py: reading the state of all nodes.
 - standalone.py: the same for a node that is not in cluster mode.
+- plain_ports.py, usual_ports.py: finding one kind of port from the other.
 - health.py, advice.py, reports.py: the checks of `shoal check`, and their output.
 - slot_plans.py, load_plans.py: which node should get which slots.
 - creation.py, agreement.py, rejoin.py: joining nodes with CLUSTER MEET.

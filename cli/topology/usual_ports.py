@@ -10,7 +10,7 @@ from collections.abc import Mapping
 from contextlib import suppress
 
 from shoal.cli.console.output import text_of
-from shoal.cli.errors import CliError
+from shoal.cli.errors import CliError, ReplyError
 from shoal.cli.network.addresses import Address, parse_address
 from shoal.cli.network.client import Client, Credentials, connected
 from shoal.cli.tasks import for_each
@@ -28,7 +28,11 @@ async def usual_address(address: Address, credentials: Credentials) -> Address:
             if not await _is_plain_port(link, info):
                 return address
             candidates = await _candidates(link, info, "tcp" if credentials.tls is None else "tls")
-    except CliError:
+    except CliError as problem:
+        if isinstance(problem, ReplyError) and problem.code == "CLUSTERDOWN":
+            raise CliError(
+                f"the shard behind the plain port {address} is down; give a node's usual port"
+            ) from problem
         return address
     failures = []
     for candidate in candidates:
@@ -92,4 +96,6 @@ def _fields(text: str, separator: str) -> dict[str, str]:
 
 async def _read_info(link: Client, section: str) -> dict[str, str]:
     (reply,) = await link.call_many([("INFO", section)])
+    if isinstance(reply, ReplyError) and reply.code == "CLUSTERDOWN":  # only a plain port says so to INFO
+        raise reply
     return parse_info(text_of(reply)) if isinstance(reply, bytes) else {}
