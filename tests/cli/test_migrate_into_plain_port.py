@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
+from types import SimpleNamespace
 
 import pytest
 import redis
@@ -12,6 +13,7 @@ from tests.cli.conftest import HOST
 from tests.cli.test_plain import FILLED, KEYS, contents, plain
 from tests.cli.test_plain import cluster as cluster
 from tests.cli.test_plain import running as running
+from tests.processes.migration.lossy_relay import LossyRelay
 
 pytestmark = pytest.mark.processes
 
@@ -39,3 +41,12 @@ def test_a_key_that_is_sent_onto_itself_stays(cluster, database):
     with pytest.raises(redis.ResponseError, match="IOERR"):
         plain(port, database).migrate(HOST, port, ["db"], database, 200, replace=True)
     assert contents(cluster) == FILLED
+
+
+def test_a_key_that_arrived_is_recognized_after_a_lost_reply(cluster, other):
+    source = plain(cluster.plain_node.plain_port)
+    with LossyRelay(SimpleNamespace(port=other)) as relay:
+        for key, is_lost in (("key:1", False), ("key:2", True)):  # the first one sets up the connection
+            relay.drop_next_reply = is_lost
+            source.migrate(HOST, relay.port, [key], 6, 30_000)
+    assert (source.get("key:2"), plain(other, 6).get("key:2")) == (None, "2")
