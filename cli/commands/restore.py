@@ -30,6 +30,7 @@ from shoal.cli.network.blocking import BlockingClient
 from shoal.cli.network.client import Client, Command, Credentials, connected
 from shoal.cli.search_indexes import IndexCopier, databases_with_definitions, read_definitions
 from shoal.cli.snapshot_server import loaded, read_formats
+from shoal.cli.topology.databases import name_databases
 from shoal.cli.topology.discovery import Cluster, expect_integer, expect_ok
 from shoal.cli.topology.health import check
 from shoal.cli.topology.info_fields import keys_by_database, parse_info
@@ -51,6 +52,7 @@ async def run_restore(
     options: MigrateOptions,
     *,
     source: Path,
+    database: int | None,
     dry_run: bool,
     yes: bool,
     force: bool,
@@ -61,6 +63,8 @@ async def run_restore(
     if 0 < slots < SLOT_COUNT:
         printer.warning(f"This backup lacks {count(SLOT_COUNT - slots, 'slot')}.")
     sizes = {snapshot.path: _check_file(snapshot.path, printer) for snapshot in snapshots}
+    if database is not None:
+        sizes = _only(database, sizes, printer)
     # A script gives --replace on purpose, so only a person is asked.
     asks = options.replace and not (dry_run or yes) and sys.stdin.isatty()
     if asks and not confirm(printer, f"Overwrite the keys of {seed} with {source}?", assume_yes=False):
@@ -82,13 +86,27 @@ async def run_restore(
             try:
                 for part in parts:
                     printer.step(f"{'Comparing' if dry_run else 'Restoring'} {part.snapshot.path.name}")
-                    await restorer.restore(part, used[part.snapshot.path])
+                    await restorer.restore(part, used[part.snapshot.path], only=database)
                 tally = Tally(held=restorer.restored) if dry_run else await arrivals.count()
             except CliError as problem:
                 partly = [] if dry_run else [_PARTLY_RESTORED]
                 raise CliError(str(problem), [*problem.details, *partly]) from problem
     _summarize(restorer, tally, printer, dry_run=dry_run, replace=options.replace)
     return 1 if printer.errors else 0
+
+
+def _only(
+    database: int, sizes: Mapping[Path, Mapping[int, int]], printer: Printer
+) -> dict[Path, dict[int, int]]:
+    """Keep the database that the target's URL names."""
+    present = {index for keys in sizes.values() for index in keys}
+    if present and database not in present:
+        raise CliError(
+            f"the backup has keys only in {name_databases(present)}; leave /{database} out of the URL"
+        )
+    if others := present - {database}:
+        printer.warning(f"Leaving out {name_databases(others)}, because the URL ends in /{database}.")
+    return {path: {database: keys[database]} if database in keys else {} for path, keys in sizes.items()}
 
 
 async def _measure(part: Part, databases: Sequence[int], room: Room) -> None:
@@ -231,13 +249,13 @@ class Restorer:
         self.rules = RuleCopier(cluster)
         self.indexes = IndexCopier(cluster, printer, replace=options.replace, dry_run=dry_run)
 
-    async def restore(self, part: Part, databases: Sequence[int]) -> None:
+    async def restore(self, part: Part, databases: Sequence[int], *, only: int | None) -> None:
         password = secrets.token_hex()  # other users of this machine must not read the backup
         slots = part.wanted_slots()
         with loaded(part.snapshot.path, password) as (address, source, skipped_indexes):
             await self._copy_libraries(source)
             async with connected(address, Credentials(password=password)) as link:
-                await self._copy_indexes(link, slots)
+                await self._copy_indexes(link, slots, only)
                 if skipped_indexes:
                     self.indexes.note_missed(
                         f"Any search indexes in {part.snapshot.path.name} are left out, because Shoal cannot "
@@ -253,9 +271,11 @@ class Restorer:
                     if not self._dry_run:
                         await self._copy_split_rules(link)
 
-    async def _copy_indexes(self, source: Client, slots: int) -> None:
+    async def _copy_indexes(self, source: Client, slots: int, only: int | None) -> None:
         whole = [each for each in await databases_with_definitions(source) if _slots_in(each, slots)]
         for database in (0, *whole):
+            if only not in (None, database):
+                continue
             await source.select(database)
             await self.indexes.copy(await read_definitions(source), database)
             await self.indexes.copy_dictionaries(source, database)

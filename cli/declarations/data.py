@@ -12,7 +12,6 @@ from shoal.cli.console.output import Printer
 from shoal.cli.console.terminal import ask_password
 from shoal.cli.declarations.command import Command, Work
 from shoal.cli.declarations.shared_options import add_option, add_seed, add_transfer_options, migrate_options
-from shoal.cli.errors import CliError
 
 if TYPE_CHECKING:
     from shoal.cli.network.client import Credentials
@@ -124,6 +123,7 @@ class Restore(Command):
     examples = (
         "  shoal restore 127.0.0.1:7000 /var/backups/cluster\n"
         "  shoal restore 6379 dump.rdb --dry-run\n"
+        "  shoal restore redis://127.0.0.1:6379/1 /var/backups/cluster       only its database 1\n"
         "The backup may come from any kind of server. A key that exists with another value is reported and\n"
         "kept, unless --replace is given."
     )
@@ -143,14 +143,13 @@ class Restore(Command):
     def bind(self, options: Namespace, credentials: Credentials, printer: Printer) -> Work:
         from shoal.cli.commands.restore import run_restore
 
-        if options.database is not None:
-            raise CliError(f"shoal restore loads all databases; leave /{options.database} out of the URL")
         return partial(
             run_restore,
             options.seed,
             credentials,
             printer,
             migrate_options(options),
+            database=options.database,
             source=Path(options.directory),
             dry_run=options.dry_run,
             yes=options.yes,

@@ -191,6 +191,16 @@ def test_the_commands_for_a_cluster_find_it_behind_any_plain_port(cluster, tmp_p
     assert len(list(tmp_path.glob("*.rdb"))) == 3
 
 
+def test_restore_changes_only_the_database_of_its_url(cluster, tmp_path):
+    entry = cluster.plain_node.plain_port
+    plain(entry, 0).execute_command("FT.CREATE", "books", "SCHEMA", "title", "TEXT")
+    succeeds("backup", entry, tmp_path)
+    plain(entry).flushall()
+    assert "only in databases 0, 1, 2, 3" in refusal("restore", url(entry, 5), tmp_path)
+    assert "Restored 41 keys." in succeeds("restore", url(entry, 1), tmp_path)
+    assert contents(cluster) == [{}, FILLED[1], {}, {}]
+
+
 def test_a_tunnel_to_a_plain_port_does_not_lead_to_another_cluster_with_its_usual_port(cluster):
     info = ("shoal_version:0.3.0", "redis_mode:standalone", "run_id:elsewhere", "tcp_port:6379")
     with mock_server(
