@@ -12,7 +12,6 @@ from shoal.cli.console.output import Printer
 from shoal.cli.console.terminal import ask_password
 from shoal.cli.declarations.command import Command, Work
 from shoal.cli.declarations.shared_options import add_option, add_seed, add_transfer_options, migrate_options
-from shoal.cli.errors import CliError
 
 if TYPE_CHECKING:
     from shoal.cli.network.client import Credentials
@@ -24,10 +23,14 @@ def _add_force(parser: ArgumentParser) -> None:
 
 class Import(Command):
     name = "import"
+    reads_database = True
     summary = "move or copy the keys of a standalone server into a cluster or another server"
     examples = (
-        "  shoal import 127.0.0.1:7000 --from 127.0.0.1:6379             moves every key of database 0\n"
-        "  shoal import 127.0.0.1:7000 --from 127.0.0.1:6379 --copy      leaves them there as well\n"
+        "  shoal import 7000 --from OLD:6379             moves every database that the target also has\n"
+        "  shoal import 7000 --from OLD:6379 --copy      leaves the keys there as well\n"
+        "  shoal import 7000 --from redis://OLD/2        moves only database 2\n"
+        "  shoal import redis://NEW/1 --from redis://OLD/0      moves only database 0, into database 1\n"
+        "Function libraries and search indexes are copied.\n"
         "A key the cluster already has is reported and skipped, unless the values are equal or --replace\n"
         "is given. The source may be in use meanwhile. If the target evicts, the source keeps its keys."
     )
@@ -40,7 +43,7 @@ class Import(Command):
             type=one_server,
             required=True,
             metavar="HOST:PORT",
-            help="the server with the keys",
+            help="the server with the keys; a URL with a number means only that database",
         )
         add_option(parser, "from-user", help="user name for the source server")
         add_option(parser, "from-pass", metavar="PASSWORD", help="password for the source server")
@@ -55,10 +58,10 @@ class Import(Command):
         from shoal.cli.network.tls import TlsOptions
 
         url = getattr(options, "from")
-        if url.database:
-            raise CliError(f"shoal import reads only database 0; leave /{url.database} out of --from")
         (source,) = url.addresses
         tls = credentials.tls or (TlsOptions() if url.tls else None)
+        if files := url.tls_files:
+            tls = TlsOptions(cacert=files.get("cacert"), cert=files.get("cert"), key=files.get("key"))
         password = ask_password(f" of {source}") if options.from_askpass else options.from_pass
         login = Credentials(
             options.from_user or url.user,
@@ -74,6 +77,8 @@ class Import(Command):
             migrate_options(options),
             source=source,
             source_credentials=login,
+            source_database=url.database,
+            target_database=options.database,
             copy=options.copy,
             force=options.force,
         )
@@ -113,10 +118,12 @@ class Backup(Command):
 
 class Restore(Command):
     name = "restore"
+    reads_database = True
     summary = "load a backup or a snapshot into a cluster or a standalone server"
     examples = (
         "  shoal restore 127.0.0.1:7000 /var/backups/cluster\n"
         "  shoal restore 6379 dump.rdb --dry-run\n"
+        "  shoal restore redis://127.0.0.1:6379/1 /var/backups/cluster       only its database 1\n"
         "The backup may come from any kind of server. A key that exists with another value is reported and\n"
         "kept, unless --replace is given."
     )
@@ -142,6 +149,7 @@ class Restore(Command):
             credentials,
             printer,
             migrate_options(options),
+            database=options.database,
             source=Path(options.directory),
             dry_run=options.dry_run,
             yes=options.yes,
