@@ -8,8 +8,8 @@ from functools import partial
 
 import trio
 
-from shoal.node.runtime.disk.loading import LoadingFailed
-from shoal.node.runtime.network.listener import RETRY_AFTER_S, accept_forever, accept_some
+from shoal.node.runtime.disk.aof_loader import LoadingFailed
+from shoal.node.runtime.network.listener import ACCEPT_SECONDS, RETRY_AFTER_S, accept_forever, accept_some
 from shoal.node.runtime.network.reactor import Reactor
 from shoal.node.runtime.network.shared_port.descriptors import fetch, offer
 from shoal.node.runtime.network.shared_port.request import SharingRequest
@@ -25,7 +25,7 @@ _START_SECONDS = 3.0
 
 class SharedPort:
     def __init__(self, request: SharingRequest, reactor: Reactor, tls_clients: TlsClients, log: Log) -> None:
-        self._request, self._log = request, log
+        self._request, self._reactor, self._log = request, reactor, log
         self._server, self._nursery = reactor.server, reactor.nursery
         self._is_tls = request.attribute == "cluster_plain_tls_port"
         self._admit = partial(tls_clients.accept if self._is_tls else reactor.accept, kind=PlainSession)
@@ -86,11 +86,27 @@ class SharedPort:
     async def _accept_in_turn(self, listening: socket.socket) -> None:
         """A node that is fit sleeps until a client connects. Any other polls, to report its recovery."""
         while True:
-            if self._enter_rank():
+            if not self._enter_rank():
+                self._accept(listening)
+            elif self._is_tls:  # handshakes are tasks too, so a task cannot outrun them
                 await trio.lowlevel.wait_readable(listening)
-            is_fit = self._enter_rank()
-            if not (self._accept(listening) and is_fit):
-                await trio.sleep(RETRY_AFTER_S)
+                if self._enter_rank() and self._accept(listening):
+                    continue
+            else:
+                await self._accept_in_reactor(listening)
+            await trio.sleep(RETRY_AFTER_S)
+
+    async def _accept_in_reactor(self, listening: socket.socket) -> None:
+        """Returns when a client is left waiting. Waking a task for each would cost more than serving it."""
+        ended = trio.Event()
+
+        def on_client() -> None:
+            if not (self._enter_rank() and self._accept(listening)):
+                self._reactor.unregister(listening)
+                ended.set()
+
+        self._reactor.register(listening, on_client)
+        await ended.wait()
 
     def _accept(self, listening: socket.socket) -> bool:
         """Returns False if it is another node's turn, or if descriptors or memory ran out."""
@@ -100,7 +116,9 @@ class SharedPort:
         limit = (
             config.max_new_tls_connections_per_cycle if self._is_tls else config.max_new_connections_per_cycle
         )
-        return accept_some(listening, self._admit if self._own_port else socket.socket.close, limit)
+        return accept_some(
+            listening, self._admit if self._own_port else socket.socket.close, limit, ACCEPT_SECONDS
+        )
 
     def _enter_rank(self) -> bool:
         """Returns whether this node is fit: it has loaded, is in the cluster, and takes plain clients."""
