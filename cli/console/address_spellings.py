@@ -30,7 +30,7 @@ def respell_address(command: ArgumentParser, args: Sequence[str]) -> list[str]:
 
 def take_url(command: ArgumentParser, args: list[str]) -> Seeds | None:
     """Reduce a URL to its address, for a command that finds a local server by `--port`. Returns the URL."""
-    if command._option_string_actions.keys() & {"--port", "--host", "--user"} != {"--port", "--user"}:
+    if _positionals(command) or not command._option_string_actions.keys() >= {"--port", "--user"}:
         return None
     found = _positional_indexes(command, args)
     if not found or "://" not in args[found[0]]:

@@ -15,6 +15,7 @@ from shoal.cli.console.terminal import print_stderr
 from shoal.cli.declarations.command import Command, Work
 from shoal.cli.declarations.shared_options import add_move_options, add_option, migrate_options
 from shoal.cli.errors import CliError
+from shoal.cli.network.addresses import LOCAL_HOST
 
 if TYPE_CHECKING:
     from shoal.cli.local.inventory import LocalServer
@@ -176,7 +177,7 @@ class Down(Command):
         options.meant = (
             to_delete(_given_directory(options), options.port) if options.delete else _choose(options)
         )
-        options.dir = options.meant.directory
+        options.dir = _require_host(options, options.meant).directory
 
     def bind(self, options: Namespace, credentials: Credentials, printer: Printer) -> Work:
         from shoal.cli.commands.down import run_down
@@ -327,6 +328,14 @@ NODE_COMMANDS = (
 
 def _add_port(parser: ArgumentParser, text: str = "port of a node (default: what shoal ls marks)") -> None:
     parser.add_argument("--port", type=port, help=text)
+    parser.add_argument("--host", help="its host, which must be that of shoal up")
+
+
+def _require_host(options: Namespace, server: LocalServer) -> LocalServer:
+    """The URL of another machine must not stop a local server that has the same port."""
+    if options.host not in (None, server.cluster.host, LOCAL_HOST, "localhost"):
+        raise CliError(f"{options.host} is not the host of {server.name}; see shoal ls")
+    return server
 
 
 def _add_directory(parser: ArgumentParser) -> None:
@@ -346,7 +355,7 @@ def _choose(options: Namespace) -> LocalServer:
     server, has_others = to_manage(_given_directory(options), options.port)
     if has_others and not (options.dir or options.port):
         print_stderr(escape(f"Using {server.name}. For the other local servers, see shoal ls."))
-    return server
+    return _require_host(options, server)
 
 
 def _choose_directory(options: Namespace) -> Path:

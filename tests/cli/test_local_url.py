@@ -13,6 +13,7 @@ from redis.backoff import NoBackoff
 from redis.retry import Retry
 
 from shoal.cli.local import nodes
+from shoal.cli.local.descriptions import url_of
 from shoal.cli.local.state import require_state
 from tests.cli.conftest import HOST, ask, eventually, shoal
 from tests.cli.test_local import ALONE
@@ -117,6 +118,15 @@ def test_the_commands_for_local_clusters_take_the_url(local):
     assert local.address(3) in succeeds("pause", url) and local.address(3) in succeeds("resume", url)
     assert local.address(2) in succeeds("stop", port + 2)
     assert "Stopped 3 nodes" in succeeds("down", url)
+
+
+def test_the_host_of_a_url_must_be_that_of_the_cluster(local):
+    local.succeeds("up", *ALONE, "--plain-port", 0)
+    local.succeeds("down")
+    local.downgrade_record((*LATER_FIELDS, "plain_port"), host="127.0.0.2")
+    url = url_of(local.directory, require_state(local.directory))
+    assert "is not the host" in shoal("down", url.replace("127.0.0.2", "127.0.0.3")).err
+    assert "No node was running" in succeeds("down", url)
 
 
 def test_any_start_finishes_a_conversion_that_was_interrupted(local, monkeypatch, tmp_path):
