@@ -4,22 +4,24 @@ from __future__ import annotations
 
 from shoal.node.commands.call import Call
 from shoal.node.commands.registry import COMMANDS, command
-from shoal.node.commands.spec import Arg, Flag
+from shoal.node.commands.spec import Arg, Flag, RunsOn
 from shoal.node.resp.replies import Reply, Status
 
 
 def help_command(container: str, *, since: str, acl: frozenset[str] | set[str] = frozenset()) -> None:
     """Add a HELP subcommand to an existing container."""
+    parent = COMMANDS[container.lower().encode()]
 
     @command(
         f"{container}|HELP",
         arity=2,
         flags=Flag.LOADING | Flag.STALE,
-        group=COMMANDS[container.lower().encode()].group,
+        group=parent.group,
         since=since,
         complexity="O(1)",
         summary="Returns the syntax and summary of each subcommand.",
         acl=acl,
+        runs_on=parent.runs_on or RunsOn.ANY_NODE,
     )
     def show_help(call: Call) -> Reply:
         return _lines(container)

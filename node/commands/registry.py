@@ -10,7 +10,7 @@ import sys
 from collections.abc import Callable
 from typing import TypeVar
 
-from shoal.node.commands.spec import Arg, ChannelSpec, CommandSpec, Flag, Handler, KeySpec
+from shoal.node.commands.spec import Arg, ChannelSpec, CommandSpec, Flag, Handler, KeySpec, Merged, RunsOn
 
 COMMANDS: dict[bytes, CommandSpec] = {}
 """Every command by its lower-case name. Subcommands are in their container's `subcommands`."""
@@ -49,12 +49,16 @@ def command(
     internal: bool = False,
     permission_of: str = "",
     is_shard_query: bool = False,
+    runs_on: RunsOn | None = None,
+    merged: Merged | None = None,
 ) -> Callable[[H], H]:
     """Declare a command (`GET`) or a subcommand (`CONFIG|GET`, after its `container`).
 
     `arity` counts the name (and the subcommand's name): negative means at least. `acl` names
-    categories beyond those that follow from flags and group.
+    categories beyond those that follow from flags and group. `runs_on` and `merged` are for plain ports.
     """
+    if (merged is not None) != (runs_on is not None and runs_on.is_several):
+        raise ValueError(f"{name}: declare `merged` if and only if it runs on several nodes")
 
     def register(handler: H) -> H:
         add(
@@ -78,6 +82,9 @@ def command(
                 permission_of=permission_of,
                 is_shard_query=is_shard_query,
                 handler=handler,
+                runs_on=runs_on
+                or _implied_place(name, handler, is_for_nodes=internal and bool(permission_of)),
+                merged=merged,
             )
         )
         return handler
@@ -85,7 +92,18 @@ def command(
     return register
 
 
-def container(name: str, *, group: str, since: str, summary: str, flags: Flag = Flag.NONE) -> None:
+def _implied_place(name: str, handler: Handler, *, is_for_nodes: bool) -> RunsOn | None:
+    """A built-in command inherits only a refusal, because a wrong default would give partial answers."""
+    if is_for_nodes:
+        return RunsOn.USUAL_PORT
+    parent = COMMANDS.get(name.rpartition("|")[0].lower().encode())
+    place = None if parent is None else parent.runs_on
+    return place if place and (place.is_refused or not handler.__module__.startswith("shoal.")) else None
+
+
+def container(
+    name: str, *, group: str, since: str, summary: str, flags: Flag = Flag.NONE, runs_on: RunsOn | None = None
+) -> None:
     """Declare a command that only holds subcommands, such as CONFIG."""
     add(
         CommandSpec(
@@ -96,6 +114,7 @@ def container(name: str, *, group: str, since: str, summary: str, flags: Flag = 
             since=since,
             complexity="Varies with the subcommand.",
             summary=summary,
+            runs_on=runs_on,
         )
     )
 

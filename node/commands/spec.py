@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 from dataclasses import field
-from enum import IntFlag
+from enum import Enum, IntFlag, auto
 from functools import cached_property
 
 from shoal.lazy_dataclasses import dataclass
@@ -57,6 +57,60 @@ class KeyUse(IntFlag):
     NOT_KEY = 256
     INCOMPLETE = 512
     VARIABLE_FLAGS = 1024
+
+
+class RunsOn(Enum):
+    """Where a plain port runs a command without keys. One with keys goes to their owner."""
+
+    ENTRY = auto()
+    """The node that the client has reached. It is about the connection, so a transaction cannot hold it."""
+    ANY_NODE = auto()
+    """The entry, or in a transaction its primary."""
+    ANY_SHARD = auto()
+    """One primary of the database. All would answer alike, or it asks the others itself."""
+    ONLY_SHARD = auto()
+    """The primary of a whole database. It is refused in a spread one."""
+    ALL_SLOTS = auto()
+    """Each slot of the database, exactly once."""
+    DATABASE_SHARDS = auto()
+    """The working primaries of the database."""
+    WORKING_SHARDS = auto()
+    """All working primaries. It is about what ends with a process, such as a log."""
+    WORKING_NODES = auto()
+    """The same with all other nodes, because each may have clients."""
+    ALL_SHARDS = auto()
+    """All primaries. It fails if a shard has none."""
+    USUAL_PORT = auto()
+    """It is refused, because it needs a certain node."""
+    CLUSTER_PORT = auto()
+    """It is refused, as by a server without a cluster."""
+
+    @property
+    def is_refused(self) -> bool:
+        return self in (RunsOn.USUAL_PORT, RunsOn.CLUSTER_PORT)
+
+    @property
+    def is_several(self) -> bool:
+        return RunsOn.ALL_SLOTS.value <= self.value <= RunsOn.ALL_SHARDS.value
+
+
+class Merged(Enum):
+    """How the replies of several nodes become one. See `server/plain/declared_merges.py`."""
+
+    FIRST = auto()
+    BEST = auto()
+    """A success rather than an error, and a value rather than a null."""
+    RANDOM = auto()
+    SUM = auto()
+    SUM_BY_NAME = auto()
+    LEAST = auto()
+    LEAST_OF_EACH = auto()
+    JOINED = auto()
+    DISTINCT = auto()
+    REPORTS = auto()
+    """Texts for people, one after the other."""
+    SPECIAL = auto()
+    """By a rule for this command alone. Not for plug-ins."""
 
 
 NOWHERE_FIXED = 0
@@ -215,6 +269,9 @@ class CommandSpec:
     """Whether it only reads, through `Call.ask_shards`. Other nodes then need only PSYNC's permission."""
     handler: Handler | None = None
     subcommands: dict[bytes, CommandSpec] = field(default_factory=dict)
+    runs_on: RunsOn | None = None
+    """Without it, a plug-in's command without keys runs on `RunsOn.ANY_SHARD`."""
+    merged: Merged | None = None
 
     @cached_property
     def full_name(self) -> str:

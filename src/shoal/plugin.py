@@ -14,6 +14,8 @@ from shoal.node.commands.spec import (
     Arg,
     Flag,
     KeyUse,
+    Merged,
+    RunsOn,
     all_keys,
     block,
     counted_keys,
@@ -67,7 +69,7 @@ __all__ = [
     # commands
     "command", "container", "describe_plug_in", "Call", "Database", "KeyWait", "Flag", "KeyUse",
     "one_key", "all_keys", "key_at", "counted_keys", "Arg", "key_arg", "token", "one_of", "block",
-    "require_integer", "require_float",
+    "require_integer", "require_float", "RunsOn", "Merged",
     # long commands
     "Budget", "Steps",
     # commands for all shards

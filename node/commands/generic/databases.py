@@ -5,7 +5,7 @@ from __future__ import annotations
 from shoal.node.commands.call import Call
 from shoal.node.commands.options import SYNTAX_ERROR, check_database, parse_int32
 from shoal.node.commands.registry import command
-from shoal.node.commands.spec import Arg, Flag, one_of, token
+from shoal.node.commands.spec import Arg, Flag, Merged, RunsOn, one_of, token
 from shoal.node.resp.replies import OK, CommandError, Reply
 
 DANGEROUS = frozenset({"keyspace", "dangerous"})
@@ -26,6 +26,8 @@ FLUSH_HISTORY = (("4.0.0", "Accepts `ASYNC`."), ("6.2.0", "Accepts `SYNC`."))
     acl=DANGEROUS,
     tips=EVERY_SHARD,
     history=FLUSH_HISTORY,
+    runs_on=RunsOn.ALL_SLOTS,
+    merged=Merged.FIRST,
 )
 def flushdb(call: Call, *mode: bytes) -> Reply:
     require_flush_mode(mode)
@@ -48,6 +50,8 @@ def flushdb(call: Call, *mode: bytes) -> Reply:
     acl=DANGEROUS,
     tips=EVERY_SHARD,
     history=FLUSH_HISTORY,
+    runs_on=RunsOn.ALL_SLOTS,
+    merged=Merged.FIRST,
 )
 def flushall(call: Call, *mode: bytes) -> Reply:
     """Propagated even if the dataset is empty, because a replica's may not be."""
@@ -88,6 +92,7 @@ def require_flush_mode(mode: tuple[bytes, ...]) -> None:
     summary="Exchanges the contents of two databases.",
     arguments=(Arg("index1", "integer"), Arg("index2", "integer")),
     acl=DANGEROUS,
+    runs_on=RunsOn.ANY_SHARD,
 )
 def swapdb(call: Call, index1: bytes, index2: bytes) -> Reply:
     if not call.has_databases:

@@ -5,7 +5,7 @@ from __future__ import annotations
 from shoal.node.commands.call import Call
 from shoal.node.commands.options import SCAN_ARGS, ScanOptions, parse_cursor, parse_scan_options
 from shoal.node.commands.registry import command
-from shoal.node.commands.spec import Arg, Flag
+from shoal.node.commands.spec import Arg, Flag, Merged, RunsOn
 from shoal.node.dataset.algorithms.glob import select_matching
 from shoal.node.dataset.database import Database
 from shoal.node.dataset.types.values import type_name
@@ -25,6 +25,8 @@ RANDOM_KEY_ATTEMPTS = 100
     arguments=(*SCAN_ARGS, Arg("type", token="TYPE", optional=True, since="6.0.0")),
     tips=("nondeterministic_output", "request_policy:special", "response_policy:special"),
     history=(("6.0.0", "Accepts `TYPE`."),),
+    runs_on=RunsOn.ALL_SLOTS,
+    merged=Merged.SPECIAL,
 )
 def scan(call: Call, cursor: bytes, *args: bytes) -> Reply:
     start = parse_cursor(cursor)
@@ -58,6 +60,8 @@ def _filter_keys(db: Database, keys: list[bytes], options: ScanOptions) -> list[
     arguments=(Arg("pattern", "pattern"),),
     acl={"dangerous"},
     tips=("request_policy:all_shards", "nondeterministic_output_order"),
+    runs_on=RunsOn.ALL_SLOTS,
+    merged=Merged.JOINED,
 )
 def keys(call: Call, pattern: bytes) -> Reply:
     every = call.db.visible_keys()
@@ -76,6 +80,8 @@ def keys(call: Call, pattern: bytes) -> Reply:
     complexity="O(1)",
     summary="Returns a randomly chosen key.",
     tips=("request_policy:all_shards", "response_policy:special", "nondeterministic_output"),
+    runs_on=RunsOn.ALL_SLOTS,
+    merged=Merged.RANDOM,
 )
 def randomkey(call: Call) -> Reply:
     """A primary deletes the expired keys it picks. A replica only hides them, so it limits its attempts."""
@@ -97,6 +103,8 @@ def randomkey(call: Call) -> Reply:
     summary="Returns how many keys the selected database has.",
     acl={"keyspace"},
     tips=("request_policy:all_shards", "response_policy:agg_sum"),
+    runs_on=RunsOn.ALL_SLOTS,
+    merged=Merged.SUM,
 )
 def dbsize(call: Call) -> Reply:
     return call.db.count_visible()

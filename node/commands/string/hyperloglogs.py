@@ -7,7 +7,7 @@ from collections.abc import Callable
 
 from shoal.node.commands.call import Call
 from shoal.node.commands.registry import command
-from shoal.node.commands.spec import Arg, Flag, KeyUse, all_keys, key_arg, key_at, one_key
+from shoal.node.commands.spec import Arg, Flag, KeyUse, RunsOn, all_keys, key_arg, key_at, one_key
 from shoal.node.commands.string.write_back import write_back
 from shoal.node.dataset.types import hyperloglog
 from shoal.node.dataset.types.hyperloglog import REGISTERS, CorruptSketchError
@@ -201,6 +201,7 @@ _INSPECTIONS: dict[bytes, Callable[[Call, bytes, bytearray], Reply]] = {
     complexity="N/A",
     summary="Checks that sparse and dense HyperLogLogs agree and are accurate.",
     internal=True,
+    runs_on=RunsOn.ANY_SHARD,
 )
 def pfselftest(call: Call) -> Reply:
     sparse, dense = hyperloglog.empty(), hyperloglog.empty()

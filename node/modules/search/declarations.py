@@ -9,6 +9,8 @@ from shoal.plugin import (
     Integer,
     KeyUse,
     Memory,
+    Merged,
+    RunsOn,
     Setting,
     YesNo,
     command,
@@ -113,7 +115,7 @@ def _declare(
     command(
         name, arity=arity, flags=flags, keys=(keys,) if keys else (), group="module", acl={"search"},
         since="8.0.0", complexity=complexity, summary=summary, internal=bool(permission_of),
-        permission_of=permission_of,
+        permission_of=permission_of, runs_on=None if keys or permission_of else RunsOn.ANY_SHARD,
     )(lazy(f"{_PACKAGE}.{module}", handler))  # fmt: skip
 
 
@@ -169,6 +171,7 @@ _declare("FT.SPELLCHECK", -3, _READ, "spelling.checking.ft_spellcheck", "O(N) fo
 command(
     "FT.CONFIG", arity=-3, flags=Flag.ADMIN | Flag.NOSCRIPT, group="module", since="8.0.0",
     complexity=_CONSTANT, summary="Reads or changes the directives of search, by their older names.",
+    runs_on=RunsOn.ALL_SHARDS, merged=Merged.FIRST,
 )(lazy(f"{_PACKAGE}.configuring", "ft_config"))
 
 # The commands of RediSearch 1.

@@ -11,6 +11,7 @@ from shoal.plugin import (
     Flag,
     Integer,
     KeyUse,
+    RunsOn,
     Text,
     all_keys,
     block,
@@ -115,7 +116,7 @@ _COMPACTS = Flag.WRITES_OTHER_KEYS
 _ADD = {"flags": _ADDS | _COMPACTS, "keys": one_key(_ADDED_TO)}
 _STEP = {"flags": _ADDS | _COMPACTS, "keys": one_key(_CHANGED)}
 _RULE = {"keys": (key_at(1, _CHANGED), key_at(2, _CHANGED))}
-_QUERY = {"flags": _READS, "is_shard_query": True}
+_QUERY = {"flags": _READS, "is_shard_query": True, "runs_on": RunsOn.ANY_SHARD}
 _READ = {"flags": _READS, "keys": one_key(KeyUse.RO | KeyUse.ACCESS)}
 
 _PER_RULE = "O(M) for M compaction rules."
@@ -199,5 +200,6 @@ _declare(
 _declare(
     "TIMESERIES.REFRESHCLUSTER", "managing.refresh_cluster", -1,
     "Does nothing, because a node always knows the other shards.", flags=_READS, since="1.6.0",
+    runs_on=RunsOn.ANY_SHARD,
 )
 # fmt: on

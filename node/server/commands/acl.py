@@ -7,7 +7,7 @@ from functools import partial
 from shoal.cluster.effects import Level, LogLine
 from shoal.node.commands.help import help_command
 from shoal.node.commands.registry import command, container
-from shoal.node.commands.spec import Arg, Flag
+from shoal.node.commands.spec import Arg, Flag, RunsOn
 from shoal.node.dataset.algorithms.numbers import require_integer
 from shoal.node.resp.replies import OK, CommandError, Reply, SetReply
 from shoal.node.server.acl.lines import AclError
@@ -35,6 +35,7 @@ container(
     group="server",
     since="6.0.0",
     summary="Groups the subcommands that manage users and their permissions.",
+    runs_on=RunsOn.ENTRY,
 )
 help_command("ACL", since="6.0.0")
 
@@ -55,6 +56,7 @@ help_command("ACL", since="6.0.0")
     ),
     arguments=(Arg("username"), Arg("rule", optional=True, multiple=True)),
     tips=("request_policy:all_nodes", "response_policy:all_succeeded"),
+    runs_on=RunsOn.ENTRY,
 )
 def acl_setuser(session: ServerSession, name: bytes, *rules: bytes) -> Reply:
     if shared := session.shared_state:
@@ -73,6 +75,7 @@ def acl_setuser(session: ServerSession, name: bytes, *rules: bytes) -> Reply:
     summary="Deletes users and disconnects their clients.",
     arguments=(Arg("username", multiple=True),),
     tips=("request_policy:all_nodes", "response_policy:all_succeeded"),
+    runs_on=RunsOn.ENTRY,
 )
 def acl_deluser(session: ServerSession, *names: bytes) -> Reply:
     if DEFAULT in names:
@@ -95,6 +98,7 @@ def acl_deluser(session: ServerSession, *names: bytes) -> Reply:
         ("7.0.0", "Returns selectors, and formats keys and channels as rules."),
     ),
     arguments=(Arg("username"),),
+    runs_on=RunsOn.ENTRY,
 )
 def acl_getuser(session: ServerSession, name: bytes) -> Reply:
     user = session.server.acl.users.get(name)
@@ -124,6 +128,7 @@ def _permissions(selector: Selector) -> dict[bytes, Reply]:
     since="6.0.0",
     complexity=_PER_USER,
     summary="Returns the names of all users.",
+    runs_on=RunsOn.ENTRY,
 )
 def acl_users(session: ServerSession) -> Reply:
     return sorted(session.server.acl.users)
@@ -137,6 +142,7 @@ def acl_users(session: ServerSession) -> Reply:
     since="6.0.0",
     complexity=_PER_USER,
     summary="Returns every user as a line of an ACL file.",
+    runs_on=RunsOn.ENTRY,
 )
 def acl_list(session: ServerSession) -> Reply:
     return [*session.server.acl.lines]
@@ -150,6 +156,7 @@ def acl_list(session: ServerSession) -> Reply:
     since="6.0.0",
     complexity="O(1)",
     summary="Returns the name of this connection's user.",
+    runs_on=RunsOn.ENTRY,
 )
 def acl_whoami(session: ServerSession) -> Reply:
     return session.user.name
@@ -164,6 +171,7 @@ def acl_whoami(session: ServerSession) -> Reply:
     complexity="O(1).",
     summary="Checks whether a user may run a command, without running it.",
     arguments=(Arg("username"), Arg("command"), Arg("arg", optional=True, multiple=True)),
+    runs_on=RunsOn.ENTRY,
 )
 def acl_dryrun(session: ServerSession, name: bytes, *line: bytes) -> Reply:
     argv = list(line)
@@ -190,6 +198,7 @@ def acl_dryrun(session: ServerSession, name: bytes, *line: bytes) -> Reply:
     complexity="O(1): the command table has a fixed size.",
     summary="Returns all command categories, or the commands in one.",
     arguments=(Arg("categoryname", optional=True),),
+    runs_on=RunsOn.ENTRY,
 )
 def acl_cat(session: ServerSession, *category: bytes) -> Reply:
     catalog = session.server.acl.catalog
@@ -212,6 +221,7 @@ def acl_cat(session: ServerSession, *category: bytes) -> Reply:
     complexity="O(1)",
     summary="Returns a cryptographically random password.",
     arguments=(Arg("bits", "integer", optional=True),),
+    runs_on=RunsOn.ENTRY,
 )
 def acl_genpass(session: ServerSession, *size: bytes) -> Reply:
     if len(size) > 1:
@@ -240,6 +250,7 @@ def acl_genpass(session: ServerSession, *size: bytes) -> Reply:
     since="6.0.0",
     complexity=_PER_USER,
     summary="Replaces all users with those in the ACL file.",
+    runs_on=RunsOn.ENTRY,
 )
 def acl_load(session: ServerSession) -> Reply:
     _require_file(session)
@@ -263,6 +274,7 @@ def acl_load(session: ServerSession) -> Reply:
     complexity=_PER_USER,
     summary="Writes all users to the ACL file.",
     tips=("request_policy:all_nodes", "response_policy:all_succeeded"),
+    runs_on=RunsOn.ENTRY,
 )
 def acl_save(session: ServerSession) -> Reply:
     _require_file(session)

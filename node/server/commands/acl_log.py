@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from shoal.node.commands.registry import command
-from shoal.node.commands.spec import Arg, Flag, one_of, token
+from shoal.node.commands.spec import Arg, Flag, Merged, RunsOn, one_of, token
 from shoal.node.dataset.algorithms.numbers import require_integer
 from shoal.node.resp.replies import OK, Reply
 from shoal.node.server.acl.log import LogEntry
@@ -22,6 +22,8 @@ DEFAULT_COUNT = 10
     complexity="O(N) for N entries returned.",
     summary="Returns or clears the log of denied commands and failed logins.",
     arguments=(one_of("operation", Arg("count", "integer"), token("RESET"), optional=True),),
+    runs_on=RunsOn.WORKING_NODES,
+    merged=Merged.SPECIAL,
 )
 def acl_log(session: ServerSession, *args: bytes) -> Reply:
     log = session.server.acl.log

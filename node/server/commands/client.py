@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from shoal.node.commands.help import help_command
 from shoal.node.commands.registry import command, container
-from shoal.node.commands.spec import Arg, Flag, one_of, token
+from shoal.node.commands.spec import Arg, Flag, Merged, RunsOn, one_of, token
 from shoal.node.commands.timeouts import parse_timeout_ms
 from shoal.node.dataset.algorithms.numbers import parse_integer
 from shoal.node.resp.replies import NO_REPLY, OK, CommandError, Reply, Verbatim
@@ -30,6 +30,7 @@ container(
     group="connection",
     since="2.4.0",
     summary="Groups the subcommands that inspect and control connections.",
+    runs_on=RunsOn.ENTRY,
 )
 help_command("CLIENT", since="5.0.0")
 
@@ -42,6 +43,7 @@ help_command("CLIENT", since="5.0.0")
     since="5.0.0",
     complexity="O(1)",
     summary="Returns this connection's ID.",
+    runs_on=RunsOn.ENTRY,
 )
 def client_id(session: ServerSession) -> Reply:
     return session.id
@@ -56,6 +58,7 @@ def client_id(session: ServerSession) -> Reply:
     complexity="O(1)",
     summary="Returns this connection's line of CLIENT LIST.",
     tips=("nondeterministic_output",),
+    runs_on=RunsOn.ENTRY,
 )
 def client_info(session: ServerSession) -> Reply:
     return Verbatim(describe(session, b"CLIENT", b"INFO") + b"\n")
@@ -92,6 +95,8 @@ def client_info(session: ServerSession) -> Reply:
         ("8.0.0", "Returns the I/O thread."),
     ),
     tips=("nondeterministic_output",),
+    runs_on=RunsOn.WORKING_NODES,
+    merged=Merged.SPECIAL,
 )
 def client_list(session: ServerSession, *options: bytes) -> Reply:
     sessions = [client for client in session.server.all_clients() if not client.closing or client is session]
@@ -173,6 +178,8 @@ def _client_id(text: bytes) -> int:
         ("6.2.0", "Accepts `LADDR`."),
         ("7.4.0", "Accepts `MAXAGE`."),
     ),
+    runs_on=RunsOn.WORKING_NODES,
+    merged=Merged.SPECIAL,
 )
 def client_kill(session: ServerSession, *args: bytes) -> Reply:
     is_old_style = len(args) == 1
@@ -202,6 +209,7 @@ def client_kill(session: ServerSession, *args: bytes) -> Reply:
     since="2.6.9",
     complexity="O(1)",
     summary="Returns this connection's name.",
+    runs_on=RunsOn.ENTRY,
 )
 def client_getname(session: ServerSession) -> Reply:
     return session.name or None
@@ -217,6 +225,7 @@ def client_getname(session: ServerSession) -> Reply:
     summary="Names this connection.",
     arguments=(Arg("connection-name"),),
     tips=("request_policy:all_nodes", "response_policy:all_succeeded"),
+    runs_on=RunsOn.ENTRY,
 )
 def client_setname(session: ServerSession, name: bytes) -> Reply:
     session.name = checked_name(name)
@@ -233,6 +242,7 @@ def client_setname(session: ServerSession, name: bytes) -> Reply:
     summary="Records the name or version of this connection's client library.",
     arguments=(one_of("attr", Arg("libname", token="LIB-NAME"), Arg("libver", token="LIB-VER")),),
     tips=("request_policy:all_nodes", "response_policy:all_succeeded"),
+    runs_on=RunsOn.ENTRY,
 )
 def client_setinfo(session: ServerSession, attribute: bytes, value: bytes) -> Reply:
     keyword = attribute.lower()
@@ -257,6 +267,7 @@ def client_setinfo(session: ServerSession, attribute: bytes, value: bytes) -> Re
     complexity="O(1)",
     summary="Turns replies on or off, or skips the next one.",
     arguments=(one_of("on_off_skip", token("ON"), token("OFF"), token("SKIP")),),
+    runs_on=RunsOn.ENTRY,
 )
 def client_reply(session: ServerSession, mode: bytes) -> Reply:
     keyword = mode.lower()
@@ -286,6 +297,8 @@ def client_reply(session: ServerSession, mode: bytes) -> Reply:
         one_of("mode", token("WRITE"), token("ALL"), optional=True, since="6.2.0"),
     ),
     history=(("6.2.0", "Accepts the modes `WRITE` and `ALL`."),),
+    runs_on=RunsOn.ALL_SHARDS,
+    merged=Merged.FIRST,
 )
 def client_pause(session: ServerSession, timeout: bytes, *mode: bytes) -> Reply:
     keyword = mode[0].lower() if len(mode) == 1 else b"" if mode else b"all"
@@ -307,6 +320,8 @@ def client_pause(session: ServerSession, timeout: bytes, *mode: bytes) -> Reply:
     since="6.2.0",
     complexity="O(N) for N paused clients.",
     summary="Ends a pause that CLIENT PAUSE started.",
+    runs_on=RunsOn.ALL_SHARDS,
+    merged=Merged.FIRST,
 )
 def client_unpause(session: ServerSession) -> Reply:
     session.server.pause.operator_until_ms = 0
@@ -323,6 +338,7 @@ def client_unpause(session: ServerSession) -> Reply:
     complexity="O(1)",
     summary="Sets whether this connection is exempt from client eviction.",
     arguments=(_ON_OFF,),
+    runs_on=RunsOn.ENTRY,
 )
 def client_no_evict(session: ServerSession, switch: bytes) -> Reply:
     session.no_evict = _is_on(switch)
@@ -338,6 +354,7 @@ def client_no_evict(session: ServerSession, switch: bytes) -> Reply:
     complexity="O(1)",
     summary="Says what this client understands, such as the redirects of a replica.",
     arguments=(Arg("capability", multiple=True),),
+    runs_on=RunsOn.ENTRY,
 )
 def client_capa(session: ServerSession, *capabilities: bytes) -> Reply:
     if b"redirect" in map(bytes.lower, capabilities):
@@ -354,6 +371,7 @@ def client_capa(session: ServerSession, *capabilities: bytes) -> Reply:
     complexity="O(1)",
     summary="Sets whether this connection leaves the last access of keys unchanged.",
     arguments=(_ON_OFF,),
+    runs_on=RunsOn.ENTRY,
 )
 def client_no_touch(session: ServerSession, switch: bytes) -> Reply:
     session.no_touch = _is_on(switch)
@@ -379,6 +397,8 @@ def _is_on(switch: bytes) -> bool:
         Arg("client-id", "integer"),
         one_of("timeout_error", token("TIMEOUT"), token("ERROR"), optional=True),
     ),
+    runs_on=RunsOn.WORKING_NODES,
+    merged=Merged.SPECIAL,
 )
 def client_unblock(session: ServerSession, client: bytes, *how: bytes) -> Reply:
     number, keyword = parse_unblocking(client, *how)

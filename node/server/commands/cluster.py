@@ -10,7 +10,7 @@ from shoal.cluster.slots import SLOT_COUNT, key_slot
 from shoal.cluster.state.view import Node
 from shoal.node.commands.help import help_command
 from shoal.node.commands.registry import command, container
-from shoal.node.commands.spec import Arg, Flag
+from shoal.node.commands.spec import Arg, Flag, RunsOn
 from shoal.node.dataset.algorithms.numbers import require_integer
 from shoal.node.resp.replies import OK, CommandError, Reply, Verbatim
 from shoal.node.server.cluster.cluster_mode import ClusterMode
@@ -26,6 +26,7 @@ container(
     group="cluster",
     since="3.0.0",
     summary="Groups the subcommands that inspect and change the cluster.",
+    runs_on=RunsOn.CLUSTER_PORT,
 )
 help_command("CLUSTER", since="5.0.0")
 
@@ -340,6 +341,7 @@ def cluster_getkeysinslot(session: ServerSession, slot: bytes, count: bytes) -> 
     complexity="O(1)",
     summary="Lets this connection read from a replica.",
     acl={"connection"},
+    runs_on=RunsOn.CLUSTER_PORT,
 )
 def readonly(session: ServerSession) -> Reply:
     return _set_readonly(session, True)
@@ -354,6 +356,7 @@ def readonly(session: ServerSession) -> Reply:
     complexity="O(1)",
     summary="Cancels READONLY, so that a replica redirects this connection's reads.",
     acl={"connection"},
+    runs_on=RunsOn.CLUSTER_PORT,
 )
 def readwrite(session: ServerSession) -> Reply:
     return _set_readonly(session, False)
@@ -375,6 +378,7 @@ def _set_readonly(session: ServerSession, is_on: bool) -> Reply:
     complexity="O(1)",
     summary="Lets the next command reach a slot that is being imported.",
     acl={"connection"},
+    runs_on=RunsOn.CLUSTER_PORT,
 )
 def asking(session: ServerSession) -> Reply:
     cluster_of(session)

@@ -7,7 +7,7 @@ from dataclasses import replace
 
 from shoal.node.commands.help import help_command
 from shoal.node.commands.registry import COMMANDS, command, plug_in_name
-from shoal.node.commands.spec import Arg, CommandSpec, Flag, KeyUse
+from shoal.node.commands.spec import Arg, CommandSpec, Flag, KeyUse, RunsOn
 from shoal.node.dataset.algorithms.glob import compile_glob
 from shoal.node.resp.replies import CommandError, Reply, SetReply, Status
 from shoal.node.server.commands.command_docs import command_docs, command_info, use_names
@@ -31,6 +31,7 @@ _PER_ARGUMENT = "O(N) for N arguments."
     summary="Returns the arity, flags and key positions of every command.",
     acl={"connection"},
     tips=_UNORDERED,
+    runs_on=RunsOn.ANY_NODE,
 )
 def all_commands(session: ServerSession) -> Reply:
     return _fixed(session, _all_infos)
@@ -45,6 +46,7 @@ def all_commands(session: ServerSession) -> Reply:
     complexity="O(1)",
     summary="Returns how many commands the server has.",
     acl={"connection"},
+    runs_on=RunsOn.ANY_NODE,
 )
 def command_count(session: ServerSession) -> Reply:
     return len(_commands(session))
@@ -62,6 +64,7 @@ def command_count(session: ServerSession) -> Reply:
     arguments=(Arg("command-name", optional=True, multiple=True),),
     acl={"connection"},
     tips=_UNORDERED,
+    runs_on=RunsOn.ANY_NODE,
 )
 def command_info_(session: ServerSession, *names: bytes) -> Reply:
     if not names:
@@ -82,6 +85,7 @@ def command_info_(session: ServerSession, *names: bytes) -> Reply:
     arguments=(Arg("command-name", optional=True, multiple=True),),
     acl={"connection"},
     tips=_UNORDERED,
+    runs_on=RunsOn.ANY_NODE,
 )
 def command_docs_(session: ServerSession, *names: bytes) -> Reply:
     if not names:
@@ -113,6 +117,7 @@ def command_docs_(session: ServerSession, *names: bytes) -> Reply:
     ),
     acl={"connection"},
     tips=_UNORDERED,
+    runs_on=RunsOn.ANY_NODE,
 )
 def command_list(session: ServerSession, *options: bytes) -> Reply:
     if not options:
@@ -142,6 +147,7 @@ def command_list(session: ServerSession, *options: bytes) -> Reply:
     summary="Returns the keys among a command's arguments.",
     acl={"connection"},
     arguments=(Arg("command"), Arg("arg", optional=True, multiple=True)),
+    runs_on=RunsOn.ANY_NODE,
 )
 def command_getkeys(session: ServerSession, *argv: bytes) -> Reply:
     return [key for key, _ in _keys(argv)]
@@ -157,6 +163,7 @@ def command_getkeys(session: ServerSession, *argv: bytes) -> Reply:
     summary="Returns the keys among a command's arguments, and how it uses each.",
     acl={"connection"},
     arguments=(Arg("command"), Arg("arg", optional=True, multiple=True)),
+    runs_on=RunsOn.ANY_NODE,
 )
 def command_getkeysandflags(session: ServerSession, *argv: bytes) -> Reply:
     return [[key, SetReply([Status(name.encode()) for name in use_names(use)])] for key, use in _keys(argv)]

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from shoal.node.commands.help import help_command
 from shoal.node.commands.registry import command, container
-from shoal.node.commands.spec import Arg, Flag, one_of, token
+from shoal.node.commands.spec import Arg, Flag, Merged, RunsOn, one_of, token
 from shoal.node.resp.replies import OK, CommandError, Reply
 from shoal.node.server.commands.slowlog import describe_entries, parse_count
 from shoal.node.server.monitoring.slowlog import Slowlog
@@ -39,6 +39,8 @@ def _log(session: ServerSession, name: bytes) -> Slowlog:
     summary="Returns the latest entries of a command log, newest first.",
     arguments=(Arg("count", "integer"), _TYPE),
     tips=("request_policy:all_nodes", "nondeterministic_output"),
+    runs_on=RunsOn.WORKING_SHARDS,
+    merged=Merged.SPECIAL,
 )
 def commandlog_get(session: ServerSession, count: bytes, name: bytes) -> Reply:
     limit = parse_count(count)
@@ -55,6 +57,8 @@ def commandlog_get(session: ServerSession, count: bytes, name: bytes) -> Reply:
     summary="Returns how many entries a command log holds.",
     arguments=(_TYPE,),
     tips=("request_policy:all_nodes", "response_policy:agg_sum", "nondeterministic_output"),
+    runs_on=RunsOn.WORKING_SHARDS,
+    merged=Merged.SUM,
 )
 def commandlog_len(session: ServerSession, name: bytes) -> Reply:
     return len(_log(session, name).entries)
@@ -70,6 +74,8 @@ def commandlog_len(session: ServerSession, name: bytes) -> Reply:
     summary="Empties a command log.",
     arguments=(_TYPE,),
     tips=("request_policy:all_nodes", "response_policy:all_succeeded"),
+    runs_on=RunsOn.WORKING_SHARDS,
+    merged=Merged.FIRST,
 )
 def commandlog_reset(session: ServerSession, name: bytes) -> Reply:
     _log(session, name).entries.clear()

@@ -9,7 +9,7 @@ from shoal.cluster.effects import Level, LogLine
 from shoal.cluster.events import LayoutRewritten, LayoutSet
 from shoal.node.commands.help import help_command
 from shoal.node.commands.registry import command, container
-from shoal.node.commands.spec import Arg, Flag, block
+from shoal.node.commands.spec import Arg, Flag, Merged, RunsOn, block
 from shoal.node.dataset.algorithms.glob import compile_glob
 from shoal.node.resp.replies import OK, CommandError, Reply
 from shoal.node.server.cluster.shared_state.shared_state import SharedState
@@ -41,6 +41,7 @@ help_command("CONFIG", since="5.0.0")
     summary="Returns the directives whose names match any of the patterns, with their values.",
     history=(("7.0.0", "Accepts more than one pattern."),),
     arguments=(block("parameter", Arg("parameter"), multiple=True),),
+    runs_on=RunsOn.ANY_SHARD,
 )
 def config_get(session: ServerSession, *patterns: bytes) -> Reply:
     config = session.server.config
@@ -69,6 +70,8 @@ def config_get(session: ServerSession, *patterns: bytes) -> Reply:
     history=(("7.0.0", "Accepts more than one directive."),),
     arguments=(block("parameter_value", Arg("parameter"), Arg("value"), multiple=True),),
     tips=("request_policy:all_nodes", "response_policy:all_succeeded"),
+    runs_on=RunsOn.ALL_SHARDS,
+    merged=Merged.FIRST,
 )
 def config_set(session: ServerSession, *args: bytes) -> Reply:
     if session.is_on_plain_port and session.shared_state is not None:
@@ -160,6 +163,8 @@ def _refusal(name: str, reason: str) -> CommandError:
     complexity="O(1)",
     summary="Resets the counters that INFO reports.",
     tips=("request_policy:all_nodes", "response_policy:all_succeeded"),
+    runs_on=RunsOn.WORKING_NODES,
+    merged=Merged.FIRST,
 )
 def config_resetstat(session: ServerSession) -> Reply:
     session.server.reset_statistics()
@@ -175,6 +180,8 @@ def config_resetstat(session: ServerSession) -> Reply:
     complexity="O(1)",
     summary="Brings the configuration file up to date with the running configuration.",
     tips=("request_policy:all_nodes", "response_policy:all_succeeded"),
+    runs_on=RunsOn.ALL_SHARDS,
+    merged=Merged.FIRST,
 )
 def config_rewrite(session: ServerSession) -> Reply:
     return rewrite_config(session.server)

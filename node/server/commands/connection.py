@@ -7,7 +7,7 @@ import re
 from shoal.cluster.state.names import safe_zone
 from shoal.node.commands.options import check_database, parse_int32
 from shoal.node.commands.registry import command
-from shoal.node.commands.spec import Arg, Flag, block
+from shoal.node.commands.spec import Arg, Flag, RunsOn, block
 from shoal.node.dataset.algorithms.numbers import parse_integer
 from shoal.node.resp.replies import OK, PONG, CommandError, Reply, Status, quoted
 from shoal.node.server.acl.users import DEFAULT
@@ -35,6 +35,7 @@ find_unfit_byte = re.compile(rb"[^!-~]").search
     summary="Returns PONG, or the given message.",
     arguments=(Arg("message", optional=True),),
     tips=("request_policy:all_shards", "response_policy:all_succeeded"),
+    runs_on=RunsOn.ANY_NODE,
 )
 def ping(session: ServerSession, *message: bytes) -> Reply:
     if len(message) > 1:
@@ -53,6 +54,7 @@ def ping(session: ServerSession, *message: bytes) -> Reply:
     complexity="O(1)",
     summary="Returns its argument.",
     arguments=(Arg("message"),),
+    runs_on=RunsOn.ANY_NODE,
 )
 def echo(session: ServerSession, message: bytes) -> Reply:
     return message
@@ -67,6 +69,7 @@ def echo(session: ServerSession, message: bytes) -> Reply:
     complexity="O(1)",
     summary="Switches this connection to another database.",
     arguments=(Arg("index", "integer"),),
+    runs_on=RunsOn.ENTRY,
 )
 def select(session: ServerSession, index: bytes) -> Reply:
     number = parse_int32(index)
@@ -87,6 +90,7 @@ def select(session: ServerSession, index: bytes) -> Reply:
     summary="Logs this connection in with a password and an optional user name.",
     arguments=(Arg("username", optional=True, since="6.0.0"), Arg("password")),
     history=(("6.0.0", "Accepts a `username`."),),
+    runs_on=RunsOn.ENTRY,
 )
 def auth(session: ServerSession, *args: bytes) -> Reply:
     if len(args) > 2:
@@ -122,6 +126,7 @@ def auth(session: ServerSession, *args: bytes) -> Reply:
             "Keeps the current protocol if `protover` is omitted.",
         ),
     ),
+    runs_on=RunsOn.ENTRY,
 )
 def hello(session: ServerSession, *args: bytes) -> Reply:
     resp = session.resp
@@ -195,6 +200,7 @@ def checked_name(name: bytes) -> bytes:
     summary="Disconnects this client after sending its pending replies.",
     deprecated_since="7.2.0",
     replaced_by="just closing the connection",
+    runs_on=RunsOn.ENTRY,
 )
 def quit_(session: ServerSession, *ignored: bytes) -> Reply:
     session.close_after_reply()
@@ -209,6 +215,7 @@ def quit_(session: ServerSession, *ignored: bytes) -> Reply:
     since="6.2.0",
     complexity="O(1)",
     summary="Restores this connection's initial state.",
+    runs_on=RunsOn.ENTRY,
 )
 def reset(session: ServerSession) -> Reply:
     session.reset()

@@ -6,7 +6,7 @@ from collections.abc import Callable
 
 from shoal.cluster.effects import Level, LogLine
 from shoal.node.commands.registry import command
-from shoal.node.commands.spec import Flag
+from shoal.node.commands.spec import Flag, RunsOn
 from shoal.node.dataset.algorithms.glob import glob_match
 from shoal.node.dataset.algorithms.numbers import INT64_MAX, parse_float, require_integer
 from shoal.node.dataset.dataset_check import check_dataset
@@ -57,6 +57,7 @@ Subcommand = Callable[..., Reply]
     complexity="Varies with the subcommand.",
     summary="Groups the subcommands that inspect the server and inject faults for tests.",
     internal=True,
+    runs_on=RunsOn.ONLY_SHARD,
 )
 def debug(session: ServerSession, name: bytes, *args: bytes) -> Reply:
     session.require_permission("DEBUG", session.server.config.enable_debug_command)

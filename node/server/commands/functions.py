@@ -6,7 +6,7 @@ from functools import partial
 
 from shoal.node.commands.help import help_command
 from shoal.node.commands.registry import command, container
-from shoal.node.commands.spec import Arg, Flag, KeyUse, counted_keys, key_arg, one_of, token
+from shoal.node.commands.spec import Arg, Flag, KeyUse, Merged, RunsOn, counted_keys, key_arg, one_of, token
 from shoal.node.dataset.algorithms.glob import glob_match
 from shoal.node.dataset.algorithms.numbers import parse_integer
 from shoal.node.persistence.functions_payload import dump_functions, restore_functions
@@ -92,6 +92,8 @@ help_command("FUNCTION", since="7.0.0")
     tips=_EVERYWHERE,
     arguments=(token("REPLACE", optional=True), Arg("function-code")),
     summary="Adds or replaces a function library.",
+    runs_on=RunsOn.ALL_SHARDS,
+    merged=Merged.FIRST,
 )
 def function_load(session: ServerSession, *args: bytes) -> Reply:
     *options, code = args
@@ -113,6 +115,8 @@ def function_load(session: ServerSession, *args: bytes) -> Reply:
     tips=_EVERYWHERE,
     arguments=(Arg("library-name"),),
     summary="Removes a library.",
+    runs_on=RunsOn.ALL_SHARDS,
+    merged=Merged.FIRST,
 )
 def function_delete(session: ServerSession, name: bytes) -> Reply:
     if shared := session.shared_state:
@@ -131,6 +135,8 @@ def function_delete(session: ServerSession, name: bytes) -> Reply:
     tips=_EVERYWHERE,
     arguments=(one_of("async", token("ASYNC"), token("SYNC"), optional=True),),
     summary="Removes every library.",
+    runs_on=RunsOn.ALL_SHARDS,
+    merged=Merged.FIRST,
 )
 def function_flush(session: ServerSession, *mode: bytes) -> Reply:
     if len(mode) > 1:
@@ -158,6 +164,7 @@ def function_flush(session: ServerSession, *mode: bytes) -> Reply:
         token("WITHCODE", optional=True),
     ),
     summary="Returns the libraries and their functions.",
+    runs_on=RunsOn.ANY_SHARD,
 )
 def function_list(session: ServerSession, *options: bytes) -> Reply:
     pattern: bytes | None = None
@@ -207,6 +214,8 @@ def _describe(library: Library, *, with_code: bool) -> Reply:
     complexity="O(1)",
     tips=("nondeterministic_output", "request_policy:all_shards", "response_policy:special"),
     summary="Returns the running function and the numbers of libraries and functions.",
+    runs_on=RunsOn.DATABASE_SHARDS,
+    merged=Merged.BEST,
 )
 def function_stats(session: ServerSession) -> Reply:
     server = session.server
@@ -234,6 +243,8 @@ def function_stats(session: ServerSession) -> Reply:
     complexity="O(1)",
     tips=("request_policy:all_shards", "response_policy:one_succeeded"),
     summary="Stops the running function unless it has written.",
+    runs_on=RunsOn.DATABASE_SHARDS,
+    merged=Merged.BEST,
 )
 def function_kill(session: ServerSession) -> Reply:
     session.server.scripts.kill(function=True)
@@ -248,6 +259,7 @@ def function_kill(session: ServerSession) -> Reply:
     since="7.0.0",
     complexity="O(N) for N functions.",
     summary="Returns all libraries as a payload for FUNCTION RESTORE.",
+    runs_on=RunsOn.ANY_SHARD,
 )
 def function_dump(session: ServerSession) -> Reply:
     return dump_functions(session.keyspace.functions)
@@ -266,6 +278,8 @@ def function_dump(session: ServerSession) -> Reply:
         one_of("policy", token("FLUSH"), token("APPEND"), token("REPLACE"), optional=True),
     ),
     summary="Loads the libraries in a FUNCTION DUMP payload.",
+    runs_on=RunsOn.ALL_SHARDS,
+    merged=Merged.FIRST,
 )
 def function_restore(session: ServerSession, payload: bytes, *policy: bytes) -> Reply:
     if len(policy) > 1:

@@ -12,7 +12,7 @@ from shoal.cluster.slot_sets import ranges_of
 from shoal.cluster.slots import SLOT_COUNT, slot_ranges
 from shoal.node.commands.help import help_command
 from shoal.node.commands.registry import command, container
-from shoal.node.commands.spec import Arg, Flag, block, token
+from shoal.node.commands.spec import Arg, Flag, RunsOn, block, token
 from shoal.node.dataset.algorithms.numbers import parse_integer
 from shoal.node.resp.replies import OK, CommandError, Reply
 from shoal.node.server.commands.cluster_slots import parse_slot
@@ -43,6 +43,7 @@ help_command("HOTKEYS", since="8.6.1")
         block("slots", _COUNT, Arg("slot", "integer", multiple=True), token="SLOTS", optional=True),
     ),
     tips=(_ONE_NODE,),
+    runs_on=RunsOn.ONLY_SHARD,
 )
 def hotkeys_start(session: ServerSession, *args: bytes) -> Reply:
     if session.server.traffic.is_profiling:
@@ -113,6 +114,7 @@ def _parse_slots(session: ServerSession, count_text: bytes, rest: Iterator[bytes
     complexity="O(1)",
     summary="Stops the profile and keeps its results.",
     tips=(_ONE_NODE,),
+    runs_on=RunsOn.ONLY_SHARD,
 )
 def hotkeys_stop(session: ServerSession) -> Reply:
     if not session.server.traffic.is_profiling:
@@ -130,6 +132,7 @@ def hotkeys_stop(session: ServerSession) -> Reply:
     complexity="O(1)",
     summary="Discards the stopped profile and the access rates.",
     tips=(_ONE_NODE,),
+    runs_on=RunsOn.ONLY_SHARD,
 )
 def hotkeys_reset(session: ServerSession) -> Reply:
     traffic = session.server.traffic
@@ -148,6 +151,7 @@ def hotkeys_reset(session: ServerSession) -> Reply:
     complexity="O(K) for K keys returned.",
     summary="Returns the profile if there is one, or else the keys with the most accesses per second.",
     tips=("nondeterministic_output", _ONE_NODE, "response_policy:special"),
+    runs_on=RunsOn.ONLY_SHARD,
 )
 def hotkeys_get(session: ServerSession) -> Reply:
     traffic = session.server.traffic

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from shoal.node.commands.call import Steps
 from shoal.node.commands.registry import command
-from shoal.node.commands.spec import Arg, Flag
+from shoal.node.commands.spec import Arg, Flag, Merged, RunsOn
 from shoal.node.resp.replies import Reply, Verbatim
 from shoal.node.server.commands.info_sections import info_text, plain_info_text, sentinel_info_text
 from shoal.node.server.commands.plug_in_info import plug_in_sections
@@ -25,6 +25,8 @@ from shoal.node.server.server_session import ServerSession
     arguments=(Arg("section", optional=True, multiple=True),),
     acl={"dangerous"},
     tips=("nondeterministic_output", "request_policy:all_shards", "response_policy:special"),
+    runs_on=RunsOn.WORKING_NODES,
+    merged=Merged.SPECIAL,
 )
 def info(session: ServerSession, *sections: bytes) -> Reply:
     wanted = [section.decode("utf-8", "replace") for section in sections]
@@ -59,6 +61,7 @@ def _reply(text: str) -> Reply:
     complexity="O(1)",
     summary="Returns the current Unix time as seconds and microseconds.",
     tips=("nondeterministic_output",),
+    runs_on=RunsOn.ANY_NODE,
 )
 def time(session: ServerSession) -> Reply:
     seconds, microseconds = divmod(session.time_of_day_us(), 1_000_000)

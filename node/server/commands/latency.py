@@ -6,7 +6,7 @@ from collections.abc import Iterator
 
 from shoal.node.commands.help import help_command
 from shoal.node.commands.registry import command, container
-from shoal.node.commands.spec import Arg, Flag
+from shoal.node.commands.spec import Arg, Flag, Merged, RunsOn
 from shoal.node.resp.replies import CommandError, Pairs, Reply, Verbatim, quoted
 from shoal.node.server.monitoring.latency import LatencyEvent, cumulative
 from shoal.node.server.server import Server
@@ -36,6 +36,8 @@ help_command("LATENCY", since="2.8.13")
     complexity="O(1)",
     summary="Returns each event's latest spike, with its time, and the worst one.",
     tips=_TIPS,
+    runs_on=RunsOn.WORKING_SHARDS,
+    merged=Merged.SPECIAL,
 )
 def latency_latest(session: ServerSession) -> Reply:
     return [
@@ -54,6 +56,8 @@ def latency_latest(session: ServerSession) -> Reply:
     summary="Returns the recorded spikes of an event, with their times.",
     arguments=(Arg("event"),),
     tips=_TIPS,
+    runs_on=RunsOn.WORKING_SHARDS,
+    merged=Merged.SPECIAL,
 )
 def latency_history(session: ServerSession, event: bytes) -> Reply:
     found = session.server.latency.events.get(event.decode("utf-8", "replace"))
@@ -70,6 +74,8 @@ def latency_history(session: ServerSession, event: bytes) -> Reply:
     summary="Clears the recorded spikes of the given events, or of all.",
     arguments=(Arg("event", optional=True, multiple=True),),
     tips=("request_policy:all_nodes", "response_policy:agg_sum"),
+    runs_on=RunsOn.WORKING_SHARDS,
+    merged=Merged.SUM,
 )
 def latency_reset(session: ServerSession, *events: bytes) -> Reply:
     return session.server.latency.reset([event.decode("utf-8", "replace") for event in events])
@@ -85,6 +91,8 @@ def latency_reset(session: ServerSession, *events: bytes) -> Reply:
     summary="Returns a text chart of an event's recorded spikes.",
     arguments=(Arg("event"),),
     tips=_TIPS,
+    runs_on=RunsOn.WORKING_SHARDS,
+    merged=Merged.REPORTS,
 )
 def latency_graph(session: ServerSession, event: bytes) -> Reply:
     found = session.server.latency.events.get(event.decode("utf-8", "replace"))
@@ -135,6 +143,8 @@ def _age(seconds: int) -> str:
     complexity="O(1)",
     summary="Returns a plain-text diagnosis of the recorded spikes.",
     tips=_TIPS,
+    runs_on=RunsOn.WORKING_SHARDS,
+    merged=Merged.REPORTS,
 )
 def latency_doctor(session: ServerSession) -> Reply:
     server = session.server
@@ -173,6 +183,8 @@ def _findings(server: Server) -> Iterator[str]:
     summary="Returns a histogram of durations for each command.",
     arguments=(Arg("command", optional=True, multiple=True),),
     tips=_TIPS,
+    runs_on=RunsOn.WORKING_SHARDS,
+    merged=Merged.SPECIAL,
 )
 def latency_histogram(session: ServerSession, *commands: bytes) -> Reply:
     wanted = [name.decode("utf-8", "replace").lower() for name in commands]

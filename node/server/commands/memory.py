@@ -7,7 +7,7 @@ from itertools import zip_longest
 
 from shoal.node.commands.help import help_command
 from shoal.node.commands.registry import command, container
-from shoal.node.commands.spec import Arg, Flag, KeyUse, key_arg, key_at
+from shoal.node.commands.spec import Arg, Flag, KeyUse, Merged, RunsOn, key_arg, key_at
 from shoal.node.dataset.algorithms.numbers import require_integer
 from shoal.node.resp.replies import OK, CommandError, Reply, Verbatim
 from shoal.node.server.commands.job_accounts import ACCOUNTS, held_by_jobs
@@ -58,6 +58,8 @@ def memory_usage(session: ServerSession, key: bytes, *options: bytes) -> Reply:
     complexity="O(1)",
     summary="Returns a breakdown of the memory in use.",
     tips=_REPORT_TIPS,
+    runs_on=RunsOn.ALL_SHARDS,
+    merged=Merged.SPECIAL,
 )
 def memory_stats(session: ServerSession) -> Reply:
     server = session.server
@@ -92,6 +94,8 @@ def memory_stats(session: ServerSession) -> Reply:
     complexity="O(1)",
     summary="Returns a plain-text diagnosis of memory usage.",
     tips=_REPORT_TIPS,
+    runs_on=RunsOn.WORKING_SHARDS,
+    merged=Merged.REPORTS,
 )
 def memory_doctor(session: ServerSession) -> Reply:
     findings = list(_findings(session.server)) or ["Nothing about this server's memory looks unusual."]
@@ -120,6 +124,8 @@ def _findings(server: Server) -> Iterator[str]:
     complexity="Grows with the size of the heap.",
     summary="Returns the memory that the allocators have given out.",
     tips=_REPORT_TIPS,
+    runs_on=RunsOn.WORKING_SHARDS,
+    merged=Merged.REPORTS,
 )
 def memory_malloc_stats(session: ServerSession) -> Reply:
     allocated = session.server.host.heap_bytes()
@@ -137,6 +143,8 @@ def memory_malloc_stats(session: ServerSession) -> Reply:
     complexity="Grows with the size of the heap.",
     summary="Collects garbage and releases free memory to the system where possible.",
     tips=("request_policy:all_shards", "response_policy:all_succeeded"),
+    runs_on=RunsOn.WORKING_SHARDS,
+    merged=Merged.FIRST,
 )
 def memory_purge(session: ServerSession) -> Reply:
     session.server.host.release_memory()

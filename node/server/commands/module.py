@@ -5,7 +5,7 @@ from __future__ import annotations
 from shoal.cluster.effects import Level, LogLine
 from shoal.node.commands.help import help_command
 from shoal.node.commands.registry import PLUG_IN_VERSIONS, PLUG_INS, command, container
-from shoal.node.commands.spec import Arg, Flag
+from shoal.node.commands.spec import Arg, Flag, RunsOn
 from shoal.node.resp.replies import CommandError, Reply
 from shoal.node.server.server_session import ServerSession
 
@@ -39,6 +39,7 @@ def loaded_modules() -> list[Reply]:
     complexity="O(N) for N modules.",
     summary="Returns the loaded plug-ins.",
     tips=("nondeterministic_output_order",),
+    runs_on=RunsOn.ANY_SHARD,
 )
 def module_list(session: ServerSession) -> Reply:
     return loaded_modules()
@@ -53,6 +54,7 @@ def module_list(session: ServerSession) -> Reply:
     complexity="O(1)",
     summary="Returns an error, because modules compiled for Redis cannot be loaded.",
     arguments=(Arg("path"), Arg("arg", optional=True, multiple=True)),
+    runs_on=RunsOn.ANY_SHARD,
 )
 def module_load(session: ServerSession, path: bytes, *args: bytes) -> Reply:
     return _refuse_to_load(session, path)
@@ -79,6 +81,7 @@ def module_load(session: ServerSession, path: bytes, *args: bytes) -> Reply:
         ),
         Arg("args", "block", token="ARGS", optional=True, multiple=True, arguments=(Arg("arg"),)),
     ),
+    runs_on=RunsOn.ANY_SHARD,
 )
 def module_loadex(session: ServerSession, path: bytes, *args: bytes) -> Reply:
     return _refuse_to_load(session, path)
@@ -93,6 +96,7 @@ def module_loadex(session: ServerSession, path: bytes, *args: bytes) -> Reply:
     complexity="O(1)",
     summary="Returns an error, because plug-ins cannot be unloaded.",
     arguments=(Arg("name"),),
+    runs_on=RunsOn.ANY_SHARD,
 )
 def module_unload(session: ServerSession, name: bytes) -> Reply:
     session.require_permission("MODULE", session.server.config.enable_module_command)

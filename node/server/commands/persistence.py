@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from shoal.node.commands.registry import command
-from shoal.node.commands.spec import Flag, one_of, token
+from shoal.node.commands.spec import Flag, Merged, RunsOn, one_of, token
 from shoal.node.resp.replies import NO_REPLY, CommandError, Reply, Status
 from shoal.node.server.persistence.aof_state import REWRITE_SCHEDULED
 from shoal.node.server.persistence.rdb_state import SAVE_SCHEDULED
@@ -27,6 +27,8 @@ REWRITING = (
     since="1.0.0",
     complexity="O(N) for N keys in all databases.",
     summary="Writes a snapshot and replies once it is on disk.",
+    runs_on=RunsOn.ALL_SHARDS,
+    merged=Merged.FIRST,
 )
 def save(session: ServerSession) -> Reply:
     if session.server.rdb.in_progress_since is not None:
@@ -48,6 +50,8 @@ def save(session: ServerSession) -> Reply:
         one_of("operation", token("SCHEDULE", since="3.2.2"), token("CANCEL", since="8.1.0"), optional=True),
     ),
     history=(("3.2.2", "Accepts `SCHEDULE`."), ("8.1.0", "Accepts `CANCEL`.")),
+    runs_on=RunsOn.ALL_SHARDS,
+    merged=Merged.FIRST,
 )
 def bgsave(session: ServerSession, *options: bytes) -> Reply:
     if len(options) == 1 and options[0].lower() == b"cancel":
@@ -88,6 +92,8 @@ def _cancel_save(session: ServerSession) -> Reply:
     since="1.0.0",
     complexity="O(1)",
     summary="Starts rewriting the AOF in the background.",
+    runs_on=RunsOn.ALL_SHARDS,
+    merged=Merged.FIRST,
 )
 def bgrewriteaof(session: ServerSession) -> Reply:
     server = session.server
@@ -112,6 +118,8 @@ def bgrewriteaof(session: ServerSession) -> Reply:
     summary="Returns the Unix time at which the last snapshot was saved.",
     acl={"admin", "dangerous"},
     tips=("nondeterministic_output",),
+    runs_on=RunsOn.ALL_SHARDS,
+    merged=Merged.LEAST,
 )
 def lastsave(session: ServerSession) -> Reply:
     return session.server.rdb.last_save_time

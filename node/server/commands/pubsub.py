@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from shoal.node.commands.help import help_command
 from shoal.node.commands.registry import command, container
-from shoal.node.commands.spec import Arg, ChannelSpec, Flag, KeyUse, all_keys, one_key
+from shoal.node.commands.spec import Arg, ChannelSpec, Flag, KeyUse, Merged, RunsOn, all_keys, one_key
 from shoal.node.dataset.algorithms.glob import compile_glob
 from shoal.node.resp.replies import CommandError, Reply
 from shoal.node.server.clients.pubsub import Listeners
@@ -28,6 +28,7 @@ _INSPECTING = Flag.PUBSUB | Flag.LOADING | Flag.STALE
     summary="Subscribes to channels.",
     channels=ChannelSpec(several=True),
     arguments=(Arg("channel", multiple=True),),
+    runs_on=RunsOn.ENTRY,
 )
 def subscribe(session: ServerSession, *channels: bytes) -> Reply:
     return session.pubsub.subscribe(session, Kind.CHANNEL, channels)
@@ -42,6 +43,7 @@ def subscribe(session: ServerSession, *channels: bytes) -> Reply:
     complexity="O(N) for N channels unsubscribed.",
     summary="Unsubscribes from the given channels, or from all.",
     arguments=(Arg("channel", optional=True, multiple=True),),
+    runs_on=RunsOn.ENTRY,
 )
 def unsubscribe(session: ServerSession, *channels: bytes) -> Reply:
     return session.pubsub.unsubscribe(session, Kind.CHANNEL, channels)
@@ -57,6 +59,7 @@ def unsubscribe(session: ServerSession, *channels: bytes) -> Reply:
     summary="Subscribes to channel patterns.",
     channels=ChannelSpec(several=True, are_patterns=True),
     arguments=(Arg("pattern", "block", multiple=True, arguments=(Arg("pattern", "pattern"),)),),
+    runs_on=RunsOn.ENTRY,
 )
 def psubscribe(session: ServerSession, *patterns: bytes) -> Reply:
     return session.pubsub.subscribe(session, Kind.PATTERN, patterns)
@@ -71,6 +74,7 @@ def psubscribe(session: ServerSession, *patterns: bytes) -> Reply:
     complexity="O(N) for N patterns unsubscribed.",
     summary="Unsubscribes from the given patterns, or from all.",
     arguments=(Arg("pattern", "pattern", optional=True, multiple=True),),
+    runs_on=RunsOn.ENTRY,
 )
 def punsubscribe(session: ServerSession, *patterns: bytes) -> Reply:
     return session.pubsub.unsubscribe(session, Kind.PATTERN, patterns)
@@ -122,6 +126,7 @@ def sunsubscribe(session: ServerSession, *channels: bytes) -> Reply:
     summary="Sends a message to a channel's subscribers on every node.",
     channels=ChannelSpec(),
     arguments=(Arg("channel"), Arg("message")),
+    runs_on=RunsOn.ANY_SHARD,
 )
 def publish(session: ServerSession, channel: bytes, message: bytes) -> Reply:
     if session.is_on_sentinel_port:
@@ -189,6 +194,8 @@ help_command("PUBSUB", since="6.2.0")
     complexity="O(N) for N channels with subscribers.",
     summary="Returns the channels that have subscribers.",
     arguments=(Arg("pattern", "pattern", optional=True),),
+    runs_on=RunsOn.WORKING_NODES,
+    merged=Merged.DISTINCT,
 )
 def pubsub_channels(session: ServerSession, *pattern: bytes) -> Reply:
     return _names(session.server.pubsub.channels, pattern, "CHANNELS")
@@ -203,6 +210,8 @@ def pubsub_channels(session: ServerSession, *pattern: bytes) -> Reply:
     complexity="O(N) for N shard channels with subscribers.",
     summary="Returns the shard channels that have subscribers.",
     arguments=(Arg("pattern", "pattern", optional=True),),
+    runs_on=RunsOn.DATABASE_SHARDS,
+    merged=Merged.DISTINCT,
 )
 def pubsub_shardchannels(session: ServerSession, *pattern: bytes) -> Reply:
     return _names(session.server.pubsub.shard_channels, pattern, "SHARDCHANNELS")
@@ -228,6 +237,8 @@ def _names(listeners: Listeners, pattern: tuple[bytes, ...], subcommand: str) ->
     complexity="O(N) for N given channels.",
     summary="Returns how many subscribers each channel has, excluding patterns.",
     arguments=(Arg("channel", optional=True, multiple=True),),
+    runs_on=RunsOn.WORKING_NODES,
+    merged=Merged.SUM_BY_NAME,
 )
 def pubsub_numsub(session: ServerSession, *channels: bytes) -> Reply:
     return _counts(session.server.pubsub.channels, channels)
@@ -242,6 +253,8 @@ def pubsub_numsub(session: ServerSession, *channels: bytes) -> Reply:
     complexity="O(N) for N given shard channels.",
     summary="Returns how many subscribers each shard channel has.",
     arguments=(Arg("shardchannel", optional=True, multiple=True),),
+    runs_on=RunsOn.ALL_SLOTS,
+    merged=Merged.SPECIAL,
 )
 def pubsub_shardnumsub(session: ServerSession, *channels: bytes) -> Reply:
     return _counts(session.server.pubsub.shard_channels, channels)
@@ -263,6 +276,8 @@ def _counts(listeners: Listeners, channels: tuple[bytes, ...]) -> Reply:
     since="2.8.0",
     complexity="O(1)",
     summary="Returns how many distinct patterns have subscribers.",
+    runs_on=RunsOn.WORKING_NODES,
+    merged=Merged.SPECIAL,
 )
 def pubsub_numpat(session: ServerSession) -> Reply:
     return len(session.server.pubsub.patterns)

@@ -6,7 +6,7 @@ from shoal.cluster.events import ReplicaAhead
 from shoal.cluster.routing import sole_owner
 from shoal.cluster.state.markers import parse_term
 from shoal.node.commands.registry import command
-from shoal.node.commands.spec import Arg, Flag, block, one_of, token
+from shoal.node.commands.spec import Arg, Flag, RunsOn, block, one_of, token
 from shoal.node.dataset.algorithms.numbers import parse_integer, require_integer
 from shoal.node.replication.psync_client import (
     EXPECTS_PRIMARY,
@@ -52,6 +52,7 @@ _PRIMARY = one_of(
     complexity="O(1)",
     summary="Makes this server a replica of another, or a primary.",
     arguments=(_PRIMARY,),
+    runs_on=RunsOn.USUAL_PORT,
 )
 def replicaof(session: ServerSession, host: bytes, port: bytes) -> Reply:
     server = session.server
@@ -88,6 +89,7 @@ def replicaof(session: ServerSession, host: bytes, port: bytes) -> Reply:
     arguments=(_PRIMARY,),
     deprecated_since="5.0.0",
     replaced_by="`REPLICAOF`",
+    runs_on=RunsOn.USUAL_PORT,
 )
 def slaveof(session: ServerSession, host: bytes, port: bytes) -> Reply:
     return replicaof(session, host, port)
@@ -113,6 +115,7 @@ def slaveof(session: ServerSession, host: bytes, port: bytes) -> Reply:
         token("ABORT", optional=True),
         Arg("milliseconds", "integer", token="TIMEOUT", optional=True),
     ),
+    runs_on=RunsOn.USUAL_PORT,
 )
 def failover(session: ServerSession, *options: bytes) -> Reply:
     server = session.server
@@ -170,6 +173,7 @@ def _failover_options(args: list[bytes]) -> tuple[tuple[str, int] | None, int | 
     complexity="O(1)",
     summary="Returns this server's role and offset, with its primary or its replicas.",
     acl={"admin", "dangerous"},
+    runs_on=RunsOn.ANY_SHARD,
 )
 def role(session: ServerSession) -> Reply:
     if session.is_on_sentinel_port:
@@ -206,6 +210,7 @@ def role(session: ServerSession) -> Reply:
     complexity="O(N) for N bytes sent.",
     summary="Starts replication with a partial resync if possible, or else a full sync.",
     arguments=(Arg("replicationid"), Arg("offset", "integer")),
+    runs_on=RunsOn.USUAL_PORT,
 )
 def psync(session: ServerSession, replid: bytes, offset: bytes, *request: bytes) -> Reply:
     if session.is_replica_link:
@@ -235,6 +240,7 @@ def psync(session: ServerSession, replid: bytes, offset: bytes, *request: bytes)
     since="1.0.0",
     complexity="O(N) for a dataset of N bytes.",
     summary="Starts replication with a full sync, for replicas that lack PSYNC.",
+    runs_on=RunsOn.USUAL_PORT,
 )
 def sync(session: ServerSession) -> Reply:
     if not session.is_replica_link:
@@ -251,6 +257,7 @@ def sync(session: ServerSession) -> Reply:
     complexity="O(1)",
     summary="Exchanges capabilities and offsets between a replica and its primary.",
     internal=True,
+    runs_on=RunsOn.USUAL_PORT,
 )
 def replconf(session: ServerSession, *args: bytes) -> Reply:
     if len(args) % 2:

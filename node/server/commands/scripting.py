@@ -7,7 +7,7 @@ from functools import partial
 
 from shoal.node.commands.help import help_command
 from shoal.node.commands.registry import command, container
-from shoal.node.commands.spec import Arg, Flag, KeyUse, counted_keys, key_arg, one_of, token
+from shoal.node.commands.spec import Arg, Flag, KeyUse, Merged, RunsOn, counted_keys, key_arg, one_of, token
 from shoal.node.dataset.algorithms.numbers import require_integer
 from shoal.node.resp.replies import OK, CommandError, Reply
 from shoal.node.server.server_session import ServerSession
@@ -151,6 +151,8 @@ help_command("SCRIPT", since="5.0.0")
     tips=("request_policy:all_nodes", "response_policy:all_succeeded"),
     arguments=(Arg("script"),),
     summary="Compiles and caches a script and returns its digest.",
+    runs_on=RunsOn.DATABASE_SHARDS,
+    merged=Merged.BEST,
 )
 def script_load(session: ServerSession, body: bytes) -> Reply:
     scripts = session.server.scripts
@@ -169,6 +171,8 @@ def script_load(session: ServerSession, body: bytes) -> Reply:
     tips=("request_policy:all_shards", "response_policy:agg_logical_and"),
     arguments=(Arg("sha1", multiple=True),),
     summary="Returns whether each digest names a cached script.",
+    runs_on=RunsOn.DATABASE_SHARDS,
+    merged=Merged.LEAST_OF_EACH,
 )
 def script_exists(session: ServerSession, *digests: bytes) -> Reply:
     cache = session.server.scripts.cache
@@ -184,6 +188,8 @@ def script_exists(session: ServerSession, *digests: bytes) -> Reply:
     complexity="O(1)",
     arguments=(Arg("sha1"),),
     summary="Returns the source of a cached script.",
+    runs_on=RunsOn.DATABASE_SHARDS,
+    merged=Merged.BEST,
 )
 def script_show(session: ServerSession, digest: bytes) -> Reply:
     script = session.server.scripts.cache.of_digest(digest)
@@ -203,6 +209,8 @@ def script_show(session: ServerSession, digest: bytes) -> Reply:
     history=(("6.2.0", "Accepts `ASYNC` and `SYNC`."),),
     arguments=(one_of("async", token("ASYNC"), token("SYNC"), optional=True, since="6.2.0"),),
     summary="Empties the script cache.",
+    runs_on=RunsOn.ALL_SHARDS,
+    merged=Merged.FIRST,
 )
 def script_flush(session: ServerSession, *mode: bytes) -> Reply:
     if len(mode) > 1 or (mode and mode[0].lower() not in (b"async", b"sync")):
@@ -220,6 +228,8 @@ def script_flush(session: ServerSession, *mode: bytes) -> Reply:
     complexity="O(1)",
     tips=("request_policy:all_shards", "response_policy:one_succeeded"),
     summary="Stops the running script unless it has written.",
+    runs_on=RunsOn.DATABASE_SHARDS,
+    merged=Merged.BEST,
 )
 def script_kill(session: ServerSession) -> Reply:
     session.server.scripts.kill(function=False)
@@ -235,6 +245,7 @@ def script_kill(session: ServerSession) -> Reply:
     complexity="O(1)",
     arguments=(one_of("mode", token("YES"), token("SYNC"), token("NO")),),
     summary="Sets whether this connection's next script runs in the debugger.",
+    runs_on=RunsOn.USUAL_PORT,
 )
 def script_debug(session: ServerSession, mode: bytes) -> Reply:
     if session.out:

@@ -12,7 +12,7 @@ from shoal.cluster.sentinel.quorums import NO_MAJORITY
 from shoal.cluster.state.view import Node
 from shoal.node.commands.help import help_command
 from shoal.node.commands.registry import command, container
-from shoal.node.commands.spec import Arg, Flag, Handler
+from shoal.node.commands.spec import Arg, Flag, Handler, RunsOn
 from shoal.node.dataset.algorithms.glob import compile_glob
 from shoal.node.resp.replies import NO_REPLY, NULL_ARRAY, CommandError, Reply, Status
 from shoal.node.server.cluster.single_shard.sentinel_failover import await_failover
@@ -30,6 +30,7 @@ container(
     group="sentinel",
     since="2.8.4",
     summary="Groups the subcommands that tell plain clients where the primary of a single shard is.",
+    runs_on=RunsOn.USUAL_PORT,
 )
 help_command("SENTINEL", since="6.2.0")
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from shoal import __version__
 from shoal.node.commands.registry import command
-from shoal.node.commands.spec import Arg, Flag, one_of, token
+from shoal.node.commands.spec import Arg, Flag, Merged, RunsOn, one_of, token
 from shoal.node.resp.replies import NO_REPLY, OK, CommandError, Reply, Verbatim
 from shoal.node.server.server_session import ServerSession
 from shoal.node.server.state.client_state import Blocked, BlockReason
@@ -38,6 +38,7 @@ POND = """\
         token("SAFE", optional=True, since="9.0.0"),
         token("FAILOVER", optional=True, since="9.0.0"),
     ),
+    runs_on=RunsOn.USUAL_PORT,
 )
 def shutdown(session: ServerSession, *args: bytes) -> Reply:
     options = {keyword.lower() for keyword in args}
@@ -65,6 +66,8 @@ def shutdown(session: ServerSession, *args: bytes) -> Reply:
     since="1.0.0",
     complexity="O(1)",
     summary="Streams the commands that the server runs to this connection.",
+    runs_on=RunsOn.WORKING_NODES,
+    merged=Merged.SPECIAL,
 )
 def monitor(session: ServerSession) -> Reply:
     server = session.server
@@ -81,6 +84,7 @@ def monitor(session: ServerSession) -> Reply:
     complexity="O(1)",
     summary="Returns a small drawing and the version.",
     arguments=(Arg("version", "integer", token="VERSION", optional=True),),
+    runs_on=RunsOn.ANY_SHARD,
 )
 def lolwut(session: ServerSession, *options: bytes) -> Reply:
     return Verbatim(f"{POND}Shoal ver. {__version__}\n".encode())

@@ -11,7 +11,7 @@ from collections.abc import Iterator, Sequence
 from shoal.cluster.slot_owners.handoffs import hidden_slots
 from shoal.cluster.slot_sets import ranges_of, ranges_to_bits, slots_of
 from shoal.node.commands.registry import command
-from shoal.node.commands.spec import Arg, Flag, block, one_of, token
+from shoal.node.commands.spec import Arg, Flag, RunsOn, block, one_of, token
 from shoal.node.dataset.algorithms.numbers import require_integer
 from shoal.node.resp.replies import NO_REPLY, OK, CommandError, Reply
 from shoal.node.server.commands.cluster import cluster_of
@@ -66,6 +66,7 @@ def cluster_flushslot(session: ServerSession, number: bytes, *options: bytes) ->
         ),
     ),
     acl={"keyspace", "dangerous"},
+    runs_on=RunsOn.CLUSTER_PORT,
 )
 def trimslots(session: ServerSession, *args: bytes) -> Reply:
     """No client can use these keys. So the command stops after a slice, and runs again in the next turn."""

@@ -6,7 +6,7 @@ from itertools import islice
 
 from shoal.node.commands.help import help_command
 from shoal.node.commands.registry import command, container
-from shoal.node.commands.spec import Arg, Flag
+from shoal.node.commands.spec import Arg, Flag, Merged, RunsOn
 from shoal.node.dataset.algorithms.numbers import require_integer
 from shoal.node.resp.replies import OK, CommandError, Reply
 from shoal.node.server.monitoring.slowlog import SlowEntry, Slowlog
@@ -36,6 +36,8 @@ help_command("SLOWLOG", since="6.2.0")
     arguments=(Arg("count", "integer", optional=True),),
     history=(("4.0.0", "Returns each client's address and name."),),
     tips=("request_policy:all_nodes", "nondeterministic_output"),
+    runs_on=RunsOn.WORKING_SHARDS,
+    merged=Merged.SPECIAL,
 )
 def slowlog_get(session: ServerSession, *args: bytes) -> Reply:
     if len(args) > 1:
@@ -77,6 +79,8 @@ def _describe(entry: SlowEntry) -> Reply:
     complexity="O(1)",
     summary="Returns how many entries the slow log holds.",
     tips=("request_policy:all_nodes", "response_policy:agg_sum", "nondeterministic_output"),
+    runs_on=RunsOn.WORKING_SHARDS,
+    merged=Merged.SUM,
 )
 def slowlog_len(session: ServerSession) -> Reply:
     return len(session.server.command_logs.slow.entries)
@@ -91,6 +95,8 @@ def slowlog_len(session: ServerSession) -> Reply:
     complexity="O(N) for N entries removed.",
     summary="Empties the slow log.",
     tips=("request_policy:all_nodes", "response_policy:all_succeeded"),
+    runs_on=RunsOn.WORKING_SHARDS,
+    merged=Merged.FIRST,
 )
 def slowlog_reset(session: ServerSession) -> Reply:
     session.server.command_logs.slow.entries.clear()

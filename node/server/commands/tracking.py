@@ -7,7 +7,7 @@ from dataclasses import field
 
 from shoal.lazy_dataclasses import dataclass
 from shoal.node.commands.registry import command
-from shoal.node.commands.spec import Arg, one_of, token
+from shoal.node.commands.spec import Arg, RunsOn, one_of, token
 from shoal.node.dataset.algorithms.numbers import require_integer
 from shoal.node.resp.replies import OK, CommandError, Reply, SetReply
 from shoal.node.server.clients.client_list import SYNTAX_ERROR, redirection
@@ -48,6 +48,7 @@ class _TrackingOptions:
         token("OPTOUT", optional=True),
         token("NOLOOP", optional=True),
     ),
+    runs_on=RunsOn.ENTRY,
 )
 def client_tracking(session: ServerSession, switch: bytes, *options: bytes) -> Reply:
     requested = _parse(session, options)
@@ -147,6 +148,7 @@ def _track(session: ServerSession, requested: _TrackingOptions) -> None:
     complexity="O(1)",
     summary="Sets whether the keys that the next command or transaction reads are tracked.",
     arguments=(one_of("mode", token("YES"), token("NO")),),
+    runs_on=RunsOn.ENTRY,
 )
 def client_caching(session: ServerSession, mode: bytes) -> Reply:
     tracker, keyword = session.tracker, mode.lower()
@@ -173,6 +175,7 @@ def client_caching(session: ServerSession, mode: bytes) -> Reply:
     since="6.0.0",
     complexity="O(1)",
     summary="Returns the ID of the client that receives this connection's invalidations.",
+    runs_on=RunsOn.ENTRY,
 )
 def client_getredir(session: ServerSession) -> Reply:
     return redirection(session)
@@ -186,6 +189,7 @@ def client_getredir(session: ServerSession) -> Reply:
     since="6.2.0",
     complexity="O(1)",
     summary="Returns this connection's tracking mode, redirection and prefixes.",
+    runs_on=RunsOn.ENTRY,
 )
 def client_trackinginfo(session: ServerSession) -> Reply:
     tracker = session.tracker

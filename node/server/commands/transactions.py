@@ -6,7 +6,17 @@ from collections.abc import Sequence
 
 from shoal.node.commands.conditions import Condition
 from shoal.node.commands.registry import command
-from shoal.node.commands.spec import NOWHERE_FIXED, Arg, Flag, KeySpec, KeyUse, all_keys, block, key_arg
+from shoal.node.commands.spec import (
+    NOWHERE_FIXED,
+    Arg,
+    Flag,
+    KeySpec,
+    KeyUse,
+    RunsOn,
+    all_keys,
+    block,
+    key_arg,
+)
 from shoal.node.resp.parser import Arguments
 from shoal.node.resp.replies import NULL_ARRAY, OK, CommandError, Reply
 from shoal.node.server.server_session import ServerSession
@@ -24,6 +34,7 @@ _ALWAYS = Flag.NOSCRIPT | Flag.LOADING | Flag.STALE | Flag.FAST | Flag.ALLOW_BUS
     since="1.2.0",
     complexity="O(1)",
     summary="Begins a transaction, which queues commands until EXEC.",
+    runs_on=RunsOn.ENTRY,
 )
 def multi(session: ServerSession) -> Reply:
     if session.transaction is not None:
@@ -40,6 +51,7 @@ def multi(session: ServerSession) -> Reply:
     since="2.0.0",
     complexity="O(N) for N queued commands.",
     summary="Drops the queued commands and ends the transaction.",
+    runs_on=RunsOn.ENTRY,
 )
 def discard(session: ServerSession) -> Reply:
     if session.transaction is None:
@@ -174,6 +186,7 @@ def watch(session: ServerSession, *keys: bytes) -> Reply:
     since="2.2.0",
     complexity="O(1)",
     summary="Stops watching all keys.",
+    runs_on=RunsOn.ANY_NODE,
 )
 def unwatch(session: ServerSession) -> Reply:
     session.unwatch()

@@ -15,7 +15,7 @@ from collections.abc import Callable
 
 from shoal.node.commands.counts import require_count
 from shoal.node.commands.registry import command
-from shoal.node.commands.spec import Arg, Flag
+from shoal.node.commands.spec import Arg, Flag, Merged, RunsOn
 from shoal.node.commands.timeouts import parse_timeout_ms
 from shoal.node.dataset.algorithms.numbers import require_integer
 from shoal.node.resp.replies import NO_REPLY, CommandError, Reply
@@ -36,6 +36,8 @@ from shoal.node.server.state.client_state import BlockReason
     arguments=(Arg("numreplicas", "integer"), Arg("timeout", "integer")),
     acl={"slow", "connection"},
     tips=("request_policy:all_shards", "response_policy:agg_min"),
+    runs_on=RunsOn.DATABASE_SHARDS,
+    merged=Merged.SPECIAL,
 )
 def wait(session: ServerSession, numreplicas: bytes, timeout: bytes) -> Reply:
     server = session.server
@@ -62,6 +64,8 @@ def wait(session: ServerSession, numreplicas: bytes, timeout: bytes) -> Reply:
     arguments=(Arg("numlocal", "integer"), Arg("numreplicas", "integer"), Arg("timeout", "integer")),
     acl={"slow", "connection"},
     tips=("request_policy:all_shards", "response_policy:agg_min"),
+    runs_on=RunsOn.DATABASE_SHARDS,
+    merged=Merged.SPECIAL,
 )
 def waitaof(session: ServerSession, numlocal: bytes, numreplicas: bytes, timeout: bytes) -> Reply:
     server = session.server
