@@ -57,8 +57,6 @@ def command(
     `arity` counts the name (and the subcommand's name): negative means at least. `acl` names
     categories beyond those that follow from flags and group. `runs_on` and `merged` are for plain ports.
     """
-    if (merged is not None) != (runs_on is not None and runs_on.is_several):
-        raise ValueError(f"{name}: declare `merged` if and only if it runs on several nodes")
 
     def register(handler: H) -> H:
         add(
@@ -83,7 +81,7 @@ def command(
                 is_shard_query=is_shard_query,
                 handler=handler,
                 runs_on=runs_on
-                or _implied_place(name, handler, is_for_nodes=internal and bool(permission_of)),
+                or _implied_place(name, handler, flags, is_for_nodes=internal and bool(permission_of)),
                 merged=merged,
             )
         )
@@ -92,13 +90,14 @@ def command(
     return register
 
 
-def _implied_place(name: str, handler: Handler, *, is_for_nodes: bool) -> RunsOn | None:
+def _implied_place(name: str, handler: Handler, flags: Flag, *, is_for_nodes: bool) -> RunsOn | None:
     """A built-in command inherits only a refusal, because a wrong default would give partial answers."""
     if is_for_nodes:
         return RunsOn.USUAL_PORT
     parent = COMMANDS.get(name.rpartition("|")[0].lower().encode())
     place = None if parent is None else parent.runs_on
-    return place if place and (place.is_refused or not handler.__module__.startswith("shoal.")) else None
+    may_inherit = not (handler.__module__.startswith("shoal.") or Flag.WRITE in flags)
+    return place if place and (place.is_refused or may_inherit) else None
 
 
 def container(
@@ -121,6 +120,7 @@ def container(
 
 def add(spec: CommandSpec) -> None:
     """Put a declaration into the table; ValueError if its name is taken or its container is missing."""
+    _check_place(spec)
     parent, _, child = spec.name.lower().encode().partition(b"|")
     if not child:
         table, key = COMMANDS, parent
@@ -133,6 +133,17 @@ def add(spec: CommandSpec) -> None:
     table[key] = spec
     if spec.plug_in is not None and plug_in_name(spec) == spec.plug_in:
         PLUG_INS[spec.plug_in] = _file_of(spec.plug_in)
+
+
+def _check_place(spec: CommandSpec) -> None:
+    place = spec.runs_on
+    if (spec.merged is not None) != (place is not None and place.is_several):
+        raise ValueError(f"{spec.name}: declare `merged` if and only if it runs on several nodes")
+    if spec.plug_in and (place is RunsOn.ALL_SLOTS or spec.merged is Merged.SPECIAL):
+        raise ValueError(f"{spec.name}: ALL_SLOTS and SPECIAL are not for plug-ins")
+    routed = (RunsOn.ANY_SHARD, RunsOn.ONLY_SHARD, RunsOn.ALL_SLOTS, RunsOn.ALL_SHARDS)
+    if spec.is_write and place is not None and not (place in routed or place.is_refused):
+        raise ValueError(f"{spec.name}: a write needs ANY_SHARD, ONLY_SHARD or ALL_SHARDS")
 
 
 def _give_up(old: CommandSpec) -> None:

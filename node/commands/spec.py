@@ -71,7 +71,7 @@ class RunsOn(Enum):
     ONLY_SHARD = auto()
     """The primary of a whole database. It is refused in a spread one."""
     ALL_SLOTS = auto()
-    """Each slot of the database, exactly once."""
+    """Each slot of the database, exactly once. Not for plug-ins."""
     DATABASE_SHARDS = auto()
     """The working primaries of the database."""
     WORKING_SHARDS = auto()
@@ -99,7 +99,7 @@ class Merged(Enum):
 
     FIRST = auto()
     BEST = auto()
-    """A success rather than an error, and a value rather than a null."""
+    """A success rather than an error, and then the one that says most."""
     RANDOM = auto()
     SUM = auto()
     SUM_BY_NAME = auto()
@@ -288,6 +288,12 @@ class CommandSpec:
     @cached_property
     def is_write(self) -> bool:
         return bool(self.flags & Flag.WRITE)
+
+    @cached_property
+    def needs_whole_database(self) -> bool:
+        """Whether one shard's reply would pass for that of a spread database. INFO says what it lacks."""
+        place = self.runs_on
+        return place is not None and (place.is_several or place is RunsOn.ONLY_SHARD) and self.name != "INFO"
 
     @cached_property
     def min_args(self) -> int:

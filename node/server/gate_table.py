@@ -59,14 +59,15 @@ REPLICA_NEEDS_PYTHON, SLOT = "replica needs Python", "slot"
 # fmt: off
 GATES = (
     Gate("authentication", lacking(Flag.NO_AUTH), "NOAUTH Authentication required.",
-         client=lambda c: c.must_authenticate, script=None),
+         client=lambda c: c.must_authenticate, script=None, on_entry=True),
     Gate("transaction", having(Flag.NO_MULTI), "ERR Command not allowed inside a transaction",
-         client=lambda c: c.transaction, script=None),
+         client=lambda c: c.transaction, script=None, on_entry=True),
     Gate("shared change in a transaction", lambda command: command.spec.name in SHARED_CHANGES,
          SHARED_IN_TRANSACTION, when=lambda g: g.shares_state, client=lambda c: c.transaction, script=None),
-    Gate("catching up", lambda command: uses_data(command) or command.spec.name in LOGINS,
-         GateChecks.hold_for_records, when=lambda g: g.records_due_ms, script=None),
-    Gate("ACL", ALL, GateChecks.check_acl,
+    Gate("catching up", uses_data, GateChecks.hold_for_records, when=lambda g: g.records_due_ms, script=None),
+    Gate("login while catching up", lambda command: command.spec.name in LOGINS,
+         GateChecks.hold_for_records, when=lambda g: g.records_due_ms, script=None, on_entry=True),
+    Gate("ACL", ALL, GateChecks.check_acl, on_entry=True,
          client=lambda c: c.restricted, script=InScript(ScriptChecks.check_acl, rank=2), is_compiled=True),
     Gate("another database", lambda command: command.spec.name in MAY_LEAVE_DATABASE,
          GateChecks.check_database, client=lambda c: c.is_link, script=InScript(ScriptChecks.check_database)),
@@ -77,7 +78,7 @@ GATES = (
     Gate("outage", uses_keys, GateChecks.hold_for_outage,
          when=lambda g: g.delays_clients or (g.cannot_confirm and g.has_linearizable_reads), script=None),
 
-    Gate("link to a replica", all_but(*SUBSCRIPTIONS), NO_PRIMARY,
+    Gate("link to a replica", all_but(*SUBSCRIPTIONS, "PLAIN-PART"), NO_PRIMARY,
          when=lambda g: not g.is_primary, client=lambda c: c.is_link, script=None),
     Gate("redirected write", WRITES, GateChecks.redirect, script=None,
          when=lambda g: g.redirects, client=lambda c: c.follows_redirects),
@@ -140,7 +141,7 @@ GATES = (
          when=lambda g: g.lacks_durable_replicas and g.has_linearizable_reads, script=None),
 
     Gate("subscriber", all_but(*SUBSCRIPTIONS), GateChecks.check_subscriber,
-         client=lambda c: c.subscriptions is not None, script=None),
+         client=lambda c: c.subscriptions is not None, script=None, on_entry=True),
     Gate("stale replica", lacking(Flag.STALE),
          "MASTERDOWN Link with MASTER is down and replica-serve-stale-data is set to 'no'.",
          when=lambda g: reasons.NOT_IN_SYNC.when(g) and not g.config.replica_serve_stale_data,
@@ -156,7 +157,7 @@ GATES = (
          when=reasons.BUSY.when, script=None),
 
     # Unlike in Redis, an operator can end a pause that is too long.
-    Gate("pause", all_but("CLIENT|UNPAUSE"), GateChecks.hold_for_pause,
+    Gate("pause", all_but("CLIENT|UNPAUSE", "PLAIN-PART"), GateChecks.hold_for_pause,
          when=lambda g: g.pause.until_ms, client=lambda c: not c.is_replica_link, script=None),
     Gate("handoff", ALL, GateChecks.hold_leaving,
          when=reasons.HANDOFF.when, script=None),
@@ -177,6 +178,9 @@ GATES = (
          script=InScript(start="MASTERDOWN Link with MASTER is down, replica-serve-stale-data is set to 'no'"
                                " and 'allow-stale' flag is not set on the script.",
                          only_if=lambda run: not run.script.flags & ScriptFlag.COMPATIBLE, rank=0)),
+    Gate("one shard of several",
+         lambda command: command.spec.needs_whole_database and not command.flag_bits & Flag.BLOCKING, None,
+         client=lambda c: c.is_link, script=InScript(ScriptChecks.check_whole)),
     Gate("read-only script", MAY_WRITE, None, is_compiled=True,
          script=InScript("ERR Write commands are not allowed from read-only scripts.",
                          only_if=lambda run: run.read_only, rank=3)),
@@ -185,8 +189,10 @@ GATES = (
                          only_if=lambda run: run.read_only, rank=5)),
 
     # States that only Python implements
+    Gate("monitor", ALL, None, script=None, on_entry=True,
+         when=lambda g: g.has_monitors),
     Gate("server needs Python", ALL, None, script=None,
-         when=lambda g: g.has_monitors or g.measures_every_reply or g.is_script_suspended),
+         when=lambda g: g.measures_every_reply or g.is_script_suspended),
     Gate("cluster is down", ALL, None, script=None,
          when=lambda g: not g.cluster_ok),
     Gate("client needs Python", ALL, None, script=None,

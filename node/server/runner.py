@@ -66,13 +66,13 @@ class CommandRunner:
         """`call` that also honors MONITOR and CLIENT NO-TOUCH."""
         monitors = self.monitors
         if entry.script_at and monitors.sessions:
-            monitors.feed(session, argv)
+            monitors.feed(session, entry, argv)
         if session.no_touch and not entry.is_write and entry.spec.name != "TOUCH":
             reply = self._call_without_touching(session, entry, argv)
         else:
             reply = self.call(session, entry, argv)
         if monitors.sessions and not entry.spec.flags & (Flag.ADMIN | Flag.SKIP_MONITOR):
-            monitors.feed(session, argv)  # afterwards, so that EXEC follows the commands that it ran
+            monitors.feed(session, entry, argv)  # afterwards, so that EXEC follows its commands
         return reply
 
     def call(self, session: Session, entry: CommandEntry, argv: Arguments) -> Reply:

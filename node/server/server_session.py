@@ -39,6 +39,11 @@ if TYPE_CHECKING:
 MIN_ELEMENT_BYTES = len(b"$0\r\n\r\n")
 
 
+def cluster_wide_id(server: Server, session_id: int) -> int:
+    """Each process counts from a random number. That has 52 bits, so that JavaScript and Lua keep the id."""
+    return int(server.run_id[:13], 16) + session_id
+
+
 class ServerSession(Session):
     """A client of a server."""
 
@@ -258,7 +263,7 @@ class PlainSession(ServerSession):
     is_on_plain_port = True
 
     def __init__(self, server: Server, session_id: int, address: str, local_address: str) -> None:
-        super().__init__(server, session_id, address, local_address)
+        super().__init__(server, cluster_wide_id(server, session_id), address, local_address)
         server.plain_port.admit(self)
 
     @property

@@ -157,9 +157,7 @@ def _parse(call: Call, args: tuple[bytes, ...], *, may_store: bool) -> _SortOpti
 
 def _check_pattern(option: str, pattern: bytes, call: Call, key: bytes, may_read_every_key: bool) -> None:
     """Reject a pattern whose keys may be on another node or forbidden to this client."""
-    may_be_elsewhere = (
-        call.is_clustered and pattern != THE_ELEMENT and _pattern_slot(pattern) != key_slot(key)
-    )
+    may_be_elsewhere = call.is_clustered and pattern != THE_ELEMENT and pattern_slot(pattern) != key_slot(key)
     if may_be_elsewhere and not call.may_cross_slots("sort"):
         raise CommandError(
             f"ERR {option} option of SORT denied in Cluster mode when keys formed by the pattern may be in"
@@ -169,7 +167,7 @@ def _check_pattern(option: str, pattern: bytes, call: Call, key: bytes, may_read
         raise CommandError(f"ERR {option} option of SORT denied due to insufficient ACL permissions.")
 
 
-def _pattern_slot(pattern: bytes) -> int | None:
+def pattern_slot(pattern: bytes) -> int | None:
     """The slot of all keys that a pattern forms, or None unless a hash tag comes before every wildcard."""
     wildcard = _WILDCARD.search(pattern)
     if wildcard is None:

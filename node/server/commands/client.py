@@ -18,8 +18,9 @@ from shoal.node.server.clients.client_list import (
     type_of,
 )
 from shoal.node.server.commands.connection import checked_name, find_unfit_byte
-from shoal.node.server.server_session import ServerSession
+from shoal.node.server.server_session import ServerSession, cluster_wide_id
 from shoal.node.server.state.client_state import ReplyMode
+from shoal.node.server.state.session import Session
 
 COMMON = Flag.NOSCRIPT | Flag.LOADING | Flag.STALE
 _ADMIN = Flag.ADMIN | COMMON
@@ -99,21 +100,29 @@ def client_info(session: ServerSession) -> Reply:
     merged=Merged.SPECIAL,
 )
 def client_list(session: ServerSession, *options: bytes) -> Reply:
-    sessions = [client for client in session.server.all_clients() if not client.closing or client is session]
+    by_id = {at: each for at, each in visible_clients(session).items() if not each.closing or each is session}
+    numbers = list(by_id)
     if options:
         keyword = options[0].lower()
         if keyword == b"type" and len(options) == 2:
             wanted = checked_type(options[1])
-            sessions = [client for client in sessions if type_of(client) == wanted]
+            numbers = [number for number in numbers if type_of(by_id[number]) == wanted]
         elif keyword == b"id" and len(options) > 1:
-            by_id = {client.id: client for client in sessions}
-            wanted_ids = [_client_id(text) for text in options[1:]]
-            sessions = [by_id[number] for number in wanted_ids if number in by_id]
+            numbers = [number for number in map(_client_id, options[1:]) if number in by_id]
         else:
             raise CommandError(SYNTAX_ERROR)
     asking = (b"CLIENT", b"LIST", *options)
-    lines = [describe(client, *(asking if client is session else ())) for client in sessions]
+    lines = [describe(by_id[at], *(asking if by_id[at] is session else ()), shown_id=at) for at in numbers]
     return Verbatim(b"".join(line + b"\n" for line in lines))
+
+
+def visible_clients(session: ServerSession) -> dict[int, Session]:
+    """By the ids that this client knows. A plain one sees no nodes, and ids that no other node has."""
+    server = session.server
+    if not session.is_plain:
+        return {client.id: client for client in server.all_clients()}
+    clients = [client for client in server.sessions.values() if not client.is_of_node]
+    return {each.id if each.is_on_plain_port else cluster_wide_id(server, each.id): each for each in clients}
 
 
 def _client_id(text: bytes) -> int:
@@ -186,7 +195,7 @@ def client_kill(session: ServerSession, *args: bytes) -> Reply:
     filters = (b"ADDR", args[0], b"SKIPME", b"no") if is_old_style else args
     wanted = parse_kill_filter(filters, session.server.acl.users)
     primary_link = session.server.replication.primary_link
-    victims = [client for client in session.server.all_clients() if wanted.matches(client, session)]
+    victims = [each for at, each in visible_clients(session).items() if wanted.matches(at, each, session)]
     for victim in victims:
         if victim is session:
             session.close_after_reply()

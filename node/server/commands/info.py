@@ -6,8 +6,15 @@ from shoal.node.commands.call import Steps
 from shoal.node.commands.registry import command
 from shoal.node.commands.spec import Arg, Flag, Merged, RunsOn
 from shoal.node.resp.replies import Reply, Verbatim
-from shoal.node.server.commands.info_sections import info_text, plain_info_text, sentinel_info_text
+from shoal.node.server.commands.cluster import cluster_of
+from shoal.node.server.commands.info_sections import (
+    chosen_sections,
+    info_text,
+    plain_info_text,
+    sentinel_info_text,
+)
 from shoal.node.server.commands.plug_in_info import plug_in_sections
+from shoal.node.server.monitoring import cluster_info
 from shoal.node.server.monitoring.keysizes import keysizes_section
 from shoal.node.server.reasons import reporting
 from shoal.node.server.server_session import ServerSession
@@ -38,8 +45,27 @@ def info(session: ServerSession, *sections: bytes) -> Reply:
             text = "\r\n".join(filter(None, [text, *plug_in_sections(session, wanted)]))
         if "reasons" in map(str.lower, wanted):
             text = "\r\n".join(filter(None, [text, f"# Reasons\r\n{reporting.info_lines(session.server)}"]))
+        if session.client.is_link and cluster_info.needs_all_nodes(wanted):
+            text = "\r\n".join(filter(None, [text, _what_is_missing(session)]))
         if "keysizes" in map(str.lower, wanted) and not session.server.loading:
             return session.run_in_steps(_with_keysizes(session, text))
+    return _reply(text)
+
+
+def _what_is_missing(session: ServerSession) -> str:
+    """The entry replaces this if it adds the other nodes. In a transaction or a script, it cannot."""
+    others = [node.slot_count for node in cluster_of(session).view.others()]
+    return cluster_info.incomplete_section(len(others), sum(others)) if others else ""
+
+
+def info_part(session: ServerSession, *sections: bytes) -> Reply:
+    """What this node adds to the INFO of a plain port."""
+    wanted = [section.decode("utf-8", "replace").lower() for section in sections]
+    summed = cluster_info.SUMMED if session.has_slots else cluster_info.OF_ALL_NODES
+    names = [name for name in chosen_sections(wanted) if name in summed]
+    text = plain_info_text(session.server, names) if names else ""
+    if "keysizes" in wanted and session.has_slots and not session.server.loading:
+        return session.run_in_steps(_with_keysizes(session, text))
     return _reply(text)
 
 

@@ -20,11 +20,13 @@ from shoal.node.server.commands.info_constants import constant_fields
 from shoal.node.server.commands.job_accounts import ACCOUNTS, held_by_jobs
 from shoal.node.server.config.versions import REDIS_VERSION
 from shoal.node.server.jobs.memory_usage import EMPTY_SERVER_BYTES
+from shoal.node.server.monitoring.cluster_info import human_bytes
 from shoal.node.server.monitoring.latency import percentiles_us
 from shoal.node.server.persistence.aof_state import AofMode, AofState
 from shoal.node.server.persistence.rdb_state import Loading
 from shoal.node.server.replication.replication_info import replication_lines
 from shoal.node.server.state.client_pause import UNTIL_IT_ENDS
+from shoal.node.server.state.client_state import BlockReason
 
 if TYPE_CHECKING:
     from shoal.node.dataset.database import Database
@@ -49,6 +51,7 @@ def plain_info_text(server: Server, wanted: Iterable[str]) -> str:
     sections: dict[str, Callable[[Server], str]] = {
         **SECTIONS,
         "server": partial(_server, as_standalone=True),
+        "clients": partial(_clients, as_standalone=True),
         "cluster": lambda server: "cluster_enabled:0\r\n",
     }
     return _text(server, sections, [name for name in chosen_sections(wanted) if name != "sentinel"])
@@ -141,13 +144,14 @@ def _shutdown(server: Server) -> str:
     return f"shutdown_in_milliseconds:{max(until_ms - server.keyspace.steady_ms, 0)}\r\n"
 
 
-def _clients(server: Server) -> str:
+def _clients(server: Server, *, as_standalone: bool = False) -> str:
+    """`as_standalone` counts a plain client once: on its entry, or by its link if it waits or watches."""
     replicas = subscribers = watching = with_deadline = most_output = 0
     watched: set[object] = set()
     for session in server.context.active_clients.all():
         if session.is_replica_link:
             replicas += 1
-        if session.subscriptions is not None:
+        if session.subscriptions is not None and not (as_standalone and session.is_link):
             subscribers += 1
         if session.blocked is not None and session.blocked.deadline_ms is not None:
             with_deadline += 1
@@ -156,12 +160,16 @@ def _clients(server: Server) -> str:
             watched.update(session.watched)
         if session.out_bytes > most_output:
             most_output = session.out_bytes
+    connected, blocked = len(server.sessions) - replicas, len(server.blocked)
+    if as_standalone:
+        connected = sum([not session.is_of_node for session in server.sessions.values()])
+        blocked -= len(server.blocked.by_reason(BlockReason.FORWARDED))
     return (
-        f"connected_clients:{len(server.sessions) - replicas}\r\n"
+        f"connected_clients:{connected}\r\n"
         f"cluster_connections:{len(server.cluster.view.links) if server.cluster is not None else 0}\r\n"
         f"maxclients:{server.config.maxclients}\r\n"
         f"client_recent_max_output_buffer:{most_output}\r\n"
-        f"blocked_clients:{len(server.blocked)}\r\n"
+        f"blocked_clients:{blocked}\r\n"
         f"tracking_clients:{len(server.tracking.trackers)}\r\n"
         f"pubsub_clients:{subscribers}\r\n"
         f"watching_clients:{watching}\r\n"
@@ -498,19 +506,6 @@ def _keyspace(server: Server) -> str:
 def average_ttl_ms(database: Database) -> int:
     """Estimate the mean TTL of the keys that have one."""
     return database.store.mean_ttl_ms(EXPIRIES_SAMPLED, database.keyspace.now_ms)
-
-
-@lru_cache(maxsize=32)  # most sizes are the same at each call
-def human_bytes(size: int) -> str:
-    """Format a size: `512B`, `1.50K`, `12.34M`."""
-    if size < 1024:
-        return f"{size}B"
-    scaled = size / 1024
-    for unit in "KMGT":
-        if scaled < 1024:
-            return f"{scaled:.2f}{unit}"
-        scaled /= 1024
-    return f"{scaled:.2f}P"
 
 
 SECTIONS: dict[str, Callable[[Server], str]] = {

@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+from shoal.node.commands.spec import Flag
 from shoal.node.resp.parser import Arguments
-from shoal.node.resp.replies import Status
+from shoal.node.resp.replies import Push, Status
 from shoal.node.server.config.directive_types import in_quotes
 from shoal.node.server.monitoring.redaction import redacted
+from shoal.node.server.state.command_entry import CommandEntry
 from shoal.node.server.state.gates import Gates
 from shoal.node.server.state.session import Session
 
@@ -26,13 +28,31 @@ class Monitors:
             del self.sessions[session]
             self._gates.has_monitors = bool(self.sessions)
 
-    def feed(self, session: Session, argv: Arguments) -> None:
-        """Show a command of `session` to every monitor, unless it comes from the AOF."""
-        if self._gates.loading and session.is_replay:
-            return
+    def feed(self, session: Session, entry: CommandEntry, argv: Arguments) -> None:
+        """Show a command that runs here, unless it comes from the AOF."""
+        if not (self._gates.loading and session.is_replay):
+            is_for_all = _is_of_application(session, entry)
+            _show(session, argv, [each for each in self.sessions if is_for_all or not each.is_plain])
+
+    def feed_forwarded(self, session: Session, entry: CommandEntry, argv: Arguments) -> None:
+        """Show a plain client's command as it has sent it. A usual port shows what its node runs instead."""
+        if entry.script_at or not entry.spec.flags & (Flag.ADMIN | Flag.SKIP_MONITOR):
+            _show(session, argv, [each for each in self.sessions if each.is_plain])
+
+
+def _is_of_application(session: Session, entry: CommandEntry) -> bool:
+    """On a usual port, only commands on data count. A node's login looks like that of any client."""
+    if session.is_script:
+        return not session.client.is_replay
+    is_on_data = (entry.uses_database or entry.is_write or entry.spec.channels) and not entry.spec.internal
+    return session.is_on_plain_port or bool(is_on_data and not session.is_of_node)
+
+
+def _show(session: Session, argv: Arguments, monitors: list[Session]) -> None:
+    if monitors:
         line = Status(monitor_line(session, argv))
-        for monitor in self.sessions:
-            monitor.send(line)
+        for monitor in monitors:
+            monitor.send(Push([line]) if monitor.is_link else line)
 
 
 def monitor_line(session: Session, argv: Arguments) -> bytes:

@@ -38,6 +38,8 @@ class Slowlog:
 
     def record(self, session: Session, argv: Arguments, measure: int) -> None:
         """Log a command, with its arguments redacted and truncated."""
+        if session.is_link:
+            argv = _as_typed(argv)
         max_count, max_bytes = self._config.slowlog_entry_max_argc, self._config.slowlog_entry_max_string_len
         shown = [_shorten(argument, max_bytes) for argument in redacted(argv)[:max_count]]
         if len(argv) > max_count:
@@ -46,6 +48,13 @@ class Slowlog:
         entry = SlowEntry(self.next_id, session.now_ms // 1000, measure, shown, session.address, session.name)
         self.entries.appendleft(entry)
         self.next_id += 1
+
+
+def _as_typed(argv: Arguments) -> Arguments:
+    """The command of a plain client, given what its entry has made of it."""
+    if argv[0] in (b"PLAIN-SCAN", b"PLAIN-XREAD"):
+        return [argv[0].removeprefix(b"PLAIN-"), *argv[1:]]
+    return argv[2:] if argv[0] in (b"PLAIN-KEYS", b"PLAIN-FLUSH") and len(argv) > 2 else argv
 
 
 def _shorten(argument: bytes, max_bytes: int) -> bytes:

@@ -1,70 +1,53 @@
-"""Says of each command whether the entry runs it, refuses it, or sends it to one shard or to all."""
+"""What follows for an entry from a command's declaration."""
 
 from __future__ import annotations
 
-from shoal.node.commands.spec import Flag
-from shoal.node.server.plain import merges
-from shoal.node.server.plain.operation import Merge
-from shoal.node.server.state.command_entry import CommandEntry
-
-_NO_CLUSTER = "ERR This instance has cluster support disabled"
-_NEEDS_THE_CLUSTER = frozenset({"CLUSTER", "ASKING", "READONLY", "READWRITE"})
-_OF_ONE_NODE = frozenset(
-    {"PSYNC", "SYNC", "REPLCONF", "REPLICAOF", "SLAVEOF", "FAILOVER", "SENTINEL", "SHUTDOWN", "MONITOR"}
-    | {"SCRIPT|DEBUG"}
-)
-_OF_THE_ENTRY = frozenset(
-    {"AUTH", "HELLO", "QUIT", "RESET", "SELECT", "PING", "ECHO", "TIME", "MULTI", "DISCARD", "UNWATCH"}
-    | {"ACL", "CLIENT", "COMMAND"}
-)
-ALSO_IN_TRANSACTIONS = frozenset({"PING", "ECHO", "TIME", "UNWATCH"})
-"""Any node can run these. The entry's other commands would change or describe a link."""
-
-FOR_THE_DATABASE: dict[str, Merge] = {
-    "DBSIZE": merges.total,
-    "KEYS": merges.union,
-    "RANDOMKEY": merges.first,
-    "FLUSHDB": merges.first,
-    "SCRIPT|LOAD": merges.first,
-    "SCRIPT|EXISTS": merges.least_of_each,
-    "SCRIPT|KILL": merges.best,
-    "FUNCTION|KILL": merges.best,
-}
-"""They go to each shard that has keys of the client's database."""
-
-FUNCTION_WRITES = frozenset({"FUNCTION|LOAD", "FUNCTION|DELETE", "FUNCTION|FLUSH", "FUNCTION|RESTORE"})
-FOR_ALL_SHARDS = FUNCTION_WRITES | {
-    *("SCRIPT|FLUSH", "SAVE", "BGSAVE", "BGREWRITEAOF", "CLIENT|PAUSE", "CLIENT|UNPAUSE"),
-    *("CONFIG|SET", "CONFIG|RESETSTAT", "CONFIG|REWRITE", "FT.CONFIG"),
-}
+from shoal.node.commands.spec import Flag, RunsOn
+from shoal.node.server.state.command_entry import SUBSCRIPTIONS, CommandEntry
 
 _QUICK_GROUPS = frozenset({"generic", "scripting", "pubsub"})
-_QUICK = frozenset({"INFO", "CONFIG|GET", "FLUSHDB", "DBSIZE"})
-
-
-def _is_among(entry: CommandEntry, names: frozenset[str]) -> bool:
-    return entry.spec.name in names or entry.spec.name.partition("|")[0] in names
+_ALLOW_BUSY, _LOADING = int(Flag.ALLOW_BUSY), int(Flag.LOADING)
 
 
 def refusal_of(entry: CommandEntry) -> str | None:
-    if _is_among(entry, _NEEDS_THE_CLUSTER):
-        return _NO_CLUSTER
-    if _is_among(entry, _OF_ONE_NODE) or (entry.spec.internal and entry.spec.permission_of):
-        return f"ERR '{entry.spec.full_name}' is not available on the plain port. Use the node's usual port."
-    return None
+    spec = entry.spec
+    if spec.runs_on is RunsOn.CLUSTER_PORT:
+        return "ERR This instance has cluster support disabled"
+    if spec.runs_on is not RunsOn.USUAL_PORT:
+        return None
+    advice = "Use the node's usual port."
+    if spec.name in ("SYNC", "PSYNC", "REPLCONF"):
+        advice = "Use 'shoal backup' to copy all data. A node's usual port gives only its own shard."
+    return f"ERR '{spec.full_name}' is not available on the plain port. {advice}"
 
 
-def runs_on_entry(entry: CommandEntry) -> bool:
-    """For a command that is neither refused nor for all shards."""
-    return _is_among(entry, _OF_THE_ENTRY)
+def may_be_queued(entry: CommandEntry, *, is_whole: bool) -> bool:
+    """A transaction runs on one primary. In a whole database, that answers for the database."""
+    place = entry.spec.runs_on
+    if place is None:
+        return entry.spec.name not in SUBSCRIPTIONS
+    if place in (RunsOn.WORKING_NODES, RunsOn.ALL_SHARDS) and (entry.is_write or not entry.runs_in_scripts):
+        return False
+    if place is RunsOn.ENTRY or entry.spec.name == "FLUSHALL":
+        return False
+    return is_whole or not entry.spec.needs_whole_database
+
+
+def changes_functions(entry: CommandEntry) -> bool:
+    return entry.changes_data and entry.spec.group == "scripting"
 
 
 def needs_own_link(entry: CommandEntry) -> bool:
     """Whether it may wait for long, or must not wait behind others. Blocking commands are not judged here."""
-    name = entry.spec.name
-    if name == "MIGRATE" or name in FUNCTION_WRITES or entry.spec.flags & Flag.ALLOW_BUSY:
+    spec = entry.spec
+    if spec.name == "MIGRATE" or entry.flag_bits & _ALLOW_BUSY:
         return True
-    return not (entry.names_keys or entry.spec.group in _QUICK_GROUPS or name in _QUICK)
+    if entry.names_keys:
+        return False
+    if spec.group in _QUICK_GROUPS:
+        return changes_functions(entry)
+    needs_no_data = spec.runs_on is RunsOn.ANY_SHARD and entry.flag_bits & _LOADING
+    return not (needs_no_data or spec.runs_on is RunsOn.ALL_SLOTS)
 
 
 def is_simple(entry: CommandEntry) -> bool:

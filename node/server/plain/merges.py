@@ -5,6 +5,8 @@ from __future__ import annotations
 from collections.abc import Callable
 from random import Random
 
+from shoal.node.resp.replies import Verbatim
+from shoal.node.resp.writer import encode
 from shoal.node.server.plain.chosen_pipelines import split_values
 from shoal.node.server.plain.operation import Merge, PartlyDone
 
@@ -25,6 +27,27 @@ def text(bulk: bytes) -> bytes:
 
 def array(values: list[bytes]) -> bytes:
     return b"".join([b"*%d\r\n" % len(values), *values])
+
+
+def pairs(reply: bytes) -> list[tuple[bytes, bytes]]:
+    """Those of a map, or of the flat array that stands for one."""
+    values = elements(reply)
+    return list(zip(values[::2], values[1::2], strict=True))
+
+
+def like(model: bytes, items: list[tuple[bytes, bytes]]) -> bytes:
+    """The reverse of `pairs`, with the type of `model`."""
+    values = [value for pair in items for value in pair]
+    return b"".join([b"%%%d\r\n" % len(items), *values]) if model.startswith(b"%") else array(values)
+
+
+def prose(reply: bytes) -> bytes:
+    """The text of a verbatim string, or of the bulk string that stands for one."""
+    return text(reply)[len(b"txt:") if reply.startswith(b"=") else 0 :]
+
+
+def prose_like(model: bytes, content: bytes) -> bytes:
+    return encode(Verbatim(content), 3 if model.startswith(b"=") else 2)
 
 
 def unless_failed(merge: Merge, *, is_write: bool) -> Merge:
@@ -65,5 +88,5 @@ def any_value(rng: Random, replies: list[bytes]) -> bytes:
 
 
 def best(replies: list[bytes]) -> bytes:
-    """For a kill: success, or else why the shard with the script has refused."""
-    return min(replies, key=lambda reply: (is_error(reply), reply.startswith(b"-NOTBUSY")))
+    """The longest success. If a kill has none, why the shard with the script has refused."""
+    return min(replies, key=lambda reply: (is_error(reply), reply.startswith(b"-NOTBUSY"), -len(reply)))

@@ -1,7 +1,7 @@
 """Takes the place of the `Dispatcher` for the clients of a plain port.
 
-It checks what depends on the client: its login, its permissions and its state. The gates that depend on a
-server are those of the primary that runs the command.
+It checks the gates that are `on_entry`: those of the client's login, permissions and state. The others are
+checked by the primary that runs the command.
 """
 
 from __future__ import annotations
@@ -12,24 +12,27 @@ from typing import cast
 
 from shoal.cluster.slots import SLOT_COUNT
 from shoal.node.commands.options import parse_cursor
-from shoal.node.commands.spec import Flag
+from shoal.node.commands.spec import Flag, RunsOn
 from shoal.node.resp.parser import Arguments
 from shoal.node.resp.replies import CommandError
 from shoal.node.resp.writer import encode, encode_command
 from shoal.node.server.clients.access import AccessControl
 from shoal.node.server.clients.blocked_clients import BlockedClients
-from shoal.node.server.clients.pubsub import PubSub, check_runs_while_subscribed
+from shoal.node.server.clients.pubsub import PubSub
 from shoal.node.server.config.config import DIRECTIVES
 from shoal.node.server.config.directive_types import NO_EFFECT
 from shoal.node.server.dispatch import Dispatcher
-from shoal.node.server.gate_checks import LOGINS, GateChecks
+from shoal.node.server.gate_checks import GateChecks
 from shoal.node.server.plain import destinations, merges, tracking, transactions, waiting
 from shoal.node.server.plain.all_slots import operation_for_all_slots
 from shoal.node.server.plain.chosen_pipelines import Request
 from shoal.node.server.plain.client import PlainClient
-from shoal.node.server.plain.destinations import FOR_ALL_SHARDS, FOR_THE_DATABASE, FUNCTION_WRITES
+from shoal.node.server.plain.declared_merges import merge_of
 from shoal.node.server.plain.forwarding import Forwarding
+from shoal.node.server.plain.gathering import Gathering, count_shard_subscribers
+from shoal.node.server.plain.info import ClusterInfo
 from shoal.node.server.plain.link import Link
+from shoal.node.server.plain.monitoring import Monitor
 from shoal.node.server.plain.operation import Merge, Operation
 from shoal.node.server.plain.splitting import Parts, parts_of
 from shoal.node.server.plain.subscriber import Subscriber
@@ -57,14 +60,18 @@ class PlainPort:
         pubsub: PubSub,
     ) -> None:
         self._context, self._dispatcher, self._checks = context, dispatcher, checks
-        self._runner, self._acl = runner, acl
+        self._runner, self._monitors = runner, runner.monitors
         self.pubsub = pubsub
         """Has the clients' subscriptions. Their messages come over links, so nothing is published here."""
         self.forwarding = Forwarding(context, blocked, acl.default)
         self.forwarding.follow_cluster()
         self.is_simple = destinations.is_simple
         self._subscribers: dict[PlainClient, Subscriber] = {}
+        self._monitoring: dict[PlainClient, Monitor] = {}
+        self.gathering = Gathering(self.forwarding, runner)
+        self._info = ClusterInfo(self.gathering.links[2])
         self._ways: dict[CommandEntry, _Way] = {}
+        context.gates.on_entry_closed = self._leave_all_to_python
 
     def admit(self, session: Session) -> None:
         client = session.forwarding = PlainClient(self.forwarding, session)
@@ -88,7 +95,13 @@ class PlainPort:
             tracking.command_started(client, entry)
         if is_alone:
             client.pause()
-        client.publish_state()
+        if client.links is None and not self._checks.entry_needs_python(session):
+            client.publish_state()
+
+    def _leave_all_to_python(self) -> None:
+        for session in self._context.sessions.values():
+            if session.forwarding is not None:
+                session.forwarding.session_changed()
 
     def _start_or_refuse(self, client: PlainClient, entry: CommandEntry | None, argv: Arguments) -> None:
         if entry is None:
@@ -129,47 +142,57 @@ class PlainPort:
 
     def _check_and_start(self, client: PlainClient, entry: CommandEntry, argv: Arguments) -> None:
         session, name = client.session, entry.spec.name
-        if session.must_authenticate and not entry.flag_bits & Flag.NO_AUTH:
-            raise CommandError("NOAUTH Authentication required.")
-        if session.transaction is not None and entry.flag_bits & Flag.NO_MULTI:
-            raise CommandError("ERR Command not allowed inside a transaction")
-        is_login = name in LOGINS and self._context.gates.records_due_ms
-        if is_login and self._checks.hold_for_records(session, entry, argv, 0):
+        if not self._checks.admits_on_entry(session, entry, argv):
             return
-        if session.restricted:
-            self._acl.check(session, entry.spec, argv)
-        if session.subscriptions is not None and session.resp == 2:
-            check_runs_while_subscribed(entry.spec)
         session.last_entry = entry
         if entry not in self._ways:
             self._ways[entry] = self._way_of(entry)
         if session.transaction is not None and name not in RUN_INSIDE_MULTI:
             self._queue(client, entry, argv)
         else:
+            if self._monitors.sessions and self._ways[entry] not in (self._run_here, _refuse_always):
+                self._show_to_monitors(session, entry, argv)
             self._ways[entry](client, entry, argv)
 
+    def _show_to_monitors(self, session: Session, entry: CommandEntry, argv: Arguments) -> None:
+        transaction = session.transaction
+        if entry.spec.name == "EXEC" and transaction is not None and not transaction.broken:
+            for queued in transaction.queued:
+                self._monitors.feed_forwarded(session, *queued)
+        self._monitors.feed_forwarded(session, entry, argv)
+
     def _way_of(self, entry: CommandEntry) -> _Way:
-        name = entry.spec.name
         by_name: dict[str, _Way] = {
             "WATCH": transactions.watch,
             "EXEC": transactions.execute,
             "WAIT": waiting.wait_for_copies,
             "WAITAOF": waiting.wait_for_copies,
-            "CLIENT|UNBLOCK": waiting.unblock,
+            "CLIENT|UNBLOCK": self.gathering.unblock,
+            "CLIENT|LIST": self.gathering.ask_entries,
+            "CLIENT|KILL": self.gathering.ask_entries,
+            "PUBSUB|SHARDNUMSUB": count_shard_subscribers,
+            "INFO": self._info.ask,
+            "MONITOR": self._monitor,
             "SCAN": _scan,
             "FLUSHALL": _flush_all,
             "CONFIG|SET": self._set_directives,
             **dict.fromkeys(tracking.COMMANDS, tracking.forward),
             **dict.fromkeys(SUBSCRIPTIONS, self._change_subscriptions),
-            **dict.fromkeys(FOR_THE_DATABASE, self._ask_database),
         }
-        if name in by_name:
-            return by_name[name]
-        if destinations.refusal_of(entry) is not None:
-            return _refuse_always
-        if name in FOR_ALL_SHARDS:
-            return self._tell_all_shards
-        return self._run_here if destinations.runs_on_entry(entry) else self._forward
+        by_place: dict[RunsOn, _Way] = {
+            RunsOn.ENTRY: self._run_here,
+            RunsOn.ANY_NODE: self._run_here,
+            RunsOn.ANY_SHARD: self._forward,
+            RunsOn.ONLY_SHARD: self._ask_only_shard,
+            RunsOn.ALL_SLOTS: self._ask_all_slots,
+            RunsOn.DATABASE_SHARDS: self._ask_database,
+            RunsOn.WORKING_SHARDS: self.gathering.ask_nodes,
+            RunsOn.WORKING_NODES: self.gathering.ask_nodes,
+            RunsOn.ALL_SHARDS: self._tell_all_shards,
+            RunsOn.USUAL_PORT: _refuse_always,
+            RunsOn.CLUSTER_PORT: _refuse_always,
+        }
+        return by_name.get(entry.spec.name) or by_place[entry.spec.runs_on or RunsOn.ANY_SHARD]
 
     # --- on the entry ------------------------------------------------------------------------------
 
@@ -191,9 +214,7 @@ class PlainPort:
         name, way = entry.spec.name, self._ways[entry]
         if way is _refuse_always:
             way(client, entry, argv)
-        is_for_database = name in FOR_THE_DATABASE or name in ("SCAN", "WAIT", "WAITAOF")
-        is_for_one_shard = way == self._forward or (is_for_database and client.home_slot >= 0)
-        if not (is_for_one_shard or name in destinations.ALSO_IN_TRANSACTIONS):
+        if not destinations.may_be_queued(entry, is_whole=client.home_slot >= 0):
             raise CommandError(f"ERR '{entry.spec.full_name}' cannot run in a transaction on the plain port")
         line = [b"PLAIN-SCAN", *argv[1:]] if name == "SCAN" else argv
         client.answer(encode(self._dispatcher.queue(client.session, entry, line, entry.flag_bits), 2))
@@ -205,7 +226,12 @@ class PlainPort:
         change = subscriber.unsubscribe if name.endswith("UN") else subscriber.subscribe
         change(_KINDS[name.removesuffix("UN")], argv[1:])
 
+    def _monitor(self, client: PlainClient, entry: CommandEntry, argv: Arguments) -> None:
+        self._monitoring.setdefault(client, Monitor(client, self._monitors)).start(argv)
+
     def _end_subscriptions(self, client: PlainClient) -> None:
+        if (monitor := self._monitoring.pop(client, None)) is not None:
+            monitor.end()
         if (subscriber := self._subscribers.pop(client, None)) is not None:
             subscriber.end()
 
@@ -234,28 +260,32 @@ class PlainPort:
             operation.links = client.own
         client.start(operation)
 
-    def _ask_database(self, client: PlainClient, entry: CommandEntry, argv: Arguments) -> None:
-        name = entry.spec.name
-        merge = (
-            partial(merges.any_value, self._context.rng) if name == "RANDOMKEY" else FOR_THE_DATABASE[name]
-        )
-        if merge is not merges.best:
-            merge = merges.unless_failed(merge, is_write=entry.is_write)
-        self.forwarding.scripts.note(name, argv)
-        if entry.uses_database and not client.session.db.index:
-            client.start(
-                operation_for_all_slots(self.forwarding.routes, argv, merge, is_write=entry.is_write)
+    def _ask_only_shard(self, client: PlainClient, entry: CommandEntry, argv: Arguments) -> None:
+        if len(client.slot_of_each_shard) > 1:
+            raise CommandError(
+                f"ERR '{entry.spec.full_name}' would cover only one shard of database 0."
+                " Use a database above 0, or a node's usual port."
             )
+        self._forward(client, entry, argv)
+
+    def _ask_all_slots(self, client: PlainClient, entry: CommandEntry, argv: Arguments) -> None:
+        if client.session.db.index:
+            self._forward(client, entry, argv)
         else:
-            _send_to_each(client, client.slot_of_each_shard, entry, argv, merge)
+            routes, merge = self.forwarding.routes, merge_of(entry, argv, self._context.rng)
+            client.start(operation_for_all_slots(routes, argv, merge, is_write=entry.is_write))
+
+    def _ask_database(self, client: PlainClient, entry: CommandEntry, argv: Arguments) -> None:
+        way = self._forward if client.home_slot >= 0 else self.gathering.ask_database
+        way(client, entry, argv)
 
     def _tell_all_shards(self, client: PlainClient, entry: CommandEntry, argv: Arguments) -> None:
         forwarding, slots = self.forwarding, self.forwarding.routes.slot_of_each_shard
         if entry.spec.name == "SCRIPT|FLUSH":
             forwarding.scripts.flush(forwarding.pool.links)
-        if entry.spec.name in FUNCTION_WRITES and self._context.gates.shares_state:
+        if destinations.changes_functions(entry) and self._context.gates.shares_state:
             slots = [client.nearest_slot]
-        _send_to_each(client, slots, entry, argv, merges.unless_failed(merges.first, is_write=entry.is_write))
+        _send_to_each(client, slots, entry, argv, merge_of(entry, argv, self._context.rng))
 
     def _set_directives(self, client: PlainClient, entry: CommandEntry, argv: Arguments) -> None:
         """A directive that has no effect is not worth a shared record, or an error."""

@@ -4,7 +4,8 @@ How it arises: key events and shard channels exist only on the primary that has 
 Why it matters: a subscriber that silently misses messages cannot catch up. One that reconnects can.
 The rule: a subscription is confirmed once all primaries concerned have it. If one of its links breaks, or
 another primary is concerned now, the client is disconnected. Other messages are heard where the client's own
-PUBLISH runs. Elsewhere they would depend on the bus, and PUBLISH would not count the client.
+PUBLISH runs. Elsewhere they would depend on the bus, and PUBLISH would not count the client. They all
+take one link, which keeps their order. `other_shards.py` has the one exception to the rule.
 """
 
 from __future__ import annotations
@@ -17,7 +18,6 @@ from typing import NamedTuple, cast
 from shoal.cluster.slots import home_slot, key_slot
 from shoal.node.resp.parser import Arguments
 from shoal.node.resp.writer import encode, encode_commands
-from shoal.node.server.acl.users import DEFAULT
 from shoal.node.server.clients.keyspace_notifications import classes_heard
 from shoal.node.server.clients.pubsub import PubSub
 from shoal.node.server.plain import merges
@@ -26,10 +26,10 @@ from shoal.node.server.plain.client import PlainClient
 from shoal.node.server.plain.link import Identity, Link, renamed
 from shoal.node.server.plain.link_pool import LinkSet
 from shoal.node.server.plain.operation import Operation
+from shoal.node.server.plain.other_shards import OtherShards
+from shoal.node.server.plain.survey import ALL_PERMISSIONS
 from shoal.node.server.state.client_state import Kind
 
-_ALL_PERMISSIONS = (DEFAULT, b"~*", b"&*", b"+@all")
-"""The entry checks the client's channels, also when its user changes."""
 _KINDS = {kind.value + b"message": kind for kind in Kind}
 _KEY_EVENTS = (b"__keyspace@", b"__keyevent@")
 _OF_ONE_DATABASE = re.compile(rb"__key(?:space|event|\*)@([1-9][0-9]{0,8})__:")
@@ -52,10 +52,20 @@ class Subscriber:
         self._ending: set[tuple[Kind, bytes]] = set()
         self._links: dict[int, LinkSet] = {}
         """By database, which decides where a shard channel is."""
+        self._others = OtherShards(client, self._pushed_by_other)
         client.forwarding.route_watchers[self._check_routes] = None
 
     def subscribe(self, kind: Kind, names: Arguments) -> None:
+        if patterns := [
+            name for name in names if (kind, name) not in self._sources and self._is_wide(kind, name)
+        ]:
+            self._others.add(patterns, lambda: self._subscribe(kind, names))
+        else:
+            self._subscribe(kind, names)
+
+    def _subscribe(self, kind: Kind, names: Arguments) -> None:
         places = {name: self._place(kind, name) for name in names if (kind, name) not in self._sources}
+        nearest_slot = self._client.nearest_slot
         by_slot: dict[int, list[bytes]] = defaultdict(list)
         for name, (slot, _) in places.items():
             for each in self._slots(slot):
@@ -68,7 +78,7 @@ class Subscriber:
             session = self._client.session
             for name, place in places.items():
                 self._sources[kind, name] = _Sources([], *place)
-            for request in requests:
+            for request in sorted(requests, key=lambda request: request.slot != nearest_slot):
                 for name in by_slot[request.slot]:
                     self._sources[kind, name].links.append(cast(Link, request.link))
             self._check_sources(self._sources[kind, name] for name in places)
@@ -86,6 +96,8 @@ class Subscriber:
         for name in names or [name for its_kind, name in self._sources if its_kind is kind]:
             if (sources := self._sources.get((kind, name))) is not None:
                 self._ending.add((kind, name))
+                if kind is Kind.PATTERN:
+                    self._others.remove(name)
                 for link in sources.links:
                     by_link[link].append([kind.value + b"unsubscribe", name])
         requests = [self._request(some, 0) for some in by_link.values()]
@@ -109,6 +121,7 @@ class Subscriber:
 
     def end(self) -> None:
         self._sources.clear()
+        self._others.end()
         del self._client.forwarding.route_watchers[self._check_routes]
         for link in [link for links in self._links.values() for link in links.by_node.values()]:
             link.close("its client has gone")
@@ -119,23 +132,34 @@ class Subscriber:
         client = self._client
         if kind is Kind.SHARD:
             return client.home_slot if client.home_slot >= 0 else key_slot(name), False
-        if not classes_heard(kind, name):
+        if not classes_heard(kind, name) or self._is_wide(kind, name):
             return client.nearest_slot, not client.session.db.index
         database = _OF_ONE_DATABASE.match(name)
         return (home_slot(int(database[1])) if database else None), False
 
+    def _is_wide(self, kind: Kind, name: bytes) -> bool:
+        """Whether it is in a whole database, and may match key events without naming them."""
+        return bool(self._client.session.db.index and b"__key" not in name and classes_heard(kind, name))
+
     def _slots(self, slot: int | None) -> list[int]:
-        return self._routes.slot_of_each_shard if slot is None else [slot]
+        """A whole database does not wait for a dead shard. That has no events until it is back."""
+        if slot is not None:
+            return [slot]
+        owners, own, slots = self._routes.owners, self._client.nearest_slot, self._routes.slot_of_each_shard
+        if self._client.session.db.index:
+            return [own, *[each for each in slots if owners[each] not in (None, owners[own])]]
+        return slots
 
     def _links_of_database(self) -> LinkSet:
         database = self._client.session.db.index
         if database not in self._links:
-            links = self._links[database] = LinkSet(Identity(database, 3, False, _ALL_PERMISSIONS))
+            links = self._links[database] = LinkSet(Identity(database, 3, False, ALL_PERMISSIONS))
             links.on_push, links.on_close = self._pushed, lambda link: self._check_routes()
         return self._links[database]
 
     def _check_routes(self) -> None:
         self._check_sources(self._sources.values())
+        self._others.follow()
 
     def _check_sources(self, sources: Iterable[_Sources]) -> None:
         owners = self._routes.owners
@@ -162,6 +186,13 @@ class Subscriber:
         channel = merges.text(rest[0] if kind is Kind.PATTERN else name)
         if link is sources.links[0] or channel.startswith(_KEY_EVENTS):
             session.send_bytes(data if session.resp == 3 else b"*" + data[1:])
+
+    def _pushed_by_other(self, link: Link, data: bytes) -> None:
+        word, name, channel, *_ = merges.elements(data)
+        if merges.text(word) == b"pmessage" and merges.text(channel).startswith(_KEY_EVENTS):
+            sources = self._sources.get((Kind.PATTERN, merges.text(name)))
+            if sources is not None and sources.links[0].node is not link.node:
+                self._pushed(sources.links[0], data)
 
     def _check_shard_channel(self, link: Link, name: bytes) -> None:
         """The primary ends the subscription when the slot leaves, maybe before the entry knows of that."""

@@ -6,14 +6,15 @@ from collections.abc import Sequence
 from functools import cache
 
 from shoal.cluster.routing import Refusal, Request, Serve, route, spans_slots
-from shoal.cluster.slots import key_slot
+from shoal.cluster.slots import SLOT_COUNT, key_slot
+from shoal.node.commands.generic.sort import pattern_slot
 from shoal.node.commands.spec import Flag
 from shoal.node.resp.replies import CommandError
 from shoal.node.scripting.shebang import ScriptFlag
 from shoal.node.server.clients.access import AccessControl
 from shoal.node.server.clients.own_database import check_stays_in
 from shoal.node.server.scripting.script_run import ScriptRun
-from shoal.node.server.state.command_entry import UNKNOWN, CommandEntry
+from shoal.node.server.state.command_entry import NOT_SERVED, UNKNOWN, CommandEntry
 from shoal.node.server.state.context import ServerContext
 from shoal.node.server.state.gates import SAME, Gate, InScript
 from shoal.node.server.state.leaving_keys import check_script_call
@@ -74,6 +75,18 @@ class ScriptChecks:
     def check_database(self, run: ScriptRun, entry: CommandEntry, argv: Sequence[bytes]) -> None:
         check_stays_in(run.caller.db.index, entry, argv, is_nested=True)
 
+    def check_whole(self, run: ScriptRun, entry: CommandEntry, argv: Sequence[bytes]) -> None:
+        """A plain client takes the cluster for one server. Its script must not take one shard for all."""
+        served = self._gates.served
+        if served is None or self._session.db.index or served.find(NOT_SERVED, 0, SLOT_COUNT) < 0:
+            return
+        slot = pattern_slot(_key_pattern(entry, argv))
+        if slot is None or served[slot] == NOT_SERVED:
+            raise CommandError(
+                f"ERR '{entry.spec.full_name}' in a script would cover only one shard of database 0."
+                " Send it outside the script, or use a database above 0."
+            )
+
     def check_slots(self, run: ScriptRun, entry: CommandEntry, argv: Sequence[bytes]) -> None:
         """Undeclared keys must be served here too, and be in the script's slot unless it may cross slots."""
         run.wrote |= entry.changes_data  # as in Redis, even if it is refused here
@@ -109,6 +122,14 @@ class ScriptChecks:
             run.slot = slot
         if not run.spans_slots and (run.slot != slot or spans_slots(keys)) and not run.cross_slots():
             raise CommandError("ERR Script attempted to access keys that do not hash to the same slot")
+
+
+def _key_pattern(entry: CommandEntry, argv: Sequence[bytes]) -> bytes:
+    if entry.spec.name == "SCAN":
+        return {name.upper(): value for name, value in zip(argv[2::2], argv[3::2], strict=False)}.get(
+            b"MATCH", b"*"
+        )
+    return argv[1] if entry.spec.name == "KEYS" else b"*"
 
 
 @cache

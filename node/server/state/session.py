@@ -289,6 +289,11 @@ class Session(Call, ClientConditions):
         return self.is_on_plain_port or self._is_link
 
     @property
+    def is_of_node(self) -> bool:
+        """Whether another node has this connection. A plain client does not see those."""
+        return self._is_link or self._is_replay or self._is_replica_link or self.member_secret is not None
+
+    @property
     def is_migration_source(self) -> bool:
         return self._divert is not None and not self.is_plain
 

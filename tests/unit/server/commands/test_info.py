@@ -3,8 +3,8 @@
 import pytest
 
 from shoal.node.resp.writer import encode_command
-from shoal.node.server.commands.info_sections import human_bytes
 from shoal.node.server.jobs.memory_usage import EMPTY_SERVER_BYTES
+from shoal.node.server.monitoring.cluster_info import human_bytes
 from shoal.node.server.state.host import NoHost, ProcessFacts
 from tests.unit.server.client import Client, World, fields
 

@@ -1,0 +1,156 @@
+"""The merge that a command declares, and the special ones of reports and logs."""
+
+from __future__ import annotations
+
+from collections import Counter, defaultdict
+from functools import partial
+from itertools import accumulate
+from random import Random
+
+from shoal.node.commands.spec import Merged
+from shoal.node.resp.parser import Arguments
+from shoal.node.resp.writer import encode
+from shoal.node.server.plain import merges
+from shoal.node.server.plain.merges import array, elements, like, pairs, text
+from shoal.node.server.plain.operation import Merge
+from shoal.node.server.state.command_entry import CommandEntry
+
+_DEFAULT_COUNT = 10
+
+
+def merge_of(entry: CommandEntry, argv: Arguments, rng: Random) -> Merge:
+    merged, name = entry.spec.merged or Merged.FIRST, entry.spec.name
+    merge: Merge
+    if merged is Merged.RANDOM:
+        merge = partial(merges.any_value, rng)
+    elif name in _LOGS:
+        merge = partial(_newest, _LOGS[name], argv[2:3])
+    else:
+        merge = _SPECIAL[name] if merged is Merged.SPECIAL else _GENERAL[merged]
+    if merge in (merges.best, _reports, _killed):
+        return merge
+    return merges.unless_failed(merge, is_write=entry.is_write)
+
+
+def _number(value: bytes) -> int:
+    return int(value[1:])
+
+
+def _distinct(replies: list[bytes]) -> bytes:
+    return array(list(dict.fromkeys(each for reply in replies for each in elements(reply))))
+
+
+def _by_name(replies: list[bytes]) -> dict[bytes, list[bytes]]:
+    found: dict[bytes, list[bytes]] = defaultdict(list)
+    for reply in replies:
+        for name, value in dict(pairs(reply)).items():
+            found[name].append(value)
+    return found
+
+
+def _sum_by_name(replies: list[bytes]) -> bytes:
+    """A name that was asked for twice is answered twice."""
+    values, own = _by_name(replies), pairs(replies[0])
+    names = [name for name, _ in own] + sorted(values.keys() - dict(own))
+    return like(replies[0], [(name, merges.total(values[name])) for name in names])
+
+
+def _reports(replies: list[bytes]) -> bytes:
+    if len(replies) == 1 or all(map(merges.is_error, replies)):
+        return replies[0]
+    texts = [each[1:-2] + b"\n" if merges.is_error(each) else merges.prose(each) for each in replies]
+    parts = [b"Shard %d of %d:\n%b" % (at, len(texts), each) for at, each in enumerate(texts, 1)]
+    return merges.prose_like(merges.best(replies), b"\n".join(parts))
+
+
+def _lines(replies: list[bytes]) -> bytes:
+    return merges.prose_like(replies[0], b"".join(map(merges.prose, replies)))
+
+
+def _killed(replies: list[bytes]) -> bytes:
+    """It is enough if one node knows the user or the address."""
+    known = [reply for reply in replies if not reply.startswith(b"-ERR No such ")] or replies
+    return merges.unless_failed(merges.total if known[0][:1] == b":" else merges.first, is_write=False)(known)
+
+
+def _pattern_count(replies: list[bytes]) -> bytes:
+    """A part names its patterns. Shoal 0.3 only counts them."""
+    names = {name for reply in replies if reply.startswith(b"*") for name in elements(reply)}
+    return merges.total([b":%d" % len(names), *[reply for reply in replies if reply.startswith(b":")]])
+
+
+def _newest(time_at: int, count: Arguments, replies: list[bytes]) -> bytes:
+    if not replies[0].startswith(b"*"):  # ACL LOG RESET
+        return replies[0]
+    entries = sorted(elements(merges.union(replies)), key=lambda each: -_number(elements(each)[time_at]))
+    most = int(count[0]) if count else _DEFAULT_COUNT
+    return array(entries if most < 0 else entries[:most])
+
+
+def _latest_spikes(replies: list[bytes]) -> bytes:
+    events: dict[bytes, list[list[bytes]]] = defaultdict(list)
+    for row in sorted(map(elements, elements(merges.union(replies))), key=lambda row: _number(row[1])):
+        events[row[0]].append(row)
+    return array([array([*rows[-1][:3], merges.most([row[3] for row in rows])]) for rows in events.values()])
+
+
+def _spikes(replies: list[bytes]) -> bytes:
+    """As on one server, a second has only its worst spike."""
+    rows = sorted((_number(at), _number(ms)) for at, ms in map(elements, elements(merges.union(replies))))
+    return encode([[at, ms] for at, ms in dict(rows).items()], 2)
+
+
+def _histograms(replies: list[bytes]) -> bytes:
+    return like(replies[0], [(name, _histogram(some)) for name, some in _by_name(replies).items()])
+
+
+def _histogram(replies: list[bytes]) -> bytes:
+    """The counts are cumulative, and empty buckets are left out."""
+    (calls_name, calls), (name, histograms) = _by_name(replies).items()
+    buckets: Counter[bytes] = Counter()
+    for histogram in histograms:
+        below = 0
+        for bound, count in pairs(histogram):
+            buckets[bound] += _number(count) - below
+            below = _number(count)
+    bounds = sorted(buckets, key=_number)
+    counts = [b":%d\r\n" % count for count in accumulate(buckets[bound] for bound in bounds)]
+    merged = like(replies[0], list(zip(bounds, counts, strict=True)))
+    return like(replies[0], [(calls_name, merges.total(calls)), (name, merged)])
+
+
+def _memory_stats(replies: list[bytes]) -> bytes:
+    values = {text(name): some for name, some in _by_name(replies).items()}
+    sums: dict[bytes, float] = {
+        name: sum(_number(each) for each in some if each.startswith(b":")) for name, some in values.items()
+    }
+    used, dataset, keys = sums[b"total.allocated"], sums[b"dataset.bytes"], sums[b"keys.count"]
+    sums[b"keys.bytes-per-key"] = dataset // keys if keys else 0
+    sums[b"dataset.percentage"] = dataset * 100 / max(used, 1)
+    sums[b"peak.percentage"] = used * 100 / max(sums[b"peak.allocated"], 1)
+    sums[b"fragmentation"] = max(float(each.split()[-1].lstrip(b",")) for each in values[b"fragmentation"])
+    return encode({**sums}, 3 if replies[0].startswith(b"%") else 2)
+
+
+_GENERAL: dict[Merged, Merge] = {
+    Merged.FIRST: merges.first,
+    Merged.BEST: merges.best,
+    Merged.SUM: merges.total,
+    Merged.SUM_BY_NAME: _sum_by_name,
+    Merged.LEAST: merges.least,
+    Merged.LEAST_OF_EACH: merges.least_of_each,
+    Merged.JOINED: merges.union,
+    Merged.DISTINCT: _distinct,
+    Merged.REPORTS: _reports,
+}
+_SPECIAL: dict[str, Merge] = {
+    "CLIENT|LIST": _lines,
+    "CLIENT|KILL": _killed,
+    "PUBSUB|NUMPAT": _pattern_count,
+    "LATENCY|LATEST": _latest_spikes,
+    "LATENCY|HISTORY": _spikes,
+    "LATENCY|HISTOGRAM": _histograms,
+    "MEMORY|STATS": _memory_stats,
+}
+_LOGS = {"SLOWLOG|GET": 1, "COMMANDLOG|GET": 1, "ACL|LOG": -1}
+"""Where an entry of the log has its time."""

@@ -1,0 +1,78 @@
+"""INFO for a plain client: that of its database's primary, with the cluster's totals.
+
+Libraries send INFO whenever they connect. So it is hasty, and new connections share a survey.
+"""
+
+from __future__ import annotations
+
+from functools import cached_property
+
+from shoal.node.resp.parser import Arguments
+from shoal.node.resp.writer import encode_command
+from shoal.node.server.monitoring import cluster_info
+from shoal.node.server.plain import merges
+from shoal.node.server.plain.chosen_pipelines import Request
+from shoal.node.server.plain.client import PlainClient
+from shoal.node.server.plain.link_pool import LinkSet
+from shoal.node.server.plain.operation import Operation
+from shoal.node.server.plain.survey import Survey, is_working, members, part_of
+from shoal.node.server.state.command_entry import CommandEntry
+
+SHARED_MS = 100
+"""For how long a connection is new, and a survey is recent."""
+
+
+class _Totals(Survey):
+    @cached_property
+    def _sections(self) -> dict[str, str]:
+        texts = {node: _text(reply) for node, reply in self.replies.items() if not merges.is_error(reply)}
+        sections = cluster_info.totals((text, node.owns_slots) for node, text in texts.items())
+        absent = [node for node in members(self._forwarding) if node not in texts]
+        if missing := [node.slot_count for node in absent if node.owns_slots or is_working(node)]:
+            sections[cluster_info.INCOMPLETE] = cluster_info.incomplete_section(len(missing), sum(missing))
+        return sections
+
+    def merge(self, replies: list[bytes]) -> bytes:
+        """Without any primary's part, the reply stays as it is. It says by itself what it lacks."""
+        has_primary = any(
+            node.owns_slots and not merges.is_error(part) for node, part in self.replies.items()
+        )
+        if merges.is_error(replies[0]) or not has_primary:
+            return replies[0]
+        own = cluster_info.sections_of(_text(replies[0]))
+        own.pop(cluster_info.INCOMPLETE, None)
+        return merges.prose_like(replies[0], "\r\n".join((own | self._sections).values()).encode("latin-1"))
+
+
+class ClusterInfo:
+    def __init__(self, links: LinkSet) -> None:
+        self._links = links
+        self._latest: _Totals | None = None
+
+    def ask(self, client: PlainClient, entry: CommandEntry, argv: Arguments) -> None:
+        data, wanted = encode_command(argv), [word.decode("latin-1").lower() for word in argv[1:]]
+        if not cluster_info.needs_all_nodes(wanted):
+            client.start(Operation([Request(data, client.nearest_slot, False)]))
+            return
+        totals = None if wanted else self._recent(client)
+        if totals is None:
+            is_quick = "keysizes" not in wanted  # that scans all keys
+            links = self._links if is_quick else client.own
+            totals = _Totals(client.forwarding, links, part_of(argv), is_hasty=is_quick, for_older=data)
+        if not wanted:
+            self._latest = totals
+        merge = totals.merge
+        totals.then(
+            client, lambda: client.start(Operation([Request(data, client.nearest_slot, False)], merge))
+        )
+
+    def _recent(self, client: PlainClient) -> _Totals | None:
+        """Only for a new connection that has written nothing."""
+        latest, since_ms = self._latest, client.session.steady_ms - SHARED_MS
+        if latest is None or client.written or client.waited_for:
+            return None
+        return latest if min(latest.began_ms, client.session.created_ms) > since_ms else None
+
+
+def _text(reply: bytes) -> str:
+    return merges.prose(reply).decode("latin-1")
