@@ -11,8 +11,7 @@ from shoal.node.commands.spec import Merged
 from shoal.node.resp.parser import Arguments
 from shoal.node.resp.writer import encode
 from shoal.node.server.plain import merges
-from shoal.node.server.plain.merges import array, elements, like, pairs, text
-from shoal.node.server.plain.operation import Merge
+from shoal.node.server.plain.merges import Merge, array, elements, like, pairs, text
 from shoal.node.server.state.command_entry import CommandEntry
 
 _DEFAULT_COUNT = 10

@@ -32,8 +32,9 @@ from shoal.node.server.plain.forwarding import Forwarding
 from shoal.node.server.plain.gathering import Gathering, count_shard_subscribers
 from shoal.node.server.plain.info import ClusterInfo
 from shoal.node.server.plain.link import Link
+from shoal.node.server.plain.merges import Merge
 from shoal.node.server.plain.monitoring import Monitor
-from shoal.node.server.plain.operation import Merge, Operation
+from shoal.node.server.plain.operation import Operation
 from shoal.node.server.plain.splitting import Parts, parts_of
 from shoal.node.server.plain.subscriber import Subscriber
 from shoal.node.server.runner import CommandRunner
@@ -83,7 +84,9 @@ class PlainPort:
         entry = self._dispatcher.table.look_up(argv)
         is_alone = entry is None or not self._may_overlap(session, entry, argv)
         identity = client.new_identity()
-        if client.requests and (is_alone or identity is not None or client.is_full()):
+        if client.requests and (
+            is_alone or identity is not None or client.is_full() or client.only_slot >= 0
+        ):
             client.pause(argv)
             return
         if identity is not None:
