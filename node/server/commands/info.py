@@ -5,7 +5,7 @@ from __future__ import annotations
 from shoal.node.commands.call import Steps
 from shoal.node.commands.registry import command
 from shoal.node.commands.spec import Arg, Flag, Merged, RunsOn
-from shoal.node.resp.replies import Reply, Verbatim
+from shoal.node.resp.replies import CommandError, Reply, Verbatim
 from shoal.node.server.commands.cluster import cluster_of
 from shoal.node.server.commands.info_sections import (
     chosen_sections,
@@ -14,6 +14,7 @@ from shoal.node.server.commands.info_sections import (
     sentinel_info_text,
 )
 from shoal.node.server.commands.plug_in_info import plug_in_sections
+from shoal.node.server.gate_checks import LOADING
 from shoal.node.server.monitoring import cluster_info
 from shoal.node.server.monitoring.keysizes import keysizes_section
 from shoal.node.server.reasons import reporting
@@ -60,11 +61,13 @@ def _what_is_missing(session: ServerSession) -> str:
 
 def info_part(session: ServerSession, *sections: bytes) -> Reply:
     """What this node adds to the INFO of a plain port."""
+    if session.server.loading and session.has_slots:  # with `loading:1`, all databases' clients would wait
+        raise CommandError(LOADING)
     wanted = [section.decode("utf-8", "replace").lower() for section in sections]
     summed = cluster_info.SUMMED if session.has_slots else cluster_info.OF_ALL_NODES
     names = [name for name in chosen_sections(wanted) if name in summed]
     text = plain_info_text(session.server, names) if names else ""
-    if "keysizes" in wanted and session.has_slots and not session.server.loading:
+    if "keysizes" in wanted and session.has_slots:
         return session.run_in_steps(_with_keysizes(session, text))
     return _reply(text)
 

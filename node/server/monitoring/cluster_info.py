@@ -63,20 +63,22 @@ def totals(texts: Iterable[tuple[str, bool]]) -> dict[str, str]:
 def _section(title: str, fields: dict[str, list[str]]) -> str:
     merged: dict[str, str] = {}
     for name in sorted(fields, key=lambda name: int(name[2:])) if title == "# Keyspace" else fields:
-        if name.endswith("_human"):
+        if fields[name].count("0") == len(fields[name]):  # most are
+            merged[name] = "0"
+        elif "=" in fields[name][0]:
+            merged[name] = _record(name, fields[name])
+        elif name.endswith("_human"):
             merged[name] = human_bytes(int(merged[name.removesuffix("_human")]))
         elif name in _PERCENTAGES:
             part, whole = (int(merged[each]) for each in _PERCENTAGES[name])
             merged[name] = f"{part * 100 / max(whole, 1):.2f}%"
         else:
-            merged[name] = (_record if "=" in fields[name][0] else _value)(name, fields[name])
+            merged[name] = _value(name, fields[name])
     return "".join([f"{title}\r\n", *[f"{name}:{value}\r\n" for name, value in merged.items()]])
 
 
 def _value(name: str, values: list[str]) -> str:
     first = values[0]
-    if first == "0" and values.count(first) == len(values):  # most are
-        return first
     if not first[-1:].isdigit():
         return "err" if "err" in values else first
     if _is_largest(name):

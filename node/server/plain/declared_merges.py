@@ -26,9 +26,16 @@ def merge_of(entry: CommandEntry, argv: Arguments, rng: Random) -> Merge:
         merge = partial(_newest, _LOGS[name], argv[2:3])
     else:
         merge = _SPECIAL[name] if merged is Merged.SPECIAL else _GENERAL[merged]
-    if merge in (merges.best, _reports, _killed):
-        return merge
-    return merges.unless_failed(merge, is_write=entry.is_write)
+    if merge not in (merges.best, _reports, _killed):
+        merge = merges.unless_failed(merge, is_write=entry.is_write)
+    return partial(_guarded, merge) if entry.spec.plug_in else merge
+
+
+def _guarded(merge: Merge, replies: list[bytes]) -> bytes:
+    try:
+        return merge(replies)
+    except (ValueError, AssertionError):
+        return b"-ERR The plug-in's command has run, but its replies do not fit its declaration\r\n"
 
 
 def _number(value: bytes) -> int:

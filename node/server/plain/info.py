@@ -5,6 +5,7 @@ Libraries send INFO whenever they connect. So it is hasty, and new connections s
 
 from __future__ import annotations
 
+import re
 from functools import cached_property
 
 from shoal.node.resp.parser import Arguments
@@ -20,6 +21,8 @@ from shoal.node.server.state.command_entry import CommandEntry
 
 SHARED_MS = 100
 """For how long a connection is new, and a survey is recent."""
+_POLICY = re.compile(r"maxmemory_policy:[\w-]+")
+"""It stays that of the database. BullMQ reads it to see whether its jobs may be evicted."""
 
 
 class _Totals(Survey):
@@ -41,7 +44,10 @@ class _Totals(Survey):
             return replies[0]
         own = cluster_info.sections_of(_text(replies[0]))
         own.pop(cluster_info.INCOMPLETE, None)
-        return merges.prose_like(replies[0], "\r\n".join((own | self._sections).values()).encode("latin-1"))
+        merged = own | self._sections
+        if policy := _POLICY.search(own.get("# Memory", "")):
+            merged["# Memory"] = _POLICY.sub(policy[0], merged["# Memory"])
+        return merges.prose_like(replies[0], "\r\n".join(merged.values()).encode("latin-1"))
 
 
 class ClusterInfo:

@@ -4,7 +4,8 @@ import re
 
 import pytest
 
-from shoal.node.commands.spec import Flag, RunsOn
+from shoal.node.commands.registry import COMMANDS
+from shoal.node.commands.spec import CommandSpec, Flag, Merged, RunsOn
 from shoal.node.server import server as server_module
 from shoal.node.server.gate_table import GATES, WRITES
 from shoal.node.server.plain.survey import HASTE_MS
@@ -51,6 +52,7 @@ def test_info_counts_each_key_write_and_client_once(cluster, resp):
     others = [cluster.plain(database, cluster.nodes[-1 - database]) for database in range(4)]
     for other in others:
         other.pipeline(f"SET {A} 1 EX 1000", f"SET {B} 1 EX 3000", f"SET {C} 1")
+    others[0]("EVAL", "return redis.error_reply('not_human code')", 0)
     others[0]("PSUBSCRIBE", "*")
     others[1].send("BLPOP", "none", 0)
     cluster.run(100)
@@ -60,6 +62,7 @@ def test_info_counts_each_key_write_and_client_once(cluster, resp):
     assert info["cmdstat_set"].startswith("calls=12,") and info["db0_distrib_strings_sizes"] == "1=3"
     assert [int(info[f"{kind}_clients"]) for kind in ("connected", "blocked", "pubsub")] == [before + 4, 1, 1]
     assert int(info["used_memory_dataset"]) == sum(cluster.owner(k).server.keyspace.data_bytes for k in KEYS)
+    assert info["errorstat_not_human"] == "count=1"
     assert "missing_nodes" not in info and info["run_id"] == cluster.owner(B).server.run_id
 
 
@@ -86,6 +89,15 @@ def test_info_is_whole_beside_a_full_or_paused_shard_and_after_a_failover(cluste
     cluster.ask_all(cluster.owner(A), [("CONFIG", "SET", "maxmemory", 1), ("CLIENT", "PAUSE", 100_000)])
     info = client.info("INFO")
     assert (keys_in(info), info["maxmemory"], info.get("missing_nodes")) == ({"db0": 3}, "0", None)
+
+
+def test_what_libraries_check_in_info_is_about_their_own_database():
+    cluster = PlainCluster(0)
+    cache, queue = cluster.plain(), cluster.plain(1)
+    cluster.ask(cluster.entry, "CONFIG", "SET", "maxmemory-policy", "allkeys-lru")
+    assert [each.info("INFO")["maxmemory_policy"] for each in (cache, queue)] == ["allkeys-lru", "noeviction"]
+    cluster.owner(A).server.begin_loading()
+    assert {"loading": "0", "missing_nodes": "1"}.items() <= queue.info("INFO", "persistence").items()
 
 
 def test_new_connections_share_a_survey_unless_they_have_written(cluster):
@@ -211,6 +223,17 @@ def test_every_merge_takes_good_and_bad_arguments(resp):
         if spec.merged and spec.name != "MONITOR" and not is_slow:
             lines = [f"{spec.name.replace('|', ' ')} {rest}" for rest in ("", "x", "-1", "1 slow")]
             assert not re.search(f"{CLOSED}|see the log|CLUSTERDOWN", str(client.pipeline(*lines))), lines
+
+
+def test_a_plug_in_runs_on_one_shard_unless_it_declares_more(monkeypatch):
+    places = {"one": {}, "all": {"runs_on": RunsOn.ALL_SHARDS, "merged": Merged.SUM}}
+    for name, place in places.items():
+        spec = CommandSpec(
+            name, -1, Flag.NONE, "module", "", "", "", handler=lambda call, value=1: value, **place
+        )
+        monkeypatch.setitem(COMMANDS, name.encode(), spec)
+    *counts, error = PlainCluster(0).plain().pipeline("one", "all", "all text")
+    assert counts == [1, 3] and "do not fit" in error
 
 
 def test_one_shard_does_not_answer_for_database_0(cluster):
