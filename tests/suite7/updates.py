@@ -59,7 +59,7 @@ _UNAWAITED = re.compile(
 )
 
 
-_ASKS_THE_SHARD = {"catch {r ping} e": "catch {r slowlog len} e"}
+_ASKS_THE_SHARD = {"catch {r ping} e": "catch {r module list} e"}
 """They test for BUSY, but the entry answers PING by itself."""
 PLAIN_REPLACEMENTS = {
     "unit/scripting": _ASKS_THE_SHARD,
