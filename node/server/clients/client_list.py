@@ -6,6 +6,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import fields
 
 from shoal.lazy_dataclasses import dataclass
+from shoal.node.commands.spec import Flag
 from shoal.node.dataset.algorithms.numbers import parse_integer, require_integer
 from shoal.node.resp.replies import CommandError
 from shoal.node.resp.writer import encode_command
@@ -19,7 +20,7 @@ SYNTAX_ERROR = "ERR syntax error"
 UNBLOCKED = "UNBLOCKED client unblocked via CLIENT UNBLOCK"
 
 
-def describe(session: Session, *running: bytes) -> bytes:
+def describe(session: Session, *running: bytes, shown_id: int = 0) -> bytes:
     """One line of CLIENT LIST. Ages are in seconds and sizes in bytes.
 
     As in Redis, the `running` command still counts as part of the query buffer.
@@ -33,8 +34,8 @@ def describe(session: Session, *running: bytes) -> bytes:
     command = session.last_entry.spec.full_name if session.last_entry is not None else "NULL"
     user = "(superuser)" if session.is_replay else session.user.name.decode("utf-8", "surrogateescape")
     line = (
-        f"id={session.id} addr={session.address} laddr={session.local_address} fd={session.fd}"
-        f" name={session.name.decode()} age={(steady_ms - session.created_ms) // 1000}"
+        f"id={shown_id or session.id} addr={session.address} laddr={session.local_address}"
+        f" fd={session.fd} name={session.name.decode()} age={(steady_ms - session.created_ms) // 1000}"
         f" idle={(steady_ms - session.last_seen_ms) // 1000} flags={flags_of(session)} db={session.db.index}"
         f" sub={channels} psub={patterns} ssub={shard_channels} multi={in_multi} watch={len(session.watched)}"
         f" qbuf={unparsed + unread} qbuf-free=0 argv-mem={session.parser.buffered - unparsed}"
@@ -70,7 +71,7 @@ def flags_of(session: Session) -> str:
         letters += "P"
     if session.transaction is not None:
         letters += "x"
-    if session.blocked is not None:
+    if _is_blocked(session):
         letters += "b"
     if session.tracker is not None:
         letters += _tracking_letters(session.tracker)
@@ -85,6 +86,13 @@ def flags_of(session: Session) -> str:
     if session.no_touch:
         letters += "T"
     return letters or "N"
+
+
+def _is_blocked(session: Session) -> bool:
+    """A plain client also waits for commands that would not block on one server."""
+    entry = session.last_entry
+    may_block = session.forwarding is None or (entry is not None and Flag.BLOCKING in entry.spec.flags)
+    return session.blocked is not None and may_block
 
 
 def _tracking_letters(tracker: Tracker) -> str:
@@ -121,9 +129,9 @@ class KillFilter:
     """Matches connections that are at least this many seconds old."""
     skip_me: bool = True
 
-    def matches(self, session: Session, killer: Session) -> bool:
+    def matches(self, shown_id: int, session: Session, killer: Session) -> bool:
         return (
-            (self.id is None or session.id == self.id)
+            (self.id is None or shown_id == self.id)
             and (self.type is None or type_of(session) == self.type)
             and (self.user is None or (self.user is session.user and not session.is_replay))
             and (self.addr is None or session.address.encode() == self.addr)

@@ -87,10 +87,8 @@ class PlainClient(ClientPipeline):
         return identity if self._may_have_changed else None
 
     def publish_state(self) -> None:
-        """Let the compiled loop forward the next commands, unless the client is in a special state."""
-        session = self.session
-        is_special = session.must_authenticate or session.transaction or session.subscriptions or self.caching
-        if not (is_special or session.reply_mode is not ReplyMode.ON or self.new_identity()):
+        """Let the compiled loop forward the next commands, if it can. No gate of the entry is closed."""
+        if not (self.caching or self.session.reply_mode is not ReplyMode.ON or self.new_identity()):
             self.links = cast(dict[object, LinkPipeline], self.usual.by_node)
 
     def adopt(self, identity: Identity) -> None:

@@ -8,7 +8,6 @@ from typing import cast
 from shoal.node.resp.parser import Arguments
 from shoal.node.resp.replies import CommandError
 from shoal.node.resp.writer import encode_command
-from shoal.node.server.clients.client_list import UNBLOCKED, parse_unblocking
 from shoal.node.server.durable.outage_check import timeout_of
 from shoal.node.server.plain import merges
 from shoal.node.server.plain.chosen_pipelines import Request
@@ -97,22 +96,3 @@ def wait_for_copies(client: PlainClient, entry: CommandEntry, argv: Arguments) -
         client.start_on(
             operation, [client.forwarding.pool.link_to(each.node, client.own) for each in incarnations]
         )
-
-
-def unblock(client: PlainClient, entry: CommandEntry, argv: Arguments) -> None:
-    """CLIENT UNBLOCK. The primary ends the wait, because only it knows whether it has served the client."""
-    number, how = parse_unblocking(*argv[2:])
-    session = client.forwarding.context.sessions.get(number)
-    target = cast(PlainClient | None, session and session.forwarding)
-    if target is None:
-        client.answer(b":0\r\n")
-    elif target.end_stuck_wait(b"-%b\r\n" % UNBLOCKED.encode() if how == b"error" else None):
-        client.answer(b":1\r\n")
-    elif links := [link for link in target.own.by_node.values() if link.requests and link.remote_id]:
-        requests = [
-            Request(encode_command([b"PLAIN-UNBLOCK", *link.remote_id, how]), 0, True) for link in links
-        ]
-        operation = Operation(requests, merges.unless_failed(merges.most, is_write=False), fallback=b":0\r\n")
-        client.start_on(operation, [client.forwarding.pool.link_to(link.node, client.own) for link in links])
-    else:
-        client.answer(b":0\r\n")
