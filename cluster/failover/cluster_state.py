@@ -109,6 +109,11 @@ def delay_start(context: Context) -> None:
         context.awaits_majority = _has_quick_successor(context)
 
 
+def prolong_start(context: Context) -> None:
+    """A replica is loading. Once it has finished, this delay gives it the time to show newer data."""
+    context.not_writable_until_ms = context.now_ms + START_DELAY_MS
+
+
 def _has_quick_successor(context: Context) -> bool:
     return context.settings.fast_failover != "no" and bool(context.myself.replicas)
 

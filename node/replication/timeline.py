@@ -7,6 +7,7 @@ from typing import NamedTuple
 
 STAMP = b"shoal-stamp"
 GAPS = b"shoal-gaps"
+CONFIRMED = b"shoal-confirmed"
 MAX_GAPS = 16
 """Only a peer that is away for all these restarts needs an older one."""
 
@@ -20,23 +21,28 @@ class Stamp(NamedTuple):
 class Gap(NamedTuple):
     after: Stamp
     until_ms: int
+    marker: tuple[int, ...]
+    """The numbers of the term and of the last marker before the gap, if there is one."""
 
 
 class Timeline(NamedTuple):
     stamp: Stamp | None = None
     """None in the data of other servers and earlier releases, whose age is unknown."""
     gaps: tuple[Gap, ...] = ()
+    confirmed: tuple[int, ...] = ()
+    """In durable mode, those numbers of the last confirmed marker. No client was promised a later write."""
 
     def with_stamp(self, epoch: int, now_ms: int) -> Timeline:
         return self._replace(
             stamp=Stamp(max(epoch, self.stamp.epoch if self.stamp else 0), self._next_ms(now_ms))
         )
 
-    def with_gap(self, now_ms: int) -> Timeline:
+    def with_gap(self, now_ms: int, marker: tuple[int, ...]) -> Timeline:
         """Restarts without a write between them make one gap."""
         assert self.stamp is not None
         earlier = (gap for gap in self.gaps if gap.after != self.stamp)
-        return self._replace(gaps=(*earlier, Gap(self.stamp, self._next_ms(now_ms)))[-MAX_GAPS:])
+        marker = next((gap.marker for gap in self.gaps if gap.after == self.stamp), marker)
+        return self._replace(gaps=(*earlier, Gap(self.stamp, self._next_ms(now_ms), marker))[-MAX_GAPS:])
 
     def _next_ms(self, now_ms: int) -> int:
         """Our clock may be behind that of an earlier primary."""
@@ -45,25 +51,41 @@ class Timeline(NamedTuple):
     def is_ahead_of(self, other: Timeline) -> bool:
         return self.stamp is not None and other.stamp is not None and self.stamp > other.stamp
 
-    def is_in_gap_of(self, other: Timeline) -> bool:
-        if (stamp := self.stamp) is None:
+    def has_writes_lost_by(self, other: Timeline) -> bool:
+        """Either the other has gone on from older files, or we have, and it has never heard of that."""
+        if (stamp := self.stamp) is None or other.stamp is None:
             return False
-        unseen = (gap for gap in other.gaps if gap not in self.gaps)
-        return any(gap.after < stamp and stamp.at_ms < gap.until_ms for gap in unseen)
+        theirs = (gap for gap in other.gaps if gap not in self.gaps and stamp.at_ms < gap.until_ms)
+        ours = [gap for gap in self.gaps if self._has_writes_after(gap)]
+        return any(map(self._has_writes_after, theirs)) or bool(ours and ours[-1] not in other.gaps)
+
+    def _has_writes_after(self, gap: Gap) -> bool:
+        assert self.stamp is not None
+        return gap.after < self.stamp and not (self.confirmed and self.confirmed <= gap.marker)
 
     def fields(self) -> dict[bytes, bytes]:
-        gaps = b",".join(b"%d-%d-%d" % (*gap.after, gap.until_ms) for gap in self.gaps)
-        texts = {STAMP: b"%d-%d" % self.stamp if self.stamp else b"", GAPS: gaps}
+        gaps = b",".join(_encode((*gap.after, gap.until_ms, *gap.marker)) for gap in self.gaps)
+        texts = {STAMP: _encode(self.stamp or ()), GAPS: gaps, CONFIRMED: _encode(self.confirmed)}
         return {name: text for name, text in texts.items() if text}
+
+
+def _encode(numbers: tuple[int, ...]) -> bytes:
+    return b"-".join(b"%d" % number for number in numbers)
+
+
+def _decode(text: bytes) -> tuple[int, ...]:
+    return tuple(map(int, text.split(b"-"))) if text else ()
 
 
 def parse_timeline(fields: Mapping[bytes, bytes]) -> Timeline:
     """Invalid values count as absent."""
     try:
-        epoch, at_ms = map(int, fields.get(STAMP, b"").split(b"-"))
-        gaps = [map(int, gap.split(b"-")) for gap in fields.get(GAPS, b"").split(b",") if gap]
+        epoch, at_ms = _decode(fields.get(STAMP, b""))
+        gaps = [_decode(gap) for gap in fields.get(GAPS, b"").split(b",") if gap]
         return Timeline(
-            Stamp(epoch, at_ms), tuple(Gap(Stamp(era, ms), until_ms) for era, ms, until_ms in gaps)
+            Stamp(epoch, at_ms),
+            tuple(Gap(Stamp(era, ms), until_ms, tuple(marker)) for era, ms, until_ms, *marker in gaps),
+            _decode(fields.get(CONFIRMED, b"")),
         )
     except ValueError:
         return Timeline()

@@ -20,9 +20,9 @@ from __future__ import annotations
 from collections.abc import Mapping
 
 from shoal.node.replication.history import History
-from shoal.node.replication.timeline import Timeline, parse_timeline
+from shoal.node.replication.timeline import parse_timeline
 from shoal.node.server.persistence.rdb_state import RdbState
-from shoal.node.server.replication.provenance import INITIAL_REPLID, parse_id
+from shoal.node.server.replication.provenance import INITIAL_REPLID, SHARD, parse_id
 from shoal.node.server.state.context import ServerContext
 from shoal.node.server.state.effects import KeepDataset
 
@@ -52,19 +52,20 @@ class LastCopy:
         if position == self._saved or not (len(context.keyspace) and context.config.replica_kept_copies):
             return False
         is_unrelated = self._is_unrelated(replid, auxiliary, keys)
-        if not (is_unrelated or self._has_lost_writes(parse_timeline(auxiliary))):
+        if not (is_unrelated or self._has_lost_writes(auxiliary)):
             return False
         if self._saving is None:
             self._saving = position
             is_cache = not (context.config.save or context.config.appendonly)
-            is_optional = is_cache or self._expects_other_data
+            is_optional = is_cache or self._expects_other_data(auxiliary)
             context.effects.append(
                 KeepDataset(is_optional, "unrelated to" if is_unrelated else "from older files than")
             )
         return True
 
-    def _has_lost_writes(self, primary: Timeline) -> bool:
-        return not self._expects_other_data and self._history.timeline.is_in_gap_of(primary)
+    def _has_lost_writes(self, auxiliary: Mapping[bytes, bytes]) -> bool:
+        primary = parse_timeline(auxiliary)
+        return not self._expects_other_data(auxiliary) and self._history.timeline.has_writes_lost_by(primary)
 
     def _is_unrelated(self, replid: str, auxiliary: Mapping[bytes, bytes], keys: int) -> bool:
         history, own_keys = self._history, len(self._context.keyspace)
@@ -72,12 +73,14 @@ class LastCopy:
         ours = {history.replid, history.second_replid, history.initial_replid} - {""}
         if replid in ours or initial_replid in ours:
             return False
-        return bool(initial_replid and not self._expects_other_data) or 2 * keys < own_keys
+        return bool(initial_replid and not self._expects_other_data(auxiliary)) or 2 * keys < own_keys
 
-    @property
-    def _expects_other_data(self) -> bool:
-        cluster = self._context.cluster
-        return self.is_redirected or (cluster is not None and cluster.has_data_of_another_shard)
+    def _expects_other_data(self, auxiliary: Mapping[bytes, bytes]) -> bool:
+        """A primary that has yielded also awaits a copy, but from its own shard."""
+        cluster, shard = self._context.cluster, parse_id(auxiliary.get(SHARD, b""))
+        if cluster is None or (shard and shard == cluster.data_shard):
+            return self.is_redirected
+        return self.is_redirected or cluster.has_data_of_another_shard
 
     def finish(self, *, may_go_on: bool) -> None:
         """Record the result of `KeepDataset`."""

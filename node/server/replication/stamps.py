@@ -10,7 +10,8 @@ The rule, with a layout or in durable mode:
   the terms see to that.
 - A node that leads from its files, or in place of such a primary, records a *gap*, from its stamp until now.
   A peer whose stamp lies in a gap has writes that the shard has lost. It saves them aside before it syncs
-  (see last_copy.py).
+  (see last_copy.py). So does a node with writes after a gap that its primary has never heard of.
+- In durable mode, only confirmed writes count as lost. Any crash may leave others behind.
 
 Elsewhere, files that are put into a primary's folder replace the shard's data, as in Redis. Stamps travel
 like the values of provenance.py.
@@ -32,7 +33,9 @@ class Stamps:
 
     def __init__(self, context: ServerContext, stream: ReplicationStream, aof: AofState) -> None:
         self._context, self._stream, self._history, self._aof = context, stream, stream.history, aof
-        self._stamped_changes = 0
+        self._stamped_changes = self._loaded_definitions = 0
+        self._inherited: tuple[int, ...] = ()
+        """The last marker when this node started or was promoted, in the form of `Gap.marker`."""
         self._is_from_files = False
         """Whether this node has neither synced nor added a stamp since its start."""
         self._has_gap = self._is_ahead_of_primary = False
@@ -40,8 +43,9 @@ class Stamps:
     def files_loaded(self) -> None:
         """A node without keys begins a new dataset."""
         if not len(self._context.keyspace):
-            self._history.timeline = Timeline()
-        self._stamped_changes = self._changes
+            self._record(Timeline())
+        self._stamped_changes, self._inherited = self._changes, self._last_marker
+        self._loaded_definitions = self._context.keyspace.module_data_changes
         self._is_from_files = self._history.timeline.stamp is not None
 
     def synced(self) -> None:
@@ -51,14 +55,23 @@ class Stamps:
         self._is_ahead_of_primary |= reason.endswith(REPLICA_IS_AHEAD)
 
     def must_yield_to(self, replica: Timeline) -> bool:
-        is_unchanged = self._is_from_files and self._changes == self._stamped_changes
-        is_durable = self._context.gates.is_durable
-        return (
-            is_unchanged
-            and self._is_stamping
-            and not is_durable
-            and replica.is_ahead_of(self._history.timeline)
-        )
+        return self.may_yield and replica.is_ahead_of(self._history.timeline)
+
+    @property
+    def may_yield(self) -> bool:
+        is_unchanged = self._is_from_files and not self._has_new_writes
+        return is_unchanged and self._is_stamping and not self._context.gates.is_durable
+
+    @property
+    def _has_new_writes(self) -> bool:
+        """Other shards send the definitions of indexes that old files lack. A successor gets them too."""
+        definitions = self._context.keyspace.module_data_changes - self._loaded_definitions
+        return self._changes - self._stamped_changes != (definitions if self._is_from_files else 0)
+
+    @property
+    def _last_marker(self) -> tuple[int, ...]:
+        marker = self._stream.marker
+        return () if marker is None else (marker.term.number, marker.sequence)
 
     @property
     def _changes(self) -> int:
@@ -74,19 +87,31 @@ class Stamps:
     def advance(self, *, is_promotion: bool = False) -> None:
         """Runs in each tick. A durable primary without a term may still have to yield."""
         cluster, keyspace, timeline = self._context.cluster, self._context.keyspace, self._history.timeline
+        if is_promotion:
+            self._inherited = self._last_marker
         if cluster is None or not self._is_stamping or self._stream.is_frozen:
             return
         if cluster.view.spares_replicas or (cluster.terms is not None and cluster.terms.leading is None):
             return
         may_lack_writes = self._is_from_files or self._is_ahead_of_primary
         if may_lack_writes and timeline.stamp and (is_promotion or not self._has_gap):
-            timeline, self._has_gap = timeline.with_gap(keyspace.now_ms), True
-        if is_promotion or self._changes != self._stamped_changes:
+            timeline, self._has_gap = timeline.with_gap(keyspace.now_ms, self._inherited), True
+        if is_promotion or self._has_new_writes:
             timeline = timeline.with_stamp(cluster.view.myself.config_epoch, keyspace.now_ms)
             self._stamped_changes = self._changes
             self._is_from_files = self._is_ahead_of_primary = False
+        if timeline.stamp and not is_promotion:
+            timeline = timeline._replace(confirmed=self._confirmed())
         if (commands := self._record(timeline)) and self._stream.is_recording:
             self._stream.forward(commands)
+
+    def _confirmed(self) -> tuple[int, ...]:
+        """A new primary counts from the marker that it has inherited, which may be unconfirmed."""
+        marker, sequence = self._stream.marker, self._stream.confirmed_sequence
+        if marker is None or not self._context.gates.is_durable:
+            return ()
+        is_inherited = self._inherited[1:] == (sequence,)
+        return self._history.timeline.confirmed if is_inherited else (marker.term.number, sequence)
 
     def apply(self, argument: bytes) -> None:
         """Take a value from the primary or the AOF."""
@@ -97,9 +122,8 @@ class Stamps:
         if timeline == self._history.timeline:
             return b""
         old, self._history.timeline = self._history.timeline.fields(), timeline
-        commands = as_commands(
-            {name: text for name, text in timeline.fields().items() if old.get(name) != text}
-        )
+        new = dict.fromkeys(old, b"") | timeline.fields()
+        commands = as_commands({name: text for name, text in new.items() if old.get(name) != text})
         if self._aof.is_recording:
             self._aof.pending.append(commands)
         return commands

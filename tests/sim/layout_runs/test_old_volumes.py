@@ -11,7 +11,7 @@ from tests.sim.layout_runs.fleet import Fleet
 from tests.sim.layout_runs.test_record import DURABLE, KEY, final_value, kill, spares
 from tests.sim.layout_runs.test_upkeep import LONG_MS, replica_of
 from tests.sim.nodes.tool import run_tool
-from tests.sim.test_durable import cut_replication
+from tests.sim.test_durable import cut_replication, send
 
 MODES = {"durable": {"appendonly": True, **DURABLE}, "aof": {"appendonly": True}, "snapshots": {}}
 in_each_mode = pytest.mark.parametrize("mode", MODES)
@@ -242,7 +242,7 @@ def test_a_successor_that_has_lagged_does_not_overwrite_a_replica_that_was_away(
     assert [b"newest" in file.data for file in kept(fleet)] == [True]
 
 
-def test_newer_data_are_not_overwritten_for_lack_of_a_free_name():
+def without_a_free_name():
     fleet, primary, replica = start("aof", Layout(1, 1), replica_kept_copies=1)
     for value in ("first", "second"):
         put_back = copy_volume(primary)
@@ -252,6 +252,103 @@ def test_newer_data_are_not_overwritten_for_lack_of_a_free_name():
         write(fleet, "new")
         fleet.restart(replica)
         fleet.run(LONG_MS)
+    return fleet, replica
+
+
+def test_newer_data_are_not_overwritten_for_lack_of_a_free_name():
+    fleet, replica = without_a_free_name()
     assert fleet.ask_all(replica, [("READONLY",), ("GET", KEY)])[1] == "second"
     fleet.ask(replica, "CONFIG", "SET", "replica-kept-copies", 2)
     assert final_value(fleet) == "new" and len(kept(fleet)) == 2
+
+
+def test_unconfirmed_writes_are_not_kept_aside():
+    fleet, *_ = start("durable", Layout(1, 2))
+    for value in "abc":
+        primary = fleet.owner_of(0)
+        fleet.ask(primary, "SET", KEY, value)
+        replicas = [node for node in fleet.nodes if node is not primary]
+        for node in replicas:
+            node.pause()
+        client = send(fleet, primary, ("SET", KEY, "unconfirmed"))
+        fleet.run(100)
+        restart_all(fleet, lambda: None, but=primary)
+        fleet.run(LONG_MS)
+        assert fleet.owner_of(0) in replicas and not client.replies
+        assert final_value(fleet, primary) == value and not kept(fleet)
+
+
+def test_all_writes_count_again_after_durable_mode():
+    fleet, primary, replica = start("durable", Layout(1, 1))
+    for node in fleet.nodes:
+        node._directives["cluster_durable_replicas"] = 0
+        fleet.ask(node, "CONFIG", "SET", "cluster-durable-replicas", 0)
+    write(fleet.settle(), "old")
+    put_back = copy_volume(primary)
+    write(fleet, "overwritten")
+    restart_all(fleet, put_back, but=replica)
+    fleet.run(LONG_MS)
+    write(fleet, "new")
+    assert final_value(fleet, replica) == "new" and kept(fleet)
+
+
+@pytest.mark.parametrize("mode", ["aof", "snapshots"])
+@pytest.mark.parametrize("fails_back", [False, True])
+def test_a_former_primary_keeps_the_writes_that_it_took_on_an_old_volume(mode, fails_back):
+    fleet, former, successor = start(mode, Layout(1, 1))
+    put_back = copy_volume(former)
+    fail_over(fleet, successor)
+    if fails_back:
+        fleet.run(LONG_MS)
+        fail_over(fleet, former)
+    write(fleet, "new")
+    restart_all(fleet, put_back, but=successor)
+    fleet.run(LONG_MS)
+    write(fleet, "overwritten")
+    assert final_value(fleet, former, successor) == "new"
+    assert [b"overwritten" in file.data for file in kept(fleet)] == [True]
+
+
+def test_an_index_from_another_shard_is_no_write_that_ends_the_yielding():
+    fleet, primary, replica = start("aof", Layout(2, 1))
+    put_back = copy_volume(primary)
+    fleet.ask(primary, "FT.CREATE", "index", "SCHEMA", "title", "TEXT")
+    write(fleet, "new")
+    restart_all(fleet, put_back, but=replica)
+    fleet.run(LONG_MS)
+    assert fleet.ask(primary, "FT._LIST") == ["index"] and final_value(fleet, replica) == "new"
+
+
+def load_slowly(fleet, node):
+    """Like a real node, it answers clients meanwhile. Setting `key_load_delay` to 0 lets it finish."""
+    fleet.restart(node, key_load_delay=10**9)
+    del node._directives["key_load_delay"]
+    fleet.network.listeners[node.address] = node.process.accept
+
+
+@pytest.mark.parametrize("mode", ["aof", "snapshots"])
+@pytest.mark.parametrize("layout", [Layout(3, 1), Layout(1, 1)], ids=str)
+def test_a_primary_takes_no_write_while_its_replica_loads(mode, layout):
+    fleet, primary, replica = start(mode, layout)
+    put_back = copy_volume(primary)
+    write(fleet, "new")
+    restart_all(fleet, put_back, but=replica)
+    load_slowly(fleet, replica)
+    fleet.run(LONG_MS)
+    replica.server.config.key_load_delay = 0
+    for _ in range(30):
+        send(fleet, primary, ("SET", f"{KEY}other", 1))
+    assert final_value(fleet) == "new" and not kept(fleet)
+
+
+@pytest.mark.parametrize("fault", ["hangs", "keeps crashing"])
+def test_a_primary_does_not_wait_for_a_replica_that_cannot_load(fault):
+    fleet, primary, replica = start("aof", Layout(1, 1))
+    restart_all(fleet, lambda: None, but=replica)
+    load_slowly(fleet, replica)
+    fleet.run(LONG_MS)
+    assert not primary.view.state_ok
+    for _ in range(3):
+        replica.pause() if fault == "hangs" else load_slowly(fleet, replica)
+        fleet.run(1000)
+    assert fleet.ask(primary, "GET", KEY) == "old"
