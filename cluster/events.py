@@ -162,6 +162,11 @@ class ReplicaAhead:
 
 
 @dataclass(frozen=True, slots=True)
+class ReplicaLoading:
+    """A replica is loading files that may be newer than those from which this primary has started."""
+
+
+@dataclass(frozen=True, slots=True)
 class MarkerCopied:
     """Enough nodes have this primary's first marker with the current term and members."""
 
@@ -393,6 +398,7 @@ Event = (
     | ExportEnded
     | MarkerCopied
     | ReplicaAhead
+    | ReplicaLoading
     | SlotChangedByPrimary
     | OpenSlotsCopied
     | HandoffEvent

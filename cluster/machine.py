@@ -47,6 +47,7 @@ from shoal.cluster.events import (
     PublishToCluster,
     RecordHandoff,
     ReplicaAhead,
+    ReplicaLoading,
     ReplicationProgress,
     SetSlot,
     SetSlotImporting,
@@ -291,6 +292,8 @@ class ClusterMachine:
                 shard_data.on_copied(context, event)
             case ReplicaAhead(node, stamp):
                 empty_restart.yield_to(context, node, stamp)
+            case ReplicaLoading():
+                cluster_state.prolong_start(context)
             case HealthChanged():
                 resignation.record_health(context, event)
             case WritesPaused(offset):

@@ -26,6 +26,8 @@ _MISTAKEN_FOR = {
     "no-cluster-yet": {"uncovered-slot"},
     "forgotten": {"open-slot", "stale-view", "bus-blocked", "durable-waiting"},
     "empty-primary": {"bus-blocked"},
+    "loading-replica": set(),
+    "cannot-keep-copy": {"replica-link-down"},
 }
 """These explain all else about a node. The causes are how it looks from outside, with wrong advice."""
 

@@ -66,6 +66,7 @@ from shoal.node.server.reasons.table import REASONS
 from shoal.node.server.replay import Replay
 from shoal.node.server.replication import open_slot_encoding
 from shoal.node.server.replication.failover import FailoverState
+from shoal.node.server.replication.loading_replicas import LoadingReplicas
 from shoal.node.server.replication.replication import Replication
 from shoal.node.server.runner import CommandRunner
 from shoal.node.server.scripting.calls import ScriptCalls
@@ -562,6 +563,7 @@ class Server:
         )
         self.replication.on_acknowledged = self.slot_migrations.wake
         links = self.slot_migrations.links
+        self.replication.psync_server.loading_replicas = LoadingReplicas(links)
         cluster.trial_login = TrialLogin(context, links)
         self.shard_queries = ShardQueries(context, cluster.view, links, self.table, self.blocked)
         cluster.topology_watchers.append(self._follow_cluster)

@@ -27,6 +27,9 @@ REASONS = (
     Reason("no-cluster-yet", Stops.KEYS, texts.outside, texts.cure_outside),
     Reason("forgotten", Stops.KEYS, texts.forgotten, texts.cure_forgotten),
     Reason("empty-primary", Stops.KEYS, texts.empty_primary, texts.cure_empty_primary),
+    Reason(
+        "loading-replica", Stops.KEYS, texts.loading_replica,
+        "Wait until it has loaded. To serve this node's data now, stop that replica."),
     Reason("cluster-down", Stops.KEYS, texts.cluster_down, _START_NODES),
     Reason("no-contact", Stops.ROLLOUT, texts.no_contact, _START_NODES),
     (CATCHING_UP := Reason(
@@ -34,6 +37,11 @@ REASONS = (
         when=lambda g: g.awaits_records and not g.loading, health=health.catching_up)),
 
     Reason("no-primary", Stops.ROLLOUT, texts.no_primary, _START_NODES, when=lambda g: g.is_primary),
+    Reason(
+        "cannot-keep-copy", Stops.ROLLOUT, texts.cannot_keep_copy,
+        "Move the files *.kept-* out of its data directory, and free space there. To drop those keys instead,"
+        " send it CONFIG SET replica-kept-copies 0.",
+        when=lambda g: g.is_primary_link_down),
     Reason("recovering", Stops.ROLLOUT, texts.recovering, texts.cure_replicas),
     (NOT_IN_SYNC := Reason(
         "not-in-sync", Stops.ROLLOUT, "not in sync with the primary",

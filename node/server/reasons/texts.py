@@ -142,6 +142,17 @@ def outside_primary(parts: Parts, cluster: ClusterMode) -> str:
     return "follows a server outside the cluster" if is_following else ""
 
 
+def loading_replica(parts: Parts) -> str:
+    replicas = parts.replication.psync_server.loading_replicas
+    awaited = replicas.awaited if replicas is not None else []
+    return f"waits for its replica {awaited[0].id}, which may be loading newer data" if awaited else ""
+
+
+def cannot_keep_copy(parts: Parts) -> str:
+    has_failed = parts.replication.last_copy.failures
+    return "does not sync, because it cannot save keys aside that its primary lacks" if has_failed else ""
+
+
 def in_doubt(parts: Parts) -> str:
     problem = parts.gates.durability_problem
     return problem[0].lower() + problem[1:]

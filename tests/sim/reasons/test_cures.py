@@ -13,6 +13,7 @@ from shoal.node.server.metrics.readiness import why_not_ready
 from shoal.node.server.reasons.reason import Stops
 from shoal.node.server.reasons.reporting import current
 from shoal.node.server.reasons.table import REASONS
+from tests.sim.layout_runs import test_old_volumes as old_volumes
 from tests.sim.layout_runs.fleet import Fleet
 from tests.sim.layout_runs.test_returning import without_successor
 from tests.sim.layout_runs.test_upkeep import three_shards
@@ -186,6 +187,24 @@ def replica_with_a_wrong_password():
     cluster.ask(primary, "CLIENT", "KILL", "TYPE", "replica")
     yield cluster, node
     cluster.ask(node, "CONFIG", "SET", "masteruser", "default")
+
+
+@provokes("loading-replica", advice="stop that replica")
+def replica_that_loads_for_long():
+    fleet, node, replica = old_volumes.start("aof", Layout(1, 1))
+    old_volumes.restart_all(fleet, lambda: None, but=replica)
+    old_volumes.load_slowly(fleet, replica)
+    yield fleet, node
+    replica.kill()
+    fleet.run_until(lambda: node.view.state_ok, "it serves")
+    fleet.restart(replica)
+
+
+@provokes("cannot-keep-copy", advice="Move the files")
+def replica_without_a_name_for_its_copy():
+    fleet, node = old_volumes.without_a_free_name()
+    yield fleet, node
+    del node.storage.files[next(name for name in node.storage.files if "kept" in name)]
 
 
 @provokes("writing-aof", "failed-rewrite", shown_as="disk-full", advice="Free space")
