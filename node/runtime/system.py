@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING
 
 import trio
 
-from shoal.node.runtime.network.delivery import has_undelivered_output
+from shoal.node.runtime.network.delivery import has_hung_up, has_undelivered_output
 from shoal.node.runtime.network.dial import dial
 from shoal.node.runtime.process import clock, garbage_collector
 
@@ -50,6 +50,7 @@ class System:
     # --- the network -------------------------------------------------------------------------------
 
     dial = staticmethod(dial)
+    has_hung_up = staticmethod(has_hung_up)
     has_undelivered_output = staticmethod(has_undelivered_output)
     wait_readable = staticmethod(trio.lowlevel.wait_readable)
     wait_writable = staticmethod(trio.lowlevel.wait_writable)

@@ -120,7 +120,7 @@ class Dispatcher:
     def refuse(
         self, session: Session, entry: CommandEntry | None, argv: Arguments, error: CommandError
     ) -> Reply:
-        if entry is not None:
+        if entry is not None and error.text != handing_back.HELD:
             entry.rejected_calls += 1
         if (handed_back := handing_back.refuse(self._context, session, error)) is not error:
             return handed_back

@@ -29,6 +29,7 @@ from shoal.node.server.clients.client_eviction import ClientEviction
 from shoal.node.server.clients.client_limits import ClientLimits
 from shoal.node.server.clients.postponed import PostponedCommands
 from shoal.node.server.clients.replies import Replies
+from shoal.node.server.clients.silent_entries import SilentEntries
 from shoal.node.server.clients.tracking import Tracking
 from shoal.node.server.cluster.cluster_mode import ClusterMode, KeyCounts
 from shoal.node.server.cluster.imported_keys import ImportedKeys
@@ -165,6 +166,7 @@ class Server:
         self.replies = Replies(context, self.command_logs, self.tracking, self.pubsub, self._refuse_reply)
         self.blocked = BlockedClients(context, self.replies, self.run_pending)
         self.postponed = PostponedCommands(context, self.blocked)
+        self.silent_entries = SilentEntries(context)
 
     def _create_write_path(self, context: ServerContext) -> None:
         self.rdb = RdbState(context)
@@ -396,6 +398,7 @@ class Server:
 
     def _follow_cluster(self) -> None:
         self.shared_state.follow_cluster()
+        self.silent_entries.follow_cluster()
         for port in self._plain_ports:
             port.forwarding.follow_cluster()
 

@@ -25,6 +25,7 @@ from shoal.node.server.acl.permissions import (
 )
 from shoal.node.server.acl.selectors import Access
 from shoal.node.server.acl.users import default_user
+from shoal.node.server.clients.handing_back import return_backlog
 from shoal.node.server.clients.pubsub import PubSub
 from shoal.node.server.cluster.shard_queries.scope import Scope
 from shoal.node.server.cluster.shared_state.shared_state import SharedState
@@ -231,6 +232,7 @@ class ServerSession(Session):
         self.server.blocked.block(self, Blocked(BlockReason.SCRIPT))
 
     def end_suspension(self, reply: Reply) -> None:
+        return_backlog(self)
         self.server.run_pending(self)
 
 

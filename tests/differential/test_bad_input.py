@@ -52,7 +52,7 @@ NOT_RUN = {
     "SHUTDOWN FAILOVER REPLICAOF SLAVEOF PSYNC SYNC REPLCONF": "they end or change the server",
     "QUIT RESET MONITOR AUTH HELLO CLIENT": "they end or change the connection; tests/unit/server has them",
     "SUBSCRIBE PSUBSCRIBE SSUBSCRIBE UNSUBSCRIBE PUNSUBSCRIBE SUNSUBSCRIBE": "they reply per channel",
-    "PLAIN-FLUSH PLAIN-KEYS PLAIN-XREAD": "they are for the entry of a plain client",
+    "PLAIN-ENTRY PLAIN-FLUSH PLAIN-KEYS PLAIN-XREAD": "they are for the entry of a plain client",
     "PLAIN-LINK PLAIN-RECEIVED PLAIN-SCAN PLAIN-UNBLOCK": "they are for the entry of a plain client",
     "DEBUG LINK-PROOF RESTORE-KEYS SHARD-SCOPE SHARED-SYNC": "they are not for clients",
     "MIGRATE": "it blocks even in a transaction",

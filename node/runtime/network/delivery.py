@@ -1,14 +1,23 @@
-"""Asks the kernel whether a client that has closed its connection got all of its output."""
+"""Asks the kernel whether a client has closed its connection, and whether it got all of its output."""
 
 from __future__ import annotations
 
 import fcntl
+import select
 import socket
 import sys
 import termios
 
 _SO_NWRITE = 0x1024
 """macOS has this option in place of the ioctl."""
+_HUNG_UP = getattr(select, "POLLRDHUP", select.POLLHUP)
+
+
+def has_hung_up(sock: socket.socket) -> bool:
+    """Whether an EOF or a reset has arrived, also behind unread input."""
+    poll = select.poll()
+    poll.register(sock, _HUNG_UP)
+    return bool(poll.poll(0))
 
 
 def has_undelivered_output(sock: socket.socket) -> bool:

@@ -37,6 +37,7 @@ from shoal.node.server.clients.client_limits import exceeds_unauthenticated_limi
 from shoal.node.server.jobs.stepping import outlasts_input
 from shoal.node.server.server import Server
 from shoal.node.server.server_session import ServerSession
+from shoal.node.server.state.client_state import BlockReason
 from shoal.node.server.state.session import UNIX_SOCKET_PORT, Session
 
 if IS_COMPILED:
@@ -105,6 +106,7 @@ class Reactor:
         """If so, the node must see every turn. See `rest.py`."""
         self._alarm: trio.CancelScope | None = None
         """Ends the wait for input, while there is one."""
+        server.context.has_hung_up = self._has_hung_up
         self._event_loop: EventLoop | None = None
         if HAS_EPOLL and poller is None and server.native_input is not None:
             self._event_loop = EventLoop(self, server.native_input)
@@ -370,6 +372,8 @@ class Reactor:
             if connection.at_eof:
                 if _is_done(connection.session):
                     self._close(connection)
+                elif _waits_to_run(connection.session):
+                    self._give_up(connection)
             elif len(connection.session.read_ahead) <= _read_ahead_limit(connection.session) // 2:
                 self.muted.discard(connection)
                 self._watch(connection)
@@ -391,6 +395,20 @@ class Reactor:
         else:
             connection.at_eof = True
             self._mute(connection)
+            if session.forwarding is not None:
+                session.forwarding.input_ended()
+
+    def _give_up(self, connection: Connection) -> None:
+        """A command has begun to wait after its client's EOF. The earlier replies are still sent."""
+        session = connection.session
+        self.server.blocked.forget(session)
+        session.close_after_reply()
+        if not session.out_bytes:
+            self._close(connection)
+
+    def _has_hung_up(self, session: Session) -> bool:
+        connection = self.by_session.get(session.id)
+        return connection is not None and (connection.at_eof or self._system.has_hung_up(connection.socket))
 
     # --- connections -------------------------------------------------------------------------------
 
@@ -481,7 +499,12 @@ class Reactor:
 
 
 def _outlasts_input(session: Session) -> bool:
-    return outlasts_input(session) or (session.forwarding is not None and session.forwarding.outlasts_input)
+    return outlasts_input(session) or (session.forwarding is not None and session.forwarding.is_waiting)
+
+
+def _waits_to_run(session: Session) -> bool:
+    reasons = BlockReason.KEYS, BlockReason.PAUSE, BlockReason.OUTAGE, BlockReason.MIGRATE
+    return session.blocked is not None and session.blocked.reason in reasons
 
 
 def _is_done(session: Session) -> bool:

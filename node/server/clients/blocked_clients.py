@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING
 
 from shoal.node.implementation import IS_COMPILED
 from shoal.node.resp.replies import CommandError, Reply
-from shoal.node.server.clients.handing_back import refuse
+from shoal.node.server.clients.handing_back import HELD, may_hold, refuse
 from shoal.node.server.clients.replies import Replies
 from shoal.node.server.state.client_state import Blocked, BlockReason
 from shoal.node.server.state.context import ServerContext
@@ -57,9 +57,15 @@ class BlockedClients:
         self.deadlines.add(session, blocked)
 
     def unblock(self, session: Session) -> None:
-        """Unblock a client without a reply, and run the held command and those after it."""
+        """Unblock a client without a reply, and run the held command and those after it.
+
+        A client that has hung up may have repeated that command on another connection.
+        """
         blocked = self.forget(session)
         if blocked is not None and blocked.retry is not None:
+            if self._context.has_hung_up(session):
+                session.close_after_reply()
+                return
             session.pending.appendleft(blocked.retry)
         self.run_pending(session)
 
@@ -86,6 +92,12 @@ class BlockedClients:
     def turn_away(self, session: Session, error: CommandError) -> None:
         """Refuse a command that has done nothing yet, and may succeed on another node."""
         self.end_wait_soon(session, refuse(self._context, session, error))
+
+    def keep_link_free(self, session: Session, name: str) -> None:
+        """Call this when a gate has held a command. Raises CommandError if it must wait on its entry."""
+        if not may_hold(self._context, session, name):
+            self.forget(session)
+            raise CommandError(HELD)
 
     def start_over(self, session: Session) -> None:
         """Take a command that has done nothing yet through the gates again, in the next turn."""

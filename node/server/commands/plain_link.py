@@ -24,6 +24,24 @@ _OF_THE_ENTRY = (b"+asking", b"+multi", b"+ping", b"+unwatch", b"+script|load")
 
 
 @command(
+    "PLAIN-ENTRY",
+    arity=2,
+    flags=Flag.ADMIN | Flag.NOSCRIPT | Flag.NO_MULTI | Flag.STALE | Flag.SKIP_SLOWLOG | Flag.ALLOW_BUSY,
+    group="cluster",
+    since="7.0.0",
+    complexity="O(1)",
+    summary="Names the node that opens a link for its plain clients.",
+    arguments=(Arg("node-id"),),
+    internal=True,
+    permission_of="psync",
+)
+def plain_entry(session: ServerSession, node_id: bytes) -> Reply:
+    """It is no argument of PLAIN-LINK, because Shoal 0.3 would refuse the link."""
+    session.entry_id = node_id.decode("latin-1")
+    return OK
+
+
+@command(
     "PLAIN-LINK",
     arity=-6,
     flags=Flag.ADMIN | Flag.NOSCRIPT | Flag.NO_MULTI | Flag.STALE | Flag.SKIP_SLOWLOG | Flag.ALLOW_BUSY,
@@ -53,6 +71,8 @@ def plain_link(
     require_member(server.context, session)
     if node_id != cluster_of(session).view.myself.id.encode():
         raise CommandError("TRYAGAIN Another node has taken over this address")
+    if session.entry_id in server.silent_entries.ids:
+        raise CommandError("TRYAGAIN It does not hear this node on the cluster bus")
     if session.restricted:  # or the rules could give it more permissions than it has
         raise CommandError("NOPERM A link of a plain port needs all commands, keys and channels")
     if resp not in (b"2", b"3") or access.upper() not in (b"TOUCH", b"NO-TOUCH"):

@@ -15,6 +15,9 @@ from shoal.node.server.plain.routes import Routes
 from shoal.node.server.state.client_state import Forwarded
 from shoal.node.server.state.context import ServerContext
 
+_MIN_HANG_MS = 2000
+"""A node at rest ticks only once a second."""
+
 
 class Forwarding:
     def __init__(self, context: ServerContext, blocked: BlockedClients, default_user: User) -> None:
@@ -22,13 +25,19 @@ class Forwarding:
         self.routes, self.pool = Routes(context), LinkPool(context, default_user)
         self.scripts = KnownScripts()
         self.route_watchers: dict[Callable[[], None], None] = {}
-        self.retry_ms = NEVER
+        self.retry_ms = self._followed_ms = NEVER
+        self.resumed_ms = -NEVER
+        """When this process last went on after it had hung for longer than the node timeout."""
         self._retries: dict[Callable[[], None], int] = {}
         self._members: list[tuple[Node, bool, bool, str]] = []
 
     def follow_cluster(self) -> None:
         """Call this after each change of the topology, and on each tick."""
-        cluster = self.context.cluster
+        cluster, now_ms = self.context.cluster, self.context.keyspace.steady_ms
+        if cluster is not None:
+            if now_ms - self._followed_ms > max(self.context.config.cluster_node_timeout, _MIN_HANG_MS):
+                self.resumed_ms = now_ms
+            self._followed_ms = now_ms
         nodes = () if cluster is None else cluster.view.nodes.values()
         members = [(node, node.is_primary, node.is_failing, node.ip) for node in nodes]
         if members != self._members:
@@ -54,10 +63,13 @@ class Forwarding:
         self._retries[retry] = due_ms
         self.retry_ms = min(self.retry_ms, due_ms)
 
+    def cancel(self, retry: Callable[[], None]) -> None:
+        self._retries.pop(retry, None)
+
     def retry_due(self) -> None:
         now_ms = self.context.keyspace.steady_ms
         due = [retry for retry, due_ms in self._retries.items() if due_ms <= now_ms]
         for retry in sorted(due, key=self._retries.__getitem__):
-            del self._retries[retry]
-            retry()
+            if self._retries.pop(retry, None) is not None:
+                retry()
         self.retry_ms = min(self._retries.values(), default=NEVER)

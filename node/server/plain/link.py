@@ -11,10 +11,11 @@ from shoal.lazy_dataclasses import dataclass
 from shoal.node.resp.replies import Reply
 from shoal.node.resp.writer import encode_command, encode_commands
 from shoal.node.server.acl.users import User
-from shoal.node.server.clients.handing_back import FENCE, HANDED_BACK
+from shoal.node.server.clients.handing_back import FENCE, HANDED_BACK, HELD
 from shoal.node.server.cluster.peer_links import client_address_of, printable
 from shoal.node.server.cluster.shard_queries.gathering import address_of
 from shoal.node.server.config.config import Config
+from shoal.node.server.jobs.schedule import NEVER
 from shoal.node.server.plain.chosen_pipelines import LinkPipeline, Request
 from shoal.node.server.state.context import ServerContext
 from shoal.node.server.state.effects import ClosePlainLink
@@ -63,14 +64,18 @@ class Refusal(NamedTuple):
     error: bytes
     node: Node | None = None
     is_final: bool = False
+    is_skipped: bool = False
+    """Whether it was only behind the command that the error is about."""
 
 
 class Sender(Protocol):
-    """What a link tells the client of a request that it will not answer."""
+    """What a link tells the client of a request that it will not answer, or is about to send."""
 
     def take_back(self, request: Request, refusal: Refusal) -> None: ...
 
     def lose_track(self, reason: str) -> None: ...
+
+    def end_if_abandoned(self) -> bool: ...
 
 
 class LinkSession(Session):
@@ -123,18 +128,35 @@ class Link(LinkPipeline):
         self.on_push: Callable[[Link, bytes], None] = lambda link, data: None
         self.on_close: Callable[[Link], None] = lambda link: None
         self._login = LinkLogin(context, node)
+        self._is_introduced = False
+        self._delayed_ms = NEVER
 
     def send_aside(self, *command: bytes) -> None:
         """Send a command whose reply nobody needs."""
         if not self.is_closed:
             self.send(Request(encode_command(renamed(self._context.config, *command)), 0, False))
 
+    def note_delay(self) -> None:
+        self._delayed_ms = self._context.keyspace.steady_ms
+
+    @property
+    def is_new(self) -> bool:
+        """Whether it is opening, and no earlier turn found that slow. This process may have stalled."""
+        return self.incarnation is None and self._context.keyspace.steady_ms <= self._delayed_ms
+
+    def withdraw(self, request: Request) -> None:
+        """If it has not left, PING takes its place. That uses up an ASKING before it."""
+        if self.incarnation is None:
+            request.data, request.count = encode_command(renamed(self._context.config, b"PING")), 1
+
     def opened(self) -> None:
+        assert self._context.cluster is not None
+        introduction = [b"PLAIN-ENTRY", self._context.cluster.view.myself.id.encode()]
         database, resp, no_touch, user = self._identity
         access = b"NO-TOUCH" if no_touch else b"TOUCH"
         greeting = [b"PLAIN-LINK", self.node.id.encode(), b"%d" % database, b"%d" % resp, access, *user]
         login = [renamed(self._context.config, *command) for command in self._login.commands]
-        self.write(self._login.proof.send(encode_commands([*login, greeting])))
+        self.write(self._login.proof.send(encode_commands([*login, introduction, greeting])))
 
     def received_other(self, data: bytes, is_handed_back: bool) -> None:
         if self.is_closed:
@@ -162,12 +184,20 @@ class Link(LinkPipeline):
             self._login.take_reply(printable(error))
             if self._login.refusal:
                 self._end(self._explain(error))
+        elif not self._is_introduced and reply.startswith((b"+OK", b"-ERR unknown command")):
+            self._is_introduced = True
         elif error:
             self._end(self._explain(error))
         elif (accepted := _ACCEPTED.fullmatch(reply)) is None:
             self._end(self._refused_for_good(_OTHER_SERVER))
         else:
-            run_id, full_syncs, client_id = accepted.groups()
+            self._begin(*accepted.groups())
+
+    def _begin(self, run_id: bytes, full_syncs: bytes, client_id: bytes) -> None:
+        for request in list(self.requests):
+            if request.client is not None:
+                cast(Sender, request.client).end_if_abandoned()
+        if not self.is_closed:
             self.remote_id = [run_id, client_id]
             self.incarnation = self._incarnation_of(self.node, b"%b-%b" % (run_id, full_syncs))
             for request in self.requests:
@@ -199,8 +229,10 @@ class Link(LinkPipeline):
         self.write(_FENCE)
         self.scripts.clear()
         refused = self.requests[0] if self.requests else None  # its client may have gone
+        if error == HELD and node is None:  # see `return_backlog`
+            refused = None
         for request in self._take_requests():
-            refusal = Refusal(error, node if request is refused else None)
+            refusal = Refusal(error, node) if request is refused else Refusal(error, is_skipped=True)
             cast(Sender, request.client).take_back(request, refusal)
 
     def _take_requests(self) -> Iterator[Request]:

@@ -13,6 +13,7 @@ from shoal.node.server.state.effects import OpenPlainLink
 
 IDLE_MS = 60_000
 """A shared link that nobody has used for this long is closed, at most as long again later."""
+_UNRESTRICTED = Identity(0, 2, False, (b"default", b"~*", b"&*", b"+@all"))
 
 
 class LinkSet:
@@ -47,6 +48,15 @@ class LinkPool:
             self.links[link] = links
             context.effects.append(OpenPlainLink(session, *link.address))
         return link
+
+    def unblock(self, link: Link) -> None:
+        """End a link's wait with an error. That needs a link with all permissions, and may get lost.
+
+        It takes all that are open, so that it gets ahead of the next push on any of them.
+        """
+        able = [links for links in self._shared.values() if links.identity.user[1:] == _UNRESTRICTED.user[1:]]
+        for links in [each for each in able if link.node in each.by_node] or [self.shared(_UNRESTRICTED)]:
+            self.link_to(link.node, links).send_aside(b"PLAIN-UNBLOCK", *link.remote_id, b"ERROR")
 
     def _forget(self, links: LinkSet, link: Link) -> None:
         del self.links[link], links.by_node[link.node]

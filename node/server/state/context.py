@@ -42,7 +42,7 @@ def _raise_stopped(place: str, error: BaseException) -> NoReturn:
 
 
 class ServerContext:
-    """Configuration, dataset, clients and pending effects. Only `host`, `stop` and `cluster` are replaced."""
+    """Configuration, dataset, clients and pending effects. Only `host`, `cluster` and callbacks change."""
 
     def __init__(
         self, config: Config, gates: Sequence[Gate], rng: Random, clock_ns: Callable[[], int], now_ms: int
@@ -54,6 +54,8 @@ class ServerContext:
         self.host: Host = NoHost()
         self.stop: Callable[[str, BaseException], NoReturn] = _raise_stopped
         """Ends the node at once, given where an error arose. See `failed_writes.py`."""
+        self.has_hung_up: Callable[[Session], bool] = lambda session: False
+        """Whether a client's EOF has arrived, even if it has not been read. The runtime sets it."""
         databases = config.cluster_databases if config.cluster_enabled else config.databases
         self.keyspace = Keyspace(databases, are_whole=config.cluster_whole_databases)
         self.keyspace.now_ms = self.keyspace.steady_ms = now_ms

@@ -113,6 +113,7 @@ class Session(Call, ClientConditions):
         "closing",
         "created_ms",
         "debugs_scripts",
+        "entry_id",
         "fd",
         "forwarding",
         "id",
@@ -165,6 +166,8 @@ class Session(Call, ClientConditions):
         """Set once the client counts as a member: the `cluster-secret` of that moment, which may be empty."""
         self.nonces = b""
         """Those of a proof that has begun. See `link_proof.py`."""
+        self.entry_id = ""
+        """For a link of a plain port: the node at its other end. Shoal 0.3 does not tell."""
 
         self.parser = CommandParser()
         self.pending: deque[Arguments] = deque()

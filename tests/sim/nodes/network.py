@@ -18,7 +18,7 @@ Address = tuple[str, int]
 Path = tuple[str, str, int | None]
 """The sender, the receiver, and the listening port or None for all ports."""
 
-_CONNECT, _ACCEPT, _REFUSE, _CLOSE = object(), object(), object(), object()
+_CONNECT, _ACCEPT, _REFUSE, _CLOSE, _EOF = object(), object(), object(), object(), object()
 
 
 def _ignore(*data: object) -> None:
@@ -38,7 +38,7 @@ class Socket:
         self.on_data: Callable[[Any], None] = _ignore
         self.on_close: Callable[[], None] = _ignore
         self.is_open = True
-        self.is_refused = self.was_reset = False
+        self.is_refused = self.was_reset = self.is_at_eof = False
         self.is_late = False
         """Whether its output is held up on the way. That output outlasts even a power failure."""
         self.stream: Any = None
@@ -60,6 +60,9 @@ class Socket:
         self.send(_CLOSE)
         self.is_open = False
         self.network.sockets.pop(self, None)
+
+    def half_close(self) -> None:
+        self.send(_EOF)
 
     def reset(self) -> None:
         """Break the connection. What is in transit is lost."""
@@ -100,6 +103,9 @@ class Socket:
             self.is_open, self.is_refused = False, item is _REFUSE
             self.close()
             self.on_close()
+        elif item is _EOF:
+            self.is_at_eof = True
+            self.on_data(b"")
         elif item is _ACCEPT:
             self.on_open()
         elif item is not _CONNECT:

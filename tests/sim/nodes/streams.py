@@ -99,6 +99,9 @@ class Stream:
         self._sent_bytes += len(data)
         return len(data)
 
+    def has_hung_up(self) -> bool:
+        return self._socket.is_at_eof or not self._socket.is_open
+
     def has_undelivered_output(self) -> bool:
         return self._sent_bytes > self._socket.peer.received_bytes
 
@@ -109,7 +112,7 @@ class Stream:
         network, sender = self._socket.network, self._socket.peer.stream
         if data and sender is not None and sender._unread_bytes:
             network.scheduler.after(network.delay_ms(), partial(sender._make_room, len(data)))
-        if self._socket.is_open and not self._input:
+        if not (self._input or self.has_hung_up()):
             self._poller.readable.pop(self._fd, None)
             if not data:
                 raise BlockingIOError

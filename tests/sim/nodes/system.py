@@ -23,6 +23,7 @@ class SimulatedSystem(System):
     checkpoint = staticmethod(tasks.checkpoint)
     fail_after = staticmethod(tasks.fail_after)
     sleep = staticmethod(tasks.sleep)
+    has_hung_up = staticmethod(Stream.has_hung_up)
     has_undelivered_output = staticmethod(Stream.has_undelivered_output)
     wait_readable = staticmethod(Stream.wait_readable)
     wait_writable = staticmethod(Stream.wait_writable)
