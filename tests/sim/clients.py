@@ -26,6 +26,7 @@ from tests.sim.checkers import Violation
 from tests.sim.checkers.datasets import HOME_SLOT, slot_of
 from tests.sim.nodes.client import Client, Command
 from tests.sim.nodes.node import PLAIN_PORT, Node
+from tests.sim.plain.retries import RetriedCalls
 from tests.sim.workers import BLOCK_TIMEOUTS, Worker
 
 if TYPE_CHECKING:
@@ -62,6 +63,7 @@ class Clients:
         self._roles: dict[Client, bool] = {}
         """In a single shard, whether ROLE said on each connection that the node is the primary."""
         self._workers = [Worker(world, rng, tag) for tag in rng.sample(TAGS, world.options.workers)]
+        self._retried = RetriedCalls(world, rng) if world.options.has_plain_port else None
         self.is_active = False
 
     def begin(self) -> None:
@@ -86,6 +88,7 @@ class Clients:
             if self._world.options.has_plain_port and self._rng.random() < 0.4:
                 whole = [replace(self._whole.next_request(), slot=HOME_SLOT) for _ in range(4)]
                 self._forward([*requests[1:9], *whole])
+                self._retried.call(self._world.operator.members, 0, b"{%s}retried" % self._rng.choice(TAGS))
             else:
                 self._send_all(
                     client, [(each, self._slot_maps[client][each.slot], False) for each in requests], 0
@@ -125,7 +128,7 @@ class Clients:
             if world.scheduler.now > deadline_ms:
                 raise Violation("a worker waits for a reply from the healed cluster")
             world.run(world.options.tick_ms)
-        world.run_until(lambda: not self._busy, "the clients get their last replies")
+        world.run_until(lambda: not self.are_waiting, "the clients get their last replies")
         owners = {slot: world.owner_of(slot) for slot in BUSY_SLOTS}
         requests = [KeyRequest(True, (b"{%s}last" % tag,), slot) for slot, tag in TAG_OF.items()]
         requests += [KeyRequest(False, (key,), slot_of(key)) for key in self.history.used_keys()]
@@ -149,7 +152,7 @@ class Clients:
 
     @property
     def are_waiting(self) -> bool:
-        return bool(self._busy)
+        return bool(self._busy or (self._retried and self._retried.under_way))
 
     def _send_all(self, client: int, routed: Iterable[tuple[KeyRequest, Node, bool]], redirects: int) -> None:
         pipelines: defaultdict[tuple[Node, bool], list[KeyRequest]] = defaultdict(list)

@@ -205,6 +205,7 @@ class PlainClient(ClientPipeline):
     def _send(self, request: Request, link: Link, *, asking: bool = False) -> None:
         if link.incarnation is None and not link.requests:
             self.forwarding.retry_at(self.session.steady_ms + PROMPT_MS, link.note_delay)
+            link.stop_timer = self.forwarding.cancel
         if (operation := _operation_of(request)) is not None and operation.scripts:
             self.forwarding.scripts.provide(link, operation.scripts)
         if operation and operation.timeout and (self._hang_up.is_at_eof or request in self._refusals):

@@ -127,6 +127,7 @@ class Link(LinkPipeline):
         """The digests of those that were loaded through this link."""
         self.on_push: Callable[[Link, bytes], None] = lambda link, data: None
         self.on_close: Callable[[Link], None] = lambda link: None
+        self.stop_timer: Callable[[Callable[[], None]], None] = lambda timer: None
         self._login = LinkLogin(context, node)
         self._is_introduced = False
         self._delayed_ms = NEVER
@@ -194,6 +195,7 @@ class Link(LinkPipeline):
             self._begin(*accepted.groups())
 
     def _begin(self, run_id: bytes, full_syncs: bytes, client_id: bytes) -> None:
+        self.stop_timer(self.note_delay)
         for request in list(self.requests):
             if request.client is not None:
                 cast(Sender, request.client).end_if_abandoned()
@@ -255,6 +257,7 @@ class Link(LinkPipeline):
         if self.is_closed:
             return
         self.is_closed = True
+        self.stop_timer(self.note_delay)
         self._context.effects.append(ClosePlainLink(self.session, in_order))
         self.on_close(self)
         for request in self._take_requests():

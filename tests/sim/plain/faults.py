@@ -166,6 +166,9 @@ class Faults:
         if replicas := [each for each in self.shard_of(node) if not each.server.is_primary]:
             self._command(self._rng.choice(replicas), "CLUSTER", "FAILOVER")
 
+    def pause_clients(self, node: Node) -> None:
+        self._command(node, "CLIENT", "PAUSE", NODE_TIMEOUT_MS, self._rng.choice(["WRITE", "ALL"]))
+
     def _targets_for(self, slot: int) -> list[Node]:
         primaries = [node for node in self._cluster.alive if node.view.myself.owns_slots]
         return [node for node in primaries if not owns(node, slot)]

@@ -10,6 +10,7 @@ from shoal.node.server.clients.handing_back import FENCE
 from shoal.node.server.dispatch import Dispatcher
 from shoal.node.server.plain import transactions, waiting
 from shoal.node.server.plain.client import PlainClient
+from shoal.node.server.plain.hang_up import HangUp
 from shoal.node.server.plain.link import Link
 from shoal.node.server.plain.subscriber import Subscriber
 from shoal.node.server.writes.pop_log import PopLog
@@ -33,6 +34,22 @@ def resend_after_a_broken_link(patch: MonkeyPatch) -> None:
         link._end(link._unreachable(reason), in_order=in_order)
 
     patch.setattr(Link, "close", close)
+
+
+@bug("^abandoned", fault="kill", feature="plain")
+def retry_for_a_client_that_has_gone(patch: MonkeyPatch) -> None:
+    patch.setattr(HangUp, "forbids_sending", False)
+
+
+@episode_bug("pause", "abandoned")
+def hold_commands_on_a_shared_link(patch: MonkeyPatch) -> None:
+    execute = Dispatcher.execute_here
+
+    def forget_the_entry(dispatcher, session, argv):
+        session.entry_id = ""
+        execute(dispatcher, session, argv)
+
+    patch.setattr(Dispatcher, "execute_here", forget_the_entry)
 
 
 @episode_bug("key-by-key", "reordered")

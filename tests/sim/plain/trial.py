@@ -2,7 +2,7 @@
 
 | Episode | What clients may notice |
 |---|---|
-| A manual failover or a migration | Nothing. Only subscribers may be disconnected. |
+| A manual failover, a migration or CLIENT PAUSE | Nothing. Only subscribers may be disconnected. |
 | A shard is dead or silent | Nothing, unless they use that shard or have their entry in it |
 | Connections break, also while a slot moves key by key | Disconnects |
 | A lagging replica takes over, or faults overlap | Also errors, stale reads and, by default, lost writes |
@@ -27,6 +27,7 @@ from tests.sim.plain.faults import BURST_MS, OF_CONNECTIONS, OF_NODES, OUTAGE_MS
 from tests.sim.plain.lists import Appender, Lists, Waiter, Watcher, check_history
 from tests.sim.plain.queues import Producer, Worker
 from tests.sim.plain.readers import KINDS_OF_CHANNEL, Publisher, Scanner, Subscriber, constant_keys
+from tests.sim.plain.retries import Retrier
 
 _THIRDS = (5461, 5461, SLOT_COUNT - 2 * 5461)
 _DURABLE = {"cluster_durable_replicas": 1}
@@ -102,6 +103,7 @@ class Trial:
         Scanner(stage, rng.choice([spread, spread, [whole]]))
         Producer(stage, Worker(stage, rng.choice([*spread, whole, whole])))
         Publisher(stage, Subscriber(stage, rng.choice([*spread, whole, whole]), rng.choice(KINDS_OF_CHANNEL)))
+        Retrier(stage, [rng.choice(spread), whole])
         for node in self.cluster.nodes:
             node.after_turn = lists.observe
 
@@ -127,6 +129,10 @@ class Trial:
     def _move_by_key(self) -> None:
         self._begin(Episode("a migration key by key", is_harmless=True, holds_slots=True))
         self._faults.move_by_key(self.rng.choice(SLOTS))
+
+    def _pause_clients(self) -> None:
+        self._begin(Episode("CLIENT PAUSE", is_harmless=True, holds_slots=True))
+        self._faults.strike(Faults.pause_clients, 0)
 
     def _lose_writes(self) -> None:
         """It aims at a waiter, whose first write is then among the lost ones."""
@@ -226,6 +232,7 @@ EPISODES = {
     "connections": Trial._break_connections,
     "lost-writes": Trial._lose_writes,
     "storm": Trial._storm,
+    "pause": Trial._pause_clients,
 }
 
 
