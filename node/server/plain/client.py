@@ -248,7 +248,7 @@ class PlainClient(ClientPipeline):
         """Deal with the reply to a blocking command, if `_shorten` or `_recall` has caused it."""
         if self._hang_up.is_at_eof and request.reply == encode(NULL_ARRAY, self.session.resp):
             self._abandon()
-        elif request.reply == _UNBLOCKED and request.link is self._recalled_from:
+        elif request.reply == _UNBLOCKED and self._recalled_from and request.link is self._recalled_from:
             request.reply, request.operation = None, operation
             self.add(request)
             self._set_aside(request, Refusal(HELD))
