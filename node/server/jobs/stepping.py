@@ -28,6 +28,7 @@ class Paused(Blocked):
 
     steps: Steps | Preparation
     spent_ns: int = 0
+    departures: int = 0
 
 
 def outlasts_input(session: Session) -> bool:
@@ -39,6 +40,12 @@ def outlasts_input(session: Session) -> bool:
     if not isinstance(session.blocked, Paused) or entry is None:
         return False
     return (entry.names_keys or entry.is_write or session.has_input) and Flag.ASKING not in entry.spec.flags
+
+
+def _start_over() -> Preparation:
+    """Replaces a read whose whole database has moved, and would look empty. The gates hand it back."""
+    yield from ()
+    return lambda: CommandError("TRYAGAIN The database has moved during the command")
 
 
 class Stepping:
@@ -70,7 +77,7 @@ class Stepping:
         except StopIteration as end:
             reply: Reply | Callable[[], Reply] = end.value
             return reply
-        self._blocked.block(session, Paused(BlockReason.STEPS, steps=steps))
+        self._blocked.block(session, Paused(BlockReason.STEPS, steps=steps, departures=session.db.departures))
         return NO_REPLY
 
     def run(self) -> None:
@@ -78,6 +85,8 @@ class Stepping:
         runner, session = self._runner, next(iter(self.sessions.values()))
         paused, entry = self._blocked.forget(session), session.last_entry
         assert isinstance(paused, Paused) and entry is not None
+        if session.db.departures != paused.departures and entry.uses_database and not entry.is_write:
+            paused.steps = _start_over()
         changes, began_ns = self._context.keyspace.changes, self._context.clock_ns()
         try:
             reply = runner.plug_ins.call(session, lambda: self._run_slice(session, paused.steps))

@@ -68,19 +68,27 @@ class Timers:
     def execute_in(self, database: Database, *args: bytes) -> Reply:
         """Run a command of the server's own under the same rule. Raises CommandError for an error reply."""
         self._session.db, self._changes = database, self._keyspace.changes
-        return self._execute(*args)
+        try:
+            return self._execute(*args)
+        finally:
+            self._leave_database()
+
+    def _leave_database(self) -> None:
+        """The merge of a timer's query runs later in this session. It needs the data of database 0."""
+        self._session.db = self._keyspace.databases[0]
 
     def _is_awake(self, timer: Timer) -> bool:
         if not timer.for_types:
             return not isinstance(timer.function, LazyFunction) or timer.function.is_imported
-        values, data = self._keyspace.value_types, self._keyspace.module_data
+        keyspace = self._keyspace
         for name in timer.for_types:
-            if name.encode() in values:
+            if name.encode() in keyspace.value_types:
                 return True
-        return bool(data) and any(cls.type_name in timer.for_types for cls in data)
+        has_data = bool(keyspace.module_data or keyspace.own_data)
+        return has_data and any(data.type_name in timer.for_types for data in keyspace.all_module_data())
 
     def _call(self, timer: Timer) -> bool:
-        self._session.db, self._changes = self._keyspace.databases[0], self._keyspace.changes
+        self._changes = self._keyspace.changes
         has_more = False
         try:
             has_more = timer.function(self._session, self._execute) is True
@@ -88,6 +96,7 @@ class Timers:
             self._context.stop("a plug-in's timer", error)
         except Exception:
             self._context.log(Level.WARNING, f"A plug-in's timer has failed\n{format_exc()}")
+        self._leave_database()
         self._end_reading()
         return has_more
 

@@ -38,7 +38,7 @@ from shoal.node.server.plain.forwarding import Forwarding
 from shoal.node.server.plain.hang_up import PROMPT_MS, SILENCE_MS, HangUp
 from shoal.node.server.plain.link import Identity, Incarnation, Link, Refusal
 from shoal.node.server.plain.link_pool import LinkSet
-from shoal.node.server.plain.operation import Operation, PartlyDone, Timeout
+from shoal.node.server.plain.operation import Operation, Timeout
 from shoal.node.server.plain.receipts import Receipts
 from shoal.node.server.state.client_state import Blocked, BlockReason, ReplyMode
 from shoal.node.server.state.session import Session
@@ -236,13 +236,9 @@ class PlainClient(ClientPipeline):
             operation.requests = requests
             self.start(operation)
             return
-        try:
-            reply = operation.merge(replies)
-        except PartlyDone as error:
-            self.lose_track(str(error))
-        else:
-            if not operation.is_silent:
-                self.session.send_bytes(reply)
+        reply = operation.merge(replies)
+        if not operation.is_silent:
+            self.session.send_bytes(reply)
 
     def _was_cut_short(self, operation: Operation, request: Request) -> bool:
         """Deal with the reply to a blocking command, if `_shorten` or `_recall` has caused it."""

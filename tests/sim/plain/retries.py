@@ -45,7 +45,7 @@ class RetriedCalls:
             if len(replies) == len(commands):
                 return
             connection = _connection_of(entry, client.socket.peer)
-            has_read = connection is not None and connection.session.blocked is not None
+            has_read = connection is not None and connection.session.forwarding.is_waiting
             if has_read and self._cluster.scheduler.now - connection.session.last_seen_ms >= TIMEOUT_MS:
                 self._cluster.scheduler.after(delay_ms + 2, partial(self._abandon, entry, client, token))
             if left > 1:
