@@ -257,7 +257,7 @@ class PlainClient(ClientPipeline):
     def pause(self, held: list[bytes] | None = None) -> None:
         """`held` is a command that runs afterwards."""
         if self.requests and not self.is_paused:
-            self.is_paused, self._hang_up.progress_ms = True, self.session.steady_ms
+            self.is_paused = True
             self.forwarding.blocked.block(self.session, Blocked(BlockReason.FORWARDED, retry=held))
 
     def fell_quiet(self) -> None:
@@ -273,6 +273,7 @@ class PlainClient(ClientPipeline):
             self.forwarding.retry_at(self._resumes_ms, self.fell_quiet)
             return
         self.is_paused, self._stuck_at, hang_up.has_waited = False, None, False
+        hang_up.progress_ms = session.steady_ms
         blocked = self.forwarding.blocked.forget(session)
         if blocked is not None and blocked.retry is not None:
             session.pending.appendleft(blocked.retry)

@@ -23,6 +23,7 @@ from shoal.node.runtime.network.without_epoll import READABLE
 from shoal.node.runtime.node import NodeRuntime
 from shoal.node.runtime.process.log import Log
 from shoal.node.server.config.config import Config
+from shoal.node.server.jobs.schedule import NEVER
 from shoal.node.server.server import Server
 from shoal.node.server.server_session import PlainSession
 from shoal.node.server.state.effects import ServerEffect
@@ -62,6 +63,7 @@ class Process:
         self.is_alive, self.is_paused = True, False
         self._postponed: deque[Callable[[], None]] = deque()
         self._is_turn_scheduled = False
+        self._alarm_ms = 0
         self.poller = Poller(self.run, self._serve)
         self.disk = MemoryDisk(node.storage, self._before_disk_change)
         self.system = self.disk.system = SimulatedSystem(node, self.poller)
@@ -128,7 +130,16 @@ class Process:
         if (ready := self.poller.poll()) or self.server.wants_turn:
             self.runtime.reactor.turn(ready)
 
+    def _set_alarm(self) -> None:
+        """The reactor wakes for every job. Here, all but an entry's timers wait for the next turn."""
+        for port in self.server._plain_ports:
+            due_ms, now = port.forwarding.retry_ms + 1, self.scheduler.now
+            if now < due_ms < (self._alarm_ms if now < self._alarm_ms else NEVER):
+                self._alarm_ms = due_ms
+                self.later(due_ms - now, lambda: self.runtime.reactor.turn([]))
+
     def end_turn(self) -> None:
+        self._set_alarm()
         if not self._is_turn_scheduled and (self.server.wants_turn or self.poller.poll()):
             self._is_turn_scheduled = True
             self.later(1, self._serve)

@@ -102,6 +102,17 @@ def test_a_link_with_state_waits_out_a_pause_but_ends_with_its_client(state, bef
     assert [patient.receive() for _ in range(3)] == ["OK", "QUEUED", [1]]
 
 
+def test_a_new_route_is_no_progress_for_a_command_on_a_slow_link():
+    cluster = PlainCluster(0)
+    client, end = cluster.plain(1), slow_link(cluster)
+    client.send("INCR", "n")
+    cluster.run(300)
+    cluster.ask(cluster.entry, "CLUSTER", "DELSLOTS", 1)
+    client.close()
+    end()
+    assert cluster.plain(1)("INCR", "n") == 1
+
+
 def test_a_paused_write_waits_without_limit_and_holds_up_no_read():
     cluster = PlainCluster(0)
     writer, reader, end = cluster.plain(1), cluster.plain(1), pause(cluster)
