@@ -19,6 +19,7 @@ primary holds for as long as it would on the usual port.
 
 from __future__ import annotations
 
+import re
 from collections.abc import Callable
 from typing import cast
 
@@ -49,6 +50,7 @@ SAME_OUTAGE_MS = 1000
 _PROMPT_ATTEMPTS = 2
 """MOVED and then ASK is the longest way that needs no waiting."""
 _UNBLOCKED = b"-%b\r\n" % UNBLOCKED.encode()
+_DIGEST = re.compile(rb"\$40\r\n([0-9a-f]{40})\r\n")
 _NO_OWNER = Refusal(ClusterError.UNBOUND.value.encode())
 _REDIRECTS = (b"MOVED ", b"ASK ")
 _UNSETTLED = b"TRYAGAIN The nodes do not agree which of them serves this slot"
@@ -208,6 +210,8 @@ class PlainClient(ClientPipeline):
             link.stop_timer = self.forwarding.cancel
         if (operation := _operation_of(request)) is not None and operation.scripts:
             self.forwarding.scripts.provide(link, operation.scripts)
+        elif operation is None:  # the compiled loop has sent it first, on a link that had its scripts
+            self.forwarding.scripts.provide(link, _DIGEST.findall(request.data))
         if operation and operation.timeout and (self._hang_up.is_at_eof or request in self._refusals):
             self._shorten(request, operation.timeout)
         if self.caching is not None:  # a command of the entry's own may have used it up

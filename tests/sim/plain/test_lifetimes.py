@@ -123,6 +123,17 @@ def test_a_paused_write_waits_without_limit_and_holds_up_no_read():
     assert writer.receive() == 1
 
 
+def test_an_evalsha_that_has_waited_finds_its_script_on_the_next_primary():
+    cluster = PlainCluster()
+    client = cluster.plain(1)
+    call = "EVALSHA", client("SCRIPT", "LOAD", "return redis.call('INCR', 'n')"), 0
+    assert client(*call) == 1
+    end = handoff(cluster)
+    client.send(*call)
+    end()
+    assert client.receive() == 2
+
+
 def test_wait_survives_a_pause():
     cluster = PlainCluster()
     client = cluster.plain(1)
