@@ -15,6 +15,7 @@ from shoal.cli.console.terminal import print_stderr
 from shoal.cli.declarations.command import Command, Work
 from shoal.cli.declarations.shared_options import add_move_options, add_option, migrate_options
 from shoal.cli.errors import CliError
+from shoal.cli.network.addresses import LOCAL_HOST
 
 if TYPE_CHECKING:
     from shoal.cli.local.inventory import LocalServer
@@ -48,7 +49,7 @@ class Up(Command):
         parser.add_argument(
             "--plain",
             action="store_true",
-            help="create the cluster with ports for clients without cluster support",
+            help="add a URL for clients without cluster support, also to a stopped cluster",
         )
         parser.add_argument(
             "--plain-port",
@@ -168,10 +169,15 @@ class Down(Command):
     def prepare(self, options: Namespace) -> None:
         from shoal.cli.local.selection import to_delete
 
+        if options.delete and options.database is not None:
+            raise CliError(
+                f"--delete erases all databases, not only database {options.database}; nothing was deleted",
+                ["To empty one, use FLUSHDB. To erase the server, give its --dir from shoal ls."],
+            )
         options.meant = (
             to_delete(_given_directory(options), options.port) if options.delete else _choose(options)
         )
-        options.dir = options.meant.directory
+        options.dir = _require_host(options, options.meant).directory
 
     def bind(self, options: Namespace, credentials: Credentials, printer: Printer) -> Work:
         from shoal.cli.commands.down import run_down
@@ -261,7 +267,7 @@ class Logs(Command):
     )
 
     def add_options(self, parser: ArgumentParser) -> None:
-        parser.add_argument("--port", type=port, help="show only this node")
+        _add_port(parser, "show only this node")
         parser.add_argument("--all", action="store_true", help="also show the other nodes of its cluster")
         parser.add_argument(
             "-n", "--lines", type=natural, default=100, metavar="N", help="how many lines (default 100)"
@@ -284,11 +290,18 @@ class Logs(Command):
 class OnNode(Command):
     """The commands that act on one node differ only in their names."""
 
+    reads_database = True
+
     def __init__(self, name: str, summary: str) -> None:
         self.name, self.summary, self.examples = name, summary, f"  shoal {name} 7001"
 
     def add_options(self, parser: ArgumentParser) -> None:
-        parser.add_argument("node", action=NodeAction, metavar="NODE", help="port or address of the node")
+        parser.add_argument(
+            "node",
+            action=NodeAction,
+            metavar="NODE",
+            help="port or address of the node, or the URL of a database for its primary",
+        )
         parser.add_argument("--dir", type=path_name, help="the --dir of shoal up, if it had one")
 
     def prepare(self, options: Namespace) -> None:
@@ -299,7 +312,9 @@ class OnNode(Command):
     def bind(self, options: Namespace, credentials: Credentials, printer: Printer) -> Work:
         from shoal.cli.commands.local_node import run_on_node
 
-        return partial(run_on_node, self.name, options.dir, options.node, credentials, printer)
+        return partial(
+            run_on_node, self.name, options.dir, options.node, credentials, printer, database=options.database
+        )
 
 
 NODE_COMMANDS = (
@@ -311,8 +326,16 @@ NODE_COMMANDS = (
 )
 
 
-def _add_port(parser: ArgumentParser) -> None:
-    parser.add_argument("--port", type=port, help="port of a node (default: what shoal ls marks)")
+def _add_port(parser: ArgumentParser, text: str = "port of a node (default: what shoal ls marks)") -> None:
+    parser.add_argument("--port", type=port, help=text)
+    parser.add_argument("--host", help="its host, which must be that of shoal up")
+
+
+def _require_host(options: Namespace, server: LocalServer) -> LocalServer:
+    """The URL of another machine must not stop a local server that has the same port."""
+    if options.host not in (None, server.cluster.host, LOCAL_HOST, "localhost"):
+        raise CliError(f"{options.host} is not the host of {server.name}; see shoal ls")
+    return server
 
 
 def _add_directory(parser: ArgumentParser) -> None:
@@ -332,7 +355,7 @@ def _choose(options: Namespace) -> LocalServer:
     server, has_others = to_manage(_given_directory(options), options.port)
     if has_others and not (options.dir or options.port):
         print_stderr(escape(f"Using {server.name}. For the other local servers, see shoal ls."))
-    return server
+    return _require_host(options, server)
 
 
 def _choose_directory(options: Namespace) -> Path:

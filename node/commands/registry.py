@@ -10,7 +10,7 @@ import sys
 from collections.abc import Callable
 from typing import TypeVar
 
-from shoal.node.commands.spec import Arg, ChannelSpec, CommandSpec, Flag, Handler, KeySpec
+from shoal.node.commands.spec import Arg, ChannelSpec, CommandSpec, Flag, Handler, KeySpec, Merged, RunsOn
 
 COMMANDS: dict[bytes, CommandSpec] = {}
 """Every command by its lower-case name. Subcommands are in their container's `subcommands`."""
@@ -49,11 +49,13 @@ def command(
     internal: bool = False,
     permission_of: str = "",
     is_shard_query: bool = False,
+    runs_on: RunsOn | None = None,
+    merged: Merged | None = None,
 ) -> Callable[[H], H]:
     """Declare a command (`GET`) or a subcommand (`CONFIG|GET`, after its `container`).
 
     `arity` counts the name (and the subcommand's name): negative means at least. `acl` names
-    categories beyond those that follow from flags and group.
+    categories beyond those that follow from flags and group. `runs_on` and `merged` are for plain ports.
     """
 
     def register(handler: H) -> H:
@@ -78,6 +80,9 @@ def command(
                 permission_of=permission_of,
                 is_shard_query=is_shard_query,
                 handler=handler,
+                runs_on=runs_on
+                or _implied_place(name, handler, flags, is_for_nodes=internal and bool(permission_of)),
+                merged=merged,
             )
         )
         return handler
@@ -85,7 +90,19 @@ def command(
     return register
 
 
-def container(name: str, *, group: str, since: str, summary: str, flags: Flag = Flag.NONE) -> None:
+def _implied_place(name: str, handler: Handler, flags: Flag, *, is_for_nodes: bool) -> RunsOn | None:
+    """A built-in command inherits only a refusal, because a wrong default would give partial answers."""
+    if is_for_nodes:
+        return RunsOn.USUAL_PORT
+    parent = COMMANDS.get(name.rpartition("|")[0].lower().encode())
+    place = None if parent is None else parent.runs_on
+    may_inherit = not (handler.__module__.startswith("shoal.") or Flag.WRITE in flags)
+    return place if place and (place.is_refused or may_inherit) else None
+
+
+def container(
+    name: str, *, group: str, since: str, summary: str, flags: Flag = Flag.NONE, runs_on: RunsOn | None = None
+) -> None:
     """Declare a command that only holds subcommands, such as CONFIG."""
     add(
         CommandSpec(
@@ -96,12 +113,14 @@ def container(name: str, *, group: str, since: str, summary: str, flags: Flag = 
             since=since,
             complexity="Varies with the subcommand.",
             summary=summary,
+            runs_on=runs_on,
         )
     )
 
 
 def add(spec: CommandSpec) -> None:
     """Put a declaration into the table; ValueError if its name is taken or its container is missing."""
+    _check_place(spec)
     parent, _, child = spec.name.lower().encode().partition(b"|")
     if not child:
         table, key = COMMANDS, parent
@@ -114,6 +133,17 @@ def add(spec: CommandSpec) -> None:
     table[key] = spec
     if spec.plug_in is not None and plug_in_name(spec) == spec.plug_in:
         PLUG_INS[spec.plug_in] = _file_of(spec.plug_in)
+
+
+def _check_place(spec: CommandSpec) -> None:
+    place = spec.runs_on
+    if (spec.merged is not None) != (place is not None and place.is_several):
+        raise ValueError(f"{spec.name}: declare `merged` if and only if it runs on several nodes")
+    if spec.plug_in and (place is RunsOn.ALL_SLOTS or spec.merged is Merged.SPECIAL):
+        raise ValueError(f"{spec.name}: ALL_SLOTS and SPECIAL are not for plug-ins")
+    routed = (RunsOn.ANY_SHARD, RunsOn.ONLY_SHARD, RunsOn.ALL_SLOTS, RunsOn.ALL_SHARDS)
+    if spec.is_write and place is not None and not (place in routed or place.is_refused):
+        raise ValueError(f"{spec.name}: a write needs ANY_SHARD, ONLY_SHARD or ALL_SHARDS")
 
 
 def _give_up(old: CommandSpec) -> None:

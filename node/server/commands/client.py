@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from shoal.node.commands.help import help_command
 from shoal.node.commands.registry import command, container
-from shoal.node.commands.spec import Arg, Flag, one_of, token
+from shoal.node.commands.spec import Arg, Flag, Merged, RunsOn, one_of, token
 from shoal.node.commands.timeouts import parse_timeout_ms
 from shoal.node.dataset.algorithms.numbers import parse_integer
 from shoal.node.resp.replies import NO_REPLY, OK, CommandError, Reply, Verbatim
@@ -18,8 +18,9 @@ from shoal.node.server.clients.client_list import (
     type_of,
 )
 from shoal.node.server.commands.connection import checked_name, find_unfit_byte
-from shoal.node.server.server_session import ServerSession
+from shoal.node.server.server_session import ServerSession, cluster_wide_id
 from shoal.node.server.state.client_state import ReplyMode
+from shoal.node.server.state.session import Session
 
 COMMON = Flag.NOSCRIPT | Flag.LOADING | Flag.STALE
 _ADMIN = Flag.ADMIN | COMMON
@@ -30,6 +31,7 @@ container(
     group="connection",
     since="2.4.0",
     summary="Groups the subcommands that inspect and control connections.",
+    runs_on=RunsOn.ENTRY,
 )
 help_command("CLIENT", since="5.0.0")
 
@@ -42,6 +44,7 @@ help_command("CLIENT", since="5.0.0")
     since="5.0.0",
     complexity="O(1)",
     summary="Returns this connection's ID.",
+    runs_on=RunsOn.ENTRY,
 )
 def client_id(session: ServerSession) -> Reply:
     return session.id
@@ -56,6 +59,7 @@ def client_id(session: ServerSession) -> Reply:
     complexity="O(1)",
     summary="Returns this connection's line of CLIENT LIST.",
     tips=("nondeterministic_output",),
+    runs_on=RunsOn.ENTRY,
 )
 def client_info(session: ServerSession) -> Reply:
     return Verbatim(describe(session, b"CLIENT", b"INFO") + b"\n")
@@ -92,23 +96,33 @@ def client_info(session: ServerSession) -> Reply:
         ("8.0.0", "Returns the I/O thread."),
     ),
     tips=("nondeterministic_output",),
+    runs_on=RunsOn.WORKING_NODES,
+    merged=Merged.SPECIAL,
 )
 def client_list(session: ServerSession, *options: bytes) -> Reply:
-    sessions = [client for client in session.server.all_clients() if not client.closing or client is session]
+    by_id = {at: each for at, each in visible_clients(session).items() if not each.closing or each is session}
+    numbers = list(by_id)
     if options:
         keyword = options[0].lower()
         if keyword == b"type" and len(options) == 2:
             wanted = checked_type(options[1])
-            sessions = [client for client in sessions if type_of(client) == wanted]
+            numbers = [number for number in numbers if type_of(by_id[number]) == wanted]
         elif keyword == b"id" and len(options) > 1:
-            by_id = {client.id: client for client in sessions}
-            wanted_ids = [_client_id(text) for text in options[1:]]
-            sessions = [by_id[number] for number in wanted_ids if number in by_id]
+            numbers = [number for number in map(_client_id, options[1:]) if number in by_id]
         else:
             raise CommandError(SYNTAX_ERROR)
     asking = (b"CLIENT", b"LIST", *options)
-    lines = [describe(client, *(asking if client is session else ())) for client in sessions]
+    lines = [describe(by_id[at], *(asking if by_id[at] is session else ()), shown_id=at) for at in numbers]
     return Verbatim(b"".join(line + b"\n" for line in lines))
+
+
+def visible_clients(session: ServerSession) -> dict[int, Session]:
+    """By the ids that this client knows. A plain one sees no nodes, and ids that no other node has."""
+    server = session.server
+    if not session.is_plain:
+        return {client.id: client for client in server.all_clients()}
+    clients = [client for client in server.sessions.values() if not client.is_of_node]
+    return {each.id if each.is_on_plain_port else cluster_wide_id(server, each.id): each for each in clients}
 
 
 def _client_id(text: bytes) -> int:
@@ -173,13 +187,15 @@ def _client_id(text: bytes) -> int:
         ("6.2.0", "Accepts `LADDR`."),
         ("7.4.0", "Accepts `MAXAGE`."),
     ),
+    runs_on=RunsOn.WORKING_NODES,
+    merged=Merged.SPECIAL,
 )
 def client_kill(session: ServerSession, *args: bytes) -> Reply:
     is_old_style = len(args) == 1
     filters = (b"ADDR", args[0], b"SKIPME", b"no") if is_old_style else args
     wanted = parse_kill_filter(filters, session.server.acl.users)
     primary_link = session.server.replication.primary_link
-    victims = [client for client in session.server.all_clients() if wanted.matches(client, session)]
+    victims = [each for at, each in visible_clients(session).items() if wanted.matches(at, each, session)]
     for victim in victims:
         if victim is session:
             session.close_after_reply()
@@ -202,6 +218,7 @@ def client_kill(session: ServerSession, *args: bytes) -> Reply:
     since="2.6.9",
     complexity="O(1)",
     summary="Returns this connection's name.",
+    runs_on=RunsOn.ENTRY,
 )
 def client_getname(session: ServerSession) -> Reply:
     return session.name or None
@@ -217,6 +234,7 @@ def client_getname(session: ServerSession) -> Reply:
     summary="Names this connection.",
     arguments=(Arg("connection-name"),),
     tips=("request_policy:all_nodes", "response_policy:all_succeeded"),
+    runs_on=RunsOn.ENTRY,
 )
 def client_setname(session: ServerSession, name: bytes) -> Reply:
     session.name = checked_name(name)
@@ -233,6 +251,7 @@ def client_setname(session: ServerSession, name: bytes) -> Reply:
     summary="Records the name or version of this connection's client library.",
     arguments=(one_of("attr", Arg("libname", token="LIB-NAME"), Arg("libver", token="LIB-VER")),),
     tips=("request_policy:all_nodes", "response_policy:all_succeeded"),
+    runs_on=RunsOn.ENTRY,
 )
 def client_setinfo(session: ServerSession, attribute: bytes, value: bytes) -> Reply:
     keyword = attribute.lower()
@@ -257,6 +276,7 @@ def client_setinfo(session: ServerSession, attribute: bytes, value: bytes) -> Re
     complexity="O(1)",
     summary="Turns replies on or off, or skips the next one.",
     arguments=(one_of("on_off_skip", token("ON"), token("OFF"), token("SKIP")),),
+    runs_on=RunsOn.ENTRY,
 )
 def client_reply(session: ServerSession, mode: bytes) -> Reply:
     keyword = mode.lower()
@@ -286,6 +306,8 @@ def client_reply(session: ServerSession, mode: bytes) -> Reply:
         one_of("mode", token("WRITE"), token("ALL"), optional=True, since="6.2.0"),
     ),
     history=(("6.2.0", "Accepts the modes `WRITE` and `ALL`."),),
+    runs_on=RunsOn.ALL_SHARDS,
+    merged=Merged.FIRST,
 )
 def client_pause(session: ServerSession, timeout: bytes, *mode: bytes) -> Reply:
     keyword = mode[0].lower() if len(mode) == 1 else b"" if mode else b"all"
@@ -307,6 +329,8 @@ def client_pause(session: ServerSession, timeout: bytes, *mode: bytes) -> Reply:
     since="6.2.0",
     complexity="O(N) for N paused clients.",
     summary="Ends a pause that CLIENT PAUSE started.",
+    runs_on=RunsOn.ALL_SHARDS,
+    merged=Merged.FIRST,
 )
 def client_unpause(session: ServerSession) -> Reply:
     session.server.pause.operator_until_ms = 0
@@ -323,6 +347,7 @@ def client_unpause(session: ServerSession) -> Reply:
     complexity="O(1)",
     summary="Sets whether this connection is exempt from client eviction.",
     arguments=(_ON_OFF,),
+    runs_on=RunsOn.ENTRY,
 )
 def client_no_evict(session: ServerSession, switch: bytes) -> Reply:
     session.no_evict = _is_on(switch)
@@ -338,6 +363,7 @@ def client_no_evict(session: ServerSession, switch: bytes) -> Reply:
     complexity="O(1)",
     summary="Says what this client understands, such as the redirects of a replica.",
     arguments=(Arg("capability", multiple=True),),
+    runs_on=RunsOn.ENTRY,
 )
 def client_capa(session: ServerSession, *capabilities: bytes) -> Reply:
     if b"redirect" in map(bytes.lower, capabilities):
@@ -354,6 +380,7 @@ def client_capa(session: ServerSession, *capabilities: bytes) -> Reply:
     complexity="O(1)",
     summary="Sets whether this connection leaves the last access of keys unchanged.",
     arguments=(_ON_OFF,),
+    runs_on=RunsOn.ENTRY,
 )
 def client_no_touch(session: ServerSession, switch: bytes) -> Reply:
     session.no_touch = _is_on(switch)
@@ -379,6 +406,8 @@ def _is_on(switch: bytes) -> bool:
         Arg("client-id", "integer"),
         one_of("timeout_error", token("TIMEOUT"), token("ERROR"), optional=True),
     ),
+    runs_on=RunsOn.WORKING_NODES,
+    merged=Merged.SPECIAL,
 )
 def client_unblock(session: ServerSession, client: bytes, *how: bytes) -> Reply:
     number, keyword = parse_unblocking(client, *how)

@@ -4,10 +4,18 @@ from __future__ import annotations
 
 from shoal.node.commands.call import Steps
 from shoal.node.commands.registry import command
-from shoal.node.commands.spec import Arg, Flag
-from shoal.node.resp.replies import Reply, Verbatim
-from shoal.node.server.commands.info_sections import info_text, plain_info_text, sentinel_info_text
+from shoal.node.commands.spec import Arg, Flag, Merged, RunsOn
+from shoal.node.resp.replies import CommandError, Reply, Verbatim
+from shoal.node.server.commands.cluster import cluster_of
+from shoal.node.server.commands.info_sections import (
+    chosen_sections,
+    info_text,
+    plain_info_text,
+    sentinel_info_text,
+)
 from shoal.node.server.commands.plug_in_info import plug_in_sections
+from shoal.node.server.gate_checks import LOADING
+from shoal.node.server.monitoring import cluster_info
 from shoal.node.server.monitoring.keysizes import keysizes_section
 from shoal.node.server.reasons import reporting
 from shoal.node.server.server_session import ServerSession
@@ -25,6 +33,8 @@ from shoal.node.server.server_session import ServerSession
     arguments=(Arg("section", optional=True, multiple=True),),
     acl={"dangerous"},
     tips=("nondeterministic_output", "request_policy:all_shards", "response_policy:special"),
+    runs_on=RunsOn.WORKING_NODES,
+    merged=Merged.SPECIAL,
 )
 def info(session: ServerSession, *sections: bytes) -> Reply:
     wanted = [section.decode("utf-8", "replace") for section in sections]
@@ -36,8 +46,29 @@ def info(session: ServerSession, *sections: bytes) -> Reply:
             text = "\r\n".join(filter(None, [text, *plug_in_sections(session, wanted)]))
         if "reasons" in map(str.lower, wanted):
             text = "\r\n".join(filter(None, [text, f"# Reasons\r\n{reporting.info_lines(session.server)}"]))
+        if session.client.is_link and cluster_info.needs_all_nodes(wanted):
+            text = "\r\n".join(filter(None, [text, _what_is_missing(session)]))
         if "keysizes" in map(str.lower, wanted) and not session.server.loading:
             return session.run_in_steps(_with_keysizes(session, text))
+    return _reply(text)
+
+
+def _what_is_missing(session: ServerSession) -> str:
+    """The entry replaces this if it adds the other nodes. In a transaction or a script, it cannot."""
+    others = [node.slot_count for node in cluster_of(session).view.others()]
+    return cluster_info.incomplete_section(len(others), sum(others)) if others else ""
+
+
+def info_part(session: ServerSession, *sections: bytes) -> Reply:
+    """What this node adds to the INFO of a plain port."""
+    if session.server.loading and session.has_slots:  # with `loading:1`, all databases' clients would wait
+        raise CommandError(LOADING)
+    wanted = [section.decode("utf-8", "replace").lower() for section in sections]
+    summed = cluster_info.SUMMED if session.has_slots else cluster_info.OF_ALL_NODES
+    names = [name for name in chosen_sections(wanted) if name in summed]
+    text = plain_info_text(session.server, names) if names else ""
+    if "keysizes" in wanted and session.has_slots:
+        return session.run_in_steps(_with_keysizes(session, text))
     return _reply(text)
 
 
@@ -59,6 +90,7 @@ def _reply(text: str) -> Reply:
     complexity="O(1)",
     summary="Returns the current Unix time as seconds and microseconds.",
     tips=("nondeterministic_output",),
+    runs_on=RunsOn.ANY_NODE,
 )
 def time(session: ServerSession) -> Reply:
     seconds, microseconds = divmod(session.time_of_day_us(), 1_000_000)
