@@ -406,8 +406,8 @@ class PlainClient(ClientPipeline):
         """Whether its first request has yet to leave, or may be waiting on a link that ends with it."""
         if not self.requests:
             return False
-        link = cast(Link, (first := self.requests[0]).link)
-        if first in self._refusals or link.incarnation is None or link is self.tracked:
+        link = (first := self.requests[0]).link
+        if first in self._refusals or (link and (link.incarnation is None or link is self.tracked)):
             return True
         operation = _operation_of(first)
         return operation is not None and (operation.may_block or operation.fallback is not None)

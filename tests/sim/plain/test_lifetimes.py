@@ -206,6 +206,13 @@ def test_a_client_that_half_closes_gets_all_its_replies(obstacle):
     assert all_replies(cluster, client) == list(range(1, 41))
 
 
+def test_a_client_that_half_closes_gets_the_answer_of_all_nodes():
+    cluster = PlainCluster(0)
+    client = cluster.plain(1)
+    send(client, "PUBSUB NUMPAT;INCR n", then_eof=True)
+    assert all_replies(cluster, client) == [0, 1]
+
+
 def test_a_client_that_half_closes_is_served_up_to_the_command_that_waits():
     cluster = PlainCluster(0)
     client, end = cluster.plain(1), pause(cluster)
