@@ -94,6 +94,7 @@ class GateChecks:
             if isinstance(refusal, str):
                 raise CommandError(refusal.format(gates=gates))
             if refusal and refusal(self, session, entry, argv, flags):
+                self._blocked.keep_link_free(session, entry.spec.name)
                 return False
         return True
 

@@ -157,7 +157,8 @@ GATES = (
          when=reasons.BUSY.when, script=None),
 
     # Unlike in Redis, an operator can end a pause that is too long.
-    Gate("pause", all_but("CLIENT|UNPAUSE", "PLAIN-PART"), GateChecks.hold_for_pause,
+    Gate("pause", all_but("CLIENT|UNPAUSE", "PLAIN-ENTRY", "PLAIN-LINK", "PLAIN-PART"),
+         GateChecks.hold_for_pause,
          when=lambda g: g.pause.until_ms, client=lambda c: not c.is_replica_link, script=None),
     Gate("handoff", ALL, GateChecks.hold_leaving,
          when=reasons.HANDOFF.when, script=None),
