@@ -116,6 +116,7 @@ class Why(Command):
             help="a node can be named by its port, address or id; default: cluster",
         )
         add_seed(parser, alone=False)
+        parser.set_defaults(plain_port=None)
         parser.add_argument(
             "--as",
             dest="kind",
@@ -136,7 +137,6 @@ class Why(Command):
                 options.seeds, options.subject = (address,), None
             else:
                 options.seeds = seeds_for_subject(options.subject)
-        options.plain_port = None
         if len(options.seeds) == 1 and (owner := local_owner(plain := options.seeds[0])):
             options.plain_port, options.seeds = plain.port, seeds_behind(plain, owner)
             options.local_dir = owner.directory  # for its certificates

@@ -13,6 +13,7 @@ from shoal.node.resp.parser import Arguments, QueryBufferExceeded
 from shoal.node.resp.replies import CommandError
 from shoal.node.server.clients.client_eviction import ClientEviction
 from shoal.node.server.clients.client_limits import ClientLimits
+from shoal.node.server.clients.handing_back import limit_burst
 from shoal.node.server.dispatch import Dispatcher
 from shoal.node.server.monitoring.command_logs import CommandLogs
 from shoal.node.server.scripting.scripts import Scripts
@@ -172,8 +173,11 @@ class ClientInput:
             session.pending = deque()
         else:
             share = deque(session.pending.popleft() for _ in range(COMMANDS_PER_CLIENT_PER_TURN))
+        out_bytes = session.out_bytes
         self.execute_share(session, share)
         session.pending.extendleft(reversed(share))
+        if session.entry_id:
+            limit_burst(session, session.out_bytes - out_bytes)
         self._after_share(session)
 
     def _after_share(self, session: Session) -> None:

@@ -137,7 +137,7 @@ class Server:
         self.shared_state = SharedState(
             context, self.acl, self.scripts.functions, self.propagation, self.blocked
         )
-        self._plain_ports: list[PlainPort] = []
+        self.plain_ports: list[PlainPort] = []
         """Empty until the plain port opens."""
         self._reason_log = ReasonLog(self)
         self.jobs = Schedule(self.gates, self._list_jobs())
@@ -261,7 +261,7 @@ class Server:
         expiry, timers, eviction, pops = self.active_expiry, self.timers, self.eviction, self.pop_log
         replicas, on_keys, script = self.replication, self.blocked_on_keys, self.suspension
         fill, postponed, timeouts = partial(fill_indexes, self.context), self.postponed, blocked.deadlines
-        libraries, plain = self.shared_state.libraries, self._plain_ports
+        libraries, plain = self.shared_state.libraries, self.plain_ports
         return [
             Job(self._tick, lambda: self.statistics.next_sample_ms, latest_ms=lambda: NEVER),
             # First the script, so that the jobs which wait for it go on in the turn in which it ends.
@@ -383,7 +383,7 @@ class Server:
 
         parts = self.dispatcher, self._checks, self.runner, self.acl, self.blocked
         port = PlainPort(self.context, *parts, PubSub(self.client_eviction))
-        self._plain_ports.append(port)
+        self.plain_ports.append(port)
         if self.native_input is not None:
             self.native_input.forward_to(self.acl, port.forwarding, port.is_simple)
         return port
@@ -400,7 +400,7 @@ class Server:
     def _follow_cluster(self) -> None:
         self.shared_state.follow_cluster()
         self.silent_entries.follow_cluster()
-        for port in self._plain_ports:
+        for port in self.plain_ports:
             port.forwarding.follow_cluster()
 
     def connect(

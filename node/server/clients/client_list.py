@@ -91,8 +91,9 @@ def flags_of(session: Session) -> str:
 def _is_blocked(session: Session) -> bool:
     """A plain client also waits for commands that would not block on one server."""
     entry = session.last_entry
-    may_block = session.forwarding is None or (entry is not None and Flag.BLOCKING in entry.spec.flags)
-    return session.blocked is not None and may_block
+    if session.forwarding is None:
+        return session.blocked is not None
+    return session.forwarding.is_waiting and entry is not None and Flag.BLOCKING in entry.spec.flags
 
 
 def _tracking_letters(tracker: Tracker) -> str:

@@ -27,6 +27,7 @@ FENCE = b"PLAIN-FENCE"
 NO_PRIMARY = "TRYAGAIN The shard has no primary yet"
 HELD = b"TRYAGAIN The command has to wait"
 """No client sees this: the entry asks again for as long as it gets it."""
+MAX_BURST_BYTES = 8 * 1024 * 1024
 _FOR_NOW = (b"MOVED ", b"ASK ", b"TRYAGAIN ", b"CLUSTERDOWN ", b"LOADING ", b"READONLY ", b"MASTERDOWN ")
 
 
@@ -61,6 +62,19 @@ def return_backlog(session: Session) -> None:
     """Call this after a busy script. The clients of the commands behind it may have given up by now."""
     if session.is_link and session.entry_id and session.has_input and session.tracker is None:
         session.divert = _skip_all
+
+
+def limit_burst(session: Session, reply_bytes: int) -> None:
+    """Call this after a link's share of a turn. Once its backlog has had large replies, the rest goes back.
+
+    An entry cannot know their size before, and must read on for its other clients. Now it can hold back the
+    requests of a client that does not read.
+    """
+    session.burst_bytes = session.burst_bytes + reply_bytes if session.has_input else 0
+    is_amid = session.transaction or session.asking or session.blocked or session.divert
+    if session.burst_bytes > MAX_BURST_BYTES and not (is_amid or session.subscriptions):
+        session.burst_bytes = 0
+        return_backlog(session)
 
 
 def end_links(context: ServerContext) -> None:

@@ -5,7 +5,7 @@ from __future__ import annotations
 from shoal.node.commands.options import SYNTAX_ERROR
 from shoal.node.commands.registry import command
 from shoal.node.commands.spec import Arg, Flag, RunsOn
-from shoal.node.resp.replies import CommandError, Reply
+from shoal.node.resp.replies import OK, CommandError, Reply
 from shoal.node.server.clients.client_list import parse_unblocking
 from shoal.node.server.clients.keyspace_notifications import classes_heard
 from shoal.node.server.commands.client import client_unblock, visible_clients
@@ -35,7 +35,8 @@ def plain_part(session: ServerSession, *argv: bytes) -> Reply:
         raise CommandError("ERR This command is only for the links of a plain port")
     server = session.server
     entry = server.table.find(list(argv))
-    if entry.spec.runs_on not in (RunsOn.WORKING_SHARDS, RunsOn.WORKING_NODES):
+    is_for_nodes = entry.spec.runs_on in (RunsOn.WORKING_SHARDS, RunsOn.WORKING_NODES)
+    if not (is_for_nodes or entry.spec.name in ("SCRIPT|SHOW", "SCRIPT|FLUSH")):
         raise CommandError(SYNTAX_ERROR)
     if session.restricted:
         server.acl.check(session, entry.spec, list(argv))
@@ -45,6 +46,15 @@ def plain_part(session: ServerSession, *argv: bytes) -> Reply:
             return info_part(session, *arguments)
         case "CLIENT|UNBLOCK":
             return _unblock(session, *arguments)
+        case "SCRIPT|SHOW":
+            for port in server.plain_ports:
+                if (body := port.forwarding.scripts.find(arguments[0].lower())) is not None:
+                    return body
+        case "SCRIPT|FLUSH":
+            for port in server.plain_ports:
+                port.forwarding.scripts.flush(port.forwarding.pool.links)
+            if session.has_slots or server.gates.is_script_suspended:  # a primary gets the command itself
+                return OK
         case "PUBSUB|NUMPAT":
             return list(server.pubsub.patterns)
         case "PUBSUB|NUMSUB":

@@ -13,7 +13,9 @@ cdef enum Way:
     SIMPLE
     SPLIT  # if its keys are in several slots
     POP  # which `at-least-once-pops` may have to remember
-    MESSAGE
+    WAITING_POP
+    WAITING
+    STREAM_READ  # which waits if it has BLOCK
     BY_BODY  # a script
     BY_DIGEST
     BEGIN  # MULTI
@@ -37,6 +39,7 @@ cdef class Forwarder:
     cdef int receive(self, link, Slice data) except -1
     cdef bint _forward_next(self, pipelines.ClientPipeline client, Share* share) except -1
     cdef bint _forward_transaction(self, pipelines.ClientPipeline client, Share* share, Share ahead) except -1
+    cdef bint _send_wait(self, pipelines.ClientPipeline client, int slot, Share* share, Share end) except -1
     cdef Way _read(self, Share* share) except UNKNOWN
     cdef Way _way_of(self, Command command) except UNKNOWN
     cdef int _slot(self, pipelines.ClientPipeline client) except -2

@@ -8,7 +8,7 @@ cimport cython
 from libc.stdint cimport int64_t
 
 from shoal.node.dataset.native.slots cimport slot_of
-from shoal.node.resp.native.buffer cimport parse_integer, release, reserve, to_bytes
+from shoal.node.resp.native.buffer cimport is_keyword, parse_integer, release, reserve, to_bytes
 from shoal.node.resp.native.parser cimport parse_header
 from shoal.node.server.native.attributes cimport Attribute, attribute, load, store
 from shoal.node.server.native.commands cimport EXEC, HANDLER, MULTI, SCRIPT
@@ -30,7 +30,10 @@ cdef Py_ssize_t BYTES_PER_ARGUMENT = transaction.BYTES_PER_ARGUMENT
 cdef bytes OK = b"+OK\r\n", QUEUED = b"+QUEUED\r\n"
 cdef dict WAYS = {
     "EVAL": BY_BODY, "EVAL_RO": BY_BODY, "EVALSHA": BY_DIGEST, "EVALSHA_RO": BY_DIGEST,
-    "FCALL": SIMPLE, "FCALL_RO": SIMPLE, "MULTI": BEGIN, "EXEC": END, "PUBLISH": MESSAGE,
+    "FCALL": SIMPLE, "FCALL_RO": SIMPLE, "MULTI": BEGIN, "EXEC": END, "PUBLISH": SIMPLE,
+    "BLPOP": WAITING_POP, "BRPOP": WAITING_POP, "BLMPOP": WAITING_POP,
+    "BLMOVE": WAITING, "BRPOPLPUSH": WAITING, "BZPOPMIN": WAITING, "BZPOPMAX": WAITING, "BZMPOP": WAITING,
+    "XREAD": STREAM_READ, "XREADGROUP": STREAM_READ,
 }
 
 cdef enum:
@@ -68,11 +71,13 @@ cdef class Forwarder:
     cdef bint _forward_next(self, pipelines.ClientPipeline client, Share* share) except -1:
         cdef Share ahead = share[0]
         cdef Way way = self._read(&ahead)
-        if way == BY_PYTHON or way == END or (way == POP and self._config.at_least_once_pops):
+        if way == BY_PYTHON or way == END or (way in (POP, WAITING_POP) and self._config.at_least_once_pops):
             return False
         cdef int slot = self._slot(client)
         if way == BEGIN:
             return slot != REFUSED and self._forward_transaction(client, share, ahead)
+        if way in (WAITING, WAITING_POP) or (way == STREAM_READ and _may_have_block(&self._request)):
+            return self._command.is_write and self._send_wait(client, slot, share, ahead)  # XREAD may have $
         if slot == SEVERAL_SLOTS:
             if way != SPLIT or client.only_slot >= 0 or not self._splitter.send(client, &self._request):
                 return False
@@ -114,6 +119,16 @@ cdef class Forwarder:
         if self._request.argc > 1 or self._slot(client) == REFUSED:
             return False
         _send(client, link, common, may_write, share, &ahead).finish = _finish_transaction
+        return True
+
+    cdef bint _send_wait(self, pipelines.ClientPipeline client, int slot, Share* share, Share end) except -1:
+        """A blocking command runs alone, on the client's own link."""
+        if client.requests or client.waiting_links is None or not 0 <= slot < ANY_SLOT:
+            return False
+        if (link := client.waiting_links.get(self._owners[slot])) is None:
+            return False
+        _send(client, link, slot, True, share, &end).sent_ms = self._dispatcher._keyspace.steady_ms
+        client.only_slot = ANY_SLOT
         return True
 
     cdef Way _read(self, Share* share) except UNKNOWN:
@@ -199,6 +214,14 @@ cdef class Forwarder:
         if digest in (from_eval := self._scripts.from_eval):
             from_eval.move_to_end(digest)
         return digest is not None if way == BY_BODY else digest in link.scripts
+
+
+cdef bint _may_have_block(const Request* request) noexcept:
+    cdef int position
+    for position in range(1, request.argc):
+        if is_keyword(request.argv[position], b"block"):
+            return True
+    return False
 
 
 cdef Py_ssize_t _argument_count(const Share* share) except -1:

@@ -32,7 +32,7 @@ cpdef list split_values(bytes data, Py_ssize_t at=*)
 cdef class Request:
     cdef public ClientPipeline client
     cdef public LinkPipeline link
-    cdef public object operation, finish
+    cdef public object operation, finish, sent_ms
     cdef public bytes data, reply
     cdef public int slot, key_position
     cdef public Py_ssize_t count
@@ -45,7 +45,7 @@ cdef class ClientPipeline:
     cdef public Py_ssize_t request_bytes, in_flight, window
     cdef public bint is_paused
     cdef public set written
-    cdef public dict links
+    cdef public dict links, waiting_links
     cdef public int home_slot, only_slot
 
     cpdef bint is_full(self) except -1

@@ -8,7 +8,8 @@ The rules:
 2. When a route changes or a request comes back, the client *pauses*: it starts no command until all its
    requests are answered. So does a command that blocks or has no keys.
 3. Once none is in flight, those that came back are sent again, in order. The link has skipped all that were
-   behind them, so none was overtaken. One that follows a redirect goes alone.
+   behind them, so none was overtaken. One that follows a redirect goes alone. They wait while the
+   client has many unread replies.
 4. If a link breaks, its reads come back. A write may have run or not, so its client is disconnected.
 5. A request is sent again with its user's present permissions, and only if `hang_up.py` allows it.
 
@@ -21,6 +22,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable
+from itertools import takewhile
 from typing import cast
 
 from shoal.cluster.effects import Level
@@ -30,16 +32,18 @@ from shoal.cluster.state.view import Node
 from shoal.node.resp.replies import NULL_ARRAY
 from shoal.node.resp.writer import encode
 from shoal.node.server.acl.description import describe_permissions
+from shoal.node.server.clients.client_limits import MAX_UNSENT_BYTES
 from shoal.node.server.clients.client_list import UNBLOCKED
 from shoal.node.server.clients.handing_back import HELD
 from shoal.node.server.cluster.outage import GRACE_MS
 from shoal.node.server.jobs.schedule import NOW
+from shoal.node.server.plain import merges
 from shoal.node.server.plain.chosen_pipelines import ClientPipeline, LinkPipeline, Request
 from shoal.node.server.plain.forwarding import Forwarding
 from shoal.node.server.plain.hang_up import PROMPT_MS, SILENCE_MS, HangUp
 from shoal.node.server.plain.link import Identity, Incarnation, Link, Refusal
 from shoal.node.server.plain.link_pool import LinkSet
-from shoal.node.server.plain.operation import Operation, Timeout
+from shoal.node.server.plain.operation import Operation, Timeout, timeout_for
 from shoal.node.server.plain.receipts import Receipts
 from shoal.node.server.state.client_state import Blocked, BlockReason, ReplyMode
 from shoal.node.server.state.session import Session
@@ -91,7 +95,7 @@ class PlainClient(ClientPipeline):
     def session_changed(self) -> None:
         """Python must look at the next command."""
         self._may_have_changed, self.links = True, None
-        if self.is_paused:
+        if self.requests:
             self._recall()
 
     def _recall(self) -> None:
@@ -119,11 +123,13 @@ class PlainClient(ClientPipeline):
         """Let the compiled loop forward the next commands, if it can. No gate of the entry is closed."""
         if not (self.caching or self.session.reply_mode is not ReplyMode.ON or self.new_identity()):
             self.links = cast(dict[object, LinkPipeline], self.usual.by_node)
+            is_usual = self.tracked is None and not self._hang_up.is_at_eof
+            self.waiting_links = cast(dict[object, LinkPipeline], self.own.by_node) if is_usual else None
 
     def adopt(self, identity: Identity) -> None:
         """No request may be in flight, or the commands on the new links could overtake it."""
         self._close_own_links(in_order=self.session.unreceived_pops is None)
-        self._recalled_from = None
+        self._recalled_from = self.links = None
         former, self.own, self.usual = self.own, LinkSet(identity), self.forwarding.pool.shared(identity)
         for operation in filter(None, map(_operation_of, self.requests)):
             if operation.links is former:
@@ -336,6 +342,11 @@ class PlainClient(ClientPipeline):
         if (reply := self._last_reply(first, refusal)) is not None:
             self._give_up(waiting, reply)
             return
+        if self.session.out_bytes > MAX_UNSENT_BYTES:
+            self.forwarding.retry_at(self.session.steady_ms + MAX_DELAY_MS, self.retry)
+            return
+        if sum(len(request.reply or b"") for request in self.requests) > MAX_UNSENT_BYTES:
+            waiting = list(takewhile(lambda request: request.reply is None, self.requests))
         self._attempts += 1
         if (identity := self.new_identity()) is not None or self._recalled_from is not None:
             self.adopt(identity or self.own.identity)
@@ -394,7 +405,7 @@ class PlainClient(ClientPipeline):
 
     def input_ended(self) -> None:
         """See `hang_up.py`. As on one server, a blocking command ends at once."""
-        hang_up, operation = self._hang_up, self._first_operation
+        hang_up, operation, self.waiting_links = self._hang_up, self._first_operation, None
         has_new_link = any(each.link and cast(Link, each.link).is_new for each in self.requests)
         hang_up.input_ended(is_stuck=bool(self.requests) and not has_new_link)
         if (operation and operation.may_block) or (hang_up.forbids_sending and self._can_withdraw()):
@@ -471,6 +482,12 @@ class PlainClient(ClientPipeline):
 
 
 def _operation_of(request: Request) -> Operation | None:
+    """The compiled loop leaves out that of a blocking command, because most are simply answered."""
+    if request.sent_ms is not None and (client := cast(PlainClient | None, request.client)) is not None:
+        argv = list(map(merges.text, merges.elements(request.data)))
+        timeout = timeout_for(client.session, client.forwarding.table.find(argv), argv, request.sent_ms)
+        request.operation = Operation([request], links=client.own, timeout=timeout, may_block=bool(timeout))
+        request.sent_ms = None
     return cast(Operation | None, request.operation)
 
 

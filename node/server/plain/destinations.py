@@ -54,3 +54,10 @@ def is_simple(entry: CommandEntry) -> bool:
     """Whether it is always sent as it is, to the owner of its keys. The compiled loop forwards only those."""
     is_ordinary = entry.is_direct and not entry.spec.flags & (Flag.BLOCKING | Flag.ASKING)
     return is_ordinary and entry.names_keys and refusal_of(entry) is None
+
+
+def may_write(entry: CommandEntry) -> bool:
+    """Whether it must not run twice."""
+    if entry.spec.name == "FT.CURSOR":  # a second run would skip a page
+        return True
+    return entry.is_write or (bool(entry.flag_bits & Flag.ADMIN) and entry.spec.name != "CONFIG|GET")

@@ -13,6 +13,7 @@ from shoal.node.server.plain.known_scripts import KnownScripts
 from shoal.node.server.plain.link_pool import LinkPool
 from shoal.node.server.plain.routes import Routes
 from shoal.node.server.state.client_state import Forwarded
+from shoal.node.server.state.command_table import CommandTable
 from shoal.node.server.state.context import ServerContext
 
 _MIN_HANG_MS = 2000
@@ -20,8 +21,10 @@ _MIN_HANG_MS = 2000
 
 
 class Forwarding:
-    def __init__(self, context: ServerContext, blocked: BlockedClients, default_user: User) -> None:
-        self.context, self.blocked = context, blocked
+    def __init__(
+        self, context: ServerContext, blocked: BlockedClients, default_user: User, table: CommandTable
+    ) -> None:
+        self.context, self.blocked, self.table = context, blocked, table
         self.routes, self.pool = Routes(context), LinkPool(context, default_user)
         self.scripts = KnownScripts()
         self.route_watchers: dict[Callable[[], None], None] = {}

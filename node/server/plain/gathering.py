@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections import defaultdict
+from collections.abc import Callable
 from typing import cast
 
 from shoal.cluster.slots import key_slot
@@ -17,6 +18,7 @@ from shoal.node.server.plain.chosen_pipelines import Request
 from shoal.node.server.plain.client import PlainClient
 from shoal.node.server.plain.declared_merges import merge_of
 from shoal.node.server.plain.forwarding import Forwarding
+from shoal.node.server.plain.link import renamed
 from shoal.node.server.plain.operation import Operation
 from shoal.node.server.plain.survey import Survey, members, new_links, part_of
 from shoal.node.server.runner import CommandRunner
@@ -50,6 +52,24 @@ class Gathering:
         survey.then(
             client, lambda: _answer(client, entry, argv, survey, None if is_hasty else survey.failure)
         )
+
+    def find_script(self, client: PlainClient, digest: bytes, then: Callable[[], None]) -> None:
+        """See `known_scripts.py`."""
+        argv = renamed(self._forwarding.context.config, b"SCRIPT", b"SHOW", digest)
+        survey = Survey(
+            self._forwarding, self.links[2], part_of(argv), is_hasty=True, for_older=encode_command(argv)
+        )
+
+        def learn() -> None:
+            for reply in survey.replies.values():
+                if not merges.is_error(reply):
+                    self._forwarding.scripts.keep(merges.text(reply))
+            then()
+
+        survey.then(client, learn)
+
+    def forget_scripts(self, client: PlainClient, argv: Arguments, then: Callable[[], None]) -> None:
+        Survey(self._forwarding, self.links[2], part_of(argv), is_hasty=True).then(client, then)
 
     def ask_entries(self, client: PlainClient, entry: CommandEntry, argv: Arguments) -> None:
         """CLIENT LIST and KILL. The client runs its entry's part itself, and last, as it may be a victim."""

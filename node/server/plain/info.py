@@ -1,6 +1,6 @@
 """INFO for a plain client: that of its database's primary, with the cluster's totals.
 
-Libraries send INFO whenever they connect. So it is hasty, and new connections share a survey.
+Libraries send INFO whenever they connect. So it is hasty, and those that ask at once share a survey.
 """
 
 from __future__ import annotations
@@ -19,8 +19,6 @@ from shoal.node.server.plain.operation import Operation
 from shoal.node.server.plain.survey import Survey, is_working, members, part_of
 from shoal.node.server.state.command_entry import CommandEntry
 
-SHARED_MS = 100
-"""For how long a connection is new, and a survey is recent."""
 _POLICY = re.compile(r"maxmemory_policy:[\w-]+")
 """It stays that of the database. BullMQ reads it to see whether its jobs may be evicted."""
 
@@ -73,11 +71,10 @@ class ClusterInfo:
         )
 
     def _recent(self, client: PlainClient) -> _Totals | None:
-        """Only for a new connection that has written nothing."""
-        latest, since_ms = self._latest, client.session.steady_ms - SHARED_MS
-        if latest is None or client.written or client.waited_for:
-            return None
-        return latest if min(latest.began_ms, client.session.created_ms) > since_ms else None
+        """An older one could lack a write that was acknowledged before this client asked."""
+        latest = self._latest
+        is_new = latest is not None and latest.began_ms == client.session.steady_ms and not latest.replies
+        return latest if is_new else None
 
 
 def _text(reply: bytes) -> str:

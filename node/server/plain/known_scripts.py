@@ -5,6 +5,7 @@ next primary.
 Why it matters: a client expects NOSCRIPT only after it has reconnected. ioredis does not recover from it in a
 transaction.
 The rule: the entry remembers the scripts that pass through it, and loads one before a link's first EVALSHA.
+For a digest that it does not know, it first asks all nodes. So SCRIPT FLUSH must reach them all.
 """
 
 from __future__ import annotations
@@ -22,22 +23,32 @@ class KnownScripts:
     """It keeps what `ScriptCache` would."""
 
     def __init__(self) -> None:
-        self.loaded: dict[bytes, bytes] = {}
+        self._loaded: dict[bytes, bytes] = {}
         self.from_eval: OrderedDict[bytes, bytes] = OrderedDict()
         self.digests: dict[bytes, bytes] = {}
-        """Those of `from_eval`, by body. The compiled loop holds all three."""
+        """Those of `from_eval`, by body. The compiled loop reads both."""
 
     def note(self, name: str, argv: Arguments) -> list[bytes]:
         """Learn from a command. Returns the digests of the scripts that it needs."""
         if name in ("EVALSHA", "EVALSHA_RO"):
             return [bytes(argv[1]).lower()]
         if name == "SCRIPT|LOAD":
-            self.loaded[_digest_of(argv[2])] = argv[2]
+            self.keep(argv[2])
         elif name in ("EVAL", "EVAL_RO"):
-            self.learn(bytes(argv[1]))
+            self._note_eval(bytes(argv[1]))
         return []
 
-    def learn(self, body: bytes) -> None:
+    def keep(self, body: bytes) -> None:
+        self._loaded[_digest_of(body)] = body
+
+    def find(self, digest: bytes) -> bytes | None:
+        return self._loaded.get(digest, self.from_eval.get(digest))
+
+    def lacks(self, name: str, argv: Arguments) -> bool:
+        has_digest = name in ("EVALSHA", "EVALSHA_RO") and len(argv) > 1 and len(argv[1]) == 40
+        return has_digest and self.find(argv[1].lower()) is None
+
+    def _note_eval(self, body: bytes) -> None:
         digest = self.digests.get(body) or _digest_of(body)
         self.from_eval[digest], self.digests[body] = body, digest
         self.from_eval.move_to_end(digest)
@@ -48,13 +59,13 @@ class KnownScripts:
         for digest in digests:
             if digest in self.from_eval:
                 self.from_eval.move_to_end(digest)
-            body = self.loaded.get(digest) or self.from_eval.get(digest)
+            body = self.find(digest)
             if body is not None and digest not in link.scripts:
                 link.scripts.add(digest)
                 link.send_aside(b"SCRIPT", b"LOAD", body)
 
     def flush(self, links: Iterable[Link]) -> None:
-        self.loaded.clear()
+        self._loaded.clear()
         self.from_eval.clear()
         self.digests.clear()
         for link in links:

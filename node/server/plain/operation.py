@@ -3,11 +3,18 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
+from functools import partial
 
 from shoal.lazy_dataclasses import dataclass
+from shoal.node.resp.parser import Arguments
+from shoal.node.resp.replies import CommandError
+from shoal.node.resp.writer import encode_command
+from shoal.node.server.durable.outage_check import timeout_of
 from shoal.node.server.plain.chosen_pipelines import Request
 from shoal.node.server.plain.link_pool import LinkSet
 from shoal.node.server.plain.merges import Merge
+from shoal.node.server.state.command_entry import CommandEntry
+from shoal.node.server.state.session import Session
 
 
 @dataclass(frozen=True, slots=True)
@@ -40,3 +47,24 @@ class Operation:
 
     Only for a command that runs alone, because the requests join the end of the client's queue.
     """
+
+
+def timeout_for(session: Session, entry: CommandEntry, argv: Arguments, sent_ms: int) -> Timeout | None:
+    """None if the command will not block."""
+    try:
+        timeout_ms = timeout_of(entry, argv, session.now_ms)
+    except CommandError:  # the primary reports it
+        return None
+    if timeout_ms is None:
+        return None
+    return Timeout(sent_ms + timeout_ms if timeout_ms else None, partial(with_rest, entry, argv))
+
+
+def with_rest(entry: CommandEntry, argv: Arguments, rest_ms: int) -> bytes:
+    argv = list(argv)
+    if entry.spec.group == "stream":
+        streams = entry.spec.routed_positions(argv)[0] - 1
+        argv[streams:streams] = [b"BLOCK", b"%d" % rest_ms]  # the last one counts
+    else:
+        argv[entry.skip if entry.spec.arguments[0].name == "timeout" else -1] = b"%.3f" % (rest_ms / 1000)
+    return encode_command(argv)

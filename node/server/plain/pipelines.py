@@ -102,6 +102,7 @@ class Request:
         "may_write",
         "operation",
         "reply",
+        "sent_ms",
         "slot",
     )
 
@@ -115,6 +116,8 @@ class Request:
         """Makes the client's reply, if there is no operation. It returns None while parts are missing."""
         self.key_position = 0
         """If its commands are for several slots: where each has its first key. See `splitting.py`."""
+        self.sent_ms: int | None = None
+        """For a blocking command of the compiled loop, until something needs its operation."""
         self.link: LinkPipeline | None = None
         self.reply: bytes | None = None
         """The replies of all `count` commands."""
@@ -144,6 +147,8 @@ class ClientPipeline:
         """That of its database, if it is a whole one."""
         self.only_slot = -1
         """That of its requests, if no command for another may overtake them."""
+        self.waiting_links: dict[object, LinkPipeline] | None = None
+        """`links` for a blocking command."""
 
     def is_full(self) -> bool:
         return len(self.requests) >= self.window or self.request_bytes >= MAX_REQUEST_BYTES

@@ -34,7 +34,7 @@ from shoal.node.server.plain.info import ClusterInfo
 from shoal.node.server.plain.link import Link
 from shoal.node.server.plain.merges import Merge
 from shoal.node.server.plain.monitoring import Monitor
-from shoal.node.server.plain.operation import Operation
+from shoal.node.server.plain.operation import Operation, timeout_for
 from shoal.node.server.plain.splitting import Parts, parts_of
 from shoal.node.server.plain.subscriber import Subscriber
 from shoal.node.server.runner import CommandRunner
@@ -64,7 +64,7 @@ class PlainPort:
         self._runner, self._monitors = runner, runner.monitors
         self.pubsub = pubsub
         """Has the clients' subscriptions. Their messages come over links, so nothing is published here."""
-        self.forwarding = Forwarding(context, blocked, acl.default)
+        self.forwarding = Forwarding(context, blocked, acl.default, dispatcher.table)
         self.forwarding.follow_cluster()
         self.is_simple = destinations.is_simple
         self._subscribers: dict[PlainClient, Subscriber] = {}
@@ -82,7 +82,8 @@ class PlainPort:
     def execute(self, session: Session, argv: Arguments) -> None:
         client = cast(PlainClient, session.forwarding)
         entry = self._dispatcher.table.look_up(argv)
-        is_alone = entry is None or not self._may_overlap(session, entry, argv)
+        lacks_script = entry is not None and self.forwarding.scripts.lacks(entry.spec.name, argv)
+        is_alone = entry is None or lacks_script or not self._may_overlap(session, entry, argv)
         identity = client.new_identity()
         if client.requests and (
             is_alone or identity is not None or client.is_full() or client.only_slot >= 0
@@ -93,9 +94,10 @@ class PlainPort:
             client.adopt(identity)
             if session.closing:  # it was tracking on the old links
                 return
-        self._start_or_refuse(client, entry, argv)
-        if client.caching is not None:
-            tracking.command_started(client, entry)
+        if lacks_script and not session.must_authenticate:
+            self.gathering.find_script(client, argv[1], partial(self._start_after_wait, client, entry, argv))
+        else:
+            self._start(client, entry, argv)
         if is_alone:
             client.pause()
         if client.links is None and not self._checks.entry_needs_python(session):
@@ -105,6 +107,15 @@ class PlainPort:
         for session in self._context.sessions.values():
             if session.forwarding is not None:
                 session.forwarding.session_changed()
+
+    def _start_after_wait(self, client: PlainClient, entry: CommandEntry | None, argv: Arguments) -> None:
+        if not client.end_if_abandoned():
+            self._start(client, entry, argv)
+
+    def _start(self, client: PlainClient, entry: CommandEntry | None, argv: Arguments) -> None:
+        self._start_or_refuse(client, entry, argv)
+        if client.caching is not None:
+            tracking.command_started(client, entry)
 
     def _start_or_refuse(self, client: PlainClient, entry: CommandEntry | None, argv: Arguments) -> None:
         if entry is None:
@@ -176,6 +187,7 @@ class PlainPort:
             "PUBSUB|SHARDNUMSUB": count_shard_subscribers,
             "INFO": self._info.ask,
             "MONITOR": self._monitor,
+            "SCRIPT|FLUSH": self._flush_scripts,
             "SCAN": _scan,
             "FLUSHALL": _flush_all,
             "CONFIG|SET": self._set_directives,
@@ -244,14 +256,16 @@ class PlainPort:
         parts = Parts({client.home_slot: argv}) if client.home_slot >= 0 else parts_of(entry, argv)
         requests = [
             Request(
-                encode_command(part), client.nearest_slot if slot == ANY_SLOT else slot, _may_write(entry)
+                encode_command(part),
+                client.nearest_slot if slot == ANY_SLOT else slot,
+                destinations.may_write(entry),
             )
             for slot, part in parts.by_slot.items()
         ]
         operation = Operation(
             requests, parts.merge, scripts=self.forwarding.scripts.note(entry.spec.name, argv)
         )
-        operation.timeout = waiting.timeout_for(client.session, entry, argv)
+        operation.timeout = timeout_for(client.session, entry, argv, client.session.steady_ms)
         if entry.spec.name == "XREAD":
             waiting.fix_stream_ids(operation, client.session, entry, argv)
         if self._is_remembered_pop(entry):  # the end of its link must return the element
@@ -283,12 +297,13 @@ class PlainPort:
         way(client, entry, argv)
 
     def _tell_all_shards(self, client: PlainClient, entry: CommandEntry, argv: Arguments) -> None:
-        forwarding, slots = self.forwarding, self.forwarding.routes.slot_of_each_shard
-        if entry.spec.name == "SCRIPT|FLUSH":
-            forwarding.scripts.flush(forwarding.pool.links)
+        slots = self.forwarding.routes.slot_of_each_shard
         if destinations.changes_functions(entry) and self._context.gates.shares_state:
             slots = [client.nearest_slot]
         _send_to_each(client, slots, entry, argv, merge_of(entry, argv, self._context.rng))
+
+    def _flush_scripts(self, client: PlainClient, entry: CommandEntry, argv: Arguments) -> None:
+        self.gathering.forget_scripts(client, argv, partial(self._tell_all_shards, client, entry, argv))
 
     def _set_directives(self, client: PlainClient, entry: CommandEntry, argv: Arguments) -> None:
         """A directive that has no effect is not worth a shared record, or an error."""
@@ -303,13 +318,6 @@ class PlainPort:
         way(client, entry, argv)
 
 
-def _may_write(entry: CommandEntry) -> bool:
-    """Whether it must not run twice."""
-    if entry.spec.name == "FT.CURSOR":  # a second run would skip a page
-        return True
-    return entry.is_write or (bool(entry.flag_bits & Flag.ADMIN) and entry.spec.name != "CONFIG|GET")
-
-
 def _end_pop(client: PlainClient, request: Request, replies: list[bytes]) -> bytes:
     has_element = not (merges.is_error(replies[0]) or replies[0] in _NO_ELEMENT)
     client.receipts.pop_ends(cast(Link, request.link) if has_element else None)
@@ -320,7 +328,9 @@ def _send_to_each(
     client: PlainClient, slots: list[int], entry: CommandEntry, argv: Arguments, merge: Merge
 ) -> None:
     data, links = encode_command(argv), client.own if destinations.needs_own_link(entry) else None
-    client.start(Operation([Request(data, slot, _may_write(entry)) for slot in slots], merge, links))
+    client.start(
+        Operation([Request(data, slot, destinations.may_write(entry)) for slot in slots], merge, links)
+    )
 
 
 def _flush_all(client: PlainClient, entry: CommandEntry, argv: Arguments) -> None:

@@ -17,7 +17,7 @@ from shoal.node.server.state.command_entry import ANY_SLOT, SEVERAL_SLOTS, Comma
 
 CROSS_SLOT = (
     "CROSSSLOT Keys in request don't hash to the same slot. Database 0 is spread over all shards: use a hash"
-    " tag, or a database above 0 with cluster-whole-databases yes"
+    " tag, or a database above 0 with cluster-whole-databases yes. After shoal up --plain, end the URL in /1."
 )
 _MERGES = {"response_policy:agg_sum": merges.total, "response_policy:all_succeeded": merges.first}
 

@@ -13,7 +13,7 @@ from shoal.node.resp.parser import Arguments
 from shoal.node.resp.replies import NULL_ARRAY, CommandError
 from shoal.node.resp.writer import encode, encode_command, encode_commands
 from shoal.node.server.config.config import Config
-from shoal.node.server.plain import merges
+from shoal.node.server.plain import destinations, merges
 from shoal.node.server.plain.chosen_pipelines import Request, split_values
 from shoal.node.server.plain.client import PlainClient
 from shoal.node.server.plain.link import Link, renamed
@@ -106,7 +106,7 @@ def _request(
     config: Config, slot: int, queued: list[tuple[CommandEntry, Arguments]], exec_: Arguments
 ) -> Request:
     data = encode_commands([renamed(config, b"MULTI"), *[argv for _, argv in queued], exec_])
-    may_write = any(entry.is_write or entry.spec.name == "FT.CURSOR" for entry, _ in queued)
+    may_write = any(destinations.may_write(entry) for entry, _ in queued)
     return Request(data, slot, may_write, len(queued) + 2)
 
 

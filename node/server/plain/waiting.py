@@ -6,37 +6,14 @@ from functools import partial
 from typing import cast
 
 from shoal.node.resp.parser import Arguments
-from shoal.node.resp.replies import CommandError
 from shoal.node.resp.writer import encode_command
-from shoal.node.server.durable.outage_check import timeout_of
 from shoal.node.server.plain import merges
 from shoal.node.server.plain.chosen_pipelines import Request
 from shoal.node.server.plain.client import PlainClient
 from shoal.node.server.plain.link import Incarnation
-from shoal.node.server.plain.operation import Operation, Timeout
+from shoal.node.server.plain.operation import Operation, Timeout, with_rest
 from shoal.node.server.state.command_entry import CommandEntry
 from shoal.node.server.state.session import Session
-
-
-def timeout_for(session: Session, entry: CommandEntry, argv: Arguments) -> Timeout | None:
-    """None if the command will not block."""
-    try:
-        timeout_ms = timeout_of(entry, argv, session.now_ms)
-    except CommandError:  # the primary reports it
-        return None
-    if timeout_ms is None:
-        return None
-    return Timeout(session.steady_ms + timeout_ms if timeout_ms else None, partial(_with_rest, entry, argv))
-
-
-def _with_rest(entry: CommandEntry, argv: Arguments, rest_ms: int) -> bytes:
-    argv = list(argv)
-    if entry.spec.group == "stream":
-        streams = entry.spec.routed_positions(argv)[0] - 1
-        argv[streams:streams] = [b"BLOCK", b"%d" % rest_ms]  # the last one counts
-    else:
-        argv[entry.skip if entry.spec.arguments[0].name == "timeout" else -1] = b"%.3f" % (rest_ms / 1000)
-    return encode_command(argv)
 
 
 def fix_stream_ids(operation: Operation, session: Session, entry: CommandEntry, argv: Arguments) -> None:
@@ -54,8 +31,8 @@ def fix_stream_ids(operation: Operation, session: Session, entry: CommandEntry, 
         return
 
     def encoded(line: Arguments) -> bytes:
-        operation.timeout = Timeout(ends_ms, partial(_with_rest, entry, line))
-        return _with_rest(entry, line, 0 if ends_ms is None else max(ends_ms - session.steady_ms, 1))
+        operation.timeout = Timeout(ends_ms, partial(with_rest, entry, line))
+        return with_rest(entry, line, 0 if ends_ms is None else max(ends_ms - session.steady_ms, 1))
 
     def wait(replies: list[bytes]) -> list[Request]:
         if not replies[0].startswith(b"$"):

@@ -111,6 +111,7 @@ class Session(Call, ClientConditions):
         "blocked",
         "closed_gates",
         "closing",
+        "burst_bytes",
         "created_ms",
         "debugs_scripts",
         "entry_id",
@@ -166,6 +167,8 @@ class Session(Call, ClientConditions):
         """Set once the client counts as a member: the `cluster-secret` of that moment, which may be empty."""
         self.nonces = b""
         """Those of a proof that has begun. See `link_proof.py`."""
+        self.burst_bytes = 0
+        """See `handing_back.limit_burst`."""
         self.entry_id = ""
         """For a link of a plain port: the node at its other end. Shoal 0.3 does not tell."""
 

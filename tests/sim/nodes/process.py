@@ -132,7 +132,7 @@ class Process:
 
     def _set_alarm(self) -> None:
         """The reactor wakes for every job. Here, all but an entry's timers wait for the next turn."""
-        for port in self.server._plain_ports:
+        for port in self.server.plain_ports:
             due_ms, now = port.forwarding.retry_ms + 1, self.scheduler.now
             if now < due_ms < (self._alarm_ms if now < self._alarm_ms else NEVER):
                 self._alarm_ms = due_ms

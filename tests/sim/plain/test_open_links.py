@@ -4,8 +4,10 @@ from random import Random
 
 import pytest
 
-from shoal.cluster.slots import key_slot
+from shoal.cluster.slots import home_slot, key_slot
+from shoal.node.server.clients.client_limits import MAX_UNSENT_BYTES
 from tests.sim.plain.plain_cluster import A, B, C, PlainCluster
+from tests.sim.plain.test_limits import take_nothing
 
 
 def with_open_links(cluster, database=0):
@@ -81,3 +83,61 @@ def test_a_pop_that_was_received_does_not_return():
     cluster.entry.kill()
     cluster.run(500)
     assert cluster.plain(1, cluster.home(1))("LLEN", "jobs") == 0
+
+
+@pytest.mark.parametrize("event", ["push", "failover", "unblock", "revoke", "close"])
+def test_a_second_blocking_pop_waits_like_the_first(event):
+    cluster = PlainCluster()
+    cluster.ask(cluster.entry, "ACL", "SETUSER", "ann", "on", "nopass", "~*", "+@all")
+    worker, other = cluster.plain(1), cluster.plain(1)
+    number = worker.pipeline("AUTH ann any", "GET a", "BLPOP jobs 0.01", "CLIENT ID")[-1]
+    worker.send("BLPOP", "jobs", 60)
+    cluster.run(100)
+    assert "flags=b" in other("CLIENT", "LIST", "ID", number)
+    if event == "push":
+        worker.send("RPUSH", "jobs", "too early")
+    elif event == "failover":
+        cluster.fail_over(cluster.home(1))
+    elif event == "unblock":
+        assert other("CLIENT", "UNBLOCK", number) == 1 and worker.receive() is None
+    elif event == "revoke":
+        other("ACL", "SETUSER", "ann", "resetkeys")
+        assert worker.receive().startswith("NOPERM")
+    else:
+        worker.close()
+    cluster.run(100)
+    other("RPUSH", "jobs", 1)
+    assert (worker.receive() if event in ("push", "failover") else other("BLPOP", "jobs", 1)) == ["jobs", "1"]
+
+
+@pytest.mark.parametrize("in_transactions", [False, True])
+def test_large_replies_after_small_ones_wait_for_their_reader_and_delay_no_other(in_transactions):
+    cluster, size = PlainCluster(0), 1 << 20
+    slow = cluster.plain(1)
+    slow.pipeline(f"SETRANGE large {size - 1} x", *["GET small"] * 300)
+    (session,) = [each for each in cluster.entry.server.sessions.values() if each.is_on_plain_port]
+    connection = cluster.entry.process.runtime.reactor.by_session[session.id]
+    transmit, connection.transmit = connection.transmit, take_nothing
+    step = [("GET", "large"), ("INCR", "n")]
+    slow._client.send(*([("MULTI",), *step, ("EXEC",)] if in_transactions else step) * 80)
+    cluster.run(300)
+    assert int(cluster.plain(1)("GET", "n")) < 48 and session.out_bytes < 1.5 * MAX_UNSENT_BYTES
+    connection.transmit = transmit
+    for count in range(1, 81):
+        replies = [slow.receive() for _ in range(4 if in_transactions else 2)]
+        value, number = replies[-1] if in_transactions else replies
+        assert (len(value), number) == (size, count)
+
+
+@pytest.mark.parametrize("event", ["move", "failover"])
+def test_all_entries_find_a_script_until_it_is_flushed(event):
+    cluster = PlainCluster()
+    loader, client = cluster.plain(1), cluster.plain(1, cluster.owner(A))
+    digest = loader("SCRIPT", "LOAD", "return 7")
+    if event == "move":
+        cluster.move(home_slot(1), cluster.owner(B))
+    else:
+        cluster.fail_over(cluster.home(1))
+    assert client.pipeline("MULTI", f"EVALSHA {digest} 0", "EXEC") == ["OK", "QUEUED", [7]]
+    assert client("SCRIPT", "FLUSH") == "OK"
+    assert all(each("EVALSHA", digest, 0).startswith("NOSCRIPT") for each in (loader, client))

@@ -100,13 +100,22 @@ def test_what_libraries_check_in_info_is_about_their_own_database():
     assert {"loading": "0", "missing_nodes": "1"}.items() <= queue.info("INFO", "persistence").items()
 
 
-def test_new_connections_share_a_survey_unless_they_have_written(cluster):
+def test_a_client_that_half_closes_gets_the_answers_of_all_nodes(cluster):
+    client = cluster.plain(1)
+    client._client.send(("INFO",), ("PUBSUB", "NUMPAT"), ("INCR", A))
+    client._client.socket.half_close()
+    assert "# Keyspace" in client.receive()
+    assert [client.receive() for _ in range(3)] == [0, 1, CLOSED]
+
+
+def test_clients_share_a_survey_only_if_they_ask_at_once(cluster):
     parts = cluster.owner(A).server.table.entries[b"plain-part"]
-    cluster.plain().pipeline("INFO clients", f"GET {A}")
-    client, before = cluster.plain(), parts.calls
-    client.pipeline("INFO", "INFO server", "INFO")
-    assert parts.calls == before + 1
-    assert "db0:keys=1," in client.pipeline(f"SET {A} 1", "INFO")[1]
+    clients = [cluster.plain() for _ in range(30)]
+    for client in clients:
+        client._client.send(("INFO",))
+    assert all("db0" not in client.receive() for client in clients) and parts.calls < 15
+    clients[0]("SET", A, 1)
+    assert "db0:keys=1," in cluster.plain()("INFO")
 
 
 def test_info_in_a_transaction_or_a_script_says_what_it_lacks(cluster):

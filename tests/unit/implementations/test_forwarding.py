@@ -61,3 +61,13 @@ def test_messages_and_cached_scripts_do(in_python, database):
     client.pipeline(*lines)
     in_python.clear()
     assert client.pipeline(*lines) == [0, 0, 7] and in_python == []
+
+
+@pytest.mark.parametrize(
+    "line", ["BRPOP q 0.01", "BLMOVE q p LEFT LEFT 0.01", "BZPOPMIN z 0.01", "XREAD STREAMS s 0"]
+)
+def test_blocking_commands_do(in_python, line):
+    client = PlainCluster(replicas=0).plain(1)
+    client.pipeline(line)
+    in_python.clear()
+    assert client.pipeline(line) == [None] and in_python == []
