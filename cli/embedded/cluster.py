@@ -69,22 +69,28 @@ class ClusterNodes(NodeGroup):
 
     @property
     def plain_node(self) -> Node:
-        """The node that gets the new clients of `plain_url`: the last of those that faults affect least."""
+        """The node of `plain_url`: the last of those that faults affect least. It starts as a replica."""
         if not self._is_plain:
             raise Error(f"this {type(self).__name__} has no plain ports; create it with plain=True")
         return self._least_affected(self._processes[::-1])
 
     def plain_url(self, db: int = FIRST_DATABASE) -> str:
-        """Return the URL of a database for any client, with the password. It works while any node does."""
+        """Return the URL of a database for any client, with the password if there is one."""
+        return f"redis://{login_in_url(self.password)}{LOCAL_HOST}:{self.plain_node.plain_port}/{db}"
+
+    def stable_url(self, db: int = FIRST_DATABASE) -> str:
+        """Like `plain_url`, but it outlives any node: each new connection goes to the `plain_node`."""
         return f"redis://{login_in_url(self.password)}{self.plain_node.host}:{self._shared_port}/{db}"
 
     def plain_client(self, db: int = FIRST_DATABASE, **options: Any) -> redis.Redis:
         """Return a new redis-py client without cluster support. The options are those of `redis.Redis`."""
-        return self.plain_node.client(**{"port": self._shared_port, "db": db, **options})
+        node = self.plain_node
+        return node.client(**{"port": node.plain_port, "db": db, **options})
 
     def async_plain_client(self, db: int = FIRST_DATABASE, **options: Any) -> redis.asyncio.Redis:
         """Like `plain_client`, for asyncio."""
-        return self.plain_node.async_client(**{"port": self._shared_port, "db": db, **options})
+        node = self.plain_node
+        return node.async_client(**{"port": node.plain_port, "db": db, **options})
 
     # --- roles -------------------------------------------------------------------------------------
 

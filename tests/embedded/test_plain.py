@@ -51,16 +51,19 @@ def test_a_plain_client_follows_its_database_through_a_crash_and_a_move() -> Non
                 cluster.primary_of_database(db)
 
 
-def test_the_url_leads_to_the_plain_node_after_each_fault() -> None:
+def test_the_stable_url_leads_to_the_plain_node_after_each_fault() -> None:
     with shoal.Cluster(primaries=2, plain=True) as cluster:
-        url = cluster.plain_url()
+        url = cluster.stable_url()
 
         def check() -> None:
             with redis.Redis.from_url(url, socket_timeout=DEADLINE_SECONDS) as client:
                 address = client.client_info()["addr"]
                 with cluster.plain_node.client() as entry:
                     assert address in [each["addr"] for each in entry.client_list()]
-            assert cluster.plain_url() == url
+            assert cluster.stable_url() == url
+            assert cluster.plain_url().endswith(f":{cluster.plain_node.plain_port}/1")
+            with cluster.plain_client() as client:
+                assert client.get_connection_kwargs()["port"] == cluster.plain_node.plain_port
 
         check()
         for fault in (cluster.partition, cluster.pause, cluster.kill):
