@@ -26,7 +26,7 @@ _RESERVED = {
 def check_names(config: Config) -> None:
     """Raise ValueError for a directive that the API must set itself. The node checks all others."""
     for name in config:
-        if not re.fullmatch(r"[\w-]+", name):
+        if not re.fullmatch(r"[^\s\"'#]+", name):  # it would not be one word in the file
             raise ValueError(f"{name!r} is not the name of a directive")
         if advice := _RESERVED.get(name.lower()):
             raise ValueError(f"config cannot set {name}; {advice}")

@@ -124,7 +124,9 @@ class Screen:
         both = Table.grid(expand=True, padding=(0, 3))
         both.add_column(ratio=2)
         both.add_column(ratio=3)
-        both.add_row(_hot("Hot slots", overview.hot_slots, overview.slots_note, with_nodes=True), keys)
+        needed = max((len(f"16383 {each.label} {each.node}") for each in overview.hot_slots), default=0)
+        has_room = needed + 3 <= self._width * 2 // 5  # a slot's number matters more than its node
+        both.add_row(_hot("Hot slots", overview.hot_slots, overview.slots_note, with_nodes=has_room), keys)
         return both
 
     def _slot_map(self) -> list[Text]:

@@ -75,7 +75,7 @@ def parse_seed(text: str) -> Seed:
 
 class _Seeds(Words):
     def read(self, args: Sequence[str], current: tuple[str, ...]) -> tuple[str, ...]:
-        seeds = tuple(" ".join(args).split())
+        seeds = tuple(" ".join(args).replace(",", " ").split())
         for seed in seeds:
             parse_seed(seed)
         return seeds

@@ -13,6 +13,12 @@ from shoal.node.server.config.directive_types import DirectiveError
 SECRET = ("0123456789abcdef",)
 
 
+def test_seeds_may_have_the_commas_that_the_tool_prints() -> None:
+    config = Config()
+    config.read("cluster-seeds", ["a:1,b:2,", "c:3"])
+    assert config.shown("cluster-seeds") == "a:1 b:2 c:3"
+
+
 def test_the_directives_reach_the_state_machine() -> None:
     config = Config()
     config.read("cluster-seeds", ["shoal:6379", "[::1]:7000 10.0.0.1:60000@17000"])
@@ -29,7 +35,7 @@ def test_the_directives_reach_the_state_machine() -> None:
     [
         ("cluster-seeds", ["shoal"], "must be HOST:PORT"),
         ("cluster-seeds", ["::1:7000"], "must be HOST:PORT"),
-        ("cluster-seeds", ["a:1,b:2"], "must be HOST:PORT"),
+        ("cluster-seeds", ["a:1,b"], "must be HOST:PORT"),
         ("cluster-seeds", ["shoal:0"], "between 1 and 65535"),
         ("cluster-seeds", ["shoal:60000"], "between 1 and 65535"),
         ("cluster-layout", ["3"], "two numbers"),
