@@ -4,7 +4,8 @@
 - node.py: `shoal.Node`, the public view of a process.
 - process.py: one process and its control channel. `shoal.node.runtime.embedded` is the other end.
 - directives.py, ports.py: a node's configuration and ports.
-- health.py, administration.py: when a cluster is ok; forming and resharding it.
+- clock.py, snapshots.py: the nodes' time, and the data that they start with.
+- health.py, administration.py, isolation.py: when a cluster is ok; forming and resharding it.
 - report.py, threads.py, errors.py: diagnostics, support for event loops, and `shoal.Error`.
 
 Only administration.py imports trio at the top, and only following_clients.py imports redis-py there. A single

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import json
+import sys
 from collections.abc import Awaitable, Callable, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from io import StringIO
@@ -10,7 +12,6 @@ import trio
 
 from shoal.cli.console.output import Printer
 from shoal.cli.embedded.errors import Error, public_errors
-from shoal.cli.embedded.process import NodeProcess
 from shoal.cli.migration.key_mover import MigrateOptions
 from shoal.cli.migration.plan_runner import run_plan
 from shoal.cli.network.addresses import LOCAL_HOST, Address
@@ -20,32 +21,33 @@ from shoal.cli.topology.discovery import open_cluster
 from shoal.cli.topology.slot_plans import plan_cluster, plan_named_slots
 
 
-def form(processes: Sequence[NodeProcess], replicas: int, data_nodes: int) -> None:
+async def _form(login: Credentials, ports: Sequence[int], replicas: int, data_nodes: int) -> None:
     """Join empty nodes. The first ones become the primaries. Witnesses follow the data nodes."""
-    addresses = [Address(LOCAL_HOST, process.port) for process in processes]
-
-    async def work() -> None:
-        async with open_links(addresses, Credentials(password=processes[0].password)) as links:
-            await form_cluster(links, plan_cluster(addresses[:data_nodes], replicas))
-
-    _run(work)
+    addresses = [Address(LOCAL_HOST, port) for port in ports]
+    async with open_links(addresses, login) as links:
+        await form_cluster(links, plan_cluster(addresses[:data_nodes], replicas))
 
 
-def move_slots(target: NodeProcess, slots: Sequence[int]) -> None:
-    async def work() -> None:
-        async with open_cluster(
-            Address(LOCAL_HOST, target.port), Credentials(password=target.password)
-        ) as cluster:
-            owned = {node.id: node.slots for node in cluster.view.primaries}
-            moves = plan_named_slots(owned, cluster.view.find_primary(target.id).id, slots)
-            printer = Printer(as_json=True, out=StringIO())
-            if moves and await run_plan(cluster, moves, printer, MigrateOptions()):
-                raise Error("; ".join(printer.errors))
-
-    _run(work)
+async def _move_slots(login: Credentials, port: int, target_id: str, slots: Sequence[int]) -> None:
+    async with open_cluster(Address(LOCAL_HOST, port), login) as cluster:
+        owned = {node.id: node.slots for node in cluster.view.primaries}
+        moves = plan_named_slots(owned, cluster.view.find_primary(target_id).id, slots)
+        printer = Printer(as_json=True, out=StringIO())
+        if moves and await run_plan(cluster, moves, printer, MigrateOptions()):
+            raise Error("; ".join(printer.errors))
 
 
-def _run(work: Callable[[], Awaitable[None]]) -> None:
+_TASKS: dict[str, Callable[..., Awaitable[None]]] = {"form": _form, "move_slots": _move_slots}
+
+
+def administer(task: str, password: str | None, *arguments: object) -> None:
     """Run trio in a thread of its own, because the caller's thread may already run an event loop."""
     with public_errors(), ThreadPoolExecutor(1) as thread:
-        thread.submit(trio.run, work).result()
+        thread.submit(lambda: trio.run(_TASKS[task], Credentials(password=password), *arguments)).result()
+
+
+if __name__ == "__main__":  # see isolation.py
+    try:
+        administer(*json.load(sys.stdin))
+    except Error as problem:
+        sys.exit(str(problem))

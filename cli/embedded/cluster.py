@@ -2,23 +2,29 @@
 
 from __future__ import annotations
 
-import time
-from collections.abc import Callable, Iterable
-from contextlib import ExitStack
+import warnings
+from collections.abc import Iterable
+from contextlib import ExitStack, suppress
 from itertools import product
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
+from shoal.cli.embedded.clock import wait_until_ok
 from shoal.cli.embedded.directives import Config
 from shoal.cli.embedded.errors import Error, require_redis_py
-from shoal.cli.embedded.group import NodeGroup
-from shoal.cli.embedded.health import find_problem, own_entry, read_view
+from shoal.cli.embedded.group import NodeGroup, PathName
+from shoal.cli.embedded.health import find_problem, own_entry, read_view, wait_for_replicas
+from shoal.cli.embedded.isolation import administrator
 from shoal.cli.embedded.node import Node, login_in_url
 from shoal.cli.embedded.ports import reserve_port
 from shoal.cli.embedded.process import NodeProcess
+from shoal.cli.embedded.snapshots import Contents, all_commands
 from shoal.cli.local.shared_port import sharing_variables
 from shoal.cli.network.addresses import LOCAL_HOST, Address
+from shoal.cli.network.blocking import Command
 from shoal.cli.topology.databases import FIRST_DATABASE, PLAIN_DIRECTIVES, PLAIN_PORT
+from shoal.cli.topology.durability import durable_replicas
+from shoal.cli.topology.info_fields import keys_by_database
 from shoal.cli.topology.slot_plans import SAFE_PRIMARIES
 from shoal.cli.topology.views import NodeEntry
 from shoal.cluster.slots import SLOT_COUNT, home_slot, key_slot
@@ -48,16 +54,23 @@ class ClusterNodes(NodeGroup):
         witnesses: int,
         password: str | None,
         config: Config | None,
+        snapshot: PathName | None,
         *,
         plain: bool,
+        durable: bool,
+        follow_clock: bool,
     ) -> None:
+        if durable and replicas < 1:
+            raise ValueError("durable mode needs a replica")
         if primaries < 1 or replicas < 0 or primaries * (replicas + 1) > _MAX_NODES:
             raise ValueError(f"a cluster cannot have {primaries} primaries with {replicas} replicas each")
         if not 0 <= witnesses <= _MAX_NODES:
             raise ValueError(f"a cluster cannot have {witnesses} witnesses")
         if plain and PLAIN_PORT in map(str.lower, config or {}):
             raise ValueError(f"config cannot set {PLAIN_PORT}; each node gets a free port")
-        super().__init__(password, config)
+        if durable:
+            config = {"cluster-durable-replicas": durable_replicas(replicas), **(config or {})}
+        super().__init__(password, config, snapshot, follow_clock=follow_clock)
         self._is_plain = plain
         self._shared_port = 0
         self._primary_count = primaries
@@ -106,7 +119,29 @@ class ClusterNodes(NodeGroup):
 
     def primary_of(self, key: str | bytes) -> Node:
         """Return the primary that owns a key's slot. One that is down owns it until a replica takes over."""
-        return self._owner_of(_slot_of(key))
+        owner = self._owner_of(_slot_of(key))
+        if self._is_plain and self._primary_count > 1 and (db := self._database_elsewhere(key, owner)):
+            warnings.warn(
+                f"primary_of answers for database 0, but {key!r} is in database {db} on another node;"
+                f" use primary_of_database({db})",
+                stacklevel=2,
+            )
+        return owner
+
+    def _database_elsewhere(self, key: str | bytes, owner: Node) -> int:
+        """A database above 0 that has the key, if `owner` has it in none. Otherwise 0."""
+        if find_problem(self._processes):  # the commands might wait for a failover
+            return 0
+        holders = {}
+        with suppress(Error):
+            for node in self.primaries:
+                process = self._process_of(node)
+                for db in keys_by_database(process.info("INFO", "keyspace")):
+                    question: list[Command] = [("SELECT", db), ("EXISTS", key)]
+                    if (db or node is owner) and process.call_many(question, plain=True)[1].integer:
+                        holders[node] = db
+            return 0 if owner in holders else min(holders.values(), default=0)
+        return 0
 
     def primary_of_database(self, db: int = FIRST_DATABASE) -> Node:
         """Like `primary_of`, for all keys of a database above 0."""
@@ -153,7 +188,7 @@ class ClusterNodes(NodeGroup):
         self._process_of(node).set_paused(False)
 
     def partition(self, a: Node | Iterable[Node], b: Node | Iterable[Node] | None = None, /) -> None:
-        """Cut the cluster bus and replication between two sides until `heal`. Clients still reach both.
+        """Cut the bus, replication and forwarding between two sides until `heal`. Clients reach both.
 
         Each side is one node or several. By default, `b` is all other nodes. Partitions add up.
         """
@@ -191,7 +226,7 @@ class ClusterNodes(NodeGroup):
             is_promoted = own_entry(read_view(replica)).is_primary
             return find_problem(self._processes) if is_promoted else f"{replica} is still a replica"
 
-        _wait(problem, timeout)
+        wait_until_ok(problem, timeout)
         return node
 
     def wait_ok(self, timeout: float = _TIMEOUT) -> None:
@@ -201,7 +236,7 @@ class ClusterNodes(NodeGroup):
         raises `Error` with the reason.
         """
         processes = self._processes
-        _wait(lambda: find_problem(processes), timeout)
+        wait_until_ok(lambda: find_problem(processes), timeout)
 
     # --- internals ---------------------------------------------------------------------------------
 
@@ -247,18 +282,36 @@ class ClusterNodes(NodeGroup):
         return processes
 
     def _bring_up(self) -> None:
-        from shoal.cli.embedded.administration import form  # trio loads while the nodes start
-
+        administer = administrator()  # trio loads while the nodes start
         for process in self._processes:
             process.wait_ready()
             process.id = process.call("CLUSTER", "MYID").text
-        form(self._processes, self._replica_count, self._data_node_count)
+        ports = [process.port for process in self._processes]
+        administer("form", self.password, ports, self._replica_count, self._data_node_count)
         self.wait_ok()
         for process in self._processes:
             process.apply()  # so that `plain_node` has told the others that it is ready
 
     def _flush(self) -> None:
         NodeProcess.call_all(self._processes[: self._primary_count], "FLUSHALL")
+
+    def _load(self, contents: Contents) -> None:
+        primaries = self._processes[: self._primary_count]
+        if self._is_plain:
+            primaries[0].call_many(all_commands(contents), plain=True)
+        else:
+            databases = int(primaries[0].call("CONFIG", "GET", "cluster-databases").items[1].data)
+            if (last := max(contents.keys, default=0)) >= databases:
+                raise Error(f"it has keys in database {last}, which this cluster lacks; see plain=True")
+            primaries[0].call_many(contents.definitions)
+            for process in primaries:
+                owned = own_entry(read_view(process)).slot_bits
+                share = {
+                    db: {key: command for key, command in keys.items() if owned >> key_slot(key) & 1}
+                    for db, keys in contents.keys.items()
+                }
+                process.call_many(all_commands(Contents(contents.functions, [], share)))
+        wait_for_replicas(self._processes[: self._data_node_count], _TIMEOUT)
 
 
 class Cluster(ClusterNodes):
@@ -270,9 +323,12 @@ class Cluster(ClusterNodes):
     Args:
         primaries: The number of shards. An automatic failover needs three nodes in all.
         replicas: The number of replicas of each primary.
+        durable: Whether a write is acknowledged only once half of the replicas have it.
         plain: Whether each node also has a port for clients without cluster support. See `plain_url`.
         password: The password that clients need.
         config: Directives for every node, such as `{"cluster-node-timeout": 500}`.
+        snapshot: An RDB file or a backup to start from. `reset` returns to it, and nothing changes it.
+        follow_clock: Whether the time is this program's, which freezegun or time-machine may fake.
     """
 
     def __init__(
@@ -280,11 +336,24 @@ class Cluster(ClusterNodes):
         *,
         primaries: int = 3,
         replicas: int = 1,
+        durable: bool = False,
         plain: bool = False,
         password: str | None = None,
         config: Config | None = None,
+        snapshot: PathName | None = None,
+        follow_clock: bool = False,
     ) -> None:
-        super().__init__(primaries, replicas, 0, password, config, plain=plain)
+        super().__init__(
+            primaries,
+            replicas,
+            0,
+            password,
+            config,
+            snapshot,
+            plain=plain,
+            durable=durable,
+            follow_clock=follow_clock,
+        )
 
     def client(self, **options: Any) -> redis.RedisCluster:
         """Return a new redis-py cluster client. The options are those of `redis.RedisCluster`."""
@@ -309,8 +378,6 @@ class Cluster(ClusterNodes):
         databases: Iterable[int] = (),
     ) -> None:
         """Move slots, the slots of keys, and whole databases to a primary. Waits until the cluster is ok."""
-        from shoal.cli.embedded.administration import move_slots
-
         if isinstance(keys, str | bytes) or isinstance(slots, int) or isinstance(databases, int):
             raise TypeError('slots, keys and databases are collections, such as range(100) or ["key"]')
         wanted = sorted({*slots, *map(_slot_of, keys), *map(self._home_of, databases)})
@@ -320,7 +387,7 @@ class Cluster(ClusterNodes):
             raise Error("cannot reshard during a pause or a partition")
         target = self._disturb(to)
         self.wait_ok()
-        move_slots(target, wanted)
+        administrator()("move_slots", self.password, target.port, target.id, wanted)
         self.wait_ok()
 
     def _with_address(self, options: dict[str, Any]) -> dict[str, Any]:
@@ -329,13 +396,3 @@ class Cluster(ClusterNodes):
 
 def _slot_of(key: str | bytes) -> int:
     return key_slot(key.encode() if isinstance(key, str) else key)
-
-
-def _wait(problem: Callable[[], str], timeout: float) -> None:
-    """Poll until there is no problem. The pause grows, so that a long wait uses little CPU time."""
-    started = time.monotonic()
-    while reason := problem():
-        elapsed = time.monotonic() - started
-        if not elapsed < timeout:
-            raise Error(f"the cluster is not ok after {timeout:g} seconds: {reason}")
-        time.sleep(min(0.01 + elapsed / 20, 0.1))

@@ -12,13 +12,15 @@ from typing import Any
 import redis
 import redis.asyncio
 
+from shoal.cli.embedded.clock import real_seconds
+
 PATIENCE_SECONDS = 10
 _PAUSE_SECONDS = 0.02
 
 
 class Client(redis.Redis):
     def execute_command(self, *args: Any, **options: Any) -> Any:
-        deadline = time.monotonic() + PATIENCE_SECONDS
+        deadline = real_seconds() + PATIENCE_SECONDS
         while True:
             try:
                 return super().execute_command(*args, **options)  # type: ignore[no-untyped-call]
@@ -35,7 +37,7 @@ class Client(redis.Redis):
 
 class AsyncClient(redis.asyncio.Redis):
     async def execute_command(self, *args: Any, **options: Any) -> Any:
-        deadline = time.monotonic() + PATIENCE_SECONDS
+        deadline = real_seconds() + PATIENCE_SECONDS
         while True:
             try:
                 return await super().execute_command(*args, **options)  # type: ignore[no-untyped-call]
@@ -56,4 +58,4 @@ def _sentinels_of(pool: Any) -> Any:
 
 
 def _is_final(error: Exception, deadline: float) -> bool:
-    return isinstance(error, redis.AuthenticationError) or time.monotonic() > deadline
+    return isinstance(error, redis.AuthenticationError) or real_seconds() > deadline

@@ -9,20 +9,26 @@ import tempfile
 from abc import ABC, abstractmethod
 from collections.abc import Callable
 from contextlib import ExitStack, suppress
-from datetime import timedelta
+from datetime import datetime, timedelta
 from pathlib import Path
 from typing import Self
 
 from shoal._systems import CAN_RUN_NODES, NEEDS_POSIX
+from shoal.cli.embedded.clock import Clock, real_seconds
 from shoal.cli.embedded.directives import Config, check_names, render
 from shoal.cli.embedded.errors import Error, public_errors
 from shoal.cli.embedded.node import Node
 from shoal.cli.embedded.process import NodeProcess
 from shoal.cli.embedded.report import describe_nodes
+from shoal.cli.embedded.snapshots import Contents, read_snapshot
 from shoal.cli.embedded.threads import run_to_completion
 from shoal.cli.local.state import LOG_FILE
 from shoal.cli.network.addresses import LOCAL_HOST, Address
+from shoal.node.resp.inline import split_words
 
+PathName = str | os.PathLike[str]
+
+_YEAR_3000 = 32_503_680_000
 _MAX_AHEAD_SECONDS = 1000 * 365 * 86400
 _DEFAULTS: Config = {"bind": LOCAL_HOST, "repl-diskless-sync-delay": 0}
 
@@ -30,12 +36,17 @@ _DEFAULTS: Config = {"bind": LOCAL_HOST, "repl-diskless-sync-delay": 0}
 class NodeGroup(ABC):
     """Nodes that start and stop together."""
 
-    def __init__(self, password: str | None, config: Config | None) -> None:
+    def __init__(
+        self, password: str | None, config: Config | None, snapshot: PathName | None, *, follow_clock: bool
+    ) -> None:
         check_names(config or {})
         self._password = password or None
         self._directives = render(config or {})
         self._nodes: dict[NodeProcess, Node] = {}
         self._cleanup = ExitStack()
+        self._snapshot = None if snapshot is None else Path(snapshot).absolute()
+        self._contents: dict[Path, Contents] = {}
+        self._follows_clock = follow_clock
         self._owner_pid = 0
         self._needs_rebuild = False
 
@@ -84,9 +95,13 @@ class NodeGroup(ABC):
             cleanup.callback(self._nodes.clear)
             for process in self._nodes:
                 cleanup.callback(process.kill)
+            cleanup.callback(self._contents.clear)
+            self._set_clock(Clock(self._follows_clock))
             NodeProcess.launch_all(self._processes)
             meanwhile()
+            self._read_snapshot()
             self._bring_up()
+            self._fill()
             self._cleanup = cleanup.pop_all()
         self._owner_pid, self._needs_rebuild = os.getpid(), False
         atexit.register(self.stop)
@@ -120,34 +135,78 @@ class NodeGroup(ABC):
     def advance(self, seconds: float | timedelta) -> None:
         """Move the nodes' clock forward, and delete the keys that expire.
 
-        This affects expiry, TIME and streams. Timeouts, such as that of BLPOP, still take real time.
+        This affects expiry, TIME, streams and idle times. Timeouts, such as that of BLPOP, take real time.
         """
         step = seconds.total_seconds() if isinstance(seconds, timedelta) else seconds
-        ahead_ms = self._processes[0].ahead_ms
-        if not 0 <= step <= _MAX_AHEAD_SECONDS - ahead_ms / 1000:
+        clock = self._processes[0].clock
+        if not 0 <= step <= _MAX_AHEAD_SECONDS - clock.ahead_ms / 1000:
             raise ValueError(f"cannot advance by {seconds!r}: the clock moves forward, by at most 1000 years")
-        self._set_clock(ahead_ms + round(step * 1000))
+        self._set_clock(clock._replace(ahead_ms=clock.ahead_ms + round(step * 1000)))
+
+    def set_time(self, when: float | datetime, *, stopped: bool = False) -> None:
+        """Set the nodes' clock to a datetime or a Unix time. If it is stopped, only `advance` moves it."""
+        seconds = when.timestamp() if isinstance(when, datetime) else when
+        if not 0 <= seconds <= _YEAR_3000:
+            raise ValueError(f"cannot set the time to {when!r}: it must be from 1970 to the year 3000")
+        since = None if stopped else real_seconds()
+        self._set_clock(Clock(self._follows_clock, round(seconds * 1e6) // 1000, since))
 
     def reset(self) -> None:
-        """Delete all keys, set the clock back and undo all faults. The addresses stay the same.
+        """Delete all keys or return to the snapshot, set the clock back and undo all faults.
 
-        After a fault, this replaces the processes, which takes as long as a start.
+        Addresses, scripts, functions, users and settings stay. After a fault on a node, this replaces the
+        processes, which takes as long as a start.
         """
-        if not self._has_faults:
-            with suppress(Error):  # clients can break a node too, for example with REPLICAOF
-                self._flush()
-                self._set_clock(0)
-                return
+        processes = self._processes
+        self._read_snapshot()
+        with suppress(Error):  # clients can break a node too, for example with REPLICAOF or a setting
+            if self._has_faults:
+                for process in processes:
+                    process.prepare_for_crash()
+                self._rebuild()
+            self._clear()
+            return
+        for process in processes:
+            process.setup = None
+        self._rebuild()
+        self._clear()
+
+    def _rebuild(self) -> None:
         self._needs_rebuild = True
         for process in self._processes:
             process.kill()
-            process.ahead_ms = 0
+            process.clock = Clock(self._follows_clock)
             process.unreachable.clear()
             shutil.rmtree(process.home, ignore_errors=True)
         NodeProcess.launch_all(self._processes)
         self._bring_up()
+
+    def _clear(self) -> None:
+        for process in self._processes:
+            process.request(unpause=True)
+            process.restore_setup()
         self._flush()
+        self._set_clock(Clock(self._follows_clock))
+        # Without save rules, FLUSHALL leaves the file, and a restart would load it.
+        if name := split_words(self._directives.get("dbfilename", "dump.rdb").encode())[0]:
+            for process in self._processes:
+                (process.home / os.fsdecode(name)).unlink(missing_ok=True)
+        self._fill()
         self._needs_rebuild = False
+
+    def _read_snapshot(self) -> None:
+        if self._snapshot is not None and self._snapshot not in self._contents:
+            self._contents[self._snapshot] = read_snapshot(self._snapshot, self._directives)
+
+    def _fill(self) -> None:
+        """The last step of a start and of a reset."""
+        if self._snapshot is not None:
+            try:
+                self._load(self._contents[self._snapshot])
+            except Error as problem:
+                raise Error(f"cannot load {self._snapshot}: {problem}") from None
+        for process in self._processes:
+            process.is_manipulated = False
 
     def report(self) -> str:
         """Describe each node for a human: its state, its slow commands and the end of its log."""
@@ -172,10 +231,10 @@ class NodeGroup(ABC):
     def _has_faults(self) -> bool:
         return self._needs_rebuild or not all(process.is_responsive for process in self._processes)
 
-    def _set_clock(self, ahead_ms: int) -> None:
+    def _set_clock(self, clock: Clock) -> None:
         for process in self._processes:
-            if process.ahead_ms != ahead_ms:
-                process.ahead_ms = ahead_ms
+            if process.clock != clock:
+                process.clock = clock
                 process.apply()
 
     def _new_process(self, home: Path, address: Address | str, defaults: Config) -> NodeProcess:
@@ -198,6 +257,10 @@ class NodeGroup(ABC):
     def _flush(self) -> None:
         """Delete all keys."""
 
+    @abstractmethod
+    def _load(self, contents: Contents) -> None:
+        """Fill the empty nodes, which have their first roles."""
+
     def _save(self) -> None:  # noqa: B027
         """Save the data that must outlast the nodes."""
 
@@ -211,8 +274,23 @@ def start_while(group: NodeGroup, meanwhile: Callable[[], None]) -> None:
 
 
 def is_disturbed(group: NodeGroup) -> bool:
-    """Whether the group has had a fault, or its clock is ahead."""
-    return group._has_faults or group._processes[0].ahead_ms != 0
+    """Whether the group has had a fault, or its clock was moved."""
+    return group._has_faults or group._processes[0].clock.is_moved
+
+
+def adjust(group: NodeGroup, snapshot: Path | None, *, follow_clock: bool) -> bool:
+    """Change the arguments that need no new process. Returns whether a reset must follow."""
+    needs_reset = bool(snapshot or group._snapshot) or is_disturbed(group)
+    group._snapshot, group._follows_clock = snapshot, follow_clock
+    if not needs_reset:
+        group._set_clock(Clock(follow_clock))
+    for process in group._processes:
+        process.is_manipulated = False
+    return needs_reset
+
+
+def processes_of(group: NodeGroup) -> list[NodeProcess]:
+    return list(group._nodes)
 
 
 def is_started(group: NodeGroup) -> bool:

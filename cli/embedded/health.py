@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 
+from shoal.cli.embedded.clock import wait_until_ok
 from shoal.cli.embedded.errors import Error
 from shoal.cli.embedded.process import NodeProcess
 from shoal.cli.topology.views import NodeEntry, count_slots, parse_cluster_nodes
@@ -30,6 +31,17 @@ def find_problem(processes: Sequence[NodeProcess]) -> str:
     except Error as error:  # for example, a replica is loading
         return str(error)
     return problems[0] if all(problems) else ""
+
+
+def wait_for_replicas(processes: Sequence[NodeProcess], timeout: float) -> None:
+    """Wait until the replicas have what their primaries have now."""
+
+    def offset(process: NodeProcess) -> int:
+        return int(process.info("INFO", "replication")["master_repl_offset"])
+
+    offsets = {process.id: offset(process) for process in processes}
+    goals = {each: offsets.get(own_entry(read_view(each)).primary_id or "", 0) for each in processes}
+    wait_until_ok(lambda: ", ".join(f"{each} lags" for each in goals if offset(each) < goals[each]), timeout)
 
 
 def _sides(processes: Sequence[NodeProcess]) -> Iterator[list[NodeProcess]]:

@@ -31,22 +31,23 @@ class Node:
     @property
     def host(self) -> str:
         """The loopback address."""
+        self._reveal()
         return LOCAL_HOST
 
     @property
     def port(self) -> int:
         """The TCP port, or 0 on a Unix socket."""
-        return self._process.port
+        return self._reveal().port
 
     @property
     def plain_port(self) -> int:
         """The port for clients without cluster support, or 0 without `plain=True`."""
-        return self._process.plain_port
+        return self._reveal().plain_port
 
     @property
     def url(self) -> str:
         """`redis://HOST:PORT` or `unix://PATH`, with the password if there is one."""
-        address, login = self._process.address, login_in_url(self._process.password)
+        address, login = self._reveal().address, login_in_url(self._process.password)
         return f"unix://{login}{quote(address)}" if isinstance(address, str) else f"redis://{login}{address}"
 
     @property
@@ -77,8 +78,12 @@ class Node:
         """Return the node's log."""
         return read_log(self._process.home)
 
+    def _reveal(self) -> NodeProcess:
+        self._process.is_address_known = True
+        return self._process
+
     def _with_address(self, options: dict[str, Any]) -> dict[str, Any]:
-        address = self._process.address
+        address = self._reveal().address
         place = (
             {"unix_socket_path": address}
             if isinstance(address, str)

@@ -5,24 +5,27 @@ from __future__ import annotations
 import json
 import os
 import socket
-import subprocess
+import time
 from collections.abc import Callable, Mapping, Sequence
-from contextlib import ExitStack, suppress
+from contextlib import ExitStack, closing, suppress
 from pathlib import Path
 from threading import RLock
 from weakref import WeakSet
 
 from shoal._systems import CAN_RUN_NODES
+from shoal.cli.embedded.clock import Clock, real_seconds, tell_time
 from shoal.cli.embedded.errors import Error, public_errors
 from shoal.cli.errors import CliError, ConnectionLostError
 from shoal.cli.local.processes import Child, Launch, own_server, spawn
 from shoal.cli.local.state import SETTINGS_FILE, is_saving, log_tail
-from shoal.cli.network.addresses import Address
-from shoal.cli.network.blocking import BlockingClient, Frame
+from shoal.cli.network.addresses import LOCAL_HOST, Address
+from shoal.cli.network.blocking import BlockingClient, Command, Frame
 from shoal.cli.topology.info_fields import parse_info
 
 REPLY_TIMEOUT = 30.0
 _END_OF_TURN_TIMEOUT = 2.0
+_POLL_SECONDS = 0.005
+_BATCH = 500
 
 _channels: WeakSet[socket.socket] = WeakSet()
 
@@ -50,13 +53,22 @@ class NodeProcess:
         self.plain_port = 0
         self.variables: Mapping[str, str] = {}
         """For the environment. They are the same for all nodes of a group."""
-        self.ahead_ms = 0
+        self.clock = Clock()
+        self.setup: list[Command] | None = None
+        """Brings back the scripts, functions, users and settings that a crash has cost."""
+        self.is_manipulated = self.is_address_known = False
+        """Whether it has been given a condition, and whether any client can have found it. For pytest."""
         self.is_paused = False
         self.unreachable: set[NodeProcess] = set()
         self.before_launch: Callable[[], None] = lambda: None
         self._directives = directives
         self._child: Child | None = None
         self._channel: socket.socket | None = None
+        self._questions: tuple[socket.socket, ...] = ()
+        """Our end and the node's of the socket on which it asks for the time."""
+        self._tells_time = False
+        self._requests: dict[str, object] = {}
+        """Sent once, with the next conditions."""
         self._unanswered = 0
         self._client: BlockingClient | None = None
         self._lock = RLock()
@@ -102,8 +114,13 @@ class NodeProcess:
             settings.write_text("".join(f"{name} {value}\n" for name, value in self._directives.items()))
         self.before_launch()
         self._channel, node_end = socket.socketpair()
-        node_end.setblocking(True)  # despite socket.setdefaulttimeout
-        _channels.update((self._channel, node_ends.enter_context(node_end)))
+        node_ends.enter_context(node_end)
+        os.set_blocking(node_end.fileno(), True)  # despite socket.setdefaulttimeout and gevent
+        self._questions, self._tells_time = socket.socketpair(), False
+        self._questions[0].sendall(json.dumps(self.clock._asdict()).encode())
+        socket.send_fds(self._channel, [b"\0"], [self._questions[1].fileno()])
+        # Not `node_end`: gevent's Popen runs the fork hook in what becomes the node.
+        _channels.update((self._channel, *self._questions))
         self._unanswered = 0
         self._send_conditions()
         return Launch([str(settings)], self.home, node_end.fileno())
@@ -123,17 +140,29 @@ class NodeProcess:
 
     def crash(self) -> None:
         """Kill the node between two turns, when it has sent all acknowledged writes to its replicas."""
-        if self.is_running:
-            with suppress(Error):
-                self.apply(_END_OF_TURN_TIMEOUT)
+        self.prepare_for_crash()
         self.kill()
+
+    def prepare_for_crash(self) -> None:
+        """Wait for the end of a turn, and note the `setup` unless an earlier crash has cost it."""
+        path = self.home / "setup.json"
+        with suppress(Error, FileNotFoundError):
+            self.request(_END_OF_TURN_TIMEOUT, save_setup=str(path) if self.setup is None else "")
+            self.setup = [list(map(bytes.fromhex, command)) for command in json.loads(path.read_text())]
+            path.unlink()
+
+    def restore_setup(self) -> None:
+        for command in self.setup or ():
+            with suppress(Error):  # for example, a replica gets its functions from its primary
+                self.call(*command)
+        self.setup = None
 
     def kill(self) -> None:
         if self._child is not None:
             self._child.kill()
             self._child.wait()
         with self._lock:
-            for connection in (self._channel, self._client):
+            for connection in (self._channel, self._client, *self._questions):
                 if connection is not None:
                     connection.close()
         self.is_paused = False
@@ -144,12 +173,13 @@ class NodeProcess:
             return
         self.set_paused(False)
         self._child.terminate()
-        while True:
-            with suppress(subprocess.TimeoutExpired):
-                self._child.wait(REPLY_TIMEOUT)
-                return
-            if not is_saving(directory, REPLY_TIMEOUT):
-                raise Error("\n".join([f"{self} did not save its data:", *log_tail(self.home)]))
+        checked = real_seconds()
+        while self.is_running:
+            time.sleep(_POLL_SECONDS)
+            if real_seconds() - checked > REPLY_TIMEOUT:
+                checked = real_seconds()
+                if not is_saving(directory, REPLY_TIMEOUT):
+                    raise Error("\n".join([f"{self} did not save its data:", *log_tail(self.home)]))
 
     # --- the control channel -----------------------------------------------------------------------
 
@@ -158,8 +188,18 @@ class NodeProcess:
         self.is_paused = is_paused
         self.apply()
 
+    def request(self, timeout: float = REPLY_TIMEOUT, **requests: object) -> None:
+        """Ask a running node for something in `node/runtime/embedded_resets.py`."""
+        with self._lock:
+            self._requests = requests
+            try:
+                self.apply(timeout)
+            finally:
+                self._requests = {}
+
     def apply(self, timeout: float = REPLY_TIMEOUT) -> None:
         """Wait until the node has applied the conditions. A node that is down gets them when it restarts."""
+        self.is_manipulated = True
         if not self.is_running:
             return
         try:
@@ -171,9 +211,12 @@ class NodeProcess:
 
     def _send_conditions(self) -> None:
         assert self._channel is not None
+        if self.clock.follows and not self._tells_time:
+            self._tells_time = True
+            tell_time(self._questions[0].fileno())
         unreachable = {other.id: other.port for other in self.unreachable}
-        conditions = {"ahead_ms": self.ahead_ms, "unreachable": unreachable, "paused": self.is_paused}
-        self._channel.sendall(json.dumps(conditions).encode() + b"\n")
+        conditions = {"clock": self.clock._asdict(), "unreachable": unreachable, "paused": self.is_paused}
+        self._channel.sendall(json.dumps(conditions | self._requests).encode() + b"\n")
         self._unanswered += 1
 
     def _wait_applied(self, timeout: float | None) -> None:
@@ -216,9 +259,20 @@ class NodeProcess:
         for process in processes:
             process.call(*command)
 
-    def connect(self, timeout: float | None) -> BlockingClient:
+    def call_many(self, commands: Sequence[Command], *, plain: bool = False) -> list[Frame]:
+        """Run a pipeline on a connection of its own. Raises Error."""
+        replies: list[Frame] = []
+        with public_errors(), closing(self.connect(REPLY_TIMEOUT, plain=plain)) as client:
+            for start in range(0, len(commands), _BATCH):
+                client.send(*(batch := commands[start : start + _BATCH]))
+                replies += (client.receive().checked() for _ in batch)
+        return replies
+
+    def connect(self, timeout: float | None, *, plain: bool = False) -> BlockingClient:
         """Open a new connection and log in. Raises CliError."""
-        client = BlockingClient(self.address, timeout=timeout)
+        client = BlockingClient(
+            Address(LOCAL_HOST, self.plain_port) if plain else self.address, timeout=timeout
+        )
         if self.password:
             client.send(("AUTH", self.password))
             client.receive()  # if the password was changed, the next command reports it

@@ -37,8 +37,11 @@ def describe_nodes(processes: Sequence[NodeProcess]) -> str:
 
 def _conditions(process: NodeProcess) -> Iterator[str]:
     yield "running" if process.is_responsive else "paused" if process.is_running else "not running"
-    if process.ahead_ms:
-        yield f"clock {process.ahead_ms / 1000} s ahead"
+    clock = process.clock
+    if clock.set_ms is not None:
+        yield f"clock {'stopped at' if clock.running_since is None else 'set to'} {clock.set_ms / 1000}"
+    if clock.ahead_ms:
+        yield f"clock {clock.ahead_ms / 1000} s ahead"
     if process.unreachable:
         yield f"cut off from {' '.join(sorted(map(str, process.unreachable)))}"
 

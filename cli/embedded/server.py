@@ -13,9 +13,10 @@ from typing import TYPE_CHECKING, Any
 
 from shoal.cli.embedded.directives import Config
 from shoal.cli.embedded.errors import Error
-from shoal.cli.embedded.group import NodeGroup
+from shoal.cli.embedded.group import NodeGroup, PathName
 from shoal.cli.embedded.ports import reserve_port
 from shoal.cli.embedded.process import NodeProcess
+from shoal.cli.embedded.snapshots import Contents, all_commands
 from shoal.cli.local.directives import effective_values
 from shoal.cli.local.storage import Storage
 from shoal.cli.network.addresses import LOCAL_HOST, MAX_PORT, Address
@@ -38,6 +39,8 @@ class Server(NodeGroup):
         password: The password that clients need.
         config: Directives, such as `{"maxmemory": "10mb", "appendonly": True}`.
         directory: Load the data from here, and save it on `stop`. By default, nothing is kept.
+        snapshot: An RDB file or a backup to start from. `reset` returns to it, and nothing changes it.
+        follow_clock: Whether the time is this program's, which freezegun or time-machine may fake.
     """
 
     def __init__(
@@ -48,12 +51,16 @@ class Server(NodeGroup):
         password: str | None = None,
         config: Config | None = None,
         directory: str | os.PathLike[str] | None = None,
+        snapshot: PathName | None = None,
+        follow_clock: bool = False,
     ) -> None:
         if not 0 <= port <= MAX_PORT:
             raise ValueError(f"port must be from 0 to {MAX_PORT}, not {port}")
         if port and unix_socket:
             raise ValueError("give either port or unix_socket")
-        super().__init__(password, config)
+        if snapshot is not None and directory is not None:
+            raise ValueError("give either snapshot or directory")
+        super().__init__(password, config, snapshot, follow_clock=follow_clock)
         self._port = port
         self._unix_socket = unix_socket if isinstance(unix_socket, bool) else Path(unix_socket).absolute()
         self._directory = None if directory is None else Path(directory).absolute()
@@ -126,6 +133,7 @@ class Server(NodeGroup):
     def _converter(self, directory: Path, **directives: str) -> Server:
         converter = _Converter(directory=directory, password=self._password)
         converter._directives = self._directives | directives | {"shutdown-on-sigterm": "default"}
+        converter._follows_clock = self._follows_clock
         return converter
 
     def _bring_up(self) -> None:
@@ -133,6 +141,9 @@ class Server(NodeGroup):
 
     def _flush(self) -> None:
         self._process.call("FLUSHALL")
+
+    def _load(self, contents: Contents) -> None:
+        self._process.call_many([*all_commands(contents), ("SAVE",)])  # for `restart`
 
     def _save(self) -> None:
         if self._directory is not None:

@@ -7,8 +7,8 @@ from typing import TYPE_CHECKING, Any
 from shoal.cli.embedded.cluster import ClusterNodes
 from shoal.cli.embedded.directives import Config
 from shoal.cli.embedded.errors import require_redis_py
+from shoal.cli.embedded.group import PathName
 from shoal.cli.embedded.node import Node
-from shoal.cli.topology.durability import durable_replicas
 from shoal.cli.topology.single_shard import DIRECTIVES
 
 if TYPE_CHECKING:
@@ -28,6 +28,8 @@ class SingleShard(ClusterNodes):
         plain: Whether each node also has a port for clients without Sentinel support. See `plain_url`.
         password: The password that clients need, also to ask a Sentinel.
         config: Directives for every node, such as `{"cluster-sentinel-name": "jobs"}`.
+        snapshot: An RDB file or a backup to start from. `reset` returns to it, and nothing changes it.
+        follow_clock: Whether the time is this program's, which freezegun or time-machine may fake.
     """
 
     def __init__(
@@ -39,16 +41,26 @@ class SingleShard(ClusterNodes):
         plain: bool = False,
         password: str | None = None,
         config: Config | None = None,
+        snapshot: PathName | None = None,
+        follow_clock: bool = False,
     ) -> None:
-        if durable and replicas < 1:
-            raise ValueError("durable mode needs a replica")
-        own: Config = {**DIRECTIVES, "cluster-durable-replicas": durable_replicas(replicas) * durable}
-        super().__init__(1, replicas, witnesses, password, {**own, **(config or {})}, plain=plain)
+        config = {**DIRECTIVES, **(config or {})}
+        super().__init__(
+            1,
+            replicas,
+            witnesses,
+            password,
+            config,
+            snapshot,
+            plain=plain,
+            durable=durable,
+            follow_clock=follow_clock,
+        )
 
     @property
     def primary(self) -> Node:
         """The current primary. One that is down stays the primary until a replica takes over."""
-        return self.primary_of("")
+        return self._owner_of(0)
 
     @property
     def sentinels(self) -> list[tuple[str, int]]:

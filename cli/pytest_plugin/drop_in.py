@@ -8,12 +8,13 @@ from __future__ import annotations
 import shlex
 from collections.abc import Iterator
 from dataclasses import dataclass
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 
 import pytest
 
 from shoal.cli.embedded import Server
 from shoal.cli.local.processes import own_server
+from shoal.cli.pytest_plugin.marker import read_marker
 
 if TYPE_CHECKING:
     import redis
@@ -43,9 +44,13 @@ def _decodes(config: pytest.Config) -> bool:
     return has_pytest_redis and bool(config.option.redis_decode or config.getini("redis_decode"))
 
 
+def _options(request: pytest.FixtureRequest) -> dict[str, Any]:
+    return {"decode_responses": _decodes(request.config), **read_marker(request.node).client}
+
+
 @pytest.fixture
-def redisdb(pytestconfig: pytest.Config, _shoal_empty_server: Server) -> Iterator[redis.Redis]:
-    with _shoal_empty_server.client(decode_responses=_decodes(pytestconfig)) as client:
+def redisdb(request: pytest.FixtureRequest, _shoal_empty_server: Server) -> Iterator[redis.Redis]:
+    with _shoal_empty_server.client(**_options(request)) as client:
         yield client
 
 
@@ -55,7 +60,7 @@ def redisdb_async(
 ) -> Iterator[redis.asyncio.Redis]:
     from shoal.cli.pytest_plugin.async_clients import for_test
 
-    plain = _shoal_empty_server.async_client(decode_responses=_decodes(request.config))
+    plain = _shoal_empty_server.async_client(**_options(request))
     with for_test(request, plain) as client:
         yield client
 

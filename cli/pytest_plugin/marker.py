@@ -2,7 +2,10 @@
 
 from __future__ import annotations
 
+from collections.abc import Mapping
 from dataclasses import dataclass, field, fields, replace
+from pathlib import Path
+from typing import Any
 
 import pytest
 
@@ -19,10 +22,14 @@ class Marker:
     durable: bool = False
     password: str | None = None
     config: Config = field(default_factory=dict, hash=False)
+    # These need no other server, so they also apply to that of --shoal-env.
+    client: Mapping[str, Any] = field(default_factory=dict, compare=False)
+    snapshot: Path | None = field(default=None, compare=False)
+    follow_clock: bool = field(default=False, compare=False)
 
     def for_server(self) -> Marker:
         """Leave out what only a cluster has."""
-        return Marker(password=self.password, config=self.config)
+        return replace(self, primaries=Marker.primaries, replicas=None, witnesses=0, durable=False)
 
 
 def read_marker(item: pytest.Item) -> Marker:
@@ -33,5 +40,8 @@ def read_marker(item: pytest.Item) -> Marker:
         if mark.args or mark.kwargs.keys() - names:
             pytest.fail(f"{item.name}: pytest.mark.shoal takes only {'=, '.join(names)}=", pytrace=False)
         config = {**marker.config, **(mark.kwargs.get("config") or {})}
-        marker = replace(replace(marker, **mark.kwargs), config=config)
+        client = {**marker.client, **(mark.kwargs.get("client") or {})}
+        marker = replace(replace(marker, **mark.kwargs), config=config, client=client)
+    if marker.snapshot is not None:
+        marker = replace(marker, snapshot=item.config.rootpath / marker.snapshot)
     return marker

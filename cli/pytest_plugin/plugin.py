@@ -29,8 +29,9 @@ def pytest_addoption(parser: pytest.Parser) -> None:
     group.addoption(
         "--shoal-env",
         action="append",
-        metavar="NAME",
-        help="start shoal_server before conftest.py loads, and put its URL in this environment variable",
+        metavar="NAME[=FIXTURE]",
+        help="start shoal_server, or a fixture such as shoal_plain_cluster, before conftest.py loads,"
+        " and put its URL in this environment variable",
     )
     group.addoption(
         "--shoal-port",
@@ -62,7 +63,8 @@ def pytest_load_initial_conftests_again(early_config: pytest.Config) -> None:
 def pytest_configure(config: pytest.Config) -> None:
     config.addinivalue_line(
         "markers",
-        "shoal(primaries, replicas, witnesses, durable, password, config): configure Shoal's fixtures",
+        "shoal(primaries, replicas, witnesses, durable, password, config, client, snapshot, follow_clock):"
+        " configure Shoal's fixtures",
     )
     if config.getoption("shoal_as_redis"):
         # Of two plugins with the same fixture, the one that was registered last wins.
@@ -72,20 +74,25 @@ def pytest_configure(config: pytest.Config) -> None:
 def pytest_generate_tests(metafunc: pytest.Metafunc) -> None:
     """Pass the marker as a parameter. pytest then rebuilds the session's fixtures whenever it changes."""
     if _MARKER_FIXTURE in metafunc.fixturenames and metafunc.definition.get_closest_marker("shoal"):
-        from shoal.cli.pytest_plugin.marker import read_marker
+        from shoal.cli.pytest_plugin.marker import Marker, read_marker
 
         ids = [getattr(pytest, "HIDDEN_PARAM", "shoal")]  # new in pytest 8.4
-        metafunc.parametrize(_MARKER_FIXTURE, [read_marker(metafunc.definition)], indirect=True, ids=ids)
+        if (marker := read_marker(metafunc.definition)) != Marker():
+            metafunc.parametrize(_MARKER_FIXTURE, [marker], indirect=True, ids=ids)
 
 
 def pytest_runtest_setup(item: pytest.Item) -> None:
     """Refuse a marker that `pytest_generate_tests` could not see."""
-    if item.get_closest_marker("shoal") and _MARKER_FIXTURE in getattr(item, "fixturenames", ()):
-        from shoal.cli.pytest_plugin.marker import read_marker
+    if not item.get_closest_marker("shoal"):
+        return
+    from shoal.cli.pytest_plugin.marker import Marker, read_marker
 
-        call = getattr(item, "callspec", None)
-        if call is None or call.params.get(_MARKER_FIXTURE) != read_marker(item):
-            pytest.fail("pytest.mark.shoal works on a function, a plain class or a module", pytrace=False)
+    parameters = item.callspec.params if hasattr(item, "callspec") else {}
+    is_seen = parameters.get(_MARKER_FIXTURE, Marker()) == read_marker(item)
+    if not is_seen and _MARKER_FIXTURE in getattr(item, "fixturenames", ()):
+        pytest.fail("pytest.mark.shoal works on a function, a plain class or a module", pytrace=False)
+    if not item.config.pluginmanager.has_plugin(_SERVERS):  # too late for pytest to call its hook
+        _servers(item.config).pytest_runtest_setup(item)
 
 
 def _servers(config: pytest.Config) -> Servers:
@@ -140,9 +147,9 @@ def _shoal_empty_server(pytestconfig: pytest.Config, shoal_server: Server) -> Se
 
 
 @pytest.fixture
-def shoal_redis(_shoal_empty_server: Server) -> Iterator[redis.Redis]:
+def shoal_redis(pytestconfig: pytest.Config, _shoal_empty_server: Server) -> Iterator[redis.Redis]:
     """A redis-py client of `shoal_server`, which has no keys when the test starts."""
-    with _shoal_empty_server.client() as client:
+    with _shoal_empty_server.client(**_servers(pytestconfig).marker.client) as client:
         yield client
 
 
@@ -153,7 +160,8 @@ def shoal_redis_async(
     """Like `shoal_redis`, for a test under asyncio, anyio or trio."""
     from shoal.cli.pytest_plugin.async_clients import for_test
 
-    with for_test(request, _shoal_empty_server.async_client()) as client:
+    options = _servers(request.config).marker.client
+    with for_test(request, _shoal_empty_server.async_client(**options)) as client:
         yield client
 
 
@@ -169,7 +177,7 @@ def shoal_redis_cluster(pytestconfig: pytest.Config, shoal_cluster: Cluster) -> 
 def shoal_redis_plain(pytestconfig: pytest.Config, shoal_plain_cluster: Cluster) -> Iterator[redis.Redis]:
     """A `redis.Redis` for database 1 of `shoal_plain_cluster`. No database has keys when the test starts."""
     _servers(pytestconfig).plain_clusters.clear_once(shoal_plain_cluster)
-    with shoal_plain_cluster.plain_client() as client:
+    with shoal_plain_cluster.plain_client(**_servers(pytestconfig).marker.client) as client:
         yield client
 
 
@@ -179,5 +187,5 @@ def shoal_redis_sentinel(
 ) -> Iterator[redis.Redis]:
     """A redis-py client that follows the primary of `shoal_single_shard`, which has no keys at the start."""
     _servers(pytestconfig).single_shards.clear_once(shoal_single_shard)
-    with shoal_single_shard.client() as client:
+    with shoal_single_shard.client(**_servers(pytestconfig).marker.client) as client:
         yield client

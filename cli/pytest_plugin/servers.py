@@ -5,17 +5,19 @@ from __future__ import annotations
 import os
 import re
 import sys
-from collections.abc import Callable, Generator, Iterable, Iterator
+from collections.abc import Callable, Collection, Generator, Iterable, Iterator
 from contextlib import ExitStack, contextmanager, suppress
 from functools import partial
-from typing import TYPE_CHECKING, Generic, TypeVar
+from typing import TYPE_CHECKING, Any, Generic, TypeVar
+from urllib.parse import urlsplit
 
 import pytest
 
 from shoal.cli.embedded import Cluster, Error, Server, SingleShard
 from shoal.cli.embedded.directives import Config
-from shoal.cli.embedded.group import NodeGroup, is_disturbed, is_started, start_while
+from shoal.cli.embedded.group import NodeGroup, adjust, is_started, start_while
 from shoal.cli.pytest_plugin.marker import Marker, read_marker
+from shoal.cli.pytest_plugin.missed_faults import count_commands, is_manipulated, object_to
 from shoal.node.resp.inline import UnbalancedQuotes, split_words
 
 if TYPE_CHECKING:
@@ -27,11 +29,15 @@ Group = TypeVar("Group", bound=NodeGroup)
 class Pool(Generic[Group]):
     """The running servers, or clusters, by marker. Only the one for unmarked tests lasts the session."""
 
-    def __init__(self, create: Callable[[Marker], Group]) -> None:
+    def __init__(self, create: Callable[[Marker], Group], fixture: str, client_fixture: str) -> None:
+        self.fixture, self.client_fixture = fixture, client_fixture
+        self.is_service = False
+        """Whether applications find the one for unmarked tests without a fixture."""
         self._create = create
         self._running: dict[Marker, Group] = {}
         self._current: Group | None = None
         """The one that matches the marker of the current test."""
+        self._marker = Marker()
         self._is_cleared = False
 
     def get(self, marker: Marker, meanwhile: Callable[[], None] = lambda: None) -> Group:
@@ -48,20 +54,34 @@ class Pool(Generic[Group]):
         if marker != Marker():
             self._running.pop(marker).stop()
 
-    def begin_test(self, marker: Marker, *, must_be_empty: bool) -> None:
+    def begin_test(self, marker: Marker, fixtures: Collection[str]) -> None:
         """Reset before any fixture of the test runs, because a fixture may store data."""
-        self._is_cleared = False
-        group = self._current = self._running.get(marker)
-        if group is None:
+        self._is_cleared, self._marker = False, marker
+        self._current = self._running.get(marker)
+        if self.is_service and marker != Marker() and adjust(self.service, None, follow_clock=False):
+            self.service.reset()
+        if (group := self._current) is None:
             return
         if not is_started(group):
             group.start()
-        if must_be_empty or is_disturbed(group):
+        own = marker if self.is_service or self.fixture in fixtures else Marker()
+        if adjust(group, own.snapshot, follow_clock=own.follow_clock) or self.client_fixture in fixtures:
             self.clear_once(group)
+
+    @property
+    def service(self) -> Group:
+        group = self._running[Marker()]
+        return group if is_started(group) else group.start()
+
+    def bystander(self, fixtures: Collection[str]) -> Group | None:
+        """The test's server, unless the application or a client fixture uses it."""
+        is_used = self.client_fixture in fixtures or (self.is_service and self._marker == Marker())
+        return self._current if self.fixture in fixtures and not is_used else None
 
     def clear_once(self, group: Group) -> None:
         """Reset, unless this test has already done so."""
         if not self._is_cleared:
+            adjust(group, self._marker.snapshot, follow_clock=self._marker.follow_clock)
             group.reset()
             self._is_cleared = True
 
@@ -80,21 +100,29 @@ class Servers:
     def __init__(self, config: pytest.Config) -> None:
         self._directives = _parse_directives(config.getini("shoal_config"))
         self._port = 0
-        self._is_service = False
+        self.marker = Marker()
+        """That of the current test."""
         self._environment = pytest.MonkeyPatch()
         self._variables: dict[str, str] = {}
         self._client: redis.RedisCluster | None = None
-        self._client_pids: list[int | None] = []
+        self._client_key: object = None
         self._client_cleanup = ExitStack()
-        self.standalone = Pool(self._new_server)
-        self.clusters = Pool(self._new_cluster)
-        self.plain_clusters = Pool(partial(self._new_cluster, plain=True))
-        self.single_shards = Pool(self._new_single_shard)
+        self.standalone = Pool(self._new_server, "shoal_server", "_shoal_empty_server")
+        self.clusters = Pool(self._new_cluster, "shoal_cluster", "shoal_redis_cluster")
+        self.plain_clusters = Pool(
+            partial(self._new_cluster, plain=True), "shoal_plain_cluster", "shoal_redis_plain"
+        )
+        self.single_shards: Pool[SingleShard] = Pool(
+            self._new_single_shard, "shoal_single_shard", "shoal_redis_sentinel"
+        )
+        self._pools: list[Pool[Any]] = [
+            self.standalone,
+            self.clusters,
+            self.plain_clusters,
+            self.single_shards,
+        ]
         for cleanup in (
-            self.standalone.stop,
-            self.clusters.stop,
-            self.plain_clusters.stop,
-            self.single_shards.stop,
+            *(pool.stop for pool in self._pools),
             self._environment.undo,
             self._client_cleanup.close,
         ):
@@ -102,14 +130,27 @@ class Servers:
 
     def start_service(self, port: int, variables: Iterable[str]) -> None:
         """Start the server now, for tests that find it without a fixture."""
-        self._port, self._is_service = port, True
+        self._port = port
         try:
-            url = self.standalone.get(Marker()).url
-            for name in variables:
-                self._environment.setenv(name, url)
-                self._variables[name] = url
+            if port:
+                self._serve(self.standalone.fixture)
+            for variable in variables:
+                name, _, fixture = variable.partition("=")
+                self._variables[name] = self._serve(fixture or self.standalone.fixture)
+                self._environment.setenv(name, self._variables[name])
         except (Error, OSError, ValueError) as problem:
             raise pytest.UsageError(f"cannot start Shoal: {problem}") from problem
+
+    def _serve(self, fixture: str) -> str:
+        """Start a fixture's nodes. The URL leads to the database that its client fixture uses."""
+        pools = {pool.fixture: pool for pool in self._pools}
+        if (pool := pools.get(fixture)) is None:
+            raise pytest.UsageError(f"--shoal-env=NAME= takes one of {', '.join(pools)}, not {fixture}")
+        pool.is_service = True
+        group = pool.get(Marker())
+        if pool is self.single_shards:
+            return str(group.stable_url(0))
+        return str(group.stable_url() if pool is self.plain_clusters else group.url)
 
     def restore_variables(self) -> None:
         """Undo another plugin's changes to the variables of --shoal-env, unless Django has read them."""
@@ -124,8 +165,8 @@ class Servers:
 
     def _check_variables(self) -> None:
         """Stop before a test can flush another server. Another database or scheme is harmless."""
-        for name in self._variables:
-            if not re.search(rf":{self.standalone.get(Marker()).port}\b", os.environ.get(name, "")):
+        for name, url in self._variables.items():
+            if not re.search(rf":{urlsplit(url).port}\b", os.environ.get(name, "")):
                 raise pytest.UsageError(
                     f"{name} was changed after --shoal-env set it, so the tests would use another server;"
                     " remove the other setting from conftest.py, pytest-env or .env"
@@ -133,22 +174,29 @@ class Servers:
 
     def cluster_client(self, cluster: Cluster) -> redis.RedisCluster:
         """Share a client until the nodes are replaced or a test closes it. A new one must run COMMAND."""
-        pids = [node.pid for node in cluster.nodes]
-        if (
-            self._client is None
-            or pids != self._client_pids
-            or self._client.nodes_manager.default_node is None
-        ):
+        key = [node.pid for node in cluster.nodes], self.marker.client
+        if self._client is None or key != self._client_key or self._client.nodes_manager.default_node is None:
             self._client_cleanup.close()
-            self._client, self._client_pids = self._client_cleanup.enter_context(cluster.client()), pids
+            self._client = self._client_cleanup.enter_context(cluster.client(**self.marker.client))
+            self._client_key = key
         return self._client
 
     def pytest_runtest_setup(self, item: pytest.Item) -> None:
-        marker, fixtures = read_marker(item), getattr(item, "fixturenames", ())
-        self.standalone.begin_test(marker.for_server(), must_be_empty="_shoal_empty_server" in fixtures)
-        self.clusters.begin_test(marker, must_be_empty="shoal_redis_cluster" in fixtures)
-        self.plain_clusters.begin_test(marker, must_be_empty="shoal_redis_plain" in fixtures)
-        self.single_shards.begin_test(marker, must_be_empty="shoal_redis_sentinel" in fixtures)
+        self.marker, fixtures = read_marker(item), getattr(item, "fixturenames", ())
+        for pool in self._pools:
+            pool.begin_test(self.marker.for_server() if pool is self.standalone else self.marker, fixtures)
+
+    @pytest.hookimpl(wrapper=True, specname="pytest_runtest_call")
+    def pytest_notice_missed_faults(self, item: pytest.Item) -> Generator[None, None, None]:
+        fixtures = getattr(item, "fixturenames", ())
+        others = {pool: group for pool in self._pools if (group := pool.bystander(fixtures))}
+        services = [pool.service for pool in self._pools if others and pool.is_service]
+        before = count_commands(services)
+        yield
+        if not any(map(is_manipulated, services)):
+            for pool, group in others.items():
+                if is_manipulated(group) and count_commands(services) > before:
+                    object_to(item, pool.fixture, group, is_marked=pool.is_service)
 
     @pytest.hookimpl(wrapper=True)
     def pytest_runtest_makereport(
@@ -157,29 +205,33 @@ class Servers:
         report = yield
         if report.failed:
             fixtures = getattr(item, "fixturenames", ())
-            if ("shoal_server" in fixtures or self._is_service) and (text := self.standalone.report()):
-                report.sections.append(("Shoal server", text))
-            if "shoal_cluster" in fixtures and (text := self.clusters.report()):
-                report.sections.append(("Shoal cluster", text))
-            if "shoal_plain_cluster" in fixtures and (text := self.plain_clusters.report()):
-                report.sections.append(("Shoal plain cluster", text))
-            if "shoal_single_shard" in fixtures and (text := self.single_shards.report()):
-                report.sections.append(("Shoal single shard", text))
+            for pool in self._pools:
+                if (pool.fixture in fixtures or pool.is_service) and (text := pool.report()):
+                    report.sections.append((pool.fixture.replace("_", " ").capitalize(), text))
         return report
+
+    def _arguments(self, marker: Marker) -> dict[str, Any]:
+        """`marker` may be the equal one of an earlier test, which pytest has cached."""
+        return {
+            "password": marker.password,
+            "config": {**self._directives, **marker.config},
+            "snapshot": self.marker.snapshot,
+            "follow_clock": self.marker.follow_clock,
+        }
 
     def _new_server(self, marker: Marker) -> Server:
         port = self._port if marker == Marker() else 0
-        return Server(port=port, password=marker.password, config={**self._directives, **marker.config})
+        return Server(port=port, **self._arguments(marker))
 
     def _new_cluster(self, marker: Marker, *, plain: bool = False) -> Cluster:
-        if marker.witnesses or marker.durable:
-            pytest.fail("witnesses= and durable= are only for shoal_single_shard", pytrace=False)
+        if marker.witnesses:
+            pytest.fail("witnesses= is only for shoal_single_shard", pytrace=False)
         return Cluster(
             primaries=marker.primaries,
             replicas=1 if marker.replicas is None else marker.replicas,
             plain=plain,
-            password=marker.password,
-            config={**self._directives, **marker.config},
+            durable=marker.durable,
+            **self._arguments(marker),
         )
 
     def _new_single_shard(self, marker: Marker) -> SingleShard:
@@ -187,8 +239,8 @@ class Servers:
             replicas=2 if marker.replicas is None else marker.replicas,
             witnesses=marker.witnesses,
             durable=marker.durable,
-            password=marker.password,
-            config={**self._directives, **marker.config},
+            plain=self.single_shards.is_service,
+            **self._arguments(marker),
         )
 
 

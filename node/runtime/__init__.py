@@ -2,6 +2,7 @@
 
 - `main.py` and `startup.py` start `shoal-server`. Read them, then `node.py`, which performs the effects.
 - `launcher.py` forks several nodes for a local cluster.
+- `embedded.py`, `embedded_clock.py` and `embedded_resets.py` serve the owner of an embedded node.
 - `cluster_driver.py` feeds bus events and ticks to the cluster state machine.
 - `migration_driver.py` runs atomic slot migrations.
 - `apply_config.py` applies the directives that need a socket, a file or the process.

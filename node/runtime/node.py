@@ -163,6 +163,7 @@ class NodeRuntime:
         trio.socket.set_custom_hostname_resolver(Resolver())
         if is_embedded := "SHOAL_EMBEDDED" in os.environ:
             from shoal.node.runtime.embedded import ControlChannel, exit_with_owner
+            from shoal.node.runtime.embedded_clock import EmbeddedClock
 
             exit_with_owner()
         self.server.begin_loading()
@@ -170,6 +171,7 @@ class NodeRuntime:
         async with trio.open_nursery() as unguarded:
             self.nursery = nursery = cast(trio.Nursery, GuardedNursery(unguarded, self.server.context.stop))
             self.reactor = Reactor(self.server, self, nursery)
+            owner_clock = EmbeddedClock(self.reactor) if is_embedded else None
             self.bus = Bus(self.cluster_driver, nursery, BusGuard(self.server.config, certificates, self.log))
             self.migrations = MigrateConnections(self.server, self.reactor, nursery, certificates)
             self.primary_connection = PrimaryConnection(self.server, self.reactor, nursery, certificates)
@@ -204,10 +206,9 @@ class NodeRuntime:
             for kind in sockets.kinds:
                 self.log.notice(f"Ready to accept connections {kind}")
             systemd.report(self.server.config.supervised, systemd.READY)
-            if is_embedded:
-                await ControlChannel(
-                    self.server, self.reactor, self.cluster_driver, self.primary_connection, shared_port
-                ).run()
+            if owner_clock is not None:
+                links = self.cluster_driver, self.primary_connection, self.plain_links
+                await ControlChannel(self.server, self.reactor, *links, shared_port, owner_clock).run()
         return self.exit_status
 
     async def _share_port(self, tls: TlsClients) -> SharedPort | None:

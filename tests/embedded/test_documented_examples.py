@@ -27,7 +27,7 @@ def test_the_failover_in_five_lines_and_the_recipes_pass(tmp_path: Path) -> None
     extract("tests-and-ci.md", tmp_path)
     extract("recipes.md", tmp_path)
     assert len((tmp_path / "test_failover.py").read_text().splitlines()) == 5
-    assert "11 passed" in run_pytest(tmp_path)
+    assert "14 passed" in run_pytest(tmp_path)
 
 
 @pytest.mark.smoke

@@ -77,6 +77,33 @@ def test_the_stable_url_leads_to_the_plain_node_after_each_fault() -> None:
             check()
 
 
+@pytest.mark.filterwarnings("error::UserWarning")
+def test_primary_of_warns_if_the_key_is_only_in_another_database() -> None:
+    with shoal.Cluster(replicas=0, plain=True) as cluster:
+        owner = cluster.primary_of("key")
+        with cluster.plain_client() as client, cluster.plain_client(0) as spread:
+            client.set("key", 1)
+            with pytest.warns(UserWarning, match=r"primary_of_database\(1\)"):
+                assert cluster.primary_of("key") is owner
+            spread.set("key", 1)
+            assert cluster.primary_of("key") is owner
+
+
+def test_a_partition_cuts_forwarded_commands() -> None:
+    with shoal.SingleShard(replicas=1, plain=True) as shard, shard.primary.client(db=1) as direct:
+        with shard.plain_client() as client:
+            assert client.incr("count") == 1
+            shard.partition(shard.plain_node)
+            connection = client.connection_pool.get_connection()
+            connection.send_command("INCR", "count")
+            connection.can_read(0.2)
+            assert direct.get("count") == b"1"
+        shard.heal()
+        shard.wait_ok(DEADLINE_SECONDS)
+        with shard.plain_client() as client:
+            assert client.incr("count") > 1
+
+
 def test_a_witness_is_the_entry_of_its_single_shard() -> None:
     with shoal.SingleShard(replicas=0, witnesses=1, plain=True) as shard:
         assert shard.plain_node is shard.nodes[1]

@@ -37,6 +37,14 @@ def set_idle_seconds(database: Database, key: bytes, seconds: int) -> None:
         database.store.set_last_access(key, keyspace.steady_ms - min(seconds, MAX_IDLE_SECONDS) * 1000, NEW)
 
 
+def age_keys(database: Database, milliseconds: int) -> None:
+    """Add to the idle time of every key."""
+    store, earliest_ms = database.store, database.keyspace.steady_ms - MAX_IDLE_SECONDS * 1000
+    for key in database.keys():  # noqa: SIM118
+        if (access := store.last_access(key)) is not None:
+            store.set_last_access(key, max(access[0] - milliseconds, earliest_ms), access[1])
+
+
 def set_frequency(database: Database, key: bytes, count: int) -> None:
     """Set the key's LFU counter. Does nothing without an LFU policy."""
     if database.keyspace.lfu_settings is not None:

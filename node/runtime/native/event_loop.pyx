@@ -76,7 +76,8 @@ cdef class EventLoop:
     cdef Py_ssize_t _read_bytes
 
     cdef bint _needs_full_turn, _wants_turn
-    cdef int64_t _wall_ahead_ns, _steady_ahead_ns
+    cdef int64_t _wall_ahead_ms, _steady_ahead_ns
+    cdef object _stopped_ms
     cdef int64_t _turn_ms, _bytes_since_full_turn
     cdef int64_t _yield_at_ns  # when a task is due; UNKNOWN after each full turn
     cdef int64_t _job_at_ns, _asked_at_ns  # the latter is UNKNOWN after Python has run
@@ -105,7 +106,8 @@ cdef class EventLoop:
         cdef int count
         self._needs_full_turn, self._wants_turn, self._yield_at_ns = True, self._server.wants_turn, UNKNOWN
         self._asked_at_ns = UNKNOWN
-        self._wall_ahead_ns, self._steady_ahead_ns = clock.offsets_ns()  # only another task changes them
+        # Only another task changes these.
+        self._wall_ahead_ms, self._stopped_ms, self._steady_ahead_ns = clock.settings()
         while True:
             if lingers and not self._wants_turn:
                 count = self._poller.linger(now_ns)
@@ -154,7 +156,7 @@ cdef class EventLoop:
         return until_ns - now_ns
 
     cdef int _turn(self, int count) except -1:
-        cdef int64_t now_ms = (_read_ns(CLOCK_REALTIME) + self._wall_ahead_ns) // 1_000_000
+        cdef int64_t now_ms = _read_ns(CLOCK_REALTIME) // 1_000_000 + self._wall_ahead_ms
         cdef bint is_full = self._needs_full_turn or self._bytes_since_full_turn > MAX_QUICK_BYTES
         cdef bint ran_jobs = False
         cdef int index
@@ -165,7 +167,8 @@ cdef class EventLoop:
         else:
             self._quick_turns += 1
             if now_ms != self._turn_ms:
-                self._input.set_clocks(now_ms, (_steady_ns() + self._steady_ahead_ns) // 1_000_000)
+                wall_ms = now_ms if self._stopped_ms is None else self._stopped_ms
+                self._input.set_clocks(wall_ms, (_steady_ns() + self._steady_ahead_ns) // 1_000_000)
         self._turn_ms = now_ms
         self._needs_full_turn = self._input.dispatcher.needs_full_turn = False
         for index in range(count):

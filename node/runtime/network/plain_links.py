@@ -4,7 +4,9 @@ from __future__ import annotations
 
 import socket
 import struct
+from collections.abc import Iterable
 from contextlib import suppress
+from typing import TYPE_CHECKING, cast
 
 import trio
 
@@ -17,7 +19,12 @@ from shoal.node.runtime.network.tls.clients import TlsConnection
 from shoal.node.runtime.system import SYSTEM, System
 from shoal.node.server.cluster.peer_links import reply_timeout_ms
 from shoal.node.server.state.effects import ClosePlainLink, OpenPlainLink
+from shoal.node.server.state.session import Session
 
+if TYPE_CHECKING:
+    from shoal.node.server.plain.link import Link
+
+_PARTITIONED = "it is behind a simulated partition"
 KEEPALIVE_SECONDS = 15
 """A client that waits in BLPOP sends nothing, and would never notice that its link was cut."""
 
@@ -27,6 +34,18 @@ class PlainLinks:
         self._reactor, self._server = reactor, reactor.server
         self._certificates, self._system = certificates, system
         self._attempts: dict[int, trio.CancelScope] = {}
+        self._unreachable_ids: set[str] = set()
+
+    def simulate_partition(self, node_ids: Iterable[str]) -> None:
+        """Close the links to these nodes, and open no new ones."""
+        self._unreachable_ids = set(node_ids)
+        for connection in list(self._reactor.connections.values()):
+            if self._is_cut(connection.session):
+                cast("Link", connection.session.link).close(_PARTITIONED)
+                self._reactor.finish_turn()
+
+    def _is_cut(self, session: Session) -> bool:
+        return session.link is not None and cast("Link", session.link).node.id in self._unreachable_ids
 
     def perform(self, effect: OpenPlainLink | ClosePlainLink) -> None:
         if isinstance(effect, OpenPlainLink):
@@ -62,6 +81,9 @@ class PlainLinks:
             return
         assert session.link is not None
         self._system.update_clocks(self._server.keyspace)
+        if sock is not None and self._is_cut(session):
+            sock.close()
+            sock, problem = None, _PARTITIONED
         if sock is None:
             session.link.close(problem)
         else:

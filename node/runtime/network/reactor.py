@@ -103,6 +103,8 @@ class Reactor:
         """If False, every turn of the compiled loop ends with `finish_turn`."""
         self.is_resting = False
         """If so, the node must see every turn. See `rest.py`."""
+        self.before_turn: Callable[[Iterable[tuple[int, int]]], None] | None = None
+        """Set while an embedded node follows its owner's clock. The compiled loop then stays unused."""
         self._alarm: trio.CancelScope | None = None
         """Ends the wait for input, while there is one."""
         self._event_loop: EventLoop | None = None
@@ -122,7 +124,7 @@ class Reactor:
             else:
                 await self._sleep()
                 lingers = perf_counter() - left < LINGER_SECONDS
-            if self._event_loop is not None:
+            if self._event_loop is not None and self.before_turn is None:
                 lingers = self._event_loop.serve(STAY_SECONDS, lingers, others)
             else:
                 lingers = self._serve(STAY_SECONDS, lingers)
@@ -171,6 +173,8 @@ class Reactor:
         instead of once per client, which saves a tenth of the cost of a small command.
         """
         server = self.server
+        if self.before_turn is not None:
+            self.before_turn(ready)
         server.begin_turn(*self._system.both_ms())
         busy = server.input.busy
         received: list[tuple[Session, bytes]] = []

@@ -10,20 +10,25 @@ from time import monotonic_ns, time_ns
 
 _STARTED_AHEAD_NS = time_ns() - monotonic_ns()
 _wall_ahead_ms = 0
+_stopped_ms: int | None = None
 
 
-def set_ahead(milliseconds: int) -> None:
-    """Run the wall clock ahead of the system's, so that a test need not wait for an expiry."""
-    global _wall_ahead_ms
-    _wall_ahead_ms = milliseconds
+def simulate(*, ahead_ms: int = 0, stopped_ms: int | None = None) -> None:
+    """For tests: run the wall clock ahead of the system's or behind it, or stop it at a Unix time."""
+    global _wall_ahead_ms, _stopped_ms
+    _wall_ahead_ms, _stopped_ms = ahead_ms, stopped_ms
+
+
+def real_ms() -> int:
+    return time_ns() // 1_000_000
 
 
 def unix_ms() -> int:
-    return time_ns() // 1_000_000 + _wall_ahead_ms
+    return unix_us() // 1000
 
 
 def unix_us() -> int:
-    return time_ns() // 1_000 + _wall_ahead_ms * 1000
+    return time_ns() // 1_000 + _wall_ahead_ms * 1000 if _stopped_ms is None else _stopped_ms * 1000
 
 
 def steady_ms() -> int:
@@ -32,9 +37,12 @@ def steady_ms() -> int:
 
 def both_ms() -> tuple[int, int]:
     """Return `unix_ms` and `steady_ms`. Inlined because every turn needs both."""
-    return time_ns() // 1_000_000 + _wall_ahead_ms, (monotonic_ns() + _STARTED_AHEAD_NS) // 1_000_000
+    return (
+        time_ns() // 1_000_000 + _wall_ahead_ms if _stopped_ms is None else _stopped_ms,
+        (monotonic_ns() + _STARTED_AHEAD_NS) // 1_000_000,
+    )
 
 
-def offsets_ns() -> tuple[int, int]:
-    """How far the wall clock and the steady clock are ahead of the system's real time and monotonic time."""
-    return _wall_ahead_ms * 1_000_000, _STARTED_AHEAD_NS
+def settings() -> tuple[int, int | None, int]:
+    """The arguments of `simulate`, and how many nanoseconds the steady clock is ahead of monotonic time."""
+    return _wall_ahead_ms, _stopped_ms, _STARTED_AHEAD_NS

@@ -205,7 +205,7 @@ class ClusterMode:
     def _step(self, event: Event) -> list[Effect]:
         self.has_stepped = self._is_topology_stale = True
         keyspace, was_durable = self._context.keyspace, self.machine.terms is not None
-        effects = self.machine.step(event, keyspace.steady_ms, keyspace.now_ms)
+        effects = self.machine.step(event, keyspace.steady_ms, self._context.bus_ms)
         if effects and isinstance(event, (Tick, Reset)) and ResetDataset() in effects:
             effects.remove(ResetDataset())
             self._replication.discard_dataset()

@@ -20,7 +20,7 @@ class HostProblems:
             context.record(Kind.DISK, f"cannot save nodes.conf: {nodes_file_error}")
         if context.gates.aof_error:
             context.record(Kind.DISK, f"cannot write the AOF: {context.gates.aof_error}")
-        offset_ms = context.keyspace.now_ms - context.keyspace.steady_ms
+        offset_ms = context.bus_ms - context.keyspace.steady_ms
         jump_ms = 0 if self._clock_offset_ms is None else offset_ms - self._clock_offset_ms
         self._clock_offset_ms = offset_ms
         if abs(jump_ms) >= CLOCK_JUMP_MS:

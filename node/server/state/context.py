@@ -57,6 +57,8 @@ class ServerContext:
         databases = config.cluster_databases if config.cluster_enabled else config.databases
         self.keyspace = Keyspace(databases, are_whole=config.cluster_whole_databases)
         self.keyspace.now_ms = self.keyspace.steady_ms = now_ms
+        self.has_test_clock = False
+        """Whether a test has set the wall clock."""
         self.datasets_received = 0
         """How often a full sync has replaced the dataset."""
         self.pops = RememberedPops()
@@ -104,6 +106,11 @@ class ServerContext:
         if self.cluster is not None:
             me = self.cluster.view.myself.id
             self.cluster.history.add(Note(kind, me, f"{me} {predicate}", slots), self.keyspace.steady_ms)
+
+    @property
+    def bus_ms(self) -> int:
+        """Unix time for the cluster bus, which ignores a test's clock. The steady one began at real time."""
+        return self.keyspace.steady_ms if self.has_test_clock else self.keyspace.now_ms
 
     def new_session_id(self) -> int:
         self.last_session_id += 1

@@ -1,0 +1,126 @@
+"""The wall clock of an embedded node. `cli/embedded/clock.py` describes the settings, and tells the time.
+
+Nobody announces that a test has moved its own clock. So a node that follows it asks before each turn.
+The rule: only a client's input takes the node from a faked time back to the real one.
+What goes wrong without it: between two blocks that are frozen in the past, a tick might expire all keys.
+"""
+
+from __future__ import annotations
+
+import json
+import socket
+import time
+from collections.abc import Iterable, Mapping
+from contextlib import suppress
+from typing import Any
+
+from shoal.node.dataset.eviction.last_access import age_keys
+from shoal.node.runtime.network.reactor import Reactor
+from shoal.node.runtime.process import clock
+from shoal.node.runtime.system import SYSTEM
+from shoal.node.server.jobs.schedule import NOW
+
+_ANSWER_SECONDS = 5
+_ANSWER_BYTES = 8
+_JUMP_MS = 500
+"""A followed clock that gains less than this on real time may just be running."""
+
+
+class EmbeddedClock:
+    def __init__(self, reactor: Reactor) -> None:
+        """Call this before loading, which drops the keys that have expired by this clock.
+
+        The control channel begins with a socket for questions. The first settings wait in that socket.
+        """
+        self._reactor, self._server = reactor, reactor.server
+        with socket.fromfd(0, socket.AF_UNIX, socket.SOCK_STREAM) as channel:
+            self._owner = socket.socket(fileno=socket.recv_fds(channel, 1, 1)[1][0])
+        self._owner.set_inheritable(False)
+        self._settings: Mapping[str, Any] = {}
+        self._is_faked = self._is_answer_late = False
+        self._last_ms = clock.both_ms()
+        self._configure(json.loads(self._owner.recv(4096)))
+
+    def apply(self, settings: Mapping[str, Any]) -> None:
+        if settings != self._settings:
+            before_ms = clock.unix_ms()
+            self._configure(settings)
+            self._catch_up(clock.unix_ms() - before_ms)
+            self._reactor.finish_turn()
+
+    def _configure(self, settings: Mapping[str, Any]) -> None:
+        self._settings, self._reactor.before_turn = settings, None
+        ahead_ms, set_ms, since = settings["ahead_ms"], settings["set_ms"], settings["running_since"]
+        self._server.context.has_test_clock = set_ms is not None or settings["follows"]
+        if since is not None:
+            passed_ms = round((time.clock_gettime(time.CLOCK_MONOTONIC) - since) * 1000)
+            clock.simulate(ahead_ms=set_ms + ahead_ms + passed_ms - clock.real_ms())
+        elif set_ms is not None:
+            clock.simulate(stopped_ms=set_ms + ahead_ms)
+        elif settings["follows"]:
+            self._reactor.before_turn = self._before_turn
+            self._follow(None)
+        else:
+            clock.simulate(ahead_ms=ahead_ms)
+        self._last_ms = clock.both_ms()
+        SYSTEM.update_clocks(self._server.keyspace)
+
+    def _catch_up(self, skipped_ms: int) -> None:
+        """Delete the expired keys, so that DBSIZE and notifications do not lag behind. Age the others."""
+        server = self._server
+        if server.loading or server.gates.is_script_suspended:
+            return
+        SYSTEM.update_clocks(server.keyspace)
+        server.active_expiry.run()
+        while server.active_expiry.next_ms == NOW:
+            server.active_expiry.run()
+        if skipped_ms > 0:
+            for database in server.keyspace.databases:
+                age_keys(database, skipped_ms)
+
+    # --- following ---------------------------------------------------------------------------------
+
+    def _before_turn(self, ready: Iterable[tuple[int, int]]) -> None:
+        self._follow(ready)
+        (wall_ms, steady_ms), self._last_ms = self._last_ms, clock.both_ms()
+        step_ms, passed_ms = self._last_ms[0] - wall_ms, self._last_ms[1] - steady_ms
+        if step_ms - passed_ms >= _JUMP_MS:
+            self._catch_up(step_ms)
+        elif self._is_faked and step_ms > 0:
+            self._catch_up(0)
+
+    def _follow(self, ready: Iterable[tuple[int, int]] | None) -> None:
+        asked_ms, ahead_ms = clock.real_ms(), self._settings["ahead_ms"]
+        if (told_ms := self._ask()) is None:
+            return
+        if not asked_ms - 1 <= told_ms <= clock.real_ms() + 1:
+            self._is_faked = True
+            clock.simulate(stopped_ms=told_ms + ahead_ms)
+        elif not self._is_faked or ready is None or any(self._has_input(fd) for fd, _ in ready):
+            self._is_faked = False
+            clock.simulate(ahead_ms=ahead_ms)
+
+    def _ask(self) -> int | None:
+        """An owner that stands in a debugger delays only one turn."""
+        with suppress(OSError):
+            if self._is_answer_late:
+                self._owner.settimeout(0)
+                self._owner.recv(_ANSWER_BYTES)
+            self._is_answer_late = True
+            self._owner.settimeout(_ANSWER_SECONDS)
+            self._owner.send(b"?")
+            if answer := self._owner.recv(_ANSWER_BYTES):
+                self._is_answer_late = False
+                return int.from_bytes(answer)
+        return None
+
+    def _has_input(self, fd: int) -> bool:
+        """Whether a client has sent something, directly or through a plain port."""
+        if (connection := self._reactor.connections.get(fd)) is None:
+            return False
+        session = connection.session
+        if session.is_replica_link or session.link or (session.is_of_node and not session.is_link):
+            return False
+        with suppress(OSError):
+            return session.is_tls or bool(connection.socket.recv(1, socket.MSG_PEEK))
+        return False

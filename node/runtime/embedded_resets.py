@@ -1,0 +1,50 @@
+"""What an embedded node does for a reset, beyond FLUSHALL. Commands could be paused, or refused."""
+
+from __future__ import annotations
+
+import json
+import os
+from collections.abc import Iterator, Mapping
+from contextlib import suppress
+from pathlib import Path
+from typing import Any
+
+from shoal.node.persistence.functions_payload import dump_functions
+from shoal.node.runtime.network.reactor import Reactor
+from shoal.node.server.config.config import DIRECTIVES
+
+_ACCESS = frozenset({"bind", "port", "dir", "requirepass", "masterauth", "masteruser"})
+"""A new process must be where its owner expects it, and let it in."""
+
+
+class Resets:
+    def __init__(self, reactor: Reactor) -> None:
+        self._reactor, self._server = reactor, reactor.server
+        config = self._server.config
+        self._first_values = {each.name: config.value(each) for each in DIRECTIVES.values() if each.mutable}
+        self._first_users = set(self._server.acl.lines)
+
+    def apply(self, requests: Mapping[str, Any]) -> None:
+        server = self._server
+        if path := requests.get("save_setup"):
+            with suppress(OSError):
+                Path(path).write_text(json.dumps([list(map(bytes.hex, each)) for each in self._setup()]))
+        if requests.get("unpause") and server.pause.operator_until_ms:
+            server.pause.operator_until_ms = 0
+            server.blocked.resume_paused()
+            self._reactor.turn([])
+
+    def _setup(self) -> Iterator[list[bytes]]:
+        """The commands that give a new process the scripts, functions, users and settings of this one."""
+        server, config = self._server, self._server.config
+        for body in server.scripts.cache.by_body:
+            yield [b"SCRIPT", b"LOAD", body]
+        if server.keyspace.functions:
+            yield [b"FUNCTION", b"RESTORE", dump_functions(server.keyspace.functions), b"REPLACE"]
+        for line in set(server.acl.lines) - self._first_users:
+            _, user, *rules = line.split(b" ")
+            if user != b"default":
+                yield [b"ACL", b"SETUSER", user, b"reset", *rules]
+        for name, value in self._first_values.items():
+            if name not in _ACCESS and config.value(DIRECTIVES[name]) != value:
+                yield [b"CONFIG", b"SET", name.encode(), os.fsencode(config.shown(name))]
