@@ -29,6 +29,7 @@ from shoal.node.server.clients.client_eviction import ClientEviction
 from shoal.node.server.clients.client_limits import ClientLimits
 from shoal.node.server.clients.postponed import PostponedCommands
 from shoal.node.server.clients.replies import Replies
+from shoal.node.server.clients.silent_entries import SilentEntries
 from shoal.node.server.clients.tracking import Tracking
 from shoal.node.server.cluster.cluster_mode import ClusterMode, KeyCounts
 from shoal.node.server.cluster.imported_keys import ImportedKeys
@@ -66,6 +67,7 @@ from shoal.node.server.reasons.table import REASONS
 from shoal.node.server.replay import Replay
 from shoal.node.server.replication import open_slot_encoding
 from shoal.node.server.replication.failover import FailoverState
+from shoal.node.server.replication.loading_replicas import LoadingReplicas
 from shoal.node.server.replication.replication import Replication
 from shoal.node.server.runner import CommandRunner
 from shoal.node.server.scripting.calls import ScriptCalls
@@ -165,6 +167,7 @@ class Server:
         self.replies = Replies(context, self.command_logs, self.tracking, self.pubsub, self._refuse_reply)
         self.blocked = BlockedClients(context, self.replies, self.run_pending)
         self.postponed = PostponedCommands(context, self.blocked)
+        self.silent_entries = SilentEntries(context)
 
     def _create_write_path(self, context: ServerContext) -> None:
         self.rdb = RdbState(context)
@@ -396,6 +399,7 @@ class Server:
 
     def _follow_cluster(self) -> None:
         self.shared_state.follow_cluster()
+        self.silent_entries.follow_cluster()
         for port in self._plain_ports:
             port.forwarding.follow_cluster()
 
@@ -562,6 +566,7 @@ class Server:
         )
         self.replication.on_acknowledged = self.slot_migrations.wake
         links = self.slot_migrations.links
+        self.replication.psync_server.loading_replicas = LoadingReplicas(links)
         cluster.trial_login = TrialLogin(context, links)
         self.shard_queries = ShardQueries(context, cluster.view, links, self.table, self.blocked)
         cluster.topology_watchers.append(self._follow_cluster)
