@@ -154,20 +154,15 @@ class NodeGroup(ABC):
     def reset(self) -> None:
         """Delete all keys or return to the snapshot, set the clock back and undo all faults.
 
-        Addresses, scripts, functions, users and settings stay. After a fault on a node, this replaces the
-        processes, which takes as long as a start.
+        The addresses stay. After a fault on a node, this replaces the processes, as slowly as a start.
         """
-        processes = self._processes
         self._read_snapshot()
-        with suppress(Error):  # clients can break a node too, for example with REPLICAOF or a setting
-            if self._has_faults:
-                for process in processes:
-                    process.prepare_for_crash()
-                self._rebuild()
-            self._clear()
-            return
-        for process in processes:
+        for process in self._processes:
             process.setup = None
+        if not self._has_faults:
+            with suppress(Error):  # clients can break a node too, for example with REPLICAOF
+                self._clear()
+                return
         self._rebuild()
         self._clear()
 
@@ -183,14 +178,14 @@ class NodeGroup(ABC):
 
     def _clear(self) -> None:
         for process in self._processes:
-            process.request(unpause=True)
-            process.restore_setup()
+            process.unpause_clients()
         self._flush()
         self._set_clock(Clock(self._follows_clock))
         # Without save rules, FLUSHALL leaves the file, and a restart would load it.
         if name := split_words(self._directives.get("dbfilename", "dump.rdb").encode())[0]:
             for process in self._processes:
-                (process.home / os.fsdecode(name)).unlink(missing_ok=True)
+                with suppress(FileNotFoundError):
+                    os.unlink(f"{process.home}/{os.fsdecode(name)}")
         self._fill()
         self._needs_rebuild = False
 
@@ -287,6 +282,21 @@ def adjust(group: NodeGroup, snapshot: Path | None, *, follow_clock: bool) -> bo
     for process in group._processes:
         process.is_manipulated = False
     return needs_reset
+
+
+def reset_between_tests(group: NodeGroup) -> None:
+    """Reset, and keep scripts, functions, users and settings even if a fault has cost the processes."""
+    if group._has_faults:
+        for process in group._processes:
+            process.prepare_for_crash()
+    setups = {process: process.setup for process in group._processes if process.setup}
+    group.reset()
+    for process, commands in setups.items():
+        for command in commands:
+            with suppress(Error):  # for example, a replica gets its functions from its primary
+                process.call(*command)
+    if setups:
+        group.reset()  # a setting that refuses writes must not reach the next test
 
 
 def processes_of(group: NodeGroup) -> list[NodeProcess]:

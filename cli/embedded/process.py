@@ -151,11 +151,10 @@ class NodeProcess:
             self.setup = [list(map(bytes.fromhex, command)) for command in json.loads(path.read_text())]
             path.unlink()
 
-    def restore_setup(self) -> None:
-        for command in self.setup or ():
-            with suppress(Error):  # for example, a replica gets its functions from its primary
-                self.call(*command)
-        self.setup = None
+    def unpause_clients(self) -> None:
+        if os.path.exists(note := f"{self.home}/clients-paused"):
+            os.unlink(note)
+            self.request(unpause=True)
 
     def kill(self) -> None:
         if self._child is not None:

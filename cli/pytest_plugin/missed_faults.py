@@ -11,7 +11,9 @@ import pytest
 from shoal.cli.embedded import Error
 from shoal.cli.embedded.group import NodeGroup, processes_of
 
-_OF_NODES = re.compile(r"cmdstat_(info|auth|hello|select|replconf|psync|(cluster|client)\b.*|.*\._.*)")
+_OF_NODES = re.compile(
+    r"cmdstat_(info|auth|hello|select|replconf|psync|shared-sync|(cluster|client)\b.*|.*\._.*)"
+)
 
 
 def count_commands(services: Iterable[NodeGroup]) -> int:

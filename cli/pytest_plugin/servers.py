@@ -15,7 +15,7 @@ import pytest
 
 from shoal.cli.embedded import Cluster, Error, Server, SingleShard
 from shoal.cli.embedded.directives import Config
-from shoal.cli.embedded.group import NodeGroup, adjust, is_started, start_while
+from shoal.cli.embedded.group import NodeGroup, adjust, is_started, reset_between_tests, start_while
 from shoal.cli.pytest_plugin.marker import Marker, read_marker
 from shoal.cli.pytest_plugin.missed_faults import count_commands, is_manipulated, object_to
 from shoal.node.resp.inline import UnbalancedQuotes, split_words
@@ -59,7 +59,7 @@ class Pool(Generic[Group]):
         self._is_cleared, self._marker = False, marker
         self._current = self._running.get(marker)
         if self.is_service and marker != Marker() and adjust(self.service, None, follow_clock=False):
-            self.service.reset()
+            reset_between_tests(self.service)
         if (group := self._current) is None:
             return
         if not is_started(group):
@@ -82,7 +82,7 @@ class Pool(Generic[Group]):
         """Reset, unless this test has already done so."""
         if not self._is_cleared:
             adjust(group, self._marker.snapshot, follow_clock=self._marker.follow_clock)
-            group.reset()
+            reset_between_tests(group)
             self._is_cleared = True
 
     def report(self) -> str:

@@ -8,6 +8,7 @@ What goes wrong without it: between two blocks that are frozen in the past, a ti
 from __future__ import annotations
 
 import json
+import re
 import socket
 import time
 from collections.abc import Iterable, Mapping
@@ -22,6 +23,10 @@ from shoal.node.server.jobs.schedule import NOW
 
 _ANSWER_SECONDS = 5
 _ANSWER_BYTES = 8
+_PEEKED_BYTES = 65536
+_COMMAND = re.compile(rb"\*\d+\r\n\$\d+\r\n(\S+)\r\n")
+_OF_NODES = re.compile(rb"AUTH|HELLO|PING|SELECT|CLIENT|CLUSTER|INFO|SHARED-SYNC|\w+\._\w+")
+"""Idle nodes send these, and without a cluster secret their connections look like those of clients."""
 _JUMP_MS = 500
 """A followed clock that gains less than this on real time may just be running."""
 
@@ -121,6 +126,10 @@ class EmbeddedClock:
         session = connection.session
         if session.is_replica_link or session.link or (session.is_of_node and not session.is_link):
             return False
+        if session.is_tls:
+            return True
         with suppress(OSError):
-            return session.is_tls or bool(connection.socket.recv(1, socket.MSG_PEEK))
+            if data := connection.socket.recv(_PEEKED_BYTES, socket.MSG_PEEK):
+                names = _COMMAND.findall(data)
+                return not names or not all(map(_OF_NODES.fullmatch, names))
         return False

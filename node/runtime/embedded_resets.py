@@ -23,6 +23,12 @@ class Resets:
         config = self._server.config
         self._first_values = {each.name: config.value(each) for each in DIRECTIVES.values() if each.mutable}
         self._first_users = set(self._server.acl.lines)
+        self._server.pause.on_client_pause = self._note_pause
+
+    def _note_pause(self) -> None:
+        """The owner looks for this file. Asking in every reset would make it four times as slow."""
+        with suppress(OSError):
+            Path(self._server.config.file or "").with_name("clients-paused").touch()
 
     def apply(self, requests: Mapping[str, Any]) -> None:
         server = self._server

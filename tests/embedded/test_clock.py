@@ -78,6 +78,7 @@ def test_the_server_follows_a_faked_clock(client, freeze) -> None:
         events.get_message(timeout=DEADLINE_SECONDS)
         with freeze(PAST):
             client.pipeline().set("key", 1).expireat("key", SECONDS + 60).execute()
+        client.ping()  # as another node would
         assert events.get_message(timeout=0.3) is None  # the node's ticks see the real time
         with freeze(PAST + timedelta(seconds=20)) as frozen:
             assert client.pttl("key") == 40_000

@@ -7,6 +7,7 @@ from pathlib import Path
 import pytest
 
 import shoal
+from shoal.cli.embedded.group import reset_between_tests
 from tests.embedded.projects import run_pytest, run_python
 from tests.patience import DEADLINE_SECONDS
 
@@ -42,7 +43,7 @@ def test_a_reset_removes_saved_keys_and_ends_a_pause_of_clients() -> None:
         assert client.keys() == []
 
 
-def test_a_reset_keeps_the_same_things_after_any_fault() -> None:
+def test_the_plugin_keeps_the_same_things_after_any_fault() -> None:
     with shoal.Server(password="secret") as server, server.client() as client:
         client.function_load(LIBRARY)
         digest = client.script_load("return 2")
@@ -51,9 +52,12 @@ def test_a_reset_keeps_the_same_things_after_any_fault() -> None:
         users = client.acl_list()
         for fault in (server.pause, server.kill, server.restart):
             fault()
-            server.reset()
+            reset_between_tests(server)
             assert (client.fcall("one", 0), client.evalsha(digest, 0), client.acl_list()) == (1, 2, users)
             assert client.info("memory")["maxmemory_policy"] == "allkeys-lru"
+        server.kill()
+        server.reset()
+        assert client.info("memory")["maxmemory_policy"] == "noeviction"
 
 
 @pytest.mark.parametrize(

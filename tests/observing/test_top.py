@@ -70,9 +70,12 @@ def test_a_session(terminal):
         terminal.resize(40, 24)
         top.send_signal(signal.SIGWINCH)
         terminal.expect(rf"> \S+:{first.port} +ok .*\n. \S+:{second.port} +ok")
-        terminal.resize(120, 30)
+        terminal.resize(70, 30)
         top.send_signal(signal.SIGWINCH)
         with skewed_load(cluster, key):
+            terminal.expect(rf"Hot keys *\n{key_slot(b'a')} ")
+            terminal.resize(120, 30)
+            top.send_signal(signal.SIGWINCH)
             terminal.expect(rf"Hot keys *\n{key_slot(b'a')} .*" + re.escape(r"\x1b]0;title\x07[red]{a}"))
             terminal.expect(rf"ops/s▼.*clients.*\n> \S+:{busy.port}", after="sss")
             terminal.expect(rf"ops/s▲.*\n.*\n.*\n. \S+:{busy.port}", after="r")

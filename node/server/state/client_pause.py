@@ -24,6 +24,7 @@ class Pause:
         self.until_ms = 0
         """The latest of the deadlines."""
         self.only_writes = True
+        self.on_client_pause: Callable[[], None] = lambda: None
 
     def _update_flags(self) -> None:
         self.until_ms = max(self.operator_until_ms, self.failover_until_ms, self.shutdown_until_ms)
@@ -31,6 +32,7 @@ class Pause:
 
     def extend(self, until_ms: int, *, only_writes: bool, steady_ms: int) -> None:
         """CLIENT PAUSE. If two pauses overlap, the later deadline and the stricter mode apply."""
+        self.on_client_pause()
         if self.operator_until_ms > steady_ms:
             self.only_writes = self.only_writes and only_writes
             self.operator_until_ms = max(self.operator_until_ms, until_ms)
