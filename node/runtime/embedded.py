@@ -4,7 +4,7 @@ The node's standard input is a socket to the process that owns it. Only the owne
 depend on passwords, ACL rules or client limits. Each line from the owner is a JSON object with all the
 conditions that the node must simulate:
 
-    {"ahead_ms": 60000, "unreachable": {"<node id>": 7001}, "paused": false}
+    {"clock": {...}, "unreachable": {"<node id>": 7001}, "paused": false}
 
 The node replies with an empty line once they apply. Its first reply also means that it is ready.
 """
@@ -22,12 +22,12 @@ from typing import TYPE_CHECKING
 import trio
 
 from shoal.node.runtime.cluster_driver import ClusterDriver
+from shoal.node.runtime.embedded_clock import EmbeddedClock
+from shoal.node.runtime.embedded_resets import Resets
 from shoal.node.runtime.network.cluster_bus import let_links_read
+from shoal.node.runtime.network.plain_links import PlainLinks
 from shoal.node.runtime.network.primary_connection import PrimaryConnection
 from shoal.node.runtime.network.reactor import Reactor
-from shoal.node.runtime.process import clock
-from shoal.node.runtime.system import SYSTEM
-from shoal.node.server.jobs.schedule import NOW
 from shoal.node.server.server import Server
 
 if TYPE_CHECKING:
@@ -60,14 +60,16 @@ class ControlChannel:
         reactor: Reactor,
         cluster: ClusterDriver,
         primary: PrimaryConnection,
+        plain_links: PlainLinks,
         shared_port: SharedPort | None,
+        clock: EmbeddedClock,
     ) -> None:
         self._server = server
         self._reactor = reactor
         self._cluster = cluster
         self._primary = primary
         self._shared_port = shared_port
-        self._ahead_ms = 0
+        self._plain_links, self._clock, self._resets = plain_links, clock, Resets(reactor)
 
     async def run(self) -> None:
         """Serve the owner. A pause is a blocking read: after SIGSTOP, the node could not exit by itself."""
@@ -85,28 +87,15 @@ class ControlChannel:
                 if self._shared_port is not None:
                     self._shared_port.note_faults(is_paused=host.is_asleep, unreachable=len(unreachable))
                 if not host.is_asleep:
-                    self._set_clock(conditions["ahead_ms"])
+                    self._clock.apply(conditions["clock"])
+                self._resets.apply(conditions)
                 channel.write(b"\n")
 
     def _partition(self, ports: Mapping[str, int]) -> None:
         self._cluster.simulate_partition(ports)
+        self._plain_links.simulate_partition(ports)
         self._primary.unreachable_ports = set(ports.values())
         link = self._server.replication.primary_link
         if link is not None and link.port in ports.values():
             link.drop("The primary is behind a simulated partition.")
             self._reactor.finish_turn()
-
-    def _set_clock(self, ahead_ms: int) -> None:
-        """Move the clock and delete the expired keys, so that DBSIZE and notifications do not lag behind."""
-        if ahead_ms == self._ahead_ms:
-            return
-        self._ahead_ms = ahead_ms
-        clock.set_ahead(ahead_ms)
-        server = self._server
-        if server.loading or server.gates.is_script_suspended:
-            return
-        SYSTEM.update_clocks(server.keyspace)
-        server.active_expiry.run()
-        while server.active_expiry.next_ms == NOW:
-            server.active_expiry.run()
-        self._reactor.finish_turn()
