@@ -15,6 +15,7 @@ from shoal.cli.diagnosis.rules import Diagnosis, with_sentences
 from shoal.cli.diagnosis.settings import examine_settings
 from shoal.cli.diagnosis.subjects import find_subject
 from shoal.cli.errors import CliError, ConnectionLostError
+from shoal.cli.local.ports import closed_ports
 from shoal.cli.network.addresses import Address
 from shoal.cli.network.client import Credentials
 from shoal.cli.observe.databases import database_rows
@@ -40,7 +41,10 @@ async def run_why(
     observer, findings = await _investigate(seed, credentials)
     survey = observer.survey
     if local := local_cluster(seed):
-        findings += (with_sentences(each, survey) for each in closed_plain_ports(survey, local, plain_port))
+        findings += (
+            with_sentences(each, survey)
+            for each in closed_plain_ports(survey, closed_ports(local), plain_port)
+        )
     if text is None:
         text = f"db{database}" if database and survey.topology.whole_databases else "cluster"
     subject = find_subject(survey, text, kind, database)

@@ -13,7 +13,7 @@ from shoal.cli.local.directives import values_of
 from shoal.cli.local.inventory import LocalServer, take_inventory
 from shoal.cli.local.shared_port import is_sharing
 from shoal.cli.local.state import LocalCluster
-from shoal.cli.network.addresses import BUS_PORT_OFFSET, DEFAULT_PORT, MAX_PORT
+from shoal.cli.network.addresses import BUS_PORT_OFFSET, DEFAULT_PORT, MAX_PORT, Address
 from shoal.cli.topology.databases import PLAIN_PORT, PLAIN_TLS_PORT
 
 _RANDOM_PORTS = range(10_000, 20_000)
@@ -53,6 +53,14 @@ def is_open(cluster: LocalCluster, port: int) -> bool:
     if port == url_port(cluster, cluster.directives) and is_sharing(cluster):
         return True
     return (node := node_at(cluster, port)) is not None and cluster.process_of(node).is_alive()
+
+
+def closed_ports(cluster: LocalCluster) -> dict[int, Address]:
+    """The plain ports that no running node has, by usual port."""
+    ports = {own: plain_port(cluster, own) for own in cluster.ports}
+    return {
+        own: Address(cluster.host, port) for own, port in ports.items() if port and not is_open(cluster, port)
+    }
 
 
 def plain_directive(cluster: LocalCluster) -> str:

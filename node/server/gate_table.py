@@ -181,7 +181,7 @@ GATES = (
                          only_if=lambda run: not run.script.flags & ScriptFlag.COMPATIBLE, rank=0)),
     Gate("one shard of several",
          lambda command: command.spec.needs_whole_database and not command.flag_bits & Flag.BLOCKING, None,
-         client=lambda c: c.is_link, script=InScript(ScriptChecks.check_whole)),
+         client=lambda c: c.is_link, script=InScript(ScriptChecks.check_whole), is_compiled=True),
     Gate("read-only script", MAY_WRITE, None, is_compiled=True,
          script=InScript("ERR Write commands are not allowed from read-only scripts.",
                          only_if=lambda run: run.read_only, rank=3)),

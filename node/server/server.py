@@ -34,6 +34,7 @@ from shoal.node.server.clients.tracking import Tracking
 from shoal.node.server.cluster.cluster_mode import ClusterMode, KeyCounts
 from shoal.node.server.cluster.imported_keys import ImportedKeys
 from shoal.node.server.cluster.layout_steps import LayoutSteps
+from shoal.node.server.cluster.loading_replicas import LoadingReplicas
 from shoal.node.server.cluster.migrate import KeysInFlight
 from shoal.node.server.cluster.migration.journal import Journal
 from shoal.node.server.cluster.migration.slot_migrations import SlotMigrations
@@ -67,7 +68,6 @@ from shoal.node.server.reasons.table import REASONS
 from shoal.node.server.replay import Replay
 from shoal.node.server.replication import open_slot_encoding
 from shoal.node.server.replication.failover import FailoverState
-from shoal.node.server.replication.loading_replicas import LoadingReplicas
 from shoal.node.server.replication.replication import Replication
 from shoal.node.server.runner import CommandRunner
 from shoal.node.server.scripting.calls import ScriptCalls
@@ -566,7 +566,7 @@ class Server:
         )
         self.replication.on_acknowledged = self.slot_migrations.wake
         links = self.slot_migrations.links
-        self.replication.psync_server.loading_replicas = LoadingReplicas(links)
+        cluster.loading_replicas = LoadingReplicas(links)
         cluster.trial_login = TrialLogin(context, links)
         self.shard_queries = ShardQueries(context, cluster.view, links, self.table, self.blocked)
         cluster.topology_watchers.append(self._follow_cluster)

@@ -37,6 +37,7 @@ from shoal.cluster.events import (
     Leave,
     MessageReceived,
     PublishToCluster,
+    ReplicaLoading,
     Replicate,
     ReplicationProgress,
     Reset,
@@ -60,6 +61,7 @@ from shoal.node.server.clients.postponed import PostponedCommands
 from shoal.node.server.clients.pubsub import PubSub
 from shoal.node.server.cluster.home_slots import check_no_database_stays
 from shoal.node.server.cluster.host_problems import HostProblems
+from shoal.node.server.cluster.loading_replicas import LoadingReplicas
 from shoal.node.server.cluster.outage import Outage
 from shoal.node.server.cluster.served_slots import ServedSlots
 from shoal.node.server.cluster.settings import CLUSTER_DIRECTIVES, apply_config
@@ -122,6 +124,8 @@ class ClusterMode:
         self.machine = machine
         self._replication = replication
         replication.psync_server.tell_cluster = self.step
+        self.loading_replicas: LoadingReplicas | None = None
+        """Set from the start until this node first serves."""
         self._propagation = propagation
         self._blocked_on_keys, self._postponed = blocked_on_keys, postponed
         self._pubsub = pubsub
@@ -194,6 +198,7 @@ class ClusterMode:
         self.report_progress()
         if isinstance(event, Tick):
             self._report_health()
+            self._wait_for_loading_replicas()
         self._context.effects += self._step(event)
         if isinstance(event, Tick):
             self.outage.update()
@@ -201,6 +206,16 @@ class ClusterMode:
             if self.trial_login is not None and (result := self.trial_login.poll()):
                 self._context.effects += self._step(result)
             self._publish_sentinel_events()
+
+    def _wait_for_loading_replicas(self) -> None:
+        if self.loading_replicas is None:
+            return
+        may_wait = self._replication.stamps.may_yield and not self.view.state_ok
+        unheard = [node for node in self.view.myself.replicas if may_wait and not node.data_received_ms]
+        if self.loading_replicas.ask(unheard):
+            self._context.effects += self._step(ReplicaLoading())
+        if self.view.state_ok:
+            self.loading_replicas = None
 
     def _step(self, event: Event) -> list[Effect]:
         self.has_stepped = self._is_topology_stale = True

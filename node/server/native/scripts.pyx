@@ -274,7 +274,11 @@ cdef class NativeScripts(Bridge):
             return False
         if load(self._session, DB) is not self._dispatcher.call.db or load(self._session, RESP) != 2:
             return False
-        if self._dispatcher.checks.served is None or not command.has_keys or run.spans_slots:
+        if self._dispatcher.checks.served is None:
+            return True
+        if not command.has_keys:
+            return not (run.caller.is_link and command.entry.spec.needs_whole_database)
+        if run.spans_slots:
             return True
         if run.slot is None:
             run.slot = request.slot

@@ -142,8 +142,9 @@ def outside_primary(parts: Parts, cluster: ClusterMode) -> str:
     return "follows a server outside the cluster" if is_following else ""
 
 
-def loading_replica(parts: Parts) -> str:
-    replicas = parts.replication.psync_server.loading_replicas
+@in_cluster
+def loading_replica(parts: Parts, cluster: ClusterMode) -> str:
+    replicas = cluster.loading_replicas
     awaited = replicas.awaited if replicas is not None else []
     return f"waits for its replica {awaited[0].id}, which may be loading newer data" if awaited else ""
 

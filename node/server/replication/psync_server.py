@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 
 from shoal.cluster.effects import Level
-from shoal.cluster.events import ReplicaAhead, ReplicaLoading
+from shoal.cluster.events import ReplicaAhead
 from shoal.cluster.state.markers import Term
 from shoal.cluster.state.view import Node
 from shoal.node.persistence.rdb_writer import has_expiring_fields, has_newer_types, needs_redis_8_8
@@ -14,7 +14,6 @@ from shoal.node.replication.stream import (
 )
 from shoal.node.resp.replies import CommandError, Reply
 from shoal.node.server.replication.full_sync_sender import FullSyncSender
-from shoal.node.server.replication.loading_replicas import LoadingReplicas
 from shoal.node.server.replication.stamps import REPLICA_IS_AHEAD, Stamps
 from shoal.node.server.state.command_entry import CommandEntry
 from shoal.node.server.state.context import ServerContext
@@ -31,9 +30,7 @@ class PsyncServer:
         self, context: ServerContext, stream: ReplicationStream, full_sync: FullSyncSender, stamps: Stamps
     ) -> None:
         self._context, self._stream, self._full_sync, self._stamps = context, stream, full_sync, stamps
-        self.tell_cluster: Callable[[ReplicaAhead | ReplicaLoading], None] = lambda event: None
-        self.loading_replicas: LoadingReplicas | None = None
-        """Set from the start of a cluster node until it first serves."""
+        self.tell_cluster: Callable[[ReplicaAhead], None] = lambda event: None
         self._by_session_id: dict[int, Replica] = {}
         self._last_ping_ms = context.keyspace.steady_ms
         self.alone_since_ms = context.keyspace.steady_ms
@@ -203,7 +200,6 @@ class PsyncServer:
     def tick(self, steady_ms: int) -> None:
         """Supervise and ping the replicas. Without replicas, free the backlog after `repl-backlog-ttl`."""
         config, stream = self._context.config, self._stream
-        self._wait_for_loading_replicas()
         if not stream.attached:
             is_expired = 0 < config.repl_backlog_ttl * 1000 < steady_ms - self.alone_since_ms
             if is_expired and stream.is_recording and not self._sends_markers:
@@ -217,17 +213,6 @@ class PsyncServer:
         if is_ping_due and stream.is_origin and not stream.is_frozen:
             self._last_ping_ms = steady_ms
             stream.forward(PING)
-
-    def _wait_for_loading_replicas(self) -> None:
-        if self.loading_replicas is None or self._context.cluster is None:
-            return
-        view = self._context.cluster.view
-        may_wait = self._stamps.may_yield and not view.state_ok
-        unheard = [node for node in view.myself.replicas if may_wait and not node.data_received_ms]
-        if self.loading_replicas.ask(unheard):
-            self.tell_cluster(ReplicaLoading())
-        if view.state_ok:
-            self.loading_replicas = None
 
     @property
     def _sends_markers(self) -> bool:
