@@ -1,4 +1,4 @@
-"""Copy function libraries for `shoal import`. They belong to no key, so MIGRATE leaves them out."""
+"""Copy function libraries for `shoal import` and `shoal restore`. DUMP and MIGRATE leave them out."""
 
 from __future__ import annotations
 
@@ -9,6 +9,8 @@ from shoal.cli.network.client import Client
 from shoal.cli.settings.reading import read_libraries, reason_of
 from shoal.cli.topology.discovery import Cluster
 
+_CONFLICT = "the target has another of that name; run again with --replace to overwrite it"
+
 
 async def copy_libraries(source: Client, cluster: Cluster, printer: Printer, *, replace: bool) -> bool:
     """Returns False if one is left out. The source keeps them, because all its databases share them."""
@@ -18,23 +20,29 @@ async def copy_libraries(source: Client, cluster: Cluster, printer: Printer, *, 
         if error.code == "NOPERM":  # any other error means a server without functions
             printer.warning(f"Any function libraries of {source.address} are left out: {error}")
         return True
-    targets = [cluster.connection(node.id) for node in cluster.view.primaries]
     copied = 0
     for name, code in libraries.items():
         try:
-            await _load(name, code, targets, replace=replace)
-            copied += 1
+            is_loaded, reason = await load_library(cluster, name, code, replace=replace), _CONFLICT
         except ReplyError as error:
-            printer.error(f"The function library {text_of(name)} is left out: {reason_of(error)}")
+            is_loaded, reason = False, reason_of(error)
+        copied += is_loaded
+        if not is_loaded:
+            printer.error(f"The function library {text_of(name)} is left out: {reason}")
     if copied:
         printer.line(f"Copied {count(copied, 'function library')}.")
     return copied == len(libraries)
 
 
-async def _load(name: bytes, code: bytes, targets: list[Client], *, replace: bool) -> None:
+async def load_library(
+    cluster: Cluster, name: bytes, code: bytes, *, replace: bool, dry_run: bool = False
+) -> bool:
+    """Give it to all primaries. Returns False, and changes none, if one keeps another of that name."""
+    targets = [cluster.connection(node.id) for node in cluster.view.primaries]
     present = {target: (await read_libraries(target, "LIBRARYNAME", name)).get(name) for target in targets}
-    if not replace and set(present.values()) - {None, code}:
-        raise ReplyError("the target has another of that name; run again with --replace to overwrite it")
-    for target in targets:
+    if (dry_run or not replace) and set(present.values()) - {None, code}:
+        return False
+    for target in () if dry_run else targets:
         if present[target] != code:  # with shared state, it may have arrived since
             await target.call("FUNCTION", "LOAD", "REPLACE", code)
+    return True

@@ -61,7 +61,8 @@ async def run_import(
         info = await _read_info(link)
         _check_both_ends(cluster, info, printer)
         await _refuse_cluster_as_source(cluster, link, info)
-        wanted = _choose_databases(source, keys_by_database(info), source_database, target_database)
+        indexed = (0, *await databases_with_definitions(link)) if "shoal_version" in info else (0,)
+        wanted = _choose_databases(source, keys_by_database(info), indexed, source_database, target_database)
         await cluster.require_database(wanted[0].target)
         transfers = [each for each in wanted if await cluster.has_database(each.target)]
         await _select(cluster, link, transfers[0])
@@ -72,7 +73,6 @@ async def run_import(
         room.require(printer, force=force)
         has_functions = await copy_libraries(link, cluster, printer, replace=options.replace)
         indexes, rules = IndexCopier(cluster, printer, replace=options.replace), RuleCopier(cluster)
-        indexed = (0, *await databases_with_definitions(link)) if "shoal_version" in info else (0,)
         for each in transfers:
             if each.source in indexed:
                 await _select(cluster, link, each)
@@ -111,13 +111,13 @@ async def run_import(
 
 
 def _choose_databases(
-    address: Address, sizes: Mapping[int, int], source: int | None, target: int | None
+    address: Address, sizes: Mapping[int, int], indexed: Sequence[int], source: int | None, target: int | None
 ) -> list[Transfer]:
     """All of them, unless a URL has a number."""
     if source is not None:
         return [Transfer(source, source if target is None else target, sizes.get(source, 0))]
     if target is None:
-        return [Transfer(index, index, keys) for index, keys in {0: 0, **sizes}.items()]
+        return [Transfer(index, index, sizes.get(index, 0)) for index in sorted({*indexed, *sizes})]
     if target and sizes.keys() - {0}:
         raise CliError(
             f"{address} has keys in {name_databases(sizes)}; say which one goes into database {target}, "

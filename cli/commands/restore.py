@@ -20,6 +20,7 @@ from shoal.cli.console.output import Printer, confirm, text_of
 from shoal.cli.console.wording import count
 from shoal.cli.errors import CliError, ReplyError
 from shoal.cli.file_checks import read_header
+from shoal.cli.function_libraries import load_library
 from shoal.cli.migration.arrivals import Arrivals, Batch, Sent, Tally, open_arrivals, print_result
 from shoal.cli.migration.key_mover import MigrateOptions
 from shoal.cli.migration.room import Room
@@ -29,6 +30,7 @@ from shoal.cli.network.addresses import Address
 from shoal.cli.network.blocking import BlockingClient
 from shoal.cli.network.client import Client, Command, Credentials, connected
 from shoal.cli.search_indexes import IndexCopier, databases_with_definitions, read_definitions
+from shoal.cli.settings.reading import read_libraries
 from shoal.cli.snapshot_server import loaded, read_formats
 from shoal.cli.topology.databases import name_databases
 from shoal.cli.topology.discovery import Cluster, expect_integer, expect_ok
@@ -52,7 +54,8 @@ async def run_restore(
     options: MigrateOptions,
     *,
     source: Path,
-    database: int | None,
+    source_database: int | None,
+    target_database: int | None,
     dry_run: bool,
     yes: bool,
     force: bool,
@@ -62,9 +65,9 @@ async def run_restore(
     slots = _owned_by(snapshots).bit_count()
     if 0 < slots < SLOT_COUNT:
         printer.warning(f"This backup lacks {count(SLOT_COUNT - slots, 'slot')}.")
-    sizes = {snapshot.path: _check_file(snapshot.path, printer) for snapshot in snapshots}
-    if database is not None:
-        sizes = _only(database, sizes, printer)
+    sizes = {snapshot.path: await _check_file(snapshot.path, printer) for snapshot in snapshots}
+    if choice := _choose(source_database, target_database):
+        sizes = _only(choice.source, sizes, printer)
     # A script gives --replace on purpose, so only a person is asked.
     asks = options.replace and not (dry_run or yes) and sys.stdin.isatty()
     if asks and not confirm(printer, f"Overwrite the keys of {seed} with {source}?", assume_yes=False):
@@ -72,7 +75,7 @@ async def run_restore(
         return 1
     async with open_any(seed, credentials) as cluster:
         _require_writable(cluster, printer)
-        used = {path: await _fitting(path, keys, cluster, printer) for path, keys in sizes.items()}
+        used = {path: await _fitting(path, keys, choice, cluster, printer) for path, keys in sizes.items()}
         parts = _plan(snapshots, last_wins=options.replace)
         room = Room(cluster, replace=options.replace, may_write=not dry_run)
         if await room.read_limits():
@@ -86,7 +89,7 @@ async def run_restore(
             try:
                 for part in parts:
                     printer.step(f"{'Comparing' if dry_run else 'Restoring'} {part.snapshot.path.name}")
-                    await restorer.restore(part, used[part.snapshot.path], only=database)
+                    await restorer.restore(part, used[part.snapshot.path], choice)
                 tally = Tally(held=restorer.restored) if dry_run else await arrivals.count()
             except CliError as problem:
                 partly = [] if dry_run else [_PARTLY_RESTORED]
@@ -95,26 +98,38 @@ async def run_restore(
     return 1 if printer.errors else 0
 
 
+class Choice(NamedTuple):
+    """The one database to restore, with its number on each side."""
+
+    source: int
+    target: int
+
+
+def _choose(source: int | None, target: int | None) -> Choice | None:
+    numbers = [each for each in (source, target) if each is not None]
+    return Choice(numbers[0], numbers[-1]) if numbers else None
+
+
 def _only(
     database: int, sizes: Mapping[Path, Mapping[int, int]], printer: Printer
 ) -> dict[Path, dict[int, int]]:
-    """Keep the database that the target's URL names."""
     present = {index for keys in sizes.values() for index in keys}
     if present and database not in present:
         raise CliError(
-            f"the backup has keys only in {name_databases(present)}; leave /{database} out of the URL"
+            f"the backup has data only in {name_databases(present)}, so nothing was restored",
+            [f"Name one, as in --from-database {min(present)}. For all, give no number, also in the URL."],
         )
     if others := present - {database}:
-        printer.warning(f"Leaving out {name_databases(others)}, because the URL ends in /{database}.")
+        printer.warning(f"Leaving out {name_databases(others)}, because you named database {database}.")
     return {path: {database: keys[database]} if database in keys else {} for path, keys in sizes.items()}
 
 
-async def _measure(part: Part, databases: Sequence[int], room: Room) -> None:
+async def _measure(part: Part, databases: Mapping[int, int], room: Room) -> None:
     password, slots = secrets.token_hex(), part.wanted_slots()
     with loaded(part.snapshot.path, password) as server:
         async with connected(server.address, Credentials(password=password)) as link:
-            for index in databases:
-                await room.measure(link, index, _slots_in(index, slots))
+            for index, into in databases.items():
+                await room.measure(link, index, _slots_in(index, slots), into=into)
 
 
 def _require_writable(cluster: Cluster, printer: Printer) -> None:
@@ -128,10 +143,15 @@ def _require_writable(cluster: Cluster, printer: Printer) -> None:
         raise CliError("Please fix your cluster problems first: see the report above, and shoal fix")
 
 
-async def _fitting(path: Path, keys: Mapping[int, int], cluster: Cluster, printer: Printer) -> list[int]:
-    """Return the snapshot's databases that the target has, and report the others."""
-    fitting = [index for index in keys if await cluster.has_database(index)]
-    if others := [index for index in keys if index not in fitting]:
+async def _fitting(
+    path: Path, keys: Mapping[int, int], choice: Choice | None, cluster: Cluster, printer: Printer
+) -> dict[int, int]:
+    """Map the snapshot's databases to those of the target, and report the keys that have no place there."""
+    if choice is not None:
+        await cluster.require_database(choice.target)
+        return dict.fromkeys(keys, choice.target)
+    fitting = {index: index for index in keys if await cluster.has_database(index)}
+    if others := [index for index in keys if keys[index] and index not in fitting]:
         printer.error(
             f"{path} has keys in {', '.join(f'db{index}' for index in others)}, which {cluster.seed} lacks. "
             f"Leaving out {count(sum(keys[index] for index in others), 'key')}; "
@@ -160,12 +180,15 @@ def _summarize(restorer: Restorer, tally: Tally, printer: Printer, *, dry_run: b
     printer.document({"restored_keys": total, "conflicts": keys, "dry_run": dry_run, **tally.fields()})
 
 
-def _check_file(snapshot: Path, printer: Printer) -> dict[int, int]:
-    """Return the number of keys in each database that has any."""
+async def _check_file(snapshot: Path, printer: Printer) -> dict[int, int]:
+    """Return the number of keys in each database that has keys, or search indexes of its own."""
     printer.step(f"Checking {snapshot.name}")
+    password = secrets.token_hex()
     try:
-        with loaded(snapshot, secrets.token_hex()) as server:
-            used = keys_by_database(parse_info(server.client.call("INFO", "keyspace").text))
+        with loaded(snapshot, password) as server:
+            async with connected(server.address, Credentials(password=password)) as link:
+                used = dict.fromkeys(await databases_with_definitions(link), 0)
+            used |= keys_by_database(parse_info(server.client.call("INFO", "keyspace").text))
         _copied_slots(snapshot, 0)
     except CliError as problem:
         raise CliError(f"{problem}; nothing was restored", problem.details) from problem
@@ -249,36 +272,37 @@ class Restorer:
         self.rules = RuleCopier(cluster)
         self.indexes = IndexCopier(cluster, printer, replace=options.replace, dry_run=dry_run)
 
-    async def restore(self, part: Part, databases: Sequence[int], *, only: int | None) -> None:
+    async def restore(self, part: Part, databases: Mapping[int, int], choice: Choice | None) -> None:
         password = secrets.token_hex()  # other users of this machine must not read the backup
         slots = part.wanted_slots()
         with loaded(part.snapshot.path, password) as (address, source, skipped_indexes):
-            await self._copy_libraries(source)
             async with connected(address, Credentials(password=password)) as link:
-                await self._copy_indexes(link, slots, only)
+                await self._copy_libraries(link)
+                await self._copy_indexes(link, slots, choice)
                 if skipped_indexes:
                     self.indexes.note_missed(
                         f"Any search indexes in {part.snapshot.path.name} are left out, because Shoal cannot "
                         "read their format. Create them with FT.CREATE."
                     )
-                for index in databases:
+                for index, into in databases.items():
                     if index and not _slots_in(index, slots):
                         continue
                     source.call("SELECT", index)
                     await link.select(index)
-                    await self._cluster.select(index)
-                    await self._copy_keys(source, link, index, _slots_in(index, slots))
+                    await self._cluster.select(into)
+                    await self._copy_keys(source, link, into, _slots_in(index, slots))
                     if not self._dry_run:
                         await self._copy_split_rules(link)
 
-    async def _copy_indexes(self, source: Client, slots: int, only: int | None) -> None:
+    async def _copy_indexes(self, source: Client, slots: int, choice: Choice | None) -> None:
         whole = [each for each in await databases_with_definitions(source) if _slots_in(each, slots)]
         for database in (0, *whole):
-            if only not in (None, database):
+            if choice and choice.source != database:
                 continue
+            into = choice.target if choice else database
             await source.select(database)
-            await self.indexes.copy(await read_definitions(source), database)
-            await self.indexes.copy_dictionaries(source, database)
+            await self.indexes.copy(await read_definitions(source), into)
+            await self.indexes.copy_dictionaries(source, into)
 
     async def _copy_split_rules(self, source: Client) -> None:
         """The payloads carry the other compaction rules."""
@@ -336,15 +360,8 @@ class Restorer:
                 expect_ok(reply, f"restoring {text_of(key)} on {target.address}")
         return existing
 
-    async def _copy_libraries(self, source: BlockingClient) -> None:
-        for library in source.call("FUNCTION", "LIST", "WITHCODE").items:
-            name, code = library.items[1].text, library.items[-1].data
-            for node in self._cluster.view.primaries:
-                target = self._cluster.connection(node.id)
-                match await target.call("FUNCTION", "LIST", "LIBRARYNAME", name, "WITHCODE"):
-                    case [[*_, existing]] if existing == code:
-                        pass
-                    case [_] if self._dry_run or not self._replace:
-                        self.conflicting_libraries.add(name)
-                    case _ if not self._dry_run:
-                        await target.call("FUNCTION", "LOAD", *self._replace, code)
+    async def _copy_libraries(self, source: Client) -> None:
+        replace = self._options.replace
+        for name, code in (await read_libraries(source)).items():
+            if not await load_library(self._cluster, name, code, replace=replace, dry_run=self._dry_run):
+                self.conflicting_libraries.add(text_of(name))

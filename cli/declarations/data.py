@@ -7,7 +7,7 @@ from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from shoal.cli.console.argument_values import one_server, path_name
+from shoal.cli.console.argument_values import natural, one_server, path_name
 from shoal.cli.console.output import Printer
 from shoal.cli.console.terminal import ask_password
 from shoal.cli.declarations.command import Command, Work
@@ -124,6 +124,7 @@ class Restore(Command):
         "  shoal restore 127.0.0.1:7000 /var/backups/cluster\n"
         "  shoal restore 6379 dump.rdb --dry-run\n"
         "  shoal restore redis://127.0.0.1:6379/1 /var/backups/cluster       only its database 1\n"
+        "  shoal restore redis://NEW/1 dump.rdb --from-database 0            its database 0, into 1\n"
         "The backup may come from any kind of server. A key that exists with another value is reported and\n"
         "kept, unless --replace is given."
     )
@@ -135,6 +136,9 @@ class Restore(Command):
         )
         add_option(
             parser, "dry-run", action="store_true", help="check the files and count the keys, change nothing"
+        )
+        parser.add_argument(
+            "--from-database", type=natural, metavar="N", help="restore only this one, into that of the URL"
         )
         add_option(parser, "yes", action="store_true", help="do not ask before --replace overwrites keys")
         _add_force(parser)
@@ -149,7 +153,8 @@ class Restore(Command):
             credentials,
             printer,
             migrate_options(options),
-            database=options.database,
+            source_database=options.from_database,
+            target_database=options.database,
             source=Path(options.directory),
             dry_run=options.dry_run,
             yes=options.yes,
