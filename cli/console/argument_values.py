@@ -6,7 +6,7 @@ import argparse
 from collections.abc import Sequence
 from fractions import Fraction
 
-from shoal.cli.network.addresses import Address, Seeds, join_seeds, parse_seeds
+from shoal.cli.network.addresses import HIDDEN_PASSWORD, Address, Seeds, join_seeds, parse_seeds
 from shoal.cluster.slots import SLOT_COUNT
 
 OMITTED_SEED = "\0"
@@ -108,7 +108,7 @@ def apply_url(url: Seeds, options: argparse.Namespace) -> None:
     options.tls |= url.tls
     if url.database or options.database is None:  # /0 does not override -n
         options.database = url.database
-    if url.password is not None:
+    if url.password is not None and not (url.password == HIDDEN_PASSWORD and options.password):
         options.user, options.password = url.user, url.password
     for option, path in url.tls_files.items():
         setattr(options, option, getattr(options, option) or path)

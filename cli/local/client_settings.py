@@ -6,14 +6,15 @@ from collections.abc import Mapping, Sequence
 from urllib.parse import quote, urlencode
 
 from shoal.cli.console.output import Printer
-from shoal.cli.network.addresses import Address
+from shoal.cli.network.addresses import HIDDEN_PASSWORD, Address
 
 _TLS_OPTIONS = {"ssl_ca_certs": "cacert", "ssl_certfile": "cert", "ssl_keyfile": "key"}
 
 
 def plain_url(address: Address, database: int, *, has_password: bool, tls_files: Mapping[str, str]) -> str:
     """redis-py reads its certificates from the URL, and so do the libraries on top of it."""
-    url = f"{'rediss' if tls_files else 'redis'}://{':...@' * has_password}{address}/{database}"
+    login = f":{HIDDEN_PASSWORD}@" * has_password
+    url = f"{'rediss' if tls_files else 'redis'}://{login}{address}/{database}"
     if not tls_files:
         return url
     options = {option: tls_files[file] for option, file in _TLS_OPTIONS.items()}

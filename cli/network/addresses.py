@@ -12,6 +12,8 @@ MAX_PORT = 65535
 BUS_PORT_OFFSET = 10000
 LOCAL_HOST = "127.0.0.1"
 DEFAULT_PORT = 6379
+HIDDEN_PASSWORD = "..."
+"""Stands for the password in a printed URL."""
 _PLAIN_SCHEMES = ("redis", "valkey")
 _TLS_SCHEMES = ("rediss", "valkeys")
 _TLS_FILES = {"ssl_ca_certs": "cacert", "ssl_certfile": "cert", "ssl_keyfile": "key"}

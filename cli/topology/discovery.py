@@ -188,12 +188,23 @@ async def open_cluster(seed: Address, credentials: Credentials) -> AsyncIterator
             await cluster.aclose()
 
 
+async def _require_info(connection: Client) -> None:
+    """Without it, the tool can use neither a standalone server nor a plain port."""
+    (reply,) = await connection.call_many([("INFO", "server")])
+    if isinstance(reply, ReplyError) and reply.code == "NOPERM":
+        raise NotInClusterModeError(
+            f"{connection.address} is a plain port or not in cluster mode, so the user must be allowed to "
+            "run INFO"
+        )
+
+
 async def read_node(connection: Client) -> LiveNode:
     """Read one node's view and key count. Raises NotInClusterModeError for a standalone server."""
     nodes, keys, info = await connection.call_many([("CLUSTER", "NODES"), ("DBSIZE",), ("CLUSTER", "INFO")])
     if isinstance(nodes, ReplyError):
         if "cluster support disabled" in str(nodes):
             await refuse_plain_port(connection)
+            await _require_info(connection)
             raise NotInClusterModeError(
                 f"{connection.address} is not in cluster mode, and this command needs a cluster",
                 ["Without a cluster, use shoal info, call, backup, restore, import, dashboard, top or why."],

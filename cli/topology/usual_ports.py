@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from contextlib import suppress
+from functools import partial
 
 from shoal.cli.console.output import text_of
 from shoal.cli.errors import CliError, ReplyError
@@ -34,14 +35,10 @@ async def usual_address(address: Address, credentials: Credentials) -> Address:
                 f"the shard behind the plain port {address} is down; give a node's usual port"
             ) from problem
         return address
-    failures = []
-    for candidate in candidates:
-        try:
-            if await _leads_to(candidate, credentials, info.get("run_id", "")):
-                return candidate
-            failures.append(f"{candidate} does not lead to the same cluster")
-        except CliError as failure:
-            failures.append(str(failure))
+    failures: list[str] = []
+    first_of = partial(_first_leading_to, info.get("run_id", ""), credentials, failures)
+    if found := await first_of(candidates) or await first_of(await _replicas(address, credentials)):
+        return found
     raise CliError(
         f"{address} is the plain port of a cluster, and this command must also reach its usual ports",
         [*failures, "Give a node's usual port, or run this where the nodes are. shoal cli needs neither."],
@@ -52,6 +49,19 @@ async def has_process(cluster: Cluster, run_id: str) -> bool:
     """Whether one of the nodes that answer has this run id."""
     infos = await for_each(cluster.view.nodes, lambda node: _read_info(cluster.connection(node.id), "server"))
     return any(info.get("run_id") == run_id for info in infos)
+
+
+async def _first_leading_to(
+    run_id: str, credentials: Credentials, failures: list[str], candidates: list[Address]
+) -> Address | None:
+    for candidate in candidates:
+        try:
+            if await _leads_to(candidate, credentials, run_id):
+                return candidate
+            failures.append(f"{candidate} does not lead to the same cluster")
+        except CliError as failure:
+            failures.append(str(failure))
+    return None
 
 
 async def _leads_to(address: Address, credentials: Credentials, run_id: str) -> bool:
@@ -74,15 +84,23 @@ async def _is_plain_port(link: Client, info: Mapping[str, str]) -> bool:
 
 
 async def _candidates(link: Client, info: Mapping[str, str], listener: str) -> list[Address]:
-    """That port on the given host and on the entry's own. The entry may also be a replica with another."""
+    """That port on the given host and on the entry's own."""
     (client,) = await link.call_many([("CLIENT", "INFO")])
     own = _fields(text_of(client), " ").get("laddr", "") if isinstance(client, bytes) else ""
     found = []
     for host in (link.address.host, own.rpartition(":")[0]):
         with suppress(ValueError):
             found.append(parse_address(f"{host}:{_usual_ports(info).get(listener)}"))
-    replicas = StandaloneNode(link.address, await _read_info(link, "replication")).replicas
-    return list(dict.fromkeys((*found, *(replica.address for replica in replicas))))
+    return list(dict.fromkeys(found))
+
+
+async def _replicas(address: Address, credentials: Credentials) -> list[Address]:
+    """In Shoal 0.3, INFO is that of the entry's primary. Ask last, because this waits for a primary."""
+    with suppress(CliError):
+        async with connected(address, credentials) as link:
+            node = StandaloneNode(address, await _read_info(link, "replication"))
+            return [replica.address for replica in node.replicas]
+    return []
 
 
 def _usual_ports(info: Mapping[str, str]) -> dict[str, str]:

@@ -10,8 +10,10 @@ import pytest
 from shoal import Server
 from shoal.cli.arguments import build_parser
 from shoal.cli.errors import CliError
+from shoal.cli.local.client_settings import plain_url
 from shoal.cli.main import main
 from shoal.cli.migration.importer import Importer
+from shoal.cli.network.addresses import Address
 from shoal.cli.running import parse_arguments
 from tests.cli.conftest import HOST, shoal, shoal_process
 from tests.cli.mock_server import mock_server, nodes_reply
@@ -199,6 +201,54 @@ def test_restore_changes_only_the_database_of_its_url(cluster, tmp_path):
     assert "only in databases 0, 1, 2, 3" in refusal("restore", url(entry, 5), tmp_path)
     assert "Restored 41 keys." in succeeds("restore", url(entry, 1), tmp_path)
     assert contents(cluster) == [{}, FILLED[1], {}, {}]
+
+
+def test_restore_gives_a_database_another_number_with_its_indexes(cluster, tmp_path):
+    entry = cluster.plain_node.plain_port
+    plain(entry, 0).execute_command("FT.CREATE", "books", "SCHEMA", "title", "TEXT")
+    plain(entry, 0).execute_command("FT.DICTADD", "words", "tide")
+    plain(entry, 0).hset("book", "title", "tides")
+    succeeds("backup", entry, tmp_path)
+    plain(entry).flushall()
+    assert "42 keys and 1 search index" in succeeds("restore", url(entry, 5), tmp_path, "--from-database", 0)
+    assert sizes(entry) == {5: 42} and not plain(entry, 0).execute_command("FT._LIST")
+    assert [each.id for each in plain(entry, 5).ft("books").search("tides").docs] == ["book"]
+    assert list(plain(entry, 5).execute_command("FT.DICTDUMP", "words")) == ["tide"]
+
+
+def test_the_indexes_of_a_database_without_keys_are_restored_and_imported(cluster, old, tmp_path):
+    plain(old, 6).execute_command("FT._SEPARATE")
+    plain(old, 6).execute_command("FT.CREATE", "books", "SCHEMA", "title", "TEXT")
+    succeeds("backup", old, tmp_path)
+    entry = cluster.plain_node.plain_port
+    for command in (("import", entry, "--from", old), ("restore", url(entry, 6), tmp_path)):
+        plain(entry).flushall()
+        succeeds(*command)
+        assert list(plain(entry, 6).execute_command("FT._LIST")) == ["books"]
+
+
+def test_a_restore_can_be_repeated_with_libraries_whose_names_differ_in_case(old, tmp_path):
+    plain(old).function_load(LIBRARY % 1)
+    plain(old).function_load(LIBRARY.replace("shop", "SHOP").replace("price", "cost") % 2)
+    succeeds("backup", old, tmp_path)
+    assert "Restored 80 keys" in succeeds("restore", old, tmp_path)
+
+
+def test_the_dots_in_a_printed_url_do_not_replace_the_password(monkeypatch):
+    printed = plain_url(Address(HOST, 6379), 1, has_password=True, tls_files={})
+    monkeypatch.setenv("REDISCLI_AUTH", "exported")
+    parser = build_parser()
+    for name, line in (FOR_ONE_DATABASE | FOR_ALL_DATABASES).items():
+        words = line.replace("URL", printed).split()
+        assert parse_arguments(parser, [name, *words]).password == "exported"
+        options = parse_arguments(parser, [name, "--user", "ada", "-a", "pw", *words])
+        assert (options.user, options.password) == ("ada", "pw")
+
+
+def test_a_user_without_info_is_told_so(cluster):
+    entry = cluster.plain_node.plain_port
+    plain(entry).execute_command("ACL", "SETUSER", "web", "on", ">pw", "~*", "+@all", "-@dangerous")
+    assert "must be allowed to run INFO" in refusal("info", f"redis://web:pw@{HOST}:{entry}/1")
 
 
 def test_a_tunnel_to_a_plain_port_does_not_lead_to_another_cluster_with_its_usual_port(cluster):
