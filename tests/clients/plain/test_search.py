@@ -29,6 +29,12 @@ def url(cluster):
     return cluster.plain_url()
 
 
+def select(connection):
+    connection.on_connect()
+    connection.send_command("SELECT", 1)
+    connection.read_response()
+
+
 def test_redis_om_finds_its_models_also_after_a_move(cluster, url):
     """The index is created as in the manual, because Migrator refuses such a URL without asking."""
     om = python_client("redis_om")
@@ -41,7 +47,9 @@ def test_redis_om_finds_its_models_also_after_a_move(cluster, url):
             class Meta:
                 database = connection
 
-        Person.db().execute_command(f"FT.CREATE {Person.Meta.index_name} {Person.redisearch_schema()}")
+        with redis.Redis(HOST, cluster.plain_node.plain_port, redis_connect_func=select) as selecting:
+            om.Migrator(conn=selecting).run()
+        om.Migrator(conn=connection).run()  # it drops an index that it has not created
         Person.add([Person(name="Ada", age=36), Person(name="Bo", age=9)])
         cluster.reshard(to=cluster.nodes[2], databases=[1])
         Person(name="Cy", age=31).save()
