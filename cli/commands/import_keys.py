@@ -103,6 +103,8 @@ async def run_import(
         printer.warning(f"{source} has keys in {', '.join(skipped)}; {limit}: these stay.")
         printer.line(f"{result} Left out {count(sum(skipped.values()), 'key')} of other databases.")
     else:
+        if sizes:
+            printer.line(f"{source} keeps {name_databases(sizes)}, because --from names one database.")
         print_result(printer, result)
     conflicts = [text_of(key) for key in importer.conflicts]
     fields = {"written_meanwhile": written, "skipped_keys": sum(skipped.values()), **tally.fields()}

@@ -77,7 +77,7 @@ class Command(Declaration):
         from shoal.cli.tls_choice import choose_tls
 
         self.prepare(options)
-        if options.database is not None and not self.reads_database:
+        if options.database and not self.reads_database:  # scripts end any URL in /0
             print_stderr(f"shoal {self.name} covers all databases, not only database {options.database}.")
         password = ask_password("") if options.askpass else options.password
         credentials = Credentials(options.user, password, tls=choose_tls(options))

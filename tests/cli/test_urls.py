@@ -84,6 +84,11 @@ def test_import_moves_only_the_database_of_its_urls(running, old, policy, source
     assert (sizes(old), sizes(running.plain_node.plain_port)) == ({left: 40}, {arrived: 40})
 
 
+def test_a_url_with_database_0_gets_a_note_only_if_keys_are_left_out(cluster, old, tmp_path):
+    assert shoal("backup", url(old, 0), tmp_path).err == ""
+    assert "keeps database 5" in succeeds("import", url(cluster.port, 6), "--from", url(old, 0))
+
+
 def test_import_does_not_guess_a_database(cluster, old):
     assert "say which one" in refusal("import", url(cluster.port, 6), "--from", old)
     assert "not serve database 16" in refusal("import", url(cluster.port, 16), "--from", url(old, 0))
