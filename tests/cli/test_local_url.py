@@ -84,6 +84,12 @@ def test_a_node_that_was_added_serves_the_url_with_tls_in_a_folder_with_a_long_n
     assert call(url, "PING") and shoal("status", url, "--json").document["url"] == url
 
 
+def test_the_url_leads_the_tool_to_a_cluster_without_any_primary(local):
+    url, _ = start(local, "--detach", "--primaries", 1, "--replicas", 1)
+    local.on_node("kill")
+    assert f"(using node {local.address(1)})" in shoal("check", url).out
+
+
 def test_a_node_that_was_removed_leaves_the_url_to_the_members(local):
     url, _ = start(local, *THREE)
     call(url, "SET", "key", "value")

@@ -9,7 +9,7 @@ import re
 from functools import cached_property
 
 from shoal.node.resp.parser import Arguments
-from shoal.node.resp.writer import encode_command
+from shoal.node.resp.writer import encode, encode_command
 from shoal.node.server.monitoring import cluster_info
 from shoal.node.server.plain import merges
 from shoal.node.server.plain.chosen_pipelines import Request
@@ -55,6 +55,9 @@ class ClusterInfo:
 
     def ask(self, client: PlainClient, entry: CommandEntry, argv: Arguments) -> None:
         data, wanted = encode_command(argv), [word.decode("latin-1").lower() for word in argv[1:]]
+        if wanted == ["server"] and not client.session.db.index:  # the tool needs it most without a primary
+            client.answer(encode(entry.handler(client.session, b"server"), client.session.resp))
+            return
         if not cluster_info.needs_all_nodes(wanted):
             client.start(Operation([Request(data, client.nearest_slot, False)]))
             return
