@@ -173,11 +173,11 @@ class ClientInput:
             session.pending = deque()
         else:
             share = deque(session.pending.popleft() for _ in range(COMMANDS_PER_CLIENT_PER_TURN))
-        out_bytes = session.out_bytes
+        count, out_bytes = len(share), session.out_bytes
         self.execute_share(session, share)
         session.pending.extendleft(reversed(share))
         if session.entry_id:
-            limit_burst(session, session.out_bytes - out_bytes)
+            limit_burst(session, count - len(share), session.out_bytes - out_bytes)
         self._after_share(session)
 
     def _after_share(self, session: Session) -> None:

@@ -28,6 +28,8 @@ NO_PRIMARY = "TRYAGAIN The shard has no primary yet"
 HELD = b"TRYAGAIN The command has to wait"
 """No client sees this: the entry asks again for as long as it gets it."""
 MAX_BURST_BYTES = 8 * 1024 * 1024
+BYTES_PER_RETURN = 64 * 1024
+"""The credit of a command that goes back, until it has run. Or a long backlog would go back many times."""
 _FOR_NOW = (b"MOVED ", b"ASK ", b"TRYAGAIN ", b"CLUSTERDOWN ", b"LOADING ", b"READONLY ", b"MASTERDOWN ")
 
 
@@ -64,14 +66,19 @@ def return_backlog(session: Session) -> None:
         session.divert = _skip_all
 
 
-def limit_burst(session: Session, reply_bytes: int) -> None:
+def limit_burst(session: Session, commands: int, reply_bytes: int) -> None:
     """Call this after a link's share of a turn. Once its backlog has had large replies, the rest goes back.
 
     An entry cannot know their size before, and must read on for its other clients. Now it can hold back the
     requests of a client that does not read.
     """
-    session.burst_bytes = session.burst_bytes + reply_bytes if session.has_input else 0
-    is_amid = session.transaction or session.asking or session.blocked or session.divert
+    if session.divert or not reply_bytes:
+        return
+    if session.burst_bytes < 0:
+        session.burst_bytes = min(session.burst_bytes + max(reply_bytes, commands * BYTES_PER_RETURN), 0)
+    else:
+        session.burst_bytes = session.burst_bytes + reply_bytes if session.has_input else 0
+    is_amid = session.transaction or session.asking or session.blocked
     if session.burst_bytes > MAX_BURST_BYTES and not (is_amid or session.subscriptions):
         session.burst_bytes = 0
         return_backlog(session)
@@ -101,7 +108,12 @@ def _node_to_try(context: ServerContext, text: bytes) -> bytes:
 
 def _skip_all(session: Session, argv: Arguments) -> None:
     session.send_bytes(b"%b%b %b\r\n" % (HANDED_BACK, NOWHERE, HELD))
-    session.divert = _skip_until_fence
+    session.divert = _skip_backlog
+
+
+def _skip_backlog(session: Session, argv: Arguments) -> None:
+    session.burst_bytes -= BYTES_PER_RETURN
+    _skip_until_fence(session, argv)
 
 
 def _skip_until_fence(session: Session, argv: Arguments) -> None:

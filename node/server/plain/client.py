@@ -41,7 +41,7 @@ from shoal.node.server.plain import merges
 from shoal.node.server.plain.chosen_pipelines import ClientPipeline, LinkPipeline, Request
 from shoal.node.server.plain.forwarding import Forwarding
 from shoal.node.server.plain.hang_up import PROMPT_MS, SILENCE_MS, HangUp
-from shoal.node.server.plain.link import Identity, Incarnation, Link, Refusal
+from shoal.node.server.plain.link import BACKLOG, Identity, Incarnation, Link, Refusal
 from shoal.node.server.plain.link_pool import LinkSet
 from shoal.node.server.plain.operation import Operation, Timeout, timeout_for
 from shoal.node.server.plain.receipts import Receipts
@@ -87,7 +87,7 @@ class PlainClient(ClientPipeline):
         self._hang_up = HangUp(forwarding, session)
         self._observed: tuple[Request | None, int] = None, 0
         """After its EOF: the first request, and when that has been so for too long."""
-        self._resumes_ms = 0
+        self._request_bytes_at_eof = 0
         self._recalled_from: Link | None = None
 
     # --- who the client is -------------------------------------------------------------------------
@@ -275,10 +275,7 @@ class PlainClient(ClientPipeline):
         session, hang_up = self.session, self._hang_up
         if hang_up.has_waited and self.end_if_abandoned():
             return
-        if hang_up.is_late:  # leave time for a reset
-            hang_up.is_late, self._resumes_ms = False, session.steady_ms + PROMPT_MS
-        if self._resumes_ms and session.steady_ms < self._resumes_ms:
-            self.forwarding.retry_at(self._resumes_ms, self.fell_quiet)
+        if hang_up.is_at_eof and hang_up.awaits_reset(self.fell_quiet):
             return
         self.is_paused, self._stuck_at, hang_up.has_waited = False, None, False
         hang_up.progress_ms = session.steady_ms
@@ -314,6 +311,8 @@ class PlainClient(ClientPipeline):
 
     def _set_aside(self, request: Request, refusal: Refusal) -> None:
         self._refusals[request] = refusal
+        if refusal is BACKLOG and request is self._stuck_at:  # a delay would put it behind all others again
+            self._stuck_at = None
         self._hang_up.has_waited |= self._is_wait(refusal)
         self.pause()
         if not self.in_flight:
@@ -336,17 +335,16 @@ class PlainClient(ClientPipeline):
 
     def retry(self) -> None:
         waiting = [request for request in self.requests if request.reply is None]
-        if self.in_flight or not waiting or self.end_if_abandoned():
+        if self.in_flight or not waiting or not self._is_ready_for_replies():
             return
         first, refusal = waiting[0], self._refusals[waiting[0]]
         if (reply := self._last_reply(first, refusal)) is not None:
             self._give_up(waiting, reply)
             return
-        if self.session.out_bytes > MAX_UNSENT_BYTES:
-            self.forwarding.retry_at(self.session.steady_ms + MAX_DELAY_MS, self.retry)
-            return
         if sum(len(request.reply or b"") for request in self.requests) > MAX_UNSENT_BYTES:
             waiting = list(takewhile(lambda request: request.reply is None, self.requests))
+        if refusal is BACKLOG:
+            del waiting[self.window :]  # the large replies have shrunk it
         self._attempts += 1
         if (identity := self.new_identity()) is not None or self._recalled_from is not None:
             self.adopt(identity or self.own.identity)
@@ -365,6 +363,16 @@ class PlainClient(ClientPipeline):
                 self._send(request, cast(Link, request.link))
         if first.reply is not None:
             self.pass_replies()
+
+    def _is_ready_for_replies(self) -> bool:
+        """If not, the client has been ended, or `retry` runs again."""
+        has_reply_since_eof = self.request_bytes < self._request_bytes_at_eof
+        if (has_reply_since_eof and self._hang_up.awaits_reset(self.retry)) or self.end_if_abandoned():
+            return False
+        if is_behind := self.session.out_bytes > MAX_UNSENT_BYTES:
+            self._stuck_since_ms = self.session.steady_ms
+            self.forwarding.retry_at(self.session.steady_ms + MAX_DELAY_MS, self.retry)
+        return not is_behind
 
     def _last_reply(self, request: Request, refusal: Refusal) -> bytes | None:
         """None if the request may wait on."""
@@ -407,7 +415,8 @@ class PlainClient(ClientPipeline):
         """See `hang_up.py`. As on one server, a blocking command ends at once."""
         hang_up, operation, self.waiting_links = self._hang_up, self._first_operation, None
         has_new_link = any(each.link and cast(Link, each.link).is_new for each in self.requests)
-        hang_up.input_ended(is_stuck=bool(self.requests) and not has_new_link)
+        hang_up.input_ended(is_stuck=bool(self.requests) and not (has_new_link or self.session.out_bytes))
+        self._request_bytes_at_eof = self.request_bytes
         if (operation and operation.may_block) or (hang_up.forbids_sending and self._can_withdraw()):
             self._abandon()
         else:
@@ -425,7 +434,7 @@ class PlainClient(ClientPipeline):
 
     def _watch_progress(self) -> None:
         first, now_ms = self.requests[0] if self._can_withdraw() else None, self.session.steady_ms
-        if first is None or first is not self._observed[0]:
+        if first is None or first is not self._observed[0] or self.session.out_bytes:
             self._observed = first, now_ms + SILENCE_MS
         if now_ms < self._observed[1]:
             self.forwarding.retry_at(now_ms + PROMPT_MS, self._watch_progress)

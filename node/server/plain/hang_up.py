@@ -5,17 +5,20 @@ its output after a pipeline, and reads on. Both send the same EOF.
 Why it matters: the first one's call would run once for each attempt. The second one needs all its replies.
 The rule is that of one server: after EOF, commands go on until one has to *wait*. That one never runs, nor
 does any behind it. A command waits if its slot has no primary, or if a primary hands it back and names no
-other node. It has also waited if its entry hung for long enough to fail. To follow a redirect or to open a
-link is no wait.
+other node. It has also waited if its entry hung for long enough to fail. To follow a redirect, to open a
+link or to come back in a link's backlog is no wait.
 
 A node that is silent tells nothing, so there the clock decides:
 
-- An EOF that comes `PROMPT_MS` after the last input and progress is *late*. No request leaves after it.
-  If all are answered, the replies settle the matter: a client that has gone answers them with a reset.
+- An EOF that comes `PROMPT_MS` after the last input and progress is *late*. No request leaves after it,
+  unless a reply settles the matter: a client that has gone answers that with a reset.
 - After a prompt EOF, a command that could still be withdrawn gets `SILENCE_MS` to make progress.
+- Neither clock runs while replies wait for the client to read them.
 """
 
 from __future__ import annotations
+
+from collections.abc import Callable
 
 from shoal.node.server.plain.forwarding import Forwarding
 from shoal.node.server.state.session import Session
@@ -30,7 +33,7 @@ class HangUp:
         self.is_at_eof = self.is_late = False
         self.has_waited = False
         """Whether one of the client's present requests has."""
-        self.progress_ms = 0
+        self.progress_ms = self._resumes_ms = 0
 
     def input_ended(self, *, is_stuck: bool) -> None:
         session = self._session
@@ -39,6 +42,15 @@ class HangUp:
             is_stuck and session.steady_ms - max(session.last_seen_ms, self.progress_ms) >= PROMPT_MS
         )
         self.has_waited |= session.last_seen_ms < self._forwarding.resumed_ms + PROMPT_MS
+
+    def awaits_reset(self, then: Callable[[], None]) -> bool:
+        """Call this after a reply. If a reset may still come, `then` runs later."""
+        now_ms = self._session.steady_ms
+        if self.is_late:
+            self.is_late, self._resumes_ms = False, now_ms + PROMPT_MS
+        if is_early := now_ms < self._resumes_ms:
+            self._forwarding.retry_at(self._resumes_ms, then)
+        return is_early
 
     @property
     def forbids_sending(self) -> bool:

@@ -69,6 +69,10 @@ class Refusal(NamedTuple):
     """Whether it was only behind the command that the error is about."""
 
 
+BACKLOG = Refusal(HELD, is_skipped=True)
+"""Nothing is wrong, so this costs a request no attempt. Compare it by identity. See `return_backlog`."""
+
+
 class Sender(Protocol):
     """What a link tells the client of a request that it will not answer, or is about to send."""
 
@@ -235,10 +239,11 @@ class Link(LinkPipeline):
         if self.requests:
             self.requests.extendleft(reversed(take_apart(self.requests.popleft(), earlier)))
         refused = self.requests[0] if self.requests else None  # its client may have gone
-        if error == HELD and node is None:  # see `return_backlog`
-            refused = None
+        skipped = Refusal(error, is_skipped=True)
+        if error == HELD and node is None:
+            refused, skipped = None, BACKLOG
         for request in self._take_requests():
-            refusal = Refusal(error, node) if request is refused else Refusal(error, is_skipped=True)
+            refusal = Refusal(error, node) if request is refused else skipped
             cast(Sender, request.client).take_back(request, refusal)
 
     def _take_requests(self) -> Iterator[Request]:
