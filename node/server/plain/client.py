@@ -99,12 +99,14 @@ class PlainClient(ClientPipeline):
             self._recall()
 
     def _recall(self) -> None:
-        """Get a blocking command back if its user has changed. To close its link could lose an element."""
+        """Get a blocking command back at EOF or a change of user. To close its link may lose an element."""
         operation = self._first_operation
-        if operation is not None and operation.timeout is not None and self.new_identity() is not None:
+        if operation and operation.timeout and (self._hang_up.is_at_eof or self.new_identity()):
             if self.in_flight and (link := cast(Link, self.requests[0].link)).remote_id:
                 self._recalled_from = link
                 self.forwarding.pool.unblock(link)
+            else:
+                self._shorten(self.requests[0], operation.timeout)
             self.forwarding.retry_at(self.session.steady_ms + MAX_DELAY_MS, self._recall)
 
     def new_identity(self) -> Identity | None:
@@ -412,14 +414,16 @@ class PlainClient(ClientPipeline):
     # --- ending ------------------------------------------------------------------------------------
 
     def input_ended(self) -> None:
-        """See `hang_up.py`. As on one server, a blocking command ends at once."""
+        """See `hang_up.py`. As on one server, a blocking command takes only what is there."""
         hang_up, operation, self.waiting_links = self._hang_up, self._first_operation, None
         has_new_link = any(each.link and cast(Link, each.link).is_new for each in self.requests)
         hang_up.input_ended(is_stuck=bool(self.requests) and not (has_new_link or self.session.out_bytes))
         self._request_bytes_at_eof = self.request_bytes
-        if (operation and operation.may_block) or (hang_up.forbids_sending and self._can_withdraw()):
+        cannot_be_recalled = operation and operation.may_block and operation.timeout is None
+        if cannot_be_recalled or (hang_up.forbids_sending and self._can_withdraw()):
             self._abandon()
         else:
+            self._recall()
             self._watch_progress()
 
     def _can_withdraw(self) -> bool:

@@ -291,3 +291,18 @@ def test_a_waiting_command_has_the_present_permissions_of_its_user(command, is_p
         assert admin("LLEN", "q") == 1 + is_paused
     else:
         assert worker.receive() in ("1", ["q", "1"], [["s", [["1-0", ["f", "v"]]]]])
+
+
+@pytest.mark.parametrize("has_link", [False, True])
+@pytest.mark.parametrize("has_job", [False, True])
+def test_a_pop_that_the_eof_follows_at_once_takes_only_what_is_there(has_link, has_job):
+    cluster = PlainCluster(0)
+    worker, producer = cluster.plain(1), cluster.plain(1)
+    worker.pipeline("BLPOP q 0.01" if has_link else "PING", "RPUSH q 1" if has_job else "LLEN q")
+    cluster.home(1).pause()
+    send(worker, "BLPOP q 0", then_eof=True)
+    cluster.run(20)
+    cluster.home(1).resume()
+    cluster.run(100)
+    assert producer.pipeline("RPUSH q 2", "LLEN q") == [1, 1]
+    assert all_replies(cluster, worker) == [["q", "1"]] * has_job
