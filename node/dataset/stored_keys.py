@@ -35,7 +35,7 @@ class StoredKeys(KeyAccess):
     """The part of `Database` that uses its store and its indexes as a whole."""
 
     def __init__(self, keyspace: KeyspaceState, index: int) -> None:
-        super().__init__(keyspace, index, Indexes(keyspace, _index_factories(keyspace, None)))
+        super().__init__(keyspace, index, Indexes(keyspace, _index_factories(keyspace, [])))
         self.hidden_bits = self.paused_bits = 0
         self.home_slot: int | None = None
         """Set for a whole database: the slot of the cluster that all its keys belong to."""
@@ -118,8 +118,7 @@ class StoredKeys(KeyAccess):
     def build_indexes(self) -> None:
         """Bring the indexes in line with the keyspace's factories."""
         indexes = self.indexes
-        own = self.own_data() if self.has_own_data else None
-        wanted = dict.fromkeys(_index_factories(self.keyspace, own) + indexes.on_demand)
+        wanted = dict.fromkeys(_index_factories(self.keyspace, self.own_data()) + indexes.on_demand)
         for factory, index in indexes.by_factory.items():
             if factory not in wanted:
                 indexes.drop(factory)
@@ -320,9 +319,8 @@ class StoredKeys(KeyAccess):
         return None
 
 
-def _index_factories(keyspace: KeyspaceState, own: list[ModuleData] | None) -> list[IndexFactory]:
-    shared = [data for data in keyspace.module_data.values() if own is None or not data.is_per_database]
-    defined = [factory for data in shared + (own or []) for factory in data.indexes()]
+def _index_factories(keyspace: KeyspaceState, own: list[ModuleData]) -> list[IndexFactory]:
+    defined = [factory for data in (*keyspace.module_data.values(), *own) for factory in data.indexes()]
     return [ExpiringHashes, *keyspace.index_factories, *defined]
 
 

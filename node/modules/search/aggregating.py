@@ -22,7 +22,7 @@ from shoal.node.modules.search.aggregation.grouping import Group, Subtotals
 from shoal.node.modules.search.aggregation.pipeline import Stage, run_stages, total_after
 from shoal.node.modules.search.aggregation.sorting import Arrange
 from shoal.node.modules.search.aggregation.values import Value
-from shoal.node.modules.search.catalog import Catalog, is_spread
+from shoal.node.modules.search.catalog import Catalog, entry_to_query, is_spread
 from shoal.node.modules.search.cluster.rows import Answer, FormerAnswer, read_answer, unpacked
 from shoal.node.modules.search.declarations import MAX_AGGREGATE_MEMORY
 from shoal.node.modules.search.index.parts import Ids
@@ -154,7 +154,7 @@ class Aggregation(QueryRequest):
 
     def _check_index(self) -> None:
         name = self.definition.name
-        entry = self.call.module_data(Catalog).entries.get(name)
+        entry = entry_to_query(self.call, name)
         if entry is None:
             raise CommandError(f"{shown(name)}: no such index")
         if entry is not self.entry or (self._reader and self.db.index_of(entry) is not self._reader.index):

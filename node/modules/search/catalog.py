@@ -119,6 +119,12 @@ def named_entry(call: Call, name: bytes, error: str = "Unknown Index name") -> E
     return entry
 
 
+def entry_to_query(call: Call, name: bytes) -> Entry | None:
+    """As in earlier releases, any database can search its keys with a definition of database 0."""
+    entry = call.module_data(Catalog).find(name)
+    return entry or (call.shared_data(Catalog).find(name) if call.has_own_data else None)
+
+
 def is_spread(call: Call) -> bool:
     """Whether other shards have the same definitions, and some of the documents."""
     return call.is_clustered and not call.has_own_data

@@ -72,7 +72,7 @@ def follow(call: Call, words: Words) -> Reply:
         end(call)
         return OK
     entry = call.module_data(Catalog).entries.get(words.take("the index"))
-    if entry and call.db in call.databases_with(entry):  # Shoal 0.3 has shared indexes in whole databases
+    if entry:
         begin(call, entry, words.count("the time"))
     return OK
 

@@ -7,7 +7,7 @@ from dataclasses import dataclass
 
 import numpy as np
 
-from shoal.node.modules.search.catalog import Catalog, check_built
+from shoal.node.modules.search.catalog import check_built, entry_to_query
 from shoal.node.modules.search.declarations import (
     DEFAULT_DIALECT,
     MAX_EXPANSIONS,
@@ -41,7 +41,7 @@ class QueryRequest:
     def __init__(
         self, call: Call, name: bytes, text: bytes, options: Options, budget: Budget | None = None
     ) -> None:
-        found = call.module_data(Catalog).find(name)
+        found = entry_to_query(call, name)
         if found is None:
             raise CommandError(f"{shown(name)}: no such index")
         check_built(call, found)

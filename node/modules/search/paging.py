@@ -11,7 +11,7 @@ from shoal.node.modules.search.aggregation.batches import Batch, rows_per_batch
 from shoal.node.modules.search.aggregation.cursors import Cursor
 from shoal.node.modules.search.aggregation.output import PART_BYTES, Output, spliced
 from shoal.node.modules.search.aggregation.values import as_reply
-from shoal.node.modules.search.catalog import Catalog, each_catalog
+from shoal.node.modules.search.catalog import Catalog, each_catalog, entry_to_query
 from shoal.node.modules.search.cluster.queries import PARTIAL_WARNING, InSteps, ask_shards
 from shoal.node.modules.search.row_replies import items_per_row, write_rows
 from shoal.node.modules.search.searching import result_map
@@ -139,7 +139,7 @@ def ft_cursor(call: Call, action: bytes, name: bytes, number: bytes, *options: b
     catalog.cursors.drop_idle(call.now_ms)
     if action.upper() == b"GC":
         return count - len(catalog.cursors.by_id)
-    cursor, entry = catalog.cursors.by_id.get(id_), catalog.find(name)
+    cursor, entry = catalog.cursors.by_id.get(id_), entry_to_query(call, name)
     if cursor is not None and (entry is None or entry.definition.name != cursor.index):
         cursor = None
     if action.upper() == b"DEL":

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator
 
-from shoal.node.modules.search.catalog import Catalog
+from shoal.node.modules.search.catalog import Catalog, entry_to_query
 from shoal.node.modules.search.query import progress
 from shoal.node.modules.search.query.progress import UnfinishedError
 from shoal.node.modules.search.searching import Search
@@ -45,7 +45,7 @@ def _go_on(
     try:
         while True:
             yield
-            entry = call.module_data(Catalog).entries.get(search.definition.name)
+            entry = entry_to_query(call, search.definition.name)
             is_same = entry is search.entry and entry.definition is search.definition
             if not is_same or search.db.index_of(search.entry) is not index:
                 return attempt(parse())

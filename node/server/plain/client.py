@@ -330,7 +330,8 @@ class PlainClient(ClientPipeline):
             self._stuck_at, self._stuck_since_ms, self._attempts = self.requests[0], now_ms, 0
         due_ms = NOW
         if self._attempts >= _PROMPT_ATTEMPTS:
-            delay_ms = min(2 ** min(self._attempts - 1, 15), MAX_DELAY_MS)
+            longest_ms = MAX_DELAY_MS + self.request_bytes // 1024  # each attempt sends them again
+            delay_ms = min(2 ** min(self._attempts - 1, 10), longest_ms)
             # Clients that retry in step would always be skipped behind the same one.
             due_ms = now_ms + self._context.rng.randint(delay_ms // 2, delay_ms)
         self.forwarding.retry_at(due_ms, self.retry)

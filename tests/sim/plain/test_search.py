@@ -172,3 +172,13 @@ def test_no_replica_of_an_earlier_release_can_take_over_without_the_definitions(
     replica.start()
     cluster.run(2000)
     assert "master_link_status:down" in cluster.ask(replica, "INFO", "replication")
+
+
+def test_a_whole_database_queries_an_index_of_database_0_unless_it_has_its_own():
+    cluster = PlainCluster(0)
+    spread, whole = cluster.plain(), cluster.plain(1)
+    spread.pipeline("FT.CREATE i SCHEMA t TEXT", "HSET zero t tea")
+    lines = "HSET one t tea", "FT.SEARCH i tea NOCONTENT", "FT.AGGREGATE i tea LOAD 1 t", "FT._LIST"
+    assert whole.pipeline(*lines)[1:] == [[1, "one"], [1, ["t", "tea"]], []]
+    assert whole.pipeline("FT.CREATE i SCHEMA u TEXT", "FT.SEARCH i tea") == ["OK", [0]]
+    assert spread("FT.DROPINDEX", "i", "DD") == "OK" and whole("EXISTS", "one") == 1
