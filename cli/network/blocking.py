@@ -82,6 +82,9 @@ class BlockingClient:
     def is_closed(self) -> bool:
         return self._input.closed
 
+    def raw_socket(self) -> socket.socket:
+        return self._socket
+
     def call(self, *command: bytes | str | int) -> Frame:
         """Run one command. Raises ReplyError or ConnectionLostError."""
         self.send(command)

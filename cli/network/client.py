@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import os
 import socket
-from collections.abc import AsyncIterator, Mapping, Sequence
+from collections.abc import AsyncIterator, Callable, Mapping, Sequence
 from contextlib import asynccontextmanager
 from dataclasses import dataclass
 
@@ -34,6 +34,8 @@ class Credentials:
     options: str = "-a (and --user)"
     """The command-line options that set these credentials, for error messages."""
     tls: TlsOptions | None = None
+    on_connect: Callable[[trio.socket.SocketType], None] | None = None
+    """Sees each connection before its first byte."""
 
 
 class Client:
@@ -141,6 +143,8 @@ async def connect(address: Address, credentials: Credentials, *, timeout: float 
         raise ConnectionLostError(
             f"cannot connect to {address} ({reason}); is the server running?"
         ) from problem
+    if credentials.on_connect is not None:
+        credentials.on_connect(stream.socket)
     connection = Client(address, stream)
     try:
         if credentials.tls is not None:

@@ -4,8 +4,10 @@ The node's standard input is a socket to the process that owns it. Only the owne
 depend on passwords, ACL rules or client limits. Each line from the owner is a JSON object with all the
 conditions that the node must simulate:
 
-    {"ahead_ms": 60000, "unreachable": {"<node id>": 7001}, "paused": false}
+    {"ahead_ms": 60000, "unreachable": {"<node id>": 7001}, "paused": false,
+     "rules": [], "is_reset": false, "group": "<directory>"}
 
+The rules are faults on commands, and recordings. See `embedded_rules.py`.
 The node replies with an empty line once they apply. Its first reply also means that it is ready.
 """
 
@@ -16,12 +18,16 @@ import os
 import select
 from collections.abc import Mapping
 from contextlib import suppress
+from functools import partial
+from pathlib import Path
 from threading import Thread
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 
 import trio
 
+from shoal._own_connections import declare_own
 from shoal.node.runtime.cluster_driver import ClusterDriver
+from shoal.node.runtime.network import dial
 from shoal.node.runtime.network.cluster_bus import let_links_read
 from shoal.node.runtime.network.primary_connection import PrimaryConnection
 from shoal.node.runtime.network.reactor import Reactor
@@ -31,6 +37,7 @@ from shoal.node.server.jobs.schedule import NOW
 from shoal.node.server.server import Server
 
 if TYPE_CHECKING:
+    from shoal.node.runtime.embedded_rules import Rules
     from shoal.node.runtime.network.shared_port.shared_port import SharedPort
 
 _CHANNEL = 0
@@ -66,6 +73,8 @@ class ControlChannel:
         self._reactor = reactor
         self._cluster = cluster
         self._primary = primary
+        self._group: Path | None = None
+        self._rules: Rules | None = None
         self._shared_port = shared_port
         self._ahead_ms = 0
 
@@ -74,19 +83,33 @@ class ControlChannel:
         host = self._server.host
         with open(_CHANNEL, "r+b", buffering=0, closefd=False) as channel, suppress(ConnectionError):  # noqa: ASYNC230
             while True:
-                if not host.is_asleep:
+                if self._group and not host.is_asleep:  # no client may come before the first line
                     await trio.lowlevel.wait_readable(_CHANNEL)
                     await let_links_read()  # what was sent before a fault must still arrive
                 if not (line := channel.readline()):
                     return
                 conditions = json.loads(line)
                 host.is_asleep = conditions["paused"]
+                self._set_rules(conditions)
                 self._partition(unreachable := conditions["unreachable"])
                 if self._shared_port is not None:
                     self._shared_port.note_faults(is_paused=host.is_asleep, unreachable=len(unreachable))
                 if not host.is_asleep:
                     self._set_clock(conditions["ahead_ms"])
                 channel.write(b"\n")
+
+    def _set_rules(self, conditions: Mapping[str, Any]) -> None:
+        group, rules = Path(conditions["group"]), conditions["rules"]
+        if self._group is None:
+            self._group = group
+            dial.observers.append(partial(declare_own, group))
+        if rules and self._rules is None:
+            from shoal.node.runtime.embedded_rules import Rules  # most tests never need it
+
+            self._rules = Rules(self._server, group)
+        if self._rules is not None and not self._server.host.is_asleep:
+            self._rules.change(rules, is_reset=conditions["is_reset"])
+            self._reactor.finish_turn()
 
     def _partition(self, ports: Mapping[str, int]) -> None:
         self._cluster.simulate_partition(ports)

@@ -122,6 +122,8 @@ class Dispatcher:
     ) -> Reply:
         if entry is not None:
             entry.rejected_calls += 1
+        if (interceptor := self._context.gates.interceptor) is not None:
+            interceptor.refused(session, entry, argv, error.text)
         if (handed_back := handing_back.refuse(self._context, session, error)) is not error:
             return handed_back
         reply = _fail_transaction(session, entry or self.entries.get(argv[0].lower()), error)

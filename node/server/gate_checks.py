@@ -240,6 +240,10 @@ class GateChecks:
             self._blocked.block(session, wait)
         return wait is not None
 
+    def intercept(self, session: Session, entry: CommandEntry, argv: Arguments, flags: int) -> bool:
+        assert self._gates.interceptor is not None
+        return self._gates.interceptor.intercept(session, entry, argv, flags)
+
     def request_marker(self, session: Session, entry: CommandEntry, argv: Arguments, flags: int) -> None:
         """Make this turn end with a marker.
 

@@ -165,6 +165,10 @@ GATES = (
          GateChecks.hold_leaving,
          when=lambda g: g.migrating_keys, script=None),
 
+    # No later gate redirects or holds a client's command, which would use up the fault.
+    Gate("fault of a test", ALL, GateChecks.intercept, on_entry=True,
+         when=lambda g: g.interceptor, script=InScript(ScriptChecks.show_to_interceptor)),
+
     # Without enough replicas, writes are refused. A script that gets here all the same can only read.
     Gate(MARKER_FOR_A_WRITE, lambda command: MAY_WRITE(command) and is_about_keys(command),
          GateChecks.request_marker,

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import socket
+from collections.abc import Callable
 from contextlib import suppress
 from typing import TYPE_CHECKING
 
@@ -13,6 +14,9 @@ if TYPE_CHECKING:
 
 _MAX_TIMEOUT_MS = 2**31 - 1
 
+observers: list[Callable[[socket.socket], None]] = []
+"""They see each connection before its first byte."""
+
 
 async def dial(host: str, port: int, tls: TlsContext | None, *, source_ip: str = "") -> socket.socket:
     """Return a non-blocking socket connected to the host's first reachable address.
@@ -22,6 +26,8 @@ async def dial(host: str, port: int, tls: TlsContext | None, *, source_ip: str =
     stream = await trio.open_tcp_stream(host, port, local_address=source_ip or None)
     sock = socket.socket(fileno=stream.socket.detach())
     sock.setblocking(False)
+    for observe in observers:
+        observe(sock)
     return sock if tls is None else await tls.secure(sock, host=host)
 
 

@@ -75,6 +75,10 @@ class ScriptChecks:
     def check_database(self, run: ScriptRun, entry: CommandEntry, argv: Sequence[bytes]) -> None:
         check_stays_in(run.caller.db.index, entry, argv, is_nested=True)
 
+    def show_to_interceptor(self, run: ScriptRun, entry: CommandEntry, argv: Sequence[bytes]) -> None:
+        assert self._gates.interceptor is not None
+        self._gates.interceptor.called_by_script(run.caller, self._session, entry, list(argv))
+
     def check_whole(self, run: ScriptRun, entry: CommandEntry, argv: Sequence[bytes]) -> None:
         """A plain client takes the cluster for one server. Its script must not take one shard for all."""
         served = self._gates.served

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 from copy import copy
-from typing import TYPE_CHECKING, Any, NamedTuple
+from typing import TYPE_CHECKING, Any, NamedTuple, Protocol
 
 from shoal.node.commands.spec import Flag
 from shoal.node.dataset.keyspace import Keyspace
@@ -62,6 +62,20 @@ class Gate(NamedTuple):
     """Whether the entry of a plain client checks it. The other gates are left to the primary."""
 
 
+class Interceptor(Protocol):
+    """Sees the commands of a test's clients. See `faults.py`."""
+
+    def intercept(self, session: Session, entry: CommandEntry, argv: Arguments, flags: int) -> bool: ...
+
+    def refused(
+        self, session: Session, entry: CommandEntry | None, argv: Arguments, error: bytes
+    ) -> None: ...
+
+    def called_by_script(
+        self, caller: Session, session: Session, entry: CommandEntry, argv: Arguments
+    ) -> None: ...
+
+
 class Gates:
     """The conditions of one server. They also decide the keyspace's `owns_expiry` and `is_propagating`."""
 
@@ -113,6 +127,9 @@ class Gates:
     """Whether this node may have missed changes of the shared state."""
     records_due_ms = 0
     """Until then, commands wait for those changes."""
+
+    interceptor: Interceptor | None = None
+    """Only the owner of an embedded node can set it."""
 
     table: Sequence[Gate] = ()
 

@@ -1,0 +1,56 @@
+"""A rule tells nodes to record commands, or to make some fail. `node/runtime/embedded_rules.py` obeys it."""
+
+from __future__ import annotations
+
+import json
+import os
+import tempfile
+from collections.abc import Sequence
+from pathlib import Path
+from typing import NamedTuple
+
+
+class Received(NamedTuple):
+    """A command as a node has recorded it. Bytes that are not UTF-8 are escaped as surrogates."""
+
+    words: Sequence[str]
+    keys: Sequence[str]
+    far_patterns: Sequence[str]
+    """The patterns of SORT whose keys may be in another slot."""
+    database: int
+    is_clustered: bool
+    client: int = 0
+    is_in_script: bool = False
+    writes: bool = False
+    """Whether a fault with `only_writes` selects it: it runs now, and may write."""
+    queued: Sequence[Received] = ()
+    watched: Sequence[str] = ()
+    fault: str = ""
+    """The path of the rule that has hit it."""
+
+    @property
+    def name(self) -> str:
+        return self.words[0]
+
+
+class Rule:
+    """Nodes append to its file: a line for each command if `kind` is "record", or a byte for each match."""
+
+    def __init__(self, directory: Path | None, kind: str, **options: object) -> None:
+        descriptor, self.path = tempfile.mkstemp(prefix="shoal-rule-", dir=directory)
+        self._file = open(descriptor, "rb")  # noqa: SIM115  (it stays readable if the group stops)
+        self.message = {"path": self.path, "kind": kind, **options}
+
+    @property
+    def matches(self) -> int:
+        return os.fstat(self._file.fileno()).st_size
+
+    def read(self) -> list[Received]:
+        """The commands since the last call."""
+        *lines, unfinished = self._file.read().split(b"\n")
+        self._file.seek(-len(unfinished), os.SEEK_CUR)
+        return json.loads(b"[%b]" % b",".join(lines), object_hook=lambda fields: Received(**fields))  # type: ignore[no-any-return]
+
+    def close(self) -> None:
+        self._file.close()
+        Path(self.path).unlink(missing_ok=True)

@@ -1,0 +1,238 @@
+"""`fault` and `record`, on a server, and on both ports of a durable cluster."""
+
+from __future__ import annotations
+
+import time
+from contextlib import closing
+
+import pytest
+import redis
+from redis.backoff import NoBackoff
+from redis.retry import Retry
+
+import shoal
+from shoal.cli.errors import ConnectionLostError
+from shoal.cli.network.addresses import Address
+from shoal.cli.network.blocking import BlockingClient
+from tests.patience import DEADLINE_SECONDS
+
+pytestmark = pytest.mark.processes
+
+PASSWORD, FAULT = "secret", "ERR simulated fault"
+RETRY = Retry(NoBackoff(), 3)
+
+
+@pytest.fixture(scope="module")
+def server():
+    with shoal.Server(password=PASSWORD) as server:
+        yield server
+
+
+@pytest.fixture(scope="module")
+def cluster():
+    config = {"cluster-durable-replicas": 1, "cluster-node-timeout": 15000}
+    with shoal.Cluster(primaries=2, plain=True, password=PASSWORD, config=config) as cluster:
+        yield cluster
+
+
+class Port:
+    """Where the key k is served."""
+
+    def __init__(self, group, number):
+        self.group, self.number, self.fault = group, number, group.fault
+
+    def send(self, lines):
+        client = BlockingClient(Address(self.group.host, self.number), timeout=DEADLINE_SECONDS)
+        client.call("AUTH", PASSWORD)
+        client.send(*map(str.split, lines.split(";")))
+        return closing(client)
+
+    def __call__(self, lines):
+        """The replies to a pipeline, until the connection closes."""
+        with self.send(lines) as client:
+            return replies(client, lines.count(";") + 1)
+
+
+def replies(client, count):
+    texts = []
+    try:
+        while len(texts) < count:
+            texts.append(client.receive().text)
+    except ConnectionLostError as problem:
+        if isinstance(problem.__cause__, TimeoutError):
+            raise
+    return texts
+
+
+@pytest.fixture(params=["server", "usual", "plain"])
+def port(request):
+    group = request.getfixturevalue("server" if request.param == "server" else "cluster")
+    group.reset()
+    if request.param == "plain":
+        return Port(group, group.plain_node.plain_port)
+    return Port(group, group.port if request.param == "server" else group.primary_of("k").port)
+
+
+@pytest.mark.parametrize(
+    ("kind", "answered", "value"),
+    [("error", ["1", FAULT, "2"], "2"), ("close", ["1"], "1"), ("lost-reply", ["1"], "2")],
+)
+def test_a_fault_hits_one_command_of_a_pipeline(port, kind, answered, value):
+    with port.fault(kind, "incr", skip=1):
+        assert port("INCR k; INCR k; INCR k") == answered
+    assert port("GET k") == [value]
+
+
+@pytest.mark.parametrize(
+    ("kind", "answered", "value"),
+    [
+        ("error", [FAULT, "EXECABORT Transaction discarded because of previous errors."], ""),
+        ("close", ["QUEUED"], ""),
+        ("lost-reply", ["QUEUED"], "6"),
+    ],
+)
+def test_a_queued_command_selects_its_transaction(port, kind, answered, value):
+    with port.fault(kind, "INCR", key="[jk]"):
+        assert port("MULTI; SET k 5; INCR k; EXEC") == ["OK", "QUEUED", *answered]
+    assert port("GET k") == [value]
+
+
+def test_a_fault_hits_a_connection_that_is_already_in_use(port):
+    with port.send("INCR k; INCR k") as client:
+        assert replies(client, 2) == ["1", "2"]
+        with port.fault("lost-reply"), pytest.raises(ConnectionLostError, match="closed"):
+            client.call("INCR", "k")
+    assert port("GET k") == ["3"]
+
+
+def test_a_delay_keeps_the_order_and_counts_once(port):
+    with port.group.record() as commands, port.fault("delay", "INCR", seconds=0.05, count=None):
+        began = time.monotonic()
+        assert port("SET k 1; INCR k; GET k") == ["OK", "2", "2"]
+        assert time.monotonic() - began >= 0.05
+    assert commands == [("SET", "k", "1"), ("INCR", "k"), ("GET", "k")]
+
+
+@pytest.mark.parametrize("is_reset", [False, True])
+def test_a_delay_holds_only_its_client_and_ends_with_its_block(port, is_reset):
+    with port.send("PING") as client:
+        with port.fault("delay", "INCR", seconds=3600):
+            client.send(["PING"], ["INCR", "k"])
+            assert replies(client, 2) == ["PONG", "PONG"]
+            assert port("GET k") == [""]
+            if is_reset:
+                port.group.reset()
+        assert replies(client, 1) == ([] if is_reset else ["1"])
+    assert port("GET k") == ["" if is_reset else "1"]
+
+
+def test_a_blocking_command_loses_its_reply_when_it_is_served(port):
+    with port.fault("lost-reply", "BLPOP"), port.send("PING; BLPOP k 0") as waiter:
+        assert replies(waiter, 1) == ["PONG"]
+        assert port("RPUSH k a b") == ["2"]
+        assert replies(waiter, 1) == []
+    assert port("LLEN k") == ["1"]
+    with port.fault("lost-reply", count=2):
+        assert port("BLPOP {k}empty 0.01") == port("SUBSCRIBE news") == []
+
+
+def test_noscript_does_not_use_up_a_fault(port):
+    with redis.Redis(port.group.host, port.number, password=PASSWORD, retry=RETRY) as client:
+        client.script_flush()
+        with port.fault("lost-reply", "EVALSHA", key="k"):
+            assert client.register_script("return redis.call('INCR', KEYS[1])")(["k"]) == 2
+
+
+def test_the_inner_block_comes_first_and_the_outer_one_outlasts_it(port):
+    with port.fault("error", error="OUTER é", count=2):
+        with port.fault("error", "GET", error="INNER x"):
+            assert port("GET k; GET k") == ["INNER x", "OUTER é"]
+        assert port("PING; PING") == ["OUTER é", "PONG"]
+
+
+def test_a_reset_ends_a_fault_in_the_same_processes(port):
+    pids = [node.pid for node in port.group.nodes]
+    with port.fault("close", count=None):
+        assert port("INCR k") == port("INCR k") == []
+        port.group.reset()
+        assert port("INCR k") == ["1"]
+    assert [node.pid for node in port.group.nodes] == pids
+
+
+def test_the_list_has_refused_commands_but_not_those_of_scripts(port):
+    lines = "NOSUCH é; GET; EVAL redis.call('GET',KEYS[1]) 1 k; MULTI; INCR k; EXEC; PING"
+    with port.group.record() as commands, port.fault("error", "PING"):
+        port(lines)
+    assert commands == [tuple(line.split()) for line in lines.split(";")]
+
+
+@pytest.mark.parametrize("options", [{"command": "SET"}, {"key": "other:*"}, {"skip": 1}])
+def test_a_fault_that_never_fired_fails(server, options):
+    with pytest.raises(AssertionError, match="never fired"), server.fault("close", **options):
+        Port(server, server.port)("GET k")
+
+
+def test_a_refused_command_does_not_use_up_a_fault(server):
+    port = Port(server, server.port)
+    port("ACL SETUSER reader on >x ~* +get; CONFIG SET maxmemory 1")
+    with server.fault("error", key="k"):
+        codes = [reply.split()[0] for reply in port("SET k 1; AUTH reader x; DEL k; GET k")]
+    port("CONFIG SET maxmemory 0")
+    assert codes == ["OOM", "OK", "NOPERM", "ERR"]
+
+
+@pytest.mark.parametrize(
+    "options",
+    [
+        {"kind": "drop"},
+        {"kind": "delay", "seconds": None},
+        {"kind": "delay", "seconds": float("nan")},
+        {"kind": "close", "error": "ERR x"},
+        {"kind": "error", "error": "ERR\r\n+OK"},
+        {"kind": "error", "count": 0},
+        {"kind": "error", "skip": 0.5},
+        {"kind": "error", "command": ""},
+    ],
+)
+def test_wrong_arguments_are_refused(options):
+    with pytest.raises(ValueError, match=list(options)[-1]):
+        shoal.Server().fault(**options)
+
+
+def test_the_count_and_the_list_outlast_a_restart(server):
+    port = Port(server, server.port)
+    with server.record() as commands, server.fault("error", count=2):
+        assert port("PING") == [FAULT]
+        server.restart()
+        assert port("PING; PING") == [FAULT, "PONG"]
+    assert commands == [("PING",)] * 3
+
+
+def test_all_nodes_count_together_and_a_redirect_does_not_count(cluster):
+    first, second = (Port(cluster, cluster.primary_of(key).port) for key in "ab")
+    with cluster.record() as commands, cluster.fault("error", "GET", count=3):
+        assert first("GET b")[0].startswith("MOVED")
+        assert first("GET a; GET a") + second("GET b; GET b") == [FAULT, FAULT, FAULT, ""]
+    assert [key for _, key in commands] == list("aabb")
+
+
+def test_the_traffic_of_nodes_and_of_their_owner_does_not_count(cluster):
+    with cluster.plain_client(0) as client:
+        client.set("a", 1)
+        with cluster.record() as commands, cluster.fault("error"), cluster.fault("error", "AUTH"):
+            cluster.reshard(keys=["a"], to=cluster.primary_of("b"))
+            cluster.failover(cluster.primary_of("a"))
+            cluster.report()
+            for command in ("GET a", f"AUTH {PASSWORD}"):
+                with pytest.raises(redis.ResponseError, match="simulated"):
+                    client.execute_command(*command.split())
+            assert client.get("a") == b"1"
+    assert commands == [("GET", "a")] * 2
+
+
+def test_a_single_shard_returns_a_pop_whose_reply_was_lost():
+    with shoal.SingleShard(replicas=0, plain=True, config={"at-least-once-pops": True}) as shard:
+        for client in (shard.client(retry=RETRY), shard.plain_client(retry=RETRY)):
+            with client, shard.fault("lost-reply", "BLPOP"):
+                client.rpush("jobs", "first")
+                assert client.blpop(["jobs"], 0) == (b"jobs", b"first")
