@@ -3,6 +3,7 @@
 - server.py, cluster.py, single_shard.py: the public classes. Start here. group.py has what they share.
 - node.py: `shoal.Node`, the public view of a process.
 - process.py: one process and its control channel. `shoal.node.runtime.embedded` is the other end.
+- faults.py, rules.py: faults on single commands, and recordings.
 - directives.py, ports.py: a node's configuration and ports.
 - health.py, administration.py: when a cluster is ok; forming and resharding it.
 - report.py, threads.py, errors.py: diagnostics, support for event loops, and `shoal.Error`.

@@ -25,7 +25,7 @@ def form(processes: Sequence[NodeProcess], replicas: int, data_nodes: int) -> No
     addresses = [Address(LOCAL_HOST, process.port) for process in processes]
 
     async def work() -> None:
-        async with open_links(addresses, Credentials(password=processes[0].password)) as links:
+        async with open_links(addresses, _login(processes[0])) as links:
             await form_cluster(links, plan_cluster(addresses[:data_nodes], replicas))
 
     _run(work)
@@ -33,9 +33,7 @@ def form(processes: Sequence[NodeProcess], replicas: int, data_nodes: int) -> No
 
 def move_slots(target: NodeProcess, slots: Sequence[int]) -> None:
     async def work() -> None:
-        async with open_cluster(
-            Address(LOCAL_HOST, target.port), Credentials(password=target.password)
-        ) as cluster:
+        async with open_cluster(Address(LOCAL_HOST, target.port), _login(target)) as cluster:
             owned = {node.id: node.slots for node in cluster.view.primaries}
             moves = plan_named_slots(owned, cluster.view.find_primary(target.id).id, slots)
             printer = Printer(as_json=True, out=StringIO())
@@ -43,6 +41,10 @@ def move_slots(target: NodeProcess, slots: Sequence[int]) -> None:
                 raise Error("; ".join(printer.errors))
 
     _run(work)
+
+
+def _login(process: NodeProcess) -> Credentials:
+    return Credentials(password=process.password, on_connect=process.declare_own)
 
 
 def _run(work: Callable[[], Awaitable[None]]) -> None:

@@ -6,7 +6,7 @@ import atexit
 import os
 import shutil
 import tempfile
-from abc import ABC, abstractmethod
+from abc import abstractmethod
 from collections.abc import Callable
 from contextlib import ExitStack, suppress
 from datetime import timedelta
@@ -16,6 +16,7 @@ from typing import Self
 from shoal._systems import CAN_RUN_NODES, NEEDS_POSIX
 from shoal.cli.embedded.directives import Config, check_names, render
 from shoal.cli.embedded.errors import Error, public_errors
+from shoal.cli.embedded.faults import CommandFaults, has_fault_rule
 from shoal.cli.embedded.node import Node
 from shoal.cli.embedded.process import NodeProcess
 from shoal.cli.embedded.report import describe_nodes
@@ -27,7 +28,7 @@ _MAX_AHEAD_SECONDS = 1000 * 365 * 86400
 _DEFAULTS: Config = {"bind": LOCAL_HOST, "repl-diskless-sync-delay": 0}
 
 
-class NodeGroup(ABC):
+class NodeGroup(CommandFaults):
     """Nodes that start and stop together."""
 
     def __init__(self, password: str | None, config: Config | None) -> None:
@@ -131,8 +132,10 @@ class NodeGroup(ABC):
     def reset(self) -> None:
         """Delete all keys, set the clock back and undo all faults. The addresses stay the same.
 
-        After a fault, this replaces the processes, which takes as long as a start.
+        After a fault of a node, this replaces the processes, which takes as long as a start.
         """
+        with suppress(Error):  # a node that hangs is replaced below
+            self._end_rules()
         if not self._has_faults:
             with suppress(Error):  # clients can break a node too, for example with REPLICAOF
                 self._flush()
@@ -198,7 +201,7 @@ class NodeGroup(ABC):
     def _flush(self) -> None:
         """Delete all keys."""
 
-    def _save(self) -> None:  # noqa: B027
+    def _save(self) -> None:
         """Save the data that must outlast the nodes."""
 
 
@@ -212,7 +215,7 @@ def start_while(group: NodeGroup, meanwhile: Callable[[], None]) -> None:
 
 def is_disturbed(group: NodeGroup) -> bool:
     """Whether the group has had a fault, or its clock is ahead."""
-    return group._has_faults or group._processes[0].ahead_ms != 0
+    return group._has_faults or group._processes[0].ahead_ms != 0 or has_fault_rule(group._processes[0])
 
 
 def is_started(group: NodeGroup) -> bool:

@@ -10,10 +10,13 @@ from collections.abc import Callable, Mapping, Sequence
 from contextlib import ExitStack, suppress
 from pathlib import Path
 from threading import RLock
+from typing import ClassVar
 from weakref import WeakSet
 
+from shoal._own_connections import Connected, declare_own
 from shoal._systems import CAN_RUN_NODES
 from shoal.cli.embedded.errors import Error, public_errors
+from shoal.cli.embedded.rules import Rule
 from shoal.cli.errors import CliError, ConnectionLostError
 from shoal.cli.local.processes import Child, Launch, own_server, spawn
 from shoal.cli.local.state import SETTINGS_FILE, is_saving, log_tail
@@ -40,6 +43,9 @@ if CAN_RUN_NODES:
 class NodeProcess:
     """One node, across restarts. To simulate a condition, set its attribute and call `apply`."""
 
+    instances: ClassVar[WeakSet[NodeProcess]] = WeakSet()
+    common_rules: ClassVar[list[Rule]] = []
+
     def __init__(
         self, home: Path, address: Address | str, password: str | None, directives: Mapping[str, str]
     ) -> None:
@@ -60,6 +66,9 @@ class NodeProcess:
         self._unanswered = 0
         self._client: BlockingClient | None = None
         self._lock = RLock()
+        self.rules: list[Rule] = []
+        self.are_rules_reset = False
+        self.instances.add(self)
 
     def __str__(self) -> str:
         return str(self.address)
@@ -173,6 +182,8 @@ class NodeProcess:
         assert self._channel is not None
         unreachable = {other.id: other.port for other in self.unreachable}
         conditions = {"ahead_ms": self.ahead_ms, "unreachable": unreachable, "paused": self.is_paused}
+        rules = [rule.message for rule in (*self.rules, *self.common_rules)]
+        conditions |= {"rules": rules, "is_reset": self.are_rules_reset, "group": str(self.home.parent)}
         self._channel.sendall(json.dumps(conditions).encode() + b"\n")
         self._unanswered += 1
 
@@ -219,10 +230,15 @@ class NodeProcess:
     def connect(self, timeout: float | None) -> BlockingClient:
         """Open a new connection and log in. Raises CliError."""
         client = BlockingClient(self.address, timeout=timeout)
+        self.declare_own(client.raw_socket())
         if self.password:
             client.send(("AUTH", self.password))
             client.receive()  # if the password was changed, the next command reports it
         return client
+
+    def declare_own(self, connection: Connected) -> None:
+        """Exempt a connection to any node of the group from the rules."""
+        declare_own(self.home.parent, connection)
 
     def info(self, *command: str) -> dict[str, str]:
         """The fields of INFO or CLUSTER INFO."""
