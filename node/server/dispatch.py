@@ -120,7 +120,7 @@ class Dispatcher:
     def refuse(
         self, session: Session, entry: CommandEntry | None, argv: Arguments, error: CommandError
     ) -> Reply:
-        if entry is not None:
+        if entry is not None and error.text != handing_back.HELD:
             entry.rejected_calls += 1
         if (interceptor := self._context.gates.interceptor) is not None:
             interceptor.refused(session, entry, argv, error.text)
