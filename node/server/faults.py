@@ -158,8 +158,7 @@ class Faults:
         if not name.startswith("EVALSHA"):
             return False
         if session.is_on_plain_port:
-            known, digest = self._server.plain_port.forwarding.scripts, argv[1].lower()
-            return digest not in known.loaded and digest not in known.from_eval
+            return self._server.plain_port.forwarding.scripts.find(argv[1].lower()) is None
         return self._server.scripts.cache.of_digest(argv[1]) is None
 
     def _delay(self, session: Session, client: _Client, argv: Arguments) -> bool:

@@ -143,6 +143,16 @@ def test_noscript_does_not_use_up_a_fault(port):
             assert client.register_script("return redis.call('INCR', KEYS[1])")(["k"]) == 2
 
 
+@pytest.mark.parametrize("options", [{"kind": "lost-reply"}, {"kind": "delay", "seconds": 0.01}])
+def test_a_fault_hits_a_script_that_the_entry_must_first_find(cluster, options):
+    cluster.reset()
+    usual, plain = Port(cluster, cluster.primary_of("k").port), Port(cluster, cluster.plain_node.plain_port)
+    (digest,) = usual(f"SCRIPT LOAD return(redis.call('INCR',KEYS[1]))--{options['kind']}")
+    with cluster.fault(**options):
+        assert plain(f"EVALSHA {digest} 1 k") == (["1"] if "seconds" in options else [])
+    assert plain("GET k") == ["1"]
+
+
 def test_the_inner_block_comes_first_and_the_outer_one_outlasts_it(port):
     with port.fault("error", error="OUTER é", count=2):
         with port.fault("error", "GET", error="INNER x"):
