@@ -144,12 +144,12 @@ def everywhere(*rules: Rule) -> Iterator[None]:
     """Apply rules to all nodes of this program, also to those that start or are reset meanwhile."""
     NodeProcess.common_rules.extend(rules)
     try:
-        _apply(list(NodeProcess.instances))
+        NodeProcess.apply_to_all_instances()
         yield
     finally:
         for rule in rules:
             NodeProcess.common_rules.remove(rule)
-        _apply(list(NodeProcess.instances))
+        NodeProcess.apply_to_all_instances()
 
 
 def _apply(processes: Iterable[NodeProcess]) -> None:

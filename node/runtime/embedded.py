@@ -16,6 +16,7 @@ from __future__ import annotations
 import json
 import os
 import select
+import socket
 from collections.abc import Mapping
 from contextlib import suppress
 from functools import partial
@@ -42,6 +43,7 @@ if TYPE_CHECKING:
 
 _CHANNEL = 0
 _WATCH_MS = 500
+_READ_BYTES = 4096
 
 
 def exit_with_owner() -> None:
@@ -56,6 +58,19 @@ def exit_with_owner() -> None:
         os._exit(1)
 
     Thread(target=watch, name="owner", daemon=True).start()
+
+
+def _read_line() -> bytes:
+    """Leaves later lines in the socket, so that it stays readable. Returns nothing at its end."""
+    channel, line = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM, 0, _CHANNEL), b""
+    try:
+        while not line.endswith(b"\n"):
+            if not (waiting := channel.recv(_READ_BYTES, socket.MSG_PEEK)):
+                return b""
+            line += channel.recv(waiting.find(b"\n") + 1 or len(waiting))
+        return line
+    finally:
+        channel.detach()
 
 
 class ControlChannel:
@@ -86,7 +101,7 @@ class ControlChannel:
                 if self._group and not host.is_asleep:  # no client may come before the first line
                     await trio.lowlevel.wait_readable(_CHANNEL)
                     await let_links_read()  # what was sent before a fault must still arrive
-                if not (line := channel.readline()):
+                if not (line := _read_line()):
                     return
                 conditions = json.loads(line)
                 host.is_asleep = conditions["paused"]

@@ -1,0 +1,146 @@
+"""Tests in many styles. Each name begins with the verdict of exploring."""
+
+import asyncio
+import itertools
+import os
+import threading
+import unittest
+import uuid
+from concurrent.futures import ThreadPoolExecutor
+from urllib.parse import urlparse
+
+import pytest
+import redis
+
+from shoal.cli.pytest_plugin import runs
+
+APP = redis.Redis("127.0.0.1", urlparse(os.environ["REDIS_URL"]).port, db=2)
+NAMES, RUNS, PAIRS = itertools.cycle("xyz"), itertools.count(), itertools.count()
+
+
+class TestSeeded:
+    @pytest.fixture(scope="class")
+    @staticmethod
+    def seeded():
+        APP.set("stock", 5, ex=1000)
+
+    @pytest.fixture
+    def basket(self):
+        APP.rpush("basket", "pear")
+        return []
+
+    def test_wrong_stock(self, seeded, basket):
+        assert (basket, vars(self), APP.llen("basket")) == ([], {}, 1)
+        basket.append(1)
+        self.is_used = True
+        assert APP.decr("stock") == 4
+
+    def test_reads_what_one_run_has_left(self, seeded):
+        assert APP.get("stock") == b"4" and APP.ttl("stock") > 0
+
+
+class Case(unittest.TestCase):
+    def test_wrong_unittest(self):
+        assert APP.incr("unit") == 1
+
+    def test_raises_in_a_subtest(self):
+        with self.subTest(), redis.from_url(os.environ["REDIS_URL"], retry=None) as client:
+            client.set("sub", 1)
+
+
+def test_wrong_drop_in_in_a_thread(redisdb):
+    with ThreadPoolExecutor(1) as thread:
+        assert thread.submit(lambda: redisdb.incr("thread")).result() == 1
+
+
+def test_wrong_and_leaves_a_thread(shoal_redis):
+    done = threading.Event()
+    threading.Thread(target=done.wait).start()
+    assert shoal_redis.incr("k") == 1
+    done.set()
+
+
+@pytest.mark.shoal_explore(max_replies=2)
+def test_wrong_after_many_writes(shoal_redis):
+    for key in "xyz":
+        shoal_redis.set(key, 1)
+    assert shoal_redis.incr("k") == 1
+
+
+@pytest.mark.asyncio
+async def test_wrong_asyncio(shoal_redis_async):
+    async def count():
+        return await shoal_redis_async.incr("task")
+
+    assert await asyncio.gather(count(), shoal_redis_async.get("other")) == [1, None]
+
+
+@pytest.mark.trio
+async def test_wrong_trio(shoal_redis_async):
+    assert await shoal_redis_async.incr("trio") == 1
+
+
+def test_raises_its_own_error(shoal_server):
+    with shoal_server.client(retry=None) as client:
+        try:
+            client.set("k", 1)
+        except redis.ConnectionError as error:
+            raise RuntimeError("try later") from error
+
+
+@pytest.mark.shoal_explore(max_replies=1)
+def test_safe_alike_commands(shoal_redis):
+    for number in range(30):
+        shoal_redis.set(f"user:{number}:{uuid.uuid4()}", number)
+
+
+def test_safe_beside_its_own_fault(shoal_server, shoal_redis):
+    with shoal_server.fault("error"), pytest.raises(redis.ResponseError):
+        shoal_redis.incr("k")
+    shoal_server.reset()
+    shoal_redis.set("k", 1)
+
+
+@pytest.mark.shoal_explore(max_replies=1)
+def test_not_all(shoal_redis):
+    shoal_redis.set("k", 1)
+    assert shoal_redis.incr("k") == 2
+
+
+@pytest.mark.shoal_explore(max_replies=0)
+def test_left_out(shoal_redis):
+    assert shoal_redis.incr("k") == 1
+
+
+def test_differs_in_keys(shoal_redis):
+    shoal_redis.set(next(NAMES), 1)
+
+
+def test_differs_as_it_passes_once(shoal_redis):
+    shoal_redis.set("k", 1)
+    assert next(RUNS) == 0
+
+
+def test_differs_as_it_fails_once(shoal_redis):
+    shoal_redis.set("k", 1)
+    assert next(PAIRS) != 1
+
+
+@pytest.mark.shoal(primaries=2, replicas=0, password="secret")
+def test_wrong_on_both_ports_of_a_cluster(shoal_plain_cluster):
+    with shoal_plain_cluster.plain_client() as plain, shoal_plain_cluster.nodes[1].client() as usual:
+        assert (plain.incr("plain"), usual.incr("a")) == (1, 1)
+
+
+class TestImpatient:
+    @pytest.fixture(scope="class", autouse=True)
+    @staticmethod
+    def _impatient():
+        with pytest.MonkeyPatch.context() as patch:
+            patch.setattr(runs, "PATIENCE_SECONDS", 2)
+            yield
+
+    def test_wrong_as_it_hangs(self, shoal_server, shoal_redis):
+        shoal_redis.zadd("jobs", {"first": 1})
+        with shoal_server.client(socket_timeout=None) as worker:
+            worker.bzpopmin("jobs")
