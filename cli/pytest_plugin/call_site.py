@@ -29,7 +29,8 @@ def finding_call_site(has_fired: Callable[[], bool], root: Path, lines: list[str
         nonlocal is_over
         is_close = event == "call" and frame.f_code.co_name == "close"
         if is_close and not is_over and frame.f_globals.get("__name__") in _SOCKETS and has_fired():
-            is_over = any(_package_of(caller) in _CLIENTS for caller, _ in walk_stack(frame))
+            callers = {each.f_code.co_name for each, _ in walk_stack(frame) if _package_of(each) in _CLIENTS}
+            is_over = "disconnect" in callers and "__del__" not in callers  # a failed connect closes too
             lines.extend(_describe(frame, root) if is_over else ())
 
     if sys.getprofile() or threading.getprofile():

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Generator, Iterable, Iterator
 from contextlib import ExitStack, closing
 from itertools import pairwise
@@ -11,7 +12,7 @@ import pytest
 
 from shoal.cli.embedded.faults import everywhere
 from shoal.cli.embedded.rules import Received, Rule
-from shoal.cli.pytest_plugin.commands import likeness, patterns_of, show, show_words
+from shoal.cli.pytest_plugin.commands import action_of, patterns_of, show, show_words
 from shoal.cluster.slots import key_slot
 
 if TYPE_CHECKING:
@@ -93,7 +94,9 @@ class ClusterCheck:
 
 
 def _refusal(reason: str, command: Received, keys: list[str]) -> Refusal:
-    kind = repr((reason, likeness(command), patterns_of(keys)))
+    """Keys count by their first part, because the rest is often data, such as a user's name."""
+    actions = sorted({action_of(each) for each in (command, *command.queued)})
+    kind = repr((reason, actions, patterns_of(re.split(r"\b[:.|/]", key)[0] for key in keys)))
     return Refusal(reason, kind, show(command), show_words(dict.fromkeys(keys)))
 
 

@@ -36,7 +36,11 @@ def likeness(command: Received) -> tuple[object, ...]:
     """It is equal for commands that differ only in their values, and in the numbers and ids in their keys."""
     keys = command.words[1:2] if command.name == "PUBLISH" else command.keys
     queued = tuple(dict.fromkeys(map(likeness, command.queued)))
-    return _script_of(command) or _with_conditions(command), patterns_of(keys), queued
+    return action_of(command), patterns_of(keys), queued
+
+
+def action_of(command: Received) -> str:
+    return _script_of(command) or _with_conditions(command)
 
 
 def patterns_of(keys: Iterable[str]) -> tuple[str, ...]:

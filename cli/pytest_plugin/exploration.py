@@ -6,8 +6,6 @@ import shlex
 from collections import Counter
 from collections.abc import Callable
 
-import pytest
-
 from shoal.cli.pytest_plugin.commands import likeness, show, usual_cure
 from shoal.cli.pytest_plugin.runs import Run
 
@@ -53,8 +51,8 @@ class Exploration:
                 return
             if run.lost is None or run.error is None:
                 continue
-            if is_connection_error(run.error):
-                self._add(RAISES, f"{show(run.lost)}: {type(run.error).__name__} ({self._option(run)})")
+            if run.raised is not None:
+                self._add(RAISES, f"{show(run.lost)}: {type(run.raised).__name__} ({self._option(run)})")
             elif not self.check_control(rerun(Run())):
                 self._add(UNSTEADY, f"So this failure is not confirmed:\n{self.describe(run)}")
                 return
@@ -75,7 +73,7 @@ class Exploration:
     def _confirm(self, run: Run, second: Run) -> None:
         assert run.lost is not None
         self._compare(second)
-        if second.lost is None or second.error is None or is_connection_error(second.error):
+        if second.lost is None or second.error is None or second.raised is not None:
             self._add(UNSTEADY, f"It failed only in one of two runs:\n{self.describe(run)}")
         else:
             self._add(WRONG, self.describe(second))
@@ -106,22 +104,6 @@ class Exploration:
             ("Repeat:", self._option(run)),
         ]
         return "\n".join(f"{label:<12}{text}" for label, text in rows)
-
-
-def is_connection_error(error: BaseException) -> bool:
-    """Whether this is a client's error for a broken connection, or the application's own wrapper for one."""
-    chain: list[BaseException] = []
-    link: BaseException | None = error
-    while link is not None and link not in chain:
-        if isinstance(link, AssertionError | pytest.fail.Exception):
-            return False
-        if isinstance(link, BaseExceptionGroup):
-            return all(map(is_connection_error, link.exceptions))
-        if any(kind.__name__.endswith("ConnectionError") for kind in type(link).__mro__):
-            return True
-        chain.append(link)
-        link = link.__cause__ or link.__context__
-    return False
 
 
 def _summary(error: BaseException) -> str:

@@ -8,6 +8,7 @@ import threading
 from collections.abc import Callable, Generator, Iterator
 from contextlib import ExitStack, closing, contextmanager
 from dataclasses import dataclass, field
+from functools import partial
 from typing import Any, Literal
 
 import pytest
@@ -37,6 +38,8 @@ class Run:
     lost: Received | None = None
     call_site: list[str] = field(default_factory=list)
     error: BaseException | None = None
+    raised: BaseException | None = None
+    """The connection's error, if it has ended the test or one of its threads."""
     reports: list[pytest.TestReport] = field(default_factory=list)
 
 
@@ -71,6 +74,7 @@ class Runner:
         with self._running(item, run), _time_limit(self._patience), pytest.MonkeyPatch.context() as patch:
             patch.setattr(item.config.option, "tbstyle", "native", raising=False)  # the others parse source
             patch.setattr(threading.Thread, "start", _as_daemon(threading.Thread.start))
+            patch.setattr(threading, "excepthook", partial(_note_thread_error, run, threading.excepthook))
             self._set_up_and_call(item, run)
             self._phase(item, run, "teardown", nextitem=nextitem)
         return run
@@ -124,9 +128,33 @@ class Runner:
         if (run := self._run) is not None and report.failed:
             if run.error is None:
                 run.error = call.excinfo.value if call.excinfo else AssertionError(report.longreprtext)
+                run.raised = run.error if _is_connection_error(run.error) else run.raised
             if self._is_rerun and call.when == "call":  # a subtest logs its own report
                 report.outcome = "passed"
         return report
+
+
+def _is_connection_error(error: BaseException) -> bool:
+    """Whether this is a client's error for a broken connection, or the application's own wrapper for one."""
+    chain: list[BaseException] = []
+    link: BaseException | None = error
+    while link is not None and link not in chain:
+        if isinstance(link, AssertionError | pytest.fail.Exception):
+            return False
+        if isinstance(link, BaseExceptionGroup):
+            return all(map(_is_connection_error, link.exceptions))
+        if any(kind.__name__.endswith("ConnectionError") for kind in type(link).__mro__):
+            return True
+        chain.append(link)
+        link = link.__cause__ or link.__context__
+    return False
+
+
+def _note_thread_error(run: Run, usual: Callable[[Any], object], ending: threading.ExceptHookArgs) -> None:
+    if ending.exc_value is not None and _is_connection_error(ending.exc_value):
+        run.raised = ending.exc_value
+    else:
+        usual(ending)
 
 
 def _as_daemon(start: Callable[[threading.Thread], None]) -> Callable[[threading.Thread], None]:

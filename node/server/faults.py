@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from itertools import pairwise
-from typing import Any, NamedTuple, cast
+from typing import Any, cast
 
 from shoal.cluster.slots import key_slot
 from shoal.node.commands.generic.sort import pattern_slot
@@ -33,7 +33,8 @@ _ALWAYS_ANSWERED = frozenset({"RESET", "CLIENT|REPLY", "MONITOR"})
 _Command = tuple[CommandEntry, Arguments]
 
 
-class Fault(NamedTuple):
+@dataclass(frozen=True)
+class Fault:
     """See `Rule` in `cli/embedded/rules.py`. `path` identifies it."""
 
     path: str

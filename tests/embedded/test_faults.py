@@ -153,6 +153,25 @@ def test_a_fault_hits_a_script_that_the_entry_must_first_find(cluster, options):
     assert plain("GET k") == ["1"]
 
 
+def test_a_suspended_script_ends_before_its_connection(server):
+    port = Port(server, server.port)
+    port("DEL k; CONFIG SET busy-reply-threshold 1")
+    with server.fault("lost-reply"):
+        assert port("EVAL for--[[]]_=1,2000--[[]]do(redis.call)('INCR','k')end 0; DEL k") == []
+    assert port("GET k; CONFIG SET busy-reply-threshold 5000") == ["2000", "OK"]
+
+
+def test_large_and_binary_arguments_are_matched_and_listed(server):
+    data = b"\xff" * 1_100_000
+    with (
+        server.client(retry=RETRY) as client,
+        server.record() as commands,
+        server.fault("close", key=b"\xff*"),
+    ):
+        client.get(data)
+    assert [key.encode(errors="surrogateescape") for _, key in commands] == [data] * 2
+
+
 def test_the_inner_block_comes_first_and_the_outer_one_outlasts_it(port):
     with port.fault("error", error="OUTER é", count=2):
         with port.fault("error", "GET", error="INNER x"):

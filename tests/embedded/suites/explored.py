@@ -88,6 +88,15 @@ def test_raises_its_own_error(shoal_server):
             raise RuntimeError("try later") from error
 
 
+def test_raises_in_a_thread(shoal_server):
+    results = []
+    with shoal_server.client(retry=None) as client:
+        thread = threading.Thread(target=lambda: results.append(client.set("k", 1)))
+        thread.start()
+        thread.join()
+    assert results
+
+
 @pytest.mark.shoal_explore(max_replies=1)
 def test_safe_alike_commands(shoal_redis):
     for number in range(30):

@@ -4,7 +4,7 @@ import pytest
 
 GET = "redis.call('GET',ARGV[1])"
 REFUSED = [
-    "MGET user:1 user:2; MGET user:3 user:4",
+    "MGET user:1 user:2; MGET user:ada user:bob",
     "MULTI; SET a 1; SET b 1; EXEC",
     "SORT list BY weight:*",
     f"EVAL {GET} 2 a b a",
