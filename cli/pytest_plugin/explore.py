@@ -118,9 +118,7 @@ def summarize(terminal: TerminalReporter, reports: list[pytest.TestReport]) -> N
     if not reports:
         terminal.line("Nothing was explored: no test has passed.", yellow=True)
         return
-    results: list[tuple[str, int, dict[str, list[str]]]] = [
-        (report.nodeid, *report.shoal_explore) for report in reports
-    ]
+    results = [(report.nodeid, report.shoal_explore[0], report.shoal_explore[1]) for report in reports]
     for verdict in (RAISES, CUT_SHORT, UNSTEADY):
         for nodeid, _, findings in results:
             if verdict in findings:

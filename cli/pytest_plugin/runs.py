@@ -8,15 +8,16 @@ import threading
 from collections.abc import Callable, Generator, Iterator
 from contextlib import ExitStack, closing, contextmanager
 from dataclasses import dataclass, field
-from functools import partial
 from typing import Any, Literal
 
 import pytest
 from _pytest.runner import call_and_report  # the plugins that repeat tests have long relied on it
 
 from shoal.cli.embedded.faults import everywhere
+from shoal.cli.embedded.process import NodeProcess
 from shoal.cli.embedded.rules import Received, Rule
 from shoal.cli.pytest_plugin.call_site import finding_call_site
+from shoal.cli.pytest_plugin.rerun_threads import RerunThreads, blocked_clients
 from shoal.cli.pytest_plugin.saved_keys import SavedKeys
 
 PATIENCE_SECONDS, PATIENCE_FACTOR = 10.0, 10
@@ -42,6 +43,12 @@ class Run:
     """The connection's error, if it has ended the test or one of its threads."""
     reports: list[pytest.TestReport] = field(default_factory=list)
 
+    def note_raised(self, error: BaseException) -> bool:
+        """Returns whether it is the connection's error."""
+        if _is_connection_error(error):
+            self.raised = error
+        return self.raised is error
+
 
 class Runner:
     """A plugin, because it must act between the fixtures, and see the reports of subtests."""
@@ -52,6 +59,7 @@ class Runner:
         self._keys: SavedKeys | None = None
         self._function: object = None
         self._patience = 0.0
+        self._blocked_at_start: set[tuple[NodeProcess, str]] = set()
 
     def first(
         self, item: pytest.Function, run: Run, nextitem: pytest.Item | None, repeats: Callable[[Run], bool]
@@ -73,10 +81,11 @@ class Runner:
         vars(item).pop("_instance", None)
         with self._running(item, run), _time_limit(self._patience), pytest.MonkeyPatch.context() as patch:
             patch.setattr(item.config.option, "tbstyle", "native", raising=False)  # the others parse source
-            patch.setattr(threading.Thread, "start", _as_daemon(threading.Thread.start))
-            patch.setattr(threading, "excepthook", partial(_note_thread_error, run, threading.excepthook))
+            threads = RerunThreads(patch, run.note_raised)
             self._set_up_and_call(item, run)
             self._phase(item, run, "teardown", nextitem=nextitem)
+            if run.error is not None:
+                threads.abandon(spared=self._blocked_at_start)
         return run
 
     @contextmanager
@@ -115,7 +124,7 @@ class Runner:
 
     def _prepare_keys(self) -> None:
         if self._keys is None:
-            self._keys = SavedKeys()
+            self._keys, self._blocked_at_start = SavedKeys(), blocked_clients()
         elif not self._has_keys:
             self._keys.restore()
         self._has_keys = True
@@ -128,7 +137,7 @@ class Runner:
         if (run := self._run) is not None and report.failed:
             if run.error is None:
                 run.error = call.excinfo.value if call.excinfo else AssertionError(report.longreprtext)
-                run.raised = run.error if _is_connection_error(run.error) else run.raised
+                run.note_raised(run.error)
             if self._is_rerun and call.when == "call":  # a subtest logs its own report
                 report.outcome = "passed"
         return report
@@ -148,23 +157,6 @@ def _is_connection_error(error: BaseException) -> bool:
         chain.append(link)
         link = link.__cause__ or link.__context__
     return False
-
-
-def _note_thread_error(run: Run, usual: Callable[[Any], object], ending: threading.ExceptHookArgs) -> None:
-    if ending.exc_value is not None and _is_connection_error(ending.exc_value):
-        run.raised = ending.exc_value
-    else:
-        usual(ending)
-
-
-def _as_daemon(start: Callable[[threading.Thread], None]) -> Callable[[threading.Thread], None]:
-    """A test that fails halfway may leave a thread waiting for ever. That must not keep pytest alive."""
-
-    def start_as_daemon(thread: threading.Thread) -> None:
-        thread.daemon = True
-        start(thread)
-
-    return start_as_daemon
 
 
 @contextmanager

@@ -60,6 +60,18 @@ def test_wrong_and_leaves_a_thread(shoal_redis):
     done.set()
 
 
+@pytest.mark.shoal_explore(max_replies=1)
+def test_wrong_and_leaves_a_blocked_client(shoal_redis):
+    assert not APP.info("clients")["blocked_clients"]
+    count, worker = APP.incr("k"), threading.Thread(target=APP.blpop, args=["jobs"])
+    worker.start()
+    while not APP.info("clients")["blocked_clients"]:
+        assert worker.is_alive()
+    assert count == 1
+    APP.rpush("jobs", "first")
+    worker.join()
+
+
 @pytest.mark.shoal_explore(max_replies=2)
 def test_wrong_after_many_writes(shoal_redis):
     for key in "xyz":
