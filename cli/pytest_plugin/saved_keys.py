@@ -5,16 +5,12 @@ A flush would not do: a fixture of the module or an earlier test may have stored
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
-from contextlib import closing, contextmanager, suppress
+from collections.abc import Sequence
+from contextlib import suppress
 
 from shoal.cli.embedded.errors import Error
-from shoal.cli.embedded.process import REPLY_TIMEOUT, NodeProcess
-from shoal.cli.errors import CliError
-from shoal.cli.network.addresses import LOCAL_HOST, Address
-from shoal.cli.network.blocking import BlockingClient, Command, Frame
-
-_BATCH = 500
+from shoal.cli.embedded.process import NodeProcess
+from shoal.cli.network.blocking import Command, Frame
 
 _Keys = dict[bytes, tuple[bytes, int]]
 """The DUMP and the PTTL of each key."""
@@ -26,12 +22,12 @@ class SavedKeys:
     def __init__(self) -> None:
         self._saved: dict[NodeProcess, dict[int, _Keys]] = {}
         for process in list(NodeProcess.instances):
-            with suppress(Error, CliError):
+            with suppress(Error):
                 self._saved[process] = {number: _read(process, number) for number in _databases(process)}
 
     def restore(self) -> None:
         for process, saved in self._saved.items():
-            with suppress(Error, CliError):
+            with suppress(Error):
                 for number in {*saved, *_databases(process)}:
                     _write(process, number, saved.get(number, {}))
 
@@ -45,37 +41,22 @@ def _databases(process: NodeProcess) -> list[int]:
 
 
 def _read(process: NodeProcess, number: int) -> _Keys:
-    with _connect(process, number) as client:
-        keys = [key.data for key in client.call("KEYS", "*").items]
-        lives = _call_all(client, [("PTTL", key) for key in keys])
-        values = _call_all(client, [("DUMP", key) for key in keys])
-    found = zip(keys, values, lives, strict=True)
-    return {key: (value.data, int(life.data)) for key, value, life in found if value.data}
+    keys = _names(process, number)
+    replies = _call(process, number, [(name, key) for key in keys for name in ("PTTL", "DUMP")])
+    found = zip(keys, replies[::2], replies[1::2], strict=True)
+    return {key: (value.data, int(life.data)) for key, life, value in found if value.data}
 
 
 def _write(process: NodeProcess, number: int, keys: _Keys) -> None:
-    with _connect(process, number) as client:
-        commands: list[Command] = [
-            ("DEL", key.data) for key in client.call("KEYS", "*").items if key.data not in keys
-        ]
-        for key, (value, life_ms) in keys.items():
-            commands.append(("RESTORE", key, 0 if life_ms < 0 else max(life_ms, 1), value, "REPLACE"))
-        _call_all(client, commands)
+    commands: list[Command] = [("DEL", key) for key in _names(process, number) if key not in keys]
+    for key, (value, life_ms) in keys.items():
+        commands.append(("RESTORE", key, 0 if life_ms < 0 else max(life_ms, 1), value, "REPLACE"))
+    _call(process, number, commands)
 
 
-@contextmanager
-def _connect(process: NodeProcess, number: int) -> Iterator[BlockingClient]:
-    address = Address(LOCAL_HOST, process.plain_port) if number and process.plain_port else process.address
-    with closing(BlockingClient(address, timeout=REPLY_TIMEOUT)) as client:
-        process.declare_own(client.raw_socket())
-        login = [("AUTH", process.password)] if process.password else []
-        _call_all(client, [*login, ("SELECT", number)])
-        yield client
+def _names(process: NodeProcess, number: int) -> list[bytes]:
+    return [key.data for key in _call(process, number, [("KEYS", "*")])[0].items]
 
 
-def _call_all(client: BlockingClient, commands: Sequence[Command]) -> list[Frame]:
-    replies: list[Frame] = []
-    for start in range(0, len(commands), _BATCH):
-        client.send(*(batch := commands[start : start + _BATCH]))
-        replies += [client.receive().checked() for _ in batch]
-    return replies
+def _call(process: NodeProcess, number: int, commands: Sequence[Command]) -> list[Frame]:
+    return process.call_many([("SELECT", number), *commands], plain=bool(number and process.plain_port))[1:]
