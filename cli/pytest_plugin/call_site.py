@@ -15,7 +15,7 @@ from pathlib import Path
 from traceback import walk_stack
 from types import FrameType
 
-_SOCKETS = frozenset({"socket", "asyncio.streams"})
+_SOCKETS = frozenset({"socket", "asyncio.streams", "gevent._socket3"})
 _CLIENTS = frozenset({"redis", "valkey", "coredis", "aioredis"})
 _NOT_THE_APPLICATION = sys.stdlib_module_names | _CLIENTS | {"shoal", "anyio", "trio", "gevent"}
 
