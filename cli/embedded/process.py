@@ -217,6 +217,17 @@ class NodeProcess:
         except OSError as problem:
             raise Error(f"{self} does not respond: {problem}") from problem
 
+    @staticmethod
+    def apply_to_all_instances() -> None:
+        """For a change of `common_rules`. The nodes work in parallel. One that exits or hangs is left out."""
+        running = [process for process in list(NodeProcess.instances) if process.is_running]
+        for process in running:
+            with process._lock, suppress(OSError):
+                process._send_conditions()
+        for process in running:
+            with process._lock, suppress(OSError):
+                process._wait_applied(REPLY_TIMEOUT)
+
     def _send_conditions(self) -> None:
         assert self._channel is not None
         if self.clock.follows and not self._tells_time:

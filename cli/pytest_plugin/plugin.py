@@ -10,11 +10,13 @@ import pytest
 if TYPE_CHECKING:
     import redis
     import redis.asyncio
+    from _pytest.terminal import TerminalReporter
 
     from shoal.cli.embedded import Cluster, Server, SingleShard
     from shoal.cli.pytest_plugin.marker import Marker
     from shoal.cli.pytest_plugin.servers import Servers
 
+_EXPLORER = "shoal-explorer"
 _SERVERS = "shoal-servers"
 _MARKER_FIXTURE = "_shoal_marker"
 
@@ -38,6 +40,17 @@ def pytest_addoption(parser: pytest.Parser) -> None:
         type=int,
         metavar="PORT",
         help="start shoal_server on this port before conftest.py loads",
+    )
+    group.addoption(
+        "--shoal-explore",
+        action="store_true",
+        help="run each passing test again for each of its writes, with that one reply lost",
+    )
+    group.addoption("--shoal-repeat", metavar="ID", help="repeat one run from the report of --shoal-explore")
+    group.addoption(
+        "--shoal-check-cluster",
+        action="store_true",
+        help="list the commands to a standalone server that a cluster would refuse",
     )
     parser.addini("shoal_config", "directives for every Shoal node, one per line", type="linelist")
 
@@ -69,6 +82,36 @@ def pytest_configure(config: pytest.Config) -> None:
     if config.getoption("shoal_as_redis"):
         # Of two plugins with the same fixture, the one that was registered last wins.
         config.pluginmanager.import_plugin("shoal.cli.pytest_plugin.drop_in")
+    config.addinivalue_line("markers", "shoal_explore(max_replies): run this test as with --shoal-explore")
+    if config.getoption("shoal_check_cluster"):
+        from shoal.cli.pytest_plugin.cluster_check import ClusterCheck
+
+        config.pluginmanager.register(ClusterCheck(config))
+
+
+@pytest.hookimpl(trylast=True)
+def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
+    has_option = config.getoption("shoal_explore") or config.getoption("shoal_repeat") is not None
+    if has_option or any(item.get_closest_marker("shoal_explore") for item in items):
+        from shoal.cli.pytest_plugin.explore import Explorer
+
+        if (explorer := config.pluginmanager.get_plugin(_EXPLORER)) is None:
+            config.pluginmanager.register(explorer := Explorer(config), _EXPLORER)
+        explorer.select(items)
+
+
+def pytest_terminal_summary(terminalreporter: TerminalReporter, config: pytest.Config) -> None:
+    stats = terminalreporter.stats
+    reports = [
+        each
+        for kind in ("failed", "passed")
+        for each in stats.get(kind, ())
+        if hasattr(each, "shoal_explore")
+    ]
+    if reports or (config.getoption("shoal_explore") and not config.getoption("shoal_repeat")):
+        from shoal.cli.pytest_plugin.explore import summarize
+
+        summarize(terminalreporter, reports)
 
 
 def pytest_generate_tests(metafunc: pytest.Metafunc) -> None:

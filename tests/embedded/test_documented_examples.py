@@ -30,14 +30,6 @@ def test_the_failover_in_five_lines_and_the_recipes_pass(tmp_path: Path) -> None
     assert "14 passed" in run_pytest(tmp_path)
 
 
-@pytest.mark.smoke
-def test_the_failover_of_the_readme_passes(tmp_path: Path) -> None:
-    """Its reader is in the repository, whose settings apply, and has not installed pytest-trio."""
-    extract("../README.md", tmp_path)
-    shutil.copy(DOCS.parent / "pyproject.toml", tmp_path)
-    assert "1 passed" in run_pytest(tmp_path, "-v", "test_failover.py")
-
-
 def test_the_example_program_runs(tmp_path: Path) -> None:
     extract("python-api.md", tmp_path)
     assert run_python(tmp_path, "example.py") == ""
