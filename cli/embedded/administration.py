@@ -6,10 +6,13 @@ import json
 import sys
 from collections.abc import Awaitable, Callable, Sequence
 from concurrent.futures import ThreadPoolExecutor
+from functools import partial
 from io import StringIO
+from pathlib import Path
 
 import trio
 
+from shoal._own_connections import declare_own
 from shoal.cli.console.output import Printer
 from shoal.cli.embedded.errors import Error, public_errors
 from shoal.cli.migration.key_mover import MigrateOptions
@@ -40,10 +43,11 @@ async def _move_slots(login: Credentials, port: int, target_id: str, slots: Sequ
 _TASKS: dict[str, Callable[..., Awaitable[None]]] = {"form": _form, "move_slots": _move_slots}
 
 
-def administer(task: str, password: str | None, *arguments: object) -> None:
+def administer(task: str, password: str | None, directory: str, *arguments: object) -> None:
     """Run trio in a thread of its own, because the caller's thread may already run an event loop."""
+    login = Credentials(password=password, on_connect=partial(declare_own, Path(directory)))
     with public_errors(), ThreadPoolExecutor(1) as thread:
-        thread.submit(lambda: trio.run(_TASKS[task], Credentials(password=password), *arguments)).result()
+        thread.submit(lambda: trio.run(_TASKS[task], login, *arguments)).result()
 
 
 if __name__ == "__main__":  # see isolation.py

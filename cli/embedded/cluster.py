@@ -287,7 +287,8 @@ class ClusterNodes(NodeGroup):
             process.wait_ready()
             process.id = process.call("CLUSTER", "MYID").text
         ports = [process.port for process in self._processes]
-        administer("form", self.password, ports, self._replica_count, self._data_node_count)
+        root = str(self._processes[0].home.parent)
+        administer("form", self.password, root, ports, self._replica_count, self._data_node_count)
         self.wait_ok()
         for process in self._processes:
             process.apply()  # so that `plain_node` has told the others that it is ready
@@ -387,7 +388,7 @@ class Cluster(ClusterNodes):
             raise Error("cannot reshard during a pause or a partition")
         target = self._disturb(to)
         self.wait_ok()
-        administrator()("move_slots", self.password, target.port, target.id, wanted)
+        administrator()("move_slots", self.password, str(target.home.parent), target.port, target.id, wanted)
         self.wait_ok()
 
     def _with_address(self, options: dict[str, Any]) -> dict[str, Any]:

@@ -6,7 +6,7 @@ import atexit
 import os
 import shutil
 import tempfile
-from abc import ABC, abstractmethod
+from abc import abstractmethod
 from collections.abc import Callable
 from contextlib import ExitStack, suppress
 from datetime import datetime, timedelta
@@ -17,6 +17,7 @@ from shoal._systems import CAN_RUN_NODES, NEEDS_POSIX
 from shoal.cli.embedded.clock import Clock, real_seconds
 from shoal.cli.embedded.directives import Config, check_names, render
 from shoal.cli.embedded.errors import Error, public_errors
+from shoal.cli.embedded.faults import CommandFaults, has_fault_rule
 from shoal.cli.embedded.node import Node
 from shoal.cli.embedded.process import NodeProcess
 from shoal.cli.embedded.report import describe_nodes
@@ -33,7 +34,7 @@ _MAX_AHEAD_SECONDS = 1000 * 365 * 86400
 _DEFAULTS: Config = {"bind": LOCAL_HOST, "repl-diskless-sync-delay": 0}
 
 
-class NodeGroup(ABC):
+class NodeGroup(CommandFaults):
     """Nodes that start and stop together."""
 
     def __init__(
@@ -159,6 +160,8 @@ class NodeGroup(ABC):
         self._read_snapshot()
         for process in self._processes:
             process.setup = None
+        with suppress(Error):  # a node that hangs is replaced below
+            self._end_rules()
         if not self._has_faults:
             with suppress(Error):  # clients can break a node too, for example with REPLICAOF
                 self._clear()
@@ -256,7 +259,7 @@ class NodeGroup(ABC):
     def _load(self, contents: Contents) -> None:
         """Fill the empty nodes, which have their first roles."""
 
-    def _save(self) -> None:  # noqa: B027
+    def _save(self) -> None:
         """Save the data that must outlast the nodes."""
 
 
@@ -270,7 +273,7 @@ def start_while(group: NodeGroup, meanwhile: Callable[[], None]) -> None:
 
 def is_disturbed(group: NodeGroup) -> bool:
     """Whether the group has had a fault, or its clock was moved."""
-    return group._has_faults or group._processes[0].clock.is_moved
+    return group._has_faults or group._processes[0].clock.is_moved or has_fault_rule(group._processes[0])
 
 
 def adjust(group: NodeGroup, snapshot: Path | None, *, follow_clock: bool) -> bool:

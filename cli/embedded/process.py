@@ -10,11 +10,14 @@ from collections.abc import Callable, Mapping, Sequence
 from contextlib import ExitStack, closing, suppress
 from pathlib import Path
 from threading import RLock
+from typing import ClassVar
 from weakref import WeakSet
 
+from shoal._own_connections import declare_own
 from shoal._systems import CAN_RUN_NODES
 from shoal.cli.embedded.clock import Clock, real_seconds, tell_time
 from shoal.cli.embedded.errors import Error, public_errors
+from shoal.cli.embedded.rules import Rule
 from shoal.cli.errors import CliError, ConnectionLostError
 from shoal.cli.local.processes import Child, Launch, own_server, spawn
 from shoal.cli.local.state import SETTINGS_FILE, is_saving, log_tail
@@ -42,6 +45,9 @@ if CAN_RUN_NODES:
 
 class NodeProcess:
     """One node, across restarts. To simulate a condition, set its attribute and call `apply`."""
+
+    instances: ClassVar[WeakSet[NodeProcess]] = WeakSet()
+    common_rules: ClassVar[list[Rule]] = []
 
     def __init__(
         self, home: Path, address: Address | str, password: str | None, directives: Mapping[str, str]
@@ -72,6 +78,9 @@ class NodeProcess:
         self._unanswered = 0
         self._client: BlockingClient | None = None
         self._lock = RLock()
+        self.rules: list[Rule] = []
+        self.are_rules_reset = False
+        self.instances.add(self)
 
     def __str__(self) -> str:
         return str(self.address)
@@ -208,6 +217,17 @@ class NodeProcess:
         except OSError as problem:
             raise Error(f"{self} does not respond: {problem}") from problem
 
+    @staticmethod
+    def apply_to_all_instances() -> None:
+        """For a change of `common_rules`. The nodes work in parallel. One that exits or hangs is left out."""
+        running = [process for process in list(NodeProcess.instances) if process.is_running]
+        for process in running:
+            with process._lock, suppress(OSError):
+                process._send_conditions()
+        for process in running:
+            with process._lock, suppress(OSError):
+                process._wait_applied(REPLY_TIMEOUT)
+
     def _send_conditions(self) -> None:
         assert self._channel is not None
         if self.clock.follows and not self._tells_time:
@@ -215,6 +235,8 @@ class NodeProcess:
             tell_time(self._questions[0].fileno())
         unreachable = {other.id: other.port for other in self.unreachable}
         conditions = {"clock": self.clock._asdict(), "unreachable": unreachable, "paused": self.is_paused}
+        rules = [rule.message for rule in (*self.rules, *self.common_rules)]
+        conditions |= {"rules": rules, "is_reset": self.are_rules_reset, "group": str(self.home.parent)}
         self._channel.sendall(json.dumps(conditions | self._requests).encode() + b"\n")
         self._unanswered += 1
 
@@ -272,6 +294,7 @@ class NodeProcess:
         client = BlockingClient(
             Address(LOCAL_HOST, self.plain_port) if plain else self.address, timeout=timeout
         )
+        declare_own(self.home.parent, client.raw_socket())
         if self.password:
             client.send(("AUTH", self.password))
             client.receive()  # if the password was changed, the next command reports it

@@ -1,0 +1,62 @@
+"""Lets each run of a test start with the keys of its first run.
+
+A flush would not do: a fixture of the module or an earlier test may have stored keys that the test needs.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from contextlib import suppress
+
+from shoal.cli.embedded.errors import Error
+from shoal.cli.embedded.process import NodeProcess
+from shoal.cli.network.blocking import Command, Frame
+
+_Keys = dict[bytes, tuple[bytes, int]]
+"""The DUMP and the PTTL of each key."""
+
+
+class SavedKeys:
+    """Those of all running nodes. If a node refuses, a run without a fault shows whether that matters."""
+
+    def __init__(self) -> None:
+        self._saved: dict[NodeProcess, dict[int, _Keys]] = {}
+        for process in list(NodeProcess.instances):
+            with suppress(Error):
+                self._saved[process] = {number: _read(process, number) for number in _databases(process)}
+
+    def restore(self) -> None:
+        for process, saved in self._saved.items():
+            with suppress(Error):
+                for number in {*saved, *_databases(process)}:
+                    _write(process, number, saved.get(number, {}))
+
+
+def _databases(process: NodeProcess) -> list[int]:
+    """Those that have keys, if this is a primary."""
+    fields = process.info("INFO", "keyspace", "replication")
+    if fields["role"] != "master":
+        raise Error(f"{process} is a replica")
+    return [int(name[2:]) for name in fields if name.startswith("db")]
+
+
+def _read(process: NodeProcess, number: int) -> _Keys:
+    keys = _names(process, number)
+    replies = _call(process, number, [(name, key) for key in keys for name in ("PTTL", "DUMP")])
+    found = zip(keys, replies[::2], replies[1::2], strict=True)
+    return {key: (value.data, int(life.data)) for key, life, value in found if value.data}
+
+
+def _write(process: NodeProcess, number: int, keys: _Keys) -> None:
+    commands: list[Command] = [("DEL", key) for key in _names(process, number) if key not in keys]
+    for key, (value, life_ms) in keys.items():
+        commands.append(("RESTORE", key, 0 if life_ms < 0 else max(life_ms, 1), value, "REPLACE"))
+    _call(process, number, commands)
+
+
+def _names(process: NodeProcess, number: int) -> list[bytes]:
+    return [key.data for key in _call(process, number, [("KEYS", "*")])[0].items]
+
+
+def _call(process: NodeProcess, number: int, commands: Sequence[Command]) -> list[Frame]:
+    return process.call_many([("SELECT", number), *commands], plain=bool(number and process.plain_port))[1:]
