@@ -6,6 +6,7 @@ Start with running.py. It parses the options with arguments.py, and runs the com
 - `commands`: one module per command.
 - `embedded`, `pytest_plugin`: the public Python API, and the fixtures built on it.
 - `shell`: `shoal cli`.
+- `throwaway`: `shoal run`.
 - `torture`: testing a cluster under faults.
 - `local`: the processes and files of `shoal up`.
 - `repair`, `migration`: repairing and moving slots.

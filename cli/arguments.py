@@ -4,8 +4,18 @@ from __future__ import annotations
 
 from shoal import __version__
 from shoal.cli.console.command_parser import SubcommandParser
-from shoal.cli.declarations import data, inspecting, local, membership, observing, slots, standalone
+from shoal.cli.declarations import (
+    data,
+    inspecting,
+    local,
+    membership,
+    observing,
+    slots,
+    standalone,
+    throwaway,
+)
 from shoal.cli.declarations.command import Declaration
+from shoal.cli.local.current_run import run_folder
 
 
 def build_parser() -> SubcommandParser:
@@ -19,13 +29,18 @@ def build_parser() -> SubcommandParser:
     groups: dict[str, tuple[Declaration, ...]] = {
         "run servers on this machine": (
             local.Up(),
+            throwaway.Run(),
             local.Down(),
             local.Ls(),
             local.Status(),
             local.Logs(),
             local.Scale(),
         ),
-        "act on one local node": local.NODE_COMMANDS,
+        "act on one local node": tuple(
+            throwaway.OnNode(each.name, each.summary) if run_folder() else each
+            for each in local.NODE_COMMANDS
+        ),
+        "inside shoal run": throwaway.INSIDE_RUN,
         "send commands": (standalone.Shell(), inspecting.Call()),
         "watch and explain": (
             *(inspecting.Check(), inspecting.Info(), observing.Why()),

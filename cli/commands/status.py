@@ -10,6 +10,7 @@ from typing import TypeVar
 
 from shoal.cli.console.output import Json, Printer
 from shoal.cli.errors import CliError, ConnectionLostError
+from shoal.cli.local.current_run import run_folder
 from shoal.cli.local.descriptions import describe_extra_ports, describe_standalone, read_info, role_of, url_of
 from shoal.cli.local.membership import read_membership
 from shoal.cli.local.state import NO_PROCESS, LocalCluster, ProcessIdentity, require_state
@@ -117,8 +118,9 @@ async def _show_standalone(
 ) -> list[Json]:
     address, process = cluster.addresses[0], cluster.process_of(cluster.ports[0])
     header, pid = ["node", "role", "state", "keys", "pid"], process.pid if process.is_alive() else None
+    start = "restart" if run_folder() else f"up --dir {shlex.quote(str(directory))}"
     info: dict[str, str] | NoStatus = NoStatus(
-        "down", f"{address} is not running; start it with shoal up --dir {shlex.quote(str(directory))}"
+        "down", f"{address} is not running; start it with shoal {start}"
     )
     if pid is not None:  # any other answer on its port would be from another server
         info = await _ask(address, process, credentials, read_info)

@@ -12,7 +12,7 @@ from shoal.cli.console.address_spellings import option_names, respell_address, t
 from shoal.cli.console.argument_values import apply_url
 
 _SYNONYMS = {
-    "start": "up", "run": "up", "serve": "up", "shutdown": "down", "ps": "status", "list": "ls",
+    "start": "up", "serve": "up", "shutdown": "down", "ps": "status", "list": "ls",
     "shell": "cli", "connect": "cli", "dump": "backup", "export": "backup", "load": "restore",
     "remove-node": "del-node", "monitor": "top", "--force": "--yes", "-y": "--yes", "-d": "--detach",
 }  # fmt: skip

@@ -12,12 +12,23 @@ from shoal.cli.console.output import Printer
 from shoal.cli.console.terminal import ask_password, print_stderr
 from shoal.cli.declarations.shared_options import add_login_options
 from shoal.cli.errors import CliError
+from shoal.cli.local.current_run import exemption_from_faults, refuse_inside_run
 
 if TYPE_CHECKING:
     from shoal.cli.network.client import Credentials
 
 Subparsers: TypeAlias = "argparse._SubParsersAction[ArgumentParser]"
 Work = Callable[[], Awaitable[int]]
+
+
+def add_command(commands: Subparsers, name: str, summary: str, examples: str) -> ArgumentParser:
+    return commands.add_parser(
+        name,
+        help=summary,
+        description=f"{summary[0].upper()}{summary[1:]}.",
+        epilog=f"examples:\n{examples}",
+        formatter_class=argparse.RawDescriptionHelpFormatter,
+    )
 
 
 class Declaration:
@@ -53,13 +64,7 @@ class Command(Declaration):
         raise NotImplementedError
 
     def add_to(self, commands: Subparsers) -> ArgumentParser:
-        parser = commands.add_parser(
-            self.name,
-            help=self.summary,
-            description=f"{self.summary[0].upper()}{self.summary[1:]}.",
-            epilog=f"examples:\n{self.examples}",
-            formatter_class=argparse.RawDescriptionHelpFormatter,
-        )
+        parser = add_command(commands, self.name, self.summary, self.examples)
         parser.add_argument("--json", action="store_true", help="print one JSON document instead of lines")
         parser.set_defaults(database=None)
         add_login_options(parser)
@@ -69,6 +74,8 @@ class Command(Declaration):
     def run(self, options: Namespace, printer: Printer) -> int:
         if self.starts_nodes and not CAN_RUN_NODES:
             raise CliError(NEEDS_POSIX)
+        if self.starts_nodes:
+            refuse_inside_run(self.name)
         import trio
 
         from shoal.cli.network.client import Credentials
@@ -80,7 +87,9 @@ class Command(Declaration):
         if options.database and not self.reads_database:  # scripts end any URL in /0
             print_stderr(f"shoal {self.name} covers all databases, not only database {options.database}.")
         password = ask_password("") if options.askpass else options.password
-        credentials = Credentials(options.user, password, tls=choose_tls(options))
+        credentials = Credentials(
+            options.user, password, tls=choose_tls(options), on_connect=exemption_from_faults()
+        )
         if "seeds" in options:
             options.seed = trio.run(choose_seed, options.seeds, credentials, strict_exception_groups=True)
             trio.run(resolve_node_options, options, credentials, strict_exception_groups=True)

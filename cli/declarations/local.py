@@ -15,6 +15,7 @@ from shoal.cli.console.terminal import print_stderr
 from shoal.cli.declarations.command import Command, Work
 from shoal.cli.declarations.shared_options import add_move_options, add_option, migrate_options
 from shoal.cli.errors import CliError
+from shoal.cli.local.current_run import refuse_inside_run
 from shoal.cli.network.addresses import LOCAL_HOST
 
 if TYPE_CHECKING:
@@ -169,6 +170,7 @@ class Down(Command):
     def prepare(self, options: Namespace) -> None:
         from shoal.cli.local.selection import to_delete
 
+        refuse_inside_run(self.name)
         if options.delete and options.database is not None:
             raise CliError(
                 f"--delete erases all databases, not only database {options.database}; nothing was deleted",

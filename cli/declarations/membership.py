@@ -99,10 +99,12 @@ class AddNode(Command):
 
     def bind(self, options: Namespace, credentials: Credentials, printer: Printer) -> Work:
         from shoal.cli.commands.add_node import run_add_node
+        from shoal.cli.local.current_run import refuse_inside_run
         from shoal.cli.local.selection import folder_of_node
 
         start_in = None
         if options.start:
+            refuse_inside_run("add-node --start")
             start_in = Path(options.local_dir or folder_of_node(options.seed.port)).absolute()
         return partial(
             run_add_node,

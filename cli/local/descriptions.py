@@ -40,7 +40,7 @@ def url_of(directory: Path, cluster: LocalCluster) -> str | None:
     databases = values.get("cluster-databases", "16" if cluster.plain_port else "1")
     return plain_url(
         Address(cluster.host, port),
-        0 if databases == "1" else FIRST_DATABASE,
+        0 if databases == "1" or cluster.has_url_of_database_0 else FIRST_DATABASE,
         has_password=bool(values.get("requirepass")),
         tls_files=client_files(directory) if cluster.tls else {},
     )

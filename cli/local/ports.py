@@ -35,6 +35,8 @@ def metrics_port(cluster: LocalCluster, directives: Sequence[str], port: int) ->
 
 
 def plain_port(cluster: LocalCluster, port: int) -> int | None:
+    if cluster.own_plain_ports:
+        return dict(zip(cluster.ports, cluster.own_plain_ports, strict=False)).get(port)
     return extra_port(plain_directive(cluster), cluster, cluster.directives, port)
 
 

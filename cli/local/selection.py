@@ -6,6 +6,7 @@
    port 6379. Commands that may change keys refuse a guess.
 
 A server with its own `--dir` is never meant unless it is named, because it may be another project's.
+Inside `shoal run`, there is no server but that of the run.
 """
 
 from __future__ import annotations
@@ -16,6 +17,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from shoal.cli.errors import CliError
+from shoal.cli.local.current_run import ENDED, HOW_TO_LEAVE, run_folder
 from shoal.cli.local.inventory import Inventory, LocalServer, is_same_folder, take_inventory
 from shoal.cli.local.ports import is_open, node_at
 from shoal.cli.local.state import FIRST_PORT, default_directory, default_root, load_state
@@ -42,6 +44,8 @@ def select(directory: Path | None = None, port: int | None = None, *, usual_firs
 
     With `usual_first`, even a stopped server with this usual port goes before one with this plain port.
     """
+    if folder := run_folder():
+        return _select_in_run(folder, directory, port)
     inventory = take_inventory()
     if directory is not None:
         candidates = _in_folder(inventory.servers, directory, port)
@@ -95,6 +99,8 @@ def to_connect() -> LocalServer | None:
     servers = selection.inventory.servers
     if selection.server and selection.server.is_running and len(selection.candidates) == 1:
         return selection.server
+    if run_folder():
+        raise CliError("the server of this run is down; start it with shoal restart")
     for folder, problem in selection.inventory.unreadable.items():
         if _is_default_folder(folder):
             raise problem
@@ -125,6 +131,16 @@ def folder_of_node(port: int, directory: Path | None = None) -> Path:
     if selection.server is None:
         raise _not_found(selection, directory, port)
     return folder_of(selection.server)
+
+
+def _select_in_run(folder: Path, directory: Path | None, port: int | None) -> Selection:
+    if (cluster := load_state(folder)) is None:
+        raise CliError(ENDED)
+    server = LocalServer(cluster, folder)
+    has_port = port is None or port == cluster.plain_port or node_at(cluster, port)
+    if has_port and is_same_folder(directory or folder, folder):
+        return Selection(server, [server], Inventory([server]))
+    return Selection(None, [], Inventory([server]))
 
 
 def _is_default_address_meant(own: Sequence[LocalServer]) -> bool:
@@ -196,6 +212,8 @@ def _choices(servers: Sequence[LocalServer], command: str = "") -> list[str]:
 
 
 def _not_found(selection: Selection, directory: Path | None, port: int | None, command: str = "") -> CliError:
+    if run_folder():
+        return CliError(f"that is not the server of this run; {HOW_TO_LEAVE}")
     if selection.candidates:
         return CliError(
             "several local servers fit; say which one you mean", _choices(selection.candidates, command)

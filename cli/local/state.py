@@ -35,11 +35,15 @@ class ProcessIdentity:
 
     pid: int
     started: str
+    is_asleep: bool = field(default=False, compare=False)
+    """`shoal run` pauses a node without a signal, so the system does not know of it."""
 
     def is_alive(self) -> bool:
         return start_of(self.pid, self._is_local_time) == self.started
 
     def is_paused(self) -> bool:
+        if self.is_asleep:
+            return self.is_alive()
         return _inspect(self.pid, self._is_local_time) == ("T", self.started)
 
     @property
@@ -112,6 +116,10 @@ class LocalCluster:
     """When `shoal up` last started it. For earlier releases, this is when they last wrote the record."""
     plain_port: int = 0
     """The plain port of the first node, or 0 without --plain."""
+    own_plain_ports: tuple[int, ...] = ()
+    """Only under `shoal run`, where they do not count on, and `plain_port` is only that of the URL."""
+    has_url_of_database_0: bool = False
+    """Only a single shard under `shoal run` does, so that the URL leads to the keys of Sentinel clients."""
 
     @property
     def listens_on(self) -> str:
@@ -181,7 +189,10 @@ def _parse_record(fields: Any) -> LocalCluster:
         primaries=int(fields["primaries"]),
         replicas=int(fields["replicas"]),
         formed=bool(fields["formed"]),
-        processes=tuple(ProcessIdentity(int(p["pid"]), str(p["started"])) for p in fields["processes"]),
+        processes=tuple(
+            ProcessIdentity(int(p["pid"]), str(p["started"]), bool(p.get("is_asleep")))
+            for p in fields["processes"]
+        ),
         program=tuple(map(str, fields.get("program", ()))),
         directives=tuple(map(str, fields.get("directives", ()))),
         run_id=str(fields.get("run_id", "")),
@@ -194,6 +205,8 @@ def _parse_record(fields: Any) -> LocalCluster:
         include_folder=str(fields.get("include_folder", "")),
         started_ns=int(fields.get("started_ns", 0)),
         plain_port=int(fields.get("plain_port", 0)),
+        own_plain_ports=tuple(map(int, fields.get("own_plain_ports", ()))),
+        has_url_of_database_0=bool(fields.get("has_url_of_database_0")),
     )
 
 

@@ -1,0 +1,33 @@
+"""The `shoal run` that this process is inside of. Its server is then the only local one."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Callable
+from functools import partial
+from pathlib import Path
+
+from shoal._own_connections import Connected, declare_own
+from shoal.cli.errors import CliError
+
+VARIABLE = "SHOAL_RUN"
+NODES_LINK = "nodes"
+"""In the run's folder. It leads to the folder that the embedded nodes share."""
+HOW_TO_LEAVE = f"for other local servers, unset {VARIABLE}"
+ENDED = f"the shoal run that started this command has ended; {HOW_TO_LEAVE}"
+
+
+def run_folder() -> Path | None:
+    return Path(name) if (name := os.environ.get(VARIABLE)) else None
+
+
+def exemption_from_faults() -> Callable[[Connected], None] | None:
+    """For the tool's connections. `shoal status` must not use up a fault, or show in a recording."""
+    return partial(declare_own, folder / NODES_LINK) if (folder := run_folder()) else None
+
+
+def refuse_inside_run(command: str) -> None:
+    if run_folder():
+        raise CliError(
+            f"shoal {command} does not work inside shoal run, which owns its nodes; {HOW_TO_LEAVE}"
+        )

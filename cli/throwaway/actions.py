@@ -1,0 +1,160 @@
+"""What the tool can ask the owner for. Each action is a few calls of the Python API."""
+
+from __future__ import annotations
+
+import os
+from contextlib import ExitStack, suppress
+from typing import Any
+
+from shoal.cli.embedded.cluster import ClusterNodes
+from shoal.cli.embedded.errors import Error
+from shoal.cli.embedded.faults import NeverFiredError
+from shoal.cli.embedded.group import processes_of
+from shoal.cli.embedded.health import find_problem
+from shoal.cli.embedded.node import Node
+from shoal.cli.embedded.process import NodeProcess
+from shoal.cli.embedded.server import Server
+from shoal.cli.errors import CliError
+from shoal.cli.network.addresses import LOCAL_HOST
+from shoal.cli.throwaway.kinds import Throwaway
+
+
+class Actions:
+    def __init__(self, server: Throwaway) -> None:
+        self._server, self._group = server, server.group
+        self._processes = dict(zip(self._group.nodes, processes_of(self._group), strict=True))
+        self._faults: list[ExitStack] = []
+        self._never_fired: list[str] = []
+        self._recording = ExitStack()
+        self._commands: list[tuple[str, ...]] | None = None
+
+    def perform(self, action: str, arguments: dict[str, Any]) -> object:
+        try:
+            return getattr(self, f"do_{action}")(**arguments)
+        except (Error, ValueError, OSError) as problem:
+            raise CliError(str(problem)) from problem
+
+    def finish(self) -> list[str]:
+        """Return all faults that never fired, also those that a script was told of and has ignored."""
+        for process in self._processes.values():
+            process.kill()  # a busy node would delay the end of its rules
+        with suppress(Error), self._recording:
+            self.do_clear_faults()
+        return self._never_fired
+
+    # --- commands and the clock --------------------------------------------------------------------
+
+    def do_fault(self, **options: Any) -> None:
+        block = ExitStack()
+        block.enter_context(self._group.fault(**options))
+        self._faults.append(block)
+
+    def do_clear_faults(self) -> None:
+        known = len(self._never_fired)
+        while self._faults:
+            try:
+                self._faults.pop(0).close()
+            except NeverFiredError as problem:
+                self._never_fired.append(str(problem))
+        if new := self._never_fired[known:]:
+            raise Error("\n".join(new))
+
+    def do_start_recording(self) -> None:
+        self._recording.close()
+        self._commands = self._recording.enter_context(self._group.record())
+
+    def do_stop_recording(self) -> list[tuple[str, ...]]:
+        commands, self._commands = self._commands, None
+        if commands is None:
+            raise Error("nothing is being recorded; first run shoal record start")
+        self._recording.close()
+        return commands
+
+    def do_advance(self, seconds: float) -> None:
+        self._group.advance(seconds)
+
+    def do_set_time(self, when: float, stopped: bool) -> None:
+        self._group.set_time(when, stopped=stopped)
+
+    def do_reset(self) -> None:
+        self._commands = None
+        with ExitStack() as steps:  # in reverse, and even if a fault never fired
+            steps.callback(self._server.publish)
+            steps.callback(self._group.reset)
+            steps.callback(self._recording.close)
+            self.do_clear_faults()
+
+    # --- nodes -------------------------------------------------------------------------------------
+
+    def do_on_node(self, verb: str, **target: Any) -> dict[str, object]:
+        (node,) = self._find(verb, **target)
+        process, pid = self._processes[node], node.pid
+        if verb == "kill":
+            process.require_running()
+        try:
+            if verb in ("stop", "restart"):
+                process.prepare_for_crash()
+                process.shut_down(process.home)
+            method = getattr(self._group, "kill" if verb == "stop" else verb)
+            method(*(() if isinstance(self._group, Server) else (node,)))
+        finally:
+            self._server.publish()
+        return {"address": str(process), "pid": node.pid or pid}
+
+    def do_partition(self, **target: Any) -> list[str]:
+        self._cluster.partition(nodes := self._find("partition", **target))
+        return [str(self._processes[node]) for node in nodes]
+
+    def do_heal(self) -> None:
+        self._cluster.heal()
+
+    def do_find_problem(self) -> str:
+        """The caller does the waiting, so that the door stays open for whoever ends the problem."""
+        processes = list(self._processes.values())
+        if isinstance(self._group, Server):
+            return "" if processes[0].is_responsive else f"{processes[0]} is down or paused"
+        return find_problem(processes)
+
+    @property
+    def _cluster(self) -> ClusterNodes:
+        if isinstance(self._group, Server):
+            raise Error("a standalone server has no other nodes; give shoal run --single-shard or --cluster")
+        return self._group
+
+    def _find(
+        self, verb: str, addresses: list[tuple[str, int]], key: str | None, database: int | None
+    ) -> list[Node]:
+        """As outside a run, the URL of a database means its primary."""
+        if not addresses:
+            return [self._default(verb, key, self._server.database)]
+        nodes = []
+        for host, port in addresses:
+            node = next((each for each in self._processes if port in (each.port, each.plain_port)), None)
+            if host not in (LOCAL_HOST, "localhost") or not (node or port == self._server.shared_port):
+                raise Error(f"no node {host}:{port} in this run; give one of {self._ports}")
+            if node is None or (database is not None and port != node.port):
+                node = self._default(verb, None, self._server.database if database is None else database)
+            nodes.append(node)
+        return nodes
+
+    def _default(self, verb: str, key: str | None, database: int) -> Node:
+        if isinstance(self._group, Server):
+            return self._group.nodes[0]
+        out = [node for node, process in self._processes.items() if _is_undone_by(verb, process)]
+        if len(out) > 1:
+            raise Error(f"several nodes are out; give one of {', '.join(str(node.port) for node in out)}")
+        if out:
+            return out[0]
+        if database:
+            return self._group.primary_of_database(database)
+        if key is None and self._server.primaries > 1:
+            raise Error(f"there are several primaries; give --primary-of KEY, or one of {self._ports}")
+        return self._group.primary_of(os.fsencode(key or ""))
+
+    @property
+    def _ports(self) -> str:
+        return ", ".join(str(node.port) for node in self._processes)
+
+
+def _is_undone_by(verb: str, process: NodeProcess) -> bool:
+    return process.is_paused if verb == "resume" else verb == "restart" and not process.is_responsive

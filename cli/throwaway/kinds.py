@@ -1,0 +1,126 @@
+"""The server that the options of `shoal run` ask for, and how the command and the tool find it."""
+
+from __future__ import annotations
+
+from dataclasses import asdict, dataclass, replace
+from pathlib import Path
+from typing import Any
+from urllib.parse import urlsplit
+
+from shoal.cli.embedded.cluster import Cluster
+from shoal.cli.embedded.group import processes_of
+from shoal.cli.embedded.server import Server
+from shoal.cli.embedded.single_shard import SingleShard
+from shoal.cli.errors import CliError
+from shoal.cli.json_files import write_json
+from shoal.cli.local.current_run import NODES_LINK, VARIABLE
+from shoal.cli.local.directives import NODE_TIMEOUT, lines_of
+from shoal.cli.local.input_files import with_absolute_files
+from shoal.cli.local.shared_port import SOCKET_FILE
+from shoal.cli.local.state import NO_PROCESS, STATE_FILE, LocalCluster, node_directory
+from shoal.cli.network.addresses import LOCAL_HOST
+from shoal.cli.throwaway.process_tree import identify
+from shoal.cli.topology.databases import FIRST_DATABASE
+
+_SET_BY_OPTIONS = ("port", "cluster-port", "unixsocket", "dir", "logfile", "requirepass", "cluster-enabled")
+
+
+@dataclass(frozen=True, slots=True)
+class Request:
+    standalone: bool
+    single_shard: bool
+    plain: bool
+    durable: bool
+    primaries: int | None
+    replicas: int | None
+    node_timeout: int | None
+    password: str | None
+    snapshot: str | None
+    config: list[str]
+
+
+class Throwaway:
+    def __init__(self, request: Request, folder: Path) -> None:
+        self._folder = folder
+        self._is_plain = request.plain or request.single_shard
+        self.database = FIRST_DATABASE if request.plain else 0
+        """That of the URL."""
+        self.group: Server | SingleShard | Cluster
+        config = _directives(request, folder)
+        options: dict[str, Any] = {
+            "password": request.password,
+            "snapshot": request.snapshot,
+            "config": config,
+        }
+        if request.standalone:
+            self.group, self.primaries = Server(**options), 1
+            return
+        usual_replicas = 2 if request.durable or request.single_shard else 1
+        replicas = usual_replicas if request.replicas is None else request.replicas
+        options |= {"replicas": replicas, "durable": request.durable, "plain": self._is_plain}
+        if request.single_shard:
+            self.group, self.primaries = SingleShard(**options), 1
+        else:
+            self.primaries = request.primaries or 3
+            self.group = Cluster(primaries=self.primaries, **options)
+
+    @property
+    def url(self) -> str:
+        """It stays the same after a fault."""
+        if self._is_plain and not isinstance(self.group, Server):
+            return self.group.stable_url(self.database)
+        return self.group.nodes[0].url
+
+    @property
+    def shared_port(self) -> int:
+        return (urlsplit(self.url).port or 0) if self._is_plain else 0
+
+    def variables(self) -> dict[str, str]:
+        return {
+            "REDIS_URL": self.url,
+            "REDIS_NODES": ",".join(map(str, processes_of(self.group))),
+            VARIABLE: str(self._folder),
+            **({"REDISCLI_AUTH": self.group.password} if self.group.password else {}),
+        }
+
+    def publish(self) -> None:
+        """Make the folder look like one of `shoal up`, but keep it out of the user's index."""
+        folder, nodes = self._folder, processes_of(self.group)
+        if not (folder / NODES_LINK).exists():
+            (folder / NODES_LINK).symlink_to(nodes[0].home.parent)
+            (folder / SOCKET_FILE).symlink_to(folder / NODES_LINK / SOCKET_FILE)
+            for node in nodes:
+                node_directory(folder, node.port).symlink_to(node.home)
+        record = LocalCluster(
+            LOCAL_HOST,
+            tuple(node.port for node in nodes),
+            self.primaries,
+            len(nodes) // self.primaries - 1,
+            formed=True,
+            processes=tuple(
+                replace(identify(pid), is_asleep=node.is_paused) if (pid := node.pid) else NO_PROCESS
+                for node in nodes
+            ),
+            standalone=isinstance(self.group, Server),
+            plain_port=self.shared_port,
+            own_plain_ports=tuple(node.plain_port for node in nodes if node.plain_port),
+            has_url_of_database_0=self.database == 0,
+        )
+        write_json(folder / STATE_FILE, asdict(record))
+
+
+def _directives(request: Request, folder: Path) -> dict[str, list[str]]:
+    given: dict[str, list[str]] = {}
+    for name, arguments in lines_of(with_absolute_files([f"--{line}" for line in request.config], folder)):
+        if not arguments:
+            raise CliError("--config takes a line of a configuration file, as in: --config 'maxmemory 10mb'")
+        if name in _SET_BY_OPTIONS:
+            raise CliError(f"shoal run sets {name} itself; see shoal run --help")
+        if name in given:
+            raise CliError(
+                f"--config has {name} twice; put both into a file, and give --config 'include FILE'"
+            )
+        given[name] = arguments
+    # As with `shoal up`, a node that is stopped keeps its data, and so does a durable one that is killed.
+    own = {"shutdown-on-sigterm": ["save"]} | ({"appendonly": ["yes"]} if request.durable else {})
+    return own | ({NODE_TIMEOUT: [str(request.node_timeout)]} if request.node_timeout else {}) | given

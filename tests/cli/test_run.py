@@ -1,0 +1,198 @@
+"""`shoal run`, and the commands inside it."""
+
+from __future__ import annotations
+
+import json
+import os
+import signal
+import subprocess
+import sys
+
+import pytest
+
+import shoal
+from shoal.cli.throwaway.process_tree import _parents, identify
+from tests.cli.runs import Place
+from tests.patience import DEADLINE_SECONDS, attempts
+
+pytestmark = pytest.mark.processes
+RUN = ("shoal", "run", "--")
+PRINT_NODE = "shoal cli INFO server | sed -n s/process_id://p"
+
+
+@pytest.fixture
+def place(tmp_path):
+    # A shell starts its background jobs with signals ignored, and children inherit that.
+    ignored = [each for each in (signal.SIGINT, signal.SIGHUP) if signal.getsignal(each) == signal.SIG_IGN]
+    for number in ignored:
+        signal.signal(number, lambda *_: None)
+    yield Place(tmp_path)
+    for number in ignored:
+        signal.signal(number, signal.SIG_IGN)
+
+
+def test_the_command_keeps_its_arguments_streams_and_status(place):
+    script = 'cat; echo "$@"; ls -ld "$SHOAL_RUN" | cut -c-10 >&2; exit 7'
+    done = place.call(*RUN, "sh", "-c", script, "sh", "--", "-p", "1", "--help", typed="in\n")
+    assert done == (7, "in\n-- -p 1 --help\n", "drwx------\n")
+    assert not (place.folder / "state").exists()
+
+
+@pytest.mark.parametrize(
+    ("words", "status", "text"),
+    [
+        (["run"], 2, "give a command"),
+        (["run", "./missing"], 127, "cannot run ./missing"),
+        (["run", "--standalone", "--replicas", "0", "echo"], 1, "--replicas is for a cluster"),
+        (["run", "--config", "maxmemory much", "echo"], 1, "maxmemory"),
+        (["run", "--config", "dir .", "echo"], 1, "sets dir itself"),
+        (["run", "--snapshot", "missing.rdb", "echo"], 1, "missing.rdb"),
+        (["run", "shoal", "fault", "close", "GET"], 1, "'close' on GET never fired"),
+        (["run", "sh", "-c", "shoal fault close; ! shoal reset 2>/dev/null"], 1, "never fired"),
+        (["reset"], 1, "only inside shoal run"),
+    ],
+)
+def test_a_failure_is_explained_on_standard_error(place, words, status, text):
+    *result, errors = place.call("shoal", *words)
+    assert result == [status, ""] and text in errors and "Traceback" not in errors
+
+
+@pytest.mark.parametrize("name", ["SIGINT", "SIGTERM", "SIGHUP", "SIGKILL"])
+def test_a_signal_leaves_nothing_behind(place, name):
+    script = f"{PRINT_NODE}; shoal pause >/dev/null; sleep 600 & echo $!; echo $$; wait"
+    with place.start(*RUN, "sh", "-c", script) as run:
+        processes = [identify(int(run.stdout.readline())) for _ in range(3)]
+        assert all(each.is_alive() for each in processes) and place.leftovers
+        run.send_signal(number := signal.Signals[name])
+        assert run.communicate(timeout=DEADLINE_SECONDS) == ("", "")
+    assert run.returncode == (-number if name == "SIGKILL" else 128 + number)
+    assert not any(each.is_alive() for each in processes) and not place.leftovers
+
+
+def test_the_death_of_the_owner_fails_the_run_and_leaves_nothing_behind(place):
+    with place.start(*RUN, "sh", "-c", f"{PRINT_NODE}; cat") as run:
+        node = identify(int(run.stdout.readline()))
+        os.kill(_parents()[node.pid], signal.SIGKILL)
+        assert any(not node.is_alive() for _ in attempts())
+        assert "has died" in run.communicate(timeout=DEADLINE_SECONDS)[1]
+    assert run.returncode == 1 and not place.leftovers
+
+
+COUNTS_INTERRUPTS = """
+import os, signal, sys, time
+seen = []
+signal.signal(signal.SIGINT, lambda *_: seen.append(os.write(1, b"interrupted\\n")))
+signal.signal(signal.SIGTERM, lambda *_: sys.exit(os.system("shoal cli PING") or 40 + len(seen)))
+print(open("/dev/tty").readline(), end="", flush=True)
+while True:
+    time.sleep(0.01)
+"""
+
+
+def test_ctrl_c_reaches_the_command_once_and_the_server_outlasts_it(place):
+    keyboard, terminal = os.openpty()
+    log_in = (
+        "import fcntl, os, sys, termios; fcntl.ioctl(0, termios.TIOCSCTTY); os.execvp('shoal', sys.argv[1:])"
+    )
+    command = [sys.executable, "-c", log_in, *RUN, sys.executable, "-c", COUNTS_INTERRUPTS]
+    with (
+        subprocess.Popen(
+            command, stdin=terminal, stdout=subprocess.PIPE, env=place.environment, start_new_session=True
+        ) as run,
+        open(keyboard, "wb", buffering=0) as keys,
+    ):
+        os.close(terminal)
+        keys.write(b"typed\n")
+        assert run.stdout.readline() == b"typed\n"
+        keys.write(b"\x03")
+        assert run.stdout.readline() == b"interrupted\n"
+        run.terminate()
+        assert run.communicate(timeout=DEADLINE_SECONDS)[0] == b"PONG\n"
+    assert run.returncode == 41
+
+
+def test_faults_and_recordings_concern_clients_but_not_the_tool(place):
+    script = """
+    shoal record start
+    shoal fault error --error 'OOM full' --count all
+    shoal status >&2
+    says 'OOM full' app SET 'a b' 1
+    shoal fault clear
+    shoal fault lost-reply INCR --key 'n*' --skip 1
+    is 1 app INCR n
+    fails '' app INCR n
+    is 2 app GET n
+    shoal record stop --json
+    fails 'needs seconds' shoal fault delay
+    """
+    commands = json.loads(place.passes(script))["commands"]
+    assert commands == [["SET", "a b", "1"], ["INCR", "n"], ["INCR", "n"], ["GET", "n"]]
+
+
+def test_a_reset_returns_to_the_snapshot_which_never_changes(place):
+    with shoal.Server(directory=place.folder / "seed") as server, server.client() as client:
+        client.set("key", "seed")
+    before = (place.folder / "seed/dump.rdb").read_bytes()
+    script = """
+    shoal clock set 2040-01-01T00:00Z --stopped
+    is seed app SET key changed EX 100 GET
+    shoal clock advance 40
+    shoal restart
+    is 60000 shoal cli PTTL key
+    shoal pause
+    fails 'is paused' shoal status
+    shoal kill "$REDIS_URL"
+    fails 'shoal restart' shoal cli PING
+    shoal reset
+    is seed shoal cli GET key
+    """
+    place.passes(script, "--snapshot", "seed/dump.rdb", "-a", "p@ss word")
+    assert (place.folder / "seed/dump.rdb").read_bytes() == before
+
+
+def test_a_run_meets_neither_a_local_server_nor_another_run(place):
+    script = """
+    port=$(ls state/shoal)
+    is 1 shoal cli INCR n
+    is 1 shoal run -- shoal cli INCR n
+    fails 'in this run' shoal kill $port
+    fails 'not the server of this run' shoal logs --dir state/shoal/$port
+    fails 'inside shoal run' shoal down --delete $port
+    fails 'inside shoal run' shoal up --standalone --port 0
+    fails 'has ended' env SHOAL_RUN="$PWD/gone" shoal cli INCR n
+    is 1 env SHOAL_RUN= shoal cli INCR n
+    """
+    assert place.call("shoal", "up", "--standalone", "--detach", "--port", "0")[0] == 0
+    try:
+        place.passes(script, "-a", "secret")
+    finally:
+        place.call("shoal", "down")
+
+
+def test_the_url_of_a_plain_cluster_outlives_a_partition(place):
+    script = """
+    app SET key value
+    is value shoal cli -n 1 GET key
+    says "URL: $REDIS_URL" shoal status
+    shoal why
+    says Ready shoal logs
+    first=$(shoal partition)
+    shoal wait
+    is value app GET key
+    shoal heal
+    shoal wait
+    second=$(shoal pause "$REDIS_URL")
+    test "${first##* }" != "${second##* }"
+    says "Resumed node ${second##* }" shoal resume
+    """
+    place.passes(script, "--plain", "--primaries", "1", "--replicas", "2")
+
+
+def test_a_node_of_a_cluster_is_named_by_a_key(place):
+    script = """
+    fails 'several primaries' shoal kill
+    says "Killed node ${REDIS_NODES#*,}" shoal kill --primary-of a
+    fails 'not ok' shoal wait --seconds 0
+    says "Restarted node ${REDIS_NODES#*,}" shoal restart
+    """
+    place.passes(script, "--primaries", "2", "--replicas", "0")
