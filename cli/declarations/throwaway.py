@@ -101,7 +101,9 @@ class Fault(_InsideRun):
     def add_options(self, parser: ArgumentParser) -> None:
         add = parser.add_argument
         add("kind", choices=("error", "delay", "close", "lost-reply", "clear"), help="what happens")
-        add("words", nargs="*", metavar="COMMAND", help="its name (default: any command)")
+        # With nargs="?", argparse would skip it if an option comes first.
+        add("name", metavar="COMMAND", help="such as SET or 'CONFIG GET' (default: any)").required = False
+        parser.usage = "%(prog)s KIND [COMMAND] [OPTION ...]"
         add("--key", metavar="PATTERN", help="only commands with such a key")
         add("--count", type=_count, default=1, metavar="N", help="how many commands fail, or all (default 1)")
         add("--skip", type=natural, default=0, metavar="N", help="how many pass first")
@@ -111,9 +113,8 @@ class Fault(_InsideRun):
     def perform(self, options: Namespace, printer: Printer) -> None:
         if options.kind != "clear":
             names = ("kind", "key", "count", "skip", "error", "seconds")
-            command = " ".join(options.words) if options.words else None
-            _ask("fault", command=command, **{name: getattr(options, name) for name in names})
-        elif options.words or options.key:
+            _ask("fault", command=options.name, **{name: getattr(options, name) for name in names})
+        elif options.name or options.key:
             raise CliError("shoal fault clear ends all faults on commands; leave out the rest")
         else:
             _ask("clear_faults")

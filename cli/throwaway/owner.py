@@ -39,7 +39,7 @@ def _own(request: Request, runner: BinaryIO) -> list[str]:
         _reply(result=server.variables())
         if line := runner.readline():
             command = process_tree.identify(int(line))
-            while runner not in select.select([runner, door], [], [])[0]:
+            while runner.fileno() not in select.select([runner.fileno(), door.fileno()], [], [])[0]:
                 answer_one(door, actions.perform)
             door.close()
             process_tree.end([command])

@@ -11,6 +11,10 @@ from pathlib import Path
 
 from tests.patience import DEADLINE_SECONDS
 
+ONLY_INSIDE_A_RUN = ("fault close", "record start", "clock advance 1", "partition", "heal", "wait", "reset")
+OF_RUNS = {"run", *(line.split()[0] for line in ONLY_INSIDE_A_RUN)}
+"""These commands can reach no server but that of a run."""
+
 _PRELUDE = """
 is() { wanted=$1; shift; test "$("$@")" = "$wanted"; }
 says() { wanted=$1; shift; "$@" 2>&1 | grep -e "$wanted" >&2; }

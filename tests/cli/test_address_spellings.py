@@ -7,10 +7,11 @@ import pytest
 from shoal.cli.arguments import build_parser
 from shoal.cli.network.addresses import LOCAL_HOST, Address
 from shoal.cli.running import parse_arguments
+from tests.cli.runs import OF_RUNS
 
 PARSER = build_parser()
 WITHOUT_A_NODE = {"check-rdb", "check-aof", "completion", "help", "version", "torture", "ls"}
-COMMANDS = sorted(PARSER._known.keys() - WITHOUT_A_NODE)
+COMMANDS = sorted(PARSER._known.keys() - WITHOUT_A_NODE - (OF_RUNS - {"partition"}))
 LINES = {
     "add-node": "7006 {}", "why": "cluster {}", "del-node": "{} 7006", "set-timeout": "{} 1000",
     "backup": "{} folder", "restore": "{} folder", "call": "{} SET -p 1", "cli": "{} SET -p 1",
@@ -25,7 +26,7 @@ def parse(line: str):
 def named_node(command: str, spelling: str) -> Address:
     options = vars(parse(f"{command} {LINES.get(command, '{}').format(spelling)}"))
     assert options.get("argv", ["SET", "-p", "1"]) == ["SET", "-p", "1"]
-    for name in ("seeds", "addresses", "node"):
+    for name in ("seeds", "addresses", "node", "nodes"):
         if found := options.get(name):
             return found if isinstance(found, Address) else found[0]
     return Address(options.get("host") or LOCAL_HOST, options["port"])

@@ -17,6 +17,7 @@ import redis
 
 from shoal.cli.arguments import build_parser
 from tests.cli.conftest import Outcome, ask, client, eventually, shoal, shoal_process
+from tests.cli.runs import OF_RUNS
 from tests.cli.test_local_safety import files_in
 from tests.peers import REDIS7_SERVER, needs
 from tests.ports import HOST
@@ -66,7 +67,7 @@ CHANGES_NO_SERVER = (
 def test_every_command_is_covered() -> None:
     """Add a new command to the lists above. If it can change anything, it needs a line that runs."""
     covered = {line.split()[0] for line in (*ON_THE_RUNNING_ONE, *REFUSED, *NEEDS_ITS_TARGET)}
-    assert sorted([*covered, *CHANGES_NO_SERVER]) == sorted(build_parser()._known)
+    assert sorted([*covered, *CHANGES_NO_SERVER, *OF_RUNS]) == sorted(build_parser()._known)
 
 
 @pytest.mark.parametrize("command", NEEDS_ITS_TARGET)

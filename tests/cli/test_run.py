@@ -12,7 +12,7 @@ import pytest
 
 import shoal
 from shoal.cli.throwaway.process_tree import _parents, identify
-from tests.cli.runs import Place
+from tests.cli.runs import ONLY_INSIDE_A_RUN, Place
 from tests.patience import DEADLINE_SECONDS, attempts
 
 pytestmark = pytest.mark.processes
@@ -49,12 +49,17 @@ def test_the_command_keeps_its_arguments_streams_and_status(place):
         (["run", "--snapshot", "missing.rdb", "echo"], 1, "missing.rdb"),
         (["run", "shoal", "fault", "close", "GET"], 1, "'close' on GET never fired"),
         (["run", "sh", "-c", "shoal fault close; ! shoal reset 2>/dev/null"], 1, "never fired"),
-        (["reset"], 1, "only inside shoal run"),
     ],
 )
 def test_a_failure_is_explained_on_standard_error(place, words, status, text):
     *result, errors = place.call("shoal", *words)
     assert result == [status, ""] and text in errors and "Traceback" not in errors
+
+
+@pytest.mark.parametrize("line", ONLY_INSIDE_A_RUN)
+def test_outside_a_run_its_commands_are_refused(place, line):
+    status, _, errors = place.call("shoal", *line.split())
+    assert status == 1 and "only inside shoal run" in errors
 
 
 @pytest.mark.parametrize("name", ["SIGINT", "SIGTERM", "SIGHUP", "SIGKILL"])
@@ -118,7 +123,7 @@ def test_faults_and_recordings_concern_clients_but_not_the_tool(place):
     shoal status >&2
     says 'OOM full' app SET 'a b' 1
     shoal fault clear
-    shoal fault lost-reply INCR --key 'n*' --skip 1
+    shoal fault lost-reply --key 'n*' INCR --skip 1
     is 1 app INCR n
     fails '' app INCR n
     is 2 app GET n

@@ -17,6 +17,7 @@ from shoal.cli.network.addresses import Address
 from shoal.cli.running import parse_arguments
 from tests.cli.conftest import HOST, shoal, shoal_process
 from tests.cli.mock_server import mock_server, nodes_reply
+from tests.cli.runs import OF_RUNS
 from tests.cli.test_plain import FILLED, KEYS, contents, plain
 from tests.cli.test_plain import cluster as cluster
 from tests.cli.test_plain import running as running
@@ -179,7 +180,7 @@ FOR_ALL_DATABASES = {
 
 def test_each_declaration_gets_the_whole_url_and_has_decided_about_its_database():
     parser, lines = build_parser(), FOR_ONE_DATABASE | FOR_ALL_DATABASES
-    assert parser._known.keys() == WITHOUT_A_SERVER | lines.keys()
+    assert parser._known.keys() == WITHOUT_A_SERVER | OF_RUNS | lines.keys()
     for name, line in lines.items():
         words = line.replace("URL", f"rediss://ada:pw@{HOST}:6379/0?ssl_ca_certs=/a%20b").split()
         options = parse_arguments(parser, [name, *words])
