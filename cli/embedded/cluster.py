@@ -298,6 +298,8 @@ class ClusterNodes(NodeGroup):
 
     def _load(self, contents: Contents) -> None:
         primaries = self._processes[: self._primary_count]
+        if contents.split_rule and len(primaries) > 1:  # on two shards, it would stop without an error
+            raise Error(f"the keys of the compaction rule {contents.split_rule} need one hash tag")
         if self._is_plain:
             primaries[0].call_many(all_commands(contents), plain=True)
         else:

@@ -183,6 +183,7 @@ class NodeGroup(CommandFaults):
         for process in self._processes:
             process.unpause_clients()
         self._flush()
+        self._set_clock(Clock())  # or a following node would load the snapshot at the last faked time
         self._set_clock(Clock(self._follows_clock))
         # Without save rules, FLUSHALL leaves the file, and a restart would load it.
         if name := split_words(self._directives.get("dbfilename", "dump.rdb").encode())[0]:

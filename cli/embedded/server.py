@@ -143,7 +143,8 @@ class Server(NodeGroup):
         self._process.call("FLUSHALL")
 
     def _load(self, contents: Contents) -> None:
-        self._process.call_many([*all_commands(contents), ("SAVE",)])  # for `restart`
+        self._process.call_many(all_commands(contents))
+        _write_rdb(self._process)  # for `restart`
 
     def _save(self) -> None:
         if self._directory is not None:
@@ -155,6 +156,18 @@ class _Converter(Server):
 
     def _update_files(self, directory: Path, home: Path) -> None:
         """Its directives already name the right file."""
+
+
+def _write_rdb(node: NodeProcess) -> None:
+    """A `save` rule may have begun a save that lacks the latest keys."""
+    while True:
+        try:
+            node.call("SAVE")
+            return
+        except Error as problem:
+            if "already in progress" not in str(problem):
+                raise
+        time.sleep(_POLL_SECONDS)
 
 
 def _write_aof(node: NodeProcess, directory: Path) -> None:

@@ -6,7 +6,7 @@ import os
 import secrets
 import subprocess
 import sys
-from collections.abc import Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from contextlib import ExitStack, closing
 from pathlib import Path
 from tempfile import TemporaryDirectory
@@ -20,8 +20,9 @@ from shoal.cli.embedded.ports import reserve_port
 from shoal.cli.embedded.process import NodeProcess
 from shoal.cli.local.state import LOG_FILE
 from shoal.cli.network.addresses import LOCAL_HOST, Address
-from shoal.cli.network.blocking import BlockingClient, Command
+from shoal.cli.network.blocking import BlockingClient, Command, Frame
 from shoal.cli.topology.info_fields import keys_by_database
+from shoal.cluster.slots import key_slot
 
 _READER: Config = {"bind": LOCAL_HOST, "save": "", "databases": 256, "logfile": LOG_FILE}
 
@@ -33,6 +34,8 @@ class Contents(NamedTuple):
     """The search indexes, for any one primary. They must precede the keys."""
     keys: dict[int, dict[bytes, Command]]
     """By database."""
+    split_rule: str = ""
+    """A compaction rule whose keys are in two slots of database 0. No other database spans shards."""
 
 
 def read_snapshot(source: Path, directives: Mapping[str, str]) -> Contents:
@@ -61,6 +64,7 @@ def read_snapshot(source: Path, directives: Mapping[str, str]) -> Contents:
             [restore] if client.call("FUNCTION", "LIST").items else [],
             list(_definitions(client)),
             {db: dict(_keys(client, db)) for db in keys_by_database(reader.info("INFO", "keyspace"))},
+            next(_split_rules(client), ""),
         )
 
 
@@ -76,14 +80,32 @@ def _merge(source: Path, target: Address, password: str) -> None:
 def _definitions(client: BlockingClient) -> Iterator[Command]:
     for db in (0, *(each.integer for each in client.call("FT._DATABASES").items)):
         client.call("SELECT", db)
-        if db:
-            yield from (("SELECT", db), ("FT._SEPARATE",))
-        for definition in client.call("FT._DEFINITIONS").items:
-            name, *words = (word.data for word in definition.items)
-            yield {b"FT.CREATE": b"FT._RESTORE", b"FT.ALIASADD": b"FT.ALIASUPDATE"}.get(name, name), *words
-        for dictionary in client.call("FT._DICTLIST").items:
-            terms = client.call("FT.DICTDUMP", dictionary.data).items
-            yield "FT.DICTADD", dictionary.data, b"", *(term.data for term in terms)
+        yield "SELECT", db
+        yield from definitions_of(db, client.call)
+
+
+def definitions_of(db: int, call: Callable[..., Frame]) -> Iterator[Command]:
+    """The commands that create the search indexes and dictionaries of a database, in which `call` runs."""
+    if db:
+        yield ("FT._SEPARATE",)
+    for definition in call("FT._DEFINITIONS").items:
+        name, *words = definition.items
+        repeatable = {"FT.CREATE": "FT._RESTORE", "FT.ALIASADD": "FT.ALIASUPDATE"}.get(name.text, name.text)
+        yield repeatable, *(word.data for word in words)
+    for dictionary in call("FT._DICTLIST").items:
+        terms = call("FT.DICTDUMP", dictionary.data).items
+        yield "FT.DICTADD", dictionary.data, b"", *(term.data for term in terms)
+
+
+def _split_rules(client: BlockingClient) -> Iterator[str]:
+    client.call("SELECT", 0)
+    for keys in client.scan("COUNT", 1000, "TYPE", "TSDB-TYPE"):
+        for key in keys:
+            info = client.call("TS.INFO", key).items
+            rules = info[[name.data for name in info[::2]].index(b"rules") * 2 + 1]
+            for target in (rule.items[0] for rule in rules.items):
+                if key_slot(key) != key_slot(target.data):
+                    yield f"{key.decode(errors='backslashreplace')} -> {target.text}"
 
 
 def _keys(client: BlockingClient, db: int) -> Iterator[tuple[bytes, Command]]:

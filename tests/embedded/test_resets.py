@@ -5,9 +5,11 @@ from __future__ import annotations
 from pathlib import Path
 
 import pytest
+import time_machine
 
 import shoal
 from shoal.cli.embedded.group import reset_between_tests
+from shoal.cli.embedded.snapshots import all_commands
 from tests.embedded.projects import run_pytest, run_python
 from tests.patience import DEADLINE_SECONDS
 
@@ -137,3 +139,33 @@ def test_a_marker_gives_the_applications_server_a_snapshot_and_a_clock(snapshot,
     (tmp_path / "seed.rdb").symlink_to(snapshot)
     (tmp_path / "test_it.py").write_text(MARKED)
     assert "3 passed" in run_pytest(tmp_path, "--shoal-env=URL")
+
+
+def test_loading_a_snapshot_waits_for_a_background_save(snapshot: Path, monkeypatch) -> None:
+    """A `save` rule can start one at any point."""
+    monkeypatch.setattr(
+        "shoal.cli.embedded.server.all_commands", lambda contents: [("BGSAVE",), *all_commands(contents)]
+    )
+    with shoal.Server(snapshot=snapshot) as server, server.client() as client:
+        server.restart()
+        assert client.dbsize() == 3
+
+
+def test_a_compaction_rule_across_slots_works_or_is_refused(tmp_path: Path) -> None:
+    with shoal.Server(directory=tmp_path) as server, server.client() as client:
+        for line in ("CREATE a", "CREATE b", "CREATERULE a b AGGREGATION sum 10", "ADD a 1 5"):
+            client.execute_command(*f"TS.{line}".split())
+    with shoal.SingleShard(replicas=0, snapshot=tmp_path / "dump.rdb") as shard, shard.client() as client:
+        client.ts().add("a", 11, 1)
+        assert tuple(client.ts().get("b")) == (0, 5)
+    cluster = shoal.Cluster(primaries=2, replicas=0, snapshot=tmp_path / "dump.rdb")
+    with pytest.raises(shoal.Error, match="rule a -> b need one hash tag"), cluster:
+        pass
+
+
+def test_a_reset_forgets_a_faked_time_before_it_loads_the_snapshot(snapshot: Path) -> None:
+    with shoal.Server(snapshot=snapshot, follow_clock=True) as server, server.client() as client:
+        with time_machine.travel(FAR + 1, tick=False):
+            assert not client.exists("a")
+        server.reset()
+        assert client.exists("a")
