@@ -2,30 +2,25 @@
 
 from __future__ import annotations
 
-import re
-from collections.abc import Iterable
-from contextlib import suppress
+from collections.abc import Iterable, Iterator
+from contextlib import ExitStack, contextmanager
 
 import pytest
 
-from shoal.cli.embedded import Error
 from shoal.cli.embedded.group import NodeGroup, processes_of
 
-_OF_NODES = re.compile(
-    r"cmdstat_(info|auth|hello|select|replconf|psync|shared-sync|(cluster|client)\b.*|.*\._.*)"
-)
 
-
-def count_commands(services: Iterable[NodeGroup]) -> int:
-    """How many commands applications have sent. Nodes and their owner send others."""
-    total = 0
-    for process in (each for group in services for each in processes_of(group)):
-        with suppress(Error):
-            fields = process.info("INFO", "commandstats", "replication")
-            for name, text in fields.items() if fields["role"] == "master" else ():
-                if (calls := re.match(r"calls=(\d+)", text)) and not _OF_NODES.fullmatch(name):
-                    total += int(calls[1])
-    return total
+@contextmanager
+def recording(services: Iterable[NodeGroup]) -> Iterator[list[list[tuple[str, ...]]]]:
+    """The `record` of each. Its start does not count as a manipulation."""
+    with ExitStack() as blocks:
+        lists = []
+        for group in services:
+            was_manipulated = is_manipulated(group)
+            lists.append(blocks.enter_context(group.record()))
+            for process in processes_of(group):
+                process.is_manipulated = was_manipulated
+        yield lists
 
 
 def is_manipulated(group: NodeGroup) -> bool:

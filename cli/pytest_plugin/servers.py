@@ -17,7 +17,7 @@ from shoal.cli.embedded import Cluster, Error, Server, SingleShard
 from shoal.cli.embedded.directives import Config
 from shoal.cli.embedded.group import NodeGroup, adjust, is_started, reset_between_tests, start_while
 from shoal.cli.pytest_plugin.marker import Marker, read_marker
-from shoal.cli.pytest_plugin.missed_faults import count_commands, is_manipulated, object_to
+from shoal.cli.pytest_plugin.missed_faults import is_manipulated, object_to, recording
 from shoal.node.resp.inline import UnbalancedQuotes, split_words
 
 if TYPE_CHECKING:
@@ -191,11 +191,12 @@ class Servers:
         fixtures = getattr(item, "fixturenames", ())
         others = {pool: group for pool in self._pools if (group := pool.bystander(fixtures))}
         services = [pool.service for pool in self._pools if others and pool.is_service]
-        before = count_commands(services)
-        yield
-        if not any(map(is_manipulated, services)):
+        with recording(services) as commands:
+            yield
+            has_hit_a_service = any(map(is_manipulated, services))
+        if any(commands) and not has_hit_a_service:
             for pool, group in others.items():
-                if is_manipulated(group) and count_commands(services) > before:
+                if is_manipulated(group):
                     object_to(item, pool.fixture, group, is_marked=pool.is_service)
 
     @pytest.hookimpl(wrapper=True)

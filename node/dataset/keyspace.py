@@ -45,6 +45,8 @@ class Keyspace(KeyspaceState):
         """Whether RESTORE skips the checksum, so that tests can send it corrupt data."""
         self.restores_in_steps: dict[bytes, list[object]] = {}
         """The clients whose RESTORE of a key has begun, oldest first."""
+        self.skips: list[tuple[int, int]] = []
+        """Each `steady_ms` at which a test has skipped time, with the milliseconds skipped so far."""
 
     def __len__(self) -> int:
         return sum(map(len, self.databases))

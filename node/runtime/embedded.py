@@ -119,7 +119,7 @@ class ControlChannel:
     def _set_rules(self, conditions: Mapping[str, Any]) -> None:
         group, rules = Path(conditions["group"]), conditions["rules"]
         if self._group is None:
-            self._group = group
+            self._group = self._clock.group = group
             dial.observers.append(partial(declare_own, group))
         if rules and self._rules is None:
             from shoal.node.runtime.embedded_rules import Rules  # most tests never need it

@@ -8,14 +8,15 @@ What goes wrong without it: between two blocks that are frozen in the past, a ti
 from __future__ import annotations
 
 import json
-import re
 import socket
 import time
 from collections.abc import Iterable, Mapping
 from contextlib import suppress
+from pathlib import Path
 from typing import Any
 
-from shoal.node.dataset.eviction.last_access import age_keys
+from shoal._own_connections import is_own
+from shoal.node.dataset.eviction.last_access import skip_time
 from shoal.node.runtime.network.reactor import Reactor
 from shoal.node.runtime.process import clock
 from shoal.node.runtime.system import SYSTEM
@@ -23,10 +24,6 @@ from shoal.node.server.jobs.schedule import NOW
 
 _ANSWER_SECONDS = 5
 _ANSWER_BYTES = 8
-_PEEKED_BYTES = 65536
-_COMMAND = re.compile(rb"\*\d+\r\n\$\d+\r\n(\S+)\r\n")
-_OF_NODES = re.compile(rb"AUTH|HELLO|PING|SELECT|CLIENT|CLUSTER|INFO|SHARED-SYNC|\w+\._\w+")
-"""Idle nodes send these, and without a cluster secret their connections look like those of clients."""
 _JUMP_MS = 500
 """A followed clock that gains less than this on real time may just be running."""
 
@@ -41,6 +38,8 @@ class EmbeddedClock:
         with socket.fromfd(0, socket.AF_UNIX, socket.SOCK_STREAM) as channel:
             self._owner = socket.socket(fileno=socket.recv_fds(channel, 1, 1)[1][0])
         self._owner.set_inheritable(False)
+        self.group: Path | None = None
+        """The directory that lists the connections of the nodes and their owner."""
         self._settings: Mapping[str, Any] = {}
         self._is_faked = self._is_answer_late = False
         self._last_ms = clock.both_ms()
@@ -80,8 +79,10 @@ class EmbeddedClock:
         while server.active_expiry.next_ms == NOW:
             server.active_expiry.run()
         if skipped_ms > 0:
-            for database in server.keyspace.databases:
-                age_keys(database, skipped_ms)
+            skip_time(server.keyspace, skipped_ms)
+            while clock.steady_ms() == server.keyspace.steady_ms:  # a later access needs a later time
+                time.sleep(0.0001)
+            SYSTEM.update_clocks(server.keyspace)
 
     # --- following ---------------------------------------------------------------------------------
 
@@ -126,10 +127,8 @@ class EmbeddedClock:
         session = connection.session
         if session.is_replica_link or session.link or (session.is_of_node and not session.is_link):
             return False
-        if session.is_tls:
-            return True
+        if not session.is_link and self.group and is_own(self.group, session.address, session.local_address):
+            return False
         with suppress(OSError):
-            if data := connection.socket.recv(_PEEKED_BYTES, socket.MSG_PEEK):
-                names = _COMMAND.findall(data)
-                return not names or not all(map(_OF_NODES.fullmatch, names))
+            return session.is_tls or bool(connection.socket.recv(1, socket.MSG_PEEK))
         return False

@@ -69,16 +69,38 @@ def test_skipped_time_is_idle_time(server, client) -> None:
     server.advance(86400)
     client.set("new", 1)
     assert client.object("idletime", "new") < 86400 <= client.object("idletime", "old")
+    client.restore("restored", 0, client.dump("new"), idletime=3600)
+    server.advance(7200)
+    assert [client.object("idletime", key) // 3600 for key in ("old", "new", "restored")] == [26, 2, 3]
+
+
+def test_any_command_of_a_client_sees_the_real_time_again(client) -> None:
+    with time_machine.travel(PAST, tick=False):
+        assert client.time() == (SECONDS, 0)
+    assert client.info("server")["server_time_usec"] > (SECONDS + 10**8) * 10**6
+
+
+def test_the_traffic_between_nodes_keeps_a_faked_time() -> None:
+    with (
+        shoal.Cluster(primaries=2, plain=True, follow_clock=True) as cluster,
+        cluster.plain_client() as client,
+    ):
+        with time_machine.travel(PAST, tick=False):
+            client.execute_command("FT.CREATE", "index", "SCHEMA", "name", "TEXT")
+            client.set("key", 1, ex=60)
+        cluster.failover(cluster.primary_of_database())
+        with time_machine.travel(PAST, tick=False):
+            assert client.pttl("key") == 60_000
 
 
 @pytest.mark.parametrize("freeze", [freezegun.freeze_time, lambda at: time_machine.travel(at, tick=False)])
-def test_the_server_follows_a_faked_clock(client, freeze) -> None:
+def test_the_server_follows_a_faked_clock(server, client, freeze) -> None:
     with client.pubsub() as events:
         events.subscribe("__keyevent@0__:expired")
         events.get_message(timeout=DEADLINE_SECONDS)
         with freeze(PAST):
             client.pipeline().set("key", 1).expireat("key", SECONDS + 60).execute()
-        client.ping()  # as another node would
+        server.report()  # its owner is no client
         assert events.get_message(timeout=0.3) is None  # the node's ticks see the real time
         with freeze(PAST + timedelta(seconds=20)) as frozen:
             assert client.pttl("key") == 40_000

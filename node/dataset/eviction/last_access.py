@@ -2,10 +2,16 @@
 
 from __future__ import annotations
 
+from bisect import bisect_left
+from typing import TYPE_CHECKING, cast
+
 from shoal.node.dataset.database import Database
 from shoal.node.dataset.storage.records import NO_ACCESS_INFO as NO_ACCESS_INFO
 from shoal.node.dataset.storage.records import AccessInfo as AccessInfo
 from shoal.node.dataset.structures.lfu import NEW
+
+if TYPE_CHECKING:
+    from shoal.node.dataset.keyspace import Keyspace
 
 MAX_IDLE_SECONDS = 1 << 32
 """136 years. The compiled store has no room for much earlier times."""
@@ -13,8 +19,10 @@ MAX_IDLE_SECONDS = 1 << 32
 
 def idle_ms(database: Database, key: bytes) -> int:
     """Return the time since the key's last access."""
-    last_access = database.store.last_access(key)
-    return 0 if last_access is None else max(database.keyspace.steady_ms - last_access[0], 0)
+    if (last_access := database.store.last_access(key)) is None:
+        return 0
+    keyspace = cast("Keyspace", database.keyspace)
+    return max(keyspace.steady_ms - last_access[0], 0) + _skipped_since(keyspace, last_access[0])
 
 
 def idle_seconds(database: Database, key: bytes) -> int:
@@ -34,15 +42,32 @@ def set_idle_seconds(database: Database, key: bytes, seconds: int) -> None:
     """Set the key's idle time. Does nothing under an LFU policy."""
     keyspace = database.keyspace
     if keyspace.lfu_settings is None:
+        _apply_skips(cast("Keyspace", keyspace))  # they must not add to this time
         database.store.set_last_access(key, keyspace.steady_ms - min(seconds, MAX_IDLE_SECONDS) * 1000, NEW)
 
 
-def age_keys(database: Database, milliseconds: int) -> None:
-    """Add to the idle time of every key."""
-    store, earliest_ms = database.store, database.keyspace.steady_ms - MAX_IDLE_SECONDS * 1000
-    for key in database.keys():  # noqa: SIM118
-        if (access := store.last_access(key)) is not None:
-            store.set_last_access(key, max(access[0] - milliseconds, earliest_ms), access[1])
+def skip_time(keyspace: Keyspace, milliseconds: int) -> None:
+    """Add to the idle time of every key. This visits none, because tests do it in loops."""
+    skips = keyspace.skips
+    skips.append((keyspace.steady_ms, milliseconds + (skips[-1][1] if skips else 0)))
+
+
+def _skipped_since(keyspace: Keyspace, steady_ms: int) -> int:
+    if not (skips := keyspace.skips):
+        return 0
+    earlier = bisect_left(skips, (steady_ms, 0))
+    return skips[-1][1] - (skips[earlier - 1][1] if earlier else 0)
+
+
+def _apply_skips(keyspace: Keyspace) -> None:
+    """Move the skipped time into the keys."""
+    if not keyspace.skips:
+        return
+    for database in keyspace.databases:
+        for key in database.keys():  # noqa: SIM118
+            idle = min(idle_ms(database, key), MAX_IDLE_SECONDS * 1000)
+            database.store.set_last_access(key, keyspace.steady_ms - idle, NEW)
+    keyspace.skips.clear()
 
 
 def set_frequency(database: Database, key: bytes, count: int) -> None:

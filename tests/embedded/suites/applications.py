@@ -20,7 +20,8 @@ def test_missed(shoal_server):
 
 
 @another_server
-def test_without_the_application(shoal_server):
+def test_without_the_application(shoal_server, shoal_single_shard):
+    shoal_single_shard.report()  # these commands are not the application's
     shoal_server.advance(1)
 
 
