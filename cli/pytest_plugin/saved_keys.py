@@ -1,4 +1,4 @@
-"""Lets each run of a test start with the keys of its first run.
+"""Lets each run of a test start with the keys, functions and search indexes of its first run.
 
 A flush would not do: a fixture of the module or an earlier test may have stored keys that the test needs.
 """
@@ -7,13 +7,16 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from contextlib import suppress
+from functools import partial
 
 from shoal.cli.embedded.errors import Error
 from shoal.cli.embedded.process import NodeProcess
+from shoal.cli.embedded.snapshots import definitions_of
 from shoal.cli.network.blocking import Command, Frame
 
 _Keys = dict[bytes, tuple[bytes, int]]
 """The DUMP and the PTTL of each key."""
+_Definitions = dict[int, list[Command]]
 
 
 class SavedKeys:
@@ -21,15 +24,45 @@ class SavedKeys:
 
     def __init__(self) -> None:
         self._saved: dict[NodeProcess, dict[int, _Keys]] = {}
+        self._functions: dict[NodeProcess, bytes] = {}
+        self._definitions: dict[NodeProcess, _Definitions] = {}
         for process in list(NodeProcess.instances):
             with suppress(Error):
                 self._saved[process] = {number: _read(process, number) for number in _databases(process)}
+                self._functions[process] = process.call("FUNCTION", "DUMP").data
+                self._definitions[process] = _read_definitions(process)
 
     def restore(self) -> None:
+        """The keys come last, so that a new index has them at once."""
+        for process, functions in self._functions.items():
+            with suppress(Error):
+                if process.call("FUNCTION", "DUMP").data != functions:
+                    process.call("FUNCTION", "RESTORE", functions, "FLUSH")
+        for process, definitions in self._definitions.items():
+            with suppress(Error):
+                _write_definitions(process, definitions)
         for process, saved in self._saved.items():
             with suppress(Error):
                 for number in {*saved, *_databases(process)}:
                     _write(process, number, saved.get(number, {}))
+
+
+def _read_definitions(process: NodeProcess) -> _Definitions:
+    def call(number: int, *command: bytes | str) -> Frame:
+        return _call(process, number, [command])[0] if number else process.call(*command)
+
+    numbers = 0, *(each.integer for each in process.call("FT._DATABASES").items)
+    return {number: list(definitions_of(number, partial(call, number))) for number in numbers}
+
+
+def _write_definitions(process: NodeProcess, saved: _Definitions) -> None:
+    present = _read_definitions(process)
+    for number in {*saved, *present}:
+        found, wanted = present.get(number, []), saved.get(number, [])
+        if set(found) != set(wanted):
+            indexes = [("FT.DROPINDEX", each[1]) for each in found if each[0] == "FT._RESTORE"]
+            words = [("FT.DICTDEL", *each[1:]) for each in found if each[0] == "FT.DICTADD"]
+            _call(process, number, [*indexes, *words, *wanted])
 
 
 def _databases(process: NodeProcess) -> list[int]:

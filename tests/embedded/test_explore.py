@@ -79,7 +79,7 @@ def test_each_style_of_test_gets_its_verdict(tmp_path: Path) -> None:
             output
         )
     for expected in (
-        "10 failed, 11 passed",
+        "11 failed, 11 passed",
         "test_not_all: not fully explored",
         "safe: 2, no writes to Shoal: 1",
         r'Sent by: .*return await shoal_redis_async.incr\("task"\)',

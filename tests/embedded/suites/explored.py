@@ -39,6 +39,25 @@ class TestSeeded:
         assert APP.get("stock") == b"4" and APP.ttl("stock") > 0
 
 
+class TestDefinitions:
+    @pytest.fixture(scope="class")
+    @staticmethod
+    def search():
+        with redis.from_url(os.environ["REDIS_URL"]) as client:
+            client.execute_command("FT.CREATE", "old", "SCHEMA", "name", "TEXT")
+            yield client.execute_command
+
+    @pytest.fixture
+    def migrated(self, search):
+        search("FT.DROPINDEX", "old")
+        search("FT.CREATE", "new", "SCHEMA", "name", "TEXT")
+        assert search("FT.DICTADD", "names", "ada") == 1
+        APP.function_load("#!lua name=library\nredis.register_function('one', function() return 1 end)")
+
+    def test_wrong_after_a_migration(self, migrated):
+        assert APP.incr("version") == 1
+
+
 class Case(unittest.TestCase):
     def test_wrong_unittest(self):
         assert APP.incr("unit") == 1
