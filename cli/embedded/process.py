@@ -235,7 +235,8 @@ class NodeProcess:
             tell_time(self._questions[0].fileno())
         unreachable = {other.id: other.port for other in self.unreachable}
         conditions = {"clock": self.clock._asdict(), "unreachable": unreachable, "paused": self.is_paused}
-        rules = [rule.message for rule in (*self.rules, *self.common_rules)]
+        common = self.common_rules if self in self.instances else []
+        rules = [rule.message for rule in (*self.rules, *common)]
         conditions |= {"rules": rules, "is_reset": self.are_rules_reset, "group": str(self.home.parent)}
         self._channel.sendall(json.dumps(conditions | self._requests).encode() + b"\n")
         self._unanswered += 1

@@ -48,6 +48,7 @@ def read_snapshot(source: Path, directives: Mapping[str, str]) -> Contents:
         own = render({**_READER, "port": address.port, "requirepass": password})
         own |= {name: directives[name] for name in ("load-commands", "databases") if name in directives}
         reader = NodeProcess(home, address, password, own)
+        NodeProcess.instances.discard(reader)  # its clients are not the application, so no rule applies
         reader.clock = Clock(set_ms=0)  # the clock of the target decides what has expired
         if len(files) == 1:
             (home / "dump.rdb").symlink_to(files[0].path)

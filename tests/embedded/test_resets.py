@@ -2,13 +2,16 @@
 
 from __future__ import annotations
 
+from contextlib import closing
 from pathlib import Path
 
 import pytest
 import time_machine
 
 import shoal
+from shoal.cli.embedded.faults import everywhere
 from shoal.cli.embedded.group import reset_between_tests
+from shoal.cli.embedded.rules import Rule
 from shoal.cli.embedded.snapshots import all_commands
 from tests.embedded.projects import run_pytest, run_python
 from tests.patience import DEADLINE_SECONDS
@@ -107,6 +110,8 @@ def test_the_backup_of_a_cluster_is_a_snapshot_too(tmp_path: Path) -> None:
             with cluster.plain_client(db) as client:
                 assert client.mget("a", "b") == [b"%d" % db] * 2
                 assert len(client.execute_command("FT._LIST")) == db
+    with closing(Rule(None, "record")) as rule, everywhere(rule), shoal.Server(snapshot=tmp_path / "backup"):
+        assert rule.read() == []  # exploring and the cluster check would blame the application
 
 
 def test_a_bad_snapshot_is_named(tmp_path: Path) -> None:
