@@ -29,6 +29,7 @@ _CURES = {
     r"[HM]?SETNX|SET .*NX.*": "A retry finds its own key. Store a unique token, and accept a key with it.",
     "|".join(SCRIPTS): "A retry runs the script twice. Store its result under a request id, and return that.",
 }
+_WATCH_CURE = "A retry reads its own change and repeats it. Store a request id with it, and check that first."
 _OTHER_CURE = "A retry finds the work done, and gets another reply. Accept that reply, or read the state."
 
 
@@ -60,7 +61,7 @@ def _with_conditions(command: Received) -> str:
 def usual_cure(command: Received) -> str:
     names = [name for each in (command, *command.queued) for name in (each.name, _with_conditions(each))]
     cures = (cure for pattern, cure in _CURES.items() if any(re.fullmatch(pattern, name) for name in names))
-    return next(cures, _OTHER_CURE)
+    return next(cures, _WATCH_CURE if command.watched else _OTHER_CURE)
 
 
 def show(command: Received) -> str:

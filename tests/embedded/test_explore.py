@@ -79,13 +79,14 @@ def test_each_style_of_test_gets_its_verdict(tmp_path: Path) -> None:
             output
         )
     for expected in (
-        "11 failed, 11 passed",
+        "12 failed, 11 passed",
         "test_not_all: not fully explored",
         "safe: 2, no writes to Shoal: 1",
         r'Sent by: .*return await shoal_redis_async.incr\("task"\)',
         r'Sent by: .*redisdb.incr\("thread"\)',
         "INCRBY trio 1\nThen: +assert 2 == 1",
         "of_a_cluster@2",
+        "reads its own change.*\n.*despite_watch@1",
         "Then: +Hang: ",
     ):
         assert re.search(expected, output), output

@@ -67,6 +67,16 @@ class Case(unittest.TestCase):
             client.set("sub", 1)
 
 
+def test_wrong_despite_watch(shoal_redis):
+    def add(pipeline):
+        total = int(pipeline.get("total") or 0)
+        pipeline.multi()
+        pipeline.set("total", total + 1)
+
+    shoal_redis.transaction(add, "total")
+    assert shoal_redis.get("total") == b"1"
+
+
 def test_wrong_drop_in_in_a_thread(redisdb):
     with ThreadPoolExecutor(1) as thread:
         assert thread.submit(lambda: redisdb.incr("thread")).result() == 1
