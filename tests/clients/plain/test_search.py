@@ -81,7 +81,9 @@ def ask(port: int, database: int, lines: str) -> list[object]:
 
 def test_a_backup_returns_the_definitions_of_each_database_to_a_cluster_or_a_server(cluster, url, tmp_path):
     def contents(port: int) -> list[object]:
-        return [ask(port, db, "FT._DEFINITIONS; FT.DICTDUMP d; FT.SEARCH a tea") for db in range(3)]
+        """A group of synonyms has no order: a shard may get its words from a comparison with the others."""
+        replies = [ask(port, db, "FT._DEFINITIONS; FT.DICTDUMP d; FT.SEARCH a tea") for db in range(3)]
+        return [(create, sorted(synonyms), alias, *rest) for (create, synonyms, alias), *rest in replies]
 
     port = cluster.plain_node.plain_port
     for db in range(3):
