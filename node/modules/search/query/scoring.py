@@ -29,7 +29,7 @@ class Scorer:
         self.index = index
 
     def rarity(self, documents: int) -> float:
-        """Return the IDF of a term that occurs in this many documents."""
+        """Return the IDF of a term that occurs in this many documents. For synonyms, that may be 0."""
         return 1.0
 
     def term(self, ids: Ids, frequencies: Any, rarities: Scores) -> Scores:
@@ -74,7 +74,7 @@ class TfIdf(Scorer):
     plain = 1.0
 
     def rarity(self, documents: int) -> float:
-        return float(math.floor(math.log2(1 + len(self.index.ids) / documents)))
+        return float(math.floor(math.log2(1 + len(self.index.ids) / max(documents, 1))))
 
     def term(self, ids: Ids, frequencies: Any, rarities: Scores) -> Scores:
         scores: Scores = frequencies * rarities * 1.0
