@@ -5,6 +5,9 @@
     (a) (b) | (c)      a (b | c)            (a b) | c
     -a b               -(a b)               (-a) b
     @f:a b | c         @f:((a b) | c)       ((@f:a) b) | c
+    @f:a 1 b* c        @f:(a 1 b* c)        (@f:(a 1 b*)) c
+
+So in dialect 2, a number, a parameter or a pattern *clings* to the operand of `@f:`, `-` or `~` before it.
 
 A method returns None for a part that has only stop words. Such a part is left out.
 """
@@ -163,6 +166,14 @@ class _Parser(Scanner):
             alternatives.append(self._unit(fields))
         return _combined(Or, alternatives)
 
+    def _operand(self, fields: Fields, *, of_field: bool = False) -> Node | None:
+        """Parse what a prefix covers in dialect 2. Attributes after its first unit end a field's reach."""
+        units = [self._unit(fields)]
+        if not (of_field and self.ahead(-1) == b"}"):
+            while self.is_at_clinging():
+                units.append(self._unit(fields))
+        return _combined(And, units)
+
     def _unit(self, fields: Fields) -> Node | None:
         """Parse an operand with its prefixes and attributes."""
         self._depth += 1
@@ -179,7 +190,7 @@ class _Parser(Scanner):
         elif token == b"-" or token == b"~":
             self.take()
             enders = (b"-", b"~", b'"') if token == b"-" else (b"~",)
-            child = self._sequence_1(fields, enders) if self.dialect == 1 else self._unit(fields)
+            child = self._sequence_1(fields, enders) if self.dialect == 1 else self._operand(fields)
             node = child and (Not(child) if token == b"-" else Maybe(child))
         else:
             node = self._text(fields)
@@ -251,7 +262,7 @@ class _Parser(Scanner):
             self.expect(b"]")
             return node
         fields = tuple(name for name in names if outer is None or name in outer)
-        scoped = self._union_1(fields) if self.dialect == 1 else self._unit(fields)
+        scoped = self._union_1(fields) if self.dialect == 1 else self._operand(fields, of_field=True)
         if scoped is not None and scoped.scope is None:
             scoped.scope = fields
         return scoped

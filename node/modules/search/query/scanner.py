@@ -33,6 +33,7 @@ _TOKENS_2 = re.compile(
     % (_TERM, _SINGLE_QUOTED, _NUMBER, _TERM, _DOUBLE_QUOTED, _SINGLE_QUOTED, _SYMBOLS),
     re.DOTALL,
 )
+_WHOLE_NUMBER = re.compile(rb"%s|\d++(?:[eE]\d++)?|(?i:inf)" % _NUMBER)
 
 COMPARISONS = frozenset((b"==", b"!=", b"<", b"<=", b">", b">="))
 SYMBOLS = frozenset((END, b"=>", *b'| ( ) { } [ ] : ; ~ * % " -'.split())) | COMPARISONS
@@ -111,6 +112,13 @@ class Scanner:
         """Whether the next token is a plain word, a number or a parameter."""
         token = self.token
         return token not in SYMBOLS and token[0] not in b"@*\"'" and not _is_marked(token)
+
+    def is_at_clinging(self) -> bool:
+        """Whether a number, a parameter or a pattern is next."""
+        token = self.token
+        if token in SYMBOLS:
+            return token == b"%"
+        return token[0] in b"$*" or _is_marked(token) or _WHOLE_NUMBER.fullmatch(token) is not None
 
     def word(self) -> bytes:
         if not self.is_at_word() or (self.dialect == 1 and self.token[0] == DOLLAR):
