@@ -42,3 +42,12 @@ def test_each_prefix_reaches_as_far_over_each_kind_of_token(oracle, dialect):
         query = " ".join(parts)
         batch.append(("FT.SEARCH", "i", query, *IN_ORDER, "PARAMS", 2, "p", "tea", "DIALECT", dialect))
     compare(oracle, "t TEXT u TEXT", batch)
+
+
+@pytest.mark.parametrize("kind", ["TAG SORTABLE", "TEXT SORTABLE", "TAG SORTABLE UNF"])
+def test_sort_keys_are_folded_alike(oracle, kind):
+    names = "Straßen", "STRASSEN", "Stratford", "STRAẞE", "ΠΑΣ", "πας", "ﬁn", "Fin", "İz", "µm", "Éa", "ǅ"
+    batch = [("HSET", n, "s", name) for n, name in enumerate(names)]
+    batch.append("FT.SEARCH i * SORTBY s WITHSORTKEYS NOCONTENT LIMIT 0 20".split())
+    batch.append("FT.AGGREGATE i * GROUPBY 1 @s REDUCE COUNT 0 AS c SORTBY 1 @s MAX 20".split())
+    compare(oracle, f"s {kind}", batch)

@@ -10,7 +10,7 @@ from numpy.typing import NDArray
 
 from shoal.node.modules.search.definition import Field
 from shoal.node.modules.search.documents import Document
-from shoal.node.modules.search.index.tokens import lowered
+from shoal.node.modules.search.index.tokens import folded
 
 Ids: TypeAlias = NDArray[np.int64]
 Mask: TypeAlias = NDArray[np.bool_]
@@ -85,7 +85,7 @@ class SortValues:
         strings = document.tags(self._field)
         if not strings:
             return None
-        return strings[0] if self.keeps_case else lowered(strings[0])
+        return strings[0] if self.keeps_case else folded(strings[0])
 
     def put(self, id_: int, content: bytes | None) -> bool:
         code = self._codes.item(id_)

@@ -25,6 +25,13 @@ _BACKSLASH = ord("\\")
 lowered, split_words = word_loops.lowered, word_loops.split_words
 
 
+def folded(text: bytes) -> bytes:
+    """Return a sort key. Unlike `lowered`, this turns a sharp s into ss, and has only one sigma."""
+    if text.isascii():
+        return text.lower()
+    return text.decode(errors="surrogateescape").casefold().encode(errors="surrogateescape")
+
+
 def is_word(term: bytes) -> bool:
     """Other terms, such as stems, start with a control character."""
     return term >= b" "
