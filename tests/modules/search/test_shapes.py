@@ -74,6 +74,36 @@ def test_generated_shapes_agree(oracle, system, protocol, kind):
     assert found is None, f"{batch[found[0]]}\n{found[1]}"
 
 
+def on_whole_degrees(rng):
+    """Such shapes often share a corner or a part of a meridian."""
+    (west, east), (south, north) = (sorted(rng.sample(range(low, low + 6), 2)) for low in (6, 46))
+    return f"POLYGON(({west} {south}, {east} {south}, {east} {north}, {west} {north}, {west} {south}))"
+
+
+def map_view(rng):
+    west, east, south, north = -rng.randint(60, 170), rng.randint(60, 170), -rng.randint(40, 70), 70
+    ring = [(west, south), (0, south), (east, south), (east, north), (0, north), (west, north), (west, south)]
+    hole = rng.choice(["", ", (1 30, 30 30, 30 60, 1 60, 1 30)"])
+    return f"POLYGON(({', '.join(f'{x} {y}' for x, y in ring[:: rng.choice([1, -1])])}){hole})"
+
+
+@pytest.mark.peers
+def test_shared_borders_and_wide_views_agree(oracle, system):
+    pair, rng = Pair(oracle, same_values), Random(1)
+    pair.reset(2)
+    shapes = [on_whole_degrees(rng) for _ in range(30)]
+    shapes += [f"POINT({x} {y})" for x in (-175.5, -100.5, 6, 7, 8, 9, 10, 120.5) for y in (-20, 47, 48, 49)]
+    batch = [f"FT.CREATE i SCHEMA s GEOSHAPE {system} n NUMERIC".split()]
+    batch += [("HSET", n, "s", shape, "n", n) for n, shape in enumerate(shapes)]
+    queries = [make(rng) for make in (on_whole_degrees, map_view) for _ in range(25)]
+    queries += [f"POINT({x} 48.5)" for x in range(6, 12)]
+    options = "DIALECT", 3, "NOCONTENT", "SORTBY", "n", "LIMIT", 0, 100
+    for shape in (*queries, "POLYGON((-180 -90, 180 -90, 180 90, -180 90, -180 -90))"):
+        batch += [("FT.SEARCH", "i", f"@s:[{r} $s]", "PARAMS", 2, "s", shape, *options) for r in RELATIONS]
+    found = pair.first_difference(batch)
+    assert found is None, f"{batch[found[0]]}\n{found[1]}"
+
+
 def test_a_border_intersects_but_is_not_within(system):
     node = indexed(system, same=SQUARE, corner="POINT(4 4)", inside="POINT(1 1)", far="POINT(9 9)")
     assert find(node, "WITHIN", SQUARE) == ["same", "inside"]

@@ -45,9 +45,33 @@ def balls_meet(cubes: NDArray[np.float64], cube: tuple[float, ...]) -> Mask:
 
 
 def have_relation(system: bytes, geometries: Any, relation: bytes, query: Shape) -> Mask:
+    if system == b"SPHERICAL" and relation != b"INTERSECTS":
+        queries = np.full(len(geometries), query.geometry, object)
+        return _enclose(queries, geometries) if relation == b"WITHIN" else _enclose(geometries, queries)
     mask: Mask = getattr(library(system), _PREDICATES[relation])(query.geometry, geometries)
-    if system == b"SPHERICAL" and relation == b"INTERSECTS":  # there, a border is no part of its polygon
+    if system == b"SPHERICAL":  # there, a border is no part of its polygon
         mask[~mask] = library(system).distance(query.geometry, geometries[~mask]) < _ROUNDING_METERS
+    return mask
+
+
+def _enclose(outer: Any, inner: Any) -> Mask:
+    """On the sphere, rounding puts a point of an edge on either side of it.
+
+    So a point must be clear of the border, and a polygon may stick out by a sliver.
+    """
+    spherely = library(b"SPHERICAL")
+    mask: Mask = spherely.contains(outer, inner)
+    has_border, is_point = spherely.get_dimension(outer) > 0, spherely.get_dimension(inner) == 0
+    points, polygons = mask & has_border & is_point, ~mask & has_border & ~is_point
+    if points.any():
+        around = outer[points]
+        borders = spherely.boundary(around[:1] if around[0] is around[-1] else around)  # a query has just one
+        mask[points] = spherely.distance(borders, inner[points]) >= _ROUNDING_METERS
+    if polygons.any():
+        polygons[polygons.nonzero()] = spherely.intersects(outer[polygons], inner[polygons])
+    if polygons.any():
+        outside = spherely.difference(inner[polygons], outer[polygons])
+        mask[polygons] = spherely.area(outside) <= spherely.perimeter(outside) * _ROUNDING_METERS
     return mask
 
 
@@ -70,16 +94,32 @@ def _binary(rings: list[Ring]) -> bytes:
 
 
 def spherical_shape(rings: list[Ring]) -> Shape:
-    """Edges follow great circles, and a ring encloses the smaller part of the sphere."""
+    """Edges follow great circles, and a ring encloses its smaller side, unless that has both poles."""
     spherely, (outline, *holes), points = library(b"SPHERICAL"), rings, sum(map(len, rings))
+    box = _box_in_space(rings)
+    if points > 1 and len({(x % 360 if abs(y) != 90 else 0, y) for x, y in outline}) < 3:
+        raise ShapeError("invalid geometry: Geometry has wrong topological dimension")
     try:
         geometry = (
             spherely.create_polygon(outline, holes) if points > 1 else spherely.create_point(*outline[0])
         )
+        if box[3] - box[0] > 2 * _HEMISPHERE and _has_both_poles(spherely.create_polygon(outline)):
+            holes = [_counterclockwise(hole)[::-1] for hole in holes]
+            geometry = spherely.create_polygon(_counterclockwise(outline), holes, oriented=True)
     except (ValueError, RuntimeError) as error:
         raise ShapeError(f"invalid geometry: {error}") from None
     memory = 600 + (points > 1) * 650 * len(rings) + 60 * points
-    return Shape(geometry, _box_in_space(rings), points, memory)
+    return Shape(geometry, box, points, memory)
+
+
+def _has_both_poles(polygon: Any) -> bool:
+    poles = library(b"SPHERICAL").points([0, 0], [90, -90])
+    return bool(_enclose(np.full(2, polygon, object), poles).all())
+
+
+def _counterclockwise(ring: Ring) -> Ring:
+    """Return the ring in the direction that has the poles on its right."""
+    return ring[::-1] if _has_both_poles(library(b"SPHERICAL").create_polygon(ring, oriented=True)) else ring
 
 
 def _box_in_space(rings: list[Ring]) -> tuple[float, ...]:
