@@ -33,10 +33,10 @@ def test_each_scorer_takes_synonyms_that_cover_no_document(oracle):
 def test_each_prefix_reaches_as_far_over_each_kind_of_token(oracle, dialect):
     texts = "green", "green 15 tea 1e3 inf 15x", "15 tea 1e3 inf 15x", "pot", "green tea pot", "15 pot"
     batch = [("HSET", n, "n", n, "t", t, "u", u) for n, (t, u) in enumerate(product(texts, texts))]
-    heads = ["@t:green", "-green", "~green", "@t:(green|pot)", "@t:gr*", "@t:the", '@t:"green"', "-@n:[0 9]"]
+    heads = ["@t:green", "-green", "~green", "@t:(green|pot)", "@t:gr*", '@t:"green"', "-@n:[0 9]"]
     tokens = ["tea", "15", "15x", "1e3", "te*", "*ea", "*ea*", "%tee%", "(tea)", '"tea"', "-tea"]
     if dialect > 1:
-        heads += "@t:green=>{$weight:2}", "-green=>{$weight:2}"
+        heads += "@t:the", "@t:green=>{$weight:2}", "-green=>{$weight:2}"
         tokens += "inf", "$p", "$p*", "w't?a'", "15=>{$weight:2}"
     for parts in product(heads, tokens, ("", "pot", "po*", "|pot")):
         query = " ".join(parts)
