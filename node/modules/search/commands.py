@@ -94,13 +94,16 @@ def ft_tagvals(call: Call, name: bytes, field: bytes) -> Reply:
         if field not in index.tags:
             return []
         postings = index.tags[field].postings
-        if not visibility.hides_some:
+        if not visibility.hides_some and field not in index.expiries.counts:
             return list(postings.terms)
-        return [
-            tag
-            for tag in postings.terms
-            if any(visibility.shows(index.keys[id_]) for id_ in postings.entries(tag))
-        ]
+
+        def is_shown(tag: bytes) -> bool:
+            ids = postings.entries(tag)
+            if field in index.expiries.counts:
+                ids = ids[~index.expiries.ended(field, ids, call.now_ms)]
+            return any(visibility.shows(index.keys[id_]) for id_ in ids)
+
+        return list(filter(is_shown, postings.terms))
 
     def merge(parts: Answers) -> Reply:
         return SetReply(sorted({tag for tags in parts for tag in tags}))

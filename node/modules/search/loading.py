@@ -71,16 +71,17 @@ class Loader:
     def indexed(self, ids: Ids, names: Iterable[bytes]) -> dict[bytes, Column]:
         """Return those of the columns that the index has. They share its strings, and so take no memory."""
         index, columns = self._index, dict[bytes, Column]()
+        expiries, now_ms = index.expiries, self._db.keyspace.now_ms
         for name in filter(self.is_indexed, names):
             source = self._sources[name]
             if source == KEY:
                 columns[name] = picked(index.keys, ids.tolist())
             elif source in index.numbers:
-                columns[name] = index.numbers[source].firsts[ids]
-            elif self._feeds_groups:
+                columns[name] = expiries.live_numbers(source, ids, now_ms, index.numbers[source].firsts[ids])
+            elif self._feeds_groups and source not in expiries.counts:
                 columns[name] = Coded(*index.sort_values[source].coded(ids))
             else:
-                columns[name] = index.sort_values[source].of(ids)
+                columns[name] = expiries.live_values(source, ids, now_ms, index.sort_values[source].of(ids))
             self._budget.spend(CALL_UNITS + len(ids) // (4 if type(columns[name]) is list else ROWS_PER_UNIT))
         return columns
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from dataclasses import dataclass
+from functools import partial
 
 import numpy as np
 
@@ -61,7 +62,7 @@ class QueryRequest:
         self.timeout_ms = TIMEOUT(call) if options.timeout_ms is None else options.timeout_ms
         self.budget = budget or Budget()
         self.check = self.budget.check
-        self.progress = Progress(call.clock_ns, self.check, MIN_PREFIX(call), MAX_EXPANSIONS(call))
+        self.progress = Progress(call, self.check, MIN_PREFIX(call), MAX_EXPANSIONS(call))
         self.limit_time(call, self.timeout_ms * 1_000_000)
 
     def _distance_names(self, searches: list[Similar]) -> list[bytes]:
@@ -155,4 +156,13 @@ def _nearest(
         return NO_IDS, np.empty(0)
     effort = int(node.settings.get(b"ef_runtime", vectors.options.ef_runtime))
     ids = None if among is None else among.find()[0]
+    if node.field in index.expiries.counts:
+        accept = partial(_with_live_field, index, node.field, request.progress.now_ms, accept)
     return vectors.nearest(query, node.count, effort, ids, accept, request.check)
+
+
+def _with_live_field(
+    index: SearchIndex, name: bytes, now_ms: int, accept: Callable[[Ids], Mask] | None, ids: Ids
+) -> Mask:
+    mask = ~index.expiries.ended(name, ids, now_ms)
+    return mask if accept is None else mask & accept(ids)

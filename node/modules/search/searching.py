@@ -133,12 +133,14 @@ class Search(QueryRequest):
             return positions, [None] * len(positions)
         if name in index.numbers or name in self.distance_names:
             numbers = index.numbers[name].firsts[ids] if name in index.numbers else matches.distances[name]
+            numbers = index.expiries.live_numbers(name, ids, call.now_ms, numbers)
             positions = first_by_number(-numbers if self.options.is_descending else numbers, serials, count)
             return positions, [number if number == number else None for number in numbers[positions].tolist()]
         sort_values, is_descending = index.sort_values.get(name), self.options.is_descending
         if (
             sort_values is not None
             and len(ids) > FIRST_BATCH
+            and name not in index.expiries.counts
             and sort_values.distinct_count <= min(len(ids), _MAX_RANKED)
         ):
             codes, texts = sort_values.coded(ids)
@@ -146,7 +148,10 @@ class Search(QueryRequest):
             return positions, sort_values.of(ids[positions])
         among = np.arange(len(ids))
         if len(ids) > FIRST_BATCH and count < FIRST_BATCH:
-            among = self._finalists(call, index, ids, name, count).nonzero()[0]
+            is_kept = index.expiries.ended(name, ids, call.now_ms)  # their places in earlier heats are void
+            if len(live := (~is_kept).nonzero()[0]):
+                is_kept[live] = self._finalists(call, index, ids[live], name, count)
+            among = is_kept.nonzero()[0]
         values = self._sort_values(call, index, ids[among], name)
         positions = first_by_value(values, serials[among], count, is_descending)
         return among[positions], list(map(values.__getitem__, positions.tolist()))
@@ -162,7 +167,7 @@ class Search(QueryRequest):
 
     def _sort_values(self, call: Call, index: SearchIndex, ids: Ids, name: bytes) -> list[Any]:
         if name in index.sort_values:
-            return index.sort_values[name].of(ids)
+            return index.expiries.live_values(name, ids, call.now_ms, index.sort_values[name].of(ids))
         field, values = self.definition.by_name[name], list[Any]()
         for number, key in enumerate(map(index.keys.__getitem__, ids.tolist())):
             if number % _ROWS_PER_CHECK == 0:
@@ -173,7 +178,7 @@ class Search(QueryRequest):
                 first, _ = document.head(field.path)
                 text = exact(first) if isinstance(first, float) else first
             values.append(to_number(text) if text is not None and field.kind == NUMERIC else text)
-        return values
+        return index.expiries.live_values(name, ids, call.now_ms, values)
 
     def _contents(
         self, call: Call, keys: list[bytes], distances: dict[bytes, list[float]], skipped: int

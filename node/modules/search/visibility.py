@@ -7,9 +7,11 @@ the client may not read. Only ACL rules that permit a part of the index need a t
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable
+from typing import Any
 
 import numpy as np
 
+from shoal.node.modules.search.index.expiries import WHOLE
 from shoal.node.modules.search.index.parts import Ids, Mask
 from shoal.node.modules.search.index.search_index import SearchIndex
 from shoal.plugin import Budget, Call, Database, key_slot
@@ -33,7 +35,10 @@ class Visibility:
     @property
     def hides_some(self) -> bool:
         has_limits = self._permits is not None or self._slots is not None or bool(self._left_out)
-        return has_limits or self._db.may_have_expired_keys()
+        return has_limits or self._may_have_expired()
+
+    def _may_have_expired(self) -> bool:
+        return WHOLE in self._index.expiries.counts or self._db.may_have_expired_keys()
 
     def covers(self, key: bytes) -> bool:
         """Whether this query answers for a key, which need not exist."""
@@ -61,12 +66,25 @@ class Visibility:
 
     def readable(self, ids: Ids) -> Mask | None:
         """Which of the accepted documents may still be read. None stands for all."""
-        if self._permits_now is None and not self._db.may_have_expired_keys():
+        if self._permits_now is None and not self._may_have_expired():
             return None
         mask = self.unexpired(ids)
         return mask if self._permits_now is None else mask & self._each(self._permits_now, ids)
 
     def unexpired(self, ids: Ids) -> Mask:
+        """A hash also ends with its last field."""
+        mask = self._unexpired_keys(ids)
+        if WHOLE in self._index.expiries.counts:
+            doubtful = self._index.expiries.ended(WHOLE, ids, self._call.now_ms)
+            mask[doubtful] &= self._each(self._has_live_field, ids[doubtful])
+        return mask
+
+    def _has_live_field(self, key: bytes) -> bool:
+        value: Any = self._db.stored(key)
+        self._budget.spend(len(value) // 16)
+        return bool(max(value.expiries.at.values()) > self._call.now_ms)
+
+    def _unexpired_keys(self, ids: Ids) -> Mask:
         """Look up the expired keys among the documents, or the reverse if that is less work."""
         expired = self._db.expired_keys(len(ids) // 2)
         if expired is None:

@@ -14,6 +14,7 @@ from shoal.node.modules.search.aggregation.expressions import parse_expression
 from shoal.node.modules.search.definition import GEO, GEOSHAPE, NUMERIC, TAG, TEXT, Definition, Field
 from shoal.node.modules.search.documents import Document, IndexingError, as_document
 from shoal.node.modules.search.extras import has_libraries
+from shoal.node.modules.search.index.expiries import Expiries
 from shoal.node.modules.search.index.freeing import in_pieces
 from shoal.node.modules.search.index.numbers import NumericIndex
 from shoal.node.modules.search.index.parts import (
@@ -103,6 +104,7 @@ class SearchIndex(KeyIndex):
         self.late_synonyms: dict[bytes, dict[bytes, int]] = {}
         """By group and word, for SKIPINITIALSCAN: the last serial for which the word is not in the group."""
         self._last_skipped = 0
+        self.expiries = Expiries()
         self.text = TextIndex(definition)
         self.tags: dict[bytes, TagIndex] = {}
         self.numbers: dict[bytes, NumericIndex] = {}
@@ -176,6 +178,9 @@ class SearchIndex(KeyIndex):
             id_ = self._new_id(key)
         for number, part in enumerate(self._parts):
             has_changed |= part.put(id_, contents[number])
+        has_ttls = getattr(value, "expiries", None) is not None
+        if has_ttls or self.expiries.counts:
+            self.expiries.put(id_, self.definition.fields, value if has_ttls else None)
         if has_changed or (self.late_synonyms and self.serials[id_] <= self._last_skipped):
             self.writes += 1
             self.serials[id_] = self.writes
@@ -197,12 +202,14 @@ class SearchIndex(KeyIndex):
             return
         for part in self._parts:
             part.put(id_, None)
+        if self.expiries.counts:
+            self.expiries.put(id_, (), None)
         self.keys[id_], self.serials[id_] = b"", 0
         self._free_ids.append(id_)
         self.key_bytes -= _DOCUMENT_BYTES + len(key)
 
     def memory_bytes(self) -> int:
-        total = self.key_bytes
+        total = self.key_bytes + self.expiries.memory
         for part in self._parts:
             total += part.memory
         return total
@@ -228,6 +235,7 @@ class SearchIndex(KeyIndex):
 
     def _grow(self, capacity: int) -> None:
         grow_list(self.keys, capacity)
+        self.expiries.grow(capacity)
         self.serials, self.slots = grown(self.serials, capacity), grown(self.slots, capacity)
         for part in self._parts:
             part.grow(capacity)

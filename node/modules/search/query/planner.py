@@ -5,6 +5,7 @@ from __future__ import annotations
 import math
 from collections.abc import Callable, Hashable, Sequence
 from functools import partial
+from itertools import compress
 from typing import Any
 
 import numpy as np
@@ -32,6 +33,7 @@ from shoal.node.modules.search.words import shown, to_count, to_number, unsuppor
 from shoal.plugin import CommandError
 
 _MAX_TERMS_AT_ONCE = 10_000
+_OF_ONE_FIELD = nodes.Tags, nodes.Range, nodes.Circle, nodes.Region, nodes.Similar
 _NEEDS_INDEXEMPTY = "Use `INDEXEMPTY` in field creation in order to index and query for empty strings"
 
 
@@ -84,10 +86,41 @@ class Planner:
 
     def plan(self, node: nodes.Node) -> Step:
         step: Step = _PLANS[type(node)](self, node)
+        if self._index.expiries.counts and isinstance(node, _OF_ONE_FIELD):
+            step = self._unless_expired(node.field, step)
         return step if node.weight == 1 else steps.Weighted(step, node.weight)
 
     def terms(self, node: nodes.Word | nodes.Pattern) -> list[bytes]:
         return self._terms_of(node, self._expander.fields(node.fields))
+
+    # --- expired fields ----------------------------------------------------------------------------
+
+    def _ended(self, name: bytes, ids: Ids) -> Mask:
+        return self._index.expiries.ended(name, ids, self._progress.now_ms)
+
+    def _unless_expired(self, name: bytes, step: Step) -> Step:
+        if name not in self._index.expiries.counts:
+            return step
+        return steps.Verified(step, lambda ids: ~self._ended(name, ids))
+
+    def _in_live(self, fields: Sequence[TextField], plan: Callable[[Sequence[TextField]], Step]) -> Step:
+        """A match that has lost some of the fields must also match in the others alone."""
+        counts = self._index.expiries.counts
+        if not counts or not any(each.field.name in counts for each in fields):
+            return plan(fields)
+
+        def verify(ids: Ids) -> Mask:
+            ended = np.array([self._ended(each.field.name, ids) for each in fields])
+            mask, left = np.ones(len(ids), np.bool_), ended.any(0).nonzero()[0]
+            while len(left):
+                self._check()
+                live = list(compress(fields, ~ended[:, left[0]]))
+                is_alike = (ended[:, left] == ended[:, left[:1]]).all(0)
+                alike, left = left[is_alike], left[~is_alike]
+                mask[alike] = plan(live).test(ids[alike])[0] if live else False
+            return mask
+
+        return steps.Verified(plan(fields), verify)
 
     # --- operators ---------------------------------------------------------------------------------
 
@@ -165,7 +198,7 @@ class Planner:
 
     def group(self, group: bytes, fields: Sequence[TextField]) -> Step:
         text, in_fields = self._index.text, None
-        if not self._scorer.counts_terms or len(fields) != len(text.fields):
+        if not self._scorer.counts_terms or len(fields) != len(text.fields) or self._index.expiries.counts:
             in_fields = self._any_member(group, lambda words: self._in_fields(words, fields, None))
             if not self._scorer.counts_terms:
                 return in_fields
@@ -189,11 +222,14 @@ class Planner:
         return steps.Union(list(map(written_after, by_serial)), np.add, self._check)
 
     def _in_fields(self, terms: list[bytes], fields: Sequence[TextField], add: Add) -> Step:
-        text = self._index.text
         if not fields:
             return NOTHING
         if terms == [b""] and not any(field.keeps_empty for field in fields):
             raise CommandError(_NEEDS_INDEXEMPTY)
+        return self._in_live(fields, partial(self._in_stored_fields, terms, add))
+
+    def _in_stored_fields(self, terms: list[bytes], add: Add, fields: Sequence[TextField]) -> Step:
+        text = self._index.text
         if len(fields) == len(text.fields):
             return self._any_term(text.postings, terms, 0, self._scorer, add)
         step = self._any_term(text.postings, terms, sum({field.bit for field in fields}), self._scorer, add)
@@ -222,13 +258,16 @@ class Planner:
         if len(words) < 2:
             return words[0] if words else NOTHING
         self._require_offsets()
+        return self._in_live(fields, partial(self._adjacent, node, steps.Intersection(words, self._check)))
+
+    def _adjacent(self, node: nodes.Phrase, step: Step, fields: Sequence[TextField]) -> Step:
         phrase, columns = word_loops.joined(node.words), [field.words for field in fields]
 
         def have_phrase(ids: list[int]) -> list[bool]:
             found = [[(column[id_] or b"").find(phrase) >= 0 for id_ in ids] for column in columns]
             return found[0] if len(found) == 1 else list(map(any, zip(*found, strict=True)))
 
-        return self._verified(steps.Intersection(words, self._check), id(node), have_phrase)
+        return self._verified(step, (id(node), *fields), have_phrase)
 
     def _close_together(self, node: nodes.And, step: Step, slop: int, in_order: bool) -> Step:
         """Only words and their alternatives have a position."""
@@ -236,9 +275,13 @@ class Planner:
         if len(places) < 2:
             return step
         self._require_offsets()
-        fields, widest = self._expander.fields(None), math.inf if slop < 0 else slop
-        proximity = Proximity(self._index.text, fields, places, widest, in_order, self._check)
-        return self._verified(step, (id(node), self._index.synonyms.fingerprint), proximity.test)
+        widest = math.inf if slop < 0 else slop
+
+        def plan(fields: Sequence[TextField]) -> Step:
+            proximity = Proximity(self._index.text, fields, places, widest, in_order, self._check)
+            return self._verified(step, (id(node), self._index.synonyms.fingerprint, *fields), proximity.test)
+
+        return self._in_live(self._expander.fields(None), plan)
 
     def _places(self, node: nodes.Node) -> list[set[bytes]]:
         """Return the terms that may stand at each of the node's positions."""
@@ -268,7 +311,7 @@ class Planner:
 
     # --- other fields ------------------------------------------------------------------------------
 
-    def _tags(self, node: nodes.Tags) -> Step:
+    def tags(self, node: nodes.Tags) -> Step:
         index = self._index.tags.get(node.field)
         if index is None:
             return NOTHING
@@ -337,6 +380,13 @@ class Planner:
             raise CommandError(
                 f"'ismissing' requires field '{shown(node.field)}' to be defined with 'INDEXMISSING'"
             )
+        if expiring := self._index.expiries.counts.get(node.field):
+            return steps.Predicate(
+                index.count + expiring,
+                self._index.all_ids,
+                lambda ids: index.is_missing[ids] | self._ended(node.field, ids),
+                0.0,
+            )
         return steps.Predicate(index.count, lambda: index.is_missing.nonzero()[0], index.is_missing.take, 0.0)
 
     def _vector_range(self, node: nodes.Similar) -> Step:
@@ -358,7 +408,7 @@ _PLANS: dict[type[nodes.Node], Callable[[Planner, Any], Step]] = {
     nodes.Word: Planner._word,
     nodes.Pattern: Planner._pattern,
     nodes.Phrase: Planner._phrase,
-    nodes.Tags: Planner._tags,
+    nodes.Tags: Planner.tags,
     nodes.Range: Planner._range,
     nodes.Circle: Planner._circle,
     nodes.Region: Planner._region,

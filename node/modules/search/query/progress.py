@@ -20,6 +20,7 @@ from sortedcontainers import SortedList
 from shoal.node.modules.search.index.parts import Ids, Mask
 from shoal.node.modules.search.index.postings import Postings
 from shoal.node.modules.search.index.search_index import SearchIndex
+from shoal.plugin import Call
 
 ATTEMPT_NS, BATCH_NS = 25_000_000, 4_000_000
 MAX_PAUSED_LOOPS = 16
@@ -57,17 +58,20 @@ class _Notes:
 class Progress:
     """What the earlier attempts at one query have found. A `subject` names a loop in all attempts."""
 
-    def __init__(
-        self, clock_ns: Callable[[], int], check: Callable[[], None], min_affix: int, max_terms: int
-    ) -> None:
+    def __init__(self, call: Call, check: Callable[[], None], min_affix: int, max_terms: int) -> None:
         self.min_affix, self.max_terms = min_affix, None if max_terms <= 0 else max_terms
         """The limits of a pattern, which stay the same through all attempts."""
-        self._clock_ns, self.check = clock_ns, check
+        self._clock_ns, self.check = call.clock_ns, check
+        self._keyspace = call.keyspace
         self._ends_ns: int | None = None
         self._paused_loops, self._batch = 0, FIRST_BATCH
         self._notes: dict[Hashable, _Notes] = {}
         self._terms: dict[tuple[Hashable, Postings], tuple[list[bytes], list[bytes]]] = {}
         """The terms that were found, and those that the index has got since the search for them began."""
+
+    @property
+    def now_ms(self) -> int:
+        return self._keyspace.now_ms
 
     def begin_attempt(self) -> None:
         """Without this call, `UnfinishedError` is never raised."""

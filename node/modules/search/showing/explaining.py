@@ -154,7 +154,7 @@ class _Explainer:
     def _terms(self, node: nodes.Node) -> list[steps.Terms]:
         """Return a step for each term of a leaf."""
         if isinstance(node, nodes.Tags):
-            step = self._planner.plan(nodes.Tags(node.field, node.values, node.tokens))
+            step = self._planner.tags(node)
             if not isinstance(step, steps.Terms):
                 return []
             return [steps.Terms(step.postings, [term], 0, self._scorer, step.add) for term in step.terms]

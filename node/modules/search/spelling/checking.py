@@ -130,7 +130,9 @@ class SpellCheck(QueryRequest):
         postings = index.text.postings
 
         def count(term: bytes, fields: nodes.Fields = None) -> int:
-            if term not in postings.lists or (limits is None and fields is None):
+            if term not in postings.lists or (
+                limits is None and fields is None and not index.expiries.counts
+            ):
                 return postings.count(term)
             self.check()
             planner = Planner(index, self.options, Scorer(index), self.progress)

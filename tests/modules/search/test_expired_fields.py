@@ -1,0 +1,56 @@
+"""A field that has expired gives the same answers as one that is deleted. Redis Stack fails that."""
+
+from __future__ import annotations
+
+from random import Random
+
+import pytest
+
+from shoal.node.modules.search import searching
+from tests.modules.search.generated import create_command, make_document, make_query, write_commands
+from tests.modules.search.support import Searcher, blob
+
+ORIGIN = "PARAMS", 2, "q", blob(0.1, 0.37)
+
+
+@pytest.fixture(params=range(2))
+def nodes(request):
+    """No query below reads a hash, because that would delete its expired fields."""
+    rng, expired, deleted = Random(request.param), Searcher(), Searcher()
+    for node in (expired, deleted):
+        node(*create_command(False))
+        node.run("FT.SYNUPDATE i group tea word")
+        node.run("DEBUG SET-ACTIVE-EXPIRE 0")
+    for key in map("d:{}".format, range(60)):
+        document = make_document(rng, has_arrays=False)
+        for command in write_commands(key, document, False):
+            expired(*command)
+            deleted(*command)
+        fates = rng.choice([["ends"], ["ends", "later"], ["ends", "kept"], ["kept", "later"]])
+        for name in document:
+            fate = rng.choice(fates)
+            expired("HPEXPIRE", key, 50, "FIELDS", 1, name)
+            if fate == "ends":
+                deleted("HDEL", key, name)
+            else:
+                expired(*(("HPERSIST", key) if fate == "kept" else ("HEXPIRE", key, 9999)), "FIELDS", 1, name)
+    expired.turn()
+    yield expired, deleted
+    assert not expired.keyspace.expired_fields
+
+
+def test_queries_find_the_same_documents(nodes):
+    rng = Random(1)
+    for query in ("*", "*=>[KNN 9 @v $q]", *(make_query(rng, 2, depth=2)[0] for _ in range(300))):
+        expired, deleted = (sorted(node.keys(query, *ORIGIN)) for node in nodes)
+        assert expired == deleted, query
+
+
+def test_sorting_and_grouping_see_the_same_values(nodes, monkeypatch):
+    monkeypatch.setattr(searching, "FIRST_BATCH", 30)
+    for name in "nhg":
+        line = f"FT.SEARCH i * SORTBY {name} NOCONTENT WITHSORTKEYS LIMIT 0 25"
+        expired, deleted = ([row[b"sortkey"] for row in node.run(line)[b"results"]] for node in nodes)
+        assert expired == deleted
+    for line in ("FT.AGGREGATE i * GROUPBY 1 @h REDUCE SUM 1 @n SORTBY 1 @h MAX 99", "FT.TAGVALS i h"):
+        assert nodes[0].run(line) == nodes[1].run(line)
