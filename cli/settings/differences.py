@@ -1,4 +1,4 @@
-"""Where nodes differ in users, functions, persistence, eviction or databases, or in whether they share those.
+"""Where nodes differ in users, functions, persistence, eviction, databases, stemmers, or what they share.
 
 Some differences are usual, and are not reported:
 
@@ -7,6 +7,7 @@ Some differences are usual, and are not reported:
 - A replica that never takes over may store and evict as it likes.
 - A replica may keep an AOF or snapshots in place of its primary.
 - Shards may have different amounts of memory, as long as all or none have a limit.
+- Stemmers do not matter without a search index.
 """
 
 from __future__ import annotations
@@ -31,6 +32,7 @@ _REMEDIES = {
     "databases": (
         "Restart the nodes with the same value. A database moves and replicates only to a node that has it."
     ),
+    "stemmers": "Install the same release on all nodes, and restart them. A search can miss documents until then.",
     "sharing": (
         f"Only nodes with {SHARING} yes get the shared users, functions and directives. Turn it on where the"
         " server has it. Redis, Valkey and Shoal before 0.3 need each change themselves."
@@ -105,6 +107,7 @@ class Comparison:
             *self._persistence(),
             *self._eviction(),
             *self._databases(),
+            *self._stemmers(),
         )
         all_share = all(self._has_on(node.id, SHARING) for node in self.nodes)
         return [replace(each, all_share=all_share) for each in found if len(each.variants) > 1]
@@ -158,6 +161,14 @@ class Comparison:
             yield self._availability("databases", "cluster-databases", known)
         elif any(node.has_single_shard_directive for node in known):
             yield self._availability("databases", "cluster-databases", known)
+
+    def _stemmers(self) -> Iterator[Difference]:
+        def release(node: LiveNode) -> str:
+            return self.settings[node.id].stemmer or ""
+
+        if any(each.has_indexes for each in self.settings.values()):
+            groups = _grouped([node for node in self.nodes if release(node) and not node.is_witness], release)
+            yield Difference("stemmers", "PyStemmer", [Variant(release(group[0]), group) for group in groups])
 
     def _availability(self, kind: str, name: str, nodes: Sequence[LiveNode]) -> Difference:
         """Like `_directive`, for one that some servers lack."""

@@ -14,6 +14,7 @@ from shoal.cli.network.replies import Reply
 from shoal.cli.settings.directives import Directives
 from shoal.cli.settings.users import Catalog, User
 from shoal.cli.tasks import for_each
+from shoal.cli.topology.info_fields import parse_info
 
 _QUESTIONS = {
     "users": ("ACL", "LIST"),
@@ -34,13 +35,17 @@ class Settings:
     directives: Directives | None = field(default=None, repr=False)
     refusals: Mapping[str, str] = field(default_factory=dict)
     """Why it does not tell, by the name of the field."""
+    stemmer: str | None = None
+    """The release of PyStemmer."""
+    has_indexes: bool = False
 
     def value(self, directive: str) -> bytes:
         return (self.directives or {}).get(directive, b"")
 
 
 async def read_settings(link: Client) -> Settings:
-    replies = await link.call_many(list(_QUESTIONS.values()))
+    *replies, info = await link.call_many([*_QUESTIONS.values(), ("INFO", "search")])
+    search = parse_info(text_of(info)) if isinstance(info, bytes) else {}
     users, functions, directives = (each if isinstance(each, list) else None for each in replies)
     return Settings(
         link.address,
@@ -52,6 +57,8 @@ async def read_settings(link: Client) -> Settings:
             for (subject, command), reply in zip(_QUESTIONS.items(), replies, strict=True)
             if not isinstance(reply, list)
         },
+        search.get("search_stemmer_version"),
+        search.get("search_number_of_indexes", "0") != "0",
     )
 
 

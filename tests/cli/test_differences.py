@@ -2,17 +2,22 @@
 
 from __future__ import annotations
 
+from types import SimpleNamespace
+
 import pytest
+import Stemmer
+import trio
 
 from shoal.cli.diagnosis.settings import loopback_addresses
 from shoal.cli.network.addresses import Address
 from shoal.cli.settings.defaults import DEFAULTS
 from shoal.cli.settings.differences import Comparison
 from shoal.cli.settings.directives import is_shared, may_show
-from shoal.cli.settings.reading import Settings
+from shoal.cli.settings.reading import Settings, read_settings
 from shoal.cli.settings.users import User
 from shoal.cli.topology.views import LiveNode, parse_cluster_nodes
 from shoal.node.server.config.config import DIRECTIVES, Config
+from tests.modules.search.support import Searcher
 
 CATALOG = {b"all": frozenset({b"get", b"set", b"config|get", b"config|set"}), b"read": frozenset({b"get"})}
 
@@ -105,3 +110,25 @@ def test_shared_state_changes_the_advice_only_if_all_nodes_have_it():
     partly, difference = two_shards(sharing | policy, sharing, sharing, {}).differences()
     assert partly.subject == "cluster-shared-state" and "no on 127.0.0.1:7003" in str(partly)
     assert "CONFIG SET to all nodes" in difference.advice
+
+
+def test_stemmers_are_compared_once_there_is_an_index(monkeypatch):
+    server, nodes = Searcher(), two_shards({}, {}, {}).nodes
+
+    async def call_many(commands):
+        return [server(*command) if command[0] == "INFO" else [] for command in commands]
+
+    def differences(*releases):
+        settings = {}
+        for node, release in zip(nodes, releases, strict=True):
+            monkeypatch.setattr(Stemmer, "version", release.strip)
+            settings[node.id] = trio.run(
+                read_settings, SimpleNamespace(address=node.address, call_many=call_many)
+            )
+        return Comparison(nodes, settings, {}).differences()
+
+    assert not differences("2.2", "3.1", "3.1")
+    server.run("FT.CREATE i SCHEMA t TEXT")
+    assert not differences("", "3.1", "3.1")
+    (difference,) = differences("2.2", "3.1", "3.1")
+    assert "2.2 on 127.0.0.1:7000." in str(difference)

@@ -6,6 +6,8 @@ from collections import Counter, defaultdict
 from collections.abc import Iterable, Mapping
 from typing import TYPE_CHECKING, cast
 
+import Stemmer
+
 from shoal.node.modules.search import declarations
 from shoal.plugin import Call
 
@@ -38,7 +40,10 @@ def sections(call: Call) -> Mapping[str, Mapping[str, object]]:
     dialects, version = {dialect for index in indexes for dialect in index.uses}, declarations.VERSION
     missing = ",".join(sorted({name for catalog in catalogs for name in catalog.missing_extras()}))
     return {
-        "version": {"version": f"{version // 10_000}.{version // 100 % 100}.{version % 100}"},
+        "version": {
+            "version": f"{version // 10_000}.{version // 100 % 100}.{version % 100}",
+            "stemmer_version": Stemmer.version(),
+        },
         "index": {"number_of_indexes": len(entries), **({"missing_extras": missing} if missing else {})},
         "fields_statistics": _field_counts(field for entry in entries for field in entry.definition.fields),
         "memory": {"used_memory_indexes": memory, "used_memory_indexes_human": f"{memory / (1 << 20):f}"},
