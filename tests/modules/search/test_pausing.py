@@ -8,7 +8,7 @@ import pytest
 
 from shoal.node.modules.search import pausing, search_options, searching
 from shoal.node.modules.search.catalog import Catalog
-from shoal.node.modules.search.query import patterns, progress
+from shoal.node.modules.search.query import combining, patterns, progress
 from shoal.node.resp.writer import encode_command
 from tests.modules.search.support import Searcher
 
@@ -199,3 +199,28 @@ def test_attempts_that_are_repeated_do_not_use_up_the_timeout(node, monkeypatch)
     monkeypatch.setattr(progress, "ATTEMPT_NS", needed_ns // 2)
     timeout = str(4 * needed_ns // 10**6)
     assert reply_to(node, paused(node, *query, timeout)) == at_once(node, *query, timeout)
+
+
+@pytest.mark.parametrize(
+    "query",
+    ["green|tea|leaf", "green tea ~leaf", "(green|team) -(leaf|steam)", '"green tea"|(te* leaf)|team'],
+)
+def test_common_words_are_combined_with_pauses(node, monkeypatch, query):
+    rng = Random(3)
+
+    def change():
+        write(node, rng, rng.randrange(200))
+        node("DEL", rng.randrange(150))
+        node("HPEXPIRE", rng.randrange(150), 150, "FIELDS", 1, "t")
+
+    def empty():
+        node("DEL", *range(200))
+        write(node, rng, 1)
+
+    node.run("DEBUG SET-ACTIVE-EXPIRE 0")
+    for scorer, meanwhile in (("TFIDF", lambda: None), ("DISMAX", change), ("DISMAX", empty)):
+        words = query, "SCORER", scorer, "NOCONTENT", "LIMIT", "0", "200"
+        with monkeypatch.context() as patch:
+            patch.setattr(combining, "MAX_ENTRIES_AT_ONCE", 20)
+            reply = reply_to(node, paused(node, *words), meanwhile)
+        assert reply == at_once(node, *words)

@@ -52,10 +52,11 @@ class Expiries:
     def ended(self, name: bytes | None, ids: Ids, now_ms: int) -> Mask:
         return self._times[name][ids] <= now_ms if name in self.counts else np.zeros(len(ids), np.bool_)
 
-    def any_ended(self, ids: Ids, now_ms: int) -> Mask:
+    def ended_between(self, ids: Ids, then_ms: int, now_ms: int) -> Mask:
+        """Which documents have lost any field in that time."""
         mask = np.zeros(len(ids), np.bool_)
         for name in self.counts:
-            mask |= self.ended(name, ids, now_ms)
+            mask |= self.ended(name, ids, now_ms) != self.ended(name, ids, then_ms)
         return mask
 
     def live_numbers(self, name: bytes, ids: Ids, now_ms: int, numbers: Numbers) -> Numbers:

@@ -22,7 +22,7 @@ from shoal.node.modules.search.index.text import FIELD_BITS, TextField
 from shoal.node.modules.search.index.tokens import lowered
 from shoal.node.modules.search.index.vectors import to_vector
 from shoal.node.modules.search.options import Options
-from shoal.node.modules.search.query import nodes, steps
+from shoal.node.modules.search.query import combining, nodes, steps
 from shoal.node.modules.search.query.expansion import Expander
 from shoal.node.modules.search.query.patterns import matching_terms
 from shoal.node.modules.search.query.progress import Progress
@@ -135,13 +135,34 @@ class Planner:
         return children
 
     def _and(self, node: nodes.And) -> Step:
-        step = steps.Intersection(self._children(node), self._check)
+        children = self._children(node)
+        step = self._with_pauses(node, children, steps.Intersection(children, self._check))
         slop = self._options.slop if node.slop is None else node.slop
         in_order = self._options.in_order if node.in_order is None else node.in_order
         return self._close_together(node, step, slop, in_order) if slop >= 0 or in_order else step
 
     def _or(self, node: nodes.Or) -> Step:
-        return self._any_of(self._children(node))
+        children = self._children(node)
+        return self._with_pauses(node, children, self._any_of(children))
+
+    def _with_pauses(self, node: nodes.And | nodes.Or, children: list[Step], whole: Step) -> Step:
+        index, scorer, progress = self._index, type(self._scorer), self._progress
+        add = scorer.add if isinstance(node, nodes.Or) else None
+        entries = whole.estimate if add else whole.estimate * len(children)
+        if entries <= combining.MAX_ENTRIES_AT_ONCE or not progress.has_attempts:
+            return whole
+
+        def plan(child: nodes.Node, step: Step) -> Step:
+            if (index.writes, len(index.ids)) == state and not index.expiries.counts:
+                return step
+            return Planner(index, self._options, scorer(index), progress).plan(child)
+
+        state, synonyms = (index.writes, len(index.ids)), index.synonyms.fingerprint
+        pairs = list(zip(node.children, children, strict=True))
+        if add is None:
+            pairs.sort(key=lambda pair: pair[1].estimate)
+        operands = [partial(plan, *pair) for pair in pairs]
+        return combining.Combination(whole, operands, add, index, progress, (id(node), scorer, synonyms))
 
     def _any_of(self, children: list[Step]) -> Step:
         children, add = [child for child in children if child.estimate], self._scorer.add

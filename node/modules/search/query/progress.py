@@ -30,6 +30,7 @@ PerDocument: TypeAlias = Callable[[Ids], Any]
 """Returns an integer from 0 on, or a boolean, for each id."""
 TermSearch: TypeAlias = Callable[["SortedList[bytes]"], Iterator[list[bytes]]]
 """Yields the terms that it finds, in batches. The list may change between them."""
+Tasks: TypeAlias = Iterator[Callable[[], None]]
 
 _UNKNOWN = -1
 
@@ -39,12 +40,12 @@ class UnfinishedError(Exception):
         self.steps = steps
 
 
-class _Notes:
+class Notes:
     """Results by id. They hold for the documents that have not changed since this object was made."""
 
     def __init__(self, index: SearchIndex) -> None:
         self.index, self._writes = index, index.writes
-        self.results = np.full(len(index.keys), _UNKNOWN, np.int32)
+        self.results: Any = np.full(len(index.keys), _UNKNOWN, np.int32)
 
     def unchanged(self, ids: Ids) -> Mask:
         serials = self.index.serials  # an index that has been empty may have fewer ids, but only newer ones
@@ -62,10 +63,11 @@ class Progress:
         self.min_affix, self.max_terms = min_affix, None if max_terms <= 0 else max_terms
         """The limits of a pattern, which stay the same through all attempts."""
         self._clock_ns, self.check = call.clock_ns, check
-        self._keyspace = call.keyspace
+        self._keyspace, self.began_ms = call.keyspace, call.now_ms
         self._ends_ns: int | None = None
         self._paused_loops, self._batch = 0, FIRST_BATCH
-        self._notes: dict[Hashable, _Notes] = {}
+        self._notes: dict[Hashable, Notes] = {}
+        self._combined: dict[Hashable, Notes] = {}
         self._terms: dict[tuple[Hashable, Postings], tuple[list[bytes], list[bytes]]] = {}
         """The terms that were found, and those that the index has got since the search for them began."""
 
@@ -82,7 +84,11 @@ class Progress:
             del postings.new_terms[id(new)]
         for notes in self._notes.values():
             notes.index.rewrite_readers.discard(self._forget)
-        self._terms, self._notes = {}, {}
+        self._terms, self._notes, self._combined = {}, {}, {}
+
+    @property
+    def has_attempts(self) -> bool:
+        return self._ends_ns is not None or self._paused_loops > 0
 
     def _must_pause(self) -> bool:
         if self._ends_ns is None or self._clock_ns() <= self._ends_ns:
@@ -102,7 +108,7 @@ class Progress:
             some, unknown = unknown[: self._batch], unknown[self._batch :]
             results[some] = self._computed(compute, ids[some], len(unknown) > 0)
             if len(unknown) and self._must_pause():
-                notes = self._notes[subject] = _Notes(index)
+                notes = self._notes[subject] = Notes(index)
                 notes.results[ids] = results
                 index.rewrite_readers.add(self._forget)
                 raise UnfinishedError(self._noting(notes, ids[unknown], compute))
@@ -113,7 +119,7 @@ class Progress:
         for notes in self._notes.values():
             notes.results[id_ : id_ + 1] = _UNKNOWN
 
-    def _noting(self, notes: _Notes, ids: Ids, compute: PerDocument) -> Iterator[None]:
+    def _noting(self, notes: Notes, ids: Ids, compute: PerDocument) -> Iterator[None]:
         while len(ids):
             some, ids = ids[: self._batch], ids[self._batch :]
             if len(some := some[notes.unchanged(some)]):
@@ -127,6 +133,35 @@ class Progress:
         if has_more:
             self._batch = min(len(ids) * BATCH_NS // (self._clock_ns() - began_ns + 1) + 1, MAX_BATCH)
         return results
+
+    # --- operands ----------------------------------------------------------------------------------
+
+    def noted(self, subject: Hashable, index: SearchIndex, tasks_for: Callable[[Notes], Tasks]) -> Notes:
+        """Return the notes that the tasks write. A task may run into another long loop before it writes."""
+        if subject in self._combined:
+            return self._combined[subject]
+        notes = Notes(index)
+        tasks = tasks_for(notes)
+        for task in tasks:
+            self.check()
+            if self._must_pause():
+                self._combined[subject] = notes
+                raise UnfinishedError(self._running(chain([task], tasks)))
+            task()
+        return notes
+
+    def _running(self, tasks: Tasks) -> Iterator[None]:
+        for task in tasks:
+            while True:
+                self.begin_attempt()
+                try:
+                    task()
+                    break
+                except UnfinishedError as unfinished:
+                    steps = unfinished.steps
+                yield
+                yield from steps
+            yield
 
     # --- terms -------------------------------------------------------------------------------------
 
