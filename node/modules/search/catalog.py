@@ -27,6 +27,8 @@ class Entry:
     def __init__(self, definition: Definition, backlog: Backlog) -> None:
         self.definition, self._backlog = definition, backlog
         self.synonyms = Synonyms()
+        self.unused_since: tuple[int, int] | None = None
+        """For TEMPORARY: a time after its last use, and the number of writes until then."""
 
     def __call__(self) -> SearchIndex:
         return SearchIndex(self.definition, self._backlog, self.synonyms)
@@ -51,8 +53,11 @@ class Catalog(ModuleData):
         self.entries[definition.name] = Entry(definition, self.backlog)
 
     def find(self, name: bytes) -> Entry | None:
-        """Look up an index or an alias."""
-        return self.entries.get(name) or self.entries.get(self.aliases.get(name))  # type: ignore[arg-type]
+        """Look up an index or an alias. That counts as a use."""
+        entry = self.entries.get(name) or self.entries.get(self.aliases.get(name))  # type: ignore[arg-type]
+        if entry is not None:
+            entry.unused_since = None
+        return entry
 
     def aliases_of(self, name: bytes) -> list[bytes]:
         return [alias for alias, target in self.aliases.items() if target == name]

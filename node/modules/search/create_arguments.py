@@ -25,13 +25,14 @@ from shoal.node.modules.search.documents import json_path
 from shoal.node.modules.search.extras import require_libraries, require_library
 from shoal.node.modules.search.index.tokens import lowered
 from shoal.node.modules.search.vector_arguments import SVS, vector_options
-from shoal.node.modules.search.words import OUT_OF_BOUNDS, Words, bad_arguments, shown, to_number, unsupported
+from shoal.node.modules.search.words import OUT_OF_BOUNDS, Words, bad_arguments, shown, to_number
 from shoal.node.modules.vector_graph import require_graphs
 from shoal.plugin import CommandError
 
 MAX_FIELDS = 1024
 MAX_TEXT_FIELDS = 128
 
+_MAX_IDLE_SECONDS = 1 << 40
 _NAMED_FIELDS = (b"FILTER", b"LANGUAGE_FIELD", b"SCORE_FIELD", b"PAYLOAD_FIELD")
 _NEWER_WORDS = frozenset((b"ASYNC", b"NOSCOREIDX", b"INDEXALL", SVS))
 
@@ -52,9 +53,7 @@ def parse_definition(arguments: Sequence[bytes], *, is_strict: bool = False) -> 
         if word.upper() in INDEX_OPTIONS:
             options.add(word.upper())
         elif word.upper() == b"TEMPORARY":
-            if is_strict:
-                raise unsupported(b"TEMPORARY")
-            words.take("TEMPORARY")
+            settings["idle_seconds"] = _idle_seconds(words.take("TEMPORARY"))
         elif word.upper() == b"INDEXALL":  # an index always knows all its documents
             words.choice("INDEXALL", (b"ENABLE", b"DISABLE"))
         elif word.upper() not in (b"ASYNC", b"NOSCOREIDX"):  # these change nothing in Redis either
@@ -66,6 +65,14 @@ def parse_definition(arguments: Sequence[bytes], *, is_strict: bool = False) -> 
     if not words:
         raise CommandError("Fields arguments are missing")
     return with_fields(Definition(name, (), options=frozenset(options), **settings), words, is_strict)
+
+
+def _idle_seconds(text: bytes) -> int | None:
+    """With a negative time, the index stays."""
+    seconds = to_number(text)
+    if seconds is None or not seconds.is_integer():
+        raise CommandError("Bad arguments for TEMPORARY: Could not convert argument to expected type")
+    return None if seconds < 0 else min(int(seconds), _MAX_IDLE_SECONDS)
 
 
 def has_newer_words(arguments: Sequence[bytes]) -> bool:

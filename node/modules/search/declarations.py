@@ -42,6 +42,7 @@ timer(every_ms=250, for_types=["ft_index0"])(lazy(f"{_PACKAGE}.cluster.synonyms"
 timer(every_ms=100, for_types=["ft_index0"])(lazy(f"{_PACKAGE}.catalog", "extend_graphs"))
 timer(every_ms=5000, for_types=["ft_index0"])(lazy(f"{_PACKAGE}.paging", "drop_idle_cursors"))
 timer(every_ms=100, for_types=["ft_index0"])(lazy(f"{_PACKAGE}.dropping", "go_on"))
+timer(every_ms=250, for_types=["ft_index0"])(lazy(f"{_PACKAGE}.temporary", "drop_unused"))
 info_sections("search")(lazy(f"{_PACKAGE}.node_info", "sections"))
 
 UNLIMITED, _MOST = -1, (1 << 63) - 1
@@ -223,6 +224,10 @@ _declare("FT._DOOMED", 1, _READ, "dropping.ft_doomed", _CONSTANT,
          "Returns the number of documents that are still to be deleted.", "psync")
 _declare("FT._DROPSTEP", 1, _WRITE, "dropping.ft_dropstep", _CONSTANT,
          "Deletes some documents of a dropped index.", "psync")
+_declare("FT._UNUSED", 1, _READ, "temporary.ft_unused", "O(N) for N indexes.",
+         "Returns the temporary indexes whose time is up on this node.", "psync")
+_declare("FT._EXPIRE", -3, _WRITE, "temporary.ft_expire", "O(N) for N documents.",
+         "Drops temporary indexes, and starts to delete their documents.", "psync")
 _declare("FT._SYNC", -2, _WRITE, "cluster.spreading.ft_sync", "O(N) for N definitions.",
          "Applies the definitions that are newer than this node's.", "psync")
 _declare("FT._SYNMERGE", -3, _WRITE, "cluster.synonyms.ft_synmerge", "O(N) for N synonyms.",

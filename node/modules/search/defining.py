@@ -31,6 +31,7 @@ def ft_create(call: Call, *arguments: bytes) -> Reply:
     _check_room(call)
     typed = parse_definition(arguments, is_strict=not call.is_replaying)
     definition = with_usual_paths(call, typed, 0)
+    check_may_delete(call, definition)
     create_index(call, definition)
     if definition != typed or has_newer_words(arguments) or call.has_own_data:
         call.propagate_data(b"FT.CREATE", *definition.arguments())
@@ -40,6 +41,7 @@ def ft_create(call: Call, *arguments: bytes) -> Reply:
 def ft_restore(call: Call, *arguments: bytes) -> Reply:
     """Like FT.CREATE, but takes all that a snapshot may have. An index that it replaces keeps its aliases."""
     definition, catalog = parse_definition(arguments), call.module_data(Catalog)
+    check_may_delete(call, definition)
     if definition.name not in catalog.entries:
         _check_room(call)
     create_index(call, definition)
@@ -62,6 +64,15 @@ def with_usual_paths(call: Call, definition: Definition, kept: int) -> Definitio
         return definition
     added = (replace(field, path=usual_path(field.path)) for field in definition.fields[kept:])
     return replace(definition, fields=(*definition.fields[:kept], *added))
+
+
+def check_may_delete(call: Call, definition: Definition) -> None:
+    """A temporary index deletes its documents later, when no client's rules apply."""
+    if definition.idle_seconds is None or call.is_replaying or call.key_filter(writes=True) is None:
+        return
+    if call.db.has_hidden_slots:  # every user has a filter then
+        raise CommandError("TRYAGAIN This node cannot create a temporary index while it moves slots")
+    raise CommandError("NOPERM TEMPORARY needs the permission to write all keys")
 
 
 def _check_room(call: Call) -> None:
@@ -110,8 +121,8 @@ def extend_index(call: Call, entry: Entry, definition: Definition, reads_keys: b
 
 
 def ft_dropindex(call: Call, name: bytes, *options: bytes) -> Reply:
-    catalog = call.module_data(Catalog)
-    entry, modes = named_entry(call, name), modes_of(options)
+    entry = named_entry(call, name)
+    modes = modes_of(call, entry, options)
     if len(modes) > 1:
         raise CommandError("ERR wrong number of arguments for 'FT.DROPINDEX' command")
     if modes not in ([], [b"DD"], [b"_FORCEKEEPDOCS"]):
@@ -122,15 +133,22 @@ def ft_dropindex(call: Call, name: bytes, *options: bytes) -> Reply:
     keys = list(call.db.index_of(entry).ids) if modes == [b"DD"] and not in_steps else []
     if in_steps:
         dropping.begin(call, entry, call.now_ms)
-    catalog.drop(entry.definition.name)
-    call.module_data_changed()
-    call.propagate_data(b"FT.DROPINDEX", entry.definition.name)
+    drop_index(call, entry.definition)
     dropping.delete_documents(call, keys)
     return call.run_in_steps(dropping.until_deleted(call)) if in_steps else OK
 
 
-def modes_of(options: tuple[bytes, ...]) -> list[bytes]:
-    return [option.upper() for option in options if option]  # redis-py sends an empty word for none
+def drop_index(call: Call, definition: Definition) -> None:
+    call.module_data(Catalog).drop(definition.name)
+    call.module_data_changed()
+    keeps_documents = [b"_FORCEKEEPDOCS"] * (definition.idle_seconds is not None)  # for a Redis replica
+    call.propagate_data(b"FT.DROPINDEX", definition.name, *keeps_documents)
+
+
+def modes_of(call: Call, entry: Entry, options: tuple[bytes, ...]) -> list[bytes]:
+    """As in Redis, a temporary index takes its documents along. A stream has those deletions itself."""
+    modes = [option.upper() for option in options if option]  # redis-py sends an empty word for none
+    return modes or [b"DD"] * (entry.definition.idle_seconds is not None and not call.is_replaying)
 
 
 def ft_aliasadd(call: Call, alias: bytes, name: bytes) -> Reply:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from functools import cached_property
 
 from shoal.node.modules.search.words import digest, exact
@@ -97,6 +97,8 @@ class Definition:
     score_field: bytes | None = None
     payload_field: bytes | None = None
     own_stop_words: frozenset[bytes] | None = None
+    idle_seconds: int | None = None
+    """From TEMPORARY."""
 
     @cached_property
     def by_name(self) -> dict[bytes, Field]:
@@ -120,8 +122,8 @@ class Definition:
 
     @cached_property
     def fingerprint(self) -> bytes:
-        """Tells the nodes of a cluster whether their definitions are equal."""
-        return digest(self.arguments())
+        """Tells the nodes of a cluster whether their definitions are equal. Earlier releases drop TEMPORARY."""
+        return digest(replace(self, idle_seconds=None).arguments())
 
     def arguments(self) -> list[bytes]:
         """Return the words after FT.CREATE that give an equal definition."""
@@ -136,6 +138,8 @@ class Definition:
         ):
             if word is not None:
                 words += [keyword, word]
+        if self.idle_seconds is not None:
+            words += [b"TEMPORARY", b"%d" % self.idle_seconds]
         if self.own_stop_words is not None:
             words += [b"STOPWORDS", b"%d" % len(self.own_stop_words), *sorted(self.own_stop_words)]
         return [*words, b"SCHEMA", *(word for field in self.fields for word in field.arguments())]

@@ -49,9 +49,9 @@ def delete_document(call: Call, db: Database, key: bytes) -> bool:
     return existed
 
 
-def begin(call: Call, entry: Entry, began_ms: int) -> None:
+def begin(call: Call, entry: Entry, began_ms: int, *, of_all: bool = False) -> None:
     index = call.db.index_of(entry)
-    drop = Drop(index, None if call.is_replaying else call.key_filter(writes=True), began_ms)
+    drop = Drop(index, None if of_all or call.is_replaying else call.key_filter(writes=True), began_ms)
     call.module_data(Catalog).drops.append(drop)
     call.module_data_changed()
     call.db.index_of(drop).keys = index.ids.copy()

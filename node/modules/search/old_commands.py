@@ -27,7 +27,7 @@ def ft_drop(call: Call, name: bytes, *options: bytes) -> Reply:
     """Redis ignores an unknown option, so that a mistyped KEEPDOCS deletes the documents."""
     option = _only_option("FT.DROP", options)
     if option in (b"KEEPDOCS", b"_FORCEKEEPDOCS"):
-        return ft_dropindex(call, name)
+        return ft_dropindex(call, name, b"_FORCEKEEPDOCS")
     return ft_dropindex(call, name, option or b"DD")
 
 

@@ -40,6 +40,7 @@ _UNLESS_OPTION = {b"NOOFFSETS": 0x1, b"NOFIELDS": 0x2, b"NOFREQS": 0x10, b"NOHL"
 _OPTIONS = {b"MAXTEXTFIELDS": 0x80, b"SKIPINITIALSCAN": 0x1_0000}
 _HAS_STOP_WORDS, _HAS_SYNONYMS, _HAS_ALIAS, _HAS_VECTORS = 0x8, 0x100, 0x4000, 0x8000
 _HAS_PHONETICS, _HAS_SUFFIX_TRIE, _HAS_SHAPES, _HAS_NON_EMPTY = 0x400, 0x2_0000, 0x4_0000, 0x8_0000
+_IS_TEMPORARY = 0x200
 _NARROW_TEXT_FIELDS = 32
 
 _KINDS = {TEXT: 1, NUMERIC: 2, GEO: 4, TAG: 8, VECTOR: 16, GEOSHAPE: 32}
@@ -94,7 +95,7 @@ def save_definition(definition: Definition, aliases: Sequence[bytes], synonyms: 
         yield len(synonyms.groups_of)
         for word, groups in synonyms.groups_of.items():
             yield from (word + b"\0", *_strings(list(groups), b"\0"))
-    yield _NO_TIMEOUT
+    yield _NO_TIMEOUT if definition.idle_seconds is None else definition.idle_seconds * 1000
     yield from _strings(aliases, b"\0")
 
 
@@ -103,6 +104,7 @@ def _index_bits(definition: Definition) -> int:
     bits = sum(_UNLESS_OPTION.values()) - _bits(_UNLESS_OPTION, definition.options)
     bits |= _bits(_OPTIONS, definition.options)
     for bit, is_set in (
+        (_IS_TEMPORARY, definition.idle_seconds is not None),
         (_HAS_STOP_WORDS, definition.own_stop_words is not None),
         (_OPTIONS[b"MAXTEXTFIELDS"], sum(field.kind == TEXT for field in fields) > _NARROW_TEXT_FIELDS),
         (_HAS_ALIAS, any(field.name != field.path for field in fields)),
@@ -150,7 +152,6 @@ def _strings(texts: Sequence[bytes], ending: bytes) -> list[Item]:
 
 
 def load_definition(items: Source, after_field: Callable[[], None] | None = None) -> Loading[Stored]:
-    """The timeout of a temporary index is left out."""
     name, bits = (yield from _load_name(items)), (yield from items.unsigned())
     fields = []
     for _ in range((yield from items.unsigned())):
@@ -170,13 +171,13 @@ def load_definition(items: Source, after_field: Callable[[], None] | None = None
         word = lowered((yield from _load_name(items)))
         for group in (yield from _load_strings(items, b"\0")):
             synonyms.add(group, [word])
-    yield from items.signed()
+    idle_ms = yield from items.signed()
     aliases = yield from _load_strings(items, b"\0")
     options = _names(_UNLESS_OPTION, ~bits) | _names(_OPTIONS, bits)
     filter_, language_field, score_field, payload_field = texts
     definition = Definition(
         name, tuple(fields), is_json, tuple(prefixes), options, filter_, language, language_field, score,
-        score_field, payload_field, stop_words,
+        score_field, payload_field, stop_words, idle_ms // 1000 if bits & _IS_TEMPORARY else None,
     )  # fmt: skip
     try:
         return parse_definition(definition.arguments()), aliases, synonyms  # which checks every value

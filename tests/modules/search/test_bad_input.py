@@ -168,7 +168,7 @@ def test_no_document_stops_the_node(is_json):
         (("FT.AGGREGATE", "i", "*", *["FILTER", "1"] * 200), "more than 128 steps"),
         (("FT.AGGREGATE", "i", "*", *["FILTER", "1+" * 4000 + "1"] * 3), "more than 20000 tokens"),
         (("FT.AGGREGATE", "i", "*", "SUMMARIZE"), "SUMMARIZE is not supported"),
-        (("FT.CREATE", "k", "TEMPORARY", 5, "SCHEMA", "t", "TEXT"), "TEMPORARY is not supported"),
+        (("FT.CREATE", "k", "TEMPORARY", "x", "SCHEMA", "t", "TEXT"), "Bad arguments for TEMPORARY"),
         (("FT.CREATE", "k", "ON", "JSON", "SCHEMA", "$.[", "TEXT"), "Invalid JSONPath"),
     ],
     ids=lambda each: each if isinstance(each, str) else "",

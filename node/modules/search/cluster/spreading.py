@@ -104,7 +104,12 @@ def ft_sync(call: Call, *arguments: bytes) -> Reply:
 
 def ft_dropindex(call: Call, name: bytes, *options: bytes) -> Reply:
     entry, drop = call.module_data(Catalog).find(name), partial(_define, defining.ft_dropindex, call, name)
-    if entry is None or defining.modes_of(options) != [b"DD"] or not is_spread(call) or call.is_replaying:
+    if (
+        entry is None
+        or defining.modes_of(call, entry, options) != [b"DD"]
+        or not is_spread(call)
+        or call.is_replaying
+    ):
         return drop(*options)
     command = b"FT._DELETEDOCS", *version_words(call, entry)
     if not call.can_wait:  # a single shard, or an error
@@ -206,6 +211,7 @@ def ft_create(call: Call, *arguments: bytes) -> Reply:
         if not dropped:
             raise CommandError("Index already exists")
         definition = defining.with_usual_paths(call, parse_definition(arguments, is_strict=True), 0)
+        defining.check_may_delete(call, definition)
         record = Record(INDEX, name, next_stamp(call, INDEX, name), definition.arguments()[1:])
         return _send(call, [record], NOW)
 

@@ -73,7 +73,7 @@ class Versions(ModuleData):
         """Caches `digest_of`."""
         self.late: set[bytes] = set()
         """The indexes that came later than on other shards, and may still lack keys that clients expect."""
-        self.next_comparison_ms = self.next_synonyms_ms = 0
+        self.next_comparison_ms = self.next_synonyms_ms = self.next_expiry_ms = 0
         self.at_flush: dict[Key, int] | None = None
         """The stamps at the last flush. They are not saved: a node that forgets a flush keeps its indexes."""
         self._is_newly_flushed, self._flush_ends_ms = False, 0
