@@ -51,3 +51,11 @@ def test_sort_keys_are_folded_alike(oracle, kind):
     batch.append("FT.SEARCH i * SORTBY s WITHSORTKEYS NOCONTENT LIMIT 0 20".split())
     batch.append("FT.AGGREGATE i * GROUPBY 1 @s REDUCE COUNT 0 AS c SORTBY 1 @s MAX 20".split())
     compare(oracle, f"s {kind}", batch)
+
+
+def test_only_an_alternative_that_matches_is_close_to_a_word(oracle):
+    texts = "cup x x leaf mug", "leaf mug pot", "leaf cup", "leaf pot x x cup", "leaf mug x x pot x cup"
+    batch = [("HSET", n, "n", n, "t", text) for n, text in enumerate(texts)]
+    for query, order in product(("leaf (cup|(mug pot))", 'leaf (cup|"mug pot")'), ((), ("INORDER",))):
+        batch.append(("FT.SEARCH", "i", query, *IN_ORDER, "SLOP", 0, *order, "DIALECT", 2))
+    compare(oracle, "t TEXT", batch)

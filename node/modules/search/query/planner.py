@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import math
-from collections.abc import Callable, Hashable, Sequence
+from collections.abc import Callable, Hashable, Iterable, Iterator, Sequence
 from functools import partial
 from itertools import compress
 from typing import Any
@@ -109,18 +109,11 @@ class Planner:
         if not counts or not any(each.field.name in counts for each in fields):
             return plan(fields)
 
-        def verify(ids: Ids) -> Mask:
-            ended = np.array([self._ended(each.field.name, ids) for each in fields])
-            mask, left = np.ones(len(ids), np.bool_), ended.any(0).nonzero()[0]
-            while len(left):
-                self._check()
-                live = list(compress(fields, ~ended[:, left[0]]))
-                is_alike = (ended[:, left] == ended[:, left[:1]]).all(0)
-                alike, left = left[is_alike], left[~is_alike]
-                mask[alike] = plan(live).test(ids[alike])[0] if live else False
-            return mask
+        def without(ended: Mask) -> Step:
+            return NOTHING if ended.all() else plan(list(compress(fields, ~ended)))
 
-        return steps.Verified(plan(fields), verify)
+        tests = [partial(self._ended, each.field.name) for each in fields]
+        return steps.with_exceptions(plan(fields), tests, without, self._check)
 
     # --- operators ---------------------------------------------------------------------------------
 
@@ -291,27 +284,42 @@ class Planner:
         return self._verified(step, (id(node), *fields), have_phrase)
 
     def _close_together(self, node: nodes.And, step: Step, slop: int, in_order: bool) -> Step:
-        """Only words and their alternatives have a position."""
-        places = [terms for child in node.children for terms in self._places(child)]
-        if len(places) < 2:
-            return step
-        self._require_offsets()
-        widest = math.inf if slop < 0 else slop
+        """Only words have a position. Those of an alternative count only where it matches as a whole."""
+        widest, compounds = math.inf if slop < 0 else slop, list(_compound_alternatives(node))
 
-        def plan(fields: Sequence[TextField]) -> Step:
+        def plan(failed: frozenset[int], fields: Sequence[TextField]) -> Step:
+            if len(places := self._places(node, failed)) < 2:
+                return step
+            self._require_offsets()
             proximity = Proximity(self._index.text, fields, places, widest, in_order, self._check)
-            return self._verified(step, (id(node), self._index.synonyms.fingerprint, *fields), proximity.test)
+            subject = id(node), self._index.synonyms.fingerprint, failed, *fields
+            return self._verified(step, subject, proximity.test)
 
-        return self._in_live(self._expander.fields(None), plan)
+        def without(has_failed: Iterable[bool]) -> Step:
+            failed = frozenset(map(id, compress(compounds, has_failed)))
+            return self._in_live(self._expander.fields(None), partial(plan, failed))
 
-    def _places(self, node: nodes.Node) -> list[set[bytes]]:
-        """Return the terms that may stand at each of the node's positions."""
+        def fails(compound: nodes.Node, ids: Ids) -> Mask:
+            return (
+                ~Planner(self._index, self._options, Scorer(self._index), self._progress)
+                .plan(compound)
+                .test(ids)[0]
+            )
+
+        return steps.with_exceptions(
+            without(()), [partial(fails, each) for each in compounds], without, self._check
+        )
+
+    def _places(self, node: nodes.Node, failed: frozenset[int]) -> list[set[bytes]]:
+        """Return the terms that may stand at each of the node's positions. `failed` has ids of nodes."""
+        if id(node) in failed:
+            return [set()]
         if isinstance(node, nodes.Word | nodes.Pattern):
             return [set(self._terms_of(node, self._expander.fields(node.fields)))]
         if isinstance(node, nodes.Phrase):
             return [{word} for word in node.words]
         if isinstance(node, nodes.And | nodes.Or):
-            places = [self._places(child) for child in node.children]
+            places = [self._places(child, failed) for child in node.children]
             flat = [terms for each in places for terms in each]
             return flat if isinstance(node, nodes.And) else [set().union(*flat)] if all(places) else []
         return []
@@ -418,6 +426,15 @@ class Planner:
         if node.alias is not None:
             self.distances[node.alias] = found
         return steps.Given(found[0], 0.0)
+
+
+def _compound_alternatives(node: nodes.Node) -> Iterator[nodes.Node]:
+    """Yield the outermost alternatives that need several words."""
+    for child in node.children if isinstance(node, nodes.And | nodes.Or) else ():
+        if isinstance(node, nodes.Or) and isinstance(child, nodes.And | nodes.Phrase):
+            yield child
+        else:
+            yield from _compound_alternatives(child)
 
 
 _PLANS: dict[type[nodes.Node], Callable[[Planner, Any], Step]] = {

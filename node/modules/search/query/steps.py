@@ -7,7 +7,7 @@ of the index.
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from typing import Any, TypeAlias
 
 import numpy as np
@@ -289,3 +289,24 @@ class Verified(Step):
         mask, scores = self._child.test(ids)
         mask[mask.nonzero()] = self._verify(ids[mask])
         return mask, scores
+
+
+def with_exceptions(
+    step: Step, tests: Sequence[Callable[[Ids], Mask]], plan: Callable[[Mask], Step], check: Check
+) -> Step:
+    """A match for which some of the tests hold must also match the plan for just those."""
+
+    def verify(ids: Ids) -> Mask:
+        results, mask = np.empty((len(tests), len(ids)), np.bool_), np.ones(len(ids), np.bool_)
+        for number, test in enumerate(tests if len(ids) else ()):
+            check()
+            results[number] = test(ids)
+        left = results.any(0).nonzero()[0]
+        while len(left):
+            check()
+            is_alike = (results[:, left] == results[:, left[:1]]).all(0)
+            alike, left = left[is_alike], left[~is_alike]
+            mask[alike] = plan(results[:, alike[0]]).test(ids[alike])[0]
+        return mask
+
+    return Verified(step, verify) if tests else step
