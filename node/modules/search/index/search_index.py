@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from array import array
 from collections import Counter
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from dataclasses import dataclass
 
 import numpy as np
@@ -38,6 +38,9 @@ from shoal.node.modules.vector_graph import Backlog
 from shoal.plugin import Budget, CommandError, HashValue, KeyIndex, Value, key_slot
 
 _DOCUMENT_BYTES = BYTES_OVERHEAD + 110
+MAX_WORK_AT_ONCE = 256 << 10
+"""In bytes of text, or what takes as long to index."""
+_FIELD_WORK, _VECTOR_BYTES_PER_WORK = 16, 32
 
 
 @dataclass
@@ -66,6 +69,14 @@ class Scores:
 
     def grow(self, capacity: int) -> None:
         self.values = grown(self.values, capacity)
+
+
+def _work_for(value: object, field: Field) -> int:
+    try:
+        size = len(as_document(value).text(field.path, True) or b"")
+    except CommandError:  # the path has exceeded its own limit
+        return MAX_WORK_AT_ONCE
+    return size // _VECTOR_BYTES_PER_WORK if field.vector else size
 
 
 class SearchIndex(KeyIndex):
@@ -162,6 +173,19 @@ class SearchIndex(KeyIndex):
         """Keep new synonyms from each present document until it is put again, even with the same values."""
         self.late_synonyms.setdefault(group, {}).update(dict.fromkeys(words, self.writes))
         self._last_skipped = self.writes
+
+    def is_quick_to_fill(self, items: Iterable[tuple[bytes, Value | None]]) -> bool:
+        work, definition = 0, self.definition
+        for key, value in items:
+            if not (key.startswith(definition.prefixes) and isinstance(value, self.types or ())):
+                continue
+            if isinstance(value, json.Document):  # a path may read all of it
+                work += value.memory_bytes() // _VECTOR_BYTES_PER_WORK
+            for field in definition.fields:
+                if work > MAX_WORK_AT_ONCE:
+                    return False
+                work += _FIELD_WORK + _work_for(value, field)
+        return work <= MAX_WORK_AT_ONCE
 
     def put(self, key: bytes, value: Value) -> None:
         document = as_document(value)
