@@ -32,7 +32,7 @@ _REMEDIES = {
     "databases": (
         "Restart the nodes with the same value. A database moves and replicates only to a node that has it."
     ),
-    "stemmers": "Install the same release on all nodes, and restart them. A search can miss documents until then.",
+    "stemmers": "Install the same release on all nodes, and restart them. Searches can miss documents.",
     "sharing": (
         f"Only nodes with {SHARING} yes get the shared users, functions and directives. Turn it on where the"
         " server has it. Redis, Valkey and Shoal before 0.3 need each change themselves."

@@ -122,7 +122,7 @@ class Definition:
 
     @cached_property
     def fingerprint(self) -> bytes:
-        """Tells the nodes of a cluster whether their definitions are equal. Earlier releases drop TEMPORARY."""
+        """Tells nodes whether their definitions are equal. Earlier releases drop TEMPORARY."""
         return digest(replace(self, idle_seconds=None).arguments())
 
     def arguments(self) -> list[bytes]:

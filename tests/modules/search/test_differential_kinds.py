@@ -7,7 +7,7 @@ from itertools import product
 import pytest
 
 from tests.modules.harness import Pair
-from tests.modules.search.test_differential import same_values
+from tests.modules.search.test_differential import commands, same_values
 
 pytestmark = pytest.mark.peers
 
@@ -48,8 +48,8 @@ def test_each_prefix_reaches_as_far_over_each_kind_of_token(oracle, dialect):
 def test_sort_keys_are_folded_alike(oracle, kind):
     names = "Straßen", "STRASSEN", "Stratford", "STRAẞE", "ΠΑΣ", "πας", "ﬁn", "Fin", "İz", "µm", "Éa", "ǅ"
     batch = [("HSET", n, "s", name) for n, name in enumerate(names)]
-    batch.append("FT.SEARCH i * SORTBY s WITHSORTKEYS NOCONTENT LIMIT 0 20".split())
-    batch.append("FT.AGGREGATE i * GROUPBY 1 @s REDUCE COUNT 0 AS c SORTBY 1 @s MAX 20".split())
+    batch += commands("FT.SEARCH i * SORTBY s WITHSORTKEYS NOCONTENT LIMIT 0 20")
+    batch += commands("FT.AGGREGATE i * GROUPBY 1 @s REDUCE COUNT 0 AS c SORTBY 1 @s MAX 20")
     compare(oracle, f"s {kind}", batch)
 
 

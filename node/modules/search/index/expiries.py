@@ -13,7 +13,8 @@ from typing import Any
 import numpy as np
 
 from shoal.node.modules.search.definition import Field
-from shoal.node.modules.search.index.parts import Ids, Mask, Numbers, grown
+from shoal.node.modules.search.index.matrix import Vector
+from shoal.node.modules.search.index.parts import Ids, Mask, grown
 
 WHOLE = None
 """In place of a field's name: a time before which the hash cannot lose its last field."""
@@ -59,7 +60,7 @@ class Expiries:
             mask |= self.ended(name, ids, now_ms) != self.ended(name, ids, then_ms)
         return mask
 
-    def live_numbers(self, name: bytes, ids: Ids, now_ms: int, numbers: Numbers) -> Numbers:
+    def live_numbers(self, name: bytes, ids: Ids, now_ms: int, numbers: Vector) -> Any:
         return np.where(self.ended(name, ids, now_ms), np.nan, numbers) if name in self.counts else numbers
 
     def live_values(self, name: bytes, ids: Ids, now_ms: int, values: list[Any]) -> list[Any]:

@@ -155,7 +155,7 @@ class Planner:
         if add is None:
             pairs.sort(key=lambda pair: pair[1].estimate)
         operands = [partial(plan, *pair) for pair in pairs]
-        return combining.Combination(whole, operands, add, index, progress, (id(node), scorer, synonyms))
+        return combining.Combination(whole, operands, add, index, progress, (id(node), id(scorer), synonyms))
 
     def _any_of(self, children: list[Step]) -> Step:
         children, add = [child for child in children if child.estimate], self._scorer.add

@@ -301,7 +301,7 @@ def with_exceptions(
         for number, test in enumerate(tests if len(ids) else ()):
             check()
             results[number] = test(ids)
-        left = results.any(0).nonzero()[0]
+        left = np.flatnonzero(results.any(0))
         while len(left):
             check()
             is_alike = (results[:, left] == results[:, left[:1]]).all(0)
