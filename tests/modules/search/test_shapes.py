@@ -9,6 +9,7 @@ from random import Random
 import pytest
 
 from shoal.node.modules.search import extras
+from shoal.node.modules.search.index import geometry
 from shoal.node.modules.search.index.shapes import ShapeIndex
 from shoal.node.modules.search.index.wkt import MAX_POINTS
 from tests.modules.harness import Pair, run_example
@@ -88,7 +89,9 @@ def map_view(rng):
 
 
 @pytest.mark.peers
-def test_shared_borders_and_wide_views_agree(oracle, system):
+@pytest.mark.parametrize("few_edges", [0, geometry.FEW_EDGES])
+def test_shared_borders_and_wide_views_agree(oracle, system, few_edges, monkeypatch):
+    monkeypatch.setattr(geometry, "FEW_EDGES", few_edges)
     pair, rng = Pair(oracle, same_values), Random(1)
     pair.reset(2)
     shapes = [on_whole_degrees(rng) for _ in range(30)]

@@ -18,6 +18,7 @@ _WKB_POINT, _WKB_POLYGON = 1, 3
 _HEMISPHERE = 1.41
 """A little less than the chord of a right angle."""
 _ROUNDING, _ROUNDING_METERS = 1e-12, 1e-7
+FEW_EDGES, _STEP_DEGREES = 24, 1e-6
 _PREDICATES = {b"WITHIN": "contains", b"CONTAINS": "within", b"INTERSECTS": "intersects"}
 """As seen from the query's shape, which must come first to be used in its prepared form."""
 
@@ -47,14 +48,16 @@ def balls_meet(cubes: NDArray[np.float64], cube: tuple[float, ...]) -> Mask:
 def have_relation(system: bytes, geometries: Any, relation: bytes, query: Shape) -> Mask:
     if system == b"SPHERICAL" and relation != b"INTERSECTS":
         queries = np.full(len(geometries), query.geometry, object)
-        return _enclose(queries, geometries) if relation == b"WITHIN" else _enclose(geometries, queries)
+        if relation == b"CONTAINS":
+            return _enclose(geometries, queries)
+        return _enclose(queries, geometries, has_many_edges=query.points > FEW_EDGES)
     mask: Mask = getattr(library(system), _PREDICATES[relation])(query.geometry, geometries)
     if system == b"SPHERICAL":  # there, a border is no part of its polygon
         mask[~mask] = library(system).distance(query.geometry, geometries[~mask]) < _ROUNDING_METERS
     return mask
 
 
-def _enclose(outer: Any, inner: Any) -> Mask:
+def _enclose(outer: Any, inner: Any, *, has_many_edges: bool = False) -> Mask:
     """On the sphere, rounding puts a point of an edge on either side of it.
 
     So a point must be clear of the border, and a polygon may stick out by a sliver.
@@ -63,6 +66,8 @@ def _enclose(outer: Any, inner: Any) -> Mask:
     mask: Mask = spherely.contains(outer, inner)
     has_border, is_point = spherely.get_dimension(outer) > 0, spherely.get_dimension(inner) == 0
     points, polygons = mask & has_border & is_point, ~mask & has_border & ~is_point
+    if has_many_edges and points.any():
+        points[points.nonzero()] = _are_near_border(outer[points], inner[points])
     if points.any():
         around = outer[points]
         borders = spherely.boundary(around[:1] if around[0] is around[-1] else around)  # a query has just one
@@ -72,6 +77,15 @@ def _enclose(outer: Any, inner: Any) -> Mask:
     if polygons.any():
         outside = spherely.difference(inner[polygons], outer[polygons])
         mask[polygons] = spherely.area(outside) <= spherely.perimeter(outside) * _ROUNDING_METERS
+    return mask
+
+
+def _are_near_border(polygons: Any, points: Any) -> Mask:
+    """Step to both sides of each inner point. Unlike a distance, that does not look at many edges."""
+    spherely, mask = library(b"SPHERICAL"), np.zeros(len(points), np.bool_)
+    x, y = spherely.get_x(points), spherely.get_y(points)
+    for step in (-_STEP_DEGREES, _STEP_DEGREES):  # at a slant that no usual edge has
+        mask |= ~spherely.contains(polygons, spherely.points(x + step * math.e, (y + step).clip(-90, 90)))
     return mask
 
 
