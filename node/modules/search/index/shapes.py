@@ -133,7 +133,8 @@ class ShapeIndex:
         """Each of the documents must have a shape."""
         mask = np.empty(len(ids), np.bool_)
         geometries = np.fromiter(map(self._geometries.__getitem__, ids), object, len(ids))
-        batch = _PAIRS_PER_CALL // (shape.points + self._points[ids].max()) ** 2 + 1
+        most = self._points[ids].max()
+        batch = _PAIRS_PER_CALL // (shape.points if most == 1 else (shape.points + most) ** 2) + 1
         for start in range(0, len(ids), batch):
             check()
             some = slice(start, start + batch)
