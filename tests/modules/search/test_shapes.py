@@ -9,6 +9,7 @@ from random import Random
 import pytest
 
 from shoal.node.modules.search import extras
+from shoal.node.modules.search.index import geometry
 from shoal.node.modules.search.index.shapes import ShapeIndex
 from shoal.node.modules.search.index.wkt import MAX_POINTS
 from tests.modules.harness import Pair, run_example
@@ -70,6 +71,38 @@ def test_generated_shapes_agree(oracle, system, protocol, kind):
         query = f"{rng.choice(['', '', f'@n:[{n - 20} {n}] '])}@s:[{rng.choice(RELATIONS)} $s]"
         options = "DIALECT", rng.choice([2, 3]), "NOCONTENT", "SORTBY", "n", "LIMIT", 0, 100
         batch.append(("FT.SEARCH", "i", query, "PARAMS", 2, "s", make_shape(rng), *options))
+    found = pair.first_difference(batch)
+    assert found is None, f"{batch[found[0]]}\n{found[1]}"
+
+
+def on_whole_degrees(rng):
+    """Such shapes often share a corner or a part of a meridian."""
+    (west, east), (south, north) = (sorted(rng.sample(range(low, low + 6), 2)) for low in (6, 46))
+    return f"POLYGON(({west} {south}, {east} {south}, {east} {north}, {west} {north}, {west} {south}))"
+
+
+def map_view(rng):
+    west, east, south, north = -rng.randint(60, 170), rng.randint(60, 170), -rng.randint(40, 70), 70
+    ring = [(west, south), (0, south), (east, south), (east, north), (0, north), (west, north), (west, south)]
+    hole = rng.choice(["", ", (1 30, 30 30, 30 60, 1 60, 1 30)"])
+    return f"POLYGON(({', '.join(f'{x} {y}' for x, y in ring[:: rng.choice([1, -1])])}){hole})"
+
+
+@pytest.mark.peers
+@pytest.mark.parametrize("few_edges", [0, geometry.FEW_EDGES])
+def test_shared_borders_and_wide_views_agree(oracle, system, few_edges, monkeypatch):
+    monkeypatch.setattr(geometry, "FEW_EDGES", few_edges)
+    pair, rng = Pair(oracle, same_values), Random(1)
+    pair.reset(2)
+    shapes = [on_whole_degrees(rng) for _ in range(30)]
+    shapes += [f"POINT({x} {y})" for x in (-175.5, -100.5, 6, 7, 8, 9, 10, 120.5) for y in (-20, 47, 48, 49)]
+    batch = [f"FT.CREATE i SCHEMA s GEOSHAPE {system} n NUMERIC".split()]
+    batch += [("HSET", n, "s", shape, "n", n) for n, shape in enumerate(shapes)]
+    queries = [make(rng) for make in (on_whole_degrees, map_view) for _ in range(25)]
+    queries += [f"POINT({x} 48.5)" for x in range(6, 12)]
+    options = "DIALECT", 3, "NOCONTENT", "SORTBY", "n", "LIMIT", 0, 100
+    for shape in (*queries, "POLYGON((-180 -90, 180 -90, 180 90, -180 90, -180 -90))"):
+        batch += [("FT.SEARCH", "i", f"@s:[{r} $s]", "PARAMS", 2, "s", shape, *options) for r in RELATIONS]
     found = pair.first_difference(batch)
     assert found is None, f"{batch[found[0]]}\n{found[1]}"
 

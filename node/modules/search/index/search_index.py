@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from array import array
 from collections import Counter
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from dataclasses import dataclass
 
 import numpy as np
@@ -14,6 +14,7 @@ from shoal.node.modules.search.aggregation.expressions import parse_expression
 from shoal.node.modules.search.definition import GEO, GEOSHAPE, NUMERIC, TAG, TEXT, Definition, Field
 from shoal.node.modules.search.documents import Document, IndexingError, as_document
 from shoal.node.modules.search.extras import has_libraries
+from shoal.node.modules.search.index.expiries import Expiries
 from shoal.node.modules.search.index.freeing import in_pieces
 from shoal.node.modules.search.index.numbers import NumericIndex
 from shoal.node.modules.search.index.parts import (
@@ -37,6 +38,9 @@ from shoal.node.modules.vector_graph import Backlog
 from shoal.plugin import Budget, CommandError, HashValue, KeyIndex, Value, key_slot
 
 _DOCUMENT_BYTES = BYTES_OVERHEAD + 110
+MAX_WORK_AT_ONCE = 256 << 10
+"""In bytes of text, or what takes as long to index."""
+_FIELD_WORK, _VECTOR_BYTES_PER_WORK = 16, 32
 
 
 @dataclass
@@ -65,6 +69,14 @@ class Scores:
 
     def grow(self, capacity: int) -> None:
         self.values = grown(self.values, capacity)
+
+
+def _work_for(value: object, field: Field) -> int:
+    try:
+        size = len(as_document(value).text(field.path, True) or b"")
+    except CommandError:  # the path has exceeded its own limit
+        return MAX_WORK_AT_ONCE
+    return size // _VECTOR_BYTES_PER_WORK if field.vector else size
 
 
 class SearchIndex(KeyIndex):
@@ -103,6 +115,7 @@ class SearchIndex(KeyIndex):
         self.late_synonyms: dict[bytes, dict[bytes, int]] = {}
         """By group and word, for SKIPINITIALSCAN: the last serial for which the word is not in the group."""
         self._last_skipped = 0
+        self.expiries = Expiries()
         self.text = TextIndex(definition)
         self.tags: dict[bytes, TagIndex] = {}
         self.numbers: dict[bytes, NumericIndex] = {}
@@ -161,6 +174,19 @@ class SearchIndex(KeyIndex):
         self.late_synonyms.setdefault(group, {}).update(dict.fromkeys(words, self.writes))
         self._last_skipped = self.writes
 
+    def is_quick_to_fill(self, items: Iterable[tuple[bytes, Value | None]]) -> bool:
+        work, definition = 0, self.definition
+        for key, value in items:
+            if not (key.startswith(definition.prefixes) and isinstance(value, self.types or ())):
+                continue
+            if isinstance(value, json.Document):  # a path may read all of it
+                work += value.memory_bytes() // _VECTOR_BYTES_PER_WORK
+            for field in definition.fields:
+                if work > MAX_WORK_AT_ONCE:
+                    return False
+                work += _FIELD_WORK + _work_for(value, field)
+        return work <= MAX_WORK_AT_ONCE
+
     def put(self, key: bytes, value: Value) -> None:
         document = as_document(value)
         if self._filter is not None and not self._passes_filter(key, document):
@@ -176,6 +202,9 @@ class SearchIndex(KeyIndex):
             id_ = self._new_id(key)
         for number, part in enumerate(self._parts):
             has_changed |= part.put(id_, contents[number])
+        has_ttls = getattr(value, "expiries", None) is not None
+        if has_ttls or self.expiries.counts:
+            self.expiries.put(id_, self.definition.fields, value if has_ttls else None)
         if has_changed or (self.late_synonyms and self.serials[id_] <= self._last_skipped):
             self.writes += 1
             self.serials[id_] = self.writes
@@ -197,12 +226,14 @@ class SearchIndex(KeyIndex):
             return
         for part in self._parts:
             part.put(id_, None)
+        if self.expiries.counts:
+            self.expiries.put(id_, (), None)
         self.keys[id_], self.serials[id_] = b"", 0
         self._free_ids.append(id_)
         self.key_bytes -= _DOCUMENT_BYTES + len(key)
 
     def memory_bytes(self) -> int:
-        total = self.key_bytes
+        total = self.key_bytes + self.expiries.memory
         for part in self._parts:
             total += part.memory
         return total
@@ -228,6 +259,7 @@ class SearchIndex(KeyIndex):
 
     def _grow(self, capacity: int) -> None:
         grow_list(self.keys, capacity)
+        self.expiries.grow(capacity)
         self.serials, self.slots = grown(self.serials, capacity), grown(self.slots, capacity)
         for part in self._parts:
             part.grow(capacity)

@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 import math
-from collections.abc import Callable, Hashable, Sequence
+from collections.abc import Callable, Hashable, Iterable, Iterator, Sequence
 from functools import partial
+from itertools import compress
 from typing import Any
 
 import numpy as np
@@ -21,7 +22,7 @@ from shoal.node.modules.search.index.text import FIELD_BITS, TextField
 from shoal.node.modules.search.index.tokens import lowered
 from shoal.node.modules.search.index.vectors import to_vector
 from shoal.node.modules.search.options import Options
-from shoal.node.modules.search.query import nodes, steps
+from shoal.node.modules.search.query import combining, nodes, steps
 from shoal.node.modules.search.query.expansion import Expander
 from shoal.node.modules.search.query.patterns import matching_terms
 from shoal.node.modules.search.query.progress import Progress
@@ -32,6 +33,7 @@ from shoal.node.modules.search.words import shown, to_count, to_number, unsuppor
 from shoal.plugin import CommandError
 
 _MAX_TERMS_AT_ONCE = 10_000
+_OF_ONE_FIELD = nodes.Tags, nodes.Range, nodes.Circle, nodes.Region, nodes.Similar
 _NEEDS_INDEXEMPTY = "Use `INDEXEMPTY` in field creation in order to index and query for empty strings"
 
 
@@ -84,10 +86,34 @@ class Planner:
 
     def plan(self, node: nodes.Node) -> Step:
         step: Step = _PLANS[type(node)](self, node)
+        if self._index.expiries.counts and isinstance(node, _OF_ONE_FIELD):
+            step = self._unless_expired(node.field, step)
         return step if node.weight == 1 else steps.Weighted(step, node.weight)
 
     def terms(self, node: nodes.Word | nodes.Pattern) -> list[bytes]:
         return self._terms_of(node, self._expander.fields(node.fields))
+
+    # --- expired fields ----------------------------------------------------------------------------
+
+    def _ended(self, name: bytes, ids: Ids) -> Mask:
+        return self._index.expiries.ended(name, ids, self._progress.now_ms)
+
+    def _unless_expired(self, name: bytes, step: Step) -> Step:
+        if name not in self._index.expiries.counts:
+            return step
+        return steps.Verified(step, lambda ids: ~self._ended(name, ids))
+
+    def _in_live(self, fields: Sequence[TextField], plan: Callable[[Sequence[TextField]], Step]) -> Step:
+        """A match that has lost some of the fields must also match in the others alone."""
+        counts = self._index.expiries.counts
+        if not counts or not any(each.field.name in counts for each in fields):
+            return plan(fields)
+
+        def without(ended: Mask) -> Step:
+            return NOTHING if ended.all() else plan(list(compress(fields, ~ended)))
+
+        tests = [partial(self._ended, each.field.name) for each in fields]
+        return steps.with_exceptions(plan(fields), tests, without, self._check)
 
     # --- operators ---------------------------------------------------------------------------------
 
@@ -102,13 +128,34 @@ class Planner:
         return children
 
     def _and(self, node: nodes.And) -> Step:
-        step = steps.Intersection(self._children(node), self._check)
+        children = self._children(node)
+        step = self._with_pauses(node, children, steps.Intersection(children, self._check))
         slop = self._options.slop if node.slop is None else node.slop
         in_order = self._options.in_order if node.in_order is None else node.in_order
         return self._close_together(node, step, slop, in_order) if slop >= 0 or in_order else step
 
     def _or(self, node: nodes.Or) -> Step:
-        return self._any_of(self._children(node))
+        children = self._children(node)
+        return self._with_pauses(node, children, self._any_of(children))
+
+    def _with_pauses(self, node: nodes.And | nodes.Or, children: list[Step], whole: Step) -> Step:
+        index, scorer, progress = self._index, type(self._scorer), self._progress
+        add = scorer.add if isinstance(node, nodes.Or) else None
+        entries = whole.estimate if add else whole.estimate * len(children)
+        if entries <= combining.MAX_ENTRIES_AT_ONCE or not progress.has_attempts:
+            return whole
+
+        def plan(child: nodes.Node, step: Step) -> Step:
+            if (index.writes, len(index.ids)) == state and not index.expiries.counts:
+                return step
+            return Planner(index, self._options, scorer(index), progress).plan(child)
+
+        state, synonyms = (index.writes, len(index.ids)), index.synonyms.fingerprint
+        pairs = list(zip(node.children, children, strict=True))
+        if add is None:
+            pairs.sort(key=lambda pair: pair[1].estimate)
+        operands = [partial(plan, *pair) for pair in pairs]
+        return combining.Combination(whole, operands, add, index, progress, (id(node), id(scorer), synonyms))
 
     def _any_of(self, children: list[Step]) -> Step:
         children, add = [child for child in children if child.estimate], self._scorer.add
@@ -165,7 +212,7 @@ class Planner:
 
     def group(self, group: bytes, fields: Sequence[TextField]) -> Step:
         text, in_fields = self._index.text, None
-        if not self._scorer.counts_terms or len(fields) != len(text.fields):
+        if not self._scorer.counts_terms or len(fields) != len(text.fields) or self._index.expiries.counts:
             in_fields = self._any_member(group, lambda words: self._in_fields(words, fields, None))
             if not self._scorer.counts_terms:
                 return in_fields
@@ -189,11 +236,14 @@ class Planner:
         return steps.Union(list(map(written_after, by_serial)), np.add, self._check)
 
     def _in_fields(self, terms: list[bytes], fields: Sequence[TextField], add: Add) -> Step:
-        text = self._index.text
         if not fields:
             return NOTHING
         if terms == [b""] and not any(field.keeps_empty for field in fields):
             raise CommandError(_NEEDS_INDEXEMPTY)
+        return self._in_live(fields, partial(self._in_stored_fields, terms, add))
+
+    def _in_stored_fields(self, terms: list[bytes], add: Add, fields: Sequence[TextField]) -> Step:
+        text = self._index.text
         if len(fields) == len(text.fields):
             return self._any_term(text.postings, terms, 0, self._scorer, add)
         step = self._any_term(text.postings, terms, sum({field.bit for field in fields}), self._scorer, add)
@@ -222,32 +272,54 @@ class Planner:
         if len(words) < 2:
             return words[0] if words else NOTHING
         self._require_offsets()
+        return self._in_live(fields, partial(self._adjacent, node, steps.Intersection(words, self._check)))
+
+    def _adjacent(self, node: nodes.Phrase, step: Step, fields: Sequence[TextField]) -> Step:
         phrase, columns = word_loops.joined(node.words), [field.words for field in fields]
 
         def have_phrase(ids: list[int]) -> list[bool]:
             found = [[(column[id_] or b"").find(phrase) >= 0 for id_ in ids] for column in columns]
             return found[0] if len(found) == 1 else list(map(any, zip(*found, strict=True)))
 
-        return self._verified(steps.Intersection(words, self._check), id(node), have_phrase)
+        return self._verified(step, (id(node), *fields), have_phrase)
 
     def _close_together(self, node: nodes.And, step: Step, slop: int, in_order: bool) -> Step:
-        """Only words and their alternatives have a position."""
-        places = [terms for child in node.children for terms in self._places(child)]
-        if len(places) < 2:
-            return step
-        self._require_offsets()
-        fields, widest = self._expander.fields(None), math.inf if slop < 0 else slop
-        proximity = Proximity(self._index.text, fields, places, widest, in_order, self._check)
-        return self._verified(step, (id(node), self._index.synonyms.fingerprint), proximity.test)
+        """Only words have a position. Those of an alternative count only where it matches as a whole."""
+        widest, compounds = math.inf if slop < 0 else slop, list(_compound_alternatives(node))
 
-    def _places(self, node: nodes.Node) -> list[set[bytes]]:
-        """Return the terms that may stand at each of the node's positions."""
+        def plan(failed: frozenset[int], fields: Sequence[TextField]) -> Step:
+            if len(places := self._places(node, failed)) < 2:
+                return step
+            self._require_offsets()
+            proximity = Proximity(self._index.text, fields, places, widest, in_order, self._check)
+            subject = id(node), self._index.synonyms.fingerprint, failed, *fields
+            return self._verified(step, subject, proximity.test)
+
+        def without(has_failed: Iterable[bool]) -> Step:
+            failed = frozenset(map(id, compress(compounds, has_failed)))
+            return self._in_live(self._expander.fields(None), partial(plan, failed))
+
+        def fails(compound: nodes.Node, ids: Ids) -> Mask:
+            return (
+                ~Planner(self._index, self._options, Scorer(self._index), self._progress)
+                .plan(compound)
+                .test(ids)[0]
+            )
+
+        return steps.with_exceptions(
+            without(()), [partial(fails, each) for each in compounds], without, self._check
+        )
+
+    def _places(self, node: nodes.Node, failed: frozenset[int]) -> list[set[bytes]]:
+        """Return the terms that may stand at each of the node's positions. `failed` has ids of nodes."""
+        if id(node) in failed:
+            return [set()]
         if isinstance(node, nodes.Word | nodes.Pattern):
             return [set(self._terms_of(node, self._expander.fields(node.fields)))]
         if isinstance(node, nodes.Phrase):
             return [{word} for word in node.words]
         if isinstance(node, nodes.And | nodes.Or):
-            places = [self._places(child) for child in node.children]
+            places = [self._places(child, failed) for child in node.children]
             flat = [terms for each in places for terms in each]
             return flat if isinstance(node, nodes.And) else [set().union(*flat)] if all(places) else []
         return []
@@ -268,7 +340,7 @@ class Planner:
 
     # --- other fields ------------------------------------------------------------------------------
 
-    def _tags(self, node: nodes.Tags) -> Step:
+    def tags(self, node: nodes.Tags) -> Step:
         index = self._index.tags.get(node.field)
         if index is None:
             return NOTHING
@@ -337,6 +409,13 @@ class Planner:
             raise CommandError(
                 f"'ismissing' requires field '{shown(node.field)}' to be defined with 'INDEXMISSING'"
             )
+        if expiring := self._index.expiries.counts.get(node.field):
+            return steps.Predicate(
+                index.count + expiring,
+                self._index.all_ids,
+                lambda ids: index.is_missing[ids] | self._ended(node.field, ids),
+                0.0,
+            )
         return steps.Predicate(index.count, lambda: index.is_missing.nonzero()[0], index.is_missing.take, 0.0)
 
     def _vector_range(self, node: nodes.Similar) -> Step:
@@ -349,6 +428,15 @@ class Planner:
         return steps.Given(found[0], 0.0)
 
 
+def _compound_alternatives(node: nodes.Node) -> Iterator[nodes.Node]:
+    """Yield the outermost alternatives that need several words."""
+    for child in node.children if isinstance(node, nodes.And | nodes.Or) else ():
+        if isinstance(node, nodes.Or) and isinstance(child, nodes.And | nodes.Phrase):
+            yield child
+        else:
+            yield from _compound_alternatives(child)
+
+
 _PLANS: dict[type[nodes.Node], Callable[[Planner, Any], Step]] = {
     nodes.Everything: Planner._everything,
     nodes.And: Planner._and,
@@ -358,7 +446,7 @@ _PLANS: dict[type[nodes.Node], Callable[[Planner, Any], Step]] = {
     nodes.Word: Planner._word,
     nodes.Pattern: Planner._pattern,
     nodes.Phrase: Planner._phrase,
-    nodes.Tags: Planner._tags,
+    nodes.Tags: Planner.tags,
     nodes.Range: Planner._range,
     nodes.Circle: Planner._circle,
     nodes.Region: Planner._region,
