@@ -10,7 +10,7 @@ index stops the node, because the change that it interrupts would not reach the 
 
 from __future__ import annotations
 
-from collections.abc import Collection, Container, Sequence, Set
+from collections.abc import Collection, Container, Iterable, Sequence, Set
 from enum import IntEnum
 from typing import Protocol
 
@@ -115,6 +115,10 @@ class KeyIndex:
     def remove(self, key: bytes) -> None:
         """A key is gone, or has a value of another class. It may be one that the index does not list."""
         raise NotImplementedError
+
+    def is_quick_to_fill(self, items: Iterable[tuple[bytes, Value | None]]) -> bool:
+        """With `fills_in_background`: whether to read a small database at once. `items` are all its keys."""
+        return True
 
     def memory_bytes(self) -> int:
         """Return the memory of the index, for `maxmemory`. It is called after each `put` and `remove`.

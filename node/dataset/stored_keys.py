@@ -133,7 +133,9 @@ class StoredKeys(KeyAccess):
     def fill_index(self, factory: IndexFactory) -> None:
         """Give an index all present keys, whether or not it has them already."""
         self.indexes.begin_filling(factory, len(self))
-        if self.index_of(factory).fills_in_background and len(self) > MAX_KEYS_FILLED_AT_ONCE:
+        index, items = self.index_of(factory), ((key, self.store.get(key)) for key in self.visible_keys())
+        has_many = len(self) > MAX_KEYS_FILLED_AT_ONCE
+        if index.fills_in_background and (has_many or not index.is_quick_to_fill(items)):
             self.keyspace.fills_indexes = True
         else:
             while factory in self.indexes.filling:

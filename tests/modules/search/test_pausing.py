@@ -224,3 +224,14 @@ def test_common_words_are_combined_with_pauses(node, monkeypatch, query):
             patch.setattr(combining, "MAX_ENTRIES_AT_ONCE", 20)
             reply = reply_to(node, paused(node, *words), meanwhile)
         assert reply == at_once(node, *words)
+
+
+@pytest.mark.parametrize(("field", "at_first"), [("long", 0), ("short", 10)])
+def test_a_few_long_texts_are_indexed_in_the_background(field, at_first):
+    node = Searcher()
+    for key in range(10):
+        node("HSET", key, "long", "tea " * 8000, "short", "tea")
+    node.run(f"FT.CREATE i SCHEMA {field} TEXT")
+    assert len(node.index().ids) == at_first
+    node.turn()
+    assert len(node.keys("tea")) == 10
