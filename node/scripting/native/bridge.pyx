@@ -3,6 +3,7 @@
 `lua/redis.lua`, `lua/replies.lua` and `scripting/conversion.py` are the reference.
 """
 
+from cpython.mem cimport PyMem_Free, PyMem_Malloc
 from libc.math cimport fabs, isnan
 from libc.stdint cimport int64_t, uint64_t
 from libc.string cimport memchr
@@ -15,7 +16,7 @@ from shoal.node.scripting.native.lua cimport (
 )
 
 cdef enum:
-    MAX_ARGUMENTS = 1000
+    STACK_ARGUMENTS = 128  # a command with more has them on the heap
     MAX_RESULT_BYTES = 256 * 1024
     STACK_PER_LEVEL = 4
 
@@ -118,7 +119,7 @@ cdef int _call(State* state) noexcept nogil:
     cdef void* bridge = _bridge(state)
     cdef int argc = lua.gettop(state)
     cdef Slice reply
-    if 0 < argc <= MAX_ARGUMENTS and _run(state, <Bridge>bridge, argc, &reply):
+    if argc and _run(state, <Bridge>bridge, argc, &reply):
         _push_reply(state, reply.data, reply.data + reply.size)
         if reply.data[0] == c'-' and lua.toboolean(state, upvalue(RAISES_ERRORS)):
             lua.error(state)
@@ -130,8 +131,18 @@ cdef int _call(State* state) noexcept nogil:
 
 
 cdef bint _run(State* state, Bridge bridge, int argc, Slice* reply) noexcept with gil:
-    cdef Slice[MAX_ARGUMENTS] argv
-    cdef char[MAX_ARGUMENTS][MAX_FLOAT_BYTES] digits
+    cdef Slice[STACK_ARGUMENTS] argv
+    cdef char[STACK_ARGUMENTS * MAX_FLOAT_BYTES] digits
+    if argc <= STACK_ARGUMENTS:
+        return _run_in(state, bridge, argc, argv, digits, reply)
+    cdef Slice* many = <Slice*>PyMem_Malloc(argc * (sizeof(Slice) + MAX_FLOAT_BYTES))
+    cdef bint has_run = many is not NULL and _run_in(state, bridge, argc, many, <char*>(many + argc), reply)
+    PyMem_Free(many)
+    return has_run
+
+
+cdef bint _run_in(State* state, Bridge bridge, int argc, Slice* argv, char* digits, Slice* reply) noexcept:
+    """`argv` and `digits` have room for each argument."""
     cdef int index, kind
     cdef double number
     try:
@@ -143,7 +154,7 @@ cdef bint _run(State* state, Bridge bridge, int argc, Slice* reply) noexcept wit
             number = lua.tonumber(state, index + 1)
             if kind != NUMBER or isnan(number):
                 return False
-            argv[index] = float_text(digits[index], number + 0.0)  # zero loses its sign
+            argv[index] = float_text(digits + index * MAX_FLOAT_BYTES, number + 0.0)  # zero loses its sign
         return bridge.run_command(argv, argc, reply)
     except BaseException as error:
         bridge.error = error

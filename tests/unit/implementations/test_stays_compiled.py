@@ -320,6 +320,14 @@ def test_a_scripts_own_invalidation_follows_its_reply_although_python_has_run_a_
     assert client.received() == [7, ["invalidate", ["a"]]]
 
 
+@pytest.mark.parametrize("count", [126, 127, 1000, 4000])
+def test_a_script_calls_a_command_with_many_arguments(count):
+    client = World().client()
+    source = f"local t = {{}} for n = 1, {count} do t[n] = n end return redis.call('RPUSH', 'l', unpack(t))"
+    assert run(client, f"EVALSHA {client('SCRIPT', 'LOAD', source)} 0") == ([count], [])
+    assert client("LRANGE", "l", 0, -1) == [str(n + 1) for n in range(count)]
+
+
 def test_a_command_with_thousands_of_keys():
     keys = " ".join(f"k{number}" for number in range(4000))
     assert run(World().client(), f"MSET {keys}; DEL {keys}") == (["OK", 2000], [])
