@@ -71,7 +71,8 @@ class Observers:
             for change in Change
         ]
         """For each `Change`, its observers."""
-        self.writes = tuple((self.of[Change.WRITTEN] | self.of[Change.CREATED]).values())
+        of_writes = self.of[Change.WRITTEN] | self.of[Change.CREATED] | self.of[Change.FIELDS_WRITTEN]
+        self.writes = tuple(of_writes.values())
         """The keys whose writes must be reported. Cached, like `misses`, because every command checks it."""
         self.bookkeeping = tuple(self.of[Change.BOOKKEEPING].values())
         self.misses = bool(self.of[Change.MISSED])

@@ -37,9 +37,11 @@ class Change(IntEnum):
     """Follows WRITTEN if the command was RESTORE."""
     MISSED = 8
     """A read did not find it."""
+    FIELDS_WRITTEN = 9
+    """Follows WRITTEN if a command has changed single fields of a hash, and names them."""
 
 
-ALL_CHANGES = frozenset(Change) - {Change.CREATED, Change.RESTORED, Change.MISSED}
+ALL_CHANGES = frozenset(Change) - {Change.CREATED, Change.RESTORED, Change.MISSED, Change.FIELDS_WRITTEN}
 """Together, these report every change to a single key."""
 
 
@@ -61,7 +63,7 @@ class KeyEvent:
     name: str | None
     """The name of the keyspace notification, such as "hset", if there is one."""
     fields: Sequence[bytes]
-    """The fields of a hash that have expired."""
+    """The fields of a hash, for FIELDS_EXPIRED and FIELDS_WRITTEN."""
 
 
 class KeyObserver:

@@ -64,23 +64,25 @@ EVENT_COMMANDS: list[
 class Listener:
     """A second connection to a real server, subscribed to its keyspace events."""
 
-    def __init__(self, server: RealServer) -> None:
+    def __init__(self, server: RealServer, pattern: bytes = b"__keyevent@0__:*") -> None:
         self.server = server
         self.socket = socket.socket(socket.AF_UNIX)
         self.socket.settimeout(10)
         self.socket.connect(server.socket.getpeername())
         self.parser = hiredis.Reader()
-        self.socket.sendall(encode_command([b"PSUBSCRIBE", b"__keyevent@0__:*"]))
+        self.socket.sendall(encode_command([b"PSUBSCRIBE", pattern]))
         self.socket.sendall(encode_command([b"SUBSCRIBE", b"end"]))
         assert [self._next()[0], self._next()[0]] == [b"psubscribe", b"subscribe"]
 
     def events(self) -> list[Event]:
-        """The events since the last call. A marker message shows where they end."""
+        return [(channel.partition(b":")[2], key) for channel, key in self.messages()]
+
+    def messages(self) -> list[tuple[bytes, bytes]]:
+        """The channels and texts since the last call. A marker message shows where they end."""
         self.server.run("PUBLISH", "end", "")
         found: list[Event] = []
         while (message := self._next())[0] == b"pmessage":
-            _, _, channel, key = message
-            found.append((channel.partition(b":")[2], key))
+            found.append((message[2], message[3]))
         return found
 
     def _next(self) -> list[bytes]:

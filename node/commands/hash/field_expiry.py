@@ -6,6 +6,7 @@ from collections.abc import Sequence
 
 from shoal.node.commands.call import Call
 from shoal.node.commands.generic.expiry import has_passed
+from shoal.node.commands.hash.events import fields_changed
 from shoal.node.commands.hash.options import FIELDS, fields_of, parse_expiry
 from shoal.node.commands.registry import command
 from shoal.node.commands.spec import Arg, Flag, KeyUse, key_arg, one_key, one_of, token
@@ -119,7 +120,7 @@ def _expire_fields(
     if done and is_expired:
         fields_deleted(call, key, value, done, len(done))
     elif done:
-        expiries_changed(call, key, value, "hexpire", len(done))
+        expiries_changed(call, key, value, "hexpire", len(done), done)
         call.propagate(b"HPEXPIREAT", key, b"%d" % at_ms, *conditions, b"FIELDS", b"%d" % len(done), *done)
     return replies
 
@@ -143,15 +144,19 @@ def field_expiry(value: HashValue | LiveFields, field: bytes) -> int | None:
     return value.expiries.at.get(field) if isinstance(value, ExpiringHash | LiveFields) else None
 
 
-def expiries_changed(call: Call, key: bytes, value: HashValue, event: str, count: int) -> None:
-    """Record that the expiry of `count` fields was set or removed."""
+def expiries_changed(
+    call: Call, key: bytes, value: HashValue, event: str, count: int, fields: Sequence[bytes] = ()
+) -> None:
+    """Record that the expiry of these fields was set or removed, as `count` changes."""
     watch_fields(call.db, key, value)
-    call.db.changed(key, event, count)
+    fields_changed(call, key, event, fields, count)
 
 
-def fields_deleted(call: Call, key: bytes, value: HashValue, fields: Sequence[bytes], count: int) -> None:
-    """Record that `count` of these fields were removed, with the event and propagation of HDEL."""
-    call.db.changed(key, "hdel", count)
+def fields_deleted(
+    call: Call, key: bytes, value: HashValue, fields: Sequence[bytes], count: int, found: Sequence[bytes] = ()
+) -> None:
+    """Record that these fields were removed, as by HDEL. If only some were `found`, the event names those."""
+    fields_changed(call, key, "hdel", found or fields, count)
     call.db.delete_if_empty(key, value)
     call.propagate(b"HDEL", key, *fields)
 
@@ -179,8 +184,8 @@ def hpersist(call: Call, key: bytes, *args: bytes) -> Reply:
         else:
             is_changed = isinstance(value, ExpiringHash) and value.expiries.discard(field)
             replies.append(DONE if is_changed else NO_EXPIRY)
-    if DONE in replies:
-        expiries_changed(call, key, value, "hpersist", 1)  # Redis counts this command once
+    if done := [field for field, reply in zip(fields, replies, strict=True) if reply == DONE]:
+        expiries_changed(call, key, value, "hpersist", 1, done)  # Redis counts this command once
     return replies
 
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 from fractions import Fraction
 
 from shoal.node.commands.call import Call
+from shoal.node.commands.hash.events import fields_changed
 from shoal.node.commands.registry import command
 from shoal.node.commands.spec import Arg, Flag, KeyUse, block, key_arg, one_key
 from shoal.node.dataset.algorithms.numbers import (
@@ -64,7 +65,7 @@ def _set_fields(call: Call, name: str, key: bytes, pairs: tuple[bytes, ...]) -> 
         raise CommandError(f"ERR wrong number of arguments for '{name}' command")
     value = call.db.change_hash(key, pairs)
     added = (_create(call, key) if value is None else value).put_pairs(pairs)
-    call.db.changed(key, "hset", len(pairs) // 2)
+    fields_changed(call, key, "hset", pairs[::2], len(pairs) // 2)
     return added
 
 
@@ -92,7 +93,7 @@ def hsetnx(call: Call, key: bytes, field: bytes, content: bytes) -> Reply:
     if field in value:
         return 0
     value.put(field, content)
-    call.db.changed(key, "hset")
+    fields_changed(call, key, "hset", (field,))
     return 1
 
 
@@ -112,11 +113,11 @@ def hdel(call: Call, key: bytes, *fields: bytes) -> Reply:
     value = call.db.change_hash(key, fields)
     if value is None:
         return 0
-    removed = sum(value.discard(field) for field in fields)
+    removed = list(filter(value.discard, fields))
     if removed:
-        call.db.changed(key, "hdel", removed)
+        fields_changed(call, key, "hdel", removed, len(removed))
         call.db.delete_if_empty(key, value)
-    return removed
+    return len(removed)
 
 
 @command(
@@ -140,7 +141,7 @@ def hincrby(call: Call, key: bytes, field: bytes, increment: bytes) -> Reply:
     if value is None:
         value = _create(call, key)
     value.replace(field, b"%d" % total)
-    call.db.changed(key, "hincrby")
+    fields_changed(call, key, "hincrby", (field,))
     return total
 
 
@@ -170,7 +171,7 @@ def hincrbyfloat(call: Call, key: bytes, field: bytes, increment: bytes) -> Repl
     if value is None:
         value = _create(call, key)
     value.replace(field, total)
-    call.db.changed(key, "hincrbyfloat")
+    fields_changed(call, key, "hincrbyfloat", (field,))
     if isinstance(value, ExpiringHash) and field in value.expiries.at:
         call.propagate(b"HSETEX", key, b"KEEPTTL", b"FIELDS", b"1", field, total)
     else:

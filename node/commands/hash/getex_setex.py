@@ -7,6 +7,7 @@ from collections.abc import Sequence
 from shoal.lazy_dataclasses import dataclass
 from shoal.node.commands.call import Call
 from shoal.node.commands.generic.expiry import has_passed
+from shoal.node.commands.hash.events import fields_changed
 from shoal.node.commands.hash.field_expiry import expiries_changed, fields_deleted
 from shoal.node.commands.hash.options import (
     EXPIRATION_OR_KEEPTTL,
@@ -51,23 +52,20 @@ def hgetex(call: Call, key: bytes, *args: bytes) -> Reply:
     if at_ms is not None and has_passed(call, at_ms):
         return _get_and_delete(call, key, value, fields)
     replies = [value.get(field) for field in fields]
-    if at_ms is not None and (found := sum(reply is not None for reply in replies)):
-        for field in fields:
-            if field in value:
-                value.expiring().expiries.set(field, at_ms)
-        expiries_changed(call, key, value, "hexpire", found)
+    if at_ms is not None and (found := [field for field in fields if field in value]):
+        for field in found:
+            value.expiring().expiries.set(field, at_ms)
+        expiries_changed(call, key, value, "hexpire", len(found), found)
         call.propagate(b"HPEXPIREAT", key, b"%d" % at_ms, b"FIELDS", b"%d" % len(fields), *fields)
     elif option == b"PERSIST" and (found := _persist(value, fields)):
-        expiries_changed(call, key, value, "hpersist", found)
+        expiries_changed(call, key, value, "hpersist", len(found), found)
         call.propagate(b"HPERSIST", key, b"FIELDS", b"%d" % len(fields), *fields)
     return replies
 
 
-def _persist(value: HashValue, fields: Sequence[bytes]) -> int:
-    """Remove the fields' expiries and return how many had one."""
-    if not isinstance(value, ExpiringHash):
-        return 0
-    return sum(value.expiries.discard(field) for field in fields)
+def _persist(value: HashValue, fields: Sequence[bytes]) -> list[bytes]:
+    """Remove the fields' expiries and return the fields that had one."""
+    return list(filter(value.expiries.discard, fields)) if isinstance(value, ExpiringHash) else []
 
 
 def _get_and_delete(call: Call, key: bytes, value: HashValue, fields: Sequence[bytes]) -> list[Reply]:
@@ -76,8 +74,8 @@ def _get_and_delete(call: Call, key: bytes, value: HashValue, fields: Sequence[b
     for field in fields:
         replies.append(value.get(field))
         value.discard(field)
-    if found := sum(reply is not None for reply in replies):
-        fields_deleted(call, key, value, fields, found)
+    if found := [field for field, reply in zip(fields, replies, strict=True) if reply is not None]:
+        fields_deleted(call, key, value, fields, len(found), found)
     return replies
 
 
@@ -149,7 +147,7 @@ def hsetex(call: Call, key: bytes, *args: bytes) -> Reply:
             value.replace(field, content)
     else:
         value.put_pairs(request.pairs)
-    call.db.changed(key, "hset", len(fields))
+    fields_changed(call, key, "hset", fields, len(fields))
     if at_ms is None:
         if not (isinstance(value, ExpiringHash) and value.expiries.at):
             call.propagate(b"HSET", key, *request.pairs)  # for replicas that know no field TTLs
@@ -160,7 +158,7 @@ def hsetex(call: Call, key: bytes, *args: bytes) -> Reply:
     else:
         for field in fields:
             value.expiring().expiries.set(field, at_ms)
-        expiries_changed(call, key, value, "hexpire", 0)
+        expiries_changed(call, key, value, "hexpire", 0, fields)
         call.propagate(b"HSETEX", key, b"PXAT", b"%d" % at_ms, b"FIELDS", b"%d" % len(fields), *request.pairs)
     return 1
 

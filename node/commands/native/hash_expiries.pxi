@@ -90,7 +90,7 @@ cdef Outcome _expire(NativeCall call, int64_t unit_ms, int64_t base_ms) except F
     cdef bint is_nx = is_keyword(condition, b"nx"), is_xx = is_keyword(condition, b"xx")
     cdef bint is_gt = is_keyword(condition, b"gt"), is_lt = is_keyword(condition, b"lt")
     cdef int position, first = 5 + (is_nx or is_xx or is_gt or is_lt)
-    at_ms, found = <object>_parse_time(call, call.argv[2], unit_ms, base_ms), call.find_for_change()
+    at_ms, found = <object>_parse_time(call, call.argv[2], unit_ms, base_ms), _find_hash_for_change(call)
     cdef TableData* fields = fields_in(call, found, &EMPTY)
     if fields is NULL or at_ms == INVALID or not _has_fields_at(call, first, 1):
         return DECLINED
@@ -150,7 +150,7 @@ cdef Outcome hpexpireat(NativeCall call) except FAILED:
 cdef Outcome hpersist(NativeCall call) except FAILED:
     cdef int position
     cdef bint is_changed = False
-    found = call.find_for_change()
+    found = _find_hash_for_change(call)
     cdef TableData* fields = fields_in(call, found, &EMPTY)
     if fields is NULL or not _has_fields_at(call, 4, 1):
         return DECLINED
@@ -205,7 +205,7 @@ cdef Outcome hgetex(NativeCall call) except FAILED:
     """PERSIST is left to Python."""
     cdef int64_t at_ms = _parse_time_option(call, 2)
     cdef int position, changes = 0, first = 4 if at_ms == INVALID else 6
-    found = call.find_for_change()
+    found = _find_hash_for_change(call)
     cdef TableData* fields = fields_in(call, found, &EMPTY)
     if fields is NULL or not _has_fields_at(call, first, 1) or not write_values(call, fields, first):
         return DECLINED
@@ -223,7 +223,7 @@ cdef Outcome hgetex(NativeCall call) except FAILED:
 cdef Outcome hgetdel(NativeCall call) except FAILED:
     """A repeated field is left to Python."""
     cdef int position, removed = 0
-    found = call.find_for_change()
+    found = _find_hash_for_change(call)
     cdef TableData* fields = fields_in(call, found, &EMPTY)
     if fields is NULL or not _has_fields_at(call, 4, 1):
         return DECLINED
@@ -248,7 +248,7 @@ cdef Outcome hsetex(NativeCall call) except FAILED:
     cdef int64_t at_ms = _parse_time_option(call, option_at)
     cdef bint keeps_ttl = is_keyword(call.argv[option_at], b"keepttl")
     cdef int first = option_at + 2 + (keeps_ttl if at_ms == INVALID else 2)
-    found = call.find_for_change()
+    found = _find_hash_for_change(call)
     cdef TableData* fields = fields_in(call, found, &EMPTY)
     if fields is NULL or not _has_fields_at(call, first, 2):
         return DECLINED

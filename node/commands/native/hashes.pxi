@@ -21,6 +21,17 @@ from shoal.node.resp.native.writer cimport (
     write_array, write_bulk, write_integer, write_map, write_null, write_ok
 )
 
+from shoal.node.dataset.observers import Change
+
+cdef int FIELDS_WRITTEN = Change.FIELDS_WRITTEN
+
+
+cdef inline object _find_hash_for_change(NativeCall call):
+    """Only the handlers in Python report which fields they change."""
+    if call.observed and call.keyspace.observers.of[FIELDS_WRITTEN]:
+        return NotImplemented
+    return call.find_for_change()
+
 
 cdef Outcome hset(NativeCall call) except FAILED:
     cdef Py_ssize_t added = 0
@@ -40,7 +51,7 @@ cdef Outcome hmset(NativeCall call) except FAILED:
 
 cdef Outcome _set_fields(NativeCall call, Py_ssize_t* added) except FAILED:
     cdef int index
-    found = call.find_for_change()
+    found = _find_hash_for_change(call)
     if _fields_in(call, found) is NULL or call.argc % 2 or call.argc > MAX_ELEMENTS:
         return DECLINED
     cdef HashValue value = HashValue.__new__(HashValue) if found is None else <HashValue>found
@@ -51,7 +62,7 @@ cdef Outcome _set_fields(NativeCall call, Py_ssize_t* added) except FAILED:
 
 
 cdef Outcome hsetnx(NativeCall call) except FAILED:
-    found = call.find_for_change()
+    found = _find_hash_for_change(call)
     cdef TableData* fields = _fields_in(call, found)
     if fields is NULL:
         return DECLINED
@@ -65,7 +76,7 @@ cdef Outcome hincrby(NativeCall call) except FAILED:
     cdef int64_t increment = 0, number = 0
     cdef Text old
     cdef Digits digits
-    found = call.find_for_change()
+    found = _find_hash_for_change(call)
     cdef TableData* fields = _fields_in(call, found)
     if fields is NULL or not parse_integer(call.argv[3], &increment):
         return DECLINED
@@ -85,7 +96,7 @@ cdef Outcome hincrbyfloat(NativeCall call) except FAILED:
     cdef Slice total
     cdef Text old
     cdef Digits digits
-    found = call.find_for_change()
+    found = _find_hash_for_change(call)
     cdef TableData* fields = _fields_in(call, found)
     if fields is NULL or expiry_of(found, call.argv[2]) is not None:
         return DECLINED
@@ -156,7 +167,7 @@ cdef Outcome hgetall(NativeCall call) except FAILED:
 
 cdef Outcome hdel(NativeCall call) except FAILED:
     cdef int index, removed = 0
-    found = call.find_for_change()
+    found = _find_hash_for_change(call)
     cdef TableData* fields = _fields_in(call, found)
     if fields is NULL or call.argc > MAX_ELEMENTS:
         return DECLINED

@@ -3,8 +3,9 @@
 An event has two messages: its name on `__keyspace@<database>__:<key>`, and the key on
 `__keyevent@<database>__:<name>`. The letters of `notify-keyspace-events` select the messages and the event
 classes. The notifier observes only the classes that have a subscriber, so other commands keep their speed.
+Four more messages name the fields of a hash that an event has changed.
 
-Source: Redis's "Keyspace notifications" page.
+Source: Redis's "Keyspace notifications" and "Subkey notifications" pages.
 """
 
 from __future__ import annotations
@@ -66,17 +67,28 @@ _CLASSES_BY_CHANGE = {
 
 
 _ALL_CLASSES = "".join(_EVENTS_BY_CLASS) + _PLUG_IN
-_PREFIX = b"__key"
+_FIELDS = "f"
+"""Stands for the messages about fields among the classes that are heard. It is no letter of the directive."""
+EVENT_CHANNELS = (
+    b"__keyspace@", b"__keyevent@",
+    b"__subkeyspace@", b"__subkeyevent@", b"__subkeyspaceitem@", b"__subkeyspaceevent@",
+)  # fmt: skip
 
 
 def classes_heard(kind: Kind, name: bytes) -> str:
     """The classes of the events that a subscription may receive. When in doubt, all."""
     fixed = re.split(rb"[*?[\\]", name, maxsplit=1)[0] if kind is Kind.PATTERN else name
-    if kind is Kind.SHARD or not (fixed.startswith(_PREFIX) or (fixed != name and _PREFIX.startswith(fixed))):
+    if kind is Kind.SHARD:
         return ""
+    is_open = fixed != name
+    of_fields = (
+        _FIELDS if fixed.startswith(b"__subkey") or (is_open and b"__subkey".startswith(fixed)) else ""
+    )
+    if not (fixed.startswith(b"__key") or (is_open and b"__key".startswith(fixed))):
+        return of_fields
     if event := re.fullmatch(rb"__keyevent@[0-9*?]+__:([a-z_-]+)", name):
         return CLASS_OF.get(event[1].decode(), _PLUG_IN)
-    return _ALL_CLASSES
+    return _ALL_CLASSES + of_fields
 
 
 class KeyspaceNotifier(KeyObserver):
@@ -84,7 +96,7 @@ class KeyspaceNotifier(KeyObserver):
 
     def __init__(self, context: ServerContext, pubsub: PubSub) -> None:
         self._context, self._pubsub = context, pubsub
-        self._classes = ""
+        self._classes = self._field_messages = ""
         self._audience: Counter[str] = Counter()
         """For each class, the number of channels and patterns that may receive it."""
         pubsub.on_audience = self._count_audience
@@ -101,16 +113,41 @@ class KeyspaceNotifier(KeyObserver):
         letters = set(classes) if "K" in classes or "E" in classes else set()
         self.changes = [change for change, wanted in _CLASSES_BY_CHANGE.items() if letters & set(wanted)]
         types = tuple(kind for letter in classes for kind in _TYPES_BY_CLASS.get(letter, ()))
+        hears_fields = "h" in configured and self._audience[_FIELDS]
+        self._field_messages = "".join(each for each in "STIV" if hears_fields and each in configured)
+        if self._field_messages:
+            self.changes = {*self.changes, Change.FIELDS_WRITTEN, Change.FIELDS_EXPIRED}
+            types += (HashValue,)
         self.types = None if letters & set("gdmna") else types
         self._context.keyspace.observers.add(self)
 
     def key_changed(self, event: KeyEvent) -> None:
         database, key, name = event.database, event.key, event.name
-        if name is None or CLASS_OF.get(name, _PLUG_IN) not in self._classes:
+        if name is None:
+            return
+        is_heard = CLASS_OF.get(name, _PLUG_IN) in self._classes
+        if event.fields:
+            is_heard &= event.change is Change.FIELDS_EXPIRED  # a write was published with WRITTEN
+        elif not is_heard:
             return
         if database.is_hidden(key) and self._context.gates.is_primary:
             return  # an import repeats writes that the source has already published
-        if "K" in self._classes:
+        if is_heard and "K" in self._classes:
             self._pubsub.publish(b"__keyspace@%d__:%b" % (database.index, key), name.encode())
-        if "E" in self._classes:
+        if is_heard and "E" in self._classes:
             self._pubsub.publish(b"__keyevent@%d__:%b" % (database.index, name.encode()), key)
+        if self._field_messages and event.fields:
+            self._publish_fields(event, name.encode())
+
+    def _publish_fields(self, event: KeyEvent, name: bytes) -> None:
+        publish, index, key = self._pubsub.publish, event.database.index, event.key
+        fields = b",".join([b"%d:%b" % (len(field), field) for field in event.fields])
+        if "S" in self._field_messages:
+            publish(b"__subkeyspace@%d__:%b" % (index, key), b"%b|%b" % (name, fields))
+        if "T" in self._field_messages:
+            publish(b"__subkeyevent@%d__:%b" % (index, name), b"%d:%b|%b" % (len(key), key, fields))
+        if "I" in self._field_messages and b"\n" not in key:  # the first line break ends the key
+            for field in event.fields:
+                publish(b"__subkeyspaceitem@%d__:%b\n%b" % (index, key, field), name)
+        if "V" in self._field_messages:
+            publish(b"__subkeyspaceevent@%d__:%b|%b" % (index, name, key), fields)

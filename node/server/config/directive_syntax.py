@@ -146,7 +146,7 @@ class OomScores(Directive[tuple[int, ...]]):
 ALL_EVENT_CLASSES = "g$lshzxetda"
 """What `A` stands for."""
 
-_OTHER_EVENT_CLASSES = "KEm"
+_OTHER_EVENT_CLASSES = "KEmSTIV"
 _NEW_KEY_CLASS = "n"
 
 
@@ -157,7 +157,7 @@ class KeyspaceEvents(Directive[str]):
         wanted = set(arg.replace("A", ALL_EVENT_CLASSES))
         known = ALL_EVENT_CLASSES + _NEW_KEY_CLASS + _OTHER_EVENT_CLASSES
         if not wanted <= set(known):
-            raise DirectiveError("Invalid event class character. Use 'Ag$lshzxeKEtmdn'.")
+            raise DirectiveError("Invalid event class character. Use 'Ag$lshzxeKEtmdnaSTIV'.")
         return "".join(letter for letter in known if letter in wanted)
 
     def show(self, value: str) -> str:

@@ -18,7 +18,7 @@ from typing import NamedTuple, cast
 from shoal.cluster.slots import home_slot, key_slot
 from shoal.node.resp.parser import Arguments
 from shoal.node.resp.writer import encode, encode_commands
-from shoal.node.server.clients.keyspace_notifications import classes_heard
+from shoal.node.server.clients.keyspace_notifications import EVENT_CHANNELS, classes_heard
 from shoal.node.server.clients.pubsub import PubSub
 from shoal.node.server.plain import merges
 from shoal.node.server.plain.chosen_pipelines import Request
@@ -31,8 +31,7 @@ from shoal.node.server.plain.survey import ALL_PERMISSIONS
 from shoal.node.server.state.client_state import Kind
 
 _KINDS = {kind.value + b"message": kind for kind in Kind}
-_KEY_EVENTS = (b"__keyspace@", b"__keyevent@")
-_OF_ONE_DATABASE = re.compile(rb"__key(?:space|event|\*)@([1-9][0-9]{0,8})__:")
+_OF_ONE_DATABASE = re.compile(rb"__(?:sub)?key(?:space|event|spaceitem|spaceevent|\*)@([1-9][0-9]{0,8})__:")
 
 
 class _Sources(NamedTuple):
@@ -139,7 +138,8 @@ class Subscriber:
 
     def _is_wide(self, kind: Kind, name: bytes) -> bool:
         """Whether it is in a whole database, and may match key events without naming them."""
-        return bool(self._client.session.db.index and b"__key" not in name and classes_heard(kind, name))
+        names_events = b"__key" in name or b"__subkey" in name
+        return bool(self._client.session.db.index and not names_events and classes_heard(kind, name))
 
     def _slots(self, slot: int | None) -> list[int]:
         """A whole database does not wait for a dead shard. That has no events until it is back."""
@@ -184,12 +184,12 @@ class Subscriber:
         if sources is None or link not in sources.links or session.closing:
             return
         channel = merges.text(rest[0] if kind is Kind.PATTERN else name)
-        if link is sources.links[0] or channel.startswith(_KEY_EVENTS):
+        if link is sources.links[0] or channel.startswith(EVENT_CHANNELS):
             session.send_bytes(data if session.resp == 3 else b"*" + data[1:])
 
     def _pushed_by_other(self, link: Link, data: bytes) -> None:
         word, name, channel, *_ = merges.elements(data)
-        if merges.text(word) == b"pmessage" and merges.text(channel).startswith(_KEY_EVENTS):
+        if merges.text(word) == b"pmessage" and merges.text(channel).startswith(EVENT_CHANNELS):
             sources = self._sources.get((Kind.PATTERN, merges.text(name)))
             if sources is not None and sources.links[0].node is not link.node:
                 self._pushed(sources.links[0], data)

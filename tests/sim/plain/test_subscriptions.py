@@ -114,3 +114,18 @@ def test_a_moving_slot_ends_only_the_subscriptions_of_its_whole_database(cluster
     listener("SUBSCRIBE", "news")
     cluster.move(home_slot(database), cluster.owner(A))
     assert cluster.plain(database)("PUBLISH", "news", "one") == listener.is_open == (database == 0)
+
+
+@pytest.mark.parametrize("pattern", ["*", "__subkey*", "__subkeyevent@{}__:hset"])
+@pytest.mark.parametrize(("listens_in", "written"), [(0, 0), (1, 1), (1, 0), (0, 2)])
+def test_the_events_of_fields_come_once_from_each_shard(cluster, pattern, listens_in, written):
+    for node in cluster.nodes:
+        cluster.ask(node, "CONFIG", "SET", "notify-keyspace-events", "Th")
+    listener, writer = cluster.plain(), cluster.plain()
+    assert listener("SELECT", listens_in) == writer("SELECT", written) == "OK"
+    listener("PSUBSCRIBE", pattern.format(written))
+    cluster.run(200)
+    for key in KEYS:
+        writer("HSET", key, "tea", 1)
+    heard = sorted(message[-1] for message in messages(cluster, listener))
+    assert heard == sorted(f"{len(key)}:{key}|3:tea" for key in KEYS)

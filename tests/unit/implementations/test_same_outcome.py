@@ -78,7 +78,7 @@ def test_a_compiled_handler_tells_watchers_and_observers_the_same_as_the_python_
         observe(
             client.server.keyspace,
             lambda e: events.append((e.key, e.change, e.name)),
-            *set(Change) - {Change.MISSED},
+            *set(Change) - {Change.MISSED, Change.FIELDS_WRITTEN},
         )
     for _ in range(3000):
         request, told = command(rng, BY_TYPE[kind]), []

@@ -328,6 +328,20 @@ def test_a_script_calls_a_command_with_many_arguments(count):
     assert client("LRANGE", "l", 0, -1) == [str(n + 1) for n in range(count)]
 
 
+@pytest.mark.parametrize(
+    ("letters", "pattern", "in_python"),
+    [("KEA", "*", []), ("KEAS", "__key*", []), ("Sg", "*", []), ("Sh", "__subkey*", ["HSET"])],
+)
+def test_a_write_to_a_hash_unless_its_fields_are_published(letters, pattern, in_python):
+    world = World()
+    listener, writer = world.client(), world.client()
+    writer("CONFIG", "SET", "notify-keyspace-events", letters)
+    listener("PSUBSCRIBE", pattern)
+    assert run(writer, "HSET h a 1; HGET h a; SET s 1")[1] == in_python
+    run(listener, "PUNSUBSCRIBE")
+    assert run(writer, "HSET h a 1")[1] == []
+
+
 def test_a_command_with_thousands_of_keys():
     keys = " ".join(f"k{number}" for number in range(4000))
     assert run(World().client(), f"MSET {keys}; DEL {keys}") == (["OK", 2000], [])

@@ -68,6 +68,16 @@ def take_events(events: Client) -> list[str]:
     return [f"{channel.partition('__:')[2]} {key}" for *_, channel, key in events.received()]
 
 
+def test_a_message_names_the_expired_fields(world: World, client: Client) -> None:
+    client("CONFIG", "SET", "notify-keyspace-events", "KSh")
+    client("HSETEX", "h", "PX", 50, "FIELDS", 1, "a", 1)
+    listener = world.client()
+    listener("PSUBSCRIBE", "*")
+    world.pass_time(100)
+    assert client("HGET", "h", "a") is None
+    assert [text for *_, text in listener.received()] == ["hexpired", "hexpired|1:a"]
+
+
 def test_expired_fields_are_deleted_and_the_hash_with_the_last_one(
     world: World, client: Client, events: Client, monkeypatch: pytest.MonkeyPatch
 ) -> None:

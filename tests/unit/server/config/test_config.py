@@ -59,7 +59,7 @@ def test_a_value_is_shown_in_its_canonical_form(name: str, args: list[str], show
         ("save", ["0", "1"], "Invalid save parameters"),
         ("dbfilename", ["a/b"], "dbfilename can't be a path, just a filename"),
         ("appendfilename", [""], "appendfilename can't be empty"),
-        ("notify-keyspace-events", ["KQ"], "Invalid event class character. Use 'Ag$lshzxeKEtmdn'."),
+        ("notify-keyspace-events", ["KQ"], "Invalid event class character. Use 'Ag$lshzxeKEtmdnaSTIV'."),
         (
             "shutdown-on-sigint",
             ["save", "nosave"],
