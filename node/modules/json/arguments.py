@@ -6,16 +6,16 @@ from collections.abc import Container, Sequence
 
 from shoal.node.modules.json.document import Document
 from shoal.node.modules.json.limits import (
+    COPYING,
     MAX_BYTES,
     MAX_DEPTH,
     MAX_STORED_DEPTH,
-    PRINTED_BYTES_PER_UNIT,
     TOO_DEEP,
     TOO_LARGE,
     TOO_MANY_COPIES,
-    budget_for,
 )
 from shoal.node.modules.json.nodes import ARRAY, OBJECT, Route, kind_of
+from shoal.node.modules.json.path_budget import PathBudget
 from shoal.node.modules.json.paths import Match, Path
 from shoal.node.modules.json.syntax_errors import NOT_UTF8, JsonError
 from shoal.node.modules.json.text import canonical, text_loops
@@ -101,13 +101,13 @@ def check_growth(
         raise CommandError(TOO_DEEP)
     if len(document.node) + len(routes) * len(value) + extra > MAX_BYTES and not call.is_replaying:
         raise CommandError(TOO_LARGE)
-    if copies := len(routes) - 1:
+    if (copies := len(routes) - 1) and not call.is_replaying:
         size = copies * len(value)
         if size > SMALL_BYTES and not call.has_room_for(size, len(document.node)):
             raise CommandError(NO_ROOM)
-        budget = budget_for(2 * len(document.node), call.is_replaying, error=TOO_MANY_COPIES)
-        budget.hold(size)
-        budget.spend(copies * work + size // PRINTED_BYTES_PER_UNIT)
+        budget = PathBudget(len(document.node), factor=2, error=TOO_MANY_COPIES)
+        budget.reach(document.node, (), document.node)
+        budget.spend(copies * work, COPYING * size)
 
 
 def outermost(routes: Sequence[Route]) -> list[Route]:

@@ -19,7 +19,7 @@ from shoal.node.modules.json.arguments import (
     wrong_kind,
 )
 from shoal.node.modules.json.document import Document
-from shoal.node.modules.json.limits import PYTHON_STEP, budget_for
+from shoal.node.modules.json.limits import PYTHON_STEP
 from shoal.node.modules.json.nodes import (
     ARRAY,
     NUMBERS,
@@ -33,6 +33,7 @@ from shoal.node.modules.json.nodes import (
     packed,
     spliced,
 )
+from shoal.node.modules.json.path_budget import budget_for
 from shoal.node.modules.json.path_parser import path_of
 from shoal.node.modules.json.paths import Match, Path
 from shoal.node.modules.json.reading import (
@@ -70,11 +71,11 @@ def json_arrindex(call: Call, key: bytes, written: bytes, text: bytes, *limits: 
     value, document = value_of(call, text, "ERR "), read(call, key)
     if document is None:
         raise no_such_path(written)
-    budget = budget_for(3 * len(document.node))
+    budget = budget_for(len(document.node), factor=3)
     index = partial(_Sought(value, budget).index, start, stop)
     if not path.is_legacy:
         return for_each(path, document, ARRAY, index, budget)
-    if kind_of(node := first_of(path.select(document.node), path)) != ARRAY:
+    if kind_of(node := first_of(path.select(document.node, budget), path)) != ARRAY:
         raise wrong_kind(b"array", type_name(node))
     return index(node)
 

@@ -22,13 +22,21 @@ from shoal.node.modules.json.nodes import (
     follow,
     kind_of,
 )
-from shoal.node.modules.json.paths import Batch, Search, Selector, route_of, select_children
+from shoal.node.modules.json.paths import (
+    SCANNED_BYTES,
+    Batch,
+    Search,
+    Selector,
+    fixed_steps,
+    route_of,
+    select_children,
+)
 from shoal.node.modules.json.text import as_number, as_values, string_of, text_loops
 from shoal.plugin import CommandError
 
 NEEDS_RE2 = "ERR the operator =~ needs the Python package google-re2 on the server"
 MAX_PATTERN_BYTES = 4096
-STATES_PER_PASS, MATCHED_BYTES_PER_UNIT = 32, 16
+STATES_PER_PASS, READS_PER_PASS = 32, 4
 """At worst, matching takes time in proportion to both the text and the compiled pattern."""
 KEPT_COLUMNS = 8
 _COMPILING, _FAILED_COMPILING = 100, 10_000
@@ -55,6 +63,7 @@ class Term:
         if self.is_literal:
             return self.text
         if self.text not in search.from_root:
+            search.enter(fixed_steps(self.selectors))
             search.from_root[self.text] = self._only_matches([search.root], search)[0]
         return search.from_root[self.text]
 
@@ -64,7 +73,9 @@ class Term:
         search.spend(len(self.selectors) * PYTHON_STEP)
         if (route := self._route) is None:
             return self._only_matches(nodes, search)
-        search.spend(PYTHON_STEP + len(nodes) * (2 if route else 1), text_loops.text_bytes(nodes))
+        search.spend(
+            PYTHON_STEP + len(nodes) * (2 if route else 1), text_loops.short_bytes(nodes, SCANNED_BYTES)
+        )
         return text_loops.follow_each(nodes, route, follow) if route else nodes
 
     def _only_matches(self, nodes: list[Node], search: Search) -> Column:
@@ -183,8 +194,9 @@ class Comparison:
             if constant[0] in NUMBERS:
                 return list(map(compare, candidates.numbers(self.left), repeat(as_number(constant))))
             if constant[0] not in (OBJECT, ARRAY) and self.sign not in _MIRRORED:  # it has one spelling
-                search.spend(0, len(constant))
-                return list(map(compare, candidates.values(self.left), repeat(constant)))
+                values = candidates.values(self.left)
+                search.spend(0, text_loops.short_bytes(values, len(constant)))
+                return list(map(compare, values, repeat(constant)))
         pairs = zip(candidates.values(self.left), candidates.values(self.right), strict=True)
         return [self._holds(first, second, search) for first, second in pairs]
 
@@ -223,7 +235,7 @@ def _matches(text: Node, pattern: Node, search: Search) -> bool:
     if pattern != search.last_pattern:  # the cache must not decide what a write may do
         search.last_pattern = pattern
         search.spend(_COMPILING + (3 * states or _FAILED_COMPILING))
-    search.spend(2 * PYTHON_STEP + len(text) * (1 + states // STATES_PER_PASS) // MATCHED_BYTES_PER_UNIT)
+    search.spend(2 * PYTHON_STEP, len(text) * (1 + states // STATES_PER_PASS) * READS_PER_PASS)
     return compiled is not None and compiled.search(string_of(bytes(text))) is not None
 
 

@@ -1,7 +1,5 @@
 """The limits of documents and paths."""
 
-from shoal.plugin import Budget
-
 MAX_DEPTH = 128
 """How deeply clients may nest arrays and objects."""
 MAX_STORED_DEPTH = 200
@@ -12,13 +10,15 @@ MAX_BYTES = 512 * 1024 * 1024
 MAX_PATH_BYTES = 64 * 1024
 MAX_FILTER_DEPTH = 32
 
-FREE_WORK, WORK_PER_BYTE, WORK_PER_PATH = 2_500_000, 4, 500
-"""For the paths of one command. Repeated indexes or `..` would otherwise multiply their work without end.
+FREE_WORK, WORK_PER_BYTE, STEPS_PER_VALUE, WORK_PER_PATH = 20_000_000, 4, 24, 500
+"""For the paths of one command. See `path_budget.py`.
 
 A unit is about a tenth of a microsecond: one value in a loop that runs in C.
 """
-PYTHON_STEP, REPEATED_WRITE, PRINTED_BYTES_PER_UNIT = 10, 150, 8
-FREE_MEMORY, MEMORY_PER_BYTE = 128 << 20, 6
+PYTHON_STEP, REPEATED_WRITE, READ_BYTES_PER_UNIT = 10, 50, 64
+PRINTING, COPYING = 2, 4
+"""How many times as long as reading a text it takes to put it in a reply, and in a document."""
+FREE_MEMORY, MEMORY_PER_BYTE = 256 << 20, 6
 BYTES_PER_VALUE, BYTES_PER_MATCH = 40, 120
 """What a read and a write hold for a match, besides its text and its route."""
 
@@ -30,9 +30,6 @@ TOO_MANY_COPIES = "ERR the value would be copied to too many places"
 TOO_MUCH_LAYOUT = "ERR INDENT, NEWLINE and SPACE would add too much to the reply"
 
 
-def budget_for(size: int, is_replay: bool = False, paths: int = 1, error: str = TOO_MUCH_WORK) -> Budget:
-    """For documents of this size. It has no clock, because writes and search's indexes use paths too."""
-    if is_replay:
-        return Budget()
-    work = FREE_WORK + WORK_PER_BYTE * size + WORK_PER_PATH * paths
-    return Budget(work=work, size=FREE_MEMORY + MEMORY_PER_BYTE * size, error=error)
+def memory_for(size: int) -> int:
+    """The bytes that a command may hold, for documents of this size."""
+    return FREE_MEMORY + MEMORY_PER_BYTE * size

@@ -188,12 +188,12 @@ class Array(Branch):
 
     def runs_with(self, text: bytes) -> list[Node]:
         """Return the runs that may have a text."""
-        return [run for run in self.runs if not isinstance(run, bytes) or run.find(text) >= 0]
+        return [run for run in self.runs if may_have(run, text)]
 
     def parts_with(self, text: bytes) -> Iterator[tuple[range, Sequence[Node]]]:
         """Like `parts`, for the runs that may have a text."""
         for at, run in enumerate(self.runs):
-            if not isinstance(run, bytes) or run.find(text) >= 0:
+            if may_have(run, text):
                 yield from self.parts(self._start_of(at), self._ends[at])
 
     def update(self, index: Step, change: Change) -> None:
@@ -433,6 +433,11 @@ def elements_in_parts(node: Node) -> Iterable[Sequence[Node]]:
         text_loops.split(run, 0, len(run)) if isinstance(run, bytes) and len(run) < PIECE_BYTES else (run,)
         for run in node.runs
     )
+
+
+def may_have(node: Node, name: bytes) -> bool:
+    """Whether a node or run may have a member of this name. A long string is not read. All have `b""`."""
+    return not (name and isinstance(node, bytes)) or (len(node) <= PIECE_BYTES and node.find(name) >= 0)
 
 
 def count_of(node: Node) -> int:

@@ -15,6 +15,7 @@ from shoal.node.modules.json.limits import PYTHON_STEP
 from shoal.node.modules.json.nodes import (
     ARRAY,
     OBJECT,
+    PIECE_BYTES,
     Array,
     Children,
     Node,
@@ -26,11 +27,15 @@ from shoal.node.modules.json.nodes import (
     elements_in_parts,
     follow,
     kind_of,
+    may_have,
 )
+from shoal.node.modules.json.path_budget import PathBudget, budget_for
 from shoal.node.modules.json.text import decode, text_loops
-from shoal.plugin import Budget, CommandError
+from shoal.plugin import CommandError
 
 BATCH_VALUES = 1024
+SCANNED_BYTES = PIECE_BYTES + 1
+"""A run with its brackets. A longer text is a string, which a path passes without reading it."""
 
 Match: TypeAlias = tuple[Route, Node]
 
@@ -64,17 +69,24 @@ Selector: TypeAlias = Callable[[Batch, "Search"], Iterator[Batch]]
 class Search:
     """One evaluation of a path."""
 
-    __slots__ = ("from_root", "is_replay", "last_pattern", "root", "spend")
+    __slots__ = ("from_root", "is_replay", "last_pattern", "reach", "root", "spend")
 
-    def __init__(self, root: Node, budget: Budget, is_replay: bool = False) -> None:
+    def __init__(self, root: Node, budget: PathBudget, is_replay: bool = False) -> None:
         self.root, self.spend, self.is_replay = root, budget.spend, is_replay
+        self.reach = budget.reach
         self.from_root: dict[object, Node | None] = {}
         """The results of the filters' paths that begin with `$`."""
         self.last_pattern: Node = b""
 
+    def enter(self, route: Route) -> Node | None:
+        """Return the node at which a path begins to search."""
+        if (node := follow(self.root, route)) is not None:
+            self.reach(self.root, route, node)
+        return node
+
     def scan(self, nodes: Sequence[Node | None]) -> None:
         """Pay for one pass over the text of some values."""
-        self.spend(PYTHON_STEP + len(nodes), text_loops.text_bytes(nodes))
+        self.spend(PYTHON_STEP + len(nodes), text_loops.short_bytes(nodes, SCANNED_BYTES))
 
     def batches(self, selectors: Sequence[Selector], start: Batch) -> Iterator[Batch]:
         waiting = [iter((start,))]
@@ -82,7 +94,7 @@ class Search:
             if (batch := next(waiting[-1], None)) is None:
                 waiting.pop()
                 continue
-            self.spend(5 * PYTHON_STEP + len(batch.nodes), text_loops.text_bytes(batch.nodes))
+            self.spend(5 * PYTHON_STEP + len(batch.nodes), text_loops.short_bytes(batch.nodes, SCANNED_BYTES))
             if batch.routes:
                 self.spend(3 * len(batch.routes), 20 * sum(map(len, batch.routes)))
             if len(waiting) > len(selectors):
@@ -217,7 +229,7 @@ def select_descendants(hint: bytes, batch: Batch, search: Search) -> Iterator[Ba
 def _children_with(hint: bytes, route: Route | None, branch: Node, search: Search) -> Iterator[Match]:
     search.spend(4 * PYTHON_STEP)
     if isinstance(branch, Array):
-        search.spend(4 * len(branch.runs), 4 * text_loops.text_bytes(branch.runs))
+        search.spend(4 * len(branch.runs), text_loops.short_bytes(branch.runs, SCANNED_BYTES))
         if hint and route is None:  # a name follows, which no array has. So a run may pass as an array.
             yield from (((), b"[%b]" % run if type(run) is bytes else run) for run in branch.runs_with(hint))
             return
@@ -227,17 +239,17 @@ def _children_with(hint: bytes, route: Route | None, branch: Node, search: Searc
         search.scan(children)
         search.spend(2 * len(children))
         for step, child in zip(steps, children, strict=True):
-            if type(child) is not bytes or child.find(hint) >= 0:
+            if may_have(child, hint):
                 yield () if route is None else (*route, step), child
 
 
 def route_of(selectors: Sequence[Selector]) -> Route | None:
     """Return where the match of some segments is, if that does not depend on the document."""
-    steps = _fixed_steps(selectors)
+    steps = fixed_steps(selectors)
     return steps if len(steps) == len(selectors) else None
 
 
-def _fixed_steps(selectors: Sequence[Selector]) -> Route:
+def fixed_steps(selectors: Sequence[Selector]) -> Route:
     """The route of the leading segments that have one."""
     steps = []
     for step in map(_single_step, selectors):
@@ -251,8 +263,8 @@ def _single_step(selector: Selector) -> Step | None:
     return selector.steps[0] if isinstance(selector, (Names, Indexes)) and len(selector.steps) == 1 else None
 
 
-def _pay_for_reply(budget: Budget, values: int, size: int) -> None:
-    budget.spend(size // limits.PRINTED_BYTES_PER_UNIT)
+def _pay_for_reply(budget: PathBudget, values: int, size: int) -> None:
+    budget.spend(0, limits.PRINTING * size)
     budget.hold(size + limits.BYTES_PER_VALUE * values)
 
 
@@ -269,31 +281,32 @@ class Path:
         self.error = error
         """Why the path is invalid. Commands report that only once they have found their key."""
         self.is_legacy = written != text
-        self._start = _fixed_steps(selectors)
+        self._start = fixed_steps(selectors)
         self.route = self._start if len(self._start) == len(selectors) and not error else None
         self.is_static = self.route is not None or (None not in map(_single_step, selectors) and not error)
         """Whether it has at most one match."""
 
-    def select(self, root: Node, budget: Budget | None = None) -> list[Node]:
+    def select(self, root: Node, budget: PathBudget | None = None) -> list[Node]:
         """Return the matches for a read. A command with several paths or keys passes one budget for all."""
         if self.route is not None:
             if (node := follow(root, self.route)) is None:
                 return []
             if budget is not None:
+                budget.reach(root, self.route, node)
                 _pay_for_reply(budget, 1, len(node))
             return [node]
-        budget, nodes = budget or limits.budget_for(len(root)), []
+        budget, nodes = budget or budget_for(len(root)), []
         for batch in self._batches(Search(root, budget), has_routes=False):
             _pay_for_reply(budget, len(batch.nodes), sum(map(len, batch.nodes)))
             nodes += batch.nodes
         return nodes
 
-    def find(self, root: Node, is_replay: bool = False, budget: Budget | None = None) -> list[Match]:
+    def find(self, root: Node, is_replay: bool = False, budget: PathBudget | None = None) -> list[Match]:
         """Return the matches for a write. A replay has no limits, because the write was accepted before."""
         if self.route is not None:
             node = follow(root, self.route)
             return [] if node is None else [(self.route, node)]
-        budget, matches = budget or limits.budget_for(len(root), is_replay), list[Match]()
+        budget, matches = budget or budget_for(len(root), is_replay), list[Match]()
         for batch in self._batches(Search(root, budget, is_replay), has_routes=True):
             texts = text_loops.text_bytes(batch.nodes)
             steps = sum(map(len, batch.routes or ()))
@@ -307,7 +320,7 @@ class Path:
         if self.error:
             raise CommandError(self.error)
         start = self._start
-        if (node := follow(search.root, start)) is None:
+        if (node := search.enter(start)) is None:
             return ()
         return search.batches(self.selectors[len(start) :], Batch([node], [start] if has_routes else None))
 

@@ -14,7 +14,8 @@ from shoal.node.modules.json.limits import (
     PYTHON_STEP,
     TOO_LARGE_REPLY,
     TOO_MUCH_LAYOUT,
-    budget_for,
+    WORK_PER_PATH,
+    memory_for,
 )
 from shoal.node.modules.json.nodes import (
     ARRAY,
@@ -29,6 +30,7 @@ from shoal.node.modules.json.nodes import (
     kind_of,
     members_of,
 )
+from shoal.node.modules.json.path_budget import PathBudget, budget_for, measure
 from shoal.node.modules.json.path_parser import path_of
 from shoal.node.modules.json.paths import Path
 from shoal.node.modules.json.syntax_errors import NOT_UTF8, is_utf8
@@ -46,7 +48,7 @@ _TYPE_NAMES = {
     **dict.fromkeys(BOOLEANS, b"boolean"),
 }
 _OPTIONS = frozenset({b"INDENT", b"NEWLINE", b"SPACE", b"FORMAT", b"NOESCAPE"})
-_CONVERTING = 2
+_CONVERTING = 6
 """The work for each byte that becomes the types of RESP."""
 _JOINED_AT_ONCE = 4096
 _HELP = (b"MEMORY <key> [path] - reports memory usage", b"HELP                - this message")
@@ -129,17 +131,19 @@ def _get_with_options(call: Call, key: bytes, arguments: Sequence[bytes]) -> Rep
         return None
     is_expanded = call.protocol == 3 and layout.format != b"STRING"
     if any(layout[:3]):
-        layout = layout._replace(spacing=budget_for(4 * len(document.node), error=TOO_MUCH_LAYOUT))
+        layout = layout._replace(
+            spacing=Budget(size=memory_for(4 * len(document.node)), error=TOO_MUCH_LAYOUT)
+        )
     if len(paths) == 1 and not is_expanded:
         return layout.text(_text_at(paths[0], document.node))
-    budget = budget_for(len(document.node), paths=len(paths))
+    budget = budget_for(len(document.node), extra=WORK_PER_PATH * len(paths))
     if is_expanded:
         each = [[] if path.error else _to_convert(path, document, budget) for path in paths]
         return [list(map(layout.expanded, matches)) for matches in each]
     return layout.text(_by_path(paths, document.node, budget))
 
 
-def _by_path(paths: Sequence[Path], root: Node, budget: Budget) -> bytes:
+def _by_path(paths: Sequence[Path], root: Node, budget: PathBudget) -> bytes:
     """Return an object with a member for each valid path."""
     found: dict[bytes, list[Node]] = {}
     is_legacy = True
@@ -156,9 +160,9 @@ def _by_path(paths: Sequence[Path], root: Node, budget: Budget) -> bytes:
     return text_loops.object_text(members)
 
 
-def _to_convert(path: Path, document: Document, budget: Budget) -> list[Node]:
+def _to_convert(path: Path, document: Document, budget: PathBudget) -> list[Node]:
     matches = path.select(document.node, budget)
-    budget.spend(_CONVERTING * sum(map(len, matches)))
+    budget.spend(_CONVERTING * measure(matches)[0])
     return matches
 
 
@@ -185,7 +189,7 @@ def json_mget(call: Call, *arguments: bytes) -> Reply:
     path, values = path_of(arguments[-1]), map(call.db.read, arguments[:-1])
     documents = [value if type(value) is Document else None for value in values]
     distinct = set(filter(None, documents))
-    budget = budget_for(sum([len(each.node) for each in distinct]), paths=len(distinct))
+    budget = budget_for(sum([len(each.node) for each in distinct]), extra=WORK_PER_PATH * len(distinct))
     found = [None if each is None or path.error else path.select(each.node, budget) for each in documents]
     _check_size(chain.from_iterable(filter(None, found)))
     if path.is_legacy:
@@ -220,13 +224,15 @@ def for_each(
     document: Document,
     kind: int | None,
     answer: Callable[[Node], Reply],
-    budget: Budget | None = None,
+    budget: PathBudget | None = None,
 ) -> Reply:
     """Answer for each match, or for each of a kind and with a null for the others."""
     if path.route is not None:
         node = follow(document.node, path.route)
+        if budget is not None and node is not None:
+            budget.reach(document.node, path.route, node)
         return [] if node is None else [answer(node) if kind in (None, kind_of(node)) else None]
-    budget = budget or budget_for(2 * len(document.node))
+    budget = budget or budget_for(len(document.node), factor=2)
     matches = path.select(document.node, budget)
     budget.spend(PYTHON_STEP * len(matches))
     return [answer(node) if kind in (None, kind_of(node)) else None for node in matches]
@@ -260,7 +266,7 @@ def json_objlen(call: Call, key: bytes, written: bytes = b".", *ignored: bytes) 
 def json_objkeys(call: Call, key: bytes, written: bytes = b".", *ignored: bytes) -> Reply:
     path, document = path_of(written), read(call, key)
     if not path.is_legacy:
-        budget = budget_for(2 * len(existing(document).node))
+        budget = budget_for(len(existing(document).node), factor=2)
         return for_each(path, existing(document), OBJECT, partial(_names, budget), budget)
     if not (matches := _valid_matches(path, document)):
         return None

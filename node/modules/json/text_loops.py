@@ -156,6 +156,15 @@ def text_bytes(nodes: Any) -> int:
     return total
 
 
+def short_bytes(nodes: Any, limit: int) -> int:
+    """Like `text_bytes`, but only for the texts up to a length."""
+    total = 0
+    for node in nodes:
+        if type(node) is bytes and len(node) <= limit:
+            total += len(node)
+    return total
+
+
 def joined(nodes: Any) -> bytes:
     """Return the texts of some nodes, with commas between them."""
     return b",".join([node if type(node) is bytes else bytes(node) for node in nodes])

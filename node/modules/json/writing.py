@@ -21,12 +21,12 @@ from shoal.node.modules.json.arguments import (
 from shoal.node.modules.json.declarations import DELETES_EMPTY
 from shoal.node.modules.json.document import Document
 from shoal.node.modules.json.limits import (
+    COPYING,
     MAX_BYTES,
     MAX_DEPTH,
-    PRINTED_BYTES_PER_UNIT,
     PYTHON_STEP,
     TOO_MUCH_WORK,
-    budget_for,
+    WORK_PER_PATH,
 )
 from shoal.node.modules.json.nodes import (
     ARRAY,
@@ -48,11 +48,12 @@ from shoal.node.modules.json.nodes import (
     with_member,
     without_member,
 )
+from shoal.node.modules.json.path_budget import PathBudget, budget_for
 from shoal.node.modules.json.path_parser import path_of
 from shoal.node.modules.json.paths import Names, Path
 from shoal.node.modules.json.syntax_errors import JsonError
 from shoal.node.modules.json.text import canonical, encode
-from shoal.plugin import OK, Budget, Call, CommandError, Reply
+from shoal.plugin import OK, Call, CommandError, Reply
 
 NOT_AT_ROOT = "ERR new objects must be created at the root"
 SYNTAX_ERROR = "ERR syntax error"
@@ -151,7 +152,7 @@ def _set(
     path: Path,
     value: bytes,
     condition: bytes | None,
-    budget: Budget | None = None,
+    budget: PathBudget | None = None,
 ) -> bool:
     """Return whether anything was set."""
     if path.route == ():
@@ -163,7 +164,7 @@ def _set(
         raise CommandError(NOT_AT_ROOT)
     places = _places(call, document, path, condition, budget)
     if budget is not None and len(places.routes) > 1:
-        budget.spend(len(places.routes) * _work_of_copy(value))
+        _pay_for_copies(budget, len(places.routes), value)
     check_growth(call, document, places.routes, value, places.growth)
     for route in places.routes:
         if places.are_new and isinstance(name := route[-1], bytes):
@@ -174,7 +175,11 @@ def _set(
 
 
 def _places(
-    call: Call, document: Document, path: Path, condition: bytes | None = None, budget: Budget | None = None
+    call: Call,
+    document: Document,
+    path: Path,
+    condition: bytes | None = None,
+    budget: PathBudget | None = None,
 ) -> Places:
     matches = path.find(document.node, call.is_replaying, budget)
     if matches and condition != b"NX":
@@ -216,24 +221,25 @@ def json_mset(call: Call, *arguments: bytes) -> Reply:
         growth[key] += len(value) if places is None else len(places.routes) * len(value) + places.growth
         writes.append((key, path, value))
         if budget is not None and places is not None and len(places.routes) > 1:
-            budget.spend(len(places.routes) * _work_of_copy(value))
-    return _set_all(call, writes, budget and _budget_of_many(call, arguments, 2))
+            _pay_for_copies(budget, len(places.routes), value)
+    return _set_all(call, writes, budget and _budget_of_many(call, arguments, 2, budget.work))
 
 
-def _work_of_copy(value: bytes) -> int:
-    return PYTHON_STEP + len(value) // PRINTED_BYTES_PER_UNIT
+def _pay_for_copies(budget: PathBudget, count: int, value: bytes) -> None:
+    budget.spend(count * PYTHON_STEP, count * COPYING * len(value))
 
 
-def _budget_of_many(call: Call, arguments: Sequence[bytes], factor: int) -> Budget:
+def _budget_of_many(call: Call, arguments: Sequence[bytes], factor: int, spent: int = 0) -> PathBudget:
     """For paths without a route. The values count too, since a later path may search an earlier one."""
     documents = (call.db.peek(key) for key in set(arguments[::3]))
     size = sum(len(each.node) for each in documents if type(each) is Document) + sum(
         map(len, arguments[2::3])
     )
-    return budget_for(factor * size, call.is_replaying, factor * len(arguments) // 3)
+    extra = spent + WORK_PER_PATH * (len(arguments) // 3)
+    return budget_for(size, call.is_replaying, factor=factor, extra=extra)
 
 
-def _set_all(call: Call, writes: list[tuple[bytes, Path, bytes]], budget: Budget | None) -> Reply:
+def _set_all(call: Call, writes: list[tuple[bytes, Path, bytes]], budget: PathBudget | None) -> Reply:
     """The budget can end here only if the earlier writes have made the later paths far more costly."""
     applied: list[bytes] = []
     reply: Reply = OK

@@ -188,7 +188,7 @@ def test_the_deepest_document_works_with_every_recursive_command():
         (("JSON.ARRAPPEND", "k", "$.a", "[" * 127 + "]" * 127), "ERR recursion limit exceeded"),
         (("JSON.SET", "k", "$.a[*]", '"' + "x" * 600_000 + '"'), "larger than 512 MB"),
         (("JSON.GET", "k", "INDENT", " " * 600_000), "larger than 512 MB"),
-        (("JSON.GET", "k", "$[" + ",".join(["'a'"] * 16_000) + "]"), "too often"),
+        (("JSON.GET", "k", "$[" + ",".join(["'a'"] * 16_000) + "][*]"), "too often"),
         (("JSON.GET", "k", "$" + ".a" * 40_000), "longer than 64 KB"),
         (("JSON.GET", "k", "$" + "[?@" * 40 + "]" * 40), "32 nested filters"),
         (("JSON.SET", "k", "$", '{"n":1} 2'), "trailing characters at line 1 column 9"),
@@ -382,6 +382,57 @@ def test_a_path_within_a_filter_is_answered_for_any_number_of_rows(monkeypatch, 
     server, tags = Ours(), (["b"], [], ["a", "a"], ["a"])
     ask(server, "JSON.SET", "k", "$", compact([{"id": n, "tags": tags[n % 4]} for n in range(3000)]))
     assert ask(server, "JSON.GET", "k", f"$[?({term})].id") == compact(list(range(0, 3000, 4)))
+
+
+@pytest.mark.parametrize(
+    ("rows", "path", "count"),
+    [
+        (list(range(20_000)), "$[?(@=={})]", 30),
+        (["x" * 30_000] * 100, "$[?(@=='{}')]", 1000),
+        (["x" * 30_000] * 100, "$..a{}", 1000),
+    ],
+    ids=["filters", "filters on long strings", "names beside long strings"],
+)
+def test_many_paths_on_a_large_document_are_answered(rows, path, count):
+    server = Ours()
+    ask(server, "JSON.SET", "k", "$", compact(rows))
+    assert len(json.loads(ask(server, "JSON.GET", "k", *map(path.format, range(count))))) == count
+
+
+@pytest.mark.parametrize(
+    ("other", "start"),
+    [
+        ("x" * 200_000, "$.a"),
+        ("x" * 200_000, "$..a"),
+        (['",[\\' * 150] * 200, "$..a"),
+        ([0] * 100_000, "$.a"),
+    ],
+    ids=["a string", "a searched string", "searched strings", "numbers"],
+)
+@pytest.mark.parametrize("command", ["GET", "MGET", "TYPE", "RESP", "DEL"])
+def test_other_data_buys_a_path_no_steps(monkeypatch, command, other, start):
+    monkeypatch.setattr(limits, "FREE_WORK", 5000)
+    server = Ours()
+    ask(server, "JSON.SET", "k", "$", compact({"other": other, "a": json.loads("[" * 12 + "]" * 12)}))
+    assert "too often" not in str(ask(server, f"JSON.{command}", "k", start + "[0,0]" * 3 + ".b"))
+    assert "too often" in str(ask(server, f"JSON.{command}", "k", start + "[0,0]" * 10 + ".b"))
+
+
+@pytest.mark.parametrize(
+    "command",
+    [
+        "GET k $..*", "GET k $.a $.o $.s", "MGET k $", "RESP k", "TYPE k $..*", "OBJKEYS k $.o",
+        "ARRINDEX k $.a [1]", "ARRINDEX k .a [1]", "GET k $.s[?(@=~'y')]", "GET k $.s[?($.a[?(@==7)])]",
+        "MSET k $.a[*] 1 k $.o.* 2", "SET k $.a[*] 1", "DEL k $..*",
+    ],
+)  # fmt: skip
+def test_a_document_of_any_size_pays_for_one_pass(monkeypatch, command):
+    monkeypatch.setattr(limits, "FREE_WORK", 1000)
+    server, numbers = Ours(), list(range(3000))
+    ask(
+        server, "JSON.SET", "k", "$", compact({"a": numbers, "o": dict.fromkeys(numbers), "s": "x" * 200_000})
+    )
+    assert "ERR" not in str(ask(server, *f"JSON.{command}".split()))
 
 
 def test_a_replayed_write_has_no_limit_on_its_path(monkeypatch):

@@ -61,6 +61,10 @@ cpdef list follow_each(list nodes, tuple route, follow)
 cpdef Py_ssize_t text_bytes(nodes) except -2
 
 
+@cython.locals(total=Py_ssize_t)
+cpdef Py_ssize_t short_bytes(nodes, Py_ssize_t limit) except -2
+
+
 @cython.locals(parts=list)
 cpdef bytes object_text(dict members)
 
